@@ -224,6 +224,10 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], form: Form, level: Option<u8>) 
     if found > LEVELS_MAX || level.is_some_and(|level| level != found) {
         return Err(corrupt("its level is wrong"));
     }
+    // Links may lead to one node by more ways than anybody can count. A reader notices that by the items which it meets there.
+    if items.is_empty() && level.is_some() {
+        return Err(corrupt("a link leads to it, and it is empty"));
+    }
     let nodes = match found {
         0 => items_of(items).map(Nodes::Leaf),
         _ => items_of(items).map(Nodes::Links),

@@ -1,7 +1,7 @@
 //! Directories and contents as chunked trees: round trips, damage, and the cost of a change.
 
 use super::content::{CONTENT_INLINE_MAX, Content, ContentBuilder, ContentChunk, ContentIter};
-use super::nodes::{ChunkSource, Form, LEVELS_MAX, NewChunk, Nodes, Root, decode, encode};
+use super::nodes::{ChunkSource, Form, LEVELS_MAX, Link, NewChunk, Nodes, Root, decode, encode};
 use super::tree::{DirBuilder, DirIter, Entry, Node, lookup, name_is_sound};
 use crate::crypto::{MasterKey, RepoKeys};
 use crate::error::{Error, Result};
@@ -185,4 +185,20 @@ fn a_tree_of_many_levels_reads_back() {
     assert_eq!(block(read_all(memory.clone(), root.id)).unwrap().len(), 8_000);
     let found = block(lookup(&*memory, root.id, &entries[3_210].name)).unwrap();
     assert_eq!(found.as_ref(), Some(&entries[3_210]));
+}
+
+/// Regression: 25 small nodes kept every reader of the snapshot busy for ever, `check` and the next backup among them.
+#[test]
+fn countless_ways_to_an_empty_leaf_are_damage() {
+    let node = |level: u8| {
+        let link = |below| encode(&Link { first: Vec::new(), weight: 0, id: ChunkId([below; 32]) });
+        let links = level.checked_sub(1).map(link).unwrap_or_default().repeat(10);
+        (ChunkId([level; 32]), [vec![1, 1, level], links].concat().into())
+    };
+    let source = Arc::new(Memory((0..=LEVELS_MAX).map(node).collect()));
+    // The small one first: it fails where the large one would hang.
+    for top in [1, LEVELS_MAX] {
+        let first = block(DirIter::new(source.clone(), ChunkId([top; 32])).next());
+        assert!(matches!(first, Err(Error::Corrupt { .. })), "{first:?}");
+    }
 }
