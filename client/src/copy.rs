@@ -261,7 +261,9 @@ impl SnapshotFile {
     async fn places(&mut self, bytes: u64) -> io::Result<Vec<Placed>> {
         let (mut places, mut sum) = (Vec::new(), 0);
         while sum < bytes {
-            let Some(placed) = self.lost.sift(self.chunks.next().await).await? else { break };
+            let Some(placed) = self.lost.sift(self.chunks.next_within(self.seen.size).await).await? else {
+                break;
+            };
             sum += u64::from(placed.len);
             places.push(placed);
         }
@@ -272,6 +274,9 @@ impl SnapshotFile {
         for place in places {
             let came = read.get(&place.id).ok_or_else(|| io::Error::other("a chunk of it did not come"))?;
             let bytes = self.lost.sift(came.clone()).await?;
+            if bytes.len() != place.len as usize {
+                return Err(io::Error::other("a chunk has another length than its entry says"));
+            }
             self.pending.extend_from_slice(&bytes);
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Copies between two clusters in memory.
 
 use super::*;
-use crate::format::{Content, UnreadablePath};
+use crate::format::{Content, ContentChunk, UnreadablePath};
 use crate::progress::Silent;
 use crate::testing::{Planter, entry};
 use farshore_core::host::task::splitmix;
@@ -114,4 +114,20 @@ async fn a_copy_lists_what_the_original_lacks_and_is_whole_all_the_same() {
     let copied = to.copy(&from, &snapshot, Arc::new(Silent)).await.unwrap();
     assert_eq!((copied.info.stats.unreadable, copied.info.unreadable), (3, vec![gap]));
     assert!(matches!(to.copy_of(&snapshot).await.unwrap(), Copied::Whole(_)));
+}
+
+/// Regression: files that a restore refuses were copied with whatever their chunks held, and passed for whole from then on.
+#[tokio::test]
+async fn a_file_whose_lengths_do_not_agree_is_not_copied() {
+    let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
+    let id = p.chunk(PackKind::Data, b"12345").await;
+    let file = |(name, size, len): (&str, _, _)| {
+        entry(name.as_bytes(), Node::File { size, content: Content::Inline(vec![ContentChunk { id, len }]) })
+    };
+    let root =
+        p.dir([("whole", 5, 5), ("short", 9, 5), ("long", 3, 5), ("both", 9, 9)].map(file).into()).await;
+    p.snapshot(1, "h", root).await;
+    let (from, to) = (p.repository().await, there.repository().await);
+    let copied = to.copy(&from, &from.latest().await.unwrap(), Arc::new(Silent)).await;
+    assert!(matches!(copied, Err(Error::CopyIncomplete { paths: 3, .. })), "{copied:?}");
 }
