@@ -95,9 +95,9 @@ impl FromStr for Calendar {
 }
 
 fn cron([minute, hour, day, month, weekday]: [&str; 5]) -> Option<Calendar> {
-    // 0 and 7 are Sunday; its name is 7, so that it ends a range.
+    // 0 and 7 are Sunday; its name is 7, unless it begins a range.
     let names = [&["0"][..], &WEEKDAYS].concat();
-    let from_sunday = set(weekday, (0, 7), "-", &names)?;
+    let from_sunday = set(&weekday.to_lowercase().replace("sun-", "0-"), (0, 7), "-", &names)?;
     Some(Calendar {
         years: (0, i64::MAX),
         months: set(month, (1, 12), "-", &MONTHS)?,
@@ -259,6 +259,7 @@ pub(super) mod tests {
             ("Sat,Sun *:0/15", "*/15 * * * 6,7", "2026-01-05", "2026-01-09 23:00"),
             ("*-*-01,15 04:00", "0 4 1,15 * *", "2026-01-02", "2026-01-15 03:00"),
             ("*-02-29 12:00", "0 12 29 feb *", "2026-01-01", "2028-02-29 11:00"),
+            ("Sun,Mon..Thu 12:00", "0 12 * * Sun-Thu", "2026-01-02", "2026-01-04 11:00"),
             ("Monday 1..3:00", "0 1-3 * * mon", "2026-01-05", "2026-01-05 00:00"),
             ("Mon,Fri..Sun 12:00", "0 12 * * 1,fri-sun", "2026-01-05", "2026-01-05 11:00"),
         ] {

@@ -7,6 +7,8 @@ use farshore_core::id::hash_parts;
 const PUT_BACK_MS: u64 = 2 * 3_600_000;
 /// Later than this a point was missed: the machine slept, or the agent did not run.
 const MISSED_MS: u64 = 10 * 60_000;
+/// The most that is drawn, some 49 days, whatever is asked for.
+const JITTER_MS_MAX: u64 = u32::MAX as u64;
 
 /// A schedule.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,13 +55,13 @@ impl Plan {
                 return Due::Now;
             }
             // Up to the last one that may still be in time.
-            *served = point.max((now - MISSED_MS).saturating_sub(self.jitter_ms));
+            *served = point.max((now - MISSED_MS).saturating_sub(self.jitter_ms.min(JITTER_MS_MAX)));
         }
     }
 
     fn jitter(&self, point: u64) -> u64 {
         let [a, b, c, d, ..] = hash_parts(&[&self.seed, &point.to_le_bytes()]);
-        u64::from(u32::from_le_bytes([a, b, c, d])) % (self.jitter_ms + 1)
+        u64::from(u32::from_le_bytes([a, b, c, d])) % (self.jitter_ms.min(JITTER_MS_MAX) + 1)
     }
 }
 
@@ -145,5 +147,13 @@ mod tests {
         );
         let mut served = monday;
         assert!(matches!(plan("daily", false).next(&mut served, later, &berlin), Due::At(at) if at > later));
+    }
+
+    /// Regression: it divided by zero; and with a little less it went through every point since 1970.
+    #[test]
+    fn the_largest_jitter_is_one_like_others() {
+        let (plan, now) =
+            (Plan { jitter_ms: u64::MAX, ..plan("daily", false) }, parse_date("2026-06-01").unwrap());
+        assert!(matches!(plan.next(&mut 0, now, &berlin), Due::At(at) if at - now <= JITTER_MS_MAX));
     }
 }
