@@ -57,15 +57,18 @@ pub async fn forget(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
             group.key
         )));
     }
-    let mut removed = plan.removed();
+    let mut unlisted = Vec::new();
     if remove_all && args.purge {
         // All of it, for good: also what lies in the trash, and what backups that were cut off have left.
         for more in [repository.trash(&filter).await?, repository.checkpoints(&filter).await?] {
-            removed.extend(more.snapshots.iter().map(|snapshot| snapshot.id));
+            unlisted.extend(more.snapshots);
         }
     }
     if global.json {
-        let groups: Vec<Value> = plan.groups.iter().map(|group| group_json(&plan, group)).collect();
+        let mut groups: Vec<Value> = plan.groups.iter().map(|group| group_json(&plan, group)).collect();
+        if !unlisted.is_empty() {
+            groups.push(removed_json(&unlisted));
+        }
         println!("{}", Value::from(groups));
     } else if !global.quiet {
         if !remove_all {
@@ -73,6 +76,8 @@ pub async fn forget(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
         }
         plan.groups.iter().for_each(|group| print_group(&plan, group, &args));
     }
+    let mut removed = plan.removed();
+    removed.extend(unlisted.iter().map(|snapshot| snapshot.id));
     remove(&repository, &removed, &args, global).await
 }
 
@@ -137,11 +142,7 @@ async fn forget_these(
     ids.dedup();
     if global.json {
         let chosen = listing.snapshots.iter().filter(|s| ids.contains(&s.id));
-        let remove: Vec<Value> = chosen.map(snapshot_json).collect();
-        let group = json!({
-            "tags": null, "host": "", "paths": null, "keep": [], "remove": remove, "reasons": [], "suspects": [],
-        });
-        println!("{}", Value::from(vec![group]));
+        println!("{}", Value::from(vec![removed_json(chosen)]));
         for bad in listing.unreadable.iter().filter(|bad| ids.contains(&bad.id)) {
             let id = bad.id.short();
             print::warn(
@@ -235,6 +236,12 @@ fn when(verdict: &Verdict) -> String {
         (true, true, Some(ms)) => format!("goes for a newer one, not before {}", rfc3339(ms)),
         (true, _, None) => "goes for a newer one".into(),
     }
+}
+
+/// A group of snapshots that go without a policy having judged them.
+fn removed_json<'a>(snapshots: impl IntoIterator<Item = &'a Snapshot>) -> Value {
+    let remove: Vec<Value> = snapshots.into_iter().map(snapshot_json).collect();
+    json!({"tags": null, "host": "", "paths": null, "keep": [], "remove": remove, "reasons": [], "suspects": []})
 }
 
 fn group_json(plan: &ForgetPlan, group: &GroupPlan) -> Value {

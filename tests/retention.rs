@@ -231,6 +231,8 @@ fn locks_hold_policies_run_and_garbage_goes() {
     assert!(said.any(|line| line.unwrap().contains("checkpoint made")));
     dying.kill().unwrap();
     dying.wait().unwrap();
+    let plan = value(&dev, &["forget", "--unsafe-allow-remove-all", "--host", "gone", "--purge", "-n"]);
+    assert_eq!(plan[0]["remove"][0]["hostname"], "gone", "scripts are told of all that would go: {plan}");
     let said = dev.ok(&["forget", "--unsafe-allow-remove-all", "--host", "gone", "--purge"]);
     assert!(said.contains("1 snapshot removed for good"), "{said}");
 
