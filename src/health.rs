@@ -7,7 +7,7 @@ use farshore_client::api::{ClusterStatus, NodeStatus};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_RESERVE_BYTES, FLAP_WINDOW_MS, FLAPS_FREE, SHARD_BYTES_MAX};
 use farshore_core::topology::NodeState;
-use farshore_core::units::{Bytes, clock, rfc3339};
+use farshore_core::units::{Bytes, clock, rfc3339, total};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -131,7 +131,7 @@ pub fn report(status: ClusterStatus) -> Report {
                 find(Code::NodeDown, text, "start it again: what it holds may be needed to empty it");
             }
             NodeState::Lost if node.held_ms == 0 => {
-                let rebuilt = match status.repair.queued + status.repair.running {
+                let rebuilt = match status.repair.pending() {
                     0 => "what could be rebuilt elsewhere has been",
                     _ => "its shards are being rebuilt elsewhere",
                 };
@@ -193,7 +193,9 @@ pub fn report(status: ClusterStatus) -> Report {
         );
     }
     let every_ms = status.export_every_ms;
-    if status.unexported_ms > (EXPORTS_LATE * every_ms).min(2 * every_ms + EXPORT_LATE_MS) {
+    if status.unexported_ms
+        > every_ms.saturating_mul(EXPORTS_LATE).min(total([every_ms, every_ms, EXPORT_LATE_MS]))
+    {
         let since = clock(status.unexported_ms / 1000);
         let why = match status.export_error.as_str() {
             "" => String::new(),
@@ -256,7 +258,7 @@ pub fn report(status: ClusterStatus) -> Report {
 /// What a cluster waits for whose packs are not at full strength.
 pub fn until_full(status: &ClusterStatus) -> String {
     let silent = || status.nodes.iter().filter(|n| is_away(n.node.state, n.silent_ms));
-    let is_busy = status.repair.queued + status.repair.running > 0;
+    let is_busy = status.repair.pending() > 0;
     if is_busy || (silent().next().is_none() && !status.nodes.iter().any(is_full)) {
         // Repair may not have looked yet, or have looked in vain.
         let is_gone = |n: &NodeStatus| n.node.state == NodeState::Retired;
@@ -354,7 +356,7 @@ impl Report {
         !s.stale
             && s.under_target == 0
             && s.unreadable == 0
-            && s.repair.queued + s.repair.running == 0
+            && s.repair.pending() == 0
             && !s.nodes.iter().any(awaited)
     }
 
@@ -412,7 +414,7 @@ impl Report {
                 let up = nodes.iter().filter(|n| n.node.state == NodeState::Up).count();
                 json!({
                     "region": region, "nodes": nodes.len(), "up": up,
-                    "used": nodes.iter().map(|n| n.used).sum::<u64>(),
+                    "used": total(nodes.iter().map(|n| n.used)),
                     "loss_is_fatal": s.fatal_regions.iter().any(|r| r == region),
                 })
             })
@@ -493,7 +495,7 @@ impl Report {
         let _ = writeln!(out, "\nregions{then}");
         for (region, nodes) in self.regions() {
             let up = nodes.iter().filter(|n| n.node.state == NodeState::Up).count();
-            let used = Bytes(nodes.iter().map(|n| n.used).sum());
+            let used = Bytes(total(nodes.iter().map(|n| n.used)));
             let _ = writeln!(out, "  {region:<20} {up} of {} nodes up   {used}", nodes.len());
         }
         let _ = writeln!(out, "\nsafety{then}");
@@ -517,7 +519,7 @@ impl Report {
             r.running, r.queued, r.rebuilt, r.bad_found
         );
         if !r.links.is_empty() {
-            let moved = r.links.iter().map(|(.., bytes)| bytes).sum();
+            let moved = total(r.links.iter().map(|(.., bytes)| *bytes));
             let (moved, singly) = (Bytes(moved), Bytes(r.singly_bytes));
             let _ =
                 writeln!(out, "  {moved} moved between regions; shard by shard it would have been {singly}");

@@ -293,7 +293,7 @@ impl Progress for Meter {
             Event::Found { bytes } => {
                 let mut counts = self.counts();
                 counts.found_files += 1;
-                counts.found_bytes += bytes;
+                counts.found_bytes = counts.found_bytes.saturating_add(bytes);
             }
             Event::Reading { path } => {
                 self.bar.set_message(tame(shown(path)));

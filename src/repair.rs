@@ -11,7 +11,7 @@ use farshore_client::api::{ClusterStatus, RepairStatus};
 use farshore_core::id::NodeId;
 use farshore_core::limits::REBUILD_PAUSE_MAX_MS;
 use farshore_core::topology::{NodeRecord, NodeState};
-use farshore_core::units::{Bytes, clock};
+use farshore_core::units::{Bytes, clock, total};
 use farshore_proto::wire::ScrubStatusReply;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -100,7 +100,7 @@ fn text(status: &ClusterStatus) -> String {
         weak => format!("{weak} of {} below full strength", print::count(status.packs, "pack")),
     };
     let _ = writeln!(out, "owed       {owed}");
-    if repair.queued + repair.running == 0 && status.under_target > 0 {
+    if repair.pending() == 0 && status.under_target > 0 {
         let why = match fails(status) {
             true => "but what was tried has failed, and is tried again in a minute at most".into(),
             false => format!("but nothing can be done: {}", why_idle(status)),
@@ -110,7 +110,9 @@ fn text(status: &ClusterStatus) -> String {
     let waited: Vec<String> = status
         .nodes
         .iter()
-        .filter(|n| matches!(n.node.state, NodeState::Suspect | NodeState::Down) && n.shards + n.used > 0)
+        .filter(|n| {
+            matches!(n.node.state, NodeState::Suspect | NodeState::Down) && (n.shards > 0 || n.used > 0)
+        })
         .map(|n| format!("{} for {}", n.node.name, clock(n.grace_left_ms / 1_000)))
         .collect();
     if !waited.is_empty() {
@@ -120,7 +122,7 @@ fn text(status: &ClusterStatus) -> String {
         let (shards, window) = (print::count(repair.recent_shards, "shard"), clock(repair.recent_ms / 1_000));
         let _ = writeln!(out, "rate       {}/s: {shards} within the last {window}", Bytes(rate));
     }
-    if repair.queued + repair.running > 0 {
+    if repair.pending() > 0 {
         // One shard of a pack is made after the other, so that the next ones are not in the queue yet.
         let time = eta(repair).map_or_else(
             || "nothing was rebuilt within the last minute, so nobody knows when it is done".into(),
@@ -153,7 +155,8 @@ fn text(status: &ClusterStatus) -> String {
 /// Repair has work to do, and what it tried lately has failed. Between its tries nothing is queued.
 pub fn fails(status: &ClusterStatus) -> bool {
     let repair = &status.repair;
-    let owes = status.under_target + repair.queued + repair.running > 0
+    let owes = status.under_target > 0
+        || repair.pending() > 0
         || status.nodes.iter().any(|node| node.node.state == NodeState::Draining);
     owes && !repair.last_error.is_empty() && repair.failed_ago_ms < 2 * REBUILD_PAUSE_MAX_MS
 }
@@ -214,8 +217,8 @@ fn scrub_json(rows: &[Row]) -> Value {
     let nodes: Vec<Value> = rows.iter().map(row).collect();
     let said = || rows.iter().filter_map(|(_, said)| said.as_ref().ok());
     json!({
-        "message_type": "scrub_status", "nodes": nodes, "shards": said().map(|s| s.shards).sum::<u64>(),
-        "verified": said().map(|s| s.verified).sum::<u64>(), "bad": said().map(|s| s.bad).sum::<u64>(),
+        "message_type": "scrub_status", "nodes": nodes, "shards": total(said().map(|s| s.shards)),
+        "verified": total(said().map(|s| s.verified)), "bad": total(said().map(|s| s.bad)),
         "oldest_verified_ms": said().map(|s| s.oldest_ms).max().unwrap_or(0),
         "silent": rows.iter().filter(|(_, said)| said.is_err()).count(),
     })
@@ -234,7 +237,7 @@ fn scrub_text(rows: &[Row]) -> String {
                 continue;
             }
         };
-        let percent = (s.verified * 100).checked_div(s.shards).unwrap_or(100);
+        let percent = s.verified.saturating_mul(100).checked_div(s.shards).unwrap_or(100);
         let checked = format!("{} ({percent} %)", s.verified);
         let oldest = match (s.shards, s.never) {
             (0, _) => "nothing to check".into(),
@@ -251,7 +254,7 @@ fn scrub_text(rows: &[Row]) -> String {
         );
     }
     let said = || rows.iter().filter_map(|(_, said)| said.as_ref().ok());
-    let (bad, late) = (said().map(|s| s.bad).sum::<u64>(), said().filter(|s| s.verified < s.shards).count());
+    let (bad, late) = (total(said().map(|s| s.bad)), said().filter(|s| s.verified < s.shards).count());
     if bad > 0 {
         let _ =
             writeln!(out, "\n{}: reported and made anew elsewhere by repair", print::count(bad, "bad shard"));

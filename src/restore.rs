@@ -13,7 +13,7 @@ use farshore_client::list::{ListedEntry, Snapshot};
 use farshore_client::pattern::{Case, Pattern};
 use farshore_client::restore::{Options, Overwrite, Select, Summary, Verified};
 use farshore_client::{Repository, RestorePlan, RestoreSource};
-use farshore_core::units::{Bytes, clock};
+use farshore_core::units::{Bytes, clock, total};
 use serde_json::{Value, json};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -117,8 +117,10 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
 /// Of a whole snapshot it is known how much is to come.
 pub fn expect_whole(meter: &Meter, snapshot: &Snapshot) {
     let s = &snapshot.info.stats;
-    let dirs = s.dirs_new + s.dirs_changed + s.dirs_unmodified;
-    meter.expect(s.total_files + dirs + s.others, s.total_bytes);
+    meter.expect(
+        total([s.total_files, s.dirs_new, s.dirs_changed, s.dirs_unmodified, s.others]),
+        s.total_bytes,
+    );
 }
 
 /// Nobody has counted what a part holds. That is done while it is restored, so that nothing waits for it.
@@ -127,7 +129,7 @@ async fn expect_part(meter: &Meter, repository: &Repository, snapshot: &Snapshot
     let (mut entries, mut bytes) = (0, 0);
     let mut each = |entry: ListedEntry| {
         entries += 1;
-        bytes += size(&entry.node);
+        bytes = size(&entry.node).saturating_add(bytes);
     };
     // What cannot be read the restore names.
     if repository.ls(snapshot, part, true, &mut each).await.is_ok() {

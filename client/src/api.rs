@@ -176,6 +176,13 @@ pub struct RepairStatus {
     pub urgent: Vec<UrgentRepair>,
 }
 
+impl RepairStatus {
+    /// Tasks that are queued or running.
+    pub fn pending(&self) -> u64 {
+        self.queued.saturating_add(self.running)
+    }
+}
+
 /// A task of repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UrgentRepair {

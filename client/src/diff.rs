@@ -68,7 +68,7 @@ impl Tally {
         match node {
             Node::File { size, .. } => {
                 self.files += 1;
-                self.bytes += size;
+                self.bytes = self.bytes.saturating_add(*size);
             }
             Node::Dir { .. } => self.dirs += 1,
             _ => self.others += 1,

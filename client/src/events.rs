@@ -52,7 +52,7 @@ impl Counts {
         match event {
             Event::Found { bytes } => {
                 self.files_found += 1;
-                self.bytes_found += bytes;
+                self.bytes_found = self.bytes_found.saturating_add(*bytes);
             }
             Event::ScanDone => self.scan_done = true,
             Event::Reading { path } => self.begun(path),

@@ -195,13 +195,13 @@ impl Count<'_> {
             Mode::RestoreSize => {
                 let inode = || checksum(&[&meta.dev.to_le_bytes(), &meta.ino.to_le_bytes()]);
                 if meta.nlink < 2 || self.seen.insert(inode()) {
-                    self.stats.bytes += size;
+                    self.stats.bytes = self.stats.bytes.saturating_add(*size);
                 }
             }
             Mode::FilesByContents => {
                 if self.seen.insert(checksum(&[&encode(content)])) {
                     self.stats.files += 1;
-                    self.stats.bytes += size;
+                    self.stats.bytes = self.stats.bytes.saturating_add(*size);
                 }
             }
             Mode::BlobsPerFile => {

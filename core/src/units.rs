@@ -23,6 +23,12 @@ impl fmt::Display for Bytes {
     }
 }
 
+/// The sum of numbers that others have told, and that may be anything. It stops at the largest number: wrapped round, damage that
+/// one node reports could be taken back by another.
+pub fn total(numbers: impl IntoIterator<Item = u64>) -> u64 {
+    numbers.into_iter().fold(0, u64::saturating_add)
+}
+
 /// Text that is not a size or a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {expected}")]

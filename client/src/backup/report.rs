@@ -75,7 +75,7 @@ impl Report {
         if known.contains(path) {
             return;
         }
-        stats.unreadable += 1;
+        stats.unreadable = stats.unreadable.saturating_add(1);
         SnapshotInfo::note_unreadable(unreadable, room, path, &why);
         drop(inner);
         self.progress.event(Event::Problem { path, why: &why });

@@ -34,9 +34,9 @@ impl Client {
             }
             // What there was before the first call, and all that was done.
             let next = api.collect_garbage(repo, false).await?;
-            sum.dropped += next.dropped;
-            sum.dropped_bytes += next.dropped_bytes;
-            sum.compacted += next.compacted;
+            sum.dropped = sum.dropped.saturating_add(next.dropped);
+            sum.dropped_bytes = sum.dropped_bytes.saturating_add(next.dropped_bytes);
+            sum.compacted = sum.compacted.saturating_add(next.compacted);
             (sum.unswept, sum.more) = (next.unswept, next.more);
         }
         Ok(sum)
@@ -72,7 +72,7 @@ impl Client {
     ) -> Result<u32> {
         let mut count = 0;
         for some in snapshots.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
-            count += self.0.api.change_repository(repo, change(some.to_vec())).await?;
+            count = self.0.api.change_repository(repo, change(some.to_vec())).await?.saturating_add(count);
         }
         Ok(count)
     }

@@ -41,7 +41,7 @@ impl Format for Tar {
 
     fn begin(&mut self, head: &Head, made: &mut Vec<Bytes>) -> io::Result<()> {
         let (bytes, size) = headers(head);
-        self.padding = (size.next_multiple_of(BLOCK_BYTES) - size) as usize;
+        self.padding = ((BLOCK_BYTES - size % BLOCK_BYTES) % BLOCK_BYTES) as usize;
         made.push(bytes.into());
         Ok(())
     }

@@ -258,7 +258,7 @@ fn count(entry: &Entry, summary: &mut Summary) {
     match entry.node {
         Node::File { size, .. } => {
             summary.files += 1;
-            summary.bytes += size;
+            summary.bytes = summary.bytes.saturating_add(size);
         }
         Node::Dir { .. } => summary.dirs += 1,
         _ => summary.others += 1,

@@ -44,10 +44,10 @@ pub async fn scrub(peers: &Peers, nodes: &[NodeId]) -> ScrubResult {
     for (node, result) in futures_util::future::join_all(runs).await {
         match result {
             Ok(last) => {
-                sum.checked += last.checked;
-                sum.total += last.total;
-                sum.bad += last.bad;
-                sum.missing += last.missing;
+                sum.checked = sum.checked.saturating_add(last.checked);
+                sum.total = sum.total.saturating_add(last.total);
+                sum.bad = sum.bad.saturating_add(last.bad);
+                sum.missing = sum.missing.saturating_add(last.missing);
                 let names = last.named.into_iter().take(SCRUB_NAMED_MAX);
                 sum.named.extend(names.filter_map(|named| named_of(node, &named)));
             }

@@ -7,6 +7,7 @@ use farshore_core::catalogue::Command;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{FLAP_HOLD_MAX_MS, FLAP_WINDOW_MS, FLAPS_FREE, FLAPS_KEPT, NODES_MAX};
 use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_core::units::total;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -200,7 +201,7 @@ impl Health {
 
     /// Shards found missing or corrupt, summed over the nodes heard of.
     pub fn bad_found(&self) -> u64 {
-        self.table().nodes.values().map(|h| h.load.bad_found).sum()
+        total(self.table().nodes.values().map(|h| h.load.bad_found))
     }
 
     fn table(&self) -> MutexGuard<'_, Heard> {

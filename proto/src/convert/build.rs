@@ -6,7 +6,7 @@ use crate::status::ApiError;
 use crate::wire;
 use farshore_core::gather::{BuildOrder, Built, RegionSum};
 use farshore_core::id::{NodeId, ShardHash};
-use farshore_core::limits::STRIPE_SHARDS_MAX;
+use farshore_core::limits::{PACK_BYTES_MAX, STRIPE_SHARDS_MAX};
 use farshore_core::peer::Term;
 use std::collections::BTreeMap;
 
@@ -103,7 +103,9 @@ impl TryFrom<wire::Built> for Built {
     type Error = ApiError;
     fn try_from(built: wire::Built) -> Result<Self, ApiError> {
         at_most(built.crossed.len(), STRIPE_SHARDS_MAX, "regions")?;
-        let crossed = built.crossed.into_iter().map(|c| Ok((c.region.parse()?, c.bytes)));
+        // Budgets are charged with this, so no more is believed than the largest stripe has.
+        let most = STRIPE_SHARDS_MAX as u64 * PACK_BYTES_MAX as u64;
+        let crossed = built.crossed.into_iter().map(|c| Ok((c.region.parse()?, c.bytes.min(most))));
         Ok(Built {
             hash: ShardHash::from_slice(&built.hash)?,
             crossed: crossed.collect::<Result<BTreeMap<_, _>, ApiError>>()?,
