@@ -46,7 +46,7 @@ fn limit(flag: &str, text: &str) -> Result<Option<u64>, Exit> {
 }
 
 /// `FROM,TO[,rate=BYTES][,day=BYTES][,price=PER_GIB]`, or `FROM,TO,none`.
-fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit> {
+pub fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit> {
     let bad = |why: &dyn std::fmt::Display| {
         Exit::failure(format!("--link {text}: {why}; write FROM,TO,rate=10M,day=100G,price=0.02"))
     };

@@ -14,25 +14,25 @@ const ARROWS: [(&str, &[&str]); 7] = [
     ("node", &["core", "proto"]),
     ("client", &["core", "proto"]),
     ("sim", &["core", "proto", "node", "client"]),
-    ("fuzz", &["core", "proto", "node", "client"]),
+    ("fuzz", &["core", "proto", "node", "client", "sim"]),
     ("src", &["core", "proto", "node", "client"]),
 ];
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
-const HOMES: [(&str, &[&str]); 30] = [
+const HOMES: [(&str, &[&str]); 31] = [
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
-    ("xxhash_rust", &["node/src/kv/journal.rs"]),
+    ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
     ("object_store", &["node/src/disk/bucket.rs", "node/src/disk/provider.rs"]),
     // Of the workspace's manifest alone, which chooses its TLS.
     ("reqwest", &[]),
-    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs"]),
+    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "fuzz/src/node.rs"]),
     // The simulator plays strangers, who bring their own keys and their own idea of TLS. The fuzzer makes up what they say.
     ("rustls", &["proto/src/tls.rs", "proto/src/pki.rs", "sim/src/trespass.rs", "fuzz/src/wire.rs"]),
     ("tokio_rustls", &["proto/src/tls.rs", "sim/src/trespass.rs"]),
     ("webpki", &["proto/src/tls.rs", "proto/src/pki.rs"]),
-    ("rcgen", &["proto/src/pki.rs"]),
+    ("rcgen", &["proto/src/pki.rs", "fuzz/src/cluster/stage.rs"]),
     (
         "tonic",
         &[
@@ -43,6 +43,7 @@ const HOMES: [(&str, &[&str]); 30] = [
             "src/http/",
             "sim/src/trespass.rs",
             "fuzz/src/wire.rs",
+            "fuzz/src/cluster/lie.rs",
         ],
     ),
     ("prost", &["proto/", "fuzz/src/"]),
@@ -55,7 +56,8 @@ const HOMES: [(&str, &[&str]); 30] = [
     ("zip", &["client/src/dump/as_zip.rs"]),
     ("fuser", &["src/mount/"]),
     ("hyper", &["proto/src/"]),
-    ("axum", &["src/http/"]),
+    ("axum", &["src/http/", "fuzz/src/cluster/lie.rs"]),
+    ("prost_reflect", &["fuzz/src/cluster/lie.rs"]),
     ("notify", &["src/agent/"]),
     ("opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),
     ("tracing_opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),

@@ -170,8 +170,9 @@ pub use jobs::{Backup, Restore, RestorePlan, RestoreSource};
 #[doc(inline)]
 pub use list::Snapshot;
 
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod testing;
 
 #[cfg(test)]
 #[path = "../../node/src/testkit.rs"]

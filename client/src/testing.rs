@@ -1,8 +1,6 @@
 //! A whole cluster in memory for unit tests: catalogue and shards behind the same traits as the real one, nodes that
 //! can be switched off and shards that can be damaged. Never part of a build that ships.
 
-#![allow(dead_code, reason = "each test uses a part of it")]
-
 use crate::api::*;
 use crate::crypto::{KdfParams, MasterKey, RepoKeys, Secret, SlotNote, wrap};
 use crate::error::{Error, Result};

@@ -1,13 +1,14 @@
 //! What a client reads: objects of a repository, which come back from nodes, key slots, what people type and write into files.
 //! What is sealed is sealed here with known keys, so that damage reaches what lies behind the seal.
 
+use super::runtime::file;
 use super::sample::{Counting, fixtures};
 use super::{Recode, Target, joined, one_of, pieces, seeds_for, settles};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_client::api::{ChunkPlace, Located};
 use farshore_client::backup::own_list::read_tail;
-use farshore_client::backup::rules::Exclude;
+use farshore_client::backup::rules::{Exclude, Rules};
 use farshore_client::check::Subset;
 use farshore_client::crypto::{
     Epochs, MasterKey, PutKeys, RepoKeys, Secret, SlotNote, checksum, describe, open_blob, open_slots,
@@ -28,11 +29,13 @@ use farshore_core::catalogue::{PackKind, PackRecord};
 use farshore_core::id::{ChunkId, Ordinal, PackNo, RepoId, SnapshotId};
 use farshore_core::limits::CHUNK_BYTES_MAX;
 use farshore_proto::wire;
+use farshore_sim::tree::SimSource;
 use futures_util::FutureExt;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
 /// Targets of this file.
@@ -50,6 +53,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "slots", run: slots, seeds: slot_seeds, memory: 0 },
     Target { name: "fetch-plan", run: fetch_plan, seeds: fetch_plan_seeds, memory: 0 },
     Target { name: "pattern", run: pattern, seeds: pattern_seeds, memory: 0 },
+    // Its patterns become one regular expression, which that library lets have 10 MiB.
+    Target { name: "ignore-file", run: ignore_file, seeds: ignore_file_seeds, memory: 32 << 20 },
     Target { name: "typed", run: typed, seeds: typed_seeds, memory: 0 },
 ];
 
@@ -94,12 +99,16 @@ fn tree_node_seeds() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Nodes that are found by the first byte of their ids, whatever those are.
-struct Loose(Vec<Bytes>);
+/// Nodes that are found by the first byte of their ids, whatever those are, and how many were read.
+struct Loose(Vec<Bytes>, AtomicUsize);
+
+/// Nodes that [`tree`] may read: its 600 items lie 25 levels deep at most.
+const READS_MAX: usize = 16_000;
 
 #[async_trait]
 impl ChunkSource for Loose {
     async fn chunk(&self, id: &ChunkId) -> farshore_client::Result<Bytes> {
+        assert!(self.1.fetch_add(1, Ordering::Relaxed) < READS_MAX, "nodes are read and no item comes of it");
         let found = self.0.get(usize::from(id.0[0]) % self.0.len().max(1)).cloned();
         found.ok_or_else(|| farshore_client::Error::Invalid("no nodes at all".into()))
     }
@@ -107,7 +116,7 @@ impl ChunkSource for Loose {
 
 /// A directory and a file made of nodes that whoever has the keys has put together wrongly.
 fn tree(bytes: &[u8]) {
-    let source = Arc::new(Loose(pieces(bytes).into_iter().map(Bytes::copy_from_slice).collect()));
+    let source = Arc::new(Loose(pieces(bytes).into_iter().map(Bytes::copy_from_slice).collect(), 0.into()));
     let (root, mut last) = (ChunkId([0; 32]), Vec::new());
     let mut entries = DirIter::new(source.clone(), root);
     // Nodes may lead to the same nodes again and again, so that there is no end worth waiting for.
@@ -142,6 +151,11 @@ fn tree_seeds() -> Vec<Vec<u8>> {
     let [.., chunks] = nodes.as_slice() else { return Vec::new() };
     vec![
         joined(&nodes),
+        // Half a million ways to one empty leaf.
+        joined((0..=12).map(|at| {
+            let next = encode(&Link { first: Vec::new(), weight: 0, id: ChunkId([at + 1; 32]) });
+            [vec![1, 1, 12 - at], next.repeat(if at < 12 { 3 } else { 0 })].concat()
+        })),
         joined([&link(2, 1, &[107, 107]), chunks, chunks]),
         joined([&link(1, 1, &[8]), &nodes[0]]),
     ]
@@ -327,6 +341,26 @@ fn pattern_seeds() -> Vec<Vec<u8>> {
         &["/", "a"],
     ];
     seeds.into_iter().map(joined).collect()
+}
+
+/// A file in the manner of `.gitignore`, which any user may put into a tree that root backs up.
+fn ignore_file(bytes: &[u8]) {
+    let list = file(bytes);
+    let source = SimSource::new([(b"d/list".into(), list.clone())].into());
+    let rules = Rules { ignore_files: vec![b"list".into()], ..Rules::default() };
+    let inherited = rules.inherit(&source, b"/d", &Default::default()).now_or_never();
+    let Ok(inherited) = inherited.expect("memory does not wait") else { return };
+    for path in [&b"/d/a/b.log"[..], b"/d/\xff"] {
+        rules.leave_out(path, &list.stat, &inherited);
+    }
+}
+
+fn ignore_file_seeds() -> Vec<Vec<u8>> {
+    vec![
+        b"*.log\n!/a/**/b.*\n# c\n".into(),
+        b"[!a-c]?/\n{a,b}\\ \n".into(),
+        [[b'{'; 300], [b'}'; 300]].concat(),
+    ]
 }
 
 /// What stands in arguments and files.

@@ -4,6 +4,14 @@
 //! The same targets serve two runs (docs/testing.md, "Fuzzing"): a bounded one in `cargo test`, and one that is guided by
 //! coverage and goes on for as long as it is let, `tests/libfuzzer.rs`.
 
+pub mod cluster;
+
+pub mod snapshot;
+
+pub mod store;
+
+pub mod command;
+
 pub mod client;
 
 pub mod node;
@@ -11,6 +19,8 @@ pub mod node;
 pub mod wire;
 
 pub mod model;
+
+pub mod runtime;
 
 pub mod sample;
 
@@ -29,6 +39,7 @@ const MEMORY: usize = 4 << 20;
 const MEMORY_PER_BYTE: usize = 512;
 
 /// A decoder, or some that belong together, and what they promise.
+#[derive(Clone, Copy)]
 pub struct Target {
     /// How it is called from a shell.
     pub name: &'static str,
@@ -53,9 +64,31 @@ impl Target {
     }
 }
 
-/// All of them.
-pub fn targets() -> impl Iterator<Item = &'static Target> {
-    [model::TARGETS, wire::TARGETS, node::TARGETS, client::TARGETS].into_iter().flatten()
+/// All of them, by their files.
+pub const TARGETS: &[&[Target]] = &[
+    model::TARGETS,
+    wire::TARGETS,
+    node::TARGETS,
+    client::TARGETS,
+    command::TARGETS,
+    store::TARGETS,
+    snapshot::TARGETS,
+    cluster::TARGETS,
+];
+
+/// The one of this name among these. Chosen while compiling, it is the only one that is linked.
+pub const fn named(mut files: &[&[Target]], name: &str) -> Option<Target> {
+    while let [file, others @ ..] = files {
+        let mut targets = *file;
+        while let [target, rest @ ..] = targets {
+            if target.name.eq_ignore_ascii_case(name) {
+                return Some(*target);
+            }
+            targets = rest;
+        }
+        files = others;
+    }
+    None
 }
 
 /// Decodes and encodes again; `None` if the bytes are refused.

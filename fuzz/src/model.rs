@@ -1,13 +1,12 @@
 //! Formats of `farshore-core`: shards, packs, audit records, and what people type.
 
-use super::sample::fixtures;
+use super::sample::{fixtures, pack_info};
 use super::{Recode, Target, exact, one_of, seeds_for, settles};
 use farshore_core::catalogue::{AuditHead, AuditRecord, PackKind};
-use farshore_core::erasure::Scheme;
-use farshore_core::id::{ChunkId, ClusterId, NodeId, PackId, RepoId, ShardHash, SnapshotId};
+use farshore_core::id::{ChunkId, NodeId, ShardHash, SnapshotId};
 use farshore_core::pack::{PackBuilder, ROW_BYTES, TRAILER_BYTES, read_table};
 use farshore_core::policy::Policy;
-use farshore_core::shard::{PackInfo, SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, blocks_for};
+use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, blocks_for};
 use farshore_core::topology::{Name, Region};
 use farshore_core::units::{self, Bytes};
 use farshore_core::{catalogue, retention};
@@ -43,10 +42,7 @@ fn shard(bytes: &[u8]) {
 }
 
 fn shard_seeds() -> Vec<Vec<u8>> {
-    let scheme = Scheme::new(4, 2, 2).expect("a scheme");
-    let (cluster, repo, pack) = (ClusterId([1; 16]), RepoId([2; 16]), PackId([3; 32]));
-    let info = PackInfo { cluster, repo, pack, pack_len: 1_000, scheme };
-    let header = info.header(1, ShardHash([4; 32])).encode().to_vec();
+    let header = pack_info().header(1, ShardHash([4; 32])).encode().to_vec();
     let sums = [&100_000u64.to_le_bytes()[..], &[7; 64]].concat();
     let range = [100_000u64, 1_000, 70_000].map(u64::to_le_bytes).concat();
     vec![header, sums, range]

@@ -1,5 +1,8 @@
 //! Small damage to real encodings, drawn from a seed: what disks, networks and liars do to bytes.
 
+use super::{joined, pieces};
+use std::collections::BTreeSet;
+
 /// A stream of numbers that is the same for the same seed (splitmix64).
 pub struct Draw(pub u64);
 
@@ -69,4 +72,73 @@ pub fn damaged(seeds: &[Vec<u8>], draw: &mut Draw) -> Vec<u8> {
         }
     }
     bytes
+}
+
+/// Numbers at which arithmetic goes wrong.
+pub const NUMBERS: [u64; 12] = [
+    u64::MAX,
+    0,
+    1,
+    255,
+    256,
+    (1 << 31) - 1,
+    1 << 31,
+    (1 << 32) - 1,
+    1 << 40,
+    (1 << 63) - 1,
+    1 << 63,
+    u64::MAX - 1,
+];
+
+/// The same bytes with one number replaced, or damaged otherwise, and all around it intact. A large number is longer than a
+/// small one in postcard, protobuf and text: written over it, it only makes what follows undecodable. Of [`pieces`] one is
+/// changed, repeated or left out.
+pub fn reshaped(bytes: &[u8], draw: &mut Draw) -> Vec<u8> {
+    let number = *NUMBERS.get(draw.below(2 * NUMBERS.len())).unwrap_or(&u64::MAX);
+    let Some(mut all) = whole_pieces(bytes) else {
+        return renumbered(bytes, draw.below(bytes.len()), number);
+    };
+    let at = draw.below(all.len());
+    match draw.below(8) {
+        0 => drop(all.remove(at)),
+        1 => all.insert(draw.below(all.len() + 1), all[at].clone()),
+        2 | 3 => all[at] = damaged(&all[at..=at], draw),
+        _ => all[at] = renumbered(&all[at], draw.below(all[at].len()), number),
+    }
+    joined(all.iter().filter(|piece| piece.len() <= u16::MAX.into()))
+}
+
+/// Feeds the seeds with this number in every place, one place at a time. A piece that several have is gone through once.
+pub fn sweep(seeds: &[Vec<u8>], number: u64, mut feed: impl FnMut(&[u8])) {
+    let mut seen = BTreeSet::new();
+    for seed in seeds {
+        let Some(all) = whole_pieces(seed) else {
+            (0..seed.len()).for_each(|at| feed(&renumbered(seed, at, number)));
+            continue;
+        };
+        for (which, piece) in all.iter().enumerate().filter(|(_, piece)| seen.insert(piece.to_vec())) {
+            for changed in (0..piece.len()).map(|at| renumbered(piece, at, number)) {
+                feed(&joined(all[..which].iter().chain([&changed]).chain(&all[which + 1..])));
+            }
+        }
+    }
+}
+
+/// `None` unless the bytes are pieces and nothing else.
+fn whole_pieces(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let all = pieces(bytes);
+    (!all.is_empty() && joined(&all) == bytes).then(|| all.into_iter().map(Vec::from).collect())
+}
+
+/// With `number` for the digits or the variable-length number that begin at `at`.
+fn renumbered(bytes: &[u8], at: usize, number: u64) -> Vec<u8> {
+    let (before, rest) = bytes.split_at(at);
+    let (old, new) = match rest.iter().take_while(|byte| byte.is_ascii_digit()).count() {
+        0 => {
+            let last = rest.iter().position(|byte| *byte < 0x80);
+            (last.map_or(0, |last| last + 1), postcard::to_stdvec(&number).expect("a number"))
+        }
+        digits => (digits, number.to_string().into()),
+    };
+    [before, &new, &rest[old..]].concat()
 }

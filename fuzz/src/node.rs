@@ -23,6 +23,7 @@ use farshore_node::raft::types::{
 };
 use farshore_node::rpc::raft::is_append;
 use farshore_node::store::Entry as IndexEntry;
+use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -54,6 +55,10 @@ const MESSAGES: &[Recode] = &[
     message::<Option<LogId>>,
     message::<StoredMembership>,
     message::<(Vote, SnapshotMeta)>,
+    message::<VoteRequest<u64>>,
+    message::<VoteResponse<u64>>,
+    message::<AppendEntriesResponse<u64>>,
+    message::<Vote>,
 ];
 
 const _: () = assert!(COMMAND_VERSION == MESSAGE_VERSION);
@@ -68,7 +73,9 @@ fn message_seeds() -> Vec<Vec<u8>> {
         include_str!("../../node/fixtures/replies-v1.txt"),
         include_str!("../../node/fixtures/frames-v1.txt"),
     ];
-    let samples: Vec<_> = texts.into_iter().flat_map(fixtures).map(|(_, bytes)| bytes).collect();
+    let mut samples: Vec<_> = texts.into_iter().flat_map(fixtures).map(|(_, bytes)| bytes).collect();
+    // Votes and answers with nothing but zeros in them.
+    samples.extend((1..6).map(|zeros| [vec![MESSAGE_VERSION], vec![0; zeros]].concat()));
     seeds_for(MESSAGES, &samples)
 }
 
@@ -131,16 +138,16 @@ fn journal(bytes: &[u8]) {
     assert_eq!(scan(whole, last).expect("it was read before").0, 0, "it goes on from itself");
 }
 
-/// Batches without entries, whose checksum is that of nothing, and one that empties a table.
+/// Batches without entries, and one that empties a table and writes to it.
 fn journal_seeds() -> Vec<Vec<u8>> {
-    let batch = |sequence: u64, entries: &[&[u8]], sum: [u8; 8]| {
+    let batch = |sequence: u64, entries: &[&[u8]]| {
+        let sum = xxhash_rust::xxh3::xxh3_64(&entries.concat()).to_le_bytes();
         let count = (entries.len() as u32).to_le_bytes();
         [&[1], &count[..], &sequence.to_le_bytes(), &entries.concat(), &[3], &sum, b"FJL\x03"].concat()
     };
-    const NOTHING: [u8; 8] = 0x2d06_8005_38d3_94c2u64.to_le_bytes();
-    let empty = [batch(1, &[], NOTHING), batch(2, &[], NOTHING), vec![0; 20]].concat();
+    let empty = [batch(1, &[]), batch(2, &[]), vec![0; 20]].concat();
     let item = [&[2, 0, 0][..], &[0; 8], &[1, 0, 1, 0, 0, 0, 1, 0, 0, 0], b"kv"].concat();
-    vec![empty, batch(3, &[&[4, 0, 0, 0, 0, 0, 0, 0, 0], &item], [0; 8])]
+    vec![empty, batch(3, &[&[4, 0, 0, 0, 0, 0, 0, 0, 0], &item])]
 }
 
 fn live_set(bytes: &[u8]) {

@@ -12,6 +12,7 @@ use farshore_core::id::{
 };
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::policy::Policy;
+use farshore_core::shard::PackInfo;
 use farshore_core::topology::{Change, NodeRecord, NodeState};
 use farshore_node::catalogue::LiveSet;
 
@@ -33,11 +34,19 @@ pub fn fixtures(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     })
 }
 
+/// What the shards of a small pack say of it.
+pub fn pack_info() -> PackInfo {
+    let scheme = Scheme::new(4, 2, 2).expect("a scheme");
+    let (cluster, repo, pack) = (ClusterId([1; 16]), RepoId([2; 16]), PackId([3; 32]));
+    PackInfo { cluster, repo, pack, pack_len: 1_000, scheme }
+}
+
 /// The repository of [`life`].
 const REPO: RepoId = RepoId([1; 16]);
 const SESSION: SessionId = SessionId([2; 16]);
 
-fn node(id: u64) -> NodeRecord {
+/// A node that is up, in one of three regions.
+pub fn node(id: u64) -> NodeRecord {
     NodeRecord {
         id: NodeId(id),
         name: format!("n{id}").parse().expect("a name"),

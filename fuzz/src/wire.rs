@@ -204,10 +204,11 @@ fn ranges_seeds() -> Vec<Vec<u8>> {
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
-/// The certificate of whoever calls, whose signature is good; or only the name in it that says who that is.
+/// The certificate of whoever calls, whose signature is good, also as PEM; or only the name in it that says who that is.
 fn certificate(bytes: &[u8]) {
     let _ = tls::identify(&CertificateDer::from(bytes), CLUSTER);
     let Ok(uri) = std::str::from_utf8(bytes) else { return };
+    let _ = farshore_proto::pki::public_key_of(uri);
     if let Ok(who) = tls::parse_identity(uri, CLUSTER) {
         assert!(uri.eq_ignore_ascii_case(&tls::identity_uri(CLUSTER, &who)), "one holder has one name");
     }
@@ -219,8 +220,8 @@ fn certificate_seeds() -> Vec<Vec<u8>> {
     let client = authority.issue_client(&"laptop".parse().expect("a name"), validity).expect("a certificate");
     let node = format!("farshore://{CLUSTER}/node/00000000000000ff");
     let client_name = format!("farshore://{CLUSTER}/client/laptop");
-    let client = CertificateDer::from_pem_slice(client.cert_pem.as_bytes()).expect("a certificate");
-    vec![client.to_vec(), node.into(), client_name.into()]
+    let der = CertificateDer::from_pem_slice(client.cert_pem.as_bytes()).expect("a certificate");
+    vec![der.to_vec(), client.cert_pem.into(), node.into(), client_name.into()]
 }
 
 fn profile(bytes: &[u8]) {

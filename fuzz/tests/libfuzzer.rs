@@ -1,43 +1,76 @@
-//! Targets under libFuzzer, which takes the arguments; `fuzz/run` calls this. `FARSHORE_FUZZ` names one, or several with commas
-//! between them: then the first byte chooses, and the time goes where there is something new to be found. Their seeds are
-//! first written into the directory that `FARSHORE_FUZZ_SEEDS` names.
+//! One target under libFuzzer, which takes the arguments; `fuzz/run` calls this. `FARSHORE_FUZZ` names the target when this is
+//! compiled: libFuzzer clears and reads every counter of the program for each input, so code of other targets costs time.
+//!
+//! With `FARSHORE_FUZZ_HOME` it is a search: the seeds are written to `corpus/` there, and a panic does not end it, since the
+//! first defect would hide all others. The shortest input for each place of a panic is kept in `findings/`.
 #![no_main]
 #![expect(clippy::disallowed_methods, reason = "a tool that writes files of its own")]
 
-use farshore_fuzz::{Target, targets};
-use std::path::Path;
+use farshore_fuzz::mutate::{Draw, NUMBERS, reshaped, sweep};
+use farshore_fuzz::{TARGETS, Target, cluster, named};
+use libfuzzer_sys::{Corpus, fuzz_mutator, fuzz_target, fuzzer_mutate};
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-static CHOSEN: LazyLock<Vec<&Target>> = LazyLock::new(|| {
-    let names = std::env::var("FARSHORE_FUZZ").unwrap_or_default();
-    let chosen: Option<_> =
-        names.split(',').map(|name| targets().find(|target| target.name == name)).collect();
-    chosen.unwrap_or_else(|| {
-        let names: Vec<_> = targets().map(|target| target.name).collect();
-        eprintln!("FARSHORE_FUZZ names a target: {}", names.join(" "));
-        std::process::exit(2)
-    })
+const NAME: &str = env!("FARSHORE_FUZZ");
+const TARGET: Target = named(TARGETS, NAME).expect("FARSHORE_FUZZ names no target");
+const IS_CLUSTER: bool = named(&[cluster::TARGETS], NAME).is_some();
+
+static HOME: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| std::env::var_os("FARSHORE_FUZZ_HOME").map(Into::into));
+
+thread_local! {
+    /// Place and text of the first panic that the present input has caused.
+    static PANIC: RefCell<Option<(String, String)>> = const { RefCell::new(None) };
+}
+
+fn prepare() {
+    let Some(home) = &*HOME else { return };
+    std::panic::set_hook(Box::new(|panic| {
+        let place = panic.location().map(|at| format!("{}-{}", at.file().replace('/', "-"), at.line()));
+        PANIC.with_borrow_mut(|first| {
+            first.get_or_insert((place.unwrap_or_default(), panic.to_string()));
+        });
+    }));
+    let seeds = (TARGET.seeds)();
+    for (number, seed) in seeds.iter().enumerate() {
+        write(&home.join(format!("corpus/seed-{number}")), seed);
+    }
+    for number in NUMBERS.into_iter().filter(|_| !IS_CLUSTER) {
+        sweep(&seeds, number, |bytes| _ = feed(bytes));
+    }
+}
+
+fn feed(bytes: &[u8]) -> Corpus {
+    // Outside of a search libFuzzer's own hook ends the process.
+    let _ = std::panic::catch_unwind(|| TARGET.feed(bytes));
+    let (Some(home), Some((place, text))) = (&*HOME, PANIC.take()) else { return Corpus::Keep };
+    let file = home.join(format!("findings/panic-{place}"));
+    if !file.metadata().is_ok_and(|known| known.len() <= bytes.len() as u64) {
+        eprintln!("{text}");
+        write(&file, bytes);
+    }
+    Corpus::Reject
+}
+
+fn write(file: &Path, bytes: &[u8]) {
+    if let Err(error) = std::fs::write(file, bytes) {
+        eprintln!("write {}: {error}", file.display());
+        std::process::exit(2);
+    }
+}
+
+fuzz_target!(init: prepare(), |bytes: &[u8]| -> Corpus { feed(bytes) });
+
+fuzz_mutator!(|data: &mut [u8], size: usize, max_size: usize, seed: u32| {
+    let mut draw = Draw(seed.into());
+    let new = match IS_CLUSTER {
+        true => cluster::retold(&data[..size], &mut draw),
+        false if seed.is_multiple_of(2) => return fuzzer_mutate(data, size, max_size),
+        false => reshaped(&data[..size], &mut draw),
+    };
+    let len = new.len().min(max_size);
+    data[..len].copy_from_slice(&new[..len]);
+    len
 });
-
-fn write_seeds() {
-    let Some(dir) = std::env::var_os("FARSHORE_FUZZ_SEEDS") else { return };
-    for (which, target) in (0u8..).zip(CHOSEN.iter()) {
-        for (number, mut seed) in (target.seeds)().into_iter().enumerate() {
-            if CHOSEN.len() > 1 {
-                seed.insert(0, which);
-            }
-            let file = Path::new(&dir).join(format!("{}-{number}", target.name));
-            std::fs::write(&file, seed).unwrap_or_else(|e| panic!("write {}: {e}", file.display()));
-        }
-    }
-}
-
-fn feed(bytes: &[u8]) {
-    match (CHOSEN.as_slice(), bytes) {
-        ([one], _) => one.feed(bytes),
-        (several, [which, bytes @ ..]) => several[usize::from(*which) % several.len()].feed(bytes),
-        (_, []) => {}
-    }
-}
-
-libfuzzer_sys::fuzz_target!(init: write_seeds(), |bytes: &[u8]| feed(bytes));

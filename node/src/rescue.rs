@@ -72,6 +72,11 @@ impl Rescue {
         Ok(Rescue { ground, listening: listen(listener, tls, routes) })
     }
 
+    /// What its services share, for checks from outside.
+    pub fn ground(&self) -> &Arc<Ground> {
+        &self.ground
+    }
+
     /// Ends once the operator has said that the recovery is over. Cancel-safe.
     pub async fn finished(&self) {
         let mut finished = self.ground.finished.subscribe();

@@ -1,10 +1,11 @@
 //! `farshore agent`: backups on a schedule, backups when something changes, and drills, from one file.
 
 mod calendar;
-mod config;
-mod due;
+#[doc(hidden)]
+pub mod config;
+pub mod due;
 mod run;
-mod state;
+pub mod state;
 mod watch;
 
 use crate::access::scope;

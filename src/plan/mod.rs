@@ -2,7 +2,8 @@
 //! id of its formula (`core/src/reliability`), and what it was computed from stands beside it.
 
 mod profile;
-mod site;
+#[doc(hidden)]
+pub mod site;
 
 use crate::args::{Global, SitePlanArgs};
 use crate::exit::{self, Exit};

@@ -1,0 +1,277 @@
+//! What clients and operators do while they are lied to. Any of it may fail.
+
+use super::stage::{CAST, LOG_ENTRIES, OWNER, POLICY, Stage};
+use crate::runtime::{save, tree};
+use farshore_client::check::{self, Subset};
+use farshore_client::list::Filter;
+use farshore_client::progress::Silent;
+use farshore_client::retention::Keep;
+use farshore_client::session::recovery::{Order, Recovery};
+use farshore_client::tag::TagChange;
+use farshore_client::{KdfParams, Lock, LockMode, Region, RepoLock, Result};
+use farshore_core::catalogue::{JobReport, LinkBudget, Quota, Role, Upkeep};
+use farshore_core::id::{NodeId, SessionId};
+use farshore_core::topology::{Change, Name, NodeRecord};
+use farshore_node::raft::reseat::note_damage;
+use farshore_sim::clock::EPOCH_MS;
+use farshore_sim::cluster::{is_shard, packs_of};
+use farshore_sim::tree::{SimTarget, differences};
+use std::time::Duration;
+
+/// Whoever is lied to may try again for minutes, which shows nothing new.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// A few calls that belong together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Act {
+    Create,
+    Backup,
+    Renew,
+    Restore,
+    Check,
+    Retain,
+    Configure,
+    Prune,
+    Jobs,
+    Access,
+    Status,
+    Scrub,
+    Plan,
+    Reshape,
+    Export,
+    Audit,
+    Explain,
+    Budget,
+    Wait,
+    Repair,
+    CatchUp,
+    Relearn,
+    Recover,
+}
+
+impl Act {
+    pub async fn run(self, stage: &mut Stage) {
+        stage.acts += 1;
+        let act = async {
+            match self {
+                Act::Create => stage.create().await,
+                Act::Backup => stage.backup().await,
+                Act::Renew => stage.renew().await,
+                Act::Restore => stage.restore().await,
+                Act::Check => stage.check().await,
+                Act::Retain => stage.retain().await,
+                Act::Configure => stage.configure().await,
+                Act::Prune => stage.repository.prune(false).await.map(drop),
+                Act::Jobs => stage.jobs().await,
+                Act::Access => stage.access().await,
+                Act::Status => stage.status().await,
+                Act::Scrub => stage.scrub().await,
+                Act::Plan => stage.plan().await,
+                Act::Reshape => stage.reshape().await,
+                Act::Export => stage.client.export_catalogue().await.map(drop),
+                Act::Audit => stage.audit().await,
+                Act::Explain => stage.explain().await,
+                Act::Budget => stage.budget().await,
+                Act::Wait => stage.wait().await,
+                Act::Repair => stage.repair().await,
+                Act::CatchUp => stage.catch_up().await,
+                Act::Relearn => stage.relearn().await,
+                Act::Recover => stage.recover().await,
+            }
+        };
+        let _ = tokio::time::timeout(PATIENCE, Box::pin(act)).await;
+    }
+}
+
+fn name() -> Name {
+    "other".parse().expect("a name")
+}
+
+fn regions() -> [Region; 2] {
+    ["a/0", "a/1"].map(|region| region.parse().expect("a region"))
+}
+
+impl Stage {
+    /// The node to which things happen: it neither leads nor is it the client's first.
+    fn last(&self) -> NodeId {
+        self.members[3].id()
+    }
+
+    async fn create(&self) -> Result<()> {
+        let name = format!("r{}", self.acts);
+        self.client.create_repository(&name, POLICY, OWNER, KdfParams::CHEAPEST).await.map(drop)
+    }
+
+    async fn backup(&self) -> Result<()> {
+        save(&self.repository, tree(self.acts)).await
+    }
+
+    async fn renew(&self) -> Result<()> {
+        let mut api = None;
+        drop(self.client.with_catalogue(|inner| api.insert(inner).clone()));
+        let (api, session) = (api.expect("it was handed over"), SessionId([self.acts; 16]));
+        api.open_session(session, self.repository.id(), 0).await?;
+        api.renew_session(session).await
+    }
+
+    async fn restore(&self) -> Result<()> {
+        let target = SimTarget::default();
+        let done = self.repository.restore(&self.snapshot, &Default::default(), &target, &Silent).await?;
+        let wrong = differences(&tree(0), &target.tree());
+        assert!(wrong.is_empty() || done.problems > 0, "a restore has ended well with {wrong:?}");
+        Ok(())
+    }
+
+    async fn check(&self) -> Result<()> {
+        self.repository.check(check::Options { read: Subset::All }, &Silent).await?;
+        self.repository.stored().await?;
+        self.repository.stored_for(std::slice::from_ref(&self.snapshot)).await.map(drop)
+    }
+
+    async fn retain(&self) -> Result<()> {
+        let (repository, id) = (&self.repository, self.snapshot.id);
+        let policy = "last=9 weekly=2 within=1y within-monthly=3m".parse().expect("a policy");
+        let keep = Keep { policy, ..Keep::default() };
+        repository.plan_forget(&keep, &Filter::default()).await?;
+        repository.store_policy(Some(&keep)).await?;
+        repository.forget(&[id], true).await?;
+        repository.undelete(&[id]).await?;
+        let lock = Lock { mode: LockMode::Governance, until_ms: EPOCH_MS + 60_000 };
+        repository.lock_snapshot(id, lock, true).await
+    }
+
+    async fn configure(&self) -> Result<()> {
+        let (repository, operator) = (&self.repository, self.client.operator()?);
+        repository.set_policy(POLICY).await?;
+        repository.tag(&repository.latest().await?, &TagChange::Set(vec![self.acts.to_string()])).await?;
+        repository.lock(Some(RepoLock { mode: LockMode::Governance, for_ms: 1 }), true).await?;
+        operator.set_quota(repository.id(), Quota { bytes: Some(1 << 30), ..Quota::default() }).await?;
+        operator.repositories().await.map(drop)
+    }
+
+    async fn jobs(&self) -> Result<()> {
+        let (operator, repo, run) = (self.client.operator()?, self.repository.id(), [self.acts; 16]);
+        for report in [
+            JobReport::Begin { run, for_ms: 1_000, promised_ms: Some(1) },
+            JobReport::Saved { run, snapshot: self.snapshot.id },
+            JobReport::Drilled { passed: true, took_ms: 1 },
+        ] {
+            operator.report_job(repo, &name(), report).await?;
+        }
+        operator.jobs(Some(repo)).await.map(drop)
+    }
+
+    async fn access(&self) -> Result<()> {
+        let (operator, repo) = (self.client.operator()?, Some(self.repository.id()));
+        operator.grant(&name(), Role::Backup, repo).await?;
+        operator.clients().await?;
+        operator.revoke(&name(), repo).await.map(drop)
+    }
+
+    async fn status(&self) -> Result<()> {
+        crate::command::show(self.client.status().await?);
+        Ok(())
+    }
+
+    async fn scrub(&self) -> Result<()> {
+        self.client.scrub().await?;
+        self.client.scrub_standing(&[self.last()]).await.map(drop)
+    }
+
+    async fn plan(&self) -> Result<()> {
+        let (operator, [from, to]) = (self.client.operator()?, regions());
+        let like = self.client.topology().await?.nodes.pop();
+        let added = like.map(|like| NodeRecord { id: NodeId(1), name: name(), ..like });
+        operator.plan(&[Change::Drain(self.last())], true, added.as_slice()).await?;
+        operator.plan_migration(&from, &to).await.map(drop)
+    }
+
+    async fn reshape(&self) -> Result<()> {
+        let (operator, [to, from]) = (self.client.operator()?, regions());
+        let mut epoch = self.client.status().await?.epoch;
+        epoch = operator.stage(epoch, &[Change::Drain(self.last())]).await.unwrap_or(epoch);
+        epoch = operator.apply(epoch, None, false, true).await.unwrap_or(epoch);
+        epoch =
+            operator.apply(epoch, Some(&[Change::Keep(self.last())]), false, false).await.unwrap_or(epoch);
+        epoch = operator.migrate(epoch, &from, &to, false).await.unwrap_or(epoch);
+        operator.cancel_migration(epoch, &from).await.map(drop)
+    }
+
+    async fn audit(&self) -> Result<()> {
+        let operator = self.client.operator()?;
+        let _ = operator.check_audit(None, drop).await?;
+        operator.verifications().await?;
+        operator.check_verification(1, true, |_, _| ()).await.map(drop)
+    }
+
+    async fn explain(&self) -> Result<()> {
+        let operator = self.client.operator()?;
+        operator.what_if(&[self.last()], |_, _| ()).await?;
+        operator.explain_node(self.last()).await?;
+        let pack = self.members[0].node().and_then(|node| packs_of(&node.view().ok()?).ok()?.pop());
+        operator
+            .explain_stripe(&pack.map(|pack| pack.stripe.id.short()).unwrap_or_default(), true)
+            .await
+            .map(drop)
+    }
+
+    async fn budget(&self) -> Result<()> {
+        let ([from, to], much) = (regions(), Some(1 << 30));
+        let link = LinkBudget { from, to: to.clone(), bytes_s: much, bytes_day: much, micros_gib: 20_000 };
+        let upkeep = Upkeep { links: vec![link], spend_micros_day: much, ..Upkeep::default() };
+        self.client.operator()?.set_upkeep(upkeep).await?;
+        self.client.near(&to).await.map(drop)
+    }
+
+    async fn wait(&self) -> Result<()> {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        self.status().await?;
+        self.explain().await
+    }
+
+    async fn repair(&self) -> Result<()> {
+        self.budget().await?;
+        let disk = &self.members[3].machine.disk;
+        for shard in disk.names("shards/").iter().filter(|name| is_shard(name)) {
+            disk.rot(|name| name == shard);
+        }
+        self.client.scrub().await?;
+        self.wait().await?;
+        self.wait().await
+    }
+
+    async fn catch_up(&mut self) -> Result<()> {
+        self.members[3].kill();
+        for ms in 0..LOG_ENTRIES {
+            let _ = self.repository.set_trash(Some(EPOCH_MS / 1_000 + ms)).await;
+        }
+        self.members[3].start();
+        self.wait().await
+    }
+
+    async fn relearn(&mut self) -> Result<()> {
+        self.members[3].kill();
+        note_damage(&self.members[3].machine.disk, "on purpose").await.expect("the disk is well");
+        self.members[3].start();
+        self.wait().await
+    }
+
+    /// Every replica is lost. There is no cluster afterwards.
+    async fn recover(&mut self) -> Result<()> {
+        self.client.export_catalogue().await?;
+        // Packs that the export does not know.
+        self.backup().await?;
+        for member in &mut self.members {
+            member.kill();
+            member.machine.lose_all_but_shards().await;
+            member.rescue();
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let recovery = Recovery::new(self.client.host(), &CAST.profile)?;
+        let found: Vec<_> =
+            recovery.standing().await.into_iter().filter_map(|(_, found)| found.ok()).collect();
+        let Some(first) = found.first() else { return Ok(()) };
+        recovery.rebuild(first, &found, Order { confirm: true, accept_less: true }, |_| ()).await?;
+        recovery.finish(first).await
+    }
+}

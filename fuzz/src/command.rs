@@ -1,0 +1,96 @@
+//! What the `farshore` command reads itself: the agent's files, sites to plan for, values of flags, the status of a cluster.
+
+use super::sample::node;
+use super::{Target, joined, pieces};
+use farshore::readers::{AgentConfig, Due, Memory, Plan, Site, link_of, parse_node, parse_time, report};
+use farshore_client::api::ClusterStatus;
+use farshore_client::session::grpc::status_of;
+use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_core::units::parse_duration;
+use farshore_proto::wire;
+use farshore_sim::clock::EPOCH_MS;
+use prost::Message;
+
+/// Targets of this file.
+pub const TARGETS: &[Target] = &[
+    Target { name: "schedule", run: schedule, seeds: schedule_seeds, memory: 0 },
+    Target { name: "settings", run: settings, seeds: setting_seeds, memory: 0 },
+    Target { name: "health", run: health, seeds: health_seeds, memory: 0 },
+];
+
+/// A schedule, its jitter, and what the agent has remembered.
+fn schedule(bytes: &[u8]) {
+    let texts: Vec<_> = pieces(bytes).into_iter().map(String::from_utf8_lossy).collect();
+    let [calendar, jitter, memory] = texts.as_slice() else { return };
+    let (Ok(calendar), Ok(jitter)) = (calendar.parse(), parse_duration(jitter)) else { return };
+    let Memory { mut served_ms, running, .. } = serde_json::from_str(memory).unwrap_or_default();
+    let plan = Plan { calendar, jitter_ms: jitter.as_millis() as u64, run_missed: running, seed: [0; 32] };
+    // Clocks are put forward just now.
+    if let Due::At(at) = plan.next(&mut served_ms, EPOCH_MS, &|ms| if ms < EPOCH_MS { 60 } else { 120 }) {
+        assert!(at > EPOCH_MS, "what is waited for lies ahead");
+    }
+}
+
+fn schedule_seeds() -> Vec<Vec<u8>> {
+    let memory = r#"{"served_ms": 1796000000000, "running": false}"#;
+    let calendars = ["daily", "Mon..Fri 02:30", "2026..2030-*-01,15 4:0/15", "*/20 2 1-5 dec sat,sun"];
+    calendars.map(|calendar| joined([calendar, "250ms", memory])).into()
+}
+
+fn settings(bytes: &[u8]) {
+    let [which, text @ ..] = bytes else { return };
+    let Ok(text) = std::str::from_utf8(text) else { return };
+    match which % 3 {
+        0 => drop(AgentConfig::parse(text)),
+        1 => drop(Site::parse(text).map(|site| site.nodes())),
+        _ => drop((parse_time(text), parse_node(text), link_of(text))),
+    }
+}
+
+fn setting_seeds() -> Vec<Vec<u8>> {
+    let seeds = [
+        "\0state = '/s'\n[[job]]\nname = 'a'\npaths = ['/a']\nschedule = 'daily'\nflags = ['--tag', 'x']\nwatch = { quiet = '1s' }",
+        "\x01[data]\nsize = '1T'\nchanged = 0.1\n[backup]\nevery = '6h'\n[[region]]\nname = 'a/b'\nnodes = 2",
+        "\x0220.11.2026 15:59:58",
+        "\x02a1=aws/eu=a1.example:7400",
+        "\x02a/b,c/d,rate=1M,day=1G,price=0.02",
+    ];
+    seeds.map(Vec::from).into()
+}
+
+/// What a node says of the cluster, of repair, and of each node. In pieces, so that a number may grow inside each.
+fn health(bytes: &[u8]) {
+    let all = pieces(bytes);
+    let [reply, repair, nodes @ ..] = all.as_slice() else { return };
+    let Ok(mut reply) = wire::StatusReply::decode(*reply) else { return };
+    reply.repair = Message::decode(*repair).ok();
+    reply.nodes.extend(nodes.iter().filter_map(|node| wire::NodeStatus::decode(*node).ok()));
+    status_of(reply).into_iter().for_each(show);
+}
+
+fn health_seeds() -> Vec<Vec<u8>> {
+    let reply = wire::StatusReply { cluster: vec![7; 16].into(), leader: 1, ..Default::default() };
+    let node = |(id, state)| {
+        let node = Some(NodeRecord { state, ..node(id) }.into());
+        with_numbers(&wire::NodeStatus { node, ..Default::default() })
+    };
+    let head = [with_numbers(&reply), with_numbers(&wire::RepairStatus::default())];
+    let seed = |state| joined(head.clone().into_iter().chain([(1, NodeState::Up), (4, state)].map(node)));
+    NodeState::ALL.map(seed).into()
+}
+
+/// The message with a 1 in each of its numbers: a 0 is not written, and so cannot be changed.
+fn with_numbers<M: Message + Default>(message: &M) -> Vec<u8> {
+    let field = |number| {
+        let mut field = Vec::new();
+        prost::encoding::uint64::encode(number, &1, &mut field);
+        M::decode(field.as_slice()).unwrap_or_default().encode_to_vec()
+    };
+    message.encode_to_vec().into_iter().chain((1..64).flat_map(field)).collect()
+}
+
+/// Makes of a status what `cluster status` and the pages of a node do.
+pub fn show(status: ClusterStatus) {
+    let report = report(status);
+    drop((report.text(), report.json(), report.node_table()));
+}

@@ -1,0 +1,219 @@
+//! A snapshot that no backup would make, and every reader of snapshots. Whoever has stolen a put-only key can store one, with
+//! good seals and any contents.
+//!
+//! An input is [`pieces`]: the description, then tree nodes. Since nobody can guess an id,
+//! [`stand_in`] takes the place of each.
+
+use super::runtime::{Machine, block_on, file, save_after, tree};
+use super::sample::Counting;
+use super::{Target, joined, pieces};
+use farshore_client::backup::Parent;
+use farshore_client::dump::Archive;
+use farshore_client::files::nowhere::Nowhere;
+use farshore_client::files::{FileKind, Meta};
+use farshore_client::format::nodes::{Link, encode};
+use farshore_client::format::{Content, ContentChunk, Entry, Node};
+use farshore_client::progress::Silent;
+use farshore_client::retention::Keep;
+use farshore_client::stats::Mode;
+use farshore_client::testing::Planter;
+use farshore_client::{
+    Client, KdfParams, Repository, Result, Snapshot, SnapshotInfo, diff, find, restore, view,
+};
+use farshore_core::catalogue::{PackKind, SnapshotKind};
+use farshore_core::id::ChunkId;
+use farshore_sim::tree::SimTarget;
+use std::sync::Arc;
+
+/// Targets of this file. A backup has its open packs in memory.
+pub const TARGETS: &[Target] = &[Target { name: "snapshot", run, seeds, memory: 256 << 20 }];
+
+/// Directories may hold the same directory many times, so that a few nodes are a tree without a visible end: that is no damage.
+const STAND_INS_MAX: usize = 16;
+
+/// Stands for the one chunk of data if `n` is 0, otherwise for the `n`th node. The last node is the root.
+fn stand_in(n: u8) -> ChunkId {
+    let mut id = [0xee; 32];
+    id[31] = n;
+    ChunkId(id)
+}
+
+fn run(bytes: &[u8]) {
+    let all = pieces(bytes);
+    let [info, nodes @ ..] = all.as_slice() else { return };
+    let Ok(info) = postcard::from_bytes::<SnapshotInfo>(info) else { return };
+    block_on(async {
+        let mut planter = Planter::new(1 << 16).await;
+        let empty = planter.dir(Vec::new()).await;
+        let root = plant(&mut planter, nodes).await;
+        let id = planter.snapshot(1, "", root).await;
+        let Ok(sealed) = SnapshotInfo { root, ..info }.seal(&planter.keys, &id, &Counting) else { return };
+        planter.cluster.state().snapshots.values_mut().for_each(|record| record.sealed.clone_from(&sealed));
+        let client = Client::from_parts(Machine::alone().host, planter.cluster.clone(), planter.cluster);
+        let repository = client.open_repository("r", "secret").await.expect("it was made just now");
+        let Ok(snapshot) = repository.latest().await else { return };
+        look(&repository, &snapshot, empty).await;
+        dump(&repository, &snapshot).await;
+        let _ = browse(&repository.view(view::Options::default())).await;
+        compare(&repository, &snapshot).await;
+        judge(&repository, &snapshot).await;
+        let next = save_after(&repository, tree(0), Parent::Snapshot(snapshot.id)).await;
+        next.expect("no parent keeps a backup from being made");
+    });
+}
+
+/// Stores the nodes with true ids in them, and gives that of the last.
+async fn plant(planter: &mut Planter, nodes: &[&[u8]]) -> ChunkId {
+    let (mut ids, mut left) = (vec![planter.chunk(PackKind::Data, b"contents").await], STAND_INS_MAX);
+    for node in nodes.iter().take(STAND_INS_MAX) {
+        let mut node = node.to_vec();
+        for at in 0..node.len().saturating_sub(31) {
+            let (n, place) = (node[at + 31], &mut node[at..at + 32]);
+            if let Some(id) = ids.get(usize::from(n)).filter(|_| left > 0 && *place == stand_in(n).0) {
+                place.copy_from_slice(&id.0);
+                left -= 1;
+            }
+        }
+        ids.push(planter.chunk(PackKind::Tree, &node).await);
+    }
+    ids[ids.len() - 1]
+}
+
+/// What reads the tree and no contents.
+async fn look(repository: &Repository, snapshot: &Snapshot, empty: ChunkId) {
+    let _ = repository.ls(snapshot, b"/d", true, &mut drop).await;
+    let wanted = find::Wanted { select: Default::default(), since_ms: Some(0), until_ms: None };
+    let _ = repository.finder(wanted).look(snapshot, &mut drop).await;
+    let before = Snapshot { info: SnapshotInfo { root: empty, ..snapshot.info.clone() }, ..snapshot.clone() };
+    let side = |snapshot| diff::Side { snapshot, path: None };
+    let _ = repository.diff((side(&before), side(snapshot)), true, &mut drop).await;
+    let all = std::slice::from_ref(snapshot);
+    for mode in [Mode::RestoreSize, Mode::FilesByContents, Mode::BlobsPerFile] {
+        let _ = repository.stats(all, mode).await;
+    }
+    let _ = repository.stored_for(all).await;
+    let policy = "hourly=1 weekly=1 yearly=1 within=1y1m within-daily=1d".parse().expect("a policy");
+    let _ = repository.plan_forget(&Keep { policy, ..Keep::default() }, &Default::default()).await;
+}
+
+async fn dump(repository: &Repository, snapshot: &Snapshot) {
+    for archive in [Archive::Tar, Archive::Zip] {
+        let Ok(dump) = repository.dump(snapshot, None, b"/").await else { continue };
+        let _ = dump.run(archive, &mut tokio::io::sink(), &Silent).await;
+    }
+}
+
+/// What compares it with files that are there.
+async fn compare(repository: &Repository, snapshot: &Snapshot) {
+    let (standing, options) = (SimTarget::with(tree(0)), restore::Options::default());
+    let dry = restore::Options { dry_run: true, delete: true, ..options.clone() };
+    let _ = repository.restore(snapshot, &dry, &standing, &Silent).await;
+    let _ = repository.verify(snapshot, &options, &standing, &Silent).await;
+    let _ = repository.compare(snapshot, &options, &standing, &Silent).await;
+}
+
+/// Restore, check and copy agree on what is broken.
+async fn judge(repository: &Repository, snapshot: &Snapshot) {
+    let checked = repository.check(Default::default(), &Silent).await.expect("damage is in the report");
+    let is_whole = restores(repository, snapshot, b"/").await;
+    assert!(!is_whole || checked.broken.is_empty(), "what is broken was restored");
+    let other =
+        repository.client().create_repository("other", repository.policy(), "secret", KdfParams::CHEAPEST);
+    let other = other.await.expect("the name is free");
+    let copied = Box::pin(other.copy(repository, snapshot, Arc::new(Silent))).await;
+    let is_all = snapshot.info.paths == [b"/d"] && snapshot.info.unreadable.is_empty();
+    if is_all && copied.is_ok_and(|copy| copy.info.stats.unreadable == 0) {
+        let mut entries = Vec::new();
+        repository.ls(snapshot, b"/d", true, &mut |entry| entries.push(entry)).await.expect("it was copied");
+        // As in any backup, a further name of a file is not read: it has the contents of the first.
+        for file in
+            entries.iter().filter(|entry| matches!(entry.node, Node::File { .. }) && entry.meta.nlink < 2)
+        {
+            assert!(
+                restores(repository, snapshot, &file.path).await,
+                "a broken file was copied as a whole one"
+            );
+        }
+    }
+}
+
+async fn restores(repository: &Repository, snapshot: &Snapshot, path: &[u8]) -> bool {
+    let options = restore::Options { root: Some(path.into()), ..Default::default() };
+    repository.restore(snapshot, &options, &Nowhere, &Silent).await.is_ok_and(|done| done.problems == 0)
+}
+
+/// What `mount` is asked by somebody who looks at everything.
+async fn browse(view: &view::View) -> Result<()> {
+    let mut dirs = vec![view::ROOT];
+    while let Some(dir) = dirs.pop() {
+        let mut listing = view.open_dir(dir).await?;
+        while let Some(view::Listed { name, attr }) = view.peek(&mut listing).await? {
+            view.take(&mut listing, true);
+            view.lookup(dir, &name).await?;
+            match attr.kind {
+                FileKind::Dir => dirs.push(attr.ino),
+                FileKind::File { size } => {
+                    for offset in [0, size / 2, size.saturating_sub(1)] {
+                        let Ok(parts) = view.read(attr.ino, offset, 10, true).await else { continue };
+                        assert_eq!(
+                            parts.concat().len() as u64,
+                            10.min(size - offset),
+                            "only the end is short"
+                        );
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// One snapshot with every kind of entry and node.
+fn seeds() -> Vec<Vec<u8>> {
+    let plain = file(b"").stat.meta;
+    let list = (b"system.posix_acl_access".into(), vec![2, 0, 0, 0, 2, 0, 6, 0, 1, 0, 0, 0]);
+    let linked = Meta { nlink: 2, ino: 1, atime: Some(plain.mtime), xattrs: vec![list], ..plain.clone() };
+    let entry = |name: &str, node, meta: &Meta| {
+        encode(&Entry { name: name.into(), node, meta: meta.clone(), inconsistent: false })
+    };
+    let link = |first: &str, weight, to| encode(&Link { first: first.into(), weight, id: stand_in(to) });
+    let node = |form: u8, level: u8, items: &[Vec<u8>]| [&[1, form, level], &items.concat()[..]].concat();
+    let chunk = ContentChunk { id: stand_in(0), len: 8 };
+    let long = Node::File { size: 16, content: Content::List { root: stand_in(2) } };
+    let files = [
+        entry("a", Node::File { size: 8, content: Content::Inline(vec![chunk]) }, &plain),
+        entry("b", long.clone(), &linked),
+        entry("c", long, &linked),
+    ];
+    let others = [
+        entry("l", Node::Symlink { target: b"a".into() }, &plain),
+        entry("n", Node::CharDev { rdev: 1 }, &plain),
+    ];
+    let nodes = [
+        node(2, 0, &[encode(&chunk)]),
+        node(2, 1, &[link("", 8, 1), link("", 8, 1)]),
+        node(1, 0, &files),
+        node(1, 0, &others),
+        node(1, 1, &[link("a", 3, 3), link("l", 2, 4)]),
+        node(1, 0, &[entry("d", Node::Dir { root: stand_in(5) }, &plain)]),
+    ];
+    let info = encode(&SnapshotInfo {
+        time_ms: 9_000,
+        utc_offset_min: Some(60),
+        host: "h".into(),
+        user: "u".into(),
+        paths: vec![b"/d".into()],
+        tags: vec!["t".into()],
+        root: stand_in(6),
+        kind: SnapshotKind::Full,
+        parent: None,
+        base: None,
+        program: String::new(),
+        scan_start_ms: 9_000,
+        scan_end_ms: 9_001,
+        stats: Default::default(),
+        unreadable: Vec::new(),
+    });
+    vec![joined([&info].into_iter().chain(&nodes))]
+}
