@@ -141,11 +141,13 @@ fn tree(bytes: &[u8]) {
 
 fn tree_seeds() -> Vec<Vec<u8>> {
     let nodes = tree_node_seeds();
+    let Ok((_, Nodes::Leaf(entries))) = decode::<Entry>(&nodes[0], Form::Dir, None) else {
+        return Vec::new();
+    };
     let link = |form: u8, level: u8, weights: &[u64]| {
-        let links = weights
-            .iter()
-            .zip(1u8..)
-            .map(|(weight, to)| encode(&Link { first: vec![to], weight: *weight, id: ChunkId([to; 32]) }));
+        let links = weights.iter().zip(1u8..).map(|(weight, to)| {
+            encode(&Link { first: entries[0].name.clone(), weight: *weight, id: ChunkId([to; 32]) })
+        });
         [&[1, form, level], links.collect::<Vec<_>>().concat().as_slice()].concat()
     };
     let [.., chunks] = nodes.as_slice() else { return Vec::new() };

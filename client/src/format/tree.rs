@@ -140,10 +140,16 @@ impl DirIter {
                 self.last.clone_from(&entry.name);
                 return Ok(Some(entry));
             }
+            let link = self.links.iter().rev().find_map(|(_, links)| links.as_slice().first()).cloned();
             let Some((id, level)) = next_node(&mut self.root, &mut self.links) else { return Ok(None) };
-            match read_node(&*self.source, &id, level).await? {
-                (_, Nodes::Leaf(entries)) => self.leaf = entries.into_iter(),
-                (level, Nodes::Links(links)) => self.links.push((level, links.into_iter())),
+            let (level, node) = read_node(&*self.source, &id, level).await?;
+            // A lookup goes by the names in links: it would miss what is listed here.
+            if link.is_some_and(|link| Some(&link.first) != first_name(&node)) {
+                return Err(Error::corrupt("directory", "a part of it does not begin as its link says"));
+            }
+            match node {
+                Nodes::Leaf(entries) => self.leaf = entries.into_iter(),
+                Nodes::Links(links) => self.links.push((level, links.into_iter())),
             }
         }
     }
@@ -172,6 +178,13 @@ pub async fn lookup(source: &dyn ChunkSource, root: ChunkId, name: &[u8]) -> Res
 async fn read_node(source: &dyn ChunkSource, id: &ChunkId, level: Option<u8>) -> Result<(u8, Nodes<Entry>)> {
     let bytes = source.chunk(id).await?;
     decode(&bytes, Form::Dir, level)
+}
+
+fn first_name(node: &Nodes<Entry>) -> Option<&Vec<u8>> {
+    match node {
+        Nodes::Leaf(entries) => entries.first().map(|entry| &entry.name),
+        Nodes::Links(links) => links.first().map(|link| &link.first),
+    }
 }
 
 fn unsound() -> Error {

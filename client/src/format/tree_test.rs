@@ -202,3 +202,15 @@ fn countless_ways_to_an_empty_leaf_are_damage() {
         assert!(matches!(first, Err(Error::Corrupt { .. })), "{first:?}");
     }
 }
+
+/// Regression: `check` was content with files that no lookup finds, and `copy` left them out without a word.
+#[test]
+fn a_link_with_a_wrong_name_is_damage() {
+    let (top, leaf) = (ChunkId([1; 32]), ChunkId([0; 32]));
+    for (first, is_sound) in [(b"a", true), (b"b", false)] {
+        let links = [vec![1, 1, 1], encode(&Link { first: first.into(), weight: 1, id: leaf })].concat();
+        let entries = [vec![1, 1, 0], encode(&entry(b"a".into(), 1))].concat();
+        let source = Arc::new(Memory([(top, links.into()), (leaf, entries.into())].into()));
+        assert_eq!(block(DirIter::new(source, top).next()).is_ok(), is_sound);
+    }
+}
