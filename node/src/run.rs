@@ -32,6 +32,7 @@ use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::peers::Peers;
 use farshore_proto::shard_client::GrpcShards;
 use farshore_proto::tls::{Credentials, Tls, TlsError};
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -136,14 +137,27 @@ impl Node {
         credentials: Credentials,
         wrap: SumSeam<'_>,
     ) -> Result<Self, StartError> {
-        match Self::start_once(host.clone(), config.clone(), credentials.clone(), wrap).await {
-            Err(damaged) if damaged.is_damage() => {
-                let noted = reseat::note_damage(host.disk.as_ref(), &damaged.to_string()).await;
-                noted.map_err(RestoreError::Io)?;
-                Self::start_once(host, config, credentials, wrap).await
+        Self::start_boxed(host, config, credentials, wrap).await
+    }
+
+    /// The body of an `async fn` is compiled in each crate that awaits it. Boxing it here compiles the
+    /// node and its Raft once, and not again in the command, the simulator and every test program.
+    fn start_boxed(
+        host: Host,
+        config: Config,
+        credentials: Credentials,
+        wrap: SumSeam<'_>,
+    ) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async move {
+            match Self::start_once(host.clone(), config.clone(), credentials.clone(), wrap).await {
+                Err(damaged) if damaged.is_damage() => {
+                    let noted = reseat::note_damage(host.disk.as_ref(), &damaged.to_string()).await;
+                    noted.map_err(RestoreError::Io)?;
+                    Self::start_once(host, config, credentials, wrap).await
+                }
+                started => started,
             }
-            started => started,
-        }
+        })
     }
 
     async fn start_once(

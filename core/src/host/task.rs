@@ -1,6 +1,7 @@
 //! Spawning. Every task belongs to the scope of the task that spawned it, so that a simulated crash can end a whole
 //! node at once, or pause it; in production there is no scope and this is `tokio::spawn`.
 
+use futures_util::future::BoxFuture;
 use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
@@ -66,6 +67,10 @@ impl Scope {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        self.spawn_boxed(seed, Box::pin(future))
+    }
+
+    fn spawn_boxed<T: Send + 'static>(&self, seed: u64, future: BoxFuture<'static, T>) -> JoinHandle<T> {
         let mut tasks = self.tasks();
         #[expect(clippy::disallowed_methods, reason = "this is the one home of spawning")]
         let handle = tokio::spawn(Pausable {
@@ -154,6 +159,12 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    spawn_boxed(Box::pin(future))
+}
+
+/// Takes a boxed future so that Tokio's task machinery is compiled once for each output type, and not
+/// several times for each call site.
+fn spawn_boxed<T: Send + 'static>(future: BoxFuture<'static, T>) -> JoinHandle<T> {
     let Ok(scope) = SCOPE.try_with(Scope::clone) else {
         assert!(!STRICT.with(Cell::get), "a task was spawned outside any scope");
         #[expect(clippy::disallowed_methods, reason = "this is the one home of spawning")]
@@ -164,7 +175,7 @@ where
         cell.set(splitmix(seed, GAMMA_NEXT));
         splitmix(seed, GAMMA_CHILD)
     });
-    scope.spawn(seed, future)
+    scope.spawn_boxed(seed, future)
 }
 
 /// A task that ends when its handle is dropped, for work that must not outlive its owner.

@@ -104,6 +104,8 @@ impl RealDisk {
 }
 
 async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    // Boxed, so that Tokio's task machinery is not compiled again for each call site.
+    let job: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(job);
     tokio::task::spawn_blocking(job).await.unwrap_or_else(|e| Err(io::Error::other(e)))
 }
 
