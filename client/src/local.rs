@@ -29,31 +29,23 @@ pub fn user_name() -> String {
 /// Minutes that local time was ahead of UTC at this moment, by the system's own rules; `None` if it does not know. Retention
 /// counts the days of the place where a snapshot was made.
 pub fn utc_offset_min(unix_ms: u64) -> Option<i16> {
-    #[cfg(target_env = "gnu")]
-    {
-        let seconds = libc::time_t::try_from(unix_ms / 1_000).ok()?;
-        let mut local = std::mem::MaybeUninit::<libc::tm>::zeroed();
-        #[expect(unsafe_code, reason = "the standard library knows no time zones")]
-        // SAFETY: all pointers are to values of this frame, zeros are a `tm`, and the result is read only if the second call has
-        // filled it in.
-        let offset_s = unsafe {
-            // Looks which zone holds by now: the other call does so once in a process, and agents travel.
-            libc::mktime(local.as_mut_ptr());
-            if libc::localtime_r(&raw const seconds, local.as_mut_ptr()).is_null() {
-                return None;
-            }
-            local.assume_init().tm_gmtoff
-        };
-        i16::try_from(offset_s / 60).ok()
-    }
-    #[cfg(not(target_env = "gnu"))]
-    {
-        let _ = unix_ms;
-        None
-    }
+    let seconds = (unix_ms / 1_000).try_into().ok()?;
+    let mut local = std::mem::MaybeUninit::<libc::tm>::zeroed();
+    #[expect(unsafe_code, reason = "the standard library knows no time zones")]
+    // SAFETY: all pointers are to values of this frame, zeros are a `tm`, and the result is read only if the second call has
+    // filled it in.
+    let offset_s = unsafe {
+        // Looks which zone holds by now: the other call does so once in a process, and agents travel.
+        libc::mktime(local.as_mut_ptr());
+        if libc::localtime_r(&raw const seconds, local.as_mut_ptr()).is_null() {
+            return None;
+        }
+        local.assume_init().tm_gmtoff
+    };
+    i16::try_from(offset_s / 60).ok()
 }
 
-#[cfg(all(test, target_env = "gnu"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
