@@ -1,11 +1,12 @@
 //! An agent at work: a job on a schedule with hooks, a job that follows changes, drills, two agents that want the same job, and a promise
 //! that is broken.
 
-use crate::harness::{Dev, alerts, farshore, wait_for};
+use crate::harness::{Dev, alerts, farshore, send_signal, wait_for};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 fn agent(dev: &Dev, config: &Path) -> Child {
@@ -16,7 +17,7 @@ fn agent(dev: &Dev, config: &Path) -> Child {
 }
 
 fn stop(mut agent: Child) {
-    Command::new("kill").arg(agent.id().to_string()).status().unwrap();
+    send_signal(agent.id(), Signal::TERM).unwrap();
     assert!(agent.wait().unwrap().success());
 }
 
@@ -38,7 +39,7 @@ fn jobs_run_when_it_is_time_or_something_changes() {
     }
     fs::write(path("docs/a"), "one").unwrap();
     let dev = Dev::start(&path("dev"));
-    dev.ok(&["init"]);
+    dev.init();
 
     // Both are due at once: the watched one because nobody knows what has changed before, the other because its time has passed.
     let config = path("agent.toml");
@@ -116,7 +117,7 @@ fn two_machines_take_turns_and_a_stop_thaws_what_was_frozen() {
     let here = work.path().display().to_string();
     fs::create_dir_all(work.path().join("data")).unwrap();
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let config = |name: &str, before: &str| {
         let state = work.path().join(name);
         fs::create_dir_all(&state).unwrap();

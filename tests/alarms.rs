@@ -1,7 +1,8 @@
 //! Health codes provoked on a real cluster: each shows in the metrics, the alert in deploy/monitoring is for it, and what the alert
 //! says to do about it ends it.
 
-use crate::harness::{Dev, alerts, wait_for};
+use crate::harness::{Dev, alerts, bad_machine, wait_for};
+use rustix::process::Signal;
 use std::fs;
 use std::io::Read as _;
 use std::path::Path;
@@ -10,7 +11,7 @@ use std::process::Command;
 /// A cluster that holds one small backup, and nothing is wrong with it.
 fn well(work: &Path) -> Dev {
     let dev = Dev::start(&work.join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     fs::create_dir(work.join("tree")).unwrap();
     (0..3).for_each(|_| back_up_news(&dev, work));
     alerts::end(&dev);
@@ -78,15 +79,6 @@ fn what_is_wrong_raises_its_alarm_and_what_the_alarm_says_ends_it() {
     dev.stop();
 }
 
-/// The bad machine, ready to be preloaded.
-fn bad_machine(work: &Path) -> String {
-    let library = work.join("bad_machine.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/bad_machine.c");
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
-    assert!(built.unwrap().success());
-    library.to_str().unwrap().into()
-}
-
 #[test]
 fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
     let work = tempfile::tempdir().unwrap();
@@ -147,9 +139,9 @@ fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
     let name = status["nodes"].as_array().unwrap().iter().find(|node| node["voter"] == false).unwrap();
     let name = name["name"].as_str().unwrap();
     for _ in 0..3 {
-        dev.signal(name, "STOP");
+        dev.signal(name, Signal::STOP);
         alerts::fire(&dev, &["NODE_DOWN"]);
-        dev.signal(name, "CONT");
+        dev.signal(name, Signal::CONT);
         wait_for("it is back", || !alerts::firing(&dev).contains("NODE_DOWN"));
     }
     alerts::fire(&dev, &["NODE_FLAPPING"]);

@@ -49,7 +49,7 @@ fn what_was_foretold_is_what_comes() {
     let noise: Vec<u8> = (0..9_000_000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
     fs::write(source.join("noise"), noise).unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let backup = |dev: &Dev| {
         let done = json_line(&dev.ok(&["backup", source.to_str().unwrap(), "--json"]), "summary");
         done["snapshot_id"].as_str().unwrap().to_owned()

@@ -148,7 +148,7 @@ fn a_region_of_bucket_nodes_beside_regions_of_directories() {
     make_tree(&source);
     let mut dev = Dev::start(&work.join("dev"));
     move_to_buckets(&mut dev, work);
-    dev.ok(&["init"]);
+    dev.init();
     dev.ok(&["backup", source.to_str().unwrap()]);
     dev.restores("latest", &source, &source);
 

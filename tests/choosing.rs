@@ -50,7 +50,7 @@ fn with_input(dev: &Dev, args: &[&str], input: &[u8]) -> Output {
 fn a_backup_takes_what_was_meant_and_a_restore_brings_back_what_was_meant() {
     let work = tempfile::tempdir().unwrap();
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     leaving_out(&dev, &work.path().join("tree"));
     lists(&dev, &work.path().join("lists"));
     streams(&dev, work.path());
@@ -536,7 +536,7 @@ fn copies(dev: &Dev, work: &Path) {
 
     // Into another cluster, near a region that this one does not have.
     let other = Dev::start_with(&work.join("elsewhere"), &["--regions", "4", "--nodes-per-region", "1"]);
-    other.ok(&["init"]);
+    other.init();
     let profile = dev.env()["FARSHORE_PROFILE"].clone();
     let copy = ["copy", "--from-repo", &own, "--from-profile", &profile, "--host", "copied"];
     other.ok(&[&copy[..], &["--near", "cloud-d/east"]].concat());

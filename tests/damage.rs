@@ -77,7 +77,7 @@ fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let mut ids = vec![backup(&dev, &source, 0)];
 
     let mut last = String::new();

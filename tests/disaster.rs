@@ -120,7 +120,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     let work = tempfile::tempdir().unwrap();
     let work = work.path();
     let mut dev = Dev::start(&work.join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let mut kept = vec![backup(&dev, work, 1), backup(&dev, work, 2)];
     let made = json_line(&dev.ok(&["cluster", "export", "--json"]), "summary");
     assert_eq!((&made["k"], &made["n"]), (&Value::from(2), &Value::from(6)));
@@ -234,6 +234,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     let rejoined = run(of_node(work, "c2", &rejoin));
     assert!(rejoined.status.success(), "{}", said(&rejoined));
     dev.start_node("c2");
+    NODES.iter().for_each(|name| dev.listens(name));
 
     let now = ids(&dev.ok(&["snapshots", "--json"]));
     assert!(listed.iter().all(|id| now.contains(id)), "all snapshots are there: {now:?}");
@@ -271,7 +272,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     let work = tempfile::tempdir().unwrap();
     let work = work.path();
     let mut dev = Dev::start(&work.join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let before = backup(&dev, work, 1);
     let cluster = cluster_id(work);
     let order = ["node", "recover-quorum", "--i-have-lost-the-other-voters", &cluster];
@@ -312,7 +313,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     assert_eq!(ids(&String::from_utf8_lossy(&listing.stdout)), std::slice::from_ref(&before.0));
     dev.fails(&["backup", work.to_str().unwrap(), "--stale"], 1, "--stale");
     dev.start_node("a2");
-    std::thread::sleep(Duration::from_secs(1));
+    ["a1", "a2", "b2", "c2"].iter().for_each(|name| dev.listens(name));
     restores(&dev, work, &before.0, &before.1, &["--stale"]);
 
     // Not while anybody answers, voter or not: they may have a majority that this replica has not heard of.
@@ -348,6 +349,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
         assert!(rejoined.status.success(), "{}", said(&rejoined));
         fs::write(&config, text).unwrap();
         dev.start_node(name);
+        dev.listens(name);
     }
     assert_eq!(ids(&dev.ok(&["snapshots", "--json"])), std::slice::from_ref(&before.0));
     restores(&dev, work, &before.0, &before.1, &[]);

@@ -16,7 +16,7 @@ fn a_drill_says_what_would_come_back() {
     let noise = |n: u32| (n.wrapping_mul(2_654_435_761) >> 13) as u8;
     fs::write(source.join("large"), (0..20_000_000).map(noise).collect::<Vec<u8>>()).unwrap();
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     dev.ok(&["backup", source.to_str().unwrap()]);
     let regions: Vec<String> =
         dev.nodes().iter().map(|node| format!("region={}", node["region"].as_str().unwrap())).collect();

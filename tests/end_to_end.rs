@@ -1,6 +1,6 @@
 //! The real binary, real processes, real files: what an operator does, and what goes wrong for them.
 
-use crate::harness::{Dev, farshore, json_line, tree_differences};
+use crate::harness::{Dev, farshore, json_line, tree_differences, wait_for};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -79,10 +79,18 @@ fn a_cluster_through_its_worst_day() {
     assert!(first["durability"].is_object());
     // Files written within two seconds of the scan would be read again, since their times prove nothing.
     std::thread::sleep(Duration::from_millis(2_100));
-    dev.ok(&["backup", path]);
-    let again = json_line(&dev.ok(&["backup", path, "--json"]), "summary");
-    assert_eq!((&again["files_unmodified"], &again["data_blobs"]), (&Value::from(63), &Value::from(0)));
-    assert_eq!(again["data_added"], 0);
+    // A snapshot has the times of the directories above its source, and other tests change the temporary one.
+    let above =
+        || -> Vec<_> { source.ancestors().map(|dir| dir.metadata().unwrap().modified().unwrap()).collect() };
+    wait_for("two backups with no change above their source", || {
+        let before = above();
+        dev.ok(&["backup", path]);
+        let again = json_line(&dev.ok(&["backup", path, "--json"]), "summary");
+        assert_eq!((&again["files_unmodified"], &again["data_blobs"]), (&Value::from(63), &Value::from(0)));
+        let is_quiet = above() == before;
+        assert!(again["data_added"] == 0 || !is_quiet, "{again}");
+        is_quiet
+    });
     dev.restores("latest", &source, &source);
 
     // One path of a snapshot, and the listing.

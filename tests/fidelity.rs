@@ -1,13 +1,9 @@
-//! What goes in comes out: trees are backed up and restored by the real binary and compared by programs that know nothing
-//! of it. Also through an archive and a mount, after SIGKILL, and when a change hides.
+//! What goes in comes out: trees are backed up and restored by the real binary and compared in every
+//! attribute. Also through an archive and a mount, after SIGKILL, and when a change hides.
 
-use crate::harness::attributes::{self, good, rsync, same};
-use crate::harness::{Dev, farshore, json_line};
-use farshore_client::Client;
-use farshore_client::crypto::KdfParams;
+use crate::harness::compare::{Except, allocated_blocks, assert_same, assert_same_lines, describe};
+use crate::harness::{Dev, attributes, farshore, json_line, succeed};
 use farshore_client::format::{RepoConfig, config::ChunkSizes};
-use farshore_core::host::real;
-use farshore_proto::profile::Profile;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -30,82 +26,72 @@ fn restore(dev: &Dev, path: &Path, target: &Path, also: &[&str]) -> Value {
 fn every_attribute_comes_back() {
     let work = tempfile::tempdir().unwrap();
     let (source, back) = (work.path().join("source"), work.path().join("back"));
-    let root = attributes::is_root();
     attributes::make(&source);
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     backup(&dev, &[source.to_str().unwrap()]);
     // The second time everything stands there already, access lists of directories among it.
     for how in [&["--sparse"][..], &["--sparse", "--ownership-by-name"]] {
         let done = restore(&dev, &source, &back, how);
         assert_eq!((&done["problems"], &done["attributes_lost"]), (&0.into(), &0.into()), "{done}");
-        all_is_same(&source, &back, root);
-        same(&source.join("wide"), &back.join("wide"), &[attributes::ROOM]);
+        all_is_same(&source, &back);
+        assert_eq!(allocated_blocks(&source.join("wide/holes")), allocated_blocks(&back.join("wide/holes")));
         fs::remove_file(back.join("wide/lists/default/none")).unwrap();
     }
     archive(&dev, &source.join("wide"), &work.path().join("untarred"));
     mounted(&dev, &source, &work.path().join("mounted"));
 
-    let code = Path::new(env!("CARGO_MANIFEST_DIR")).join("client");
+    // A copy, since the checkout may belong to another user, whose ownership only root can restore.
+    let code = work.path().join("client");
+    succeed(Command::new("cp").args(["-r", concat!(env!("CARGO_MANIFEST_DIR"), "/client")]).arg(&code));
     backup(&dev, &[code.to_str().unwrap()]);
     restore(&dev, &code, &work.path().join("code"), &[]);
-    assert_eq!(rsync(&code, &work.path().join("code"), &[]), "");
+    assert_same(&code, &work.path().join("code"), &[]);
     dev.stop();
 }
 
-fn all_is_same(source: &Path, back: &Path, root: bool) {
-    use attributes::{DEEP_XATTRS, ENTRIES, LENGTHS, LISTS, SHARED, SUMS, XATTRS};
-    let (wide, wide_back) = (source.join("wide"), back.join("wide"));
-    same(&wide, &wide_back, &[ENTRIES, LENGTHS, SHARED, XATTRS, LISTS]);
-    if root {
-        same(&wide, &wide_back, &[attributes::CAPABILITIES, attributes::DEVICES]);
-    }
-    assert_eq!(rsync(&wide, &wide_back, &[]), "");
-    same(&source.join("deep"), &back.join("deep"), &[ENTRIES, LENGTHS, SHARED, SUMS, DEEP_XATTRS]);
+fn all_is_same(source: &Path, back: &Path) {
+    assert_same(&source.join("wide"), &back.join("wide"), &[]);
+    // Without rsync, which cannot follow these paths.
+    assert_same_lines(&describe(&source.join("deep"), &[]), &describe(&back.join("deep"), &[]));
 }
 
 /// What GNU tar makes of an archive: everything but the socket.
 fn archive(dev: &Dev, wide: &Path, out: &Path) {
-    use attributes::{ENTRIES, LENGTHS, LISTS, SHARED, XATTRS};
     fs::create_dir(out).unwrap();
     let tar = out.with_extension("tar");
     dev.ok(&["dump", &format!("latest:{}", wide.display()), "/", "--target", tar.to_str().unwrap()]);
     let how = ["-xp", "--same-owner", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*"];
     let how = [&how[..], &["--warning=no-timestamp", "-f"]].concat();
-    good(Command::new("tar").args(how).arg(&tar).arg("-C").arg(out));
+    succeed(Command::new("tar").args(how).arg(&tar).arg("-C").arg(out));
     // The directory that was asked for is not in it itself.
-    good(Command::new("touch").arg("-r").arg(wide).arg(out));
-    same(wide, out, &[ENTRIES, LENGTHS, SHARED, XATTRS, LISTS]);
-    assert_eq!(rsync(wide, out, &["--exclude=socket"]), "");
+    succeed(Command::new("touch").arg("-r").arg(wide).arg(out));
+    assert_same(wide, out, &[Except::Path("links/socket")]);
 }
 
 fn mounted(dev: &Dev, source: &Path, at: &Path) {
-    use attributes::{ENTRIES, LENGTHS, SHARED, SUMS, XATTRS};
     let Some(mounted) = crate::harness::Mounted::start(dev, at, &[]) else { return };
     let seen = at.join("snapshots/latest").join(source.strip_prefix("/").unwrap());
-    let (wide, wide_seen) = (source.join("wide"), seen.join("wide"));
-    same(&wide, &wide_seen, &[ENTRIES, LENGTHS, SHARED, XATTRS]);
-    assert_eq!(rsync(&wide, &wide_seen, &[]), "");
-    same(&source.join("deep"), &seen.join("deep"), &[ENTRIES, LENGTHS, SHARED, SUMS]);
-    good(Command::new("umount").arg(at));
+    all_is_same(source, &seen);
+    succeed(Command::new("umount").arg(at));
     mounted.ends_well();
 }
 
 /// Large trees that are there anyway. `FARSHORE_TREES` names others, with colons between them.
 #[test]
-#[ignore = "takes minutes: cargo test --test e2e fidelity -- --ignored"]
+#[ignore = "takes minutes: .ci/long slow"]
 fn real_trees_come_back() {
     let given = std::env::var("FARSHORE_TREES");
     let trees = given.unwrap_or_else(|_| format!("/usr/share:/etc:{}", env!("CARGO_MANIFEST_DIR")));
     let work = tempfile::tempdir().unwrap();
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     for (n, tree) in trees.split(':').map(Path::new).enumerate() {
         let back = work.path().join(n.to_string());
         let built = tree.join("target");
         let saved = backup(&dev, &[tree.to_str().unwrap(), "--exclude", built.to_str().unwrap()]);
         let done = restore(&dev, tree, &back, &[]);
-        assert_eq!(rsync(tree, &back, &["--exclude=/target"]), "", "{}", tree.display());
+        assert_same(tree, &back, &[Except::Path("target")]);
         eprintln!(
             "{}: {} files, {} bytes, the same",
             tree.display(),
@@ -126,10 +112,10 @@ fn no_change_hides() {
     let names = ["replaced", "edited", "racy", "kept"];
     let put = |name: &str, text: &str, time: &str| {
         fs::write(tree.join(name), text).unwrap();
-        good(Command::new("touch").args(["-d", time]).arg(tree.join(name)));
+        succeed(Command::new("touch").args(["-d", time]).arg(tree.join(name)));
     };
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     // Nothing but what is meant to may lie near a scan: what does is read anyway.
     let pause = || std::thread::sleep(Duration::from_millis(2_600));
     let path = tree.to_str().unwrap();
@@ -204,16 +190,7 @@ const PACK_BYTES: u32 = 256 << 10;
 fn small_packs(dev: &Dev) {
     let chunks = ChunkSizes { min: 16 << 10, mean: 64 << 10, max: 256 << 10 };
     let config = RepoConfig { chunks, pack_bytes: PACK_BYTES, ..RepoConfig::default() };
-    let env = dev.env();
-    let profile = Profile::parse(&fs::read_to_string(&env["FARSHORE_PROFILE"]).unwrap()).unwrap();
-    let create = async {
-        let client = Client::connect(real::client_host(), profile).await?;
-        let (name, policy) = (&env["FARSHORE_REPOSITORY"], "1 region".parse().unwrap());
-        client
-            .create_repository_as(name, policy, &env["FARSHORE_PASSWORD"], KdfParams::CHEAPEST, config)
-            .await
-    };
-    tokio::runtime::Runtime::new().unwrap().block_on(create).unwrap();
+    dev.init_with("1 region", config);
 }
 
 /// Runs a command and kills it once its status says that so many bytes are done. False if it was done before.
@@ -239,8 +216,7 @@ fn kill_after(dev: &Dev, args: &[&str], bytes: u64) -> bool {
 fn noise(dir: &Path, megabytes: &[u64]) -> u64 {
     fs::create_dir_all(dir).unwrap();
     for (n, size) in megabytes.iter().enumerate() {
-        let file = fs::File::create(dir.join(n.to_string())).unwrap();
-        good(Command::new("head").args(["-c", &format!("{size}M"), "/dev/urandom"]).stdout(file));
+        fs::write(dir.join(n.to_string()), attributes::random_bytes((*size as usize) << 20)).unwrap();
     }
     megabytes.iter().sum::<u64>() << 20
 }
@@ -254,6 +230,7 @@ fn percent(part: u64, of: u64) -> f64 {
 }
 
 #[test]
+#[ignore = "moves gigabytes: .ci/long slow"]
 fn a_backup_that_was_killed_is_not_sent_again() {
     let work = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
@@ -279,7 +256,7 @@ fn a_backup_that_was_killed_is_not_sent_again() {
         assert!(sent <= total / 10 + IN_HAND_BYTES, "{second}");
         let back = work.path().join("back");
         restore(&dev, &tree, &back, &[]);
-        assert_eq!(rsync(&tree, &back, &[]), "");
+        assert_same(&tree, &back, &[]);
         fs::remove_dir_all(back).unwrap();
     }
     dev.stop();
@@ -308,6 +285,7 @@ fn read_by_nodes(dev: &Dev) -> u64 {
 }
 
 #[test]
+#[ignore = "moves gigabytes: .ci/long slow"]
 fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
     let mut draw = Draw::new();
     let work = tempfile::tempdir().unwrap();
@@ -335,8 +313,8 @@ fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
         total >> 20,
         percent(all, once)
     );
-    let differs = rsync(&tree, &back, &["--omit-dir-times"]);
-    assert_eq!(differs, "", "the target has the time of the last run, which found something in it");
+    // The target has the time of the last run, which found something in it.
+    assert_same(&tree, &back, &[Except::DirTimes]);
     assert!(all <= once + once / 20, "{all} bytes were read instead of {once}");
     dev.stop();
 }

@@ -57,7 +57,7 @@ fn a_full_node_and_a_full_region_lose_nothing_that_was_acknowledged() {
     fs::create_dir_all(&source).unwrap();
     let args = ["--regions", "3", "--nodes-per-region", "3", "--grace", "5m"];
     let mut dev = Dev::start_with(&work.path().join("dev"), &args);
-    dev.ok(&["init", "--survive", "1 region"]);
+    dev.init();
     let mut kept = vec![back_up(&dev, work.path(), &source, 0).expect("there is room for the first")];
     let nodes = dev.nodes();
     let name = |at: usize| nodes[at]["name"].as_str().unwrap().to_owned();
@@ -118,7 +118,7 @@ fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
     let work = tempfile::tempdir().unwrap();
     let args = ["--regions", "3", "--nodes-per-region", "1", "--grace", "5m"];
     let mut dev = Dev::start_with(&work.path().join("dev"), &args);
-    dev.ok(&["init", "--survive", "1 region"]);
+    dev.init();
     let leader = dev.leader();
     let nodes = dev.nodes();
     let mut names = nodes.iter().map(|node| node["name"].as_str().unwrap());

@@ -40,7 +40,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("dev");
     let dev = Dev::start(&dir);
-    dev.ok(&["init"]);
+    dev.init();
 
     // A client with a role, and what it may not do.
     let profile = work.path().join("laptop.toml");
@@ -143,7 +143,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
 fn a_node_answers_http() {
     let work = tempfile::tempdir().unwrap();
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     fs::write(work.path().join("x"), "x").unwrap();
     dev.ok(&["backup", work.path().join("x").to_str().unwrap()]);
     let nodes = dev.nodes();

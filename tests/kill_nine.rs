@@ -31,7 +31,7 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let mut kept = Vec::new();
     for round in 0..rounds {
         for file in 0..20 {

@@ -10,13 +10,14 @@ mod restore;
 #[path = "../client/examples/watch_progress.rs"]
 mod watch_progress;
 
-use crate::harness::{Dev, farshore, tree_differences};
+use crate::harness::{Dev, farshore, send_signal, tree_differences};
 use farshore_client::progress::{Event, Progress};
 use farshore_client::{Backup, Client, Error, Repository, Restore};
+use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -76,7 +77,7 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     let (source, back) = (work.path().join("source"), work.path().join("back"));
     make_tree(&source, 160);
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let profile = work.path().join("dev/profile.toml");
 
     // What goes wrong says what to do.
@@ -141,7 +142,7 @@ fn is_told_when_it_asks(dev: &Dev) {
     let mut backup = backup.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // Until this is closed the backup goes on.
     let input = backup.stdin.take();
-    let (pid, done) = (backup.id().to_string(), AtomicBool::new(false));
+    let (pid, done) = (backup.id(), AtomicBool::new(false));
     let status = format!("/proc/{pid}/status");
     let caught = || {
         let status = fs::read_to_string(&status).unwrap();
@@ -156,7 +157,7 @@ fn is_told_when_it_asks(dev: &Dev) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                assert!(Command::new("kill").args(["-USR1", &pid]).status().unwrap().success());
+                send_signal(pid, Signal::USR1).unwrap();
                 std::thread::sleep(Duration::from_millis(50));
             }
         });

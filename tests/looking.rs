@@ -1,7 +1,8 @@
 //! What is in a snapshot, without restoring it: dump and mount, read by other programs.
 
-use crate::harness::{Dev, Mounted, farshore, json_line, tree_differences};
+use crate::harness::{Dev, Mounted, compare, farshore, json_line, send_signal, tree_differences};
 use rustix::fs::{FileType, Mode, XattrFlags, getxattr, lgetxattr, mknodat, setxattr};
+use rustix::process::Signal;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::Read;
@@ -60,7 +61,7 @@ fn dump_and_mount_show_what_was_backed_up() {
     let source = work.path().join("source");
     make_tree(&source);
     let mut dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let done =
         dev.ok(&["backup", source.to_str().unwrap(), "--json", "--host", "here", "--tag", "one,two/2"]);
     let id = json_line(&done, "summary")["snapshot_id"].as_str().unwrap().to_owned();
@@ -113,7 +114,10 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
     let (archive, out) = (work.join("many.zip"), work.join("unzipped"));
     let many = format!("{path}/many");
     good(dev.run(&["dump", "latest", &many, "-a", "zip", "--target", archive.to_str().unwrap()]));
-    good(Command::new("unzip").arg("-q").arg(&archive).arg("-d").arg(&out).output().unwrap());
+    match compare::second_opinions() {
+        true => _ = good(Command::new("unzip").arg("-q").arg(&archive).arg("-d").arg(&out).output().unwrap()),
+        false => zip::ZipArchive::new(fs::File::open(&archive).unwrap()).unwrap().extract(&out).unwrap(),
+    }
     let diff = Command::new("diff").arg("-r").arg(source.join("many")).arg(out.join(&many[1..])).output();
     assert!(good(diff.unwrap()).stdout.is_empty());
 
@@ -145,7 +149,7 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
 }
 
 fn interrupt(child: &Child) {
-    good(Command::new("kill").args(["-INT", &child.id().to_string()]).output().unwrap());
+    send_signal(child.id(), Signal::INT).unwrap();
 }
 
 fn names(dir: &Path) -> Vec<String> {

@@ -99,7 +99,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     // The fourth region is given up before anything is stored, so that it comes back empty.
     dev.kill_region(to);
     wait_for(&dev, |status| all_in(status, to, "lost"));
-    dev.ok(&["init", "--survive", "1 region"]);
+    dev.init();
     for _ in 0..3 {
         work.backup(&dev, 2_000_000);
     }
@@ -203,7 +203,7 @@ fn with_spares_away(dir: &Path, offered: Option<&str>) -> (Dev, Vec<String>) {
     let spares = named([2, 5, 8]);
     dev.kill_nodes(&spares);
     wait_for(&dev, |status| spares.iter().all(|name| state_of(status, name) == "lost"));
-    dev.ok(&["init", "--survive", "1 region"]);
+    dev.init();
     (dev, names)
 }
 

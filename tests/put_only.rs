@@ -48,7 +48,7 @@ fn a_server_adds_and_its_owner_reads() {
     let noise = |n: u32| (n.wrapping_mul(2_654_435_761) >> 13) as u8;
     fs::write(source.join("much"), (0..9_000_000).map(noise).collect::<Vec<u8>>()).unwrap();
     let dev = Dev::start(&path("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     dev.fails(&["key", "add", "--put-only", "--recovery"], 1, "cannot be used with");
     let (key, cache) = (path("server.key"), path("cache"));
     let added = dev.ok(&["key", "add", "--json", "--put-only", "--new-key-file", key.to_str().unwrap()]);

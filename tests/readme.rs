@@ -1,7 +1,9 @@
 //! What the documentation tells newcomers to type, typed: word for word, but in a directory of the test's own, with a small tree
 //! to back up, and without building what is built.
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -46,10 +48,11 @@ fn typed(lines: &str) -> String {
     let mut shell = Command::new("timeout");
     shell.args(["600", "bash"]).arg(&file).current_dir(work.path());
     shell.env("PATH", format!("{program}:{}", std::env::var("PATH").unwrap()));
-    let status = shell.stdout(out.try_clone().unwrap()).stderr(out).status().unwrap();
+    let mut shell = shell.process_group(0).stdout(out.try_clone().unwrap()).stderr(out).spawn().unwrap();
+    let status = shell.wait().unwrap();
     let _ = Command::new("umount").arg(work.path().join("look")).output();
-    // Whatever was told to stay.
-    let _ = Command::new("pkill").args(["-INT", "-f", &format!("farshore .*{here}/")]).status();
+    // Ends what the script left running in the background.
+    let _ = kill_process_group(Pid::from_child(&shell), Signal::INT);
     let log = fs::read_to_string(log).unwrap();
     assert!(status.success(), "{log}");
     log

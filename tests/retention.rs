@@ -43,7 +43,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let mut made = Vec::new();
     for n in 0..4 {
         fs::write(source.join("file"), noise(3_000_000 + n, n as u64)).unwrap();
@@ -123,7 +123,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
         fs::write(dir.join("file"), noise(4_000_000, seed)).unwrap();
     }
     let dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
     let made: Vec<String> = (0..3).map(|_| backup(&dev, &source, &[])).collect();
 
     // Governance gives way to who says so, compliance to nobody. Both can be extended.

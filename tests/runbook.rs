@@ -34,7 +34,7 @@ impl Wreck {
         let work = tempfile::tempdir().unwrap();
         let args = ["--nodes-per-region", nodes_per_region, "--grace", "5m"];
         let dev = Dev::start_with(&work.path().join("dev"), &args);
-        dev.ok(&["init"]);
+        dev.init();
         let source = work.path().join("source");
         fs::create_dir(&source).unwrap();
         for round in 0..3 {

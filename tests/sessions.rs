@@ -23,7 +23,7 @@ const TOGETHER: usize = 512;
 fn four_thousand_sessions_are_open_at_once() {
     let work = tempfile::tempdir().unwrap();
     let dev = Dev::start(work.path());
-    dev.ok(&["init"]);
+    dev.init();
     let profile = dev.env()["FARSHORE_PROFILE"].clone();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(all_at_once(Path::new(&profile)));

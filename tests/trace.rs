@@ -56,7 +56,7 @@ fn a_backup_is_one_trace_from_the_client_to_the_disks() {
     let work = tempfile::tempdir().unwrap();
     let vars = [("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()), ("OTEL_BSP_SCHEDULE_DELAY", "200")];
     let dev = Dev::start_where(&work.path().join("dev"), &["--grace", "5m"], &vars);
-    dev.ok(&["init"]);
+    dev.init();
     fs::write(work.path().join("file"), [7; 300_000]).unwrap();
     let mut backup = farshore();
     backup.envs(dev.env()).envs(vars).arg("backup").arg(work.path().join("file"));

@@ -1,12 +1,10 @@
 //! A rolling upgrade with real processes: nodes held back to the level of an older release, let go one by one while backups
 //! and restores go on; the cluster rises with the last of them, and nobody can stay behind from then on.
 
-use crate::harness::{farshore, tree_differences};
-use farshore_core::host::Entropy;
-use farshore_core::host::real::OsEntropy;
+use crate::harness::{farshore, free_port, send_signal, tree_differences};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -14,12 +12,6 @@ use std::time::{Duration, Instant};
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// What this program can do.
 const NEWEST: u32 = farshore_core::level::FEATURE_LEVEL;
-
-/// Below the ports of outgoing connections: one might take the port of a node that is not running at the moment.
-fn free_port() -> TcpListener {
-    let drawn = || 12_000 + OsEntropy.below(20_000) as u16;
-    (0..200).find_map(|_| TcpListener::bind(("127.0.0.1", drawn())).ok()).unwrap()
-}
 
 /// Three nodes in three regions, each a process of its own.
 struct Cluster {
@@ -69,7 +61,7 @@ impl Cluster {
     }
     fn stop(&mut self, at: usize) {
         let mut child = self.nodes[at].take().unwrap();
-        let _ = std::process::Command::new("kill").args(["-TERM", &child.id().to_string()]).status();
+        send_signal(child.id(), Signal::TERM).unwrap();
         assert!(child.wait().unwrap().success());
     }
     fn run(&self, args: &[&str]) -> Output {

@@ -61,6 +61,7 @@ fn the_command_keeps_its_promises() {
 
 /// Each input starts a cluster, and the seeds are lies already.
 #[test]
+#[ignore = "starts a cluster for each seed: .ci/long slow"]
 fn a_cluster_keeps_its_promises() {
     for target in cluster::TARGETS {
         (target.seeds)().iter().for_each(|seed| feed(target, seed));

@@ -2,18 +2,32 @@
 
 pub mod alerts;
 pub mod attributes;
+pub mod compare;
 
+use farshore_client::Client;
+use farshore_client::crypto::KdfParams;
+use farshore_client::format::RepoConfig;
+use farshore_core::host::Entropy;
+use farshore_core::host::real::OsEntropy;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read as _;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_farshore");
+
 /// The binary under test, with a clean environment.
 pub fn farshore() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_farshore"));
+    clean_command(Path::new(PROGRAM))
+}
+
+fn clean_command(program: &Path) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         // Logs are for whoever looks into a test.
@@ -23,6 +37,34 @@ pub fn farshore() -> Command {
     }
     command.stdin(Stdio::null());
     command
+}
+
+/// Runs a program that must succeed and print nothing on standard error; returns its output.
+pub fn succeed(command: &mut Command) -> String {
+    let output = command.env("LC_ALL", "C").output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.is_empty(), "{command:?}: {} {said}", output.status);
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Sends a signal to a process that the test has started.
+pub fn send_signal(pid: u32, signal: Signal) -> rustix::io::Result<()> {
+    kill_process(Pid::from_raw(pid as i32).unwrap(), signal)
+}
+
+/// Builds `bad_machine.c`, which shifts the clock and slows syncs; returns the path for `LD_PRELOAD`.
+pub fn bad_machine(work: &Path) -> String {
+    let library = work.join("bad_machine.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/bad_machine.c");
+    let built = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
+    assert!(built.unwrap().success());
+    library.to_str().unwrap().into()
+}
+
+/// Below the ports of outgoing connections: one might take the port of a node that is not running at the moment.
+pub fn free_port() -> TcpListener {
+    let drawn = || 12_000 + OsEntropy.below(20_000) as u16;
+    (0..200).find_map(|_| TcpListener::bind(("127.0.0.1", drawn())).ok()).unwrap()
 }
 
 /// The last JSON line of this type.
@@ -85,6 +127,8 @@ pub fn wait_for(what: &str, look: impl Fn() -> bool) {
 
 /// A running `farshore dev`.
 pub struct Dev {
+    /// Runs `dev` and the commands. Nodes that are started one by one are always the binary under test.
+    program: PathBuf,
     dir: PathBuf,
     args: Vec<String>,
     vars: Vec<(String, String)>,
@@ -92,7 +136,7 @@ pub struct Dev {
     /// Nodes started again one by one, beside `dev`.
     single: BTreeMap<String, Child>,
     /// Nodes that `dev` started and that were not killed since.
-    pids: BTreeMap<String, u64>,
+    pids: BTreeMap<String, u32>,
 }
 
 impl Dev {
@@ -106,12 +150,23 @@ impl Dev {
     }
     /// The same with variables that the nodes see as well.
     pub fn start_where(dir: &Path, args: &[&str], vars: &[(&str, &str)]) -> Self {
+        Dev::start_program(Path::new(PROGRAM), dir, args, vars)
+    }
+    /// The same with another binary, such as a released one.
+    pub fn start_program(program: &Path, dir: &Path, args: &[&str], vars: &[(&str, &str)]) -> Self {
         let args: Vec<String> = args.iter().map(|arg| (*arg).into()).collect();
         let vars: Vec<(String, String)> =
             vars.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        let process = spawn(dir, &args, &vars);
-        let mut dev =
-            Dev { dir: dir.into(), args, vars, process, single: BTreeMap::new(), pids: BTreeMap::new() };
+        let process = spawn(program, dir, &args, &vars);
+        let mut dev = Dev {
+            program: program.into(),
+            dir: dir.into(),
+            args,
+            vars,
+            process,
+            single: BTreeMap::new(),
+            pids: BTreeMap::new(),
+        };
         dev.read_pids();
         dev
     }
@@ -120,11 +175,11 @@ impl Dev {
         self.end_single();
         let _ = self.process.kill();
         let _ = self.process.wait();
-        self.process = spawn(&self.dir, &self.args, &self.vars);
+        self.process = spawn(&self.program, &self.dir, &self.args, &self.vars);
         self.read_pids();
     }
     fn read_pids(&mut self) {
-        let pid = |n: &Value| Some((n["name"].as_str()?.to_owned(), n["pid"].as_u64()?));
+        let pid = |n: &Value| Some((n["name"].as_str()?.to_owned(), n["pid"].as_u64()? as u32));
         self.pids = self.nodes().iter().filter_map(pid).collect();
     }
     /// Nodes as `cluster.json` lists them.
@@ -132,15 +187,37 @@ impl Dev {
         let text = fs::read_to_string(self.dir.join("cluster.json")).unwrap();
         serde_json::from_str::<Value>(&text).unwrap()["nodes"].as_array().unwrap().clone()
     }
-    /// What `. DIR/env` would set.
+    /// The directory of the cluster.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+    /// What `. DIR/env` would set, and the variables that the cluster was started with.
     pub fn env(&self) -> BTreeMap<String, String> {
         let text = fs::read_to_string(self.dir.join("env")).unwrap();
         let pairs = text.lines().filter_map(|l| l.strip_prefix("export ")?.split_once('='));
-        pairs.map(|(k, v)| (k.into(), v.trim_matches('\'').into())).collect()
+        pairs.map(|(k, v)| (k.into(), v.trim_matches('\'').into())).chain(self.vars.clone()).collect()
+    }
+    /// Creates the repository as `farshore init` does, but with a passphrase hash that costs no time.
+    pub fn init(&self) {
+        self.init_with("1 region", RepoConfig::default());
+    }
+    /// The same with another policy or format.
+    pub fn init_with(&self, survive: &str, config: RepoConfig) {
+        let env = self.env();
+        let create = async {
+            let client = Client::from_profile(&env["FARSHORE_PROFILE"]).await?;
+            let (name, password) = (&env["FARSHORE_REPOSITORY"], &env["FARSHORE_PASSWORD"]);
+            client
+                .create_repository_as(name, survive.parse().unwrap(), password, KdfParams::CHEAPEST, config)
+                .await
+        };
+        // In a thread of its own, since the caller may be inside a runtime.
+        let run = || tokio::runtime::Runtime::new().unwrap().block_on(create).map(drop);
+        std::thread::scope(|scope| scope.spawn(run).join()).unwrap().unwrap();
     }
     /// Runs a command against the cluster.
     pub fn run(&self, args: &[&str]) -> Output {
-        farshore().envs(self.env()).args(args).output().unwrap()
+        clean_command(&self.program).envs(self.env()).args(args).output().unwrap()
     }
     /// Runs a command that must succeed; returns what it printed.
     pub fn ok(&self, args: &[&str]) -> String {
@@ -192,9 +269,8 @@ impl Dev {
         }
     }
     /// Sends a signal to a node that `dev` has started.
-    pub fn signal(&self, name: &str, signal: &str) {
-        let status = Command::new("kill").arg(format!("-{signal}")).arg(self.pids[name].to_string()).status();
-        assert!(status.unwrap().success());
+    pub fn signal(&self, name: &str, signal: Signal) {
+        send_signal(self.pids[name], signal).unwrap();
     }
     /// Waits until a node that was started one by one has ended by itself.
     pub fn ends(&mut self, name: &str) {
@@ -257,7 +333,7 @@ impl Dev {
         let names = nodes.iter().filter(|n| which(n)).map(|n| n["name"].as_str().unwrap());
         for name in names {
             if let Some(pid) = self.pids.remove(name) {
-                let _ = Command::new("kill").args(["-9", &pid.to_string()]).status();
+                let _ = send_signal(pid, Signal::KILL);
             } else if let Some(mut child) = self.single.remove(name) {
                 let _ = child.kill();
                 let _ = child.wait();
@@ -267,7 +343,7 @@ impl Dev {
     /// Stops the cluster as Ctrl-C does, and expects a clean end.
     pub fn stop(mut self) {
         self.end_single();
-        let _ = Command::new("kill").args(["-INT", &self.process.id().to_string()]).status();
+        let _ = send_signal(self.process.id(), Signal::INT);
         let status = self.process.wait().unwrap();
         assert!(status.success(), "dev ended with {status}");
     }
@@ -281,12 +357,12 @@ impl Drop for Dev {
     }
 }
 
-fn spawn(dir: &Path, args: &[String], vars: &[(String, String)]) -> Child {
+fn spawn(program: &Path, dir: &Path, args: &[String], vars: &[(String, String)]) -> Child {
     fs::create_dir_all(dir).unwrap();
     let known = dir.join("cluster.json");
     let _ = fs::remove_file(&known);
     let log = fs::File::options().create(true).append(true).open(dir.join("dev.log")).unwrap();
-    let mut child = farshore()
+    let mut child = clean_command(program)
         .args(["dev", "--dir"])
         .arg(dir)
         .args(args)
@@ -315,8 +391,8 @@ pub struct Mounted {
 impl Mounted {
     /// `None`, with the reason said, where nothing can be mounted at all.
     pub fn start(dev: &Dev, at: &Path, args: &[&str]) -> Option<Mounted> {
-        if !Path::new("/dev/fuse").exists() {
-            eprintln!("SKIPPED: there is no /dev/fuse here, so mount was not tested");
+        if let Err(error) = fs::File::options().read(true).write(true).open("/dev/fuse") {
+            eprintln!("SKIPPED: cannot open /dev/fuse, so mount was not tested: {error}");
             return None;
         }
         fs::create_dir_all(at).unwrap();

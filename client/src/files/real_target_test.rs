@@ -89,6 +89,11 @@ fn names_in(dir: &Path) -> Vec<Vec<u8>> {
     names(std::fs::File::open(dir).unwrap()).unwrap()
 }
 
+/// The default mode is 0, which only root can read.
+fn readable() -> Meta {
+    Meta { mode: 0o600, ..Meta::default() }
+}
+
 /// Regression: zeros became holes also in a file that a restore of another snapshot had begun, and its bytes stayed.
 #[tokio::test]
 async fn nothing_stays_of_what_another_snapshot_had_there() {
@@ -101,7 +106,7 @@ async fn nothing_stays_of_what_another_snapshot_had_there() {
     let mut next = target.begun_file(&path, 50_000).await.unwrap().unwrap();
     assert!(next.read_back().is_some());
     next.write(vec![(0, vec![0; 50_000].into())]).await.unwrap();
-    next.finish(&Meta::default()).await.unwrap();
+    next.finish(&readable()).await.unwrap();
     assert!(std::fs::read(dir.path().join("file")).unwrap() == vec![0; 50_000]);
     assert_eq!(names_in(dir.path()), [b"file"]);
 }
@@ -118,9 +123,9 @@ async fn two_restores_of_one_file_do_not_meet_and_what_was_left_is_cleared() {
     let mut second = other.begin_file(&path, 3).await.unwrap();
     first.write(vec![(0, Bytes::from_static(b"one"))]).await.unwrap();
     second.write(vec![(0, Bytes::from_static(b"two"))]).await.unwrap();
-    first.finish(&Meta::default()).await.unwrap();
+    first.finish(&readable()).await.unwrap();
     assert_eq!(std::fs::read(dir.path().join("file")).unwrap(), b"one");
-    second.finish(&Meta::default()).await.unwrap();
+    second.finish(&readable()).await.unwrap();
     assert_eq!(std::fs::read(dir.path().join("file")).unwrap(), b"two");
     assert_eq!(names_in(dir.path()), [b"file"]);
 }

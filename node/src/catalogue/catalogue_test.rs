@@ -674,14 +674,14 @@ proptest! {
     }
 }
 
-/// A million commands in long histories, against the model: every reply equal, and the whole state every so often.
-/// `FARSHORE_COMMANDS` sets another number.
+/// Random commands in long histories, against the model: every reply equal, and the whole state every so often.
+/// `FARSHORE_COMMANDS` sets their number; `.ci/long slow` runs a million.
 #[test]
-fn a_million_random_commands() {
+fn random_commands_agree_with_the_model() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
     const EACH: usize = 4_000;
-    let wanted = std::env::var("FARSHORE_COMMANDS").ok().and_then(|n| n.parse().ok()).unwrap_or(1_000_000);
+    let wanted = std::env::var("FARSHORE_COMMANDS").ok().and_then(|n| n.parse().ok()).unwrap_or(100_000);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let runs = usize::div_ceil(wanted, EACH);
     std::thread::scope(|scope| {
