@@ -6,6 +6,7 @@ mod alarms;
 mod asking;
 mod bucket;
 mod choosing;
+mod compat;
 mod damage;
 mod deploy;
 mod disaster;

@@ -17,6 +17,8 @@ mod restore;
 
 #[cfg(test)]
 mod documented_test;
+#[cfg(test)]
+mod released_test;
 
 pub use agent::{AgentCommand, AgentRunArgs};
 pub use backup::*;
@@ -85,11 +87,16 @@ pub fn parse() -> Result<Cli, clap::Error> {
 }
 
 fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
+    heeding(command()).try_get_matches_from(spelled(args))
+}
+
+/// Every command and flag that is accepted.
+fn command() -> clap::Command {
     let needless = NEEDLESS.map(|(name, has_value)| {
         let action = if has_value { ArgAction::Set } else { ArgAction::SetTrue };
         Arg::new(name).long(name).action(action).global(true).hide(true)
     });
-    heeding(Cli::command().args(needless)).try_get_matches_from(spelled(args))
+    Cli::command().args(needless)
 }
 
 /// `--verbose=2` is `-vv`. What comes behind `--` is not ours.

@@ -28,6 +28,9 @@ mod timeline;
 
 mod shim;
 
+#[cfg(test)]
+mod released_test;
+
 use args::{ReplayArgs, RunArgs};
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;

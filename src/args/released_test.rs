@@ -1,0 +1,9 @@
+//! No command or flag of a release disappears.
+
+#[path = "../../tests/compat/commands.rs"]
+mod commands;
+
+#[test]
+fn released_commands_and_flags_are_still_there() {
+    commands::assert_still_offered(super::command());
+}
