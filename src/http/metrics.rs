@@ -339,6 +339,12 @@ mod tests {
         for name in names {
             assert!(text.contains(&format!("# TYPE {name} ")), "{name}");
         }
+        // Without the scrape job, the series of two clusters are added up.
+        let selectors = dashboard
+            .lines()
+            .filter(|line| line.contains("\"expr\""))
+            .flat_map(|line| line.split("farshore_").skip(1));
+        selectors.for_each(|selector| assert!(selector.contains(r#"{job=\"$job\""#), "{selector}"));
         // Prometheus has a job of its own, and calls ours another name.
         assert!(!dashboard.contains("{{job}}") && !dashboard.contains("on(repository, job)"));
     }
