@@ -1,17 +1,23 @@
-# Builds the one binary, static, and puts it alone into an image: no shell, nothing to update, nothing to break into.
+# An image with the program and the few files that it needs: no shell and no package manager.
 # From the repository's root:
 #   docker build -f deploy/Dockerfile -t farshore .
-FROM rust:1.95-bookworm AS build
+# Or from a binary built outside, which needs no base image:
+#   deploy/image-root target/release/farshore target/image
+#   docker build -f deploy/Dockerfile -t farshore --build-arg FILES=prebuilt .
+ARG FILES=source
+
+FROM docker.io/library/rust:1.95-bookworm AS source
 WORKDIR /farshore
 COPY . .
-RUN cargo rustc --release --locked --bin farshore -- -C target-feature=+crt-static && mkdir /empty
+RUN cargo build --release --locked && deploy/image-root target/release/farshore /image
+
+FROM scratch AS prebuilt
+COPY target/image /image
+
+FROM ${FILES} AS files
 
 FROM scratch
-# By these the services are known that buckets and traces are sent to.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-# A new volume is owned by whom its directory is owned here.
-COPY --from=build --chown=1000:1000 /empty /var/lib/farshore
-COPY --from=build /farshore/target/release/farshore /usr/local/bin/farshore
+COPY --from=files /image /
 USER 1000:1000
 VOLUME /var/lib/farshore
 EXPOSE 7400

@@ -1,4 +1,4 @@
-# Six nodes in three regions. In life each region runs in another cloud; here each is a network of its own.
+# Six nodes in three regions, to try Farshore on one machine. All containers share one network.
 #
 #   docker build -f deploy/Dockerfile -t farshore .
 #   farshore cluster init --dir deploy/cluster \
@@ -12,7 +12,7 @@
 
 x-node: &node
   image: farshore
-  # Keys are readable to whoever ran `cluster init` alone.
+  # Only the user who ran `cluster init`, and root, can read the keys: export FARSHORE_UID=$(id -u).
   user: "${FARSHORE_UID:-0}"
   restart: unless-stopped
   command: ["node", "run", "--config", "/etc/farshore/node.toml"]

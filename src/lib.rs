@@ -279,7 +279,7 @@ fn simulate(args: Vec<std::ffi::OsString>) -> Result<u8, Exit> {
     let program = own.with_file_name("farshore-sim");
     let failed = std::process::Command::new(&program).args(args).exec();
     Err(Exit::failure(format!(
-        "cannot start {}: {failed}; build it with `cargo build --release -p farshore-sim`",
+        "cannot start {}: {failed}; install farshore-sim as you installed farshore, or run `cargo build --release -p farshore-sim`",
         program.display()
     )))
 }

@@ -1,6 +1,6 @@
 //! What `deploy/` says to run is something this binary understands.
 
-use crate::harness::farshore;
+use crate::harness::{farshore, succeed};
 use farshore_node::config::Config;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,7 @@ fn read(path: &str) -> String {
 fn understood(args: &[String]) {
     let output = farshore().args(args).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("cannot read") && said.contains("node.toml"), "{args:?}: {said}");
+    assert!(said.contains("cannot read") && said.contains(".toml"), "{args:?}: {said}");
 }
 
 fn words(json: &str) -> Vec<String> {
@@ -22,39 +22,99 @@ fn words(json: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_systemd_unit_starts_a_node() {
-    let unit = read("systemd/farshore-node.service");
-    let line = unit.lines().find_map(|l| l.strip_prefix("ExecStart=")).unwrap();
-    let args: Vec<String> = line.split_whitespace().skip(1).map(String::from).collect();
-    understood(&args);
+fn the_systemd_units_start_a_node_and_an_agent() {
+    for unit in ["systemd/farshore-node.service", "systemd/farshore-agent.service"].map(read) {
+        // Without a directory, so that the unit finds the program in /usr/bin and in /usr/local/bin.
+        let line = unit.lines().find_map(|l| l.strip_prefix("ExecStart=farshore ")).unwrap();
+        understood(&line.split_whitespace().map(String::from).collect::<Vec<_>>());
+    }
 }
 
-/// Region and account stood in the environment of the service alone, and the commands of the worst day found no bucket.
-#[test]
-fn a_machine_of_a_cloud_finds_its_bucket_by_its_configuration() {
-    let dir = tempfile::tempdir().unwrap();
-    let init = ["cluster", "init", "--node", "a1=aws/x=a1:7400", "--dir"];
-    assert!(farshore().args(init).arg(dir.path()).output().unwrap().status.success());
-    let node = fs::read_to_string(dir.path().join("nodes/a1/node.toml")).unwrap();
-    let start = read("terraform/start.sh");
-    let section = start.split("[store]").nth(1).unwrap().split("END").next().unwrap();
-    // Terraform's own words have to become some, too.
-    let filled = |text: String| -> String {
-        let mut parts = text.split("${");
-        let first = parts.next().unwrap().to_owned();
-        parts.fold(first, |text, part| text + "x" + part.split_once('}').unwrap().1)
+/// A new machine of a cloud below a directory, on which `terraform/start.sh` has run.
+struct Machine(tempfile::TempDir);
+
+impl Machine {
+    /// Stand-ins for the programs that the script calls. The first join fails, as when the address changes.
+    const PROGRAMS: [(&str, &str); 6] = [
+        ("curl", "touch usr/local/bin/farshore"),
+        ("useradd", ""),
+        ("chown", ""),
+        ("sleep", ""),
+        ("systemctl", "echo \"$*\" >> systemctl.log"),
+        ("farshore", "[ -e tried ] || { touch tried; exit 1; }; cp -rT cluster/nodes/a1 \"$5\""),
+    ];
+
+    fn boot(cloud: &str, code: &str) -> Self {
+        let machine = Machine(tempfile::tempdir().unwrap());
+        for dir in ["stubs", "etc/systemd/system", "usr/local/bin", "usr/local/sbin"] {
+            fs::create_dir_all(machine.path(dir)).unwrap();
+        }
+        for (name, script) in Self::PROGRAMS {
+            let path = machine.path(&format!("stubs/{name}"));
+            machine.shell(&format!("cat > {path} <<'END'\n#!/bin/sh\n{script}\nEND\nchmod +x {path}"));
+        }
+        let init = ["cluster", "init", "--node", "a1=aws/x=a1:7400", "--dir", &machine.path("cluster")];
+        assert!(farshore().args(init).output().unwrap().status.success());
+        let script = start_script(cloud, code);
+        machine
+            .shell(&script.replace("/etc/", &machine.path("etc/")).replace("/usr/", &machine.path("usr/")));
+        machine
+    }
+
+    fn path(&self, path: &str) -> String {
+        self.0.path().join(path).display().to_string()
+    }
+
+    fn shell(&self, script: &str) {
+        let path = format!("{}:{}", self.path("stubs"), std::env::var("PATH").unwrap());
+        succeed(Command::new("sh").args(["-c", script]).env("PATH", path).current_dir(self.0.path()));
+    }
+
+    /// The configuration of the node, if it was started.
+    fn running(&self) -> Option<Config> {
+        let calls = fs::read_to_string(self.path("systemctl.log")).ok()?;
+        assert!(calls.contains("enable --now farshore-node"), "{calls}");
+        let unit = fs::read_to_string(self.path("etc/systemd/system/farshore-node.service")).unwrap();
+        assert!(unit.contains("\nExecStart="), "{unit}");
+        Some(Config::parse(&fs::read_to_string(self.path("etc/farshore/node.toml")).unwrap()).unwrap())
+    }
+}
+
+/// `start.sh` as Terraform fills it in for a cloud.
+fn start_script(cloud: &str, code: &str) -> String {
+    let main = read(&format!("terraform/{cloud}/main.tf"));
+    let given = |key: &str| {
+        let of =
+            |line: &str| Some(line.trim().strip_prefix(key)?.trim_start().strip_prefix("= ")?.to_owned());
+        serde_json::from_str::<String>(&main.lines().find_map(of).unwrap()).unwrap()
     };
+    let script =
+        read("terraform/start.sh").replace("${url}", &given("url")).replace("${place}", &given("place"));
+    let script = script.replace("${code}", code).replace("${unit}", &read("systemd/farshore-node.service"));
+    // Any value will do for the other variables.
+    let mut parts = script.split("${");
+    let first = parts.next().unwrap().to_owned();
+    parts.fold(first, |text, part| text + "x" + part.split_once('}').unwrap().1)
+}
+
+/// Region and account are in the configuration, where recovery commands find them too.
+#[test]
+fn a_machine_of_a_cloud_joins_and_finds_its_bucket_by_its_configuration() {
     for (cloud, region, account) in [("aws", true, false), ("azure", false, true), ("gcp", false, false)] {
-        let main = read(&format!("terraform/{cloud}/main.tf"));
-        let given = |key: &str| {
-            let of =
-                |line: &str| Some(line.trim().strip_prefix(key)?.trim_start().strip_prefix("= ")?.to_owned());
-            serde_json::from_str::<String>(&main.lines().find_map(of).unwrap()).unwrap()
-        };
-        let section = section.replace("${url}", &given("url")).replace("${place}", &given("place"));
-        let bucket = Config::parse(&format!("{node}\n[store]{}", filled(section))).unwrap().bucket.unwrap();
+        let bucket = Machine::boot(cloud, "CODE").running().unwrap().bucket.unwrap();
         assert_eq!((bucket.region.is_some(), bucket.account.is_some()), (region, account), "{cloud}");
-        assert!(!main.contains("Environment="), "{cloud}");
+        assert!(!read(&format!("terraform/{cloud}/main.tf")).contains("Environment="), "{cloud}");
+    }
+}
+
+/// They have no join code. Without `[store]` their shards would fill the root disk.
+#[test]
+fn the_first_nodes_of_a_cluster_use_their_bucket_too() {
+    let machine = Machine::boot("aws", "");
+    assert!(machine.running().is_none());
+    for argument in ["cluster/nodes/a1", ""] {
+        machine.shell(&format!("usr/local/sbin/farshore-node-setup {argument}"));
+        assert!(machine.running().unwrap().bucket.is_some());
     }
 }
 
@@ -80,12 +140,12 @@ fn operators_get_onto_the_machines_of_every_cloud() {
     }
 }
 
-/// Built for a newer system, it did not start on the machines that had fetched it.
+/// A static glibc loads the machine's NSS modules, and can crash in the first name lookup.
 #[test]
-fn the_program_for_terraform_is_built_like_that_of_the_image() {
-    let dockerfile = read("Dockerfile");
-    let build = dockerfile.lines().find_map(|l| l.strip_prefix("RUN ")?.split(" && ").next()).unwrap();
-    assert!(build.contains("crt-static") && read("terraform/README.md").contains(build), "{build}");
+fn nothing_asks_for_a_static_glibc() {
+    for file in ["Dockerfile", "package", "terraform/README.md"] {
+        assert!(!read(file).contains("crt-static"), "{file}");
+    }
 }
 
 /// Google Cloud runs the script at every start, and the program was again the one that the machine began with.

@@ -68,7 +68,7 @@ fn root() -> MasterKey {
 }
 
 fn objects() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
-    fixtures(include_str!("../../client/fixtures/objects-v1.txt"))
+    fixtures(include_str!("../fixtures/client/objects-v1.txt"))
 }
 
 fn node<T: Serialize + DeserializeOwned>(form: Form, bytes: &[u8]) -> Option<Vec<u8>> {
@@ -271,9 +271,9 @@ fn slots(bytes: &[u8]) {
 
 fn slot_seeds() -> Vec<Vec<u8>> {
     let texts = [
-        include_str!("../../client/fixtures/slots-v2.txt"),
-        include_str!("../../client/fixtures/epochs-v1.txt"),
-        include_str!("../../client/fixtures/put-only-v1.txt"),
+        include_str!("../fixtures/client/slots-v2.txt"),
+        include_str!("../fixtures/client/epochs-v1.txt"),
+        include_str!("../fixtures/client/put-only-v1.txt"),
     ];
     let kept = texts.into_iter().flat_map(fixtures);
     let is_slot = |name: &str| !["snapshot", "chunk"].iter().any(|other| name.starts_with(other));
@@ -307,7 +307,7 @@ fn fetch_plan(bytes: &[u8]) {
 }
 
 fn fetch_plan_seeds() -> Vec<Vec<u8>> {
-    let rows = fixtures(include_str!("../../node/fixtures/rows-v1.txt"));
+    let rows = fixtures(include_str!("../fixtures/node/rows-v1.txt"));
     let packs = rows.filter(|(name, _)| *name == "6 pack value");
     let packs: Vec<PackRecord> =
         packs.filter_map(|(_, row)| postcard::from_bytes(row.get(1..)?).ok()).collect();
@@ -379,7 +379,7 @@ fn typed(bytes: &[u8]) {
 }
 
 fn typed_seeds() -> Vec<Vec<u8>> {
-    let slots = fixtures(include_str!("../../client/fixtures/slots-v2.txt"));
+    let slots = fixtures(include_str!("../fixtures/client/slots-v2.txt"));
     let recovery = slots.filter(|(name, _)| *name == "recovery key on paper").map(|(_, key)| key);
     let words = [
         "latest:/a/b",

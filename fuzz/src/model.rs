@@ -92,7 +92,7 @@ fn audit(bytes: &[u8]) {
 }
 
 fn audit_seeds() -> Vec<Vec<u8>> {
-    let rows = fixtures(include_str!("../../node/fixtures/rows-v1.txt"));
+    let rows = fixtures(include_str!("../fixtures/node/rows-v1.txt"));
     rows.filter(|(name, _)| name.starts_with("42 ") && name.ends_with("value")).map(|(_, row)| row).collect()
 }
 

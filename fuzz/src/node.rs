@@ -69,9 +69,9 @@ fn messages(bytes: &[u8]) {
 
 fn message_seeds() -> Vec<Vec<u8>> {
     let texts = [
-        include_str!("../../node/fixtures/commands-v1.txt"),
-        include_str!("../../node/fixtures/replies-v1.txt"),
-        include_str!("../../node/fixtures/frames-v1.txt"),
+        include_str!("../fixtures/node/commands-v1.txt"),
+        include_str!("../fixtures/node/replies-v1.txt"),
+        include_str!("../fixtures/node/frames-v1.txt"),
     ];
     let mut samples: Vec<_> = texts.into_iter().flat_map(fixtures).map(|(_, bytes)| bytes).collect();
     // Votes and answers with nothing but zeros in them.
@@ -85,7 +85,7 @@ fn append(bytes: &[u8]) {
 
 /// The log entries of the fixtures, each behind the one before it.
 fn append_seeds() -> Vec<Vec<u8>> {
-    let frames = fixtures(include_str!("../../node/fixtures/frames-v1.txt"));
+    let frames = fixtures(include_str!("../fixtures/node/frames-v1.txt"));
     let entries = frames.filter(|(name, _)| name.starts_with("log entry"));
     // Version, vote, the entry before, one entry, nothing committed.
     let append = |(_, entry): (&str, Vec<u8>)| {
@@ -119,10 +119,10 @@ fn files(bytes: &[u8]) {
 }
 
 fn file_seeds() -> Vec<Vec<u8>> {
-    let identities = fixtures(include_str!("../../node/fixtures/identity.txt"));
+    let identities = fixtures(include_str!("../fixtures/node/identity.txt"));
     let mut samples: Vec<_> = identities.map(|(_, bytes)| bytes).collect();
     samples.extend(samples.clone().iter().map(|whole| whole[..whole.len() - 16].to_vec()));
-    let marks = fixtures(include_str!("../../node/fixtures/mark-v1.txt"));
+    let marks = fixtures(include_str!("../fixtures/node/mark-v1.txt"));
     samples.extend(marks.map(|(_, slot)| slot[1..50].to_vec()));
     samples.push(seal_record(1, b"key", 1, b"payload"));
     samples.push([[7; 32].as_slice(), &[1, 1], &[8; 16], &[9; 32], &[0, 0, 0]].concat());
@@ -187,7 +187,7 @@ fn rows(bytes: &[u8]) {
 }
 
 fn row_seeds() -> Vec<Vec<u8>> {
-    let rows: Vec<_> = fixtures(include_str!("../../node/fixtures/rows-v1.txt")).collect();
+    let rows: Vec<_> = fixtures(include_str!("../fixtures/node/rows-v1.txt")).collect();
     let row = |pair: &[(&str, Vec<u8>)]| {
         let [(name, key), (_, value)] = pair else { return None };
         let table: u8 = name.split(' ').next()?.parse().ok()?;
@@ -264,7 +264,7 @@ fn command_seeds() -> Vec<Vec<u8>> {
     let encode = |command: &Command| postcard::to_stdvec(command).expect("commands can be encoded");
     let life: Vec<Vec<u8>> = life().iter().map(encode).collect();
     let kept =
-        fixtures(include_str!("../../node/fixtures/commands-v1.txt")).map(|(_, bytes)| bytes[1..].to_vec());
+        fixtures(include_str!("../fixtures/node/commands-v1.txt")).map(|(_, bytes)| bytes[1..].to_vec());
     // Each of them in the middle of a life.
     let kept = kept.map(|command| joined(life[..16].iter().chain([&command]).chain(&life[16..])));
     [joined(&life), joined(&life[..15])].into_iter().chain(kept).collect()

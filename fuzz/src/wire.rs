@@ -90,7 +90,7 @@ fn messages(bytes: &[u8]) {
 
 /// What the commands of a life and of the fixtures hold, as it goes over the wire.
 fn message_seeds() -> Vec<Vec<u8>> {
-    let fixtures = fixtures(include_str!("../../node/fixtures/commands-v1.txt"));
+    let fixtures = fixtures(include_str!("../fixtures/node/commands-v1.txt"));
     let kept = fixtures.filter_map(|(_, bytes)| postcard::from_bytes::<Command>(bytes.get(1..)?).ok());
     let mut samples = vec![Vec::new()];
     for command in life().into_iter().chain(kept) {
@@ -116,7 +116,7 @@ fn message_seeds() -> Vec<Vec<u8>> {
             _ => {}
         }
     }
-    let rows = super::sample::fixtures(include_str!("../../node/fixtures/rows-v1.txt"));
+    let rows = super::sample::fixtures(include_str!("../fixtures/node/rows-v1.txt"));
     let packs = rows.filter(|(name, _)| *name == "6 pack value");
     let packs = packs.filter_map(|(_, row)| postcard::from_bytes::<PackRecord>(row.get(1..)?).ok());
     for pack in packs {

@@ -16,7 +16,7 @@ variable "operators" {
 variable "nodes" {
   type        = map(string)
   sensitive   = true
-  description = "Join code by node name; codes work once and within an hour"
+  description = "Join code by node name; codes work once and within an hour. Empty for the first nodes of a cluster"
 }
 variable "machine" {
   type    = string
@@ -33,6 +33,16 @@ resource "aws_s3_bucket_public_access_block" "shards" {
   block_public_policy     = true
   ignore_public_acls      = true
   restrict_public_buckets = true
+}
+
+resource "aws_s3_bucket_lifecycle_configuration" "shards" {
+  bucket = aws_s3_bucket.shards.id
+  rule {
+    id     = "abort-incomplete-uploads"
+    status = "Enabled"
+    filter {}
+    abort_incomplete_multipart_upload { days_after_initiation = 1 }
+  }
 }
 
 resource "aws_iam_role" "node" {

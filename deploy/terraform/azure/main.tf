@@ -20,7 +20,7 @@ variable "operators" {
 variable "nodes" {
   type        = map(string)
   sensitive   = true
-  description = "Join code by node name; codes work once and within an hour"
+  description = "Join code by node name; codes work once and within an hour. Empty for the first nodes of a cluster"
 }
 variable "machine" {
   type    = string

@@ -17,7 +17,7 @@ variable "operators" {
 variable "nodes" {
   type        = map(string)
   sensitive   = true
-  description = "Join code by node name; codes work once and within an hour"
+  description = "Join code by node name; codes work once and within an hour. Empty for the first nodes of a cluster"
 }
 variable "machine" {
   type    = string
@@ -29,6 +29,11 @@ provider "google" {
   region  = var.region
 }
 
+# Names are global in a project, so they carry the region. Resources that exist keep their names.
+locals {
+  name = "farshore-${var.region}"
+}
+
 resource "google_storage_bucket" "shards" {
   name                        = var.bucket
   location                    = var.region
@@ -36,9 +41,18 @@ resource "google_storage_bucket" "shards" {
   public_access_prevention    = "enforced"
   # What the cluster deletes is gone: it keeps parity, not versions.
   soft_delete_policy { retention_duration_seconds = 0 }
+  lifecycle_rule {
+    condition { age = 1 }
+    action { type = "AbortIncompleteMultipartUpload" }
+  }
 }
 
-resource "google_service_account" "node" { account_id = "farshore-node" }
+resource "google_service_account" "node" {
+  # An id has at most 30 characters, too few for some regions.
+  account_id   = "farshore-${substr(sha1(var.region), 0, 8)}"
+  display_name = local.name
+  lifecycle { ignore_changes = [account_id] }
+}
 
 resource "google_storage_bucket_iam_member" "node" {
   bucket = google_storage_bucket.shards.name
@@ -47,25 +61,37 @@ resource "google_storage_bucket_iam_member" "node" {
 }
 
 resource "google_compute_firewall" "node" {
-  name    = "farshore"
+  name    = local.name
   network = "default"
   allow {
     protocol = "tcp"
     ports    = ["7400"]
   }
   source_ranges = ["0.0.0.0/0"]
-  target_tags   = ["farshore"]
+  target_tags   = [local.name]
+  lifecycle { ignore_changes = [name] }
 }
 
 resource "google_compute_firewall" "operators" {
-  name    = "farshore-operators"
+  name    = "${local.name}-operators"
   network = "default"
   allow {
     protocol = "tcp"
     ports    = ["22", "7480"]
   }
   source_ranges = var.operators
-  target_tags   = ["farshore"]
+  target_tags   = [local.name]
+  lifecycle { ignore_changes = [name] }
+}
+
+# The default network opens SSH to everyone at priority 65534. The two rules above have 1000.
+resource "google_compute_firewall" "others" {
+  name     = "${local.name}-others"
+  network  = "default"
+  priority = 1100
+  deny { protocol = "tcp" }
+  source_ranges = ["0.0.0.0/0"]
+  target_tags   = [local.name]
 }
 
 resource "google_compute_address" "node" {
@@ -79,11 +105,13 @@ resource "google_compute_instance" "node" {
   name         = "farshore-${each.key}"
   machine_type = var.machine
   zone         = var.zone
-  tags         = ["farshore"]
+  tags         = ["farshore", local.name]
   boot_disk {
     initialize_params {
       image = "debian-cloud/debian-12"
       size  = 30
+      # The default, pd-standard, is too slow for the fsyncs of the Raft log.
+      type = "pd-ssd"
     }
   }
   network_interface {
