@@ -1,0 +1,23 @@
+# shellcheck shell=bash
+# What the scripts of .ci share. They source it from the repository's root.
+
+# Nobody edits and rebuilds here, and nobody opens a debugger.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none
+export CARGO_TARGET_DIR=$PWD/target
+export PATH=$PWD/target/tools/bin:$PATH
+
+step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
+
+# need PROGRAM PACKAGE…: installs the Debian packages unless the program, or file, is there.
+need() {
+  command -v "$1" >/dev/null || [ -e "$1" ] || apt_install "${@:2}"
+}
+
+apt_install() {
+  local apt=(apt-get -qq -o DPkg::Lock::Timeout=300)
+  [ "$(id -u)" = 0 ] || apt=(sudo "${apt[@]}")
+  "${apt[@]}" update
+  DEBIAN_FRONTEND=noninteractive "${apt[@]}" install -y --no-install-recommends "$@" >/dev/null
+}
+
+need_python() { python3 -c 'import ensurepip' 2>/dev/null || apt_install python3 python3-venv; }
