@@ -153,6 +153,8 @@ mutants! {
         "A client codes its backups for the policy of the moment at which it opened the repository.";
     SpoiltStays, "spoilt-stays", "heals",
         "A spoilt shard that the catalogue does not know is neither cleared away nor condemned, and found by every scrub.";
+    CorruptTakesSpace, "corrupt-takes-space", "heals",
+        "A full node refuses the shard that would replace its corrupt copy.";
 }
 
 impl fmt::Display for Mutant {

@@ -19,6 +19,7 @@ use farshore_core::host::task::{Scope, splitmix};
 use farshore_core::host::{Host, WallClock};
 use farshore_core::id::{ClusterId, NodeId, PackNo, ShardId, StripeId};
 use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::shard::file_len;
 use farshore_core::topology::{Name, NodeRecord, NodeState, Region};
 use farshore_node::Node;
 use farshore_node::catalogue::{PackUse, View};
@@ -632,13 +633,23 @@ impl Cluster {
     }
 }
 
-/// Whether a stripe has more shards than the nodes there are can hold side by side: one each, and no more in a region
-/// than its scheme allows.
+/// Whether a stripe cannot reach full strength on the present nodes: one shard each, within the
+/// scheme's limits, and within each node's capacity. Only recorded shards count as used space, so
+/// garbage that a node keeps excuses nothing.
 pub fn too_wide(view: &View, pack: &PackRecord) -> bool {
-    too_wide_for(view.nodes().unwrap_or_default().iter().filter(|n| n.takes_shards()), pack)
+    let mut used = BTreeMap::<NodeId, u64>::new();
+    for other in packs_of(view).unwrap_or_default().iter().filter(|other| other.no != pack.no) {
+        for node in other.stripe.shards.iter().filter_map(|shard| shard.node) {
+            *used.entry(node).or_default() += file_len(other.stripe.shard_len);
+        }
+    }
+    let has_space = |node: &NodeRecord| {
+        used.get(&node.id).unwrap_or(&0) + file_len(pack.stripe.shard_len) <= node.capacity
+    };
+    too_wide_for(view.nodes().unwrap_or_default().iter().filter(|n| n.takes_shards() && has_space(n)), pack)
 }
 
-/// The same for these nodes.
+/// The same for these nodes, however full they are.
 pub fn too_wide_for<'a>(nodes: impl Iterator<Item = &'a NodeRecord>, pack: &PackRecord) -> bool {
     let mut usable = BTreeMap::<&str, usize>::new();
     nodes.for_each(|node| *usable.entry(node.region.as_str()).or_default() += 1);

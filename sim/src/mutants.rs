@@ -93,6 +93,7 @@ pub fn bound(mutant: Mutant) -> Bound {
         Mutant::KeepUnchecked => storm(120),
         Mutant::LevelTwice => storm(300),
         Mutant::StalePolicy => (Place::Pinned("outdated-policy"), 60),
+        Mutant::CorruptTakesSpace => (Place::Pinned("corrupt-copy-on-full-node"), 60),
         Mutant::SpoiltStays => (Place::Worlds(Profile::Bitrot), 60),
     };
     Bound { place, seeds }

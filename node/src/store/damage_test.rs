@@ -11,6 +11,7 @@ everywhere! {
     every_flipped_byte_is_found_and_a_mended_file_is_good_again
     a_payload_exchanged_together_with_its_sums_is_found
     a_file_of_another_length_is_bad_now_and_after_a_start_and_can_be_replaced
+    a_corrupt_copy_does_not_take_the_space_of_its_replacement
     a_lost_file_is_reported_missing
     the_index_is_rebuilt_from_the_files
     files_that_are_not_what_their_name_says_are_bad
@@ -67,6 +68,21 @@ async fn a_file_of_another_length_is_bad_now_and_after_a_start_and_can_be_replac
         assert_eq!(get(&store, &header).await.unwrap(), payload);
         assert_eq!(store.stats(), Stats { shards: 1, used: file_len(header.payload_len), reserved: 0 });
     }
+}
+
+async fn a_corrupt_copy_does_not_take_the_space_of_its_replacement(place: Place) {
+    let bench = Bench::new(&place).await;
+    let (header, payload) = shard(1, 100_000, 1);
+    let capacity = file_len(header.payload_len);
+    let (store, _) = bench.open_with(StoreOptions { capacity, reserve: 0 }).await;
+    put(&store, &header, &payload).await.unwrap();
+    let mut bytes = bench.bytes(header.id).await;
+    bytes[1_000] ^= 1;
+    bench.exchange(header.id, &bytes).await;
+    assert!(matches!(get(&store, &header).await, Err(StoreError::Corrupt(..))));
+    put(&store, &header, &payload).await.unwrap();
+    assert_eq!(get(&store, &header).await.unwrap(), payload);
+    assert_eq!(store.stats().used, capacity);
 }
 
 async fn a_lost_file_is_reported_missing(place: Place) {

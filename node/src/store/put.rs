@@ -99,8 +99,13 @@ impl ShardStore {
     async fn begin_upload(&self, header: &ShardHeader) -> Result<Upload, StoreError> {
         // Where a disk was unmounted, another directory would come into being.
         self.check_mounted().await?;
-        let free = self.host.disk.space().await.map_err(full)?.free.saturating_sub(self.options.reserve);
-        let room = self.account.reserve(file_len(header.payload_len), self.options.capacity, free)?;
+        // A corrupt copy is replaced, so its space counts as free. Otherwise it could block its own repair.
+        let corrupt = self.index.get(header.id)?.filter(|_| !mutant(Mutant::CorruptTakesSpace));
+        let replaced = corrupt.map_or(0, |entry| entry.file_len);
+        let free = self.host.disk.space().await.map_err(full)?.free;
+        let free = free.saturating_add(replaced).saturating_sub(self.options.reserve).min(free);
+        let capacity = self.options.capacity.saturating_add(replaced);
+        let room = self.account.reserve(file_len(header.payload_len), capacity, free)?;
         let number = self.next_temp.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMP_DIR}/{}-{number}", header.id);
         let temp = Temp { host: self.host.clone(), name, room: Some(room) };

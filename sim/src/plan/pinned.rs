@@ -4,12 +4,15 @@
 use super::{BadPlan, Plan};
 
 /// The kept plans by name, as written.
-pub const PINNED: [(&str, &str); 9] = [
+pub const PINNED: [(&str, &str); 12] = [
+    ("backup-fills-last-node", include_str!("../../scenarios/backup-fills-last-node.json")),
+    ("corrupt-copy-on-full-node", include_str!("../../scenarios/corrupt-copy-on-full-node.json")),
     ("failed-image", include_str!("../../scenarios/failed-image.json")),
     ("failed-index", include_str!("../../scenarios/failed-index.json")),
     ("give-up-at-once", include_str!("../../scenarios/give-up-at-once.json")),
     ("late-opening", include_str!("../../scenarios/late-opening.json")),
     ("lead-on", include_str!("../../scenarios/lead-on.json")),
+    ("merged-region-is-full", include_str!("../../scenarios/merged-region-is-full.json")),
     ("outdated-policy", include_str!("../../scenarios/outdated-policy.json")),
     ("prune-beside-backup", include_str!("../../scenarios/prune-beside-backup.json")),
     ("renew-ending", include_str!("../../scenarios/renew-ending.json")),

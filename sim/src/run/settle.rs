@@ -75,7 +75,8 @@ impl Run<'_> {
                 let id = promise.id.clone();
                 self.promises.push(Arc::new(promise));
                 self.check(Moment::Acknowledged)?;
-                match owed > 0 && self.under_target() > 0 && self.nothing_wrong(self.well_since, since_us) {
+                let is_degraded = owed > 0 && self.under_target() > 0 && !self.is_short_of_space();
+                match is_degraded && self.nothing_wrong(self.well_since, since_us) {
                     true => {
                         Err(format!("spread: nothing was wrong, and {id} left {owed} packs under target"))
                     }

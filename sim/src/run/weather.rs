@@ -6,6 +6,7 @@ use farshore_core::catalogue::RepoRecord;
 use farshore_core::id::NodeId;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy;
+use farshore_core::shard::file_len;
 use std::collections::BTreeSet;
 
 /// Whoever leads behind a closed port makes way sooner, though an election may fail once, or elect it again.
@@ -70,6 +71,20 @@ impl Run<'_> {
         let Some(capacity_kib) = self.plan.knobs.capacity_kib else { return true };
         let node = self.cluster.node(at);
         node.is_none_or(|node| node.shared().store.stats().used < capacity_kib * 1_024 / 2)
+    }
+
+    /// Whether some node is too full for a shard of a degraded pack. A client that it has refused
+    /// avoids it for a while, also with smaller packs.
+    pub(super) fn is_short_of_space(&self) -> bool {
+        let (Some(Newest { view, packs }), Some(kib)) = (&self.newest, self.plan.knobs.capacity_kib) else {
+            return false;
+        };
+        let degraded = packs.iter().filter(|pack| view.is_under_target(pack.no).unwrap_or(false));
+        let needed = degraded.map(|pack| file_len(pack.stripe.shard_len)).max().unwrap_or(0);
+        let nodes = (0..self.cluster.machines.len()).filter_map(|at| self.cluster.node(at));
+        nodes
+            .map(|node| node.shared().store.stats())
+            .any(|space| space.used + space.reserved + needed > kib << 10)
     }
 
     fn readable(&mut self, well: &BTreeSet<usize>) -> bool {
