@@ -24,7 +24,7 @@ const HOMES: [(&str, &[&str]); 31] = [
     ("fjall", &["node/src/kv/"]),
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
-    ("object_store", &["node/src/disk/bucket.rs", "node/src/disk/provider.rs"]),
+    ("object_store", &["node/src/disk/"]),
     // Of the workspace's manifest alone, which chooses its TLS.
     ("reqwest", &[]),
     ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "fuzz/src/node.rs"]),
@@ -99,7 +99,7 @@ fn sources() -> Vec<(String, String)> {
 
 /// Test code may look up and down; it is not shipped.
 fn is_test(name: &str) -> bool {
-    name.ends_with("_test.rs") || name.ends_with("/testing.rs") || name.ends_with("/testkit.rs")
+    ["_test.rs", "/tests.rs", "/testing.rs", "/testkit.rs"].iter().any(|end| name.ends_with(end))
 }
 
 fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {

@@ -8,16 +8,22 @@ use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
 use super::{io_error, journal};
 use async_trait::async_trait;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, settle};
+use farshore_core::limits::KV_KEY_BYTES_MAX;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// Journals are kept until their contents are in tables; the least the engine allows.
 const JOURNALS_BYTES: u64 = 64 << 20;
+/// With this many journals, the active one included, the engine is helped to remove the old ones.
+const JOURNALS_MAX: usize = 3;
+/// The key of a row that only keeps a table from being empty. It sorts after every key and bound.
+const ANCHOR: [u8; KV_KEY_BYTES_MAX + 1] = [0xff; KV_KEY_BYTES_MAX + 1];
 /// A table's changes are written out when this much is in memory. Small, because there are about a dozen tables and
 /// what they hold in memory is what pins the journals on disk.
 const MEMTABLE_BYTES: u64 = 8 << 20;
@@ -30,6 +36,11 @@ pub struct FjallStore {
     path: PathBuf,
     tables: RwLock<BTreeMap<Table, Keyspace>>,
     sync: GroupSync,
+    /// Held to commit a batch, and shared to open a snapshot. Without it a flush or compaction in
+    /// the background makes a batch visible while it is half inserted.
+    commit: RwLock<()>,
+    /// Number of journals after the last batch.
+    journals: AtomicUsize,
 }
 
 impl FjallStore {
@@ -51,8 +62,14 @@ impl FjallStore {
             let table = table_of(&name).ok_or_else(|| KvError::Io(format!("unknown table {:?}", &*name)))?;
             tables.insert(table, db.keyspace(&name, table_options).map_err(engine)?);
         }
-        let store =
-            FjallStore { db, path: path.into(), tables: RwLock::new(tables), sync: GroupSync::default() };
+        let store = FjallStore {
+            db,
+            path: path.into(),
+            tables: RwLock::new(tables),
+            sync: GroupSync::default(),
+            commit: RwLock::default(),
+            journals: AtomicUsize::new(0),
+        };
         store.refuse_ahead(last)?;
         store.sync_names()?;
         Ok(store)
@@ -78,6 +95,31 @@ impl FjallStore {
         let mut dirs = vec![self.path.join("keyspaces"), self.path.clone()];
         dirs.extend(self.path.parent().map(Path::to_path_buf));
         dirs.iter().try_for_each(|dir| File::open(dir)?.sync_all()).map_err(io_error)
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let _between_batches = self.commit.read().unwrap_or_else(PoisonError::into_inner);
+        self.db.snapshot()
+    }
+
+    fn commit(&self, batch: fjall::OwnedWriteBatch) -> Result<(), KvError> {
+        let _no_snapshots = self.commit.write().unwrap_or_else(PoisonError::into_inner);
+        batch.commit().map_err(engine)
+    }
+
+    /// Lets the engine remove old journals when they pile up. It keeps a journal until each table
+    /// has a row on disk that is as new, and a table that was emptied and compacted has none. So
+    /// every table gets a new row and is flushed.
+    fn release_journals(&self) -> Result<(), KvError> {
+        let count = self.db.journal_count();
+        if self.journals.swap(count, Ordering::Relaxed) >= count || count < JOURNALS_MAX {
+            return Ok(());
+        }
+        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut anchors = self.db.batch();
+        tables.values().for_each(|table| anchors.insert(table, &ANCHOR[..], ""));
+        self.commit(anchors)?;
+        tables.values().try_for_each(|table| table.rotate_memtable().map(drop)).map_err(engine)
     }
 
     /// The table, or `None` if nothing was ever written to it.
@@ -162,7 +204,7 @@ fn guarded<T>(read: impl FnOnce() -> Result<T, KvError>) -> Result<T, KvError> {
 impl KvRead for FjallStore {
     // Reads go through a snapshot: a plain read could see half of a batch that is just being applied.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.table(table).map_or(Ok(None), |keyspace| get(&self.db.snapshot(), &keyspace, key))
+        self.table(table).map_or(Ok(None), |keyspace| get(&self.snapshot(), &keyspace, key))
     }
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<KvPair>, KvError> {
         self.scan_some(table, from, to, limit, usize::MAX)
@@ -175,11 +217,11 @@ impl KvRead for FjallStore {
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<KvPair>, KvError> {
-        let scan = |keyspace| scan(&self.db.snapshot(), &keyspace, from, to, limit, bytes_max);
+        let scan = |keyspace| scan(&self.snapshot(), &keyspace, from, to, limit, bytes_max);
         self.table(table).map_or(Ok(vec![]), scan)
     }
     fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError> {
-        self.table(table).map_or(Ok(None), |keyspace| last(&self.db.snapshot(), &keyspace, from, to))
+        self.table(table).map_or(Ok(None), |keyspace| last(&self.snapshot(), &keyspace, from, to))
     }
 }
 
@@ -194,7 +236,8 @@ impl Kv for FjallStore {
                 None => writes.remove(&keyspace, key),
             }
         }
-        writes.commit().map_err(engine)
+        self.commit(writes)?;
+        self.release_journals()
     }
     async fn flush(&self) -> Result<(), KvError> {
         let db = self.db.clone();
@@ -204,7 +247,7 @@ impl Kv for FjallStore {
     fn freeze(&self) -> Result<Arc<dyn KvRead>, KvError> {
         // Tables first: one created in between is empty in the snapshot, and absent here.
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
-        Ok(Arc::new(Frozen { snapshot: self.db.snapshot(), tables, _db: self.db.clone() }))
+        Ok(Arc::new(Frozen { snapshot: self.snapshot(), tables, _db: self.db.clone() }))
     }
 }
 
@@ -282,201 +325,4 @@ fn pair(guard: fjall::Guard) -> Result<KvPair, KvError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::kv::record::{Records, Row, put};
-    use farshore_core::host::task::splitmix;
-    use std::os::unix::fs::MetadataExt;
-
-    fn files(dir: &Path) -> Vec<PathBuf> {
-        let mut found = vec![];
-        for entry in std::fs::read_dir(dir).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
-        }
-        found
-    }
-
-    /// Bytes on disk and the sum of the file lengths.
-    fn sizes(dir: &Path) -> (u64, u64) {
-        let stats: Vec<_> = files(dir).iter().map(|path| path.metadata().unwrap()).collect();
-        (stats.iter().map(|m| m.blocks() * 512).sum(), stats.iter().map(|m| m.len()).sum())
-    }
-
-    /// Nodes are compared by what their disks hold, so an engine that preallocates would look like lost space.
-    #[tokio::test]
-    async fn a_small_database_is_small_on_disk() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("db");
-        let store = FjallStore::open(&path, 1 << 20).unwrap();
-        let (on_disk, long) = sizes(&path);
-        assert!(on_disk < 64 << 10 && long < 64 << 10, "empty: {on_disk} bytes on disk, {long} long");
-        let mut bytes = 0;
-        for n in 0..500u64 {
-            let batch =
-                (0..10).map(|i| put((n % 12) as Table, splitmix(n, i).to_be_bytes(), 1, &[n as u8; 250]));
-            store.write(batch.collect()).unwrap();
-            bytes += 10 * (8 + 1 + 250 + 8);
-        }
-        store.flush().await.unwrap();
-        let (on_disk, long) = sizes(&path);
-        let most = 2 * bytes + (1 << 20);
-        assert!(on_disk < most && long < most, "{bytes} bytes of records: {on_disk} on disk, {long} long");
-    }
-
-    fn copy(from: &Path, to: &Path) {
-        for path in files(from) {
-            let copied = to.join(path.strip_prefix(from).unwrap());
-            std::fs::create_dir_all(copied.parent().unwrap()).unwrap();
-            std::fs::copy(path, copied).unwrap();
-        }
-    }
-
-    fn journal(dir: &Path) -> PathBuf {
-        files(dir).into_iter().find(|path| path.extension().is_some_and(|e| e == "jnl")).unwrap()
-    }
-
-    /// A byte of any file turns over at rest. What is read then is what was written, or is called damaged; only what the
-    /// journal lost at its end may be missing, which the log's mark notices.
-    #[tokio::test]
-    async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("db");
-        let value = |n: u64| [splitmix(n, 7).to_be_bytes(); 64].concat();
-        {
-            let store = FjallStore::open(&path, 1 << 20).unwrap();
-            // More than is kept in memory, so that there are tables on disk, and then some in the journal alone.
-            for n in 0..24_000u64 {
-                store.write(vec![put((n % 3) as Table + 1, n.to_be_bytes(), 1, &value(n))]).unwrap();
-            }
-            store.flush().await.unwrap();
-        }
-        drop(FjallStore::open(&path, 1 << 20).unwrap());
-        let (mut damaged, mut tables) = (0, 0);
-        for file in files(&path) {
-            let bytes = std::fs::read(&file).unwrap();
-            let is_journal = file.extension().is_some_and(|e| e == "jnl");
-            let is_table = file.parent().unwrap().ends_with("tables");
-            tables += u32::from(is_table);
-            for eighth in 0..=8 {
-                let Some(last) = bytes.len().checked_sub(1) else { continue };
-                let at = last * eighth / 8;
-                let case = format!("byte {at} of {}", file.strip_prefix(&path).unwrap().display());
-                let spoilt = dir.path().join("spoilt");
-                copy(&path, &spoilt);
-                let mut flipped = bytes.clone();
-                flipped[at] ^= 0x10;
-                std::fs::write(spoilt.join(file.strip_prefix(&path).unwrap()), flipped).unwrap();
-                let read = FjallStore::open(&spoilt, 1 << 20).and_then(|store| {
-                    let records = Records::new(store);
-                    let mut rows = Vec::new();
-                    for table in 1..=3 {
-                        rows.extend(records.scan(table, &[], &[255; 9], 24_000)?);
-                    }
-                    Ok(rows)
-                });
-                match read {
-                    // What says a format may say another one than it did.
-                    Err(error) => {
-                        let unknown = matches!(error, KvError::Unsupported(_))
-                            && (is_journal || file.ends_with("version"));
-                        assert!(error.is_damage() || unknown, "{case}: {error}");
-                        damaged += 1;
-                    }
-                    Ok(rows) => {
-                        let n = |row: &Row| u64::from_be_bytes(row.key.as_slice().try_into().unwrap());
-                        assert!(rows.iter().all(|row| row.payload == value(n(row))), "{case}");
-                        assert!(rows.len() == 24_000 || is_journal, "{case}: {} rows", rows.len());
-                    }
-                }
-                std::fs::remove_dir_all(&spoilt).unwrap();
-            }
-        }
-        assert!(tables > 0 && damaged > 9, "{tables} tables, {damaged} damaged");
-    }
-
-    /// Power loss as far as files can tell: of the journal behind the last flush any part may be there, as it was
-    /// written, as zeros or as rubbish.
-    #[tokio::test]
-    async fn what_was_flushed_survives_any_damage_behind_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("db");
-        let store = FjallStore::open(&path, 1 << 20).unwrap();
-        let write = |n: u32| {
-            store.write(vec![put(1, n.to_be_bytes(), 1, b"one"), put(2, n.to_be_bytes(), 1, b"two")])
-        };
-        (0..20).for_each(|n| write(n).unwrap());
-        store.flush().await.unwrap();
-        let synced = journal(&path).metadata().unwrap().len() as usize;
-        (20..40).for_each(|n| write(n).unwrap());
-        for case in 0..30u64 {
-            let lost = dir.path().join(case.to_string());
-            copy(&path, &lost);
-            let mut bytes = std::fs::read(journal(&lost)).unwrap();
-            assert!(bytes.len() > synced);
-            let at = synced + splitmix(case, 7) as usize % (bytes.len() - synced);
-            match case % 3 {
-                0 => bytes.truncate(at),
-                1 => bytes[at..].fill(0),
-                _ => bytes.drain(at..).for_each(drop),
-            }
-            if case % 3 == 2 {
-                bytes.extend((0..200).map(|i| splitmix(case, i) as u8));
-            }
-            std::fs::write(journal(&lost), bytes).unwrap();
-            let store = FjallStore::open(&lost, 1 << 20);
-            let records = Records::new(store.unwrap_or_else(|e| panic!("case {case}: {e}")));
-            let rows = |table| -> Vec<Row> { records.scan(table, &[], &[0xff; 5], 99).unwrap() };
-            let (one, two) = (rows(1), rows(2));
-            assert!(one.len() >= 20, "case {case}: only {} of 20 flushed batches are left", one.len());
-            assert!(
-                one.iter().enumerate().all(|(n, row)| row.key == (n as u32).to_be_bytes()),
-                "case {case}"
-            );
-            assert!(
-                one.iter().map(|row| &row.key).eq(two.iter().map(|row| &row.key)),
-                "case {case}: half a batch"
-            );
-        }
-    }
-
-    /// A table that is ahead of the journal would be ahead of the other tables too, and no later check would notice.
-    #[tokio::test]
-    async fn a_journal_that_ends_before_a_table_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("db");
-        let store = FjallStore::open_own(&path, 1 << 20).unwrap();
-        let mut ends = vec![];
-        for n in 0..20u32 {
-            store
-                .write(vec![put(1, n.to_be_bytes(), 1, b"one"), put(2, n.to_be_bytes(), 1, b"two")])
-                .unwrap();
-            store.flush().await.unwrap();
-            ends.push(journal(&path).metadata().unwrap().len());
-            if n == 9 {
-                store.table(1).unwrap().rotate_memtable_and_wait().unwrap();
-            }
-        }
-        drop(store);
-        let open_with = |bytes: &[u8]| {
-            let _ = std::fs::remove_dir_all(dir.path().join("copy"));
-            copy(&path, &dir.path().join("copy"));
-            std::fs::write(journal(&dir.path().join("copy")), bytes).unwrap();
-            FjallStore::open(&dir.path().join("copy"), 1 << 20)
-        };
-        let whole = std::fs::read(journal(&path)).unwrap();
-        for (n, end) in ends.iter().enumerate() {
-            let opened = open_with(&whole[..*end as usize]);
-            assert_eq!(opened.is_ok(), n >= 9, "journal up to batch {n}: {:?}", opened.err());
-        }
-        for at in [0, 2, 30, ends[4] as usize + 20] {
-            let mut rotten = whole.clone();
-            rotten[at] ^= 1;
-            let refused = open_with(&rotten).err();
-            assert!(matches!(refused, Some(KvError::Damaged(_))), "byte {at}: {refused:?}");
-            // The first attempt may have cut the journal; that makes nothing better.
-            let again = FjallStore::open(&dir.path().join("copy"), 1 << 20).err();
-            assert!(matches!(again, Some(KvError::Damaged(_))), "byte {at}, opened again: {again:?}");
-        }
-    }
-}
+mod tests;
