@@ -6,6 +6,8 @@
 pub const STRIPE_SHARDS_MAX: usize = 32;
 /// Width the policy compiler does not exceed on its own, so that one repair stays cheap.
 pub const STRIPE_WIDTH_DEFAULT: usize = 20;
+/// Highest limit of shards per provider that a scheme can store. Half a compiled stripe is enough.
+pub const PROVIDER_SPREAD_MAX: u8 = 11;
 
 /// Size at which a data pack is closed.
 pub const PACK_BYTES_DEFAULT: usize = 32 << 20;
@@ -238,8 +240,16 @@ pub const FLAP_WINDOW_MS: u64 = 600_000;
 pub const FLAPS_KEPT: usize = 16;
 /// Nobody is mistrusted for longer than this.
 pub const FLAP_HOLD_MAX_MS: u64 = 300_000;
-/// Deadline of one request to a bucket, its body included.
+/// How long a bucket may be silent during a request. An upload gets more time for its bytes.
 pub const BUCKET_REQUEST_MS: u64 = 20_000;
+/// The slowest upload to a bucket that its sender waits for, in bytes a millisecond (1 Mbit/s).
+pub const BUCKET_BYTES_PER_MS_MIN: u64 = 125;
+/// Credentials from an AWS profile are read again after this long.
+pub const BUCKET_PROFILE_MS: u64 = 300_000;
+/// Most versions of one object that one removal deletes.
+pub const BUCKET_VERSIONS_MAX: usize = 16;
+/// Longest pause between claiming a prefix and checking that no other node has overwritten the claim.
+pub const BUCKET_CLAIM_MS_MAX: u64 = 5_000;
 /// Deadline to open a connection to a bucket's server.
 pub const BUCKET_CONNECT_MS: u64 = 3_000;
 /// A request to a bucket is not made again once this much time has passed: whoever waits for a shard has turned elsewhere.

@@ -5,22 +5,25 @@
 //! be read, and every other failure says nothing about the object.
 
 use super::check_name;
-use super::provider::{BucketOptions, BucketUrl, connect};
+use super::provider::{BucketOptions, BucketUrl, Connection, connect};
+use super::versions::Versions;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::{Disk, DiskFile, Space};
 use farshore_core::limits::{
-    BUCKET_PART_BYTES, BUCKET_PARTS_IN_FLIGHT, BUCKET_READ_BYTES, BUCKET_SLOT_BYTES_MAX, BUCKET_SPACE_BYTES,
-    ERROR_TEXT_BYTES_MAX,
+    BUCKET_CLAIM_MS_MAX, BUCKET_PART_BYTES, BUCKET_PARTS_IN_FLIGHT, BUCKET_READ_BYTES, BUCKET_SLOT_BYTES_MAX,
+    BUCKET_SPACE_BYTES, ERROR_TEXT_BYTES_MAX,
 };
 use object_store::buffered::BufWriter;
 use object_store::path::Path;
-use object_store::{Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{Error, GetOptions, GetRange, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
 
 /// Where the owner's note lies. Below no directory that anybody lists as shards.
 const OWNER: &str = "owner";
@@ -28,6 +31,7 @@ const OWNER: &str = "owner";
 /// A bucket's prefix that is ours.
 pub struct BucketDisk {
     store: Arc<dyn ObjectStore>,
+    versions: Option<Versions>,
     url: BucketUrl,
     owner: String,
     /// When it was last asked, the bucket was not known to be there and ours.
@@ -37,17 +41,22 @@ pub struct BucketDisk {
 impl BucketDisk {
     /// Connects, and takes the prefix for `owner` or checks that it is the owner's.
     pub async fn open(options: &BucketOptions, owner: String) -> io::Result<Self> {
-        let store = connect(options).map_err(|e| told(&options.url, e))?;
-        Self::claimed(store, options.url.clone(), owner).await
+        Self::claimed(connect_to(options).await?, options.url.clone(), owner).await
+    }
+
+    /// Checks that the prefix can be listed. Writes nothing.
+    pub async fn probe(options: &BucketOptions) -> io::Result<()> {
+        Self::new(connect_to(options).await?, options.url.clone(), String::new()).list("").await.map(drop)
+    }
+
+    fn new(Connection { store, versions }: Connection, url: BucketUrl, owner: String) -> Self {
+        BucketDisk { store, versions, url, owner, doubted: AtomicBool::new(false) }
     }
 
     /// As [`BucketDisk::open`], on a connection that is there.
-    pub(super) async fn claimed(
-        store: Arc<dyn ObjectStore>,
-        url: BucketUrl,
-        owner: String,
-    ) -> io::Result<Self> {
-        let disk = BucketDisk { store, url, owner, doubted: AtomicBool::new(false) };
+    pub(super) async fn claimed(connection: Connection, url: BucketUrl, owner: String) -> io::Result<Self> {
+        let disk = BucketDisk::new(connection, url, owner);
+        let began = Instant::now();
         // Asks for the right to list, too, which an answer "not found" needs.
         let there = disk.list("").await?;
         if disk.found_owner().await?.is_none() {
@@ -61,6 +70,8 @@ impl BucketDisk {
                 ));
             }
             disk.put_owner().await?;
+            // Where PUT is not conditional the last claim wins, so give a rival's time to arrive.
+            tokio::time::sleep((began.elapsed() * 4).min(Duration::from_millis(BUCKET_CLAIM_MS_MAX))).await;
         }
         disk.check_owner().await?;
         Ok(disk)
@@ -71,17 +82,23 @@ impl BucketDisk {
         let key = self.key(OWNER)?;
         let payload = || self.owner.clone().into();
         match self.store.put_opts(&key, payload(), PutMode::Create.into()).await {
-            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(()),
-            Err(Error::NotImplemented { .. } | Error::NotSupported { .. }) => {
-                self.store.put(&key, payload()).await.map(drop).map_err(|e| self.told(e))
-            }
-            other => other.map(drop).map_err(|e| self.told(e)),
+            Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(()),
+            // Servers without conditional PUT refuse it in different ways, Backblaze B2 with 501.
+            // Any other cause fails the plain PUT as well.
+            Err(_) if self.found_owner().await?.is_some() => Ok(()),
+            Err(_) => self.store.put(&key, payload()).await.map(drop).map_err(|e| self.told(e)),
         }
+    }
+
+    fn note_version(&self, meta: &ObjectMeta) {
+        self.versions.iter().for_each(|versions| versions.note(meta.version.as_deref()));
     }
 
     async fn found_owner(&self) -> io::Result<Option<String>> {
         let key = self.key(OWNER)?;
-        let got = async { self.store.get(&key).await?.bytes().await };
+        let got = async {
+            self.store.get(&key).await.inspect(|found| self.note_version(&found.meta))?.bytes().await
+        };
         match got.await {
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().into())),
             Err(Error::NotFound { .. }) => Ok(None),
@@ -121,23 +138,32 @@ impl BucketDisk {
         Path::parse(whole).map_err(|e| io::Error::new(ErrorKind::InvalidInput, e))
     }
 
-    /// Length of an object and some of its bytes.
-    async fn fetch(&self, name: &str, offset: u64, len: usize) -> io::Result<Option<(u64, Bytes)>> {
+    async fn head(&self, name: &str) -> io::Result<Option<ObjectMeta>> {
+        match self.store.head(&self.key(name)?).await.inspect(|meta| self.note_version(meta)) {
+            Ok(meta) => Ok(Some(meta)),
+            Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
+            Err(e) => Err(self.told(e)),
+        }
+    }
+
+    /// An object's description and some of its bytes.
+    async fn fetch(&self, name: &str, offset: u64, len: usize) -> io::Result<Option<(ObjectMeta, Bytes)>> {
         let key = self.key(name)?;
         // Nobody has anything to say about no bytes, nor about those beyond any end.
         let end = offset.checked_add(len as u64).filter(|end| *end > offset);
-        let Some(end) = end else { return Ok(self.len(name).await?.map(|len| (len, Bytes::new()))) };
+        let Some(end) = end else { return Ok(self.head(name).await?.map(|meta| (meta, Bytes::new()))) };
         let range = GetOptions { range: Some(GetRange::Bounded(offset..end)), ..GetOptions::default() };
         let got = async {
             let found = self.store.get_opts(&key, range).await?;
-            Ok::<_, Error>((found.meta.size, found.bytes().await?))
+            self.note_version(&found.meta);
+            Ok::<_, Error>((found.meta.clone(), found.bytes().await?))
         };
         match got.await {
             Ok(got) => Ok(Some(got)),
             Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
             // A range that begins behind the end is refused, and each provider has its own words for that.
-            Err(e) if is_refusal(&e) => match self.len(name).await? {
-                Some(len) if offset >= len => Ok(Some((len, Bytes::new()))),
+            Err(e) if is_refusal(&e) => match self.head(name).await? {
+                Some(meta) if offset >= meta.size => Ok(Some((meta, Bytes::new()))),
                 _ => Err(self.told(e)),
             },
             Err(e) => Err(self.told(e)),
@@ -180,11 +206,7 @@ impl Disk for BucketDisk {
         }
     }
     async fn len(&self, name: &str) -> io::Result<Option<u64>> {
-        match self.store.head(&self.key(name)?).await {
-            Ok(meta) => Ok(Some(meta.size)),
-            Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
-            Err(e) => Err(self.told(e)),
-        }
+        Ok(self.head(name).await?.map(|meta| meta.size))
     }
     /// An object cannot be changed in place: it is read, changed and put again, whole.
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -193,10 +215,17 @@ impl Disk for BucketDisk {
             return Err(io::Error::new(ErrorKind::InvalidInput, format!("{name} is too large for a slot")));
         }
         let old = self.fetch(name, 0, BUCKET_SLOT_BYTES_MAX as usize).await?;
-        let mut slot = old.map_or(vec![], |(_, bytes)| bytes.to_vec());
+        let (version, mut slot) = old.map_or((None, vec![]), |(meta, bytes)| (meta.version, bytes.to_vec()));
         slot.resize(slot.len().max(end as usize), 0);
         slot[offset as usize..end as usize].copy_from_slice(bytes);
-        self.store.put(&self.key(name)?, slot.into()).await.map(drop).map_err(|e| self.told(e))
+        let key = self.key(name)?;
+        self.store.put(&key, slot.into()).await.map_err(|e| self.told(e))?;
+        if let Some((versions, version)) = self.versions.as_ref().zip(version)
+            && let Err(error) = versions.delete_replaced(&key, &version).await
+        {
+            tracing::debug!(%error, name, "an old version stays in the bucket");
+        }
+        Ok(())
     }
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         match self.store.copy(&self.key(from)?, &self.key(to)?).await {
@@ -209,7 +238,14 @@ impl Disk for BucketDisk {
         }
     }
     async fn remove(&self, name: &str) -> io::Result<()> {
-        match self.store.delete(&self.key(name)?).await {
+        let key = self.key(name)?;
+        if let Some(versions) = &self.versions
+            && versions.delete_all(&key).await.map_err(|e| self.told(e))?
+        {
+            // "Not found" is also what a bucket says that is gone.
+            return self.check_owner().await;
+        }
+        match self.store.delete(&key).await {
             Err(Error::NotFound { .. }) => self.check_owner().await,
             removed => removed.map_err(|e| self.told(e)),
         }
@@ -236,7 +272,7 @@ impl Disk for BucketDisk {
         self.entries(dir).await
     }
     async fn open(&self, name: &str, len: usize) -> io::Result<Option<(u64, Bytes)>> {
-        self.fetch(name, 0, len).await
+        Ok(self.fetch(name, 0, len).await?.map(|(meta, bytes)| (meta.size, bytes)))
     }
     fn stride(&self, _name: &str) -> usize {
         BUCKET_READ_BYTES
@@ -274,6 +310,18 @@ impl DiskFile for BucketFile {
     }
 }
 
+async fn connect_to(options: &BucketOptions) -> io::Result<Connection> {
+    let failed = |error| {
+        io::Error::other(format!("bucket {}: {}", options.url, one_line(&error, ERROR_TEXT_BYTES_MAX)))
+    };
+    connect(options).await.map_err(failed)
+}
+
+/// The start of an error's text, which may be a whole page.
+fn one_line(error: &impl ToString, chars_max: usize) -> String {
+    error.to_string().split_whitespace().collect::<Vec<_>>().join(" ").chars().take(chars_max).collect()
+}
+
 /// The request was answered, and with no: it is no failure on the way.
 fn is_refusal(error: &Error) -> bool {
     matches!(error, Error::Generic { source, .. } if !source.to_string().contains("HTTP error"))
@@ -291,10 +339,7 @@ fn told(url: &BucketUrl, error: Error) -> io::Error {
         Error::InvalidPath { .. } => ErrorKind::InvalidInput,
         _ => ErrorKind::Other,
     };
-    // One line, of what may be a whole page.
-    let text = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
-    let text: String = text.chars().take(ERROR_TEXT_BYTES_MAX / 2).collect();
-    io::Error::new(kind, format!("bucket {url}: {text}"))
+    io::Error::new(kind, format!("bucket {url}: {}", one_line(&error, ERROR_TEXT_BYTES_MAX / 2)))
 }
 
 /// Servers of one's own have an end, and say so with these words.

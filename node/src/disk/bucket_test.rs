@@ -2,7 +2,7 @@
 
 use super::bucket::BucketDisk;
 use super::mount::Mount;
-use super::provider::{BucketOptions, BucketUrl};
+use super::provider::{BucketOptions, BucketUrl, Connection};
 use super::{RealDisk, conformance::run};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -57,7 +57,10 @@ impl Sick {
     }
     pub(crate) async fn disk(&self) -> BucketDisk {
         let url = "s3://memory/some/prefix".parse().unwrap();
-        BucketDisk::claimed(Arc::new(self.clone()), url, ME.into()).await.unwrap()
+        BucketDisk::claimed(self.connection(), url, ME.into()).await.unwrap()
+    }
+    fn connection(&self) -> Connection {
+        Connection { store: Arc::new(self.clone()), versions: None }
     }
     fn ask(&self, what: &'static str) -> Result<()> {
         *self.asked.lock().unwrap().entry(what).or_default() += 1;
@@ -235,7 +238,7 @@ async fn owned_by_one(open: impl AsyncFn(&str) -> std::io::Result<BucketDisk>) {
 async fn a_prefix_belongs_to_one_node() {
     let store = Sick::new();
     let url: BucketUrl = "s3://memory/p".parse().unwrap();
-    owned_by_one(async |owner| BucketDisk::claimed(Arc::new(store.clone()), url.clone(), owner.into()).await)
+    owned_by_one(async |owner| BucketDisk::claimed(store.connection(), url.clone(), owner.into()).await)
         .await;
 }
 

@@ -10,6 +10,12 @@ pub mod bucket;
 
 pub mod provider;
 
+mod aws_credentials;
+
+mod versions;
+
+mod timeouts;
+
 mod sync;
 
 mod device;

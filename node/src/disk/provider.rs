@@ -1,14 +1,18 @@
-//! Which buckets there are, how the configuration names them, and how they are reached. Credentials come from the
-//! environment or the instance, as the providers' own tools find them, and never from the configuration.
+//! Which buckets there are, how the configuration names them, and how they are reached.
+//! Credentials come from the environment, shared files or the instance, never from the configuration.
 
-use super::check_name;
-use farshore_core::limits::{
-    BUCKET_BACKOFF_MS_MAX, BUCKET_CONNECT_MS, BUCKET_REQUEST_MS, BUCKET_RETRIES_MAX, BUCKET_RETRY_MS,
-};
+use super::timeouts::AdaptiveTimeouts;
+use super::versions::Versions;
+use super::{aws_credentials, check_name};
+use farshore_core::limits::{BUCKET_BACKOFF_MS_MAX, BUCKET_CONNECT_MS, BUCKET_RETRIES_MAX, BUCKET_RETRY_MS};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::client::HttpConnector;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
-use object_store::{BackoffConfig, ClientConfigKey, Error, ObjectStore, RetryConfig};
+use object_store::{
+    BackoffConfig, ClientConfigKey, ClientOptions, CredentialProvider, ObjectStore, RetryConfig,
+};
+use std::error::Error;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -85,44 +89,113 @@ pub struct BucketOptions {
     pub allow_http: bool,
 }
 
-/// Makes the client of a bucket. Nothing is asked yet.
-pub(super) fn connect(options: &BucketOptions) -> Result<Arc<dyn ObjectStore>, Error> {
+/// The client of a bucket.
+pub(super) struct Connection {
+    pub store: Arc<dyn ObjectStore>,
+    /// For S3, whose buckets may be versioned whether the operator wants it or not.
+    pub versions: Option<Versions>,
+}
+
+const AZURE_SOURCES: &str = "AZURE_STORAGE_TOKEN; AZURE_STORAGE_ACCOUNT_KEY; AZURE_FEDERATED_TOKEN_FILE; \
+                             AZURE_CLIENT_SECRET; AZURE_STORAGE_SAS_KEY; the managed identity";
+const GOOGLE_SOURCES: &str = "GOOGLE_SERVICE_ACCOUNT; GOOGLE_APPLICATION_CREDENTIALS; \
+                              ~/.config/gcloud/application_default_credentials.json; the instance's account";
+
+type ConnectError = Box<dyn Error + Send + Sync>;
+
+/// Makes the client of a bucket and obtains its credentials. The bucket itself is not asked yet.
+pub(super) async fn connect(options: &BucketOptions) -> Result<Connection, ConnectError> {
     farshore_proto::tls::share_cryptography();
-    let client = [
-        (ClientConfigKey::Timeout, format!("{BUCKET_REQUEST_MS}ms")),
-        (ClientConfigKey::ConnectTimeout, format!("{BUCKET_CONNECT_MS}ms")),
-        (ClientConfigKey::AllowHttp, options.allow_http.to_string()),
-    ];
-    let bucket = options.url.bucket.as_str();
     match options.url.provider {
-        Provider::S3 => {
-            // One object a request: not every server knows how to remove several.
-            let mut to = AmazonS3Builder::from_env().with_bucket_name(bucket).with_disable_bulk_delete(true);
-            for (key, value) in client {
-                to = to.with_config(AmazonS3ConfigKey::Client(key), value);
-            }
-            to = options.region.iter().fold(to, |to, region| to.with_region(region));
-            to = options.endpoint.iter().fold(to, |to, endpoint| to.with_endpoint(endpoint));
-            Ok(Arc::new(to.with_retry(retry()).build()?))
-        }
+        Provider::S3 => connect_s3(options).await,
         Provider::Azure => {
-            let mut to = MicrosoftAzureBuilder::from_env().with_container_name(bucket);
-            for (key, value) in client {
-                to = to.with_config(AzureConfigKey::Client(key), value);
-            }
-            to = options.account.iter().fold(to, |to, account| to.with_account(account));
-            to = options.endpoint.iter().fold(to, |to, endpoint| to.with_endpoint(endpoint.clone()));
-            Ok(Arc::new(to.with_retry(retry()).build()?))
+            let builder = azure_builder(options);
+            let skip = builder.get_config_value(&AzureConfigKey::SkipSignature);
+            let store = builder.build()?;
+            check_credentials(store.credentials().as_ref(), skip, AZURE_SOURCES).await?;
+            Ok(Connection { store: Arc::new(store), versions: None })
         }
         Provider::Google => {
-            let mut to = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket);
-            for (key, value) in client {
-                to = to.with_config(GoogleConfigKey::Client(key), value);
-            }
-            to = options.endpoint.iter().fold(to, |to, endpoint| to.with_base_url(endpoint));
-            Ok(Arc::new(to.with_retry(retry()).build()?))
+            let builder = google_builder(options);
+            let skip = builder.get_config_value(&GoogleConfigKey::SkipSignature);
+            let store = builder.build()?;
+            check_credentials(store.credentials().as_ref(), skip, GOOGLE_SOURCES).await?;
+            Ok(Connection { store: Arc::new(store), versions: None })
         }
     }
+}
+
+async fn connect_s3(options: &BucketOptions) -> Result<Connection, ConnectError> {
+    let (builder, sources) = aws_credentials::configure(s3_builder(options)).await?;
+    let skip = builder.get_config_value(&AmazonS3ConfigKey::SkipSignature);
+    let http = AdaptiveTimeouts.connect(&client_options_of(&builder))?;
+    let store = builder.build()?;
+    check_credentials(store.credentials().as_ref(), skip, &sources).await?;
+    Ok(Connection { store: Arc::new(store.clone()), versions: Some(Versions::new(store, http)) })
+}
+
+fn s3_builder(options: &BucketOptions) -> AmazonS3Builder {
+    // One object a request: not every server knows how to remove several.
+    let mut to =
+        AmazonS3Builder::from_env().with_bucket_name(&options.url.bucket).with_disable_bulk_delete(true);
+    for (key, value) in client_config(options) {
+        to = to.with_config(AmazonS3ConfigKey::Client(key), value);
+    }
+    to = options.region.iter().fold(to, |to, region| to.with_region(region));
+    // This key is AWS_ENDPOINT_URL_S3, which has priority over every other endpoint.
+    to = options.endpoint.iter().fold(to, |to, url| to.with_config(AmazonS3ConfigKey::S3Endpoint, url));
+    to.with_retry(retry()).with_http_connector(AdaptiveTimeouts)
+}
+
+fn azure_builder(options: &BucketOptions) -> MicrosoftAzureBuilder {
+    let mut to = MicrosoftAzureBuilder::from_env().with_container_name(&options.url.bucket);
+    for (key, value) in client_config(options) {
+        to = to.with_config(AzureConfigKey::Client(key), value);
+    }
+    to = options.account.iter().fold(to, |to, account| to.with_account(account));
+    // The emulator's address would have priority.
+    to = options.endpoint.iter().fold(to, |to, url| to.with_endpoint(url.clone()).with_use_emulator(false));
+    to.with_retry(retry()).with_http_connector(AdaptiveTimeouts)
+}
+
+fn google_builder(options: &BucketOptions) -> GoogleCloudStorageBuilder {
+    let mut to = GoogleCloudStorageBuilder::from_env().with_bucket_name(&options.url.bucket);
+    for (key, value) in client_config(options) {
+        to = to.with_config(GoogleConfigKey::Client(key), value);
+    }
+    to = options.endpoint.iter().fold(to, |to, url| to.with_base_url(url));
+    to.with_retry(retry()).with_http_connector(AdaptiveTimeouts)
+}
+
+fn client_config(options: &BucketOptions) -> [(ClientConfigKey, String); 2] {
+    [
+        (ClientConfigKey::ConnectTimeout, format!("{BUCKET_CONNECT_MS}ms")),
+        (ClientConfigKey::AllowHttp, options.allow_http.to_string()),
+    ]
+}
+
+/// The settings that decide whether a second client reaches the same server.
+fn client_options_of(builder: &AmazonS3Builder) -> ClientOptions {
+    use ClientConfigKey::*;
+    let keys =
+        [ConnectTimeout, AllowHttp, AllowInvalidCertificates, ProxyUrl, ProxyCaCertificate, ProxyExcludes];
+    let set = keys
+        .into_iter()
+        .filter_map(|key| Some((key, builder.get_config_value(&AmazonS3ConfigKey::Client(key))?)));
+    set.fold(ClientOptions::new(), |options, (key, value)| options.with_config(key, value))
+}
+
+/// Obtains credentials once. The library's own error names only the last source that it tried.
+async fn check_credentials<T>(
+    provider: &dyn CredentialProvider<Credential = T>,
+    skip_signature: Option<String>,
+    sources: &str,
+) -> Result<(), String> {
+    if skip_signature.is_some_and(|skip| skip != "false") {
+        return Ok(());
+    }
+    let found = provider.get_credential().await.map(drop);
+    found.map_err(|error| format!("no credentials were found. Tried: {sources}. The last error: {error}"))
 }
 
 fn retry() -> RetryConfig {
@@ -143,6 +216,9 @@ mod tests {
     fn the_configuration_is_enough_to_find_a_container() {
         let url = "az://shards/a1".parse().unwrap();
         let account = Some("shore".into());
-        connect(&BucketOptions { url, endpoint: None, region: None, account, allow_http: false }).unwrap();
+        farshore_proto::tls::share_cryptography();
+        let endpoint = Some("https://127.0.0.1:1".into());
+        let options = BucketOptions { url, endpoint, region: None, account, allow_http: false };
+        azure_builder(&options).with_access_key("a2V5").build().unwrap();
     }
 }

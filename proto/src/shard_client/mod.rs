@@ -18,8 +18,8 @@ use bytes::Bytes;
 use farshore_core::gather::{BuildOrder, Built};
 use farshore_core::id::{NodeId, ShardHash, ShardId};
 use farshore_core::limits::{
-    FRAME_BYTES, FRAME_MS, PUT_BUFFERED_BYTES, PUT_BYTES_PER_MS_FAIR, PUT_BYTES_PER_MS_THIN,
-    SHARD_RANGES_MAX, SHARD_STALL_MS, SHARD_VERIFY_MS, SUM_PIECE_BYTES,
+    BUCKET_BYTES_PER_MS_MIN, FRAME_BYTES, FRAME_MS, PUT_BUFFERED_BYTES, PUT_BYTES_PER_MS_FAIR,
+    PUT_BYTES_PER_MS_THIN, SHARD_RANGES_MAX, SHARD_STALL_MS, SHARD_VERIFY_MS, SUM_PIECE_BYTES,
 };
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef, SumIo, SumPieces, Term};
 use farshore_core::shard::{ShardRange, ShardSums};
@@ -263,6 +263,8 @@ struct Progress {
     began: Instant,
     /// Bytes that may wait.
     held: u64,
+    /// Bytes of the whole payload.
+    len: usize,
     /// When a frame was last taken off our hands, and the bytes before it.
     taken: Arc<Mutex<(Instant, usize)>>,
 }
@@ -271,7 +273,7 @@ impl Progress {
     fn start(len: usize) -> Self {
         let began = Instant::now();
         let held = len.min(PUT_BUFFERED_BYTES) as u64;
-        Progress { began, held, taken: Arc::new(Mutex::new((began, 0))) }
+        Progress { began, held, len, taken: Arc::new(Mutex::new((began, 0))) }
     }
 
     fn touch(&self, before: usize) {
@@ -285,11 +287,14 @@ impl Progress {
         // The system takes some at once, however thin the line.
         let ms = ((last - self.began).as_millis() as u64).max(SHARD_STALL_MS);
         let pace = (gone / ms / 4).clamp(PUT_BYTES_PER_MS_THIN, PUT_BYTES_PER_MS_FAIR);
-        last + Duration::from_millis(SHARD_STALL_MS + self.held / pace)
+        // After the last frame, a node with a bucket has to upload the whole shard.
+        let storing =
+            if before + FRAME_BYTES >= self.len { self.len as u64 / BUCKET_BYTES_PER_MS_MIN } else { 0 };
+        last + Duration::from_millis(SHARD_STALL_MS + storing.max(self.held / pace))
     }
 
     /// Waits for the reply for as long as there is progress. The node's own work after the last frame, making the
-    /// shard durable, has the same time.
+    /// shard durable, has at least the same time.
     async fn watch<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, ApiError> {
         let mut call = std::pin::pin!(call);
         loop {
