@@ -138,7 +138,7 @@ pub fn give_http(nodes: &mut [NewNode]) {
 }
 
 async fn report(client: &Client) -> Result<Report, Exit> {
-    Ok(health::report(client.status().await?))
+    Ok(health::detailed_report(client.detailed_status().await?))
 }
 
 fn shown(seen: &Report, global: &Global) -> String {

@@ -1,9 +1,8 @@
 //! The health codes: stable names that scripts and people go by, what each means, which numbers it is drawn from, and what to
 //! type next. `docs/operations.md` lists the same.
 
-use crate::health::{Severity, ms};
+use crate::health::{Report, Severity, ms};
 use crate::migrate::shards_left;
-use farshore_client::api::ClusterStatus;
 use farshore_core::topology::NodeState;
 use serde_json::{Value, json};
 
@@ -28,6 +27,8 @@ pub enum Code {
     NodeSlow,
     NodeFlapping,
     RpoMissed,
+    StoreDown,
+    QuorumAtRisk,
 }
 
 /// What does not change about a code.
@@ -46,7 +47,7 @@ pub struct About {
 
 impl Code {
     /// Every code, in the order of the documentation.
-    pub const ALL: [Code; 18] = [
+    pub const ALL: [Code; 20] = [
         Code::NoQuorum,
         Code::DataUnreadable,
         Code::NoSpare,
@@ -65,6 +66,8 @@ impl Code {
         Code::NodeSlow,
         Code::NodeFlapping,
         Code::RpoMissed,
+        Code::StoreDown,
+        Code::QuorumAtRisk,
     ];
 
     /// The code of this name, in whatever case.
@@ -224,12 +227,29 @@ impl Code {
                 &["jobs.late"],
                 "farshore agent status",
             ),
+            Code::StoreDown => about(
+                "STORE_DOWN",
+                Severity::Warn,
+                "A node runs, but its bucket or shard disk does not work. It counts as down, and its shards are rebuilt \
+                 elsewhere when its grace ends. It comes back by itself as soon as the storage does.",
+                &["nodes[].store_error", "nodes[].state", "nodes[].grace_left_ms"],
+                "farshore cluster explain NODE",
+            ),
+            Code::QuorumAtRisk => about(
+                "QUORUM_AT_RISK",
+                Severity::Warn,
+                "The data is to survive the loss of a provider or region that a majority of the voters would not. After that \
+                 loss, backups stop and restores need --stale. A witness in a further place gives the missing vote.",
+                &["safety.quorum_unmet_policies", "safety.quorum_fatal_providers"],
+                "farshore cluster nodes",
+            ),
         }
     }
 
     /// The numbers that it is drawn from, as they are now, under the names of [`About::metrics`]; of nodes, those alone that
     /// it speaks of.
-    pub fn numbers(self, status: &ClusterStatus) -> Vec<(String, Value)> {
+    pub fn numbers(self, report: &Report) -> Vec<(String, Value)> {
+        let status = report.status();
         let whole = |path: &str| match path {
             "stale" => Some(json!(status.stale)),
             "safety.unreadable" => Some(json!(status.unreadable)),
@@ -238,6 +258,10 @@ impl Code {
             "safety.under_target" => Some(json!(status.under_target)),
             "safety.survives_region" => Some(json!(status.survives_region)),
             "safety.fatal_regions" => Some(json!(status.fatal_regions)),
+            "safety.quorum_fatal_providers" => Some(json!(report.survival().quorum_fatal_providers())),
+            "safety.quorum_unmet_policies" => {
+                Some(report.survival().unmet_policies().iter().map(ToString::to_string).collect())
+            }
             "repair.queued" => Some(json!(status.repair.queued)),
             "repair.running" => Some(json!(status.repair.running)),
             "repair.failed" => Some(json!(status.repair.failed)),
@@ -273,6 +297,7 @@ impl Code {
                     "nodes[].used" => json!(node.used),
                     "nodes[].free" => json!(node.free),
                     "nodes[].capacity" => json!(node.node.capacity),
+                    "nodes[].store_error" => json!(report.store_error(node)),
                     "nodes[].slow" => json!(node.slow),
                     "nodes[].rtt_ms" => ms(node.rtt_us),
                     "nodes[].disk_ms" => ms(node.disk_us),
@@ -309,7 +334,7 @@ mod tests {
         let table = docs.split("## Health codes").nth(1).and_then(|rest| rest.split("\n## ").next()).unwrap();
         let documented: Vec<&str> =
             table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
-        let status = health::sample();
+        let status = health::report(health::sample());
         for code in Code::ALL {
             let about = code.about();
             assert_eq!(Code::named(&about.name.to_lowercase()), Some(code));

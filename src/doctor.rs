@@ -8,6 +8,7 @@ use farshore_core::host::{Net, WallClock, real};
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, clock, rfc3339};
 use farshore_node::config::Config;
+use farshore_node::disk::bucket::BucketDisk;
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::{Credentials, days_left};
 use serde_json::json;
@@ -107,8 +108,8 @@ async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Gl
         "system": rustix::system::uname().release().to_string_lossy(), "findings": found.collect::<Vec<_>>(),
     });
     if let Ok(client) = connect(global).await {
-        if let Ok(status) = client.status().await {
-            whole["status"] = health::report(status).json();
+        if let Ok(status) = client.detailed_status().await {
+            whole["status"] = health::detailed_report(status).json();
         }
         if let Ok(operator) = client.operator() {
             let job = |known: farshore_client::session::jobs::KnownJob| json!({"job": known.job.name.as_str(), "late_seconds": known.late_ms / 1_000, "failed": known.job.failed.map(|f| f.code)});
@@ -180,7 +181,7 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
             return findings.add(Mark::Bad, "cluster", error.message, "start the nodes; `farshore node run`");
         }
     };
-    let status = match client.status().await {
+    let (status, details) = match client.detailed_status().await {
         Ok(status) => status,
         Err(error) => {
             return findings.add(
@@ -210,7 +211,7 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
         ),
         false => findings.add(Mark::Good, "clock", "not behind the cluster's", next),
     }
-    let report = health::report(status);
+    let report = health::detailed_report((status, details));
     let codes: Vec<&str> = crate::codes::Code::ALL
         .into_iter()
         .filter(|code| report.found(*code).next().is_some())
@@ -255,6 +256,15 @@ async fn node(path: &Path, findings: &mut Findings) {
         }
         Err(error) => {
             findings.add(Mark::Doubtful, format!("disk of {}", dir.display()), error.to_string(), next)
+        }
+    }
+    if let Some(bucket) = &config.bucket {
+        // Only a warning: the service may have credentials that this shell lacks.
+        let next =
+            "check `[store]` in node.toml, the bucket's server, and the credentials of the node's service";
+        match BucketDisk::probe(bucket).await {
+            Ok(()) => findings.add(Mark::Good, "storage", format!("bucket {} answers", bucket.url), ""),
+            Err(error) => findings.add(Mark::Doubtful, "storage", error.to_string(), next),
         }
     }
     let advertised = config.advertise.as_deref().unwrap_or(&config.listen);

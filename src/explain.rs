@@ -8,6 +8,7 @@ use crate::print;
 use crate::profile::connect;
 use crate::topology;
 use farshore_client::Client;
+use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, hex};
 use farshore_core::limits::FLAP_WINDOW_MS;
 use farshore_core::topology::NodeState;
@@ -21,7 +22,7 @@ pub async fn run(args: &ExplainArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let target = args.target.trim();
     let (json, text) = if let Some(code) = Code::named(target) {
-        let report = health::report(client.status().await?);
+        let report = health::detailed_report(client.detailed_status().await?);
         (code_json(code, &report), code_text(code, &report))
     } else if is_node(&client, target).await? {
         let node = topology::find(&client.topology().await?, target)?.id;
@@ -70,7 +71,7 @@ async fn stripe(client: &Client, target: &str, verify: bool) -> Result<StripeExp
 fn code_json(code: Code, report: &Report) -> Value {
     let about = code.about();
     let found: Vec<Value> = report.found(code).map(|f| json!({"text": f.text, "next": f.next})).collect();
-    let numbers: serde_json::Map<String, Value> = code.numbers(report.status()).into_iter().collect();
+    let numbers: serde_json::Map<String, Value> = code.numbers(report).into_iter().collect();
     json!({
         "message_type": "explain_code", "code": about.name, "severity": about.severity.word(),
         "meaning": about.meaning, "raised": !found.is_empty(), "found": found, "numbers": numbers,
@@ -91,7 +92,7 @@ fn code_text(code: Code, report: &Report) -> String {
     if !raised {
         wrapped(&mut out, "now", "not raised: nothing of this kind is wrong");
     }
-    for (at, (path, value)) in code.numbers(report.status()).into_iter().enumerate() {
+    for (at, (path, value)) in code.numbers(report).into_iter().enumerate() {
         let _ = writeln!(out, "{:<10} {path} = {value}", if at == 0 { "numbers" } else { "" });
     }
     let _ = writeln!(out, "{:<10} {}", "next", about.command);
@@ -242,6 +243,9 @@ fn node_why(found: &NodeExplained) -> String {
         Some(NodeState::Up | NodeState::Suspect | NodeState::Down) if found.stale => {
             "so a leader judged it last".into()
         }
+        _ if !status.store_error.is_empty() => {
+            format!("it runs, but cannot hold shards: {}", status.store_error)
+        }
         Some(NodeState::Suspect | NodeState::Down | NodeState::Lost) if status.held_ms > 0 => format!(
             "it is heard again and fell silent {} times within {}: it counts as up again if it stays for {} more",
             status.flaps,
@@ -300,6 +304,7 @@ fn node_next(found: &NodeExplained) -> String {
     let (status, node) = status_of(found);
     let name = &node.name;
     match state_of(&node) {
+        _ if !status.store_error.is_empty() => health::STORE_DOWN_ADVICE.into(),
         Some(NodeState::Suspect | NodeState::Down) => {
             format!(
                 "start it again before its grace ends, and nothing has to move; or farshore cluster what-if --node {name}"
@@ -344,7 +349,8 @@ fn stripe_json(found: &StripeExplained) -> Value {
     json!({
         "message_type": "explain_stripe", "stripe": hex(&found.stripe), "pack": hex(&found.pack), "pack_no": found.no,
         "repository": found.repository, "kind": found.kind, "bytes": found.len, "chunks": found.chunks,
-        "k": scheme.k, "m": scheme.m, "spread": scheme.spread, "shard_bytes": found.shard_len,
+        "k": scheme.k, "m": scheme.m, "spread": scheme.spread,
+        "provider_spread": Some(scheme.provider_spread).filter(|limit| *limit > 0), "shard_bytes": found.shard_len,
         "generation": found.generation, "at_target": found.at_target, "condemned": found.condemned,
         "spare": found.spare, "spare_after_region": found.spare_after_region, "stale": found.stale,
         "placement": {"level": found.level, "best": found.wanted_level, "copyset": found.copyset},
@@ -362,10 +368,10 @@ fn stripe_text(found: &StripeExplained) -> String {
     let (len, chunks) = (Bytes(found.len), print::count(found.chunks.into(), "chunk"));
     wrapped(&mut out, "pack", &format!("{} ({} pack, {len}, {chunks})", hex(&found.pack), found.kind));
     let code = format!(
-        "{k}+{}: {n} shards of {}, any {k} give it back, at most {} in one region; generation {}",
+        "{k}+{}: {n} shards of {}, any {k} give it back, {}; generation {}",
         scheme.m,
         Bytes(found.shard_len),
-        scheme.spread,
+        Scheme::try_from(scheme).map_or_else(|_| "limits unknown".into(), Scheme::limits),
         found.generation
     );
     wrapped(&mut out, "coded", &code);
@@ -440,7 +446,7 @@ fn placement(found: &StripeExplained) -> String {
     let words = |level: &str| match level {
         "full" => "one shard a node, within the spread limit",
         "shared" => "several shards on one node, within the spread limit",
-        "crowded" => "one shard a node, but too many in a region",
+        "crowded" => "one shard a node, but too many in a region or with a provider",
         _ => "several shards on one node",
     };
     let now = words(&found.level);

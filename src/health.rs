@@ -3,7 +3,8 @@
 use crate::codes::Code;
 use crate::migrate;
 use crate::repair;
-use farshore_client::api::{ClusterStatus, NodeStatus};
+use crate::survival::Survival;
+use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_RESERVE_BYTES, FLAP_WINDOW_MS, FLAPS_FREE, SHARD_BYTES_MAX};
 use farshore_core::topology::NodeState;
@@ -62,14 +63,24 @@ const EXPORT_LATE_MS: u64 = 300_000;
 /// A calendar that is wrong by more than this is told. Nothing depends on a single one.
 const SKEW_MS: u64 = 60_000;
 
+/// What to do about a node that runs without its bucket or shard disk.
+pub const STORE_DOWN_ADVICE: &str =
+    "restore access to its bucket or disk before its grace ends; the node needs no restart";
+
 /// A cluster's status with everything that follows from it.
 pub struct Report {
     status: ClusterStatus,
+    details: StatusDetails,
     findings: Vec<Finding>,
 }
 
 /// Draws the conclusions.
 pub fn report(status: ClusterStatus) -> Report {
+    detailed_report((status, StatusDetails::default()))
+}
+
+/// The same from a status with its details.
+pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Report {
     let mut findings = Vec::new();
     let mut find = |code, text: String, next: &str| {
         findings.push(Finding { code, text, next: next.into() });
@@ -107,6 +118,11 @@ pub fn report(status: ClusterStatus) -> Report {
     for node in &status.nodes {
         let name = &node.node.name;
         match node.node.state {
+            _ if let Some(error) = details.store_errors.get(&node.node.id) => {
+                let text =
+                    format!("node {name} in {} runs, but cannot hold shards: {error}", node.node.region);
+                find(Code::StoreDown, text, STORE_DOWN_ADVICE);
+            }
             NodeState::Suspect | NodeState::Down if status.stale => {
                 let text =
                     format!("node {name} in {} was silent when a leader last judged it", node.node.region);
@@ -189,8 +205,13 @@ pub fn report(status: ClusterStatus) -> Report {
         find(
             Code::RegionFatal,
             text,
-            "bring nodes back, or add some elsewhere; if a provider is named, have everything coded anew then: farshore policy --survive",
+            "bring nodes back, or add some elsewhere; if a provider is named and all nodes are up, re-encode: farshore policy --survive",
         );
+    }
+    let survival = Survival { status: &status, details: &details };
+    for goal in survival.unmet_domains().iter().filter(|_| !status.stale) {
+        let text = format!("a repository is to survive the loss of {goal}, and the quorum would not");
+        find(Code::QuorumAtRisk, text, &survival.remedy(goal));
     }
     let every_ms = status.export_every_ms;
     if status.unexported_ms
@@ -252,7 +273,7 @@ pub fn report(status: ClusterStatus) -> Report {
         find(Code::NodeLies, text, "test their memory; what they sent was noticed and not used");
     }
     findings.sort_by_key(|f| std::cmp::Reverse(f.severity()));
-    Report { status, findings }
+    Report { status, details, findings }
 }
 
 /// What a cluster waits for whose packs are not at full strength.
@@ -370,6 +391,16 @@ impl Report {
         &self.status
     }
 
+    /// What the loss of a provider would leave.
+    pub(crate) fn survival(&self) -> Survival<'_> {
+        Survival { status: &self.status, details: &self.details }
+    }
+
+    /// Why a node that runs cannot use its bucket or shard disk, if so.
+    pub fn store_error(&self, node: &NodeStatus) -> Option<&String> {
+        self.details.store_errors.get(&node.node.id)
+    }
+
     fn severity(&self) -> Severity {
         self.findings.iter().map(Finding::severity).max().unwrap_or(Severity::Ok)
     }
@@ -403,7 +434,7 @@ impl Report {
                     "clock_offset_ms": n.clock_offset_ms,
                     "feature_level": n.feature_level,
                     "slow": n.slow, "rtt_ms": ms(n.rtt_us), "disk_ms": ms(n.disk_us),
-                    "flaps": n.flaps, "held_ms": n.held_ms,
+                    "flaps": n.flaps, "held_ms": n.held_ms, "store_error": self.store_error(n),
                 })
             })
             .collect();
@@ -419,6 +450,7 @@ impl Report {
                 })
             })
             .collect();
+        let survival = self.survival();
         json!({
             "health": self.severity().word(),
             "codes": codes,
@@ -434,6 +466,10 @@ impl Report {
             "safety": {
                 "packs": s.packs, "under_target": s.under_target, "endangered": s.endangered,
                 "unreadable": s.unreadable, "survives_region": s.survives_region, "fatal_regions": s.fatal_regions,
+                "survives_provider": survival.data(), "fatal_providers": self.details.fatal_providers.clone().unwrap_or_default(),
+                "quorum_survives_provider": survival.quorum(),
+                "quorum_fatal_providers": survival.quorum_fatal_providers(),
+                "quorum_unmet_policies": survival.unmet_policies().iter().map(ToString::to_string).collect::<Vec<_>>(),
             },
             "repair": repair::json(s),
             "export": {
@@ -509,6 +545,7 @@ impl Report {
             (_, false) => "NO".into(),
         };
         let _ = writeln!(out, "  survive 1 more region: {yes}");
+        out += &self.survival().text();
         let full = s.packs.saturating_sub(s.under_target);
         let _ = writeln!(out, "  packs at full strength: {full} of {}", s.packs);
         let _ = writeln!(out, "\nrepair");

@@ -45,6 +45,7 @@ mod explain;
 mod forget;
 mod health;
 mod http;
+mod init;
 mod invite;
 mod key;
 mod lock;
@@ -69,6 +70,7 @@ mod scratch;
 mod secret;
 mod setup;
 mod stand;
+mod survival;
 mod topology;
 mod trace;
 mod trees;
@@ -84,7 +86,7 @@ pub mod readers {
     pub use crate::agent::due::{Due, Plan};
     pub use crate::agent::state::Memory;
     pub use crate::cluster::parse_node;
-    pub use crate::health::report;
+    pub use crate::health::{detailed_report, report};
     pub use crate::plan::site::Site;
     pub use crate::upkeep::link_of;
     pub use crate::zone::parse_time;
@@ -189,7 +191,7 @@ async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Dev(args) => dev::run(args).await,
         Command::Node(command) => node::run(command, &global).await,
         Command::Cluster(command) => cluster::run(command, &global).await,
-        Command::Init(args) => repository::init(args, &global).await,
+        Command::Init(args) => init::run(args, &global).await,
         Command::Backup(args) => backup::run(args, &global).await,
         Command::Snapshots(args) => repository::snapshots(args, &global).await,
         Command::Ls(args) => repository::ls(args, &global).await,

@@ -3,8 +3,8 @@
 use crate::args::{Global, PolicyArgs};
 use crate::exit::{self, Exit};
 use crate::profile;
-use farshore_client::Client;
 use farshore_client::api::GarbageReport;
+use farshore_client::{Client, Error};
 use farshore_core::policy::{self, Policy};
 use farshore_core::units::{Bytes, parse_duration};
 use serde_json::json;
@@ -46,10 +46,19 @@ async fn show(
     seen: &GarbageReport,
     global: &Global,
 ) -> Result<(), Exit> {
-    let nodes = client.topology().await?.nodes;
-    let code = policy::compile(&policy, &nodes);
+    let topology = client.topology().await?;
+    let code = match client.scheme_for(&policy).await {
+        Err(Error::Policy(why)) => Err(why),
+        other => Ok(other?),
+    };
     if global.json {
-        let scheme = code.ok().map(|s| json!({"k": s.k(), "m": s.m(), "spread": s.spread()}));
+        let scheme = code.ok().map(|s| {
+            let mut scheme = json!({"k": s.k(), "m": s.m(), "spread": s.spread()});
+            if let Some(limit) = s.provider_spread() {
+                scheme["provider_spread"] = limit.into();
+            }
+            scheme
+        });
         let line = json!({
             "message_type": "policy", "survive": policy.to_string(), "scheme": scheme, "packs": seen.packs,
             "bytes": seen.bytes, "recode": seen.recode, "recode_bytes": seen.recode_bytes,
@@ -58,7 +67,7 @@ async fn show(
     } else if !global.quiet {
         println!("survive {policy}");
         match code {
-            Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &nodes)),
+            Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &topology.nodes)),
             Err(error) => println!("new packs are coded as far as possible: {error}"),
         }
         match seen.recode {

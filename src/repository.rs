@@ -1,25 +1,20 @@
-//! What one does with a repository: init, snapshots, ls, check. Flags and JSON fields follow restic
+//! What one does with a repository: snapshots, ls, check. Flags and JSON fields follow restic
 //! wherever restic has the thing.
 
 use crate::against::Against;
-use crate::args::{CheckArgs, Filter as FilterArgs, Global, InitArgs, LsArgs, SnapshotsArgs};
+use crate::args::{CheckArgs, Filter as FilterArgs, Global, LsArgs, SnapshotsArgs};
 use crate::exit::{self, Exit};
 use crate::paths::absolute;
 use crate::print::{self, Meter, Work, count, shown};
 use crate::profile;
-use crate::secret;
 use crate::stand::watched;
 use crate::zone;
 use farshore_client::check::{self, Subset};
-use farshore_client::client::NewKey;
-use farshore_client::crypto::KdfParams;
 use farshore_client::files::FileTime;
-use farshore_client::format::{Node, RepoConfig, SnapshotStats};
+use farshore_client::format::{Node, SnapshotStats};
 use farshore_client::list::{Filter, LATEST, ListedEntry, Listing, Snapshot, Spec, Unreadable};
 use farshore_client::retention::{GroupBy, GroupKey, lock_of};
 use farshore_core::id::{PackNo, SnapshotId};
-use farshore_core::level::LEVEL_KEYS;
-use farshore_core::policy::Policy;
 use farshore_core::units::{Bytes, rfc3339};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -27,37 +22,6 @@ use std::ffi::OsStr;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
-
-/// `farshore init`.
-pub async fn init(args: InitArgs, global: &Global) -> Result<u8, Exit> {
-    let policy: Policy = args.survive.parse().map_err(|e| Exit::failure(format!("--survive: {e}")))?;
-    let name = profile::repo_name(global)?.to_owned();
-    let client = profile::connect(global).await?;
-    if client.find_repository(&name).await.is_ok() {
-        return Err(Exit::failure(format!("repository {name:?} already exists")));
-    }
-    let (secret, note) = (secret::given(global, true)?, secret::note(None, None));
-    let key = NewKey { secret, kdf: KdfParams::default(), note };
-    // Where nodes are not updated yet clients may be as old, and must open it too.
-    let old = client.status().await.is_ok_and(|status| status.feature_level < LEVEL_KEYS);
-    let repository = client.create_repository_with(&name, policy, &key, RepoConfig::default(), old).await?;
-    let topology = client.topology().await?;
-    let scheme = farshore_core::policy::compile(&policy, &topology.nodes).map_err(Exit::failure)?;
-    if global.json {
-        let line = json!({
-            "message_type": "initialized", "id": repository.id().to_string(), "repository": name,
-            "policy": policy.to_string(), "scheme": scheme.to_string(),
-        });
-        println!("{line}");
-    } else if !global.quiet {
-        println!("created repository {name} ({})", repository.id());
-        println!("{}", farshore_core::policy::explain(scheme, &policy, &topology.nodes));
-        println!(
-            "Nobody can help if the passphrase is lost: keep a copy of it elsewhere, or a recovery key on paper (farshore key add --recovery)."
-        );
-    }
-    Ok(exit::OK)
-}
 
 /// Runs until done or until Ctrl-C, which drops the work: nothing half-done is ever visible.
 pub async fn interruptible<T>(

@@ -4,7 +4,8 @@
 use crate::exit::Exit;
 use farshore_core::host::{Entropy, WallClock, random, real};
 use farshore_core::id::{ClusterId, NodeId};
-use farshore_core::topology::{Name, Region};
+use farshore_core::topology::{Name, NodeRecord, NodeState, Region};
+use farshore_node::raft::voters::choose_voters;
 use farshore_proto::pki::{Authority, Validity};
 use farshore_proto::profile::Profile;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -152,15 +153,20 @@ fn by_turns(nodes: &[NewNode]) -> Vec<usize> {
     ranked.into_iter().map(|(_, at)| at).collect()
 }
 
-/// Positions of the first voters: one per region while there are regions, in the order given, an odd number of them,
-/// at most five. More voters would only make every commit wait for more machines.
+/// Positions of the first voters: those that the cluster would choose itself.
 fn founders(nodes: &[NewNode]) -> Vec<usize> {
-    let regions = nodes.iter().map(|node| node.region.as_str()).collect::<BTreeSet<_>>().len();
-    let wanted = match nodes.len().min(regions.clamp(3, 5)) {
-        even if even % 2 == 0 => even - 1,
-        odd => odd,
+    let record = |(at, node): (u64, &NewNode)| NodeRecord {
+        id: NodeId(at),
+        name: node.name.clone(),
+        region: node.region.clone(),
+        zone: None,
+        addr: String::new(),
+        capacity: 1,
+        state: NodeState::Up,
     };
-    by_turns(nodes).into_iter().take(wanted).collect()
+    let records: Vec<NodeRecord> = (0..).zip(nodes).map(record).collect();
+    let all = records.iter().map(|node| node.id).collect();
+    choose_voters(&records, &all, &all).into_iter().map(|id| id.0 as usize).collect()
 }
 
 /// The `node.toml` of a node.
@@ -279,7 +285,7 @@ mod tests {
         assert_eq!(founders(&nodes(3, 2)), [0, 2, 4]);
         assert_eq!(founders(&nodes(5, 3)), [0, 3, 6, 9, 12]);
         assert_eq!(founders(&nodes(4, 2)).len(), 3);
-        assert_eq!(founders(&nodes(2, 3)), [0, 3, 1]);
+        assert_eq!(founders(&nodes(2, 3)), [0, 1, 3]);
         assert_eq!(founders(&nodes(1, 1)), [0]);
         assert_eq!(founders(&nodes(1, 2)), [0]);
         assert_eq!(by_turns(&nodes(3, 2)), [0, 2, 4, 1, 3, 5]);

@@ -155,7 +155,7 @@ fn a_cluster_through_its_worst_day() {
     let tree: Value = serde_json::from_str(&dev.ok(&["cat", "tree", &format!("latest:{path}")])).unwrap();
     assert!(tree["nodes"].as_array().unwrap().iter().any(|node| node["name"] == "new while degraded"));
     let config: Value = serde_json::from_str(&dev.ok(&["cat", "config"])).unwrap();
-    assert_eq!(config["policy"], "1 region");
+    assert_eq!(config["policy"], "1 provider");
 
     // Two more die: six shards on two nodes would not survive the loss of either, so nothing new can be promised.
     dev.kill_nodes(&["a2", "c2"]);

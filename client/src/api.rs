@@ -10,7 +10,9 @@ use farshore_core::catalogue::{
 use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackNo, RepoId, SessionId, SnapshotId, StripeId,
 };
+use farshore_core::level::LEVEL_FIRST;
 use farshore_core::limits::SECOND_WORD_MS;
+use farshore_core::policy::Policy;
 use farshore_core::topology::{Name, NodeRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -259,6 +261,18 @@ pub struct ClusterStatus {
     pub jobs: u32,
 }
 
+/// What a status says beyond [`ClusterStatus`]. Nodes of an earlier release leave it empty.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct StatusDetails {
+    /// Providers whose loss would make something unreadable; `None` if that is not known yet.
+    pub fatal_providers: Option<Vec<String>>,
+    /// The policies of all repositories, each once.
+    pub policies: Vec<Policy>,
+    /// Nodes that run without a working bucket or shard disk, and why.
+    pub store_errors: BTreeMap<NodeId, String>,
+}
+
 /// A job whose promise is broken.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LateJob {
@@ -365,6 +379,14 @@ pub trait CatalogueApi: Send + Sync {
     async fn list_packs(&self, repo: RepoId, from: PackNo) -> Result<PackPage>;
     /// The whole picture.
     async fn status(&self) -> Result<ClusterStatus>;
+    /// The same with its details.
+    async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
+        Ok((self.status().await?, StatusDetails::default()))
+    }
+    /// The cluster's feature level, as of the last call of `topology`. Below level 8 it may be too low.
+    fn feature_level(&self) -> u32 {
+        LEVEL_FIRST
+    }
     /// The same catalogue by way of other nodes than the one that answers now, for what is to be asked twice; `None` if no
     /// other is known. See [`second_word`].
     fn elsewhere(&self) -> Option<Arc<dyn CatalogueApi>> {

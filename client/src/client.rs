@@ -8,7 +8,7 @@ mod put;
 pub use keys::{Access, Key, NewKey};
 pub use put::PutOnly;
 
-use crate::api::{CatalogueApi, ClusterStatus, GarbageReport, Topology};
+use crate::api::{CatalogueApi, ClusterStatus, GarbageReport, StatusDetails, Topology};
 use crate::backup;
 use crate::check;
 use crate::crypto::{KdfParams, MasterKey, RepoKeys, Secret, SlotKind, SlotNote, Unlocked};
@@ -37,7 +37,7 @@ use farshore_core::host::{Host, random, real};
 use farshore_core::id::{NodeId, RepoId, SnapshotId};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::peer::{ShardError, ShardIo};
-use farshore_core::policy::{self, Policy};
+use farshore_core::policy::{Policy, compile_at};
 use farshore_core::topology::{Name, NodeRecord, Region};
 use farshore_proto::peers::Peers;
 use farshore_proto::profile::Profile;
@@ -245,6 +245,17 @@ impl Client {
         self.0.api.status().await
     }
 
+    /// The same with its details.
+    pub async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
+        self.0.api.detailed_status().await
+    }
+
+    /// The scheme that new packs with this policy get, on today's nodes and at today's feature level.
+    pub async fn scheme_for(&self, policy: &Policy) -> Result<Scheme> {
+        let nodes = self.topology().await?.nodes;
+        compile_at(self.0.api.feature_level(), policy, &nodes).map_err(|e| Error::Policy(e.to_string()))
+    }
+
     /// Who exists.
     pub async fn topology(&self) -> Result<Topology> {
         self.0.api.topology().await
@@ -328,8 +339,7 @@ impl Client {
             Ok(_) => return Err(Error::RepositoryExists(name.to_string())),
             Err(other) => return Err(other),
         }
-        let nodes = self.topology().await?.nodes;
-        policy::compile(&policy, &nodes).map_err(|e| Error::Policy(e.to_string()))?;
+        self.scheme_for(&policy).await?;
         let entropy = self.0.host.entropy.clone();
         let (id, master) = (RepoId(random(entropy.as_ref())), MasterKey::new(entropy.as_ref()));
         let keys = master.keys(id);

@@ -20,10 +20,12 @@ pub const LEVEL_KEYS: u32 = 5;
 pub const LEVEL_ACCESS: u32 = 6;
 /// Only administrators set locks that nobody can lift. A job named after a client is that client's.
 pub const LEVEL_FOR_GOOD: u32 = 7;
+/// A scheme can limit the shards with one provider.
+pub const LEVEL_PROVIDERS: u32 = 8;
 /// What this program can do.
-pub const FEATURE_LEVEL: u32 = LEVEL_FOR_GOOD;
+pub const FEATURE_LEVEL: u32 = LEVEL_PROVIDERS;
 
 const _: () = assert!(LEVEL_FIRST < LEVEL_AUDIT && LEVEL_AUDIT < LEVEL_RECODE);
 const _: () = assert!(LEVEL_RECODE < LEVEL_MIGRATE && LEVEL_MIGRATE < LEVEL_KEYS);
 const _: () = assert!(LEVEL_KEYS < LEVEL_ACCESS && LEVEL_ACCESS < LEVEL_FOR_GOOD);
-const _: () = assert!(LEVEL_FOR_GOOD <= FEATURE_LEVEL);
+const _: () = assert!(LEVEL_FOR_GOOD < LEVEL_PROVIDERS && LEVEL_PROVIDERS <= FEATURE_LEVEL);

@@ -155,6 +155,8 @@ mutants! {
         "A spoilt shard that the catalogue does not know is neither cleared away nor condemned, and found by every scrub.";
     CorruptTakesSpace, "corrupt-takes-space", "heals",
         "A full node refuses the shard that would replace its corrupt copy.";
+    IgnoreProviders, "ignore-providers", "spread",
+        "Placement and repair keep a scheme's limit per region and ignore its limit per provider.";
 }
 
 impl fmt::Display for Mutant {

@@ -9,6 +9,7 @@ use crate::erasure::Scheme;
 use crate::host::task::splitmix;
 use crate::id::{NodeId, StripeId};
 use crate::mutant::{Mutant, mutant};
+use crate::policy::Excess;
 use crate::topology::{NodeRecord, Region};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,12 +43,12 @@ pub fn candidates<'a>(nodes: impl IntoIterator<Item = &'a NodeRecord>) -> Vec<Ca
 /// The strictest constraints that could be kept, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Level {
-    /// At most one shard per node and `spread` per region.
+    /// At most one shard per node, and within the scheme's limits per region and per provider.
     Full,
-    /// At most `spread` per region, because nodes of small regions hold several, though no more than can be lost. Nothing is
+    /// Within those limits, because nodes of small regions hold several, though no more than can be lost. Nothing is
     /// placed like this for a policy that names only nodes.
     Shared,
-    /// At most one shard per node, but too few regions.
+    /// At most one shard per node, but too few regions or providers.
     Crowded,
     /// Too few nodes: shards share nodes, as evenly as possible, or have none.
     Doubled,
@@ -69,7 +70,7 @@ pub enum Why {
     Held,
     /// First in the stripe's order of nodes that had room.
     Drawn,
-    /// In the region, then on the node, that held the fewest shards of this stripe.
+    /// With the provider, in the region, then on the node, that held the fewest shards of this stripe.
     Lightest,
     /// It made room for another shard that could go nowhere else.
     MadeRoom,
@@ -121,8 +122,8 @@ pub fn assign_among(
     held: &[Option<NodeId>],
     barred: Barred,
 ) -> Assignment {
-    let board = Board::new(copyset, stripe, scheme.n(), candidates, held, barred);
-    let (level, seats) = board.seat_all(scheme.spread().into(), per_node);
+    let board = Board::new(copyset, stripe, scheme, candidates, held, barred);
+    let (level, seats) = board.seat_all(scheme, per_node);
     Assignment { nodes: seats.iter().map(|seat| seat.map(|(rank, _)| board.order[rank].id)).collect(), level }
 }
 
@@ -192,8 +193,8 @@ pub fn explain(
     // A candidate named twice counts once.
     let nodes = candidates.iter().map(|c| c.id).collect::<BTreeSet<_>>().len();
     let copyset = copyset_of(stripe, scheme.n(), nodes);
-    let board = Board::new(copyset, stripe, scheme.n(), candidates, held, barred);
-    let (level, seats) = board.seat_all(scheme.spread().into(), per_node);
+    let board = Board::new(copyset, stripe, scheme, candidates, held, barred);
+    let (level, seats) = board.seat_all(scheme, per_node);
     let choice = |(index, seat): (usize, &Option<(usize, Why)>)| Choice {
         index: index as u8,
         node: seat.map(|(rank, _)| board.order[rank].id),
@@ -210,13 +211,14 @@ pub fn level_of<'a>(
     nodes: impl IntoIterator<Item = NodeId>,
     region: impl Fn(NodeId) -> Option<&'a Region>,
 ) -> Level {
-    let (mut by_node, mut by_region) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::<&str, usize>::new());
-    for node in nodes {
-        *by_node.entry(node).or_default() += 1;
-        *by_region.entry(region(node).map_or("", Region::as_str)).or_default() += 1;
-    }
+    let mut by_node = BTreeMap::<NodeId, usize>::new();
+    let nodes = nodes.into_iter().inspect(|node| *by_node.entry(*node).or_default() += 1);
+    let regions: Vec<Option<&Region>> = nodes.map(region).collect();
+    // Nodes that do not count are taken for one region.
+    let unknown = regions.iter().filter(|region| region.is_none()).count();
+    let is_crowded =
+        unknown > scheme.spread().into() || !Excess::of(scheme, regions.into_iter().flatten()).is_none();
     let most = by_node.into_values().max().unwrap_or(0);
-    let is_crowded = by_region.into_values().any(|count| count > usize::from(scheme.spread()));
     match (most, is_crowded) {
         (0 | 1, false) => Level::Full,
         (0 | 1, true) => Level::Crowded,
@@ -233,7 +235,8 @@ struct Board<'a> {
     order: Vec<&'a Candidate>,
     /// By rank: number of its region.
     region: Vec<usize>,
-    regions: usize,
+    /// By region: number of its provider. All share one if the scheme has no limit per provider.
+    provider: Vec<usize>,
     /// By shard: rank of its holder, if that may stay.
     held: Vec<Option<usize>>,
     barred: Barred<'a>,
@@ -243,7 +246,7 @@ impl<'a> Board<'a> {
     fn new(
         copyset: u64,
         stripe: StripeId,
-        n: usize,
+        scheme: Scheme,
         candidates: &'a [Candidate],
         held: &[Option<NodeId>],
         barred: Barred<'a>,
@@ -251,10 +254,15 @@ impl<'a> Board<'a> {
         let once: BTreeMap<NodeId, &Candidate> = candidates.iter().map(|c| (c.id, c)).collect();
         let hash = u128::from_le_bytes(stripe.0);
         let order = draw_order(copyset, once.into_values());
-        let mut numbers = BTreeMap::new();
+        let n = scheme.n();
+        let (mut regions, mut providers, mut provider) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let region = order.iter().map(|node| {
-            let next = numbers.len();
-            *numbers.entry(node.region.as_str()).or_insert(next)
+            *regions.entry(node.region.as_str()).or_insert_with(|| {
+                let name = if scheme.per_provider() < n { node.region.provider() } else { "" };
+                let next = providers.len();
+                provider.push(*providers.entry(name).or_insert(next));
+                provider.len() - 1
+            })
         });
         let region = region.collect();
         let rank: BTreeMap<NodeId, usize> =
@@ -267,9 +275,9 @@ impl<'a> Board<'a> {
             n,
             first: (splitmix((hash >> 64) as u64, 0) % n as u64) as usize,
             held: (0..n).map(stays).collect(),
-            regions: numbers.len(),
             order,
             region,
+            provider,
             barred,
         }
     }
@@ -278,21 +286,33 @@ impl<'a> Board<'a> {
         !(self.barred)(self.order[rank].id, shard as u8)
     }
 
+    fn provider_of(&self, rank: usize) -> usize {
+        self.provider[self.region[rank]]
+    }
+
     /// Shards that have room within the caps if nothing is barred.
     fn room(&self, caps: Caps) -> usize {
-        let mut rooms = vec![0; self.regions];
-        self.region.iter().for_each(|region| rooms[*region] += caps.per_node);
-        rooms.into_iter().map(|room: usize| room.min(caps.per_region)).sum()
+        let mut in_region = vec![0; self.provider.len()];
+        self.region.iter().for_each(|region| in_region[*region] += caps.per_node);
+        let mut at_provider = vec![0; self.provider.len()];
+        for (provider, room) in self.provider.iter().zip(in_region) {
+            at_provider[*provider] += caps.per_region.min(room);
+        }
+        at_provider.into_iter().map(|room| caps.per_provider.min(room)).sum()
     }
 
     /// Tries one level after the other, strictest first.
-    fn seat_all(&self, spread: usize, per_node: usize) -> (Level, Seating) {
+    fn seat_all(&self, scheme: Scheme, per_node: usize) -> (Level, Seating) {
         let one = if mutant(Mutant::DoubleUp) { 2 } else { 1 };
-        let shared = (2..=per_node).map(|several| (Level::Shared, several, spread));
-        let levels = [(Level::Full, one, spread)].into_iter().chain(shared);
-        for (level, per_node, per_region) in levels.chain([(Level::Crowded, one, self.n)]) {
+        let full =
+            Caps { per_node: one, per_region: scheme.spread().into(), per_provider: scheme.per_provider() };
+        let unlimited = Caps { per_node: one, per_region: self.n, per_provider: self.n };
+        let shared = (2..=per_node).map(|per_node| (Level::Shared, Caps { per_node, ..full }));
+        // The limit per region is given up before the limit per provider.
+        let by_provider = (full.per_provider < self.n).then_some(Caps { per_region: self.n, ..full });
+        let crowded = by_provider.into_iter().chain([unlimited]).map(|caps| (Level::Crowded, caps));
+        for (level, caps) in [(Level::Full, full)].into_iter().chain(shared).chain(crowded) {
             // Without one region, most stripes of a cluster would search in vain.
-            let caps = Caps { per_node, per_region };
             if self.room(caps) < self.n {
                 continue;
             }
@@ -304,7 +324,7 @@ impl<'a> Board<'a> {
         let even = self.n.div_ceil(self.order.len().max(1));
         let mut last = Vec::new();
         for per_node in even..=self.n {
-            match Seats::fill(self, Caps { per_node, per_region: self.n }, Level::Doubled) {
+            match Seats::fill(self, Caps { per_node, ..unlimited }, Level::Doubled) {
                 Ok(seats) => return (Level::Doubled, seats),
                 Err(partial) => last = partial,
             }
@@ -316,11 +336,12 @@ impl<'a> Board<'a> {
 /// By shard: rank of its node and why, if it has one.
 type Seating = Vec<Option<(usize, Why)>>;
 
-/// Most shards per node and per region.
+/// Most shards per node, per region and per provider.
 #[derive(Clone, Copy)]
 struct Caps {
     per_node: usize,
     per_region: usize,
+    per_provider: usize,
 }
 
 /// Who sits where so far.
@@ -330,6 +351,7 @@ struct Seats<'a> {
     seats: Seating,
     on_node: Vec<usize>,
     in_region: Vec<usize>,
+    at_provider: Vec<usize>,
 }
 
 impl<'a> Seats<'a> {
@@ -340,7 +362,8 @@ impl<'a> Seats<'a> {
             caps,
             seats: vec![None; board.n],
             on_node: vec![0; board.order.len()],
-            in_region: vec![0; board.regions],
+            in_region: vec![0; board.provider.len()],
+            at_provider: vec![0; board.provider.len()],
         };
         this.keep_held();
         let mut complete = true;
@@ -357,7 +380,7 @@ impl<'a> Seats<'a> {
         if complete { Ok(this.seats) } else { Err(this.seats) }
     }
 
-    /// Node limits lie inside region limits, so taking whoever still fits keeps the greatest possible number. The first of
+    /// The limits are nested, so taking each shard that still fits keeps the greatest possible number. The first of
     /// every node come before any second one: if a region has to give some away, those go that share a node.
     fn keep_held(&mut self) {
         let mut before = vec![0; self.board.order.len()];
@@ -378,11 +401,13 @@ impl<'a> Seats<'a> {
     fn has_room(&self, rank: usize) -> bool {
         self.on_node[rank] < self.caps.per_node
             && self.in_region[self.board.region[rank]] < self.caps.per_region
+            && self.at_provider[self.board.provider_of(rank)] < self.caps.per_provider
     }
 
     fn sit(&mut self, shard: usize, seat: (usize, Why)) {
         self.on_node[seat.0] += 1;
         self.in_region[self.board.region[seat.0]] += 1;
+        self.at_provider[self.board.provider_of(seat.0)] += 1;
         self.seats[shard] = Some(seat);
     }
 
@@ -390,10 +415,11 @@ impl<'a> Seats<'a> {
         if let Some((rank, _)) = self.seats[shard].take() {
             self.on_node[rank] -= 1;
             self.in_region[self.board.region[rank]] -= 1;
+            self.at_provider[self.board.provider_of(rank)] -= 1;
         }
     }
 
-    /// At full strength the first in order; below it the least loaded region, then node, because then evenness is all
+    /// At full strength the first in order; below it the least loaded provider, region and node, because then evenness is all
     /// the safety there is.
     fn pick(&self, shard: usize, level: Level) -> Option<(usize, Why)> {
         let mut open = (0..self.board.order.len())
@@ -401,7 +427,10 @@ impl<'a> Seats<'a> {
         if level == Level::Full {
             return open.next().map(|rank| (rank, Why::Drawn));
         }
-        let load = |rank: &usize| (self.in_region[self.board.region[*rank]], self.on_node[*rank], *rank);
+        let load = |&rank: &usize| {
+            let (provider, region) = (self.board.provider_of(rank), self.board.region[rank]);
+            (self.at_provider[provider], self.in_region[region], self.on_node[rank], rank)
+        };
         open.min_by_key(load).map(|rank| (rank, Why::Lightest))
     }
 
@@ -457,11 +486,14 @@ impl<'a> Seats<'a> {
                 steps.push((rank, self.board.n));
                 continue;
             }
+            // Only a shard inside the smallest full domain frees a place.
             let node_full = self.on_node[rank] >= self.caps.per_node;
+            let region_full = node_full || self.in_region[self.board.region[rank]] >= self.caps.per_region;
             for other in (0..self.board.n).filter(|other| *other != shard) {
                 let Some((at, _)) = self.seats[other] else { continue };
                 let same_region = self.board.region[at] == self.board.region[rank];
-                if at == rank || (!node_full && same_region) {
+                let same_provider = self.board.provider_of(at) == self.board.provider_of(rank);
+                if at == rank || (!node_full && same_region) || (!region_full && same_provider) {
                     steps.push((rank, other));
                 }
             }
@@ -481,7 +513,8 @@ impl<'a> Seats<'a> {
             self.sit(*s, (*rank, why));
         }
         let legal = self.on_node.iter().all(|load| *load <= self.caps.per_node)
-            && self.in_region.iter().all(|load| *load <= self.caps.per_region);
+            && self.in_region.iter().all(|load| *load <= self.caps.per_region)
+            && self.at_provider.iter().all(|load| *load <= self.caps.per_provider);
         debug_assert!(legal, "a shortest chain never uses a place twice");
         if !legal {
             moves.iter().for_each(|(s, _)| self.leave(*s));
@@ -520,325 +553,4 @@ fn minus_log2(hash: u64) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn stripe(seed: u64) -> StripeId {
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&splitmix(seed, 7).to_le_bytes());
-        id[8..].copy_from_slice(&splitmix(seed, 8).to_le_bytes());
-        StripeId(id)
-    }
-    fn node(id: u64, region: usize, capacity: u64) -> Candidate {
-        Candidate { id: NodeId(splitmix(id, 3)), region: format!("p/{region}").parse().unwrap(), capacity }
-    }
-    /// So many nodes in each region, all alike.
-    fn nodes(sizes: &[usize]) -> Vec<Candidate> {
-        let places = sizes.iter().enumerate().flat_map(|(region, size)| std::iter::repeat_n(region, *size));
-        places.enumerate().map(|(i, region)| node(i as u64, region, 1 << 30)).collect()
-    }
-    fn scheme(k: u8, m: u8, spread: u8) -> Scheme {
-        Scheme::new(k, m, spread).unwrap()
-    }
-    fn free(_: NodeId, _: u8) -> bool {
-        false
-    }
-    /// For a policy that names regions.
-    fn assign(
-        stripe: StripeId,
-        scheme: Scheme,
-        candidates: &[Candidate],
-        held: &[Option<NodeId>],
-        barred: Barred,
-    ) -> Assignment {
-        super::assign(stripe, scheme, scheme.m(), candidates, held, barred)
-    }
-    fn region_of<'a>(candidates: &'a [Candidate]) -> impl Fn(NodeId) -> Option<&'a Region> {
-        |id| candidates.iter().find(|c| c.id == id).map(|c| &c.region)
-    }
-    fn level_found(scheme: Scheme, candidates: &[Candidate], found: &Assignment) -> Level {
-        level_of(scheme, found.nodes.iter().flatten().copied(), region_of(candidates))
-    }
-    fn moved(a: &[Option<NodeId>], b: &[Option<NodeId>]) -> usize {
-        a.iter().zip(b).filter(|(a, b)| a != b).count()
-    }
-    fn loads(found: &Assignment) -> Vec<usize> {
-        let mut loads = BTreeMap::<NodeId, usize>::new();
-        found.nodes.iter().flatten().for_each(|node| *loads.entry(*node).or_default() += 1);
-        let mut loads: Vec<usize> = loads.into_values().collect();
-        loads.sort_unstable_by(|a, b| b.cmp(a));
-        loads
-    }
-
-    #[test]
-    fn logarithms_are_right() {
-        for hash in [1u64, 3, 1 << 32, 0x8000_0000_0000_0001, u64::MAX, 0x1234_5678_9abc_def1] {
-            let expected = 64.0 - (hash as f64).log2();
-            let got = minus_log2(hash) as f64 / (1u64 << 24) as f64;
-            assert!((got - expected).abs() < 1e-6, "{hash:x}: {got} {expected}");
-        }
-    }
-
-    #[test]
-    fn too_few_nodes_share_evenly() {
-        let scheme = scheme(4, 2, 2);
-        for seed in 0..50 {
-            let four = assign(stripe(seed), scheme, &nodes(&[2, 2]), &[], &free);
-            assert_eq!((loads(&four), four.level), (vec![2, 2, 1, 1], Level::Doubled));
-            // The lonely node of the third region takes two, so that no region holds more than two.
-            let five = assign(stripe(seed), scheme, &nodes(&[2, 2, 1]), &[], &free);
-            let mut regions = BTreeMap::<String, usize>::new();
-            let five_nodes = nodes(&[2, 2, 1]);
-            for id in five.nodes.iter().flatten() {
-                *regions.entry(region_of(&five_nodes)(*id).unwrap().to_string()).or_default() += 1;
-            }
-            assert_eq!(regions.into_values().collect::<Vec<_>>(), [2, 2, 2]);
-            let crowded = assign(stripe(seed), scheme, &nodes(&[3, 3]), &[], &free);
-            assert_eq!((loads(&crowded), crowded.level), (vec![1; 6], Level::Crowded));
-            let one = assign(stripe(seed), scheme, &nodes(&[1]), &[], &free);
-            assert_eq!(loads(&one), [6]);
-        }
-        let none = assign(stripe(0), scheme, &[], &[Some(NodeId(1)); 6], &free);
-        assert_eq!(none.nodes, vec![None; 6]);
-    }
-
-    /// Regression: stripes lay 3, 2 and 1, and the loss of one region took them along.
-    #[test]
-    fn a_region_gets_no_more_than_its_share_while_nodes_elsewhere_can_take_two() {
-        let (scheme, all) = (scheme(4, 2, 2), nodes(&[3, 2, 1]));
-        for seed in 0..50 {
-            let found = assign(stripe(seed), scheme, &all, &[], &free);
-            assert_eq!((loads(&found), found.level), (vec![2, 1, 1, 1, 1], Level::Shared));
-            assert_eq!(level_found(scheme, &all, &found), Level::Shared);
-            let nodes_alone = super::assign(stripe(seed), scheme, 1, &all, &found.nodes, &free);
-            assert_eq!((loads(&nodes_alone), nodes_alone.level), (vec![1; 6], Level::Crowded));
-        }
-    }
-
-    #[test]
-    fn a_shard_comes_home_from_a_doubled_place_as_soon_as_it_can() {
-        let (scheme, all) = (scheme(4, 2, 2), nodes(&[2, 2, 2]));
-        for seed in 0..50 {
-            let before = assign(stripe(seed), scheme, &all[..4], &[], &free);
-            let after = assign(stripe(seed), scheme, &all, &before.nodes, &free);
-            assert_eq!(after.level, Level::Full);
-            assert_eq!(moved(&before.nodes, &after.nodes), 2);
-        }
-    }
-
-    #[test]
-    fn barred_places_are_worked_around_by_moving_others() {
-        let (scheme, all) = (scheme(4, 2, 2), nodes(&[2, 2, 2]));
-        for seed in 0..50 {
-            let before = assign(stripe(seed), scheme, &all, &[], &free);
-            // Shard 0 has lost its place and may only go where shard 3 is.
-            let (old, goal) = (before.nodes[0], before.nodes[3].unwrap());
-            let barred = |node: NodeId, index: u8| {
-                (index == 0 && node != goal) || (index == 3 && Some(node) == old && seed % 2 == 0)
-            };
-            let mut held = before.nodes.clone();
-            held[0] = None;
-            let (level, choices) = explain(stripe(seed), scheme, 1, &all, &held, &barred);
-            let after: Vec<_> = choices.iter().map(|c| c.node).collect();
-            assert_eq!((level, after[0]), (Level::Full, Some(goal)));
-            // Odd seeds: 3 takes 0's old place. Even ones: a third shard must help.
-            assert_eq!(moved(&held, &after), if seed % 2 == 0 { 3 } else { 2 }, "{choices:?}");
-            assert!(choices.iter().any(|c| c.why == Why::MadeRoom));
-        }
-        let nowhere = assign(stripe(1), scheme, &all, &[], &|_, index| index == 2);
-        assert_eq!(nowhere.nodes[2], None);
-        assert_eq!(nowhere.nodes.iter().flatten().count(), 5);
-    }
-
-    #[test]
-    fn load_follows_capacity() {
-        let scheme = scheme(4, 2, 2);
-        let mut all = nodes(&[6, 6, 6]);
-        all.iter_mut().step_by(6).for_each(|node| node.capacity *= 2);
-        let mut load = BTreeMap::<NodeId, f64>::new();
-        for seed in 0..6_000 {
-            for id in assign(stripe(seed), scheme, &all, &[], &free).nodes.into_iter().flatten() {
-                *load.entry(id).or_default() += 1.0;
-            }
-        }
-        // Each region gets 2 of 6 shards: 12,000, in 7 parts.
-        for node in &all {
-            let part = load[&node.id] / (12_000.0 / 7.0) / (node.capacity >> 30) as f64;
-            assert!((0.7..1.35).contains(&part), "{:?} has {part:.2} of its share", node.id);
-        }
-    }
-
-    #[test]
-    fn stripes_draw_from_a_bounded_number_of_node_sets() {
-        let (scheme, all) = (scheme(2, 1, 1), nodes(&[4, 4, 4]));
-        let set = |seed| {
-            assign(stripe(seed), scheme, &all, &[], &free)
-                .nodes
-                .into_iter()
-                .flatten()
-                .collect::<BTreeSet<_>>()
-        };
-        let sets: BTreeSet<_> = (0..3_000).map(set).collect();
-        // Twelve nodes hold four stripes of three, so there are 4 × 64 orders; of the 64 possible sets nearly all occur.
-        assert!(sets.len() <= 64);
-        let wide = nodes(&[20, 20, 20]);
-        let set = |seed| {
-            assign(stripe(seed), scheme, &wide, &[], &free)
-                .nodes
-                .into_iter()
-                .flatten()
-                .collect::<BTreeSet<_>>()
-        };
-        let sets: BTreeSet<_> = (0..6_000).map(set).collect();
-        assert!(sets.len() as u64 <= COPYSETS * 32, "{}", sets.len());
-    }
-
-    #[test]
-    fn every_node_gets_data_and_parity() {
-        let (scheme, all) = (scheme(4, 2, 2), nodes(&[2, 2, 2]));
-        let mut parity = BTreeMap::<NodeId, usize>::new();
-        for seed in 0..600 {
-            for id in &assign(stripe(seed), scheme, &all, &[], &free).nodes[4..] {
-                *parity.entry(id.unwrap()).or_default() += 1;
-            }
-        }
-        assert!(parity.len() == 6 && parity.values().all(|count| (100..300).contains(count)), "{parity:?}");
-    }
-
-    /// Whether n shards fit under the caps with nothing barred.
-    fn fits(sizes: &[usize], n: usize, per_node: usize, per_region: usize) -> bool {
-        sizes.iter().map(|size| (size * per_node).min(per_region)).sum::<usize>() >= n
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(128))]
-
-        #[test]
-        fn hard_constraints_hold_and_the_level_is_the_strictest_possible(
-            sizes in proptest::collection::vec(1usize..5, 1..5), k in 1u8..8, m in 1u8..5, spread in 1u8..5, seed: u64
-        ) {
-            let (scheme, all) = (scheme(k, m, spread), nodes(&sizes));
-            let found = assign(stripe(seed), scheme, &all, &[], &free);
-            prop_assert_eq!(&found, &assign(stripe(seed), scheme, &all, &[], &free));
-            prop_assert!(found.nodes.iter().all(Option::is_some));
-            prop_assert_eq!(found.level, level_found(scheme, &all, &found));
-            let within = (1..=scheme.m()).find(|most| fits(&sizes, scheme.n(), *most, spread.into()));
-            let (level, most) = match within {
-                Some(1) => (Level::Full, 1),
-                Some(most) => (Level::Shared, most),
-                None if all.len() >= scheme.n() => (Level::Crowded, 1),
-                None => (Level::Doubled, scheme.n().div_ceil(all.len())),
-            };
-            prop_assert_eq!(found.level, level);
-            prop_assert!(loads(&found)[0] <= most);
-        }
-
-        #[test]
-        fn a_lost_node_moves_its_own_shards_only_and_a_new_one_none(
-            sizes in proptest::collection::vec(2usize..5, 3..5), seed: u64, gone: prop::sample::Index
-        ) {
-            let (scheme, all) = (scheme(4, 2, 2), nodes(&sizes));
-            let before = assign(stripe(seed), scheme, &all, &[], &free);
-            prop_assert_eq!(before.level, Level::Full);
-            let mut more = all.clone();
-            more.push(node(99, 0, 1 << 35));
-            prop_assert_eq!(&assign(stripe(seed), scheme, &more, &before.nodes, &free).nodes, &before.nodes);
-            let lost = more.remove(gone.index(all.len())).id;
-            let after = assign(stripe(seed), scheme, &more, &before.nodes, &free);
-            for (was, is) in before.nodes.iter().zip(&after.nodes) {
-                prop_assert_eq!(*was == Some(lost), is != was);
-            }
-        }
-
-        #[test]
-        fn the_heads_of_the_regions_decide_alone(
-            sizes in proptest::collection::vec(1usize..30, 1..5), k in 1u8..5, spread in 1u8..4, seed: u64,
-            gone in proptest::collection::btree_set(0usize..60, 0..20), far: bool,
-        ) {
-            let (scheme, mut all, stripe) = (scheme(k, 2, spread), nodes(&sizes), stripe(seed));
-            let before = assign(stripe, scheme, &all, &[], &free);
-            let copyset = copyset_of(stripe, scheme.n(), all.len());
-            let places = all.clone();
-            let barred = |id: NodeId, index: u8| {
-                before.nodes[usize::from(index)] != Some(id)
-                    && places.iter().position(|c| c.id == id).is_some_and(|at| gone.contains(&at))
-            };
-            let all_of = assign(stripe, scheme, &all, &before.nodes, &barred);
-            let drawn = |c: &Candidate| Draw::of(copyset, c.id, c.capacity);
-            let mut heads = all.clone();
-            heads.sort_by_key(drawn);
-            let mut taken = BTreeMap::<Region, usize>::new();
-            let any = |c: &Candidate| (0..scheme.n() as u8).all(|index| !barred(c.id, index));
-            heads.retain(|c| {
-                let count = taken.entry(c.region.clone()).or_default();
-                *count += usize::from(any(c));
-                before.nodes.contains(&Some(c.id)) || (any(c) && *count <= scheme.n())
-            });
-            if far {
-                heads.reverse();
-            }
-            let among = assign_among(copyset, stripe, scheme, scheme.m(), &heads, &before.nodes, &barred);
-            prop_assert_eq!(&among, &all_of);
-            all.reverse();
-            prop_assert_eq!(&assign(stripe, scheme, &all, &before.nodes, &barred), &all_of);
-        }
-
-        #[test]
-        fn the_short_cut_to_a_draw_leaves_nobody_out(
-            copyset: u64, a: u64, b: u64, cap_a in 0u64..4, cap_b in 0u64..4, near in 0u64..5
-        ) {
-            let bound = Draw::of(copyset, NodeId(a), cap_a);
-            let draw = Draw::of(copyset, NodeId(b), cap_b);
-            prop_assert_eq!(Draw::before(&bound, copyset, NodeId(b), cap_b), Some(draw).filter(|draw| *draw < bound));
-            // Hashes near 2^64, where the bound is tight.
-            let hash = u64::MAX - (b >> (12 * near));
-            prop_assert!(minus_log2(hash | 1) >= (!(hash | 1)) >> (64 - PLACES));
-        }
-
-        /// Against exhaustive search on small boards, for policies of regions and of nodes: same level, and never more moves
-        /// than the best.
-        #[test]
-        fn nothing_better_exists(
-            sizes in proptest::collection::vec(1usize..3, 1..4),
-            spread in 1u8..4,
-            per_node in 1usize..3,
-            seed: u64,
-            held in proptest::collection::vec(proptest::option::of(0usize..6), 4),
-            bars in proptest::collection::btree_set((0usize..6, 0u8..4), 0..10),
-        ) {
-            let (scheme, all) = (scheme(2, 2, spread), nodes(&sizes));
-            let held: Vec<_> = held.iter().map(|h| h.and_then(|h| all.get(h)).map(|c| c.id)).collect();
-            let barred = |id: NodeId, index: u8| {
-                all.iter().position(|c| c.id == id).is_some_and(|at| bars.contains(&(at, index)))
-            };
-            let found = super::assign(stripe(seed), scheme, per_node, &all, &held, &barred);
-            let level_found = |found: &Assignment| match level_found(scheme, &all, found) {
-                Level::Shared if per_node == 1 => Level::Doubled,
-                level => level,
-            };
-            let mut best: Option<(Level, usize)> = None;
-            for code in 0..all.len().pow(4) {
-                let nodes: Vec<_> = (0..4).map(|i| Some(all[code / all.len().pow(i) % all.len()].id)).collect();
-                if (0..4).any(|i| barred(nodes[i].unwrap(), i as u8)) {
-                    continue;
-                }
-                let this = Assignment { nodes, level: Level::Full };
-                let level = level_found(&this);
-                let score = (level, moved(&held, &this.nodes));
-                best = Some(best.map_or(score, |b| b.min(score)));
-            }
-            match best {
-                None => prop_assert!(found.nodes.iter().any(Option::is_none)),
-                Some((level, moves)) => {
-                    prop_assert!(found.nodes.iter().all(Option::is_some));
-                    prop_assert!((0..4).all(|i| !barred(found.nodes[i].unwrap(), i as u8)));
-                    prop_assert_eq!(level_found(&found), level);
-                    if level < Level::Doubled {
-                        prop_assert_eq!(moved(&held, &found.nodes), moves);
-                    }
-                }
-            }
-        }
-    }
-}
+mod tests;

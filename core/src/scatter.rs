@@ -8,11 +8,12 @@ use crate::catalogue::ShardRecord;
 use crate::erasure::Scheme;
 use crate::health::{Doubt, NodeHealth};
 use crate::id::{NodeId, StripeId};
+use crate::level::{LEVEL_FIRST, LEVEL_PROVIDERS};
 use crate::limits::PUT_RETRY_MS;
 use crate::mutant::{Mutant, mutant};
 use crate::peer::{Receipt, ShardError, ShardIo, ShardPut};
 use crate::placement::{Candidate, Level, assign, candidates, level_of};
-use crate::policy::{Policy, compile};
+use crate::policy::{Policy, compile_at};
 use crate::topology::NodeRecord;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -66,7 +67,9 @@ pub fn narrower(
         return None;
     }
     let width = |scheme: &Scheme| (scheme.k(), scheme.n());
-    compile(policy, &roomy).ok().filter(|code| width(code) < width(&than))
+    // `than` shows whether the cluster's feature level allows a limit per provider.
+    let level = if than.provider_spread().is_some() { LEVEL_PROVIDERS } else { LEVEL_FIRST };
+    compile_at(level, policy, &roomy).ok().filter(|code| width(code) < width(&than))
 }
 
 /// Stores all n shards of one stripe. `puts` are its shards in the order of their indexes, headers and all; `per_node` is as
@@ -379,7 +382,7 @@ mod tests {
             };
             let nodes: Vec<_> = candidates(sizes).into_iter().map(node).collect();
             let (policy, full) = (Policy::default(), full.iter().copied().map(NodeId).collect());
-            let than = compile(&policy, &nodes).unwrap();
+            let than = crate::policy::compile(&policy, &nodes).unwrap();
             narrower(&policy, &nodes, &full, than).map(<(u8, u8, u8)>::from)
         };
         assert_eq!(found(&[1, 1, 1], &[3]), Some((1, 1, 1)));

@@ -138,7 +138,7 @@ impl ShardHeader {
         out[0..8].copy_from_slice(&SHARD_MAGIC);
         out[8..10].copy_from_slice(&SHARD_VERSION.to_le_bytes());
         out[10..12].copy_from_slice(&(SHARD_HEADER_BYTES as u16).to_le_bytes());
-        let (k, m, spread) = self.scheme.into();
+        let [k, m, spread] = self.scheme.into();
         out[12..16].copy_from_slice(&[self.codec, k, m, spread]);
         out[16..32].copy_from_slice(self.cluster.as_bytes());
         out[32..48].copy_from_slice(self.repo.as_bytes());
@@ -162,7 +162,7 @@ impl ShardHeader {
             pack: PackId(field(bytes, 48)),
             pack_len: u64::from_le_bytes(field(bytes, 80)),
             id: ShardId { stripe: StripeId(field(bytes, 96)), index: bytes[112] },
-            scheme: Scheme::new(bytes[13], bytes[14], bytes[15])
+            scheme: Scheme::try_from([bytes[13], bytes[14], bytes[15]])
                 .map_err(|_| ShardFormatError::Field("no such k, m and spread"))?,
             codec: bytes[12],
             payload_len: u64::from_le_bytes(field(bytes, 88)),

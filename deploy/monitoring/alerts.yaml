@@ -146,6 +146,22 @@ groups:
         annotations:
           summary: "RPO_MISSED in the Farshore cluster"
           description: "A job of an agent was promised to make a good backup within a certain time, and none has come. Its machine may be off, its agent stopped, or its runs fail; the code of the last run says which. What is backed up already is safe. Type: farshore agent status"
+      - alert: FarshoreStoreDown
+        expr: "max by (job) (farshore_health{code=\"STORE_DOWN\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "STORE_DOWN in the Farshore cluster"
+          description: "A node runs, but its bucket or shard disk does not work. It counts as down, and its shards are rebuilt elsewhere when its grace ends. It comes back by itself as soon as the storage does. Type: farshore cluster explain NODE"
+      - alert: FarshoreQuorumAtRisk
+        expr: "max by (job) (farshore_health{code=\"QUORUM_AT_RISK\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "QUORUM_AT_RISK in the Farshore cluster"
+          description: "The data is to survive the loss of a provider or region that a majority of the voters would not. After that loss, backups stop and restores need --stale. A witness in a further place gives the missing vote. Type: farshore cluster nodes"
       - alert: FarshoreRoomEnds
         expr: "max by (job, node) ((farshore_node_used_bytes > 0.9 * farshore_node_capacity_bytes or farshore_node_free_bytes < 0.1 * farshore_node_capacity_bytes) and farshore_node_capacity_bytes > 0 and farshore_node_up == 1)"
         for: 1h

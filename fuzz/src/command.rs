@@ -2,9 +2,11 @@
 
 use super::sample::node;
 use super::{Target, joined, pieces};
-use farshore::readers::{AgentConfig, Due, Memory, Plan, Site, link_of, parse_node, parse_time, report};
+use farshore::readers::{
+    AgentConfig, Due, Memory, Plan, Site, detailed_report, link_of, parse_node, parse_time, report,
+};
 use farshore_client::api::ClusterStatus;
-use farshore_client::session::grpc::status_of;
+use farshore_client::session::grpc::detailed_status_of;
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::parse_duration;
 use farshore_proto::wire;
@@ -65,7 +67,9 @@ fn health(bytes: &[u8]) {
     let Ok(mut reply) = wire::StatusReply::decode(*reply) else { return };
     reply.repair = Message::decode(*repair).ok();
     reply.nodes.extend(nodes.iter().filter_map(|node| wire::NodeStatus::decode(*node).ok()));
-    status_of(reply).into_iter().for_each(show);
+    for report in detailed_status_of(reply).into_iter().map(detailed_report) {
+        drop((report.text(), report.json(), report.node_table()));
+    }
 }
 
 fn health_seeds() -> Vec<Vec<u8>> {

@@ -184,6 +184,7 @@ pub struct Cluster {
     pub relays: Relays,
     authority: Authority,
     settings: Settings,
+    layout: Layout,
     clients: Label,
     ends: Ends,
     /// So many calendars were wrong at once that they may have made catalogue time.
@@ -234,6 +235,7 @@ impl Cluster {
             relays: Relays::default(),
             authority,
             settings,
+            layout: layout.clone(),
             clients,
             ends,
             time_doubted: false,
@@ -254,7 +256,9 @@ impl Cluster {
     /// One more machine, with a new key and empty disks. It knows everybody there is.
     pub fn add(&mut self, region: usize) -> Result<usize, Violation> {
         let (at, label) = (self.machines.len(), self.machines.len() as Label + 1);
-        let name: Region = format!("cloud{}/r{region}", region / 2).parse().map_err(|_| "region name")?;
+        let name: Region = format!("cloud{}/r{region}", self.layout.provider_of(region))
+            .parse()
+            .map_err(|_| "region name")?;
         let (id, credentials) = self.issue()?;
         let disk = SimDisk::new(self.world.clone(), label);
         let machine = Machine {
@@ -651,10 +655,14 @@ pub fn too_wide(view: &View, pack: &PackRecord) -> bool {
 
 /// The same for these nodes, however full they are.
 pub fn too_wide_for<'a>(nodes: impl Iterator<Item = &'a NodeRecord>, pack: &PackRecord) -> bool {
-    let mut usable = BTreeMap::<&str, usize>::new();
-    nodes.for_each(|node| *usable.entry(node.region.as_str()).or_default() += 1);
-    let spread = usize::from(pack.stripe.scheme.spread());
-    usable.values().map(|nodes| (*nodes).min(spread)).sum::<usize>() < pack.stripe.shards.len()
+    let mut in_region = BTreeMap::<&Region, usize>::new();
+    nodes.for_each(|node| *in_region.entry(&node.region).or_default() += 1);
+    let (scheme, mut at_provider) = (pack.stripe.scheme, BTreeMap::<&str, usize>::new());
+    for (region, nodes) in in_region {
+        *at_provider.entry(region.provider()).or_default() += nodes.min(scheme.spread().into());
+    }
+    let limit = scheme.provider_spread().map_or(usize::MAX, usize::from);
+    at_provider.into_values().map(|slots| slots.min(limit)).sum::<usize>() < pack.stripe.shards.len()
 }
 
 /// All packs that a replica knows.

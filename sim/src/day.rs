@@ -80,7 +80,7 @@ impl Day {
     async fn dawn(world: &World) -> Result<Self, Violation> {
         let mut rng = Rng::new(world.seed(), 0x5343);
         let mut cluster =
-            Cluster::new(world.clone(), &Layout { regions: vec![PER_REGION; REGIONS] }, Settings::default())?;
+            Cluster::new(world.clone(), &Layout::of(vec![PER_REGION; REGIONS]), Settings::default())?;
         let low = rng.range(200, 20_000);
         cluster.hub.set_latency(low, low * rng.range(1, 4));
         if rng.one_in(3) {

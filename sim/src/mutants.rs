@@ -77,7 +77,7 @@ pub fn bound(mutant: Mutant) -> Bound {
             storm(60)
         }
         Mutant::OwnClock => (Place::Worlds(Profile::Clock), 60),
-        Mutant::IgnoreLock => storm(60),
+        Mutant::IgnoreLock | Mutant::IgnoreProviders => storm(60),
         Mutant::DropFirstLook | Mutant::DropUnderSession | Mutant::TakeGone | Mutant::OfferCondemned => {
             (Place::Pinned("prune-beside-backup"), 60)
         }

@@ -315,7 +315,7 @@ mod tests {
     async fn a_sound_cluster_refuses_everything_and_whoever_has_the_rights_is_noticed() {
         set_strict(true);
         let world = World::new(3, None);
-        let layout = Layout { regions: vec![1, 1, 1] };
+        let layout = Layout::of(vec![1, 1, 1]);
         let mut cluster = Cluster::new(world, &layout, Settings::default()).unwrap();
         (0..3).for_each(|at| cluster.start(at));
         let agent = Agent::enter(&mut cluster, 3, Duration::from_secs(60)).await.unwrap();

@@ -73,7 +73,7 @@ pub async fn weeks(world: &World) -> Result<(), Violation> {
 
 impl Weeks {
     async fn begin(world: &World) -> Result<Self, Violation> {
-        let (mut rng, layout) = (Rng::new(world.seed(), 0x5745), Layout { regions: REGIONS.to_vec() });
+        let (mut rng, layout) = (Rng::new(world.seed(), 0x5745), Layout::of(REGIONS.to_vec()));
         let mut cluster = Cluster::new(world.clone(), &layout, Settings::default())?;
         cluster.hub.set_latency(300, 2_000);
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));

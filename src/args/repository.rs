@@ -6,8 +6,9 @@ use std::path::PathBuf;
 #[derive(Args, Debug)]
 pub struct InitArgs {
     /// What must be survived: "1 region", "1 region + 1 node", "2 regions", "1 provider"
-    #[arg(long, default_value = "1 region", env = "FARSHORE_SURVIVE", value_name = "GOAL")]
-    pub survive: String,
+    /// [default: "1 provider" if the nodes allow it, else "1 region"]
+    #[arg(long, env = "FARSHORE_SURVIVE", value_name = "GOAL")]
+    pub survive: Option<String>,
 }
 
 #[derive(Args, Debug, Default)]

@@ -3,7 +3,7 @@
 use super::metrics;
 use crate::health;
 use axum::http::StatusCode;
-use farshore_client::session::grpc::status_of;
+use farshore_client::session::grpc::detailed_status_of;
 use farshore_core::catalogue::RepoLock;
 use farshore_core::id::{NodeId, hex};
 use farshore_core::limits::CATALOGUE_CALL_MS;
@@ -197,7 +197,7 @@ impl Ask {
 
     async fn seen(&self) -> Result<health::Report, Failed> {
         let reply = self.admin().status(StatusRequest {}).await?.into_inner();
-        Ok(health::report(status_of(reply)?))
+        Ok(health::detailed_report(detailed_status_of(reply)?))
     }
 
     async fn ready(self) -> Result<Answer, Failed> {
@@ -216,7 +216,11 @@ impl Ask {
     async fn metrics(self) -> Result<Answer, Failed> {
         let jobs = self.catalogue().list_jobs(as_found(wire::ListJobsRequest::default())).await?;
         let reply = self.admin().status(as_found(StatusRequest {})).await?.into_inner();
-        let text = metrics::text(&health::report(status_of(reply)?), self.node, &jobs.into_inner().jobs);
+        let text = metrics::text(
+            &health::detailed_report(detailed_status_of(reply)?),
+            self.node,
+            &jobs.into_inner().jobs,
+        );
         let certificate = self.tls.map(|tls| metrics::certificate(tls.days_left()));
         Ok(Answer::Text(text + &certificate.unwrap_or_default()))
     }

@@ -129,6 +129,17 @@ pub fn text(seen: &Report, own: NodeId, jobs: &[KnownJob]) -> String {
         "1 if any one region more can be lost.",
         f64::from(u8::from(status.survives_region)),
     );
+    let survival = seen.survival();
+    page.gauge(
+        "farshore_survives_provider",
+        "1 if the data survives the loss of any one provider.",
+        f64::from(u8::from(survival.data() == Some(true))),
+    );
+    page.gauge(
+        "farshore_quorum_survives_provider",
+        "1 if the quorum survives the loss of any one provider.",
+        f64::from(u8::from(survival.quorum())),
+    );
     let repair = &status.repair;
     page.gauge("farshore_repair_queued", "Shards that wait to be made anew.", repair.queued as f64);
     page.gauge("farshore_repair_running", "Shards being made anew.", repair.running as f64);

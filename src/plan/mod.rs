@@ -14,7 +14,7 @@ use farshore_core::policy::{Policy, compile};
 use farshore_core::reliability::economy::{self, YEAR_DAYS};
 use farshore_core::reliability::{Grid, independent, nines};
 use farshore_core::units::Bytes;
-use profile::Profile;
+use profile::{Domain, Profile};
 use serde_json::{Value, json};
 use site::Site;
 use std::fmt::Write as _;
@@ -76,15 +76,22 @@ fn profiles(site: &Site, asked: Policy) -> Result<Vec<(Option<Policy>, Profile)>
             .or_else(|_| Grid::reed_solomon(scheme.n().div_ceil(spread), spread, scheme.m()))
             .map_err(Exit::failure)?;
         let code = scheme.to_string();
-        if profiles.iter().all(|(_, known)| known.code != code) {
-            let profile = Profile::new(goal.to_string(), code, grid, site).map_err(Exit::failure)?;
+        let domain =
+            if scheme.provider_spread() == Some(scheme.spread()) { Domain::Provider } else { Domain::Region };
+        // A provider with one region is the same domain as that region.
+        let domain = if site.providers().len() == site.regions.len() { Domain::Region } else { domain };
+        if profiles.iter().all(|(_, known)| (&known.code, known.domain) != (&code, domain)) {
+            let profile = Profile::new(goal.to_string(), code, grid, domain, site).map_err(Exit::failure)?;
             profiles.push((Some(goal), profile));
         }
     }
     for copies in 2..=site.regions.len().min(3) {
         let grid = Grid::reed_solomon(copies, 1, copies - 1).map_err(Exit::failure)?;
         let name = format!("{} (copies)", Policy { regions: copies as u8 - 1, ..Policy::default() });
-        profiles.push((None, Profile::new(name, format!("×{copies}"), grid, site).map_err(Exit::failure)?));
+        profiles.push((
+            None,
+            Profile::new(name, format!("×{copies}"), grid, Domain::Region, site).map_err(Exit::failure)?,
+        ));
     }
     Ok(profiles)
 }
@@ -168,7 +175,7 @@ impl Plan {
                 "survives",
                 p.guarantees.len() as f64 - 1.0,
                 survives(&p.guarantees),
-                format!("{} regions × {s} shards", p.grid.regions()),
+                format!("{} {} × {s} shards", p.grid.regions(), p.domain.plural()),
             ),
             figure(
                 "D3",
@@ -464,6 +471,15 @@ mod tests {
         assert!(p.alone < p.with_regions && p.floor <= p.with_regions);
         assert!(plan.why().contains("copies (×3)") && plan.text().unwrap().contains(">1 region"));
         assert!(plan.json().unwrap()["figures"].as_array().unwrap().len() > 10);
+    }
+
+    #[test]
+    fn a_provider_with_three_regions_is_one_failure_domain() {
+        let regions = [("a/1", 1), ("a/2", 1), ("a/3", 1), ("b/1", 2), ("c/1", 2)];
+        let site = regions.map(|(name, nodes)| format!("[[region]]\nname = \"{name}\"\nnodes = {nodes}\n"));
+        let plan = plan(&site.concat(), "1 provider");
+        assert_eq!(plan.chosen().code, "4+2");
+        assert!(plan.text().unwrap().contains("3 providers × 2 shards"));
     }
 
     #[test]

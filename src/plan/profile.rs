@@ -9,6 +9,23 @@ use farshore_core::reliability::{BadModel, Grid, Rates, RegionModel};
 
 const YEAR_S: f64 = YEAR_HOURS * 3_600.0;
 
+/// What a row of a code's grid stands for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Domain {
+    Region,
+    /// The model takes all shards of a provider to be in one of its regions, which is the worst case.
+    Provider,
+}
+
+impl Domain {
+    pub fn plural(self) -> &'static str {
+        match self {
+            Domain::Region => "regions",
+            Domain::Provider => "providers",
+        }
+    }
+}
+
 /// A code on the nodes of a site.
 #[derive(Clone, Debug)]
 pub struct Profile {
@@ -18,6 +35,8 @@ pub struct Profile {
     pub code: String,
     /// Its shape.
     pub grid: Grid,
+    /// What its shards are spread over.
+    pub domain: Domain,
     /// What was assumed to fail, and how fast it is mended here.
     pub rates: Rates,
     /// D2.
@@ -41,7 +60,13 @@ pub struct Profile {
 }
 
 impl Profile {
-    pub fn new(name: String, code: String, grid: Grid, site: &Site) -> Result<Self, BadModel> {
+    pub fn new(
+        name: String,
+        code: String,
+        grid: Grid,
+        domain: Domain,
+        site: &Site,
+    ) -> Result<Self, BadModel> {
         let reads = economy::repair_reads(grid);
         let f = &site.failures;
         let held = site.kept() * grid.overhead();
@@ -85,10 +110,11 @@ impl Profile {
             name,
             code,
             grid,
+            domain,
             rates,
             guarantees,
             alone: RegionModel::new(grid, &only_nodes)?.annual_loss()?,
-            with_regions: loss(grid, &rates, site)?,
+            with_regions: loss(grid, domain, &rates, site)?,
             floor: floor(grid.regions(), survived, f.region, 1.0 / rates.region_rebuild)?,
             unavailable: grid.unavailability(f.region_out, f.node_out)?,
             reads,
@@ -106,7 +132,7 @@ impl Profile {
             region_rebuild: self.rates.region_rebuild / long,
             ..self.rates
         };
-        loss(self.grid, &rates, site)
+        loss(self.grid, self.domain, &rates, site)
     }
 
     /// Without which kind of failure there would be the fewest losses, and the share that it makes.
@@ -120,7 +146,8 @@ impl Profile {
         ];
         let mut most = ("nothing", 0.0);
         for (name, rates) in without {
-            let share = 1.0 - loss(self.grid, &rates, site)? / self.with_regions.max(f64::MIN_POSITIVE);
+            let share =
+                1.0 - loss(self.grid, self.domain, &rates, site)? / self.with_regions.max(f64::MIN_POSITIVE);
             if share > most.1 {
                 most = (name, share);
             }
@@ -130,18 +157,9 @@ impl Profile {
 }
 
 /// By how the site's regions belong to providers, if the code is in all of them; else each for itself.
-fn loss(grid: Grid, rates: &Rates, site: &Site) -> Result<f64, BadModel> {
-    let mut providers: Vec<(&str, usize)> = Vec::new();
-    for region in &site.regions {
-        let provider = region.name.provider();
-        match providers.iter_mut().find(|(name, _)| *name == provider) {
-            Some((_, regions)) => *regions += 1,
-            None => providers.push((provider, 1)),
-        }
-    }
-    let sizes: Vec<usize> = providers.into_iter().map(|(_, regions)| regions).collect();
-    if site.regions.len() == grid.regions() {
-        RegionModel::with_providers(grid, rates, &sizes)?.annual_loss()
+fn loss(grid: Grid, domain: Domain, rates: &Rates, site: &Site) -> Result<f64, BadModel> {
+    if domain == Domain::Region && site.regions.len() == grid.regions() {
+        RegionModel::with_providers(grid, rates, &site.providers())?.annual_loss()
     } else {
         RegionModel::new(grid, rates)?.annual_loss()
     }

@@ -173,6 +173,18 @@ const TELLING_BYTES: u64 = 1 << 30;
 const NODES_MAX: usize = 1_000;
 
 impl Site {
+    /// How many regions each provider has, in the order in which they are named.
+    pub fn providers(&self) -> Vec<usize> {
+        let mut providers: Vec<(&str, usize)> = Vec::new();
+        for provider in self.regions.iter().map(|region| region.name.provider()) {
+            match providers.iter_mut().find(|(name, _)| *name == provider) {
+                Some((_, regions)) => *regions += 1,
+                None => providers.push((provider, 1)),
+            }
+        }
+        providers.into_iter().map(|(_, regions)| regions).collect()
+    }
+
     /// From a file; what it leaves out is as in [`EXAMPLE`].
     pub fn parse(text: &str) -> Result<Self, String> {
         let given: toml::Table = text.parse().map_err(|e: toml::de::Error| e.to_string())?;

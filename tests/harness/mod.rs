@@ -2,7 +2,9 @@
 
 pub mod alerts;
 pub mod attributes;
+pub mod cluster;
 pub mod compare;
+pub mod s3;
 
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
@@ -253,7 +255,8 @@ impl Dev {
         let config = self.dir.join("nodes").join(name).join("node.toml");
         let mut node = farshore();
         node.args(["node", "run", "--config"]).arg(config).envs(vars.iter().copied());
-        self.single.insert(name.into(), node.stderr(Stdio::null()).spawn().unwrap());
+        let log = fs::File::create(self.dir.join(format!("{name}.log"))).unwrap();
+        self.single.insert(name.into(), node.stderr(log).spawn().unwrap());
     }
     /// Waits until somebody listens where this node should.
     pub fn listens(&self, name: &str) {
@@ -351,6 +354,14 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
+        // The directory is about to go, and with it the only trace of a node that did not start.
+        for name in self.single.keys().filter(|_| std::thread::panicking()) {
+            let log = fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
+            eprintln!(
+                "last lines of {name}, newest first: {:#?}",
+                log.lines().rev().take(10).collect::<Vec<_>>()
+            );
+        }
         self.end_single();
         let _ = self.process.kill();
         let _ = self.process.wait();

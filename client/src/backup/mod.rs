@@ -49,7 +49,7 @@ use farshore_core::host::{Host, random};
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::limits::SNAPSHOT_TAGS_MAX;
 use farshore_core::peer::ShardIo;
-use farshore_core::policy;
+use farshore_core::policy::compile_at;
 use farshore_core::stripe::Coding;
 use lease::Lease;
 use ledger::Ledger;
@@ -240,8 +240,8 @@ fn check(ctx: &Context, options: &Options) -> Result<()> {
 
 async fn attempt(ctx: &Context, options: &Options) -> Result<Summary> {
     let topology = ctx.catalogue.topology().await?;
-    let scheme =
-        policy::compile(&ctx.repo.policy, &topology.nodes).map_err(|e| Error::Policy(e.to_string()))?;
+    let scheme = compile_at(ctx.catalogue.feature_level(), &ctx.repo.policy, &topology.nodes)
+        .map_err(|e| Error::Policy(e.to_string()))?;
     let lease = Lease::open(&ctx.catalogue, ctx.host.entropy.as_ref(), ctx.repo.id, topology.applied).await?;
     let session = lease.id();
     let coding = Coding { cluster: topology.cluster, repo: ctx.repo.id, session: Some(session), scheme };

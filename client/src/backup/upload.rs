@@ -142,7 +142,7 @@ impl Upload<'_> {
     async fn policy_now(&self, before: Policy, nodes: &[NodeRecord]) -> Policy {
         let repo = self.ctx.catalogue.get_repository(&self.ctx.repo.name).await;
         let policy = repo.map_or(before, |repo| repo.policy);
-        match policy::compile(&policy, nodes) {
+        match policy::compile_at(self.ctx.catalogue.feature_level(), &policy, nodes) {
             Ok(scheme) if policy != before => {
                 self.coding.lock().expect("no holder of this lock panics").scheme = scheme;
                 policy

@@ -3,13 +3,13 @@
 
 use super::Client;
 use crate::api::GarbageReport;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::list::{Listed, records};
 use farshore_core::catalogue::{Lock, LockMode, RepoChange};
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
-use farshore_core::policy::{self, Policy};
+use farshore_core::policy::Policy;
 
 /// Calls of one prune at most; what is left is collected by the cluster itself.
 const PRUNE_CALLS_MAX: usize = 1_000;
@@ -18,8 +18,7 @@ impl Client {
     /// Sets what must be survived, and how the nodes of now are to hold it: what is stored in another code is coded anew in
     /// the background, readable all the time. Refused if the nodes cannot meet it; the reason names the nearest they can.
     pub async fn set_policy(&self, repo: RepoId, policy: Policy) -> Result<Scheme> {
-        let nodes = self.topology().await?.nodes;
-        let scheme = policy::compile(&policy, &nodes).map_err(|e| Error::Policy(e.to_string()))?;
+        let scheme = self.scheme_for(&policy).await?;
         self.0.api.change_repository(repo, RepoChange::SetPolicy { policy, scheme }).await?;
         Ok(scheme)
     }

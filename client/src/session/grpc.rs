@@ -23,12 +23,14 @@ use farshore_proto::peers::Peers;
 use farshore_proto::status::{ApiError, as_found};
 use farshore_proto::wire;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The catalogue of a cluster, asked through whichever of its nodes answers.
 pub struct GrpcCatalogue {
     conversation: Arc<Conversation>,
     peers: Arc<Peers>,
     freshness: Freshness,
+    feature_level: Arc<AtomicU32>,
 }
 
 /// How fresh answers about the catalogue must be.
@@ -44,7 +46,7 @@ pub enum Freshness {
 impl GrpcCatalogue {
     /// `peers` learns every node's address from each topology that comes in.
     pub fn new(conversation: Arc<Conversation>, peers: Arc<Peers>, freshness: Freshness) -> Self {
-        GrpcCatalogue { conversation, peers, freshness }
+        GrpcCatalogue { conversation, peers, freshness, feature_level: Arc::default() }
     }
 
     /// A request that says how fresh its answer must be.
@@ -115,6 +117,7 @@ fn in_session(session: SessionId) -> impl Fn(Failure) -> Error {
 impl CatalogueApi for GrpcCatalogue {
     async fn topology(&self) -> Result<Topology> {
         let reply = ask!(self, catalogue.get_topology, wire::GetTopologyRequest {}).await?;
+        self.feature_level.store(reply.feature_level, Ordering::Relaxed);
         let topology = topology_of(reply).map_err(odd)?;
         self.learn(&topology);
         Ok(topology)
@@ -273,6 +276,15 @@ impl CatalogueApi for GrpcCatalogue {
         status_of(reply).map_err(odd)
     }
 
+    async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
+        let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
+        detailed_status_of(reply).map_err(odd)
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.feature_level.load(Ordering::Relaxed)
+    }
+
     fn elsewhere(&self) -> Option<Arc<dyn CatalogueApi>> {
         // Whoever is content with what any replica knows has few left to ask.
         if self.freshness == Freshness::AsFound {
@@ -333,6 +345,19 @@ fn place_of(place: wire::ChunkPlace) -> Option<ChunkPlace> {
         offset: place.offset,
         len: place.len,
     })
+}
+
+/// A node's status reply with its details.
+pub fn detailed_status_of(mut reply: wire::StatusReply) -> Result<(ClusterStatus, StatusDetails), ApiError> {
+    let failing = reply.nodes.iter().filter(|status| !status.store_error.is_empty());
+    let store_error =
+        |status: &wire::NodeStatus| Some((NodeId(status.node.as_ref()?.id), status.store_error.clone()));
+    let details = StatusDetails {
+        store_errors: failing.filter_map(store_error).collect(),
+        fatal_providers: reply.providers_known.then(|| std::mem::take(&mut reply.fatal_providers)),
+        policies: reply.policies.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?,
+    };
+    Ok((status_of(reply)?, details))
 }
 
 /// A node's word on the cluster.

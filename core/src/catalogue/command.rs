@@ -12,7 +12,7 @@ use super::record::{
 use super::upkeep::{StripeRead, Subject, Upkeep};
 use crate::erasure::Scheme;
 use crate::id::{ChunkId, ClusterId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId};
-use crate::level::{LEVEL_ACCESS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MIGRATE, LEVEL_RECODE};
+use crate::level::{LEVEL_ACCESS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MIGRATE, LEVEL_PROVIDERS, LEVEL_RECODE};
 use crate::policy::Policy;
 use crate::topology::{Change, Name, NodeRecord, NodeState, Region};
 use crate::units::rfc3339;
@@ -133,8 +133,14 @@ pub enum Command {
 impl Command {
     /// The feature level that a cluster must be at to carry it out.
     pub fn level(&self) -> u32 {
+        let limits_providers = |scheme: Scheme| scheme.provider_spread().is_some();
         match self {
+            Command::CommitPacks { packs, .. } if packs.iter().any(|pack| limits_providers(pack.scheme)) => {
+                LEVEL_PROVIDERS
+            }
+            Command::CompactPacks { pack, .. } if limits_providers(pack.scheme) => LEVEL_PROVIDERS,
             Command::ChangeRepository { change, .. } => match change {
+                RepoChange::SetPolicy { scheme, .. } if limits_providers(*scheme) => LEVEL_PROVIDERS,
                 RepoChange::SetPolicy { .. } => LEVEL_RECODE,
                 RepoChange::SetKeySlots { .. } | RepoChange::Describe { .. } => LEVEL_KEYS,
                 RepoChange::SetQuota { .. } => LEVEL_ACCESS,

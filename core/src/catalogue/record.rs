@@ -6,10 +6,10 @@ use crate::id::{
     ChunkId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, ShardHash, ShardId, SnapshotId, StripeId,
     hash_parts,
 };
-use crate::policy::Policy;
+use crate::policy::{Excess, Policy};
 use crate::topology::{Name, Region};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 /// A tenant's encrypted backup store. What only the client may know is opaque here.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -135,23 +135,12 @@ impl StripeRecord {
             payload_len: self.shard_len,
         })
     }
-    /// Whether every shard is held, none doubled up on a node and no region above the spread limit. `region` tells
-    /// the region of a node and whether the node still counts.
+    /// Whether every shard is held, none doubled up on a node, and no region or provider above its
+    /// limit. `region` tells the region of a node and whether the node still counts.
     pub fn at_target<'a>(&self, region: impl Fn(NodeId) -> Option<&'a Region>) -> bool {
-        let mut nodes = BTreeMap::<NodeId, u8>::new();
-        let mut regions = BTreeMap::<&str, u8>::new();
-        for shard in &self.shards {
-            let Some(node) = shard.node else { return false };
-            let Some(region) = region(node) else { return false };
-            let on_node = nodes.entry(node).or_default();
-            let in_region = regions.entry(region.as_str()).or_default();
-            *on_node += 1;
-            *in_region += 1;
-            if *on_node > 1 || *in_region > self.scheme.spread() {
-                return false;
-            }
-        }
-        true
+        let holders: BTreeSet<NodeId> = self.shards.iter().filter_map(|shard| shard.node).collect();
+        let regions: Vec<&Region> = holders.into_iter().filter_map(region).collect();
+        regions.len() == self.shards.len() && Excess::of(self.scheme, regions).is_none()
     }
     /// Whether fewer shards than needed are held by nodes that count.
     pub fn is_lost(&self, counts: impl Fn(NodeId) -> bool) -> bool {

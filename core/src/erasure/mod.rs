@@ -6,26 +6,33 @@ mod kernel;
 
 pub use codec::{Codec, ErasureError, mul_add};
 
-use crate::limits::STRIPE_SHARDS_MAX;
+use crate::limits::{PROVIDER_SPREAD_MAX, STRIPE_SHARDS_MAX};
+use crate::mutant::{Mutant, mutant};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Codec id in shard headers and stripe ids: plain Reed-Solomon as above.
 pub const CODEC_RS: u8 = 1;
 
-/// k data and m parity shards, and the most shards one region may hold. A value of this type is always usable.
+/// Stored spread bytes from this value on hold a region limit and a provider limit.
+const TWO_LIMITS: u8 = 128;
+
+/// k data and m parity shards, and the most shards that one region and one provider may hold.
+/// A value of this type is always usable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
-#[serde(try_from = "(u8, u8, u8)", into = "(u8, u8, u8)")]
+#[serde(try_from = "[u8; 3]", into = "[u8; 3]")]
 pub struct Scheme {
     k: u8,
     m: u8,
     spread: u8,
+    provider_spread: Option<u8>,
 }
 
 /// Numbers that make no code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no code has k={k}, m={m}, spread={spread}: k, m and spread are at least 1 and k + m at most {STRIPE_SHARDS_MAX}"
+    "no code has k={k}, m={m}, spread={spread}: k, m and spread are at least 1 and k + m at most {STRIPE_SHARDS_MAX}; \
+     a limit per provider is at least the spread and at most {PROVIDER_SPREAD_MAX}"
 )]
 pub struct BadScheme {
     k: u8,
@@ -40,7 +47,20 @@ impl Scheme {
         if k == 0 || m == 0 || spread == 0 || n > STRIPE_SHARDS_MAX {
             return Err(BadScheme { k, m, spread });
         }
-        Ok(Scheme { k, m, spread })
+        // Any spread above the stripe's width means the same, so the high values are free for storage.
+        Ok(Scheme { k, m, spread: spread.min(TWO_LIMITS - 1), provider_spread: None })
+    }
+    /// The same code with at most `limit` shards at one provider. Needs feature level 8.
+    pub fn with_provider_spread(self, limit: u8) -> Result<Self, BadScheme> {
+        if !(self.spread..=PROVIDER_SPREAD_MAX).contains(&limit) {
+            return Err(BadScheme { k: self.k, m: self.m, spread: self.spread });
+        }
+        Ok(Scheme { provider_spread: Some(limit), ..self })
+    }
+    /// The same code without a limit per provider.
+    #[must_use]
+    pub fn without_provider_spread(self) -> Self {
+        Scheme { provider_spread: None, ..self }
     }
     /// Data shards; any k of the n give the pack back.
     pub fn k(self) -> usize {
@@ -57,6 +77,23 @@ impl Scheme {
     /// Most shards one region may hold.
     pub fn spread(self) -> u8 {
         self.spread
+    }
+    /// Most shards one provider may hold, if the scheme limits that.
+    pub fn provider_spread(self) -> Option<u8> {
+        self.provider_spread
+    }
+    /// Most shards that placement gives one provider: all of them, unless the scheme has a limit.
+    pub fn per_provider(self) -> usize {
+        self.provider_spread.filter(|_| !mutant(Mutant::IgnoreProviders)).map_or(self.n(), usize::from)
+    }
+    /// The limits in words, such as "at most 2 with one provider".
+    pub fn limits(self) -> String {
+        let spread = self.spread;
+        match self.provider_spread {
+            None => format!("at most {spread} in one region"),
+            Some(limit) if limit == spread => format!("at most {limit} with one provider"),
+            Some(limit) => format!("at most {limit} with one provider and {spread} in one region"),
+        }
     }
     /// Payload length of each shard of a pack of `pack_len` bytes: an equal share, rounded up to 64 bytes so that
     /// wide vectors stay aligned. The pack is padded with zeros to k times this.
@@ -76,8 +113,44 @@ impl From<Scheme> for (u8, u8, u8) {
         (s.k, s.m, s.spread)
     }
 }
+/// The stored form, in shard headers and the catalogue (docs/format.md).
+impl From<Scheme> for [u8; 3] {
+    fn from(s: Scheme) -> Self {
+        let both = |limit: u8| TWO_LIMITS + (limit - 1) * PROVIDER_SPREAD_MAX + (s.spread - 1);
+        [s.k, s.m, s.provider_spread.map_or(s.spread, both)]
+    }
+}
+impl TryFrom<[u8; 3]> for Scheme {
+    type Error = BadScheme;
+    fn try_from([k, m, spread]: [u8; 3]) -> Result<Self, BadScheme> {
+        let Some(both) = spread.checked_sub(TWO_LIMITS) else { return Scheme::new(k, m, spread) };
+        Scheme::new(k, m, both % PROVIDER_SPREAD_MAX + 1)?
+            .with_provider_spread(both / PROVIDER_SPREAD_MAX + 1)
+    }
+}
 impl fmt::Display for Scheme {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}+{}", self.k, self.m)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_stored_spread_is_one_scheme_or_refused() {
+        let decoded = (0..=u8::MAX).filter_map(|byte| Some((byte, Scheme::try_from([4, 2, byte]).ok()?)));
+        let decoded: Vec<_> = decoded.collect();
+        assert!(decoded.iter().all(|(byte, scheme)| <[u8; 3]>::from(*scheme) == [4, 2, *byte]));
+        assert_eq!(decoded.len(), 127 + 11 * 12 / 2);
+    }
+
+    #[test]
+    fn the_stored_form_is_fixed() {
+        let plain = Scheme::new(4, 2, 2).unwrap();
+        assert_eq!(<[u8; 3]>::from(plain), [4, 2, 2]);
+        assert_eq!(<[u8; 3]>::from(plain.with_provider_spread(2).unwrap()), [4, 2, 140]);
+        assert!(plain.with_provider_spread(1).is_err() && plain.with_provider_spread(12).is_err());
     }
 }

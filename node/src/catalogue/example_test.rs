@@ -280,7 +280,7 @@ fn safety_names_what_must_not_be_lost() {
             }
         }
     };
-    assert_eq!(look(), Safety { packs: 4, ..Safety::default() });
+    assert_eq!(look(), Safety { packs: 4, fatal_providers: ["test".into()].into(), ..Safety::default() });
     assert!(look().survives_region());
     let mut tx = catalogue.begin();
     let bad = |index, node| Command::ShardBad { pack: PackNo(2), index, node: NodeId(node) };

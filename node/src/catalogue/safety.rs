@@ -22,6 +22,8 @@ pub struct Safety {
     pub unreadable: u64,
     /// Regions whose loss would make some pack unreadable that is readable now.
     pub fatal_regions: BTreeSet<Region>,
+    /// Providers whose loss would do the same.
+    pub fatal_providers: BTreeSet<String>,
     /// Regions and providers whose loss would make some such pack unreadable although its repository's policy names it.
     pub promised: BTreeSet<String>,
 }
@@ -88,9 +90,11 @@ impl SafetyScan {
                 *by_provider.entry(region.provider()).or_default() += held;
             }
             let is_fatal = |held: usize| good - held < k;
-            if policy.providers > 0 {
-                let fatal = by_provider.into_iter().filter(|(_, held)| is_fatal(*held));
-                self.safety.promised.extend(fatal.map(|(provider, _)| provider.to_string()));
+            for (provider, _) in by_provider.into_iter().filter(|(_, held)| is_fatal(*held)) {
+                if policy.providers > 0 {
+                    self.safety.promised.insert(provider.into());
+                }
+                self.safety.fatal_providers.insert(provider.into());
             }
             for (region, _) in by_region.into_iter().filter(|(_, held)| is_fatal(*held)) {
                 if policy.regions > 0 {

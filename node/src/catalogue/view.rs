@@ -208,6 +208,13 @@ impl View {
             }
         }
     }
+    /// The policies that repositories have, each once.
+    pub fn distinct_policies(&self) -> Result<Vec<Policy>, CatalogueError> {
+        let mut policies: Vec<Policy> = self.policies()?.into_values().collect();
+        policies.sort_unstable();
+        policies.dedup();
+        Ok(policies)
+    }
     /// One repository.
     pub fn repo(&self, id: RepoId) -> Result<Option<RepoRecord>, CatalogueError> {
         self.get::<Repos>(&id)

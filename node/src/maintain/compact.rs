@@ -120,7 +120,7 @@ async fn empty(
 ) -> Result<u64, WorkFailed> {
     let nodes = view.nodes()?;
     let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
-    let scheme = policy::compile(&repo.policy, &nodes)?;
+    let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
     let mut new: Option<PackBuilder> = None;
     let mut from = Vec::new();
     for no in group {

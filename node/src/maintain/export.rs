@@ -4,8 +4,8 @@
 
 use super::Shared;
 use crate::catalogue::part::export_tag;
-use crate::catalogue::{ImageWriter, PartBuilder, PartHeader, View};
-use crate::plan::export::{Export, export_scheme};
+use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
+use crate::plan::export::{Export, export_layout};
 use crate::raft::reseat::seal_entry;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord};
@@ -16,7 +16,6 @@ use farshore_core::limits::{EXPORT_MAKE_MS, EXPORT_MAKE_PACK_US, EXPORT_PARTS_MA
 use farshore_core::placement::{Candidate, candidates};
 use farshore_core::scatter::{floor_holds, scatter};
 use farshore_core::stripe::{Coding, shards_of};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long making a whole export may take, with so many packs in the catalogue.
@@ -42,15 +41,39 @@ pub async fn make(shared: &Shared, what: Export) -> Result<ExportRecord, WorkFai
 }
 
 async fn base(shared: &Shared) -> Result<ExportRecord, WorkFailed> {
-    let mut writer = ImageWriter::begin(shared.consensus.catalogue())?;
+    let writer = ImageWriter::begin(shared.consensus.catalogue())?;
     let mut sending = Sending::begin(shared, &writer.view()?, None)?;
-    while let Some(page) = writer.next_page()? {
+    let mut pages = VerifiedPages::of(writer);
+    while let Some(page) = pages.next()? {
         for row in &page {
             sending.make_room().await?;
             sending.builder.push_row(row);
         }
     }
     sending.end().await
+}
+
+/// The pages of an image. They end in an error unless their rows add up to its state hash, so an
+/// export that a recovery would refuse gets no last part and is never recorded.
+struct VerifiedPages {
+    writer: ImageWriter,
+    hash: StateHash,
+}
+
+impl VerifiedPages {
+    fn of(writer: ImageWriter) -> Self {
+        VerifiedPages { writer, hash: StateHash::default() }
+    }
+
+    fn next(&mut self) -> Result<Option<ImagePage>, WorkFailed> {
+        let page = self.writer.next_page()?;
+        match &page {
+            Some(page) => self.hash = self.writer.add_up(self.hash, page)?,
+            None if self.hash == self.writer.state_hash() => {}
+            None => return Err(WorkFailed("the catalogue's rows do not add up to its state hash".into())),
+        }
+        Ok(page)
+    }
 }
 
 async fn increment(shared: &Shared, from: u64) -> Result<ExportRecord, WorkFailed> {
@@ -86,8 +109,7 @@ struct Sending<'a> {
 impl<'a> Sending<'a> {
     /// An export of what `view` shows: all of it, or what came after entry `from`.
     fn begin(shared: &'a Shared, view: &View, from: Option<u64>) -> Result<Self, WorkFailed> {
-        let candidates = candidates(&view.nodes()?);
-        let regions: BTreeSet<&str> = candidates.iter().map(|node| node.region.as_str()).collect();
+        let (candidates, scheme) = export_layout(candidates(&view.nodes()?));
         let export = ExportId(random(shared.host.entropy.as_ref()));
         let counts = view.counts();
         let exports = view.exports()?;
@@ -112,7 +134,6 @@ impl<'a> Sending<'a> {
         let made_ms = shared.host.clock.now_ms();
         let record =
             ExportRecord { id: export, base, from, to, time_ms, made_ms, bytes: 0, parts: Vec::new() };
-        let scheme = export_scheme(candidates.len(), regions.len());
         let floor = u8::from(candidates.len() > 1);
         Ok(Sending { shared, scheme, floor, header, builder: PartBuilder::default(), record, candidates })
     }
@@ -152,5 +173,49 @@ impl<'a> Sending<'a> {
         self.record.bytes += len;
         self.record.parts.push(ExportPart { pack, len, scheme, shards: sent.shards });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalogue::Catalogue;
+    use crate::kv::memory::MemoryKv;
+    use farshore_core::catalogue::{Actor, Proposal};
+    use farshore_core::host::kv::{Kv, KvOp, KvRead};
+    use farshore_core::id::{ClusterId, NodeId};
+    use farshore_core::topology::{NodeRecord, NodeState};
+    use std::sync::Arc;
+
+    #[test]
+    fn an_image_that_lacks_a_row_ends_in_an_error() {
+        const NODES: u8 = 2;
+        let kv = Arc::new(MemoryKv::new());
+        let catalogue = Catalogue::open(kv.clone()).unwrap();
+        let (id, name, region) = (NodeId(1), "n".parse().unwrap(), "a/b".parse().unwrap());
+        let node = NodeRecord {
+            id,
+            name,
+            region,
+            zone: None,
+            addr: "h:1".into(),
+            capacity: 1,
+            state: NodeState::Up,
+        };
+        let mut tx = catalogue.begin();
+        for (index, command) in
+            (1..).zip([Command::FormCluster { cluster: ClusterId([1; 16]) }, Command::PutNode { node }])
+        {
+            tx.apply(index, &Proposal { time_ms: 7, actor: Actor::Node(id), command }).unwrap();
+        }
+        tx.commit().unwrap();
+        let read_all = || {
+            let mut pages = VerifiedPages::of(ImageWriter::begin(&catalogue).unwrap());
+            std::iter::from_fn(|| pages.next().transpose()).collect::<Result<Vec<_>, _>>()
+        };
+        assert!(read_all().is_ok());
+        let (key, _) = kv.scan(NODES, &[], &[0xff; 32], 1).unwrap().remove(0);
+        kv.write(vec![KvOp::Delete(NODES, key)]).unwrap();
+        assert!(read_all().unwrap_err().to_string().contains("state hash"));
     }
 }

@@ -5,7 +5,9 @@ use super::slow::{Pace, slow_ones};
 use crate::config::Timing;
 use farshore_core::catalogue::Command;
 use farshore_core::id::NodeId;
-use farshore_core::limits::{FLAP_HOLD_MAX_MS, FLAP_WINDOW_MS, FLAPS_FREE, FLAPS_KEPT, NODES_MAX};
+use farshore_core::limits::{
+    ERROR_TEXT_BYTES_MAX, FLAP_HOLD_MAX_MS, FLAP_WINDOW_MS, FLAPS_FREE, FLAPS_KEPT, NODES_MAX,
+};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::total;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -55,6 +57,8 @@ struct Heard {
     /// When this node began to lead; every silence is counted from here at the earliest.
     since: Instant,
     nodes: BTreeMap<NodeId, Heartbeat>,
+    /// Nodes that run without a working store: when they said so, and why.
+    store_errors: BTreeMap<NodeId, (Instant, String)>,
 }
 
 struct Heartbeat {
@@ -85,13 +89,12 @@ pub struct Known {
 impl Health {
     /// An empty table.
     pub fn new(timing: Timing) -> Self {
-        let heard = Heard { term: None, since: Instant::now(), nodes: BTreeMap::new() };
-        Health { timing, table: Mutex::new(heard) }
+        Health { timing, table: Mutex::new(Heard::since(None, Instant::now())) }
     }
 
     /// This node begins to lead: every clock starts afresh, so that nobody is blamed for a silence between leaders.
     pub fn begin(&self, term: u64, now: Instant) {
-        *self.table() = Heard { term: Some(term), since: now, nodes: BTreeMap::new() };
+        *self.table() = Heard::since(Some(term), now);
     }
 
     /// Whether it has begun in this term.
@@ -103,6 +106,7 @@ impl Health {
     /// data directory, 0 if it says none; `level` is the feature level that its program can do.
     pub fn hear(&self, record: NodeRecord, incarnation: u64, level: u32, load: Load, now: Instant) {
         let mut table = self.table();
+        table.store_errors.remove(&record.id);
         let (mut since, mut flaps) = (table.since, VecDeque::new());
         match table.nodes.remove(&record.id) {
             Some(last) => {
@@ -119,6 +123,22 @@ impl Health {
             None => {}
         }
         table.nodes.insert(record.id, Heartbeat { at: now, since, flaps, record, incarnation, level, load });
+    }
+
+    /// A node runs, but its bucket or shard disk does not work. It still counts as silent.
+    pub fn hear_store_error(&self, node: NodeId, error: &str, now: Instant) {
+        let mut table = self.table();
+        if table.store_errors.len() < NODES_MAX || table.store_errors.contains_key(&node) {
+            table.store_errors.insert(node, (now, error.chars().take(ERROR_TEXT_BYTES_MAX).collect()));
+        }
+    }
+
+    /// Why a node's store does not work, as long as the node keeps reporting it.
+    pub fn store_error(&self, node: NodeId, now: Instant) -> Option<String> {
+        // Each report may have waited `suspect_after` for the store.
+        let valid = (self.timing.suspect_after + self.timing.heartbeat) * 2;
+        let (at, error) = self.table().store_errors.get(&node)?.clone();
+        (now.saturating_duration_since(at) < valid).then_some(error)
     }
 
     /// What the catalogue should be told, given what it knows.
@@ -217,6 +237,10 @@ impl Heartbeat {
 }
 
 impl Heard {
+    fn since(term: Option<u64>, since: Instant) -> Self {
+        Heard { term, since, nodes: BTreeMap::new(), store_errors: BTreeMap::new() }
+    }
+
     fn silent(&self, node: NodeId, now: Instant) -> Duration {
         let last = self.nodes.get(&node).map_or(self.since, |h| h.at);
         now.saturating_duration_since(last)

@@ -46,6 +46,8 @@ pub struct Pulse {
     patience: Duration,
     /// What its disk has been asked and has not answered yet.
     disk: Pending<Result<u64, WorkFailed>>,
+    /// Why its bucket or shard disk does not work; empty while it does.
+    store_error: String,
 }
 
 /// An answer that may never come. It is asked for once, so that a disk that hangs does not take one thread after the other.
@@ -76,6 +78,7 @@ impl Pulse {
             trips: RoundTrips::default(),
             patience: Duration::ZERO,
             disk: Pending(None),
+            store_error: String::new(),
         }
     }
 
@@ -95,8 +98,15 @@ impl Pulse {
         };
         // Whoever leads has to go on: others are lost meanwhile, too.
         let free = self.disk.within(self.shared.timing.suspect_after, ask).await;
-        let free =
-            free.unwrap_or_else(|| Err(WorkFailed("the disk of the shards does not answer".into())))?;
+        self.store_error = match &free {
+            Some(Ok(_)) => String::new(),
+            Some(Err(error)) => error.to_string(),
+            // The last error says more than a time-out does.
+            None if !self.store_error.is_empty() => std::mem::take(&mut self.store_error),
+            None if self.shared.store.is_in_bucket() => "its bucket does not answer".into(),
+            None => "the disk of the shards does not answer".into(),
+        };
+        let free = free.unwrap_or_else(|| Err(WorkFailed(self.store_error.clone())))?;
         let stats = self.shared.store.stats();
         let bad_found = self.shared.reports.bad_found();
         let leader = self.shared.consensus.leader();
@@ -126,6 +136,8 @@ impl Pulse {
             let incarnation = self.shared.consensus.passport().incarnation();
             let level = self.shared.level;
             self.shared.health.hear(self.shared.own.clone(), incarnation, level, load, now);
+        } else {
+            self.shared.health.hear_store_error(self.shared.own.id, &self.store_error, now);
         }
         // Whoever follows and does not call is not to blame.
         let long = self.shared.timing.down_after.max(Duration::from_millis(ONE_WAY_MS));
@@ -212,14 +224,13 @@ impl Pulse {
             rtt_us,
             disk_us,
         };
+        let beat = WireBeat { store_error: self.store_error.clone(), ..beat.into() };
         let begun = Instant::now();
         let mut client = channel::raft(channel);
         // Soon enough to try once more before the silence is noticed.
         let own = self.shared.timing.suspect_after;
         let noticed = if self.patience.is_zero() { own } else { own.min(self.patience) };
-        match tokio::time::timeout(noticed / 2, client.heartbeat(passport.stamp(to, WireBeat::from(beat))))
-            .await
-        {
+        match tokio::time::timeout(noticed / 2, client.heartbeat(passport.stamp(to, beat))).await {
             Ok(answer) => {
                 let answer = answer.map_err(ApiError::from_status);
                 let answer = answer.inspect_err(|error| self.shared.consensus.heard_of_era(error));

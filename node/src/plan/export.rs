@@ -11,8 +11,10 @@ use farshore_core::limits::{
     EXPORT_BASE_AGE_MS, EXPORT_INCREMENT_BYTES_MIN, EXPORT_INCREMENTS_MAX, EXPORT_WEAK_AGE_MS,
     STRIPE_SHARDS_MAX,
 };
-use farshore_core::topology::NodeRecord;
-use std::collections::BTreeSet;
+use farshore_core::placement::Candidate;
+use farshore_core::policy::Policy;
+use farshore_core::topology::{NodeRecord, Region};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a plan looks at.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +90,8 @@ pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
     (view.news && age(newest) >= every_ms).then_some(Export::Increment { from: newest.to })
 }
 
-/// Whether fewer than three in four of the nodes that could hold a part do.
+/// Whether fewer than three in four of the nodes that could hold a part do, or a part would not
+/// survive the loss that [`export_layout`] provides for.
 fn is_weak(export: &ExportRecord, nodes: &[NodeRecord]) -> bool {
     let counting: BTreeSet<NodeId> = nodes.iter().filter(|n| n.state.counts()).map(|n| n.id).collect();
     held_by_few(export, nodes, |node| counting.contains(node))
@@ -100,11 +103,50 @@ fn was_weak(export: &ExportRecord, nodes: &[NodeRecord]) -> bool {
 }
 
 fn held_by_few(export: &ExportRecord, nodes: &[NodeRecord], counts: impl Fn(&NodeId) -> bool) -> bool {
-    let could = nodes.iter().filter(|n| n.takes_shards()).count().min(STRIPE_SHARDS_MAX);
+    let takers = || nodes.iter().filter(|n| n.takes_shards());
+    let could = takers().count().min(STRIPE_SHARDS_MAX);
+    let goal = largest_survivable_loss(takers().map(|node| &node.region).collect());
+    let regions: BTreeMap<NodeId, &Region> = nodes.iter().map(|node| (node.id, &node.region)).collect();
     export.parts.iter().any(|part| {
-        let holders: BTreeSet<NodeId> = part.shards.iter().filter_map(|shard| shard.node).collect();
-        holders.iter().filter(|node| counts(node)).count() * 4 < could * 3
+        let held = || part.shards.iter().filter_map(|shard| shard.node).filter(&counts);
+        let survives =
+            |goal: Policy| goal.is_kept(held().filter_map(|id| regions.get(&id).copied()), part.scheme.k());
+        held().collect::<BTreeSet<_>>().len() * 4 < could * 3 || !goal.is_none_or(survives)
     })
+}
+
+/// A provider if there are two, else a region if there are two.
+fn largest_survivable_loss(regions: Vec<&Region>) -> Option<Policy> {
+    [Policy::ONE_PROVIDER, Policy::default()]
+        .into_iter()
+        .find(|goal| goal.is_kept(regions.iter().copied(), 1))
+}
+
+/// The nodes that get a shard of an export, and its scheme. It survives the loss of any one
+/// provider, however few nodes the others have.
+pub fn export_layout(candidates: Vec<Candidate>) -> (Vec<Candidate>, Scheme) {
+    let mut chosen = take_turns(take_turns(candidates, Region::as_str), Region::provider);
+    chosen.truncate(STRIPE_SHARDS_MAX);
+    let regions = || chosen.iter().map(|node| &node.region);
+    let wide = export_scheme(chosen.len(), regions().collect::<BTreeSet<_>>().len());
+    let goal = largest_survivable_loss(regions().collect());
+    let k = (1..=wide.k()).rfind(|k| goal.is_none_or(|goal| goal.is_kept(regions(), *k))).unwrap_or(1);
+    let scheme =
+        Scheme::new(k as u8, (wide.n() - k) as u8, wide.spread()).expect("k is at least 1 and below n");
+    (chosen, scheme)
+}
+
+/// Orders the nodes so that each domain gets its first turn before any gets its second.
+fn take_turns(nodes: Vec<Candidate>, domain: fn(&Region) -> &str) -> Vec<Candidate> {
+    let mut turns = BTreeMap::<String, usize>::new();
+    let number = |node: Candidate| {
+        let turn = turns.entry(domain(&node.region).into()).or_default();
+        *turn += 1;
+        (*turn, node)
+    };
+    let mut numbered: Vec<_> = nodes.into_iter().map(number).collect();
+    numbered.sort_by_key(|(turn, _)| *turn);
+    numbered.into_iter().map(|(_, node)| node).collect()
 }
 
 /// How an export is coded over `nodes` nodes in `regions` regions: a shard on each, and any third of them is enough.
@@ -256,5 +298,16 @@ mod tests {
         let shape = |nodes, regions| <(u8, u8, u8)>::from(export_scheme(nodes, regions));
         assert_eq!([shape(1, 1), shape(2, 1), shape(3, 3)], [(1, 1, 2), (1, 1, 2), (1, 2, 1)]);
         assert_eq!([shape(6, 3), shape(9, 3), shape(100, 5)], [(2, 4, 2), (3, 6, 3), (10, 22, 7)]);
+    }
+
+    #[test]
+    fn an_export_survives_the_provider_that_has_most_nodes() {
+        for (total, small, k) in [(12, 2, 2), (12, 6, 4), (100, 3, 3), (100, 20, 10)] {
+            let mut all = nodes(total);
+            all.iter_mut().rev().take(small).for_each(|node| node.region = "b/r".parse().unwrap());
+            let (chosen, scheme) = export_layout(all.iter().map(Candidate::from).collect());
+            assert_eq!((chosen.len(), scheme.k()), (scheme.n(), k), "{small} of {total}");
+            assert!(Policy::ONE_PROVIDER.is_kept(chosen.iter().map(|node| &node.region), k));
+        }
     }
 }

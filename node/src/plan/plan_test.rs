@@ -15,7 +15,7 @@ fn node(id: u64, regions: u64, state: NodeState) -> NodeRecord {
     NodeRecord {
         id: NodeId(id),
         name: format!("n{id}").parse().unwrap(),
-        region: format!("test/r{}", id % regions).parse().unwrap(),
+        region: format!("p{}/r{}", id % regions % 3, id % regions).parse().unwrap(),
         zone: None,
         addr: "host:1".into(),
         capacity: 1 << (30 + id % 3),
@@ -119,14 +119,16 @@ proptest! {
 
     #[test]
     fn plans_converge_and_never_lower_what_is_good(
-        regions in 1..5u64,
+        regions in 1..7u64,
         states in prop::collection::vec(state(), 3..14),
         holders in prop::collection::vec(prop::collection::vec(prop::option::weighted(0.8, 0..14u64), 6), 1..4),
         condemned in prop::collection::vec((0..14u64, 0..3usize, 0..6u8), 0..8),
         order in prop::collection::vec(any::<prop::sample::Index>(), 8),
         nodes_alone: bool,
+        provider_spread in prop::option::of(2..4u8),
     ) {
-        let scheme = Scheme::new(4, 2, 2).unwrap();
+        let plain = Scheme::new(4, 2, 2).unwrap();
+        let scheme = provider_spread.map_or(plain, |limit| plain.with_provider_spread(limit).unwrap());
         let count = states.len() as u64;
         let known = |holders: &Vec<Option<u64>>| holders.iter().map(|h| h.map(|id| id % count)).collect::<Vec<_>>();
         let packs = (0u64..).zip(&holders).map(|(no, held)| pack(no, scheme, &known(held))).collect();
@@ -144,7 +146,8 @@ proptest! {
         prop_assert_eq!(&plan_repair(&view, 9).unreadable, &unreadable);
         converge(&mut view, &order)?;
         let up = view.nodes.values().filter(|node| node.state == NodeState::Up).collect::<Vec<_>>();
-        let room = (0..regions).map(|r| up.iter().filter(|node| node.id.0 % regions == r).count().min(2));
+        let in_region = |r| up.iter().filter(|node| node.id.0 % regions == r).count().min(2);
+        let room = (0..3).map(|p| (p..regions).step_by(3).map(in_region).sum::<usize>().min(scheme.per_provider()));
         let full_possible = room.sum::<usize>() >= 6;
         for pack in view.packs.iter().filter(|pack| !unreadable.contains(&pack.no)) {
             let all = good(&view, pack) == 6;

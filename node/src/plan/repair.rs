@@ -7,7 +7,7 @@ use super::{Priority, Rebuild, Routes, Task};
 use farshore_core::catalogue::{Condemned, PackRecord};
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::placement::{Candidate, Choice, Level, explain};
-use farshore_core::policy::Policy;
+use farshore_core::policy::{Excess, Policy};
 use farshore_core::shard::file_len;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,9 +206,9 @@ pub(super) fn per_node(policies: &BTreeMap<RepoId, Policy>, pack: &PackRecord) -
 pub(super) struct Standing {
     /// Shards that nobody holds.
     missing: usize,
-    /// Sum of squares of shards per node, least when no node is doubled up and when doubling is even; and that of shards above
-    /// the spread limit, by region. The latter comes first if nodes may take several to avoid it.
-    closeness: (usize, usize),
+    /// How crowded nodes, providers and regions are. Nodes count by the sum of squares of their
+    /// shards. They come first, unless they may take several shards to keep the scheme's limits.
+    closeness: (usize, Excess, usize),
     /// Shards on nodes that are being emptied.
     draining: usize,
 }
@@ -221,17 +221,16 @@ impl Standing {
         held: &[Option<NodeId>],
     ) -> Self {
         let mut by_node = BTreeMap::<NodeId, usize>::new();
-        let mut by_region = BTreeMap::<&Region, usize>::new();
         let mut draining = 0;
-        for node in held.iter().flatten().filter_map(|id| nodes.get(id)) {
+        let holders = || held.iter().flatten().filter_map(|id| nodes.get(id));
+        for node in holders() {
             *by_node.entry(node.id).or_default() += 1;
-            *by_region.entry(&node.region).or_default() += 1;
             draining += usize::from(node.state == NodeState::Draining);
         }
-        let above = by_region.values().map(|held| held.saturating_sub(pack.stripe.scheme.spread().into()));
-        let crowded = above.map(|above| above * above).sum();
+        let excess = Excess::of(pack.stripe.scheme, holders().map(|node| &node.region));
         let on_nodes = by_node.values().map(|held| held * held).sum();
-        let closeness = if per_node(policies, pack) > 1 { (crowded, on_nodes) } else { (on_nodes, crowded) };
+        let closeness =
+            if per_node(policies, pack) > 1 { (0, excess, on_nodes) } else { (on_nodes, excess, 0) };
         Standing { missing: held.iter().filter(|node| node.is_none()).count(), closeness, draining }
     }
 

@@ -4,8 +4,9 @@
 
 use super::Consensus;
 use super::types::Metrics;
-use super::voters::next_voters;
+use super::voters::next_voters_for;
 use farshore_core::id::NodeId;
+use farshore_core::policy::Policy;
 use farshore_core::topology::{NodeRecord, NodeState};
 use openraft::error::{ClientWriteError, InitializeError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
@@ -51,6 +52,11 @@ pub struct Members {
 
 /// The next step from `members` towards what the catalogue's nodes ask for, if any. Pure.
 pub fn plan(members: &Members, nodes: &[NodeRecord]) -> Option<Step> {
+    plan_for(&[], members, nodes)
+}
+
+/// The same for a cluster whose repositories have these policies.
+fn plan_for(policies: &[Policy], members: &Members, nodes: &[NodeRecord]) -> Option<Step> {
     // Whoever led when the change began may not have lived to end it.
     if let Some(voters) = &members.joining {
         return Some(Step::SetVoters(voters.clone()));
@@ -64,7 +70,7 @@ pub fn plan(members: &Members, nodes: &[NodeRecord]) -> Option<Step> {
     if !set.is_empty() {
         return Some(Step::SetNodes(set));
     }
-    if let Some(voters) = next_voters(nodes, &members.voters, &members.fresh) {
+    if let Some(voters) = next_voters_for(policies, nodes, &members.voters, &members.fresh) {
         return Some(Step::SetVoters(voters));
     }
     let retired = nodes.iter().filter(|n| n.state == NodeState::Retired).map(|n| n.id);
@@ -111,7 +117,9 @@ impl Consensus {
         }
         let metrics = self.inner.replica.metrics();
         let members = members_of(&metrics.borrow(), self.inner.tuning.keep_logs);
-        let Some(step) = plan(&members, nodes) else { return Ok(false) };
+        let policies = self.catalogue().view().and_then(|view| view.distinct_policies());
+        let policies = policies.map_err(|error| MembershipError::Stopped(error.to_string()))?;
+        let Some(step) = plan_for(&policies, &members, nodes) else { return Ok(false) };
         tracing::info!(?step, "change membership");
         self.enact(step).await.map(|()| true)
     }

@@ -1,12 +1,16 @@
 //! Who should vote. Pure: nodes, present voters and up-to-date learners in, the wanted voters out.
 //!
-//! An odd number of voters, one per region first. Of all sets of a size the best is taken: the fewest lost voters, then
-//! the fewest that are being emptied, then spread over regions, over providers, over zones, then witnesses before
-//! others, then the fewest changes. Each rule is a sum over voters, or over the squares of how many share a domain, and
-//! the domains lie inside each other; therefore taking the best node at each turn gives the best set.
+//! The set is odd, and survives as much as possible: first the providers and regions that policies
+//! name, then any one provider, any one region, and the further nodes that policies name.
+//!
+//! The sets that are compared come from a greedy choice for each size and each limit of voters per
+//! provider. It takes the fewest lost voters, then the fewest draining ones, then spreads over
+//! regions, providers and zones, then prefers witnesses, then present voters. The domains are
+//! nested, so taking the best node at each turn gives the best set.
 
 use farshore_core::id::NodeId;
-use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_core::policy::Policy;
+use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Fewest voters wanted once there are so many nodes, and most: more would only make every commit wait for more of them.
@@ -16,8 +20,8 @@ const VOTERS: (usize, usize) = (3, 7);
 struct Candidate<'a> {
     id: NodeId,
     grade: Grade,
-    provider: &'a str,
-    region: &'a str,
+    /// `None` for a founder that the catalogue does not know yet.
+    region: Option<&'a Region>,
     zone: &'a str,
     witness: bool,
     votes: bool,
@@ -40,15 +44,50 @@ pub fn choose_voters(
     voters: &BTreeSet<NodeId>,
     fresh: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
+    choose_voters_for(&[], nodes, voters, fresh)
+}
+
+/// The same for a cluster whose repositories have these policies.
+pub fn choose_voters_for(
+    policies: &[Policy],
+    nodes: &[NodeRecord],
+    voters: &BTreeSet<NodeId>,
+    fresh: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
     let candidates = candidates(nodes, voters, fresh);
-    let most = most_voters(nodes);
-    let sizes = (1..=most).step_by(2).filter(|size| *size <= candidates.len());
-    // As many losses more as possible before the majority is gone; of equals the larger, whose commits are on more disks.
-    let best =
-        sizes.map(|size| best_of(&candidates, size)).max_by_key(|chosen| (spare(chosen), chosen.len()));
+    let usual = most_voters(nodes);
+    let sizes = (1..=VOTERS.1.min(candidates.len())).step_by(2);
+    // Of equal sets the last wins, which is the one without a limit per provider.
+    let shapes = sizes.flat_map(|size| (1..=size / 2).chain([size]).map(move |limit| (size, limit)));
+    let sets = shapes.map(|(size, per_provider)| best_of(&candidates, size, per_provider));
+    // More voters than usual only if they survive more. Of equals the larger, whose commits are on more disks.
+    let best = sets.max_by_key(|set| (goals_met(policies, set), set.len() <= usual, spare(set), set.len()));
     let chosen = best.unwrap_or_default();
     // Before a cluster is formed there is nothing to choose from.
     if chosen.is_empty() { voters.clone() } else { chosen.into_iter().map(|c| c.id).collect() }
+}
+
+/// Whether a majority of `voters` voters is left after any loss that the policy names. `working`
+/// has the region of each voter that can be counted on.
+pub fn quorum_survives<'a>(
+    policy: &Policy,
+    voters: usize,
+    working: impl IntoIterator<Item = &'a Region>,
+) -> bool {
+    policy.is_kept(working, voters / 2 + 1)
+}
+
+/// How many goals of each rank the set survives, the most important rank first.
+fn goals_met(policies: &[Policy], set: &[&Candidate]) -> [usize; 4] {
+    let working = || set.iter().filter(|c| c.grade == Grade::Fit).filter_map(|c| c.region);
+    let met = |goal: &Policy| usize::from(quorum_survives(goal, set.len(), working()));
+    let names_domains = policies.iter().filter(|policy| policy.names_domains());
+    [
+        names_domains.map(|policy| met(&policy.whole_domains())).sum(),
+        met(&Policy::ONE_PROVIDER),
+        met(&Policy::default()),
+        policies.iter().map(met).sum(),
+    ]
 }
 
 /// The voters after one step towards [`choose_voters`], if one is needed: one voter gives its vote to another, or the
@@ -58,7 +97,17 @@ pub fn next_voters(
     voters: &BTreeSet<NodeId>,
     fresh: &BTreeSet<NodeId>,
 ) -> Option<BTreeSet<NodeId>> {
-    let wanted = choose_voters(nodes, voters, fresh);
+    next_voters_for(&[], nodes, voters, fresh)
+}
+
+/// The same for a cluster whose repositories have these policies.
+pub fn next_voters_for(
+    policies: &[Policy],
+    nodes: &[NodeRecord],
+    voters: &BTreeSet<NodeId>,
+    fresh: &BTreeSet<NodeId>,
+) -> Option<BTreeSet<NodeId>> {
+    let wanted = choose_voters_for(policies, nodes, voters, fresh);
     let grade_of = |id: &NodeId| {
         let node = nodes.iter().find(|node| node.id == *id);
         node.map_or(Grade::Fit, |node| grade(node.state))
@@ -126,8 +175,7 @@ fn candidates<'a>(
     let known = nodes.iter().filter(may).map(|node| Candidate {
         id: node.id,
         grade: grade(node.state),
-        provider: node.region.provider(),
-        region: node.region.as_str(),
+        region: Some(&node.region),
         zone: node.zone.as_ref().map_or("", |zone| zone.as_str()),
         witness: node.is_witness(),
         votes: voters.contains(&node.id),
@@ -136,8 +184,7 @@ fn candidates<'a>(
     let unknown = voters.iter().filter(|id| nodes.iter().all(|node| node.id != **id)).map(|id| Candidate {
         id: *id,
         grade: Grade::Fit,
-        provider: "",
-        region: "",
+        region: None,
         zone: "",
         witness: false,
         votes: true,
@@ -145,20 +192,25 @@ fn candidates<'a>(
     known.chain(unknown).collect()
 }
 
-/// The best set of this size.
-fn best_of<'c, 'a>(candidates: &'c [Candidate<'a>], size: usize) -> Vec<&'c Candidate<'a>> {
+/// The best set of this size that has at most `per_provider` voters at one provider, as far as possible.
+fn best_of<'c, 'a>(
+    candidates: &'c [Candidate<'a>],
+    size: usize,
+    per_provider: usize,
+) -> Vec<&'c Candidate<'a>> {
     let mut chosen: Vec<&Candidate> = Vec::new();
     let mut left: BTreeMap<NodeId, &Candidate> = candidates.iter().map(|c| (c.id, c)).collect();
     while chosen.len() < size {
         let rank = |c: &Candidate| {
             // Unknown nodes share no domain with anybody.
             let shared = |same: &dyn Fn(&Candidate) -> bool| {
-                chosen.iter().filter(|other| !c.region.is_empty() && same(other)).count()
+                chosen.iter().filter(|other| c.region.is_some() && same(other)).count()
             };
             let region = shared(&|other| other.region == c.region);
-            let provider = shared(&|other| other.provider == c.provider);
+            let provider =
+                shared(&|other| other.region.map(Region::provider) == c.region.map(Region::provider));
             let zone = shared(&|other| other.region == c.region && other.zone == c.zone);
-            (c.grade, region, provider, zone, !c.witness, !c.votes, c.id)
+            (c.grade, provider >= per_provider, region, provider, zone, !c.witness, !c.votes, c.id)
         };
         let Some(best) = left.values().min_by_key(|c| rank(c)).copied() else { break };
         left.remove(&best.id);

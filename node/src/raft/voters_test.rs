@@ -72,6 +72,18 @@ fn providers_are_spread_when_there_are_more_regions_than_votes() {
 }
 
 #[test]
+fn no_provider_has_a_majority_however_many_regions_it_has() {
+    let cluster = |regions: &[&str]| (1..).zip(regions).map(|(id, r)| node(id, r, Up)).collect::<Vec<_>>();
+    let five = cluster(&["aws/eu", "aws/us", "aws/ap", "gcp/eu", "azure/eu"]);
+    assert_eq!(chosen(&five, &[1, 2, 3, 4, 5]), [1, 4, 5]);
+    let seven = cluster(&["aws/eu", "aws/us", "aws/ap", "gcp/eu", "gcp/eu", "azure/eu", "azure/eu"]);
+    assert_eq!(chosen(&seven, &[1, 2, 3, 4, 6]), [1, 2, 4, 5, 6]);
+    let all = ids(&[1, 2, 3, 4, 5]);
+    let two_regions = choose_voters_for(&["2 regions".parse().unwrap()], &five, &ids(&[1]), &all);
+    assert_eq!(two_regions, all, "what a policy names comes first");
+}
+
+#[test]
 fn two_regions_and_a_witness_have_one_vote_each() {
     let mut nodes: Vec<_> = (1..7).map(|id| node(id, &format!("p/{}", id % 2), Up)).collect();
     assert_eq!(chosen(&nodes, &[1, 2, 3]), [1, 2, 3], "two votes in one region");
@@ -118,6 +130,36 @@ fn cost(before: &BTreeSet<NodeId>, set: &[&NodeRecord]) -> Vec<usize> {
     ]
 }
 
+/// Whether the set keeps a majority of working voters, by trying every loss that the policy names.
+fn survives(policy: &Policy, set: &[&NodeRecord]) -> bool {
+    fn least(policy: Policy, left: Vec<&NodeRecord>) -> usize {
+        let without = |policy: Policy, domain: fn(&Region) -> &str| {
+            let lose = |lost: &&NodeRecord| {
+                least(
+                    policy,
+                    left.iter().copied().filter(|n| domain(&n.region) != domain(&lost.region)).collect(),
+                )
+            };
+            left.iter().map(lose).min().unwrap_or(0)
+        };
+        match policy {
+            Policy { providers: p @ 1.., .. } => {
+                without(Policy { providers: p - 1, ..policy }, Region::provider)
+            }
+            Policy { regions: r @ 1.., .. } => without(Policy { regions: r - 1, ..policy }, Region::as_str),
+            _ => left.len().saturating_sub(policy.nodes.into()),
+        }
+    }
+    least(*policy, set.iter().copied().filter(|n| matches!(n.state, Up | Suspect | Down)).collect()) * 2
+        > set.len()
+}
+
+/// Every odd set of at most seven.
+fn odd_sets<'a>(able: &[&'a NodeRecord]) -> Vec<Vec<&'a NodeRecord>> {
+    let odd = (1u32..1 << able.len()).filter(|bits| bits.count_ones() % 2 == 1 && bits.count_ones() <= 7);
+    odd.map(|bits| (0..able.len()).filter(|i| bits >> i & 1 == 1).map(|i| able[i]).collect()).collect()
+}
+
 fn any_node(id: u64) -> impl Strategy<Value = NodeRecord> {
     let state = prop_oneof![5 => Just(Up), 1 => Just(Suspect), 1 => Just(Down), 2 => Just(Lost), 1 => Just(Draining), 1 => Just(Retired)];
     (0..5usize, state, prop::option::of(0..2u8), prop::bool::weighted(0.15)).prop_map(
@@ -151,7 +193,10 @@ fn living(nodes: &[NodeRecord], voters: &BTreeSet<NodeId>) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(22),
+        ..ProptestConfig::with_cases(512)
+    })]
 
     #[test]
     fn nothing_better_can_be_chosen((nodes, voters, fresh) in world()) {
@@ -167,21 +212,37 @@ proptest! {
         let regions: BTreeSet<_> =
             nodes.iter().filter(|n| !matches!(n.state, Draining | Retired)).map(|n| &n.region).collect();
         let most = match regions.len() { 0..=4 => 3, 5 | 6 => 5, _ => 7 };
-        // Every set of an odd size: as many further losses as possible, then as large as possible, then least cost.
-        let best = (1u32..1 << able.len())
-            .filter(|bits| bits.count_ones() % 2 == 1 && bits.count_ones() <= most)
-            .map(|bits| {
-                let set: Vec<&NodeRecord> =
-                    (0..able.len()).filter(|i| bits >> i & 1 == 1).map(|i| able[i]).collect();
-                let spare = set.iter().filter(|n| n.state != Lost).count() as i32 - (set.len() as i32 / 2 + 1);
-                (-spare, -(set.len() as i32), cost(&voters, &set))
-            })
-            .min()
-            .unwrap();
+        // What it survives, then as many further losses as possible, then as large as possible, then least cost.
+        let badness = |set: &Vec<&NodeRecord>| {
+            let fails = [Policy::ONE_PROVIDER, Policy::default()].map(|goal| !survives(&goal, set));
+            let spare = set.iter().filter(|n| n.state != Lost).count() as i32 - (set.len() as i32 / 2 + 1);
+            (fails, set.len() > most, -spare, -(set.len() as i32), cost(&voters, set))
+        };
         let set: Vec<&NodeRecord> = nodes.iter().filter(|n| chosen.contains(&n.id)).collect();
         prop_assert_eq!(set.len(), chosen.len());
-        let spare = set.iter().filter(|n| n.state != Lost).count() as i32 - (set.len() as i32 / 2 + 1);
-        prop_assert_eq!((-spare, -(set.len() as i32), cost(&voters, &set)), best);
+        prop_assert_eq!(badness(&set), odd_sets(&able).iter().map(badness).min().unwrap());
+    }
+
+    #[test]
+    fn the_quorum_survives_a_policy_whenever_some_voters_do(
+        places in prop::collection::vec((0..5u8, 0..3u8), 2..10),
+        (providers, regions, further) in (0..3u8, 0..3u8, 0..2u8),
+    ) {
+        let nodes: Vec<_> = (1..).zip(places).map(|(id, (p, r))| node(id, &format!("p{p}/r{r}"), Up)).collect();
+        let policy = Policy { providers, regions, nodes: further, floor_nodes: 1 };
+        let fresh = nodes.iter().map(|node| node.id).collect();
+        let mut voters = ids(&[1]);
+        for step in 0.. {
+            let Some(next) = next_voters_for(&[policy], &nodes, &voters, &fresh) else { break };
+            voters = next;
+            prop_assert!(step < 12, "no end");
+        }
+        let set: Vec<&NodeRecord> = nodes.iter().filter(|n| voters.contains(&n.id)).collect();
+        let all = odd_sets(&nodes.iter().collect::<Vec<_>>());
+        let domains = policy.whole_domains();
+        prop_assert_eq!(survives(&domains, &set), all.iter().any(|set| survives(&domains, set)));
+        // The status reports by this function.
+        prop_assert_eq!(quorum_survives(&policy, set.len(), set.iter().map(|n| &n.region)), survives(&policy, &set));
     }
 
     #[test]

@@ -22,6 +22,7 @@ use farshore_core::catalogue::{
 use farshore_core::erasure::Codec;
 use farshore_core::host::{compute, random};
 use farshore_core::id::{NodeId, SessionId, ShardId};
+use farshore_core::level::LEVEL_PROVIDERS;
 use farshore_core::limits::{EXPORT_STRIPES_MAX, PLACED_AT_ONCE_MAX};
 use farshore_core::pack::{PackTable, read_table};
 use farshore_core::shard::hash_shard;
@@ -191,7 +192,11 @@ async fn commit(
     let slots = record.map(|record| record.key_slots).unwrap_or_default();
     let whole = bytes.clone();
     let pack = compute(ground.host.compute.as_ref(), move || describe(&seen, bytes, &nodes)).await;
-    let pack = pack.ok_or("it does not end in a chunk table")?;
+    let mut pack = pack.ok_or("it does not end in a chunk table")?;
+    // The export may be older than the feature level that the pack was written at.
+    if catalogue.view().map_err(|why| why.to_string())?.level() < LEVEL_PROVIDERS {
+        pack.scheme = pack.scheme.without_provider_spread();
+    }
     if is_sealed_later(&whole, &pack.chunks, &slots) {
         return Err("it is sealed with keys that were lost with the catalogue".into());
     }

@@ -121,6 +121,9 @@ impl AdminService {
             jobs: known.len() as u32,
             promised_fatal: safety.promised.into_iter().collect(),
             promises_known: looked,
+            fatal_providers: safety.fatal_providers.into_iter().collect(),
+            providers_known: looked,
+            policies: view.distinct_policies().map_err(internal)?.into_iter().map(Into::into).collect(),
         })
     }
 
@@ -148,6 +151,7 @@ impl AdminService {
             slow: self.shared.reached.slow().contains(&node.id),
             flaps: health.flaps,
             held_ms: health.held.as_millis() as u64,
+            store_error: self.shared.health.store_error(node.id, Instant::now()).unwrap_or_default(),
             node: Some(node.into()),
             ..NodeStatus::default()
         }

@@ -117,6 +117,7 @@ impl CatalogueService {
             leader: self.shared.consensus.leader().map_or(0, |node| node.0),
             applied: view.applied(),
             slow: self.shared.reached.slow().into_iter().map(|node| node.0).collect(),
+            feature_level: view.level(),
         })
     }
 

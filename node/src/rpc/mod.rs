@@ -104,6 +104,7 @@ impl HeartbeatSink for Heartbeats {
     /// heard.
     async fn beat(&self, from: NodeId, beat: HeartbeatRequest) -> Result<HeartbeatReply, ApiError> {
         let shared = &self.0;
+        let store_error = beat.store_error.clone();
         let beat = Heartbeat::try_from(beat)?;
         if !shared.consensus.is_leader() {
             return Ok(HeartbeatReply { leader: Some(self.leader()?), ..HeartbeatReply::default() });
@@ -121,7 +122,9 @@ impl HeartbeatSink for Heartbeats {
         let known = view.node(from).map_err(internal)?;
         let retired = known.is_some_and(|node| node.state == NodeState::Retired);
         let able = beat.level >= feature_level;
-        if able && !retired && (incarnation == 0 || incarnation == beat.incarnation) {
+        if !store_error.is_empty() {
+            shared.health.hear_store_error(from, &store_error, Instant::now());
+        } else if able && !retired && (incarnation == 0 || incarnation == beat.incarnation) {
             let Heartbeat { used, free, shards, bad_found, rtt_us, disk_us, .. } = beat;
             let pace = Pace::from_told(rtt_us, disk_us);
             let load = Load { used, free, shards, bad_found, pace };

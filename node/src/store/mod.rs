@@ -89,7 +89,7 @@ pub enum StoreError {
     #[error("shard {0} went away while it was sent once more")]
     Raced(ShardId),
     /// The disk failed.
-    #[error("disk failed: {0}")]
+    #[error("storage failed: {0}")]
     Io(#[from] io::Error),
     /// The directory of the shards is not the one they were put into, or is gone: nothing can be said about any.
     #[error(
@@ -193,9 +193,14 @@ impl ShardStore {
         self.host.disk.len(HERE_FILE).await?.map(drop).ok_or(StoreError::Vanished)
     }
 
-    /// The same where a disk can be unmounted. A bucket cannot be, and charges for each question.
+    /// Whether the shards are in a bucket.
+    pub fn is_in_bucket(&self) -> bool {
+        !self.host.disk.can_be_unmounted(HERE_FILE)
+    }
+
+    /// As [`ShardStore::check_place`] where a disk can be unmounted. A bucket cannot be, and charges for each question.
     async fn check_mounted(&self) -> Result<(), StoreError> {
-        if self.host.disk.can_be_unmounted(HERE_FILE) { self.check_place().await } else { Ok(()) }
+        if self.is_in_bucket() { Ok(()) } else { self.check_place().await }
     }
 
     /// Says that this node still works in its bucket, if it has one. A copy of the machine that was made before does not start

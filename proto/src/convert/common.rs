@@ -12,14 +12,19 @@ use farshore_core::topology::{Change, NodeRecord, NodeState};
 
 impl From<Scheme> for wire::Scheme {
     fn from(scheme: Scheme) -> Self {
-        wire::Scheme { k: scheme.k() as u32, m: scheme.m() as u32, spread: scheme.spread().into() }
+        let (k, m, spread) = (scheme.k() as u32, scheme.m() as u32, scheme.spread().into());
+        wire::Scheme { k, m, spread, provider_spread: scheme.provider_spread().map_or(0, u32::from) }
     }
 }
 impl TryFrom<wire::Scheme> for Scheme {
     type Error = ApiError;
     fn try_from(scheme: wire::Scheme) -> Result<Self, ApiError> {
         let [k, m, spread] = [scheme.k, scheme.m, scheme.spread].map(|n| narrow(n, "number of shards"));
-        Ok(Scheme::new(k?, m?, spread?)?)
+        let plain = Scheme::new(k?, m?, spread?)?;
+        match narrow(scheme.provider_spread, "number of shards")? {
+            0 => Ok(plain),
+            limit => Ok(plain.with_provider_spread(limit)?),
+        }
     }
 }
 

@@ -24,7 +24,10 @@ fn name() -> impl Strategy<Value = Name> {
     "[a-z0-9_-]{1,40}".prop_map(|text| text.parse().unwrap())
 }
 fn scheme() -> impl Strategy<Value = Scheme> {
-    (1u8..=20, 1u8..=12, 1u8..=9).prop_map(|(k, m, spread)| Scheme::new(k, m, spread).unwrap())
+    (1u8..=20, 1u8..=12, 1u8..=9, 0u8..=11).prop_map(|(k, m, spread, provider_spread)| {
+        let plain = Scheme::new(k, m, spread).unwrap();
+        plain.with_provider_spread(provider_spread).unwrap_or(plain)
+    })
 }
 fn shard_id() -> impl Strategy<Value = ShardId> {
     (any::<[u8; 16]>(), 0u8..32).prop_map(|(stripe, index)| ShardId { stripe: StripeId(stripe), index })

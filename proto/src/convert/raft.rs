@@ -47,6 +47,7 @@ impl From<Heartbeat> for wire::HeartbeatRequest {
             clock_ms: beat.clock_ms,
             rtt_us: beat.rtt_us,
             disk_us: beat.disk_us,
+            store_error: String::new(),
         }
     }
 }

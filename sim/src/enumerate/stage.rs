@@ -49,7 +49,7 @@ pub(super) struct Stage {
 impl Stage {
     /// The cluster forms, and a client makes its first backup.
     pub(super) async fn set_up(world: &World) -> Result<Self, Violation> {
-        let layout = Layout { regions: REGIONS.to_vec() };
+        let layout = Layout::of(REGIONS.to_vec());
         let timing = Timing {
             down_after: Duration::from_secs(5),
             grace: Duration::from_secs(3),

@@ -231,6 +231,8 @@ impl Groups {
         let spread = usize::from(self.spec.scheme.spread());
         let missing = held.len() - loads.iter().sum::<usize>();
         let above: usize = loads.iter().map(|load| load.saturating_sub(spread)).sum();
+        // Shards above a provider's limit may have to move as well.
+        let above = if self.spec.scheme.provider_spread().is_some() { held.len() } else { above };
         // No region can get more shards than have no place, so nobody behind its first few matters.
         let found = self.assign(group, held, spread.min(missing + above));
         if found.1 == Level::Full {

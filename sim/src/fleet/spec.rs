@@ -232,7 +232,11 @@ impl Spec {
             )));
         }
         let spread = usize::from(self.scheme.spread());
-        let room: usize = self.places.iter().map(|(_, nodes)| (*nodes).min(spread)).sum();
+        let mut at_provider = vec![0; self.places.len()];
+        for ((_, nodes), provider) in self.places.iter().zip(self.providers()) {
+            at_provider[provider] += spread.min(*nodes);
+        }
+        let room: usize = at_provider.into_iter().map(|room| self.scheme.per_provider().min(room)).sum();
         if room < self.scheme.n() {
             return Err(BadFleet::Shape(format!(
                 "the regions have room for {room} of the {} shards",

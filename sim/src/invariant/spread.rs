@@ -1,7 +1,7 @@
 //! Invariant 2.
 //!
 //! What the catalogue does not list as under target is at its target, and survives what its repository's policy names:
-//! both reckoned here anew from who holds what, by losing every region and the nodes that hold most. While a policy changes
+//! both reckoned here anew from who holds what, by losing every provider, every region and the nodes that hold most. While a policy changes
 //! a pack may be coded for one that its repository has had before; at the end all are coded for the last one.
 
 use super::{Invariant, Moment, Scene};
@@ -34,7 +34,7 @@ impl Invariant for Spread {
         "spread"
     }
     fn statement(&self) -> &'static str {
-        "no acknowledged full-strength stripe breaks its policy's spread; losing any one region leaves at least k shards"
+        "no acknowledged full-strength stripe breaks its policy's spread; losing the providers and regions that it names leaves at least k shards"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         if scene.moment == Moment::Step {
@@ -83,10 +83,18 @@ fn crowded(scene: &Scene<'_>, pack: &PackRecord, policies: impl Iterator<Item = 
     }
     let mut largest: Vec<usize> = held.values().map(in_region).collect();
     largest.sort_unstable_by(|a, b| b.cmp(a));
+    let mut at_provider = BTreeMap::<&str, usize>::new();
+    for (region, nodes) in &held {
+        *at_provider.entry(region.split('/').next().unwrap_or_default()).or_default() += in_region(nodes);
+    }
+    let mut providers: Vec<usize> = at_provider.into_values().collect();
+    providers.sort_unstable_by(|a, b| b.cmp(a));
     let mut breaks = None;
     for policy in policies {
         // No node holds more than one, so that further nodes lost are as many shards lost.
         let lost = largest.iter().take(policy.regions.into()).sum::<usize>() + usize::from(policy.nodes);
+        // Exact for the drawn policies, which name providers or regions and never both.
+        let lost = lost + providers.iter().take(policy.providers.into()).sum::<usize>();
         let (left, k) = (pack.stripe.shards.len().saturating_sub(lost), pack.stripe.scheme.k());
         if left >= k {
             return None;

@@ -155,7 +155,12 @@ fn skew(rng: &mut Rng) -> i64 {
 /// The plan of a seed.
 pub fn draw(seed: u64, profile: Profile) -> Plan {
     let mut rng = Rng::new(seed, 0x504c ^ (profile as u64) << 16);
-    let layout = layout(&mut rng);
+    let mut layout = layout(&mut rng);
+    // A stream of its own: a world without uneven providers is as it would be without this.
+    let mut clouds = Rng::new(seed, 0x5052 ^ (profile as u64) << 16);
+    if matches!(profile, Profile::Storm | Profile::Swarm) && clouds.one_in(2) {
+        layout.providers = uneven_providers(&mut clouds, layout.regions.len());
+    }
     let knobs = knobs(&mut rng, profile, &layout);
     let length = rng.range(FAULTS_MS.0, FAULTS_MS.1);
     let mut steps = work(&mut rng, &knobs, length);
@@ -174,6 +179,9 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         relapse(&mut rng, &layout, &knobs, length, &mut steps);
         migrate(&mut rng, &layout, length, &mut steps);
         grow(&mut rng, &layout, &knobs, length, &mut steps);
+    }
+    if !layout.providers.is_empty() {
+        lose_providers(&mut clouds, &layout, length, &mut steps);
     }
     if profile == Profile::Shelf {
         shelves(&mut rng, &layout, length, &mut steps);
@@ -288,7 +296,27 @@ fn how_many(rng: &mut Rng, profile: Profile, name: &str, usual: u64) -> u64 {
 fn layout(rng: &mut Rng) -> Layout {
     let regions = [3, 3, 3, 4, 5][rng.below(5) as usize];
     let most = [1, 2, 2, 3][rng.below(4) as usize];
-    Layout { regions: (0..regions).map(|_| rng.range(1, most) as usize).collect() }
+    Layout::of((0..regions).map(|_| rng.range(1, most) as usize).collect())
+}
+
+/// The first provider has up to three regions, and most others have one.
+fn uneven_providers(rng: &mut Rng, regions: usize) -> Vec<usize> {
+    let first = rng.range(1, (regions as u64 - 1).min(3)) as usize;
+    let mut providers = vec![0; first];
+    for region in first..regions {
+        providers.push(providers[region - 1] + usize::from(region == first || !rng.one_in(4)));
+    }
+    providers
+}
+
+/// Whole providers go away, some for good.
+fn lose_providers(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
+    for _ in 0..rng.range(1, 3) {
+        let provider = layout.provider_of(region(rng, layout));
+        let loss = if rng.one_in(3) { Loss::Burnt } else { loss(rng) };
+        let fault = Fault::Provider { provider, loss, for_ms: long(rng) };
+        steps.push(Step { at_ms: rng.range(500, length), what: What::Fault(fault) });
+    }
 }
 
 fn knobs(rng: &mut Rng, profile: Profile, layout: &Layout) -> Knobs {
@@ -314,6 +342,9 @@ fn knobs(rng: &mut Rng, profile: Profile, layout: &Layout) -> Knobs {
 
 /// A policy that the layout can give.
 pub(crate) fn policy(rng: &mut Rng, layout: &Layout) -> String {
+    if !layout.providers.is_empty() && !rng.one_in(3) {
+        return "1 provider".into();
+    }
     let most = layout.regions.iter().max().copied().unwrap_or(1);
     let wide = layout.nodes() > 2 * most + 1;
     match rng.below(4) {

@@ -81,11 +81,22 @@ pub struct Plan {
 /// Machines by region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Layout {
-    /// How many machines each region has; the region's number names it. Two regions make a provider.
+    /// How many machines each region has; the region's number names it.
     pub regions: Vec<usize>,
+    /// The provider of each region. Of the regions that are not listed, two make a provider.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub providers: Vec<usize>,
 }
 
 impl Layout {
+    /// Regions of these sizes, two to a provider.
+    pub fn of(regions: Vec<usize>) -> Self {
+        Layout { regions, providers: Vec::new() }
+    }
+    /// The provider of a region, also of one that is added later.
+    pub fn provider_of(&self, region: usize) -> usize {
+        self.providers.get(region).copied().unwrap_or(region / 2)
+    }
     /// All machines.
     pub fn nodes(&self) -> usize {
         self.regions.iter().sum()
@@ -353,6 +364,8 @@ pub enum Fault {
     /// From its next call of this kind on, nothing that a client asks of the catalogue gets through for so long; if it is
     /// a renewal, only renewals do not.
     ClientHeld { client: usize, from: ClientCall, for_ms: u64 },
+    /// A provider is away with all its regions.
+    Provider { provider: usize, loss: Loss, for_ms: u64 },
 }
 
 /// A call that is to fail comes within this time, or does not fail.
@@ -360,12 +373,14 @@ const IO_ERROR_MS: u64 = 10_000;
 
 impl Fault {
     /// Every kind, for coverage.
-    pub const KINDS: [&str; 33] = [
+    pub const KINDS: [&str; 35] = [
         "crash",
         "power",
         "restart",
         "region",
         "region-burnt",
+        "provider",
+        "provider-burnt",
         "blackout",
         "wipe",
         "pause",
@@ -403,6 +418,8 @@ impl Fault {
             Fault::Restart { .. } => "restart",
             Fault::Region { loss: Loss::Burnt, .. } => "region-burnt",
             Fault::Region { .. } => "region",
+            Fault::Provider { loss: Loss::Burnt, .. } => "provider-burnt",
+            Fault::Provider { .. } => "provider",
             Fault::Blackout { .. } => "blackout",
             Fault::Wipe { .. } => "wipe",
             Fault::Pause { .. } => "pause",
@@ -448,6 +465,7 @@ impl Fault {
         match self {
             Fault::Crash { for_ms, .. }
             | Fault::Region { for_ms, .. }
+            | Fault::Provider { for_ms, .. }
             | Fault::Blackout { for_ms }
             | Fault::Wipe { for_ms, .. }
             | Fault::Pause { for_ms, .. }

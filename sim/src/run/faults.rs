@@ -233,8 +233,12 @@ impl Run<'_> {
                 let at = node % count;
                 self.cluster.stop_in_order(at).then(|| Begun::at([at]))
             }
-            Fault::Region { region, loss: Loss::Burnt, .. } => self.burn_region(region)?,
-            Fault::Region { region, loss, .. } => self.lose_region(region, loss),
+            Fault::Region { region, loss: Loss::Burnt, .. } => self.burn_all(self.inside(region))?,
+            Fault::Region { region, loss, .. } => self.lose_all(self.inside(region), loss),
+            Fault::Provider { provider, loss: Loss::Burnt, .. } => {
+                self.burn_all(self.with_provider(provider))?
+            }
+            Fault::Provider { provider, loss, .. } => self.lose_all(self.with_provider(provider), loss),
             Fault::Blackout { .. } => {
                 let mut begun = Begun { everywhere: true, ..Begun::at(0..count) };
                 for at in 0..count {
@@ -493,8 +497,7 @@ impl Run<'_> {
         Begun::at([at]).undo([Undo::Release(Hold::Down(at))])
     }
 
-    fn lose_region(&mut self, region: usize, loss: Loss) -> Option<Begun> {
-        let inside = self.inside(region);
+    fn lose_all(&mut self, inside: Vec<usize>, loss: Loss) -> Option<Begun> {
         if matches!(loss, Loss::Power | Loss::Killed) {
             let mut begun = Begun::at(inside.iter().copied());
             for at in inside {
@@ -512,9 +515,13 @@ impl Run<'_> {
         (0..self.cluster.machines.len()).filter(|at| self.cluster.machines[*at].region_no == region).collect()
     }
 
-    /// Every machine of a region loses its disks at once; operators set up new nodes in their place.
-    fn burn_region(&mut self, region: usize) -> Result<Option<Begun>, Violation> {
-        let inside = self.inside(region);
+    fn with_provider(&self, provider: usize) -> Vec<usize> {
+        let provider_of = |at: &usize| self.plan.layout.provider_of(self.cluster.machines[*at].region_no);
+        (0..self.cluster.machines.len()).filter(|at| provider_of(at) == provider).collect()
+    }
+
+    /// These machines lose their disks at once; operators set up new nodes in their place.
+    fn burn_all(&mut self, inside: Vec<usize>) -> Result<Option<Begun>, Violation> {
         let away =
             |at: &usize| self.faults.holds.contains_key(&Hold::Down(*at)) || self.faults.lying.contains(at);
         // A write that is under way may be accepted below full strength, which covers a single node and no region.

@@ -8,6 +8,7 @@ use crate::coverage::Tallies;
 use crate::event;
 use crate::invariant::Moment;
 use crate::plan::Work;
+use crate::run::voters::are_well_spread;
 use crate::run::{Newest, OPERATION, Run, SCRUB_PERIOD, orders};
 use crate::truth::Truth;
 use farshore_client::api::ClusterStatus;
@@ -193,19 +194,9 @@ impl Run<'_> {
         let condemned = here.iter().filter(|id| self.owes_sweep(**id)).count();
         let moving = self.migrations().len();
         let recoding = self.waiting_for_code().unwrap_or(usize::MAX);
-        // An odd number of voters, each in a region of its own as far as there are enough, and none of them gone.
         let voters = self.cluster.voters();
-        let regions: BTreeSet<usize> = voters
-            .iter()
-            .filter(|id| here.contains(id))
-            .filter_map(|id| self.cluster.machine_of(*id))
-            .map(|at| machines[at].region_no)
-            .collect();
-        let stays = |s: NodeState| !matches!(s, NodeState::Draining | NodeState::Retired);
-        let stay: BTreeSet<_> =
-            status.nodes.iter().filter(|n| stays(n.node.state)).map(|n| &n.node.region).collect();
-        let wanted = (stay.len() - usize::from(stay.len().is_multiple_of(2))).clamp(3, 7);
-        let voting = voters.len() == wanted && regions.len() == wanted.min(stay.len());
+        let policies = self.newest.as_ref().and_then(|n| n.view.distinct_policies().ok()).unwrap_or_default();
+        let voting = voters.iter().all(|id| here.contains(id)) && are_well_spread(status, &voters, &policies);
         let garbage = self.cluster.garbage().unwrap_or_else(Some);
         let placed = voting && !stale && known.len() == here.len() && away + missed + draining == 0;
         let whole = under_target == 0 && *unreadable == 0 && work == 0 && condemned == 0;

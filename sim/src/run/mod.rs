@@ -13,6 +13,8 @@ mod settle;
 
 mod work;
 
+mod voters;
+
 mod weather;
 
 pub mod faults;

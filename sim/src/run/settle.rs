@@ -42,6 +42,11 @@ pub(crate) enum Did {
 /// Whose piece of work ended, in which incarnation, and how.
 pub(super) type Ended = (usize, u64, Result<Did, Failure>);
 
+/// What a client says if a snapshot does not exist.
+fn not_found(id: &SnapshotId) -> String {
+    farshore_client::Error::SnapshotMissing(id.to_string()).to_string()
+}
+
 impl Run<'_> {
     /// Takes in how something ended, and whether it was allowed to end so.
     pub(super) fn settle(&mut self, (number, incarnation, ended): Ended) -> Result<(), Violation> {
@@ -118,6 +123,12 @@ impl Run<'_> {
                 Ok(())
             }
             Ok(Did::Done) | Err(Failure::Died) => Ok(()),
+            // Another client has forgotten the snapshot before this restore could look it up.
+            Err(Failure::Broken(why))
+                if about.iter().any(|id| self.is_forgotten(id) && why.contains(&not_found(id))) =>
+            {
+                Ok(())
+            }
             Err(Failure::Broken(violation)) => Err(violation),
             Err(Failure::Refused(why)) => {
                 event!(self.world, 0, "client {number} could not {word}: {why}");
@@ -162,6 +173,11 @@ impl Run<'_> {
                 }
             }
         }
+    }
+
+    /// Whether a client has begun to forget this acknowledged snapshot.
+    fn is_forgotten(&self, id: &SnapshotId) -> bool {
+        self.promises.iter().all(|promise| promise.id != id.to_string())
     }
 
     /// Whether nothing excuses a failure of what began then, given since when all it needs has been well.

@@ -1,0 +1,239 @@
+//! The compiler from a policy to a scheme. Pure: a goal and nodes in, a scheme or a refusal out.
+
+use super::domains::Domains;
+use super::{FLOOR_NODES_DEFAULT, Policy};
+use crate::erasure::{BadScheme, Scheme};
+use crate::level::{FEATURE_LEVEL, LEVEL_PROVIDERS};
+use crate::limits::{PROVIDER_SPREAD_MAX, STRIPE_WIDTH_DEFAULT};
+use crate::topology::{NodeRecord, NodeState};
+
+/// Why a policy makes no scheme here.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PolicyError {
+    /// A policy that asks for nothing protects nothing.
+    #[error("the policy names no loss that must be survived; \"1 region\" is the usual goal")]
+    Nothing,
+    /// The topology cannot give it.
+    #[error("\"{goal}\" is not possible: {reason}{}", nearest_text(.nearest))]
+    Impossible {
+        /// What was asked.
+        goal: Policy,
+        /// Which number stands in the way.
+        reason: String,
+        /// The strongest weaker goal that this topology can give; whole domains count before nodes.
+        nearest: Option<Policy>,
+    },
+    /// Numbers that make no code; only with limits out of step.
+    #[error(transparent)]
+    Scheme(#[from] BadScheme),
+}
+
+fn nearest_text(nearest: &Option<Policy>) -> String {
+    match nearest {
+        Some(policy) => format!("; the nearest possible goal is \"{policy}\""),
+        None => "; no goal is possible before there are at least 2 nodes".into(),
+    }
+}
+
+/// The scheme that gives the policy on these nodes with the least storage: of equal ones the widest, because its
+/// shards are smaller and its losses rarer.
+pub fn compile(policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme, PolicyError> {
+    compile_at(FEATURE_LEVEL, policy, nodes)
+}
+
+/// The same for a cluster at this feature level. Below level 8 nodes do not place by provider, so
+/// the scheme needs parity for the worst placement.
+pub fn compile_at(level: u32, policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme, PolicyError> {
+    if policy.survives_nothing() {
+        return Err(PolicyError::Nothing);
+    }
+    let search = Search { nodes: storage_nodes(nodes), limits_providers: level >= LEVEL_PROVIDERS };
+    match search.best(policy) {
+        Some(code) => Ok(code.scheme()?),
+        None => Err(PolicyError::Impossible {
+            goal: *policy,
+            reason: search.obstacle(policy),
+            nearest: search.nearest(policy),
+        }),
+    }
+}
+
+/// The policy of a new repository that names none: one provider if these nodes allow it, else one region.
+pub fn default_for(nodes: &[NodeRecord]) -> Policy {
+    if compile(&Policy::ONE_PROVIDER, nodes).is_ok() { Policy::ONE_PROVIDER } else { Policy::default() }
+}
+
+/// Whether a stripe of this scheme can lie as it should on the nodes that stay.
+pub fn has_room(scheme: Scheme, nodes: &[NodeRecord]) -> bool {
+    storage_nodes(nodes).slots(scheme.per_provider(), scheme.spread().into()) >= scheme.n()
+}
+
+/// One sentence for a person: what the scheme costs and what it survives on these nodes.
+pub fn explain(scheme: Scheme, policy: &Policy, nodes: &[NodeRecord]) -> String {
+    let nodes = storage_nodes(nodes);
+    let (n, m, spread) = (scheme.n(), scheme.m(), usize::from(scheme.spread()));
+    let overhead = n as f64 / scheme.k() as f64;
+    let mut text = format!(
+        "{scheme}: every pack becomes {n} shards on {n} nodes, {}, any {} of them give it back; this takes \
+         {overhead:.2}× the space and ",
+        scheme.limits(),
+        scheme.k(),
+    );
+    let room = nodes.slots(scheme.per_provider(), spread);
+    if room < n {
+        text +=
+            &format!("has room for only {room} of the {n} shards on these nodes, so packs stay under target");
+        return text;
+    }
+    let lost = match scheme.provider_spread() {
+        Some(limit) => policy.loss_at_limits(limit.into(), spread),
+        None => nodes.worst_loss(policy.providers.into(), policy.regions.into(), n, spread),
+    };
+    if lost + usize::from(policy.nodes) > m {
+        text += &format!("does not survive the loss of {policy} on these nodes");
+        return text;
+    }
+    let domains = policy.whole_domains();
+    let spare = m - lost;
+    text += &match (domains.survives_nothing(), spare) {
+        (true, _) => format!("survives the loss of any {}", count(spare, "node")),
+        (false, 0) => format!("survives the loss of any {domains}; after that nothing is spare"),
+        (false, _) => format!("survives the loss of any {domains} and of {} more", count(spare, "node")),
+    };
+    text
+}
+
+fn count(number: usize, word: &str) -> String {
+    format!("{number} {word}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The nodes that can hold shards, now or when they are back.
+fn storage_nodes(nodes: &[NodeRecord]) -> Domains<'_> {
+    let stays =
+        |node: &&NodeRecord| node.state.counts() && node.state != NodeState::Draining && !node.is_witness();
+    Domains::counting(nodes.iter().filter(stays).map(|node| &node.region))
+}
+
+/// A candidate for a scheme.
+#[derive(Clone, Copy)]
+struct Code {
+    n: usize,
+    k: usize,
+    spread: usize,
+    provider_spread: Option<u8>,
+}
+
+impl Code {
+    /// The code of width n that survives the policy if whole domains take `lost` shards.
+    fn surviving(policy: &Policy, n: usize, spread: usize, lost: usize) -> Option<Code> {
+        let m = (lost + usize::from(policy.nodes)).max(policy.floor_nodes.into()).max(1);
+        (m < n).then(|| Code { n, k: n - m, spread, provider_spread: None })
+    }
+
+    fn is_better_than(&self, other: &Code) -> bool {
+        (self.n * other.k, other.n) < (other.n * self.k, self.n)
+    }
+
+    fn scheme(self) -> Result<Scheme, BadScheme> {
+        let scheme = Scheme::new(self.k as u8, (self.n - self.k) as u8, self.spread as u8)?;
+        self.provider_spread.map_or(Ok(scheme), |limit| scheme.with_provider_spread(limit))
+    }
+}
+
+/// The search for a code on some nodes.
+struct Search<'a> {
+    nodes: Domains<'a>,
+    /// Whether a scheme may limit the shards per provider.
+    limits_providers: bool,
+}
+
+impl Search<'_> {
+    /// The code with the least n/k, then the greatest n.
+    fn best(&self, policy: &Policy) -> Option<Code> {
+        let better = |best: Code, code: Code| if code.is_better_than(&best) { code } else { best };
+        if policy.providers > 0 && self.limits_providers {
+            // Of equal codes the first wins: the loosest limit per region leaves repair most choice.
+            let limits =
+                (1..=PROVIDER_SPREAD_MAX).flat_map(|limit| (1..=limit).rev().map(move |r| (limit, r)));
+            return limits
+                .filter_map(|(limit, spread)| self.code_within(limit, spread, policy))
+                .reduce(better);
+        }
+        let widths = 2..=self.nodes.total().min(STRIPE_WIDTH_DEFAULT);
+        widths.filter_map(|n| self.code_of_width(n, policy)).reduce(better)
+    }
+
+    /// The widest code within these limits per provider and per region.
+    fn code_within(&self, limit: u8, spread: u8, policy: &Policy) -> Option<Code> {
+        let (per_provider, spread) = (usize::from(limit), usize::from(spread));
+        let n = self.nodes.slots(per_provider, spread).min(STRIPE_WIDTH_DEFAULT);
+        let code = Code::surviving(policy, n, spread, policy.loss_at_limits(per_provider, spread))?;
+        Some(Code { provider_spread: Some(limit), ..code })
+    }
+
+    /// With n shards the least spread is the best, because it bounds what one region can take along.
+    fn code_of_width(&self, n: usize, policy: &Policy) -> Option<Code> {
+        let spread = self.least_spread(n)?;
+        let lost = self.nodes.worst_loss(policy.providers.into(), policy.regions.into(), n, spread);
+        Code::surviving(policy, n, spread, lost)
+    }
+
+    /// The least number of shards per region that still leaves room for n, one per node.
+    fn least_spread(&self, n: usize) -> Option<usize> {
+        (1..=n).find(|spread| self.nodes.slots(n, *spread) >= n)
+    }
+
+    /// Why no width works, in the operator's words.
+    fn obstacle(&self, policy: &Policy) -> String {
+        let (regions, providers) = (self.nodes.regions.len(), self.nodes.providers.len());
+        if self.nodes.total() < 2 {
+            return format!("there {} to place shards on", are(self.nodes.total(), "node"));
+        }
+        if usize::from(policy.providers) >= providers {
+            return format!(
+                "it needs nodes of at least {} providers and there {}",
+                u16::from(policy.providers) + 1,
+                are(providers, "provider")
+            );
+        }
+        if usize::from(policy.regions) >= regions {
+            return format!(
+                "it needs nodes in at least {} regions and there {}",
+                u16::from(policy.regions) + 1,
+                are(regions, "region")
+            );
+        }
+        let n = self.nodes.total().min(STRIPE_WIDTH_DEFAULT);
+        let spread = self.least_spread(n).unwrap_or(n);
+        let lost = self.nodes.worst_loss(policy.providers.into(), policy.regions.into(), n, spread);
+        format!(
+            "of {n} shards, at most {spread} in a region, such a loss and the floor of {} could take all ({lost} with \
+             whole domains), and at least one must remain; add nodes, best in further regions",
+            count(policy.floor_nodes.into(), "node"),
+        )
+    }
+
+    /// Gives up nodes first, then regions, then providers; a provider given up may become a region.
+    fn nearest(&self, policy: &Policy) -> Option<Policy> {
+        for providers in (0..=policy.providers.min(STRIPE_WIDTH_DEFAULT as u8)).rev() {
+            let regions = policy.regions.saturating_add(policy.providers - providers);
+            for regions in (0..=regions.min(STRIPE_WIDTH_DEFAULT as u8)).rev() {
+                let least =
+                    Policy { providers, regions, nodes: u8::from(providers + regions == 0), ..*policy };
+                if self.best(&least).is_none() {
+                    continue;
+                }
+                let more = (least.nodes..=policy.nodes.min(STRIPE_WIDTH_DEFAULT as u8))
+                    .map(|nodes| Policy { nodes, ..least })
+                    .take_while(|p| self.best(p).is_some());
+                return Some(more.last().unwrap_or(least));
+            }
+        }
+        let floorless = Policy { floor_nodes: FLOOR_NODES_DEFAULT, ..*policy };
+        if policy.floor_nodes > FLOOR_NODES_DEFAULT { self.nearest(&floorless) } else { None }
+    }
+}
+
+fn are(number: usize, word: &str) -> String {
+    format!("{} {}", if number == 1 { "is" } else { "are" }, count(number, word))
+}

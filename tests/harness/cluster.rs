@@ -1,0 +1,127 @@
+//! A cluster of any shape, set up with `farshore cluster init` as an operator would.
+
+use super::{farshore, free_port, succeed, tree_differences, wait_for};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+
+pub struct Cluster {
+    dir: PathBuf,
+    names: Vec<String>,
+    running: BTreeMap<String, Child>,
+}
+
+impl Cluster {
+    /// Writes the configuration of nodes given as `NAME=REGION`. None runs yet.
+    pub fn create(dir: &Path, nodes: &[&str]) -> Self {
+        let ports: Vec<_> = nodes.iter().map(|_| free_port()).collect();
+        let mut init = farshore();
+        init.args(["cluster", "init", "--dir"]).arg(dir);
+        for (node, port) in nodes.iter().zip(&ports) {
+            init.arg("--node").arg(format!("{node}={}", port.local_addr().unwrap()));
+        }
+        succeed(&mut init);
+        let names = nodes.iter().map(|node| node.split_once('=').unwrap().0.to_owned()).collect();
+        let cluster = Cluster { dir: dir.into(), names, running: BTreeMap::new() };
+        for name in &cluster.names {
+            let home = dir.join("nodes").join(name).display().to_string();
+            cluster.edit(name, |text| {
+                let lines = text.lines().filter(|line| !line.starts_with("http = "));
+                let text: String = lines.map(|line| format!("{line}\n")).collect();
+                let text = text.replace("0.0.0.0", "127.0.0.1").replace("/etc/farshore", &home);
+                text.replace("/var/lib/farshore", &format!("{home}/data"))
+            });
+        }
+        cluster
+    }
+
+    pub fn config(&self, name: &str) -> PathBuf {
+        self.dir.join("nodes").join(name).join("node.toml")
+    }
+
+    pub fn edit(&self, name: &str, change: impl Fn(String) -> String) {
+        let path = self.config(name);
+        fs::write(&path, change(fs::read_to_string(&path).unwrap())).unwrap();
+    }
+
+    /// The command that runs a node.
+    pub fn node(&self, name: &str) -> Command {
+        let mut node = self.command();
+        node.args(["node", "run", "--config"]).arg(self.config(name));
+        node
+    }
+
+    pub fn start(&mut self, name: &str, vars: &[(&str, &str)]) {
+        let log = fs::File::create(self.dir.join(format!("{name}.log"))).unwrap();
+        let child = self.node(name).envs(vars.iter().copied()).stderr(log).spawn().unwrap();
+        self.running.insert(name.into(), child);
+    }
+
+    /// Starts the nodes that do not run, and waits until all are up and at this feature level.
+    pub fn start_all(&mut self, level: u32) {
+        for name in self.names.clone() {
+            if !self.running.contains_key(&name) {
+                self.start(&name, &[]);
+            }
+        }
+        self.wait_for("all nodes are up", |status| {
+            let up = status["nodes"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter(|n| n["state"] == "up" && n["heard"] == true);
+            up.count() == self.names.len() && status["feature_level"] == level
+        });
+    }
+
+    pub fn kill(&mut self, names: &[&str]) {
+        for name in names {
+            let mut child = self.running.remove(*name).unwrap();
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    /// The program with this cluster's profile, and with none of this machine's cloud settings.
+    pub fn command(&self) -> Command {
+        let mut command = farshore();
+        command.env_clear().env("HOME", &self.dir).env("PATH", "/usr/bin:/bin");
+        command.env("FARSHORE_PROFILE", self.dir.join("profile.toml"));
+        command.envs([("FARSHORE_REPOSITORY", "main"), ("FARSHORE_PASSWORD", "test")]);
+        command
+    }
+
+    /// Runs a command that must succeed; returns what it printed.
+    pub fn ok(&self, args: &[&str]) -> String {
+        let output = self.command().args(args).output().unwrap();
+        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Waits for a status that a leader confirms and that is as wanted.
+    pub fn wait_for(&self, what: &str, is_so: impl Fn(&Value) -> bool) {
+        wait_for(what, || {
+            let output = self.command().args(["cluster", "status", "--json"]).output().unwrap();
+            serde_json::from_slice(&output.stdout)
+                .is_ok_and(|status: Value| status["stale"] == false && is_so(&status))
+        });
+    }
+
+    /// Expects the latest snapshot to restore as `source` is.
+    pub fn restores(&self, source: &Path) {
+        let target = tempfile::tempdir().unwrap();
+        self.ok(&["restore", "latest", "--target", target.path().to_str().unwrap()]);
+        assert_eq!(tree_differences(source, &target.path().join(source.strip_prefix("/").unwrap())), "");
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for child in self.running.values_mut() {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! An S3 server on loopback that behaves like Backblaze B2: it keeps every version, and answers a
+//! conditional PUT with 501. It checks no signatures, and notes whose key each request names.
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+const BUCKET: &str = "/shards";
+
+/// What the server holds, and how it behaves.
+#[derive(Default)]
+pub struct Contents {
+    /// By key: the ids and bytes of its versions, the newest last. A delete marker has no bytes.
+    pub objects: BTreeMap<String, Vec<(u64, Option<Bytes>)>>,
+    /// Access key id and region of the requests so far.
+    pub signers: BTreeSet<(String, String)>,
+    pub requests: u64,
+    /// Every request is answered with this.
+    pub fails_with: Option<StatusCode>,
+    pub refuses_to_delete_versions: bool,
+}
+
+pub struct S3 {
+    pub url: String,
+    contents: Arc<Mutex<Contents>>,
+    _runtime: tokio::runtime::Runtime,
+}
+
+impl S3 {
+    pub fn start() -> Self {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let (url, contents) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
+        let routes = axum::Router::new().fallback(answer).with_state(Arc::clone(&contents));
+        runtime.spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let service = TowerToHyperService::new(routes.clone());
+                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            }
+        });
+        S3 { url, contents, _runtime: runtime }
+    }
+
+    pub fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock().unwrap()
+    }
+
+    /// The section of a node's configuration that names this server.
+    pub fn store_section(&self) -> String {
+        format!("\n[store]\nurl = \"s3:/{BUCKET}/n\"\nendpoint = \"{}\"\nallow_http = true\n", self.url)
+    }
+}
+
+async fn answer(
+    State(contents): State<Arc<Mutex<Contents>>>,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let mut contents = contents.lock().unwrap();
+    contents.requests += 1;
+    let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap());
+    if let Some((_, scope)) = header("authorization").and_then(|value| value.split_once("Credential=")) {
+        let scope: Vec<&str> = scope.split('/').collect();
+        contents.signers.insert((scope[0].into(), scope[2].into()));
+    }
+    if let Some(status) = contents.fails_with {
+        return status.into_response();
+    }
+    let query = |name: &str| uri.query()?.split('&').find_map(|pair| pair.strip_prefix(&format!("{name}=")));
+    let Some(key) = uri.path().strip_prefix(&format!("{BUCKET}/")) else {
+        return contents.list(&query("prefix").unwrap_or_default().replace("%2F", "/"));
+    };
+    let version = query("versionId").map(|id| id.parse().unwrap_or(0));
+    match (method, version) {
+        (Method::PUT, _) if header("if-none-match").is_some() => StatusCode::NOT_IMPLEMENTED.into_response(),
+        (Method::PUT, _) => contents.add(key, Some(body)),
+        (Method::DELETE, None) => contents.add(key, None),
+        (Method::DELETE, Some(_)) if contents.refuses_to_delete_versions => {
+            StatusCode::FORBIDDEN.into_response()
+        }
+        (Method::DELETE, Some(version)) => {
+            contents.objects.entry(key.into()).or_default().retain(|(id, _)| *id != version);
+            StatusCode::NO_CONTENT.into_response()
+        }
+        _ => contents.get(key, version, header("range")),
+    }
+}
+
+impl Contents {
+    /// Versions and delete markers of the keys that end so.
+    pub fn versions(&self, suffix: &str) -> usize {
+        self.objects.iter().filter(|(key, _)| key.ends_with(suffix)).map(|(_, all)| all.len()).sum()
+    }
+
+    fn add(&mut self, key: &str, bytes: Option<Bytes>) -> Response {
+        self.objects.entry(key.into()).or_default().push((self.requests, bytes));
+        [("etag", "\"e\"".to_owned()), ("x-amz-version-id", self.requests.to_string())].into_response()
+    }
+
+    fn get(&self, key: &str, version: Option<u64>, range: Option<&str>) -> Response {
+        let found = self
+            .objects
+            .get(key)
+            .and_then(|all| all.iter().rfind(|(id, _)| version.is_none_or(|v| v == *id)));
+        let Some((id, Some(bytes))) = found else { return StatusCode::NOT_FOUND.into_response() };
+        let about = [("etag", "\"e\"".to_owned()), ("x-amz-version-id", id.to_string())];
+        let Some((from, to)) = range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-')) else {
+            return (about, bytes.clone()).into_response();
+        };
+        let (from, to) = (from.parse::<usize>().unwrap(), to.parse::<usize>().unwrap().min(bytes.len() - 1));
+        let range = [("content-range", format!("bytes {from}-{to}/{}", bytes.len()))];
+        (StatusCode::PARTIAL_CONTENT, about, range, bytes.slice(from..=to)).into_response()
+    }
+
+    fn list(&self, prefix: &str) -> Response {
+        let entry = |(key, all): (&String, &Vec<(u64, Option<Bytes>)>)| {
+            let (below, size) = (key.strip_prefix(prefix)?, all.last()?.1.as_ref()?.len());
+            Some(match below.split_once('/') {
+                Some((dir, _)) => format!("<CommonPrefixes><Prefix>{prefix}{dir}/</Prefix></CommonPrefixes>"),
+                None => format!(
+                    "<Contents><Key>{key}</Key><Size>{size}</Size><LastModified>2020-01-01T00:00:00Z</LastModified></Contents>"
+                ),
+            })
+        };
+        let entries: BTreeSet<String> = self.objects.iter().filter_map(entry).collect();
+        format!("<ListBucketResult>{}</ListBucketResult>", entries.into_iter().collect::<String>())
+            .into_response()
+    }
+}

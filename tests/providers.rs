@@ -1,0 +1,86 @@
+//! Real processes with one provider that has most regions: what is stored survives its loss.
+
+use crate::harness::cluster::Cluster;
+use crate::harness::json_line;
+use farshore_core::host::task::splitmix;
+use farshore_core::level::{FEATURE_LEVEL, LEVEL_PROVIDERS};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::Path;
+
+const NODES: [&str; 7] =
+    ["a1=aws/eu", "a2=aws/us", "a3=aws/ap", "g1=gcp/eu", "g2=gcp/eu", "z1=azure/eu", "z2=azure/eu"];
+const AWS: [&str; 3] = ["a1", "a2", "a3"];
+const FILE_BYTES: u64 = 1 << 20;
+
+/// The exit code of a backup that is saved, but below full strength.
+const DEGRADED: i32 = 14;
+
+/// Adds a file that does not compress, and backs the directory up.
+fn back_up(cluster: &Cluster, source: &Path, seed: u64, exit_code: i32) {
+    fs::create_dir_all(source).unwrap();
+    let bytes: Vec<u8> = (0..FILE_BYTES / 8).flat_map(|i| splitmix(seed, i).to_le_bytes()).collect();
+    fs::write(source.join(seed.to_string()), bytes).unwrap();
+    let output = cluster.command().arg("backup").arg(source).output().unwrap();
+    assert_eq!(output.status.code(), Some(exit_code), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+fn used(status: &Value) -> f64 {
+    status["nodes"].as_array().unwrap().iter().map(|node| node["used"].as_f64().unwrap()).sum()
+}
+
+#[test]
+fn with_defaults_alone_a_whole_cloud_can_be_lost() {
+    let work = tempfile::tempdir().unwrap();
+    let source = work.path().join("source");
+    let mut cluster = Cluster::create(&work.path().join("cluster"), &NODES);
+    cluster.start_all(FEATURE_LEVEL);
+    let said = cluster.ok(&["init"]);
+    assert!(said.contains("Chose the policy \"1 provider\"") && said.contains("1.50×"), "{said}");
+    (0..4).for_each(|seed| back_up(&cluster, &source, seed, 0));
+    cluster.wait_for("1.5 times the data is stored", |status| {
+        (1.5..1.6).contains(&(used(status) / (4 * FILE_BYTES) as f64))
+    });
+    let said = cluster.ok(&["cluster", "status"]);
+    assert!(said.starts_with("OK"), "{said}");
+    assert!(
+        said.contains("data survives any 1 provider: yes\n  quorum survives any 1 provider: yes"),
+        "{said}"
+    );
+
+    cluster.kill(&AWS);
+    cluster.restores(&source);
+    back_up(&cluster, &source, 9, DEGRADED);
+    cluster.restores(&source);
+}
+
+#[test]
+fn packs_from_before_the_provider_limit_stay_readable_and_are_re_encoded() {
+    let work = tempfile::tempdir().unwrap();
+    let source = work.path().join("source");
+    let mut cluster = Cluster::create(&work.path().join("cluster"), &NODES);
+    let held_back = format!("feature_level_max = {}\n", LEVEL_PROVIDERS - 1);
+    cluster.edit("a2", |text| held_back.clone() + &text);
+    cluster.start_all(LEVEL_PROVIDERS - 1);
+    let created = json_line(&cluster.ok(&["init", "--survive", "One Region", "--json"]), "initialized");
+    assert_eq!(created["scheme"], "4+1");
+    back_up(&cluster, &source, 0, 0);
+    let said = cluster.ok(&["cluster", "status"]);
+    assert!(said.contains("data survives any 1 provider: NO, not the loss of aws\n"), "{said}");
+    let before = json_line(&cluster.ok(&["policy", "--survive", "1 cloud", "--json"]), "policy");
+    assert_eq!(before["scheme"], json!({"k": 4, "m": 3, "spread": 2}), "parity for the worst placement");
+
+    cluster.kill(&["a2"]);
+    cluster.edit("a2", |text| text.replace(&held_back, ""));
+    cluster.start_all(FEATURE_LEVEL);
+    cluster.restores(&source);
+    let after = json_line(&cluster.ok(&["policy", "--survive", "1 cloud", "--json"]), "policy");
+    assert_eq!(after["scheme"], json!({"k": 4, "m": 2, "spread": 2, "provider_spread": 2}));
+    cluster.wait_for("the old packs are gone", |status| {
+        cluster.ok(&["prune"]);
+        status["safety"]["survives_provider"] == true
+            && json_line(&cluster.ok(&["policy", "--json"]), "policy")["recode"] == 0
+    });
+    cluster.kill(&AWS);
+    cluster.restores(&source);
+}
