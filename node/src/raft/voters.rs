@@ -11,6 +11,7 @@
 use farshore_core::id::NodeId;
 use farshore_core::policy::Policy;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Fewest voters wanted once there are so many nodes, and most: more would only make every commit wait for more of them.
@@ -61,7 +62,8 @@ pub fn choose_voters_for(
     let shapes = sizes.flat_map(|size| (1..=size / 2).chain([size]).map(move |limit| (size, limit)));
     let sets = shapes.map(|(size, per_provider)| best_of(&candidates, size, per_provider));
     // More voters than usual only if they survive more. Of equals the larger, whose commits are on more disks.
-    let best = sets.max_by_key(|set| (goals_met(policies, set), set.len() <= usual, spare(set), set.len()));
+    let best = sets
+        .max_by_key(|set| (goals_met(policies, set), Reverse(set.len().max(usual)), spare(set), set.len()));
     let chosen = best.unwrap_or_default();
     // Before a cluster is formed there is nothing to choose from.
     if chosen.is_empty() { voters.clone() } else { chosen.into_iter().map(|c| c.id).collect() }

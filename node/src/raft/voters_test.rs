@@ -83,6 +83,16 @@ fn no_provider_has_a_majority_however_many_regions_it_has() {
     assert_eq!(two_regions, all, "what a policy names comes first");
 }
 
+/// With more voters than needed, a draining node kept its vote and was never retired.
+#[test]
+fn no_more_voters_are_added_than_a_policy_needs() {
+    let state = |id| if id == 7 { Draining } else { Up };
+    let nodes: Vec<_> = (1..=7).map(|id| node(id, &format!("p{}/r", id % 3), state(id))).collect();
+    let all = ids(&[1, 2, 3, 4, 5, 6, 7]);
+    let voters = choose_voters_for(&["2 nodes".parse().unwrap()], &nodes, &all, &all);
+    assert_eq!(voters, ids(&[1, 2, 3, 4, 5]));
+}
+
 #[test]
 fn two_regions_and_a_witness_have_one_vote_each() {
     let mut nodes: Vec<_> = (1..7).map(|id| node(id, &format!("p/{}", id % 2), Up)).collect();
@@ -216,7 +226,7 @@ proptest! {
         let badness = |set: &Vec<&NodeRecord>| {
             let fails = [Policy::ONE_PROVIDER, Policy::default()].map(|goal| !survives(&goal, set));
             let spare = set.iter().filter(|n| n.state != Lost).count() as i32 - (set.len() as i32 / 2 + 1);
-            (fails, set.len() > most, -spare, -(set.len() as i32), cost(&voters, set))
+            (fails, set.len().max(most), -spare, -(set.len() as i32), cost(&voters, set))
         };
         let set: Vec<&NodeRecord> = nodes.iter().filter(|n| chosen.contains(&n.id)).collect();
         prop_assert_eq!(set.len(), chosen.len());
