@@ -6,7 +6,7 @@ use super::settle::Did;
 use crate::agent::{Agent, Failure, Promise};
 use crate::clock::now_ms;
 use crate::cluster::Violation;
-use crate::plan::Work;
+use crate::plan::{Fault, Step, What, Work};
 use farshore_client::{Error, Repository};
 use farshore_core::catalogue::{Lock, LockMode};
 use farshore_core::id::SnapshotId;
@@ -121,8 +121,19 @@ impl Run<'_> {
     fn must_be_locked(&self, id: &SnapshotId) -> bool {
         self.locked.get(id).is_some_and(|until_ms| {
             let soon = now_ms(&self.world) + LOCKED_CALL_MS;
-            *until_ms == LOCKED_UNTIL_MS || (self.cluster.time_is_right() && *until_ms > soon)
+            *until_ms == LOCKED_UNTIL_MS
+                || (self.cluster.time_is_right() && *until_ms > soon && !self.days_will_pass())
         })
+    }
+
+    /// Whether days are still to pass in this world. A call that is under way then outlasts any lock.
+    fn days_will_pass(&self) -> bool {
+        let to_come = |step: &&Step| self.began_us + step.at_ms * 1_000 >= self.world.now_us();
+        self.plan
+            .steps
+            .iter()
+            .filter(to_come)
+            .any(|step| matches!(step.what, What::Fault(Fault::Days { .. })))
     }
 
     fn undelete(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Doing {
