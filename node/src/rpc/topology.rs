@@ -260,17 +260,15 @@ async fn look(
     refused.extend(broken(&looked, &names));
     refused.extend(moved.into_iter().flat_map(|moved| no_way(&nodes, &preview, moved)));
     let voters = shared.consensus.standing().voters;
-    let mut rest = nodes_after(&nodes, &[], added);
     for change in changes.iter().filter(|change| !matches!(change, Change::Keep(_))) {
-        let id = change.node();
-        if !can_spare(&rest, &voters, id) {
+        // A node that leaves in the same change cannot take the vote.
+        if !can_spare(&after, &voters, change.node()) {
             let name = name_of(&nodes, *change);
             refused.push(format!(
                 "node {name} votes and no other can take its place; add a node first{}",
                 or_wait(&nodes, changes)
             ));
         }
-        rest.retain(|node| node.id != id);
     }
     let upkeep = view.upkeep().map_err(internal)?;
     let price = |(link, bytes): (&(Region, Region), &u64)| upkeep.price_micros(&link.0, &link.1, *bytes);

@@ -4,12 +4,13 @@
 use super::{BadPlan, Plan};
 
 /// The kept plans by name, as written.
-pub const PINNED: [(&str, &str); 12] = [
+pub const PINNED: [(&str, &str); 13] = [
     ("backup-fills-last-node", include_str!("../../scenarios/backup-fills-last-node.json")),
     ("corrupt-copy-on-full-node", include_str!("../../scenarios/corrupt-copy-on-full-node.json")),
     ("failed-image", include_str!("../../scenarios/failed-image.json")),
     ("failed-index", include_str!("../../scenarios/failed-index.json")),
     ("give-up-at-once", include_str!("../../scenarios/give-up-at-once.json")),
+    ("last-voter-migrates", include_str!("../../scenarios/last-voter-migrates.json")),
     ("late-opening", include_str!("../../scenarios/late-opening.json")),
     ("lead-on", include_str!("../../scenarios/lead-on.json")),
     ("merged-region-is-full", include_str!("../../scenarios/merged-region-is-full.json")),
