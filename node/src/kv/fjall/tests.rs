@@ -222,29 +222,29 @@ fn journals_are_removed_although_a_table_was_emptied() {
     let store = FjallStore::open_own(&dir.path().join("db"), 1 << 20).unwrap();
     // The journal compresses large values, and these do not shrink.
     let value: Vec<u8> = (0..1 << 17).flat_map(|i| splitmix(1, i).to_le_bytes()).collect();
-    let write_until = |journals: usize| {
-        for _ in 0..200 {
-            if store.db.journal_count() >= journals {
-                break;
-            }
-            store.write(vec![KvOp::Put(3, vec![1], value.clone())]).unwrap();
-        }
-    };
-    // Table 2 is flushed last, so the first journal is still there when table 1 is compacted.
-    store.write(vec![KvOp::Put(1, vec![1], vec![]), KvOp::Put(2, vec![1], vec![])]).unwrap();
-    write_until(2);
-    store.write(vec![KvOp::Delete(1, vec![1])]).unwrap();
-    let (emptied, other) = (store.table(1).unwrap(), store.table(2).unwrap());
-    for _ in 0..2 {
-        // A flush also lets the next compaction drop what no snapshot needs.
-        emptied.rotate_memtable_and_wait().unwrap();
+    let write_mib =
+        |count| (0..count).for_each(|_| store.write(vec![KvOp::Put(3, vec![1], value.clone())]).unwrap());
+    let flush = |table| store.table(table).unwrap().rotate_memtable_and_wait().unwrap();
+    // A flush may seal the journal, and lets the next compaction drop what no snapshot needs.
+    let flush_something = || {
         store.write(vec![KvOp::Put(4, vec![1], vec![])]).unwrap();
-        store.table(4).unwrap().rotate_memtable_and_wait().unwrap();
-        emptied.major_compact().unwrap();
+        flush(4);
+    };
+    store.write(vec![KvOp::Put(1, vec![1], vec![]), KvOp::Put(2, vec![1], vec![])]).unwrap();
+    // Enough to seal the journal, and too little for the engine to flush tables 1 and 2 by itself.
+    write_mib(62);
+    flush_something();
+    assert_eq!(store.db.journal_count(), 2);
+    store.write(vec![KvOp::Delete(1, vec![1])]).unwrap();
+    flush(1);
+    flush_something();
+    store.table(1).unwrap().major_compact().unwrap();
+    assert_eq!(store.table(1).unwrap().tree.get_highest_persisted_seqno(), None);
+    flush(2);
+    for _ in 0..2 {
+        write_mib(62);
+        flush_something();
     }
-    assert_eq!(emptied.tree.get_highest_persisted_seqno(), None);
-    other.rotate_memtable_and_wait().unwrap();
-    write_until(JOURNALS_MAX + 1);
     assert!(store.db.journal_count() <= JOURNALS_MAX, "{} journals", store.db.journal_count());
     assert_eq!(store.scan(1, &[], &[0xff; KV_KEY_BYTES_MAX + 1], 9).unwrap(), []);
 }
