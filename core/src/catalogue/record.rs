@@ -346,7 +346,9 @@ pub struct Recoding {
 impl Recoding {
     /// Whether a pack shall be coded anew under the policy of now.
     pub fn concerns(&self, no: PackNo, scheme: Scheme, policy: &Policy) -> bool {
-        !policy.admits(scheme) || (no < self.before && scheme != self.scheme)
+        // A backup that began under the former policy commits such packs after the change as well.
+        let ignores_providers = self.scheme.provider_spread().is_some() && scheme.provider_spread().is_none();
+        ignores_providers || !policy.admits(scheme) || (no < self.before && scheme != self.scheme)
     }
 }
 
@@ -388,4 +390,18 @@ pub struct Condemned {
     pub node: NodeId,
     /// Which shard.
     pub shard: ShardId,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_pack_without_a_limit_per_provider_is_re_encoded() {
+        let plain = Scheme::new(4, 2, 2).unwrap();
+        let scheme = plain.with_provider_spread(2).unwrap();
+        let recoding = Recoding { former: Policy::default(), scheme, before: PackNo(5) };
+        assert!(recoding.concerns(PackNo(9), plain, &Policy::ONE_PROVIDER));
+        assert!(!recoding.concerns(PackNo(9), scheme, &Policy::ONE_PROVIDER));
+    }
 }
