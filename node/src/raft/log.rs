@@ -143,6 +143,10 @@ impl LogStore {
         let records = Records::new(kv);
         let purged: Option<LogId> = meta(&records, PURGED)?;
         let vote: Option<Vote> = meta(&records, VOTE)?;
+        // A killed process may have written its vote without flushing it. Raft takes what it reads here for durable.
+        if vote.is_some() {
+            records.flush().await?;
+        }
         sweep_purged(&records, purged)?;
         let ends = survey(&records, purged)?;
         let found = Promise { log: ends.last, vote };

@@ -126,8 +126,22 @@ pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<boo
 pub(super) async fn take(host: &Host) -> Result<(), StoreError> {
     let disk = host.disk.as_ref();
     let marks = Marks::read(disk).await?;
+    // A mark that exists and could not be read may be readable again, and would contradict a fresh one.
+    if marks.here.or(marks.own).is_none()
+        && (has_mark(disk, HERE_FILE).await? || has_mark(disk, PLACE_FILE).await?)
+    {
+        return Ok(());
+    }
     let fresh = || Mark { token: random(host.entropy.as_ref()), count: 0 };
     write(disk, marks.here.or(marks.own).unwrap_or_else(fresh)).await
+}
+
+/// Whether a file is unreadable, or holds a mark after all.
+async fn has_mark(disk: &dyn Disk, name: &str) -> io::Result<bool> {
+    match disk.open(name, MARK_BYTES).await {
+        Err(why) if is_damage(&why) => Ok(true),
+        found => Ok(found?.is_some_and(|(_, bytes)| Mark::decode(&bytes).is_some())),
+    }
 }
 
 /// Fails if the shards of another node have come in the place of ours.

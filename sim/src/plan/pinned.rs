@@ -4,7 +4,7 @@
 use super::{BadPlan, Plan};
 
 /// The kept plans by name, as written.
-pub const PINNED: [(&str, &str); 13] = [
+pub const PINNED: [(&str, &str); 15] = [
     ("backup-fills-last-node", include_str!("../../scenarios/backup-fills-last-node.json")),
     ("corrupt-copy-on-full-node", include_str!("../../scenarios/corrupt-copy-on-full-node.json")),
     ("failed-image", include_str!("../../scenarios/failed-image.json")),
@@ -18,6 +18,8 @@ pub const PINNED: [(&str, &str); 13] = [
     ("prune-beside-backup", include_str!("../../scenarios/prune-beside-backup.json")),
     ("renew-ending", include_str!("../../scenarios/renew-ending.json")),
     ("spoilt-stays", include_str!("../../scenarios/spoilt-stays.json")),
+    ("unflushed-vote", include_str!("../../scenarios/unflushed-vote.json")),
+    ("unreadable-place-marks", include_str!("../../scenarios/unreadable-place-marks.json")),
 ];
 
 /// A kept plan.
