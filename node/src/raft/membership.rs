@@ -79,6 +79,20 @@ fn plan_for(policies: &[Policy], members: &Members, nodes: &[NodeRecord]) -> Opt
     if gone.is_empty() { None } else { Some(Step::RemoveLearners(gone)) }
 }
 
+/// Whether the leader has to keep its vote until an absent voter is back or lost.
+///
+/// A leader that has logged its own removal no longer stands for election, and refuses its vote to
+/// nodes that lack that entry. If it crashes before it has replicated the entry, the other voters
+/// must be a majority without it.
+fn leader_must_stay(leader: NodeId, step: &Step, members: &Members, nodes: &[NodeRecord]) -> bool {
+    let removes_leader = matches!(step, Step::SetVoters(next) if !next.contains(&leader));
+    let is_absent = |node: &&NodeRecord| matches!(node.state, NodeState::Suspect | NodeState::Down);
+    let others = nodes.iter().filter(|node| node.id != leader && members.voters.contains(&node.id));
+    let absent = others.filter(is_absent).count();
+    let voters = members.voters.len();
+    removes_leader && members.joining.is_none() && absent > 0 && voters <= voters / 2 + 1 + absent
+}
+
 impl Consensus {
     /// Whether this replica has ever taken part in anything.
     pub async fn has_begun(&self) -> Result<bool, MembershipError> {
@@ -120,6 +134,9 @@ impl Consensus {
         let policies = self.catalogue().view().and_then(|view| view.distinct_policies());
         let policies = policies.map_err(|error| MembershipError::Stopped(error.to_string()))?;
         let Some(step) = plan_for(&policies, &members, nodes) else { return Ok(false) };
+        if self.leader().is_some_and(|leader| leader_must_stay(leader, &step, &members, nodes)) {
+            return Err(MembershipError::Later("the leader keeps its vote while a voter is absent".into()));
+        }
         tracing::info!(?step, "change membership");
         self.enact(step).await.map(|()| true)
     }
@@ -246,6 +263,17 @@ mod tests {
         let joint = members(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 3, 4]);
         let joint = Members { joining: Some(last.clone()), ..joint };
         assert_eq!(plan(&joint, &nodes), Some(Step::SetVoters(last)));
+    }
+
+    #[test]
+    fn a_leader_keeps_its_vote_while_the_other_voters_are_no_majority() {
+        let step = |ids: &[u64]| Step::SetVoters(ids.iter().copied().map(NodeId).collect());
+        let nodes = |second| [node(1, "a/a", Draining), node(2, "a/b", second), node(3, "a/c", Up)];
+        let (three, five) = (members(&[], &[1, 2, 3], &[]), members(&[], &[1, 2, 3, 4, 5], &[]));
+        assert!(leader_must_stay(NodeId(1), &step(&[2, 3, 4]), &three, &nodes(Down)));
+        assert!(!leader_must_stay(NodeId(1), &step(&[2, 3, 4]), &three, &nodes(Up)));
+        assert!(!leader_must_stay(NodeId(3), &step(&[2, 3, 4]), &three, &nodes(Down)));
+        assert!(!leader_must_stay(NodeId(1), &step(&[2, 3, 4, 5, 6]), &five, &nodes(Down)));
     }
 
     #[test]

@@ -128,6 +128,7 @@ pub(super) async fn take(host: &Host) -> Result<(), StoreError> {
     let marks = Marks::read(disk).await?;
     // A mark that exists and could not be read may be readable again, and would contradict a fresh one.
     if marks.here.or(marks.own).is_none()
+        && disk.len(HERE_FILE).await?.is_some()
         && (has_mark(disk, HERE_FILE).await? || has_mark(disk, PLACE_FILE).await?)
     {
         return Ok(());

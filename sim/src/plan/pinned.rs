@@ -4,7 +4,7 @@
 use super::{BadPlan, Plan};
 
 /// The kept plans by name, as written.
-pub const PINNED: [(&str, &str); 15] = [
+pub const PINNED: [(&str, &str); 17] = [
     ("backup-fills-last-node", include_str!("../../scenarios/backup-fills-last-node.json")),
     ("corrupt-copy-on-full-node", include_str!("../../scenarios/corrupt-copy-on-full-node.json")),
     ("failed-image", include_str!("../../scenarios/failed-image.json")),
@@ -13,12 +13,14 @@ pub const PINNED: [(&str, &str); 15] = [
     ("last-voter-migrates", include_str!("../../scenarios/last-voter-migrates.json")),
     ("late-opening", include_str!("../../scenarios/late-opening.json")),
     ("lead-on", include_str!("../../scenarios/lead-on.json")),
+    ("leader-removes-itself", include_str!("../../scenarios/leader-removes-itself.json")),
     ("merged-region-is-full", include_str!("../../scenarios/merged-region-is-full.json")),
     ("outdated-policy", include_str!("../../scenarios/outdated-policy.json")),
     ("prune-beside-backup", include_str!("../../scenarios/prune-beside-backup.json")),
     ("renew-ending", include_str!("../../scenarios/renew-ending.json")),
     ("spoilt-stays", include_str!("../../scenarios/spoilt-stays.json")),
     ("unflushed-vote", include_str!("../../scenarios/unflushed-vote.json")),
+    ("unreadable-fresh-disk", include_str!("../../scenarios/unreadable-fresh-disk.json")),
     ("unreadable-place-marks", include_str!("../../scenarios/unreadable-place-marks.json")),
 ];
 
