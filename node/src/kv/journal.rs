@@ -60,15 +60,13 @@ pub(super) fn mend(dir: &Path) -> Result<Option<u64>, KvError> {
     }
     let _lock = lock(dir)?;
     let version = read_version(dir)?;
-    let journals = survey_all(dir)?;
-    if version.is_empty() {
-        return clear_unborn(dir, &journals);
-    }
     match version.as_slice() {
+        [] => return clear_unborn(dir, &survey_all(dir)?),
         known if known == MAGIC => {}
         [b'F', b'J', b'L', _] => return Err(OTHER_FORMAT),
         _ => return Err(KvError::Damaged(format!("{} says no version", dir.join(VERSION_FILE).display()))),
     }
+    let journals = survey_all(dir)?;
     let last = journals.iter().filter_map(|journal| journal.last).next_back();
     refuse_rot(dir, &journals, last)?;
     for journal in journals.iter().filter(|journal| journal.torn) {
@@ -178,7 +176,10 @@ fn survey_all(dir: &Path) -> Result<Vec<Survey>, KvError> {
         let path = dir.join(format!("{number}.jnl"));
         let journal = survey(path.clone(), last).map_err(|flaw| match flaw {
             Flaw::Io(e) => failed(&path, e),
-            Flaw::OtherFormat | Flaw::Broken => OTHER_FORMAT,
+            // No checksum covers the version byte of a batch.
+            Flaw::OtherFormat | Flaw::Broken => {
+                KvError::Damaged(format!("{} has another format than its database", path.display()))
+            }
         })?;
         last = journal.last.or(last);
         journals.push(journal);

@@ -191,11 +191,7 @@ async fn a_flipped_byte_in_a_sealed_journal_is_refused() {
         let mut rotten = sealed.to_vec();
         rotten[at] ^= 1 << (case % 8);
         let error = refused(&trial.with(&[("0.jnl", &rotten), ("1.jnl", active)]));
-        assert!(
-            matches!(error, Some(KvError::Damaged(_) | KvError::Unsupported(_))),
-            "byte {at} of {}: {error:?}",
-            sealed.len()
-        );
+        assert!(matches!(error, Some(KvError::Damaged(_))), "byte {at} of {}: {error:?}", sealed.len());
     }
 }
 
@@ -214,12 +210,12 @@ async fn another_format_is_refused() {
             "{why}"
         );
     }
-    // A batch says its format once more.
+    // A batch that contradicts the version file is corrupt.
     let mut newer = trial.whole.clone();
     let at = newer.len() - 1;
     assert_eq!(newer[at], 3);
     newer[at] = 4;
-    assert!(matches!(refused(&trial.with(&[("0.jnl", &newer)])), Some(KvError::Unsupported(_))));
+    assert!(matches!(refused(&trial.with(&[("0.jnl", &newer)])), Some(KvError::Damaged(_))));
 }
 
 #[tokio::test]

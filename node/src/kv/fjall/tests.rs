@@ -94,8 +94,7 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
             match read {
                 // What says a format may say another one than it did.
                 Err(error) => {
-                    let unknown =
-                        matches!(error, KvError::Unsupported(_)) && (is_journal || file.ends_with("version"));
+                    let unknown = matches!(error, KvError::Unsupported(_)) && file.ends_with("version");
                     assert!(error.is_damage() || unknown, "{case}: {error}");
                     damaged += 1;
                 }
