@@ -36,7 +36,7 @@ use farshore_core::health::NodeHealth;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv, KvRole};
 use farshore_core::id::{ClusterId, ExportId, NodeId};
-use farshore_core::limits::RECOVERY_CALL_MS;
+use farshore_core::limits::{PAGE_ROWS_MAX, RECOVERY_CALL_MS};
 use farshore_core::peer::ShardIo;
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::channel;
@@ -355,6 +355,7 @@ pub async fn rebuild(
     refuse_others(ground, &answering).await?;
     result.silent.extend(unasked);
     result.repos = view.counts().repos;
+    result.snapshots = finished_snapshots(&view)?;
     drop(view);
 
     tell("looking for packs and shards that the catalogue does not know".into());
@@ -379,6 +380,23 @@ pub async fn rebuild(
     replica.1 = Some(result.clone());
     tracing::warn!(?result, "catalogue rebuilt from exports");
     Ok(result)
+}
+
+/// Counts the snapshots that can be restored. An export's own count includes the checkpoints of
+/// backups that were running when it was made.
+fn finished_snapshots(view: &View) -> Result<u64, CatalogueError> {
+    let (mut count, mut last_repo) = (0, None);
+    while let Some(repo) = view.repos(last_repo, 1)?.rows.pop() {
+        let mut after = None;
+        loop {
+            let page = view.snapshots(repo.id, after, PAGE_ROWS_MAX, false)?.rows;
+            let Some(last) = page.last() else { break };
+            after = Some(last.id);
+            count += page.iter().filter(|snapshot| !snapshot.label.partial).count() as u64;
+        }
+        last_repo = Some(repo.id);
+    }
+    Ok(count)
 }
 
 /// Has every node admitted anew: `identity` lies beside the replica, so whoever has lost both has drawn another number since.
