@@ -38,6 +38,10 @@ pub mod host;
 
 pub mod units;
 
+pub mod duration;
+
+pub mod text;
+
 pub mod id;
 
 pub mod level;

@@ -104,6 +104,14 @@ pub const GARBAGE_CHUNKS_MAX: usize = 2_048;
 pub const COMPACTIONS_PER_ROUND: usize = 4;
 /// Packs of which less than this is needed are worth copying, in percent of their chunks.
 pub const SPARSE_PERCENT_DEFAULT: u64 = 60;
+/// Largest configuration, key or passphrase file, in bytes.
+pub const TEXT_FILE_BYTES_MAX: u64 = 16 << 20;
+/// Largest list of paths or patterns, in bytes: several million lines.
+pub const LIST_FILE_BYTES_MAX: u64 = 1 << 30;
+/// Pauses before each retry of a file system call that failed with a transient error.
+pub const SOURCE_RETRY_MS: [u64; 3] = [5, 25, 125];
+/// How long a backup waits for a file lease to be released. Linux breaks one after 45 seconds.
+pub const FILE_LEASE_WAIT_MS: u64 = 50_000;
 /// A long backup names what it has stored so far this often, so that it need not be sent again after a crash.
 pub const CHECKPOINT_MS: u64 = 180_000;
 /// A checkpoint that no later run has replaced goes after this long, milliseconds of catalogue time.
@@ -143,6 +151,8 @@ pub const FETCHING_BYTES_MAX: u64 = 80 << 20;
 pub const WINDOW_USES_MAX: usize = 32_768;
 /// Most bytes of files a restore plans at a time.
 pub const WINDOW_BYTES_MAX: u64 = 256 << 20;
+/// A chunk that repeats the one before it counts this many times less towards that.
+pub const WINDOW_REPEAT_DISCOUNT: u64 = 16;
 /// Files up to this size are put together in memory and written in batches; larger ones go straight to disk.
 pub const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Most bytes of small files a restore plans at a time, since they may all wait in memory for their last chunk.

@@ -63,21 +63,10 @@ impl FromStr for Bytes {
     }
 }
 
-/// Reads `90s`, `15m`, `6h`, `30d` or `250ms`.
+/// Reads a length of time in the syntax of [`crate::duration`], such as `90s`, `1h30m` or `2 weeks`.
 pub fn parse_duration(text: &str) -> Result<Duration, BadUnit> {
-    let bad = || BadUnit { text: text.into(), expected: "a duration such as 90s, 15m or 6h" };
-    let split = text.find(|c: char| c.is_ascii_alphabetic()).ok_or_else(bad)?;
-    let (number, unit) = text.split_at(split);
-    let number: u64 = number.trim().parse().map_err(|_| bad())?;
-    let millis = match unit.trim() {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(bad()),
-    };
-    number.checked_mul(millis).map(Duration::from_millis).ok_or_else(bad)
+    let expected = "a duration such as 90s, 15m, 1h30m, 30d, 2w, 6mo or 1y";
+    crate::duration::parse(text).ok_or_else(|| BadUnit { text: text.into(), expected })
 }
 
 /// Writes seconds as `0:07` or `2:15:03`, as restic does.
@@ -126,10 +115,16 @@ pub fn parse_date(text: &str) -> Result<u64, BadUnit> {
 
 /// Writes a Unix time in milliseconds as RFC 3339 in UTC.
 pub fn rfc3339(unix_ms: u64) -> String {
-    let (days, rest) = (unix_ms / 86_400_000, unix_ms % 86_400_000);
-    let (year, month, day) = civil(days as i64);
-    let (h, m, s, ms) = (rest / 3_600_000, rest / 60_000 % 60, rest / 1_000 % 60, rest % 1_000);
-    format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{ms:03}Z")
+    format!("{}.{:03}Z", date_time((unix_ms / 1_000) as i64, 'T'), unix_ms % 1_000)
+}
+
+/// Writes Unix seconds as `2026-11-20 15:59:59` with this separator. A year after 9999 has more
+/// digits, and one before 0 has a sign.
+pub fn date_time(unix_secs: i64, separator: char) -> String {
+    let ((year, month, day), rest) = (civil(unix_secs.div_euclid(86_400)), unix_secs.rem_euclid(86_400));
+    let (sign, year) = (if year < 0 { "-" } else { "" }, year.abs());
+    let (h, m, s) = (rest / 3_600, rest / 60 % 60, rest % 60);
+    format!("{sign}{year:04}-{month:02}-{day:02}{separator}{h:02}:{m:02}:{s:02}")
 }
 
 #[cfg(test)]
@@ -152,6 +147,9 @@ mod tests {
         assert_eq!(rfc3339(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(rfc3339(951_782_400_000), "2000-02-29T00:00:00.000Z");
         assert_eq!(rfc3339(1_795_190_399_999), "2026-11-20T15:59:59.999Z");
+        assert_eq!(date_time(-1, ' '), "1969-12-31 23:59:59");
+        assert_eq!(date_time(253_402_300_800, 'T'), "10000-01-01T00:00:00");
+        assert_eq!(date_time(-62_167_219_201, ' '), "-0001-12-31 23:59:59");
         let mut dates = (-800_000..800_000).map(civil);
         let mut before = dates.next().unwrap();
         for (day, date) in (-799_999..).zip(dates) {

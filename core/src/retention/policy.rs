@@ -1,6 +1,7 @@
 //! What an operator wants kept, in restic's terms, and the one text it is written as: `last=3 daily=7 within=1y6m`.
 //! The same text is stored, sent and shown, so that a policy in a repository can be read without a program.
 
+use crate::duration::{Term, Unit, terms};
 use crate::id::{hex, unhex};
 use crate::limits::RETENTION_BYTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -128,28 +129,26 @@ impl fmt::Display for Span {
 impl FromStr for Span {
     type Err = BadPolicy;
     fn from_str(text: &str) -> Result<Self, BadPolicy> {
-        let bad = || BadPolicy::Span(text.into());
-        let (mut span, mut rest, mut seen) = (Span::ZERO, text.trim(), String::new());
-        while !rest.is_empty() {
-            let end = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(bad)?;
-            let (digits, tail) = rest.split_at(end);
-            let unit = tail.chars().next().ok_or_else(bad)?;
-            let place = match unit {
-                'y' => &mut span.years,
-                'm' => &mut span.months,
-                'd' => &mut span.days,
-                'h' => &mut span.hours,
-                _ => return Err(bad()),
-            };
-            // The same unit twice is a slip of the hand, and either reading of it may be the wrong one.
-            if seen.contains(unit) {
-                return Err(bad());
-            }
-            seen.push(unit);
-            *place = number(digits).ok_or_else(bad)?;
-            rest = &tail[1..];
-        }
-        Ok(span)
+        let span = terms(text).and_then(|terms| terms.into_iter().try_fold(Span::ZERO, Span::plus));
+        span.ok_or_else(|| BadPolicy::Span(text.into()))
+    }
+}
+
+impl Span {
+    /// Adds a term; `None` if it overflows, or is not a whole number of months or hours.
+    fn plus(self, term: Term) -> Option<Span> {
+        let hour_ms = Unit::Hours.millis();
+        let mut span = self;
+        let (field, amount) = match term.unit {
+            Unit::Years if let Some(years) = term.times(1) => (&mut span.years, years),
+            Unit::Years => (&mut span.months, term.times(12)?),
+            Unit::M | Unit::Months => (&mut span.months, term.times(1)?),
+            Unit::Weeks if let Some(days) = term.times(7) => (&mut span.days, days),
+            Unit::Days if let Some(days) = term.times(1) => (&mut span.days, days),
+            unit => (&mut span.hours, term.times(unit.millis()).filter(|ms| ms % hour_ms == 0)? / hour_ms),
+        };
+        *field = field.checked_add(amount.try_into().ok()?).filter(|sum| *sum < u32::MAX)?;
+        Some(span)
     }
 }
 
@@ -211,7 +210,9 @@ pub struct Policy {
 pub enum BadPolicy {
     #[error("{0:?} is no count: give a number, or `unlimited`")]
     Count(String),
-    #[error("{0:?} is no span of time: give years, months, days and hours, each once, such as 2y5m7d3h")]
+    #[error(
+        "{0:?} is not a retention span: give years, months, weeks, days and whole hours, such as 2y5mo7d3h"
+    )]
     Span(String),
     #[error("{0:?} is no tag as a stored policy has it: 16 hexadecimal digits")]
     Tag(String),

@@ -464,9 +464,8 @@ fn policies_have_one_text() {
         "=3",
         "within=7",
         "within=d",
-        "within=7w",
+        "within=7s",
         "within=-7d",
-        "within=1d2d",
         "within-last=7d",
         "within-=7d",
         "within=99999999999y",
@@ -692,4 +691,14 @@ proptest! {
             .collect();
         prop_assert_eq!(evaluate(&policy, now, &all).len(), all.len());
     }
+}
+
+#[test]
+fn spans_use_the_common_duration_syntax() {
+    for (text, same) in
+        [("6mo", "6m"), ("2 weeks", "14d"), ("1 year, 1w 1d", "1y8d"), ("1.5y", "18m"), ("120min", "2h")]
+    {
+        assert_eq!(text.parse::<Span>().unwrap().to_string(), same);
+    }
+    assert!("90min".parse::<Span>().is_err() && "1.5mo".parse::<Span>().is_err());
 }
