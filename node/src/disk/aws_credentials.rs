@@ -4,6 +4,7 @@
 use async_trait::async_trait;
 use configparser::ini::Ini;
 use farshore_core::limits::{BUCKET_PROFILE_MS, BUCKET_REQUEST_MS};
+use farshore_core::text::decode_string;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use object_store::{CredentialProvider, Error};
 use serde::Deserialize;
@@ -108,8 +109,8 @@ impl Profile {
 
 /// The settings of the wanted section; none if the file or the section is missing.
 async fn read_section(path: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Settings, String> {
-    let text = match tokio::fs::read_to_string(path).await {
-        Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
+    let text = match tokio::fs::read(path).await {
+        Ok(bytes) => decode_string(&bytes).map_err(|why| format!("{}: {why}", path.display()))?,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Settings::new()),
         Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
     };

@@ -117,6 +117,7 @@ impl AdminService {
             migrations: view.migrations().map_err(internal)?.into_iter().map(Into::into).collect(),
             scrub_paused: view.upkeep().map_err(internal)?.scrub_paused,
             late_jobs: jobs::late(&known),
+            failed_jobs: jobs::failed(&known),
             drilled_ms: jobs::drilled_ms(&known),
             jobs: known.len() as u32,
             promised_fatal: safety.promised.into_iter().collect(),
@@ -465,6 +466,7 @@ impl admin_server::Admin for AdminService {
                 let view = self.shared.view().map_err(internal)?;
                 if view.lacks(&client.parse()?, Right::List, Reach::Cluster).map_err(internal)?.is_some() {
                     reply.late_jobs.clear();
+                    reply.failed_jobs.clear();
                 }
             }
             Ok(reply)

@@ -57,16 +57,22 @@ const LATE_NAMED: usize = 50;
 pub fn late(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
     let mut late: Vec<&wire::KnownJob> = known.iter().filter(|known| known.late_ms > 0).collect();
     late.sort_by_key(|known| std::cmp::Reverse(known.late_ms));
-    let named = |known: &wire::KnownJob| {
-        let job = known.job.clone().unwrap_or_default();
-        wire::LateJob {
-            repo: known.repo_name.clone(),
-            job: job.name,
-            late_ms: known.late_ms,
-            failed_code: job.failed_code,
-        }
-    };
-    late.into_iter().take(LATE_NAMED).map(named).collect()
+    late.into_iter().take(LATE_NAMED).map(summarize).collect()
+}
+
+/// Those whose last run failed.
+pub(crate) fn failed(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
+    known.iter().map(summarize).filter(|job| job.failed_code > 0).take(LATE_NAMED).collect()
+}
+
+fn summarize(known: &wire::KnownJob) -> wire::LateJob {
+    let job = known.job.clone().unwrap_or_default();
+    wire::LateJob {
+        repo: known.repo_name.clone(),
+        job: job.name,
+        late_ms: known.late_ms,
+        failed_code: job.failed_code,
+    }
 }
 
 /// When the last drill passed; 0 if none did.
