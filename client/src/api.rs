@@ -271,6 +271,8 @@ pub struct StatusDetails {
     pub policies: Vec<Policy>,
     /// Nodes that run without a working bucket or shard disk, and why.
     pub store_errors: BTreeMap<NodeId, String>,
+    /// Jobs whose last run failed, late or not.
+    pub failed_jobs: Vec<LateJob>,
 }
 
 /// A job whose promise is broken.

@@ -1,13 +1,13 @@
 //! Check: does every snapshot's tree walk, is every chunk of it known, and, on request, is every shard of every pack good
 //! and does every chunk open. It reads everything and repairs nothing; repair is the cluster's own work.
 
-use crate::api::{CatalogueApi, Topology};
+use crate::api::{CatalogueApi, ChunkPlace, Topology};
 use crate::crypto::{RepoKeys, checksum};
 use crate::error::{Error, Result};
 use crate::fetch::unknown;
 use crate::files::RelPath;
-use crate::format::content::ContentIter;
-use crate::format::{ChunkSource, Node, Opener};
+use crate::format::content::{ContentIter, check_chunk_len};
+use crate::format::{ChunkSource, Node, Opener, Placed};
 use crate::keyring::KeyRing;
 use crate::list::{Filter, Snapshot, Unreadable, absolute, records, snapshots};
 use crate::progress::{Event, Progress};
@@ -257,6 +257,28 @@ pub struct Context {
     pub trees: Arc<dyn ChunkSource>,
 }
 
+/// What the pass over the packs found, for the walk of the snapshots.
+#[derive(Default)]
+struct PackFacts {
+    /// Packs that cannot be read.
+    lost: BTreeMap<PackNo, PackId>,
+    /// Of each pack that was read: offset and plaintext length of its chunks, by offset.
+    lengths: BTreeMap<PackNo, Vec<(u32, u32)>>,
+}
+
+impl PackFacts {
+    /// Why a restore could not use this chunk of a file, if that is known.
+    fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Option<String> {
+        let Some(place) = place else { return Some(unknown(&used.id).to_string()) };
+        if let Some(pack) = self.lost.get(&place.pack) {
+            return Some(format!("it lies in pack {}, which cannot be read", pack.short()));
+        }
+        let lengths = self.lengths.get(&place.pack)?;
+        let (_, len) = lengths[lengths.binary_search_by_key(&place.offset, |(offset, _)| *offset).ok()?];
+        check_chunk_len(used.len, len as usize).err().map(|error| error.to_string())
+    }
+}
+
 /// Problems listed per snapshot; the rest is counted.
 const PROBLEMS_MAX: usize = 100;
 /// A pack whose record changes each time that it seems damaged is read so often again.
@@ -266,8 +288,8 @@ const READ_AGAIN_MAX: usize = 3;
 pub async fn run(context: &Context, options: Options, progress: &dyn Progress) -> Result<Report> {
     let mut report = Report::default();
     // First the packs: then the walk can name every file that lies in a lost one.
-    let lost = packs(context, options, &mut report, progress).await?;
-    structure(context, &lost, &mut report, progress).await?;
+    let facts = packs(context, options, &mut report, progress).await?;
+    structure(context, &facts, &mut report, progress).await?;
     Ok(report)
 }
 
@@ -275,7 +297,7 @@ pub async fn run(context: &Context, options: Options, progress: &dyn Progress) -
 /// one id for each.
 async fn structure(
     context: &Context,
-    lost: &BTreeMap<PackNo, PackId>,
+    facts: &PackFacts,
     report: &mut Report,
     progress: &dyn Progress,
 ) -> Result<()> {
@@ -288,7 +310,7 @@ async fn structure(
     }
     for snapshot in listing.snapshots {
         report.snapshots += 1;
-        let mut look = Look::new(context, lost, &sound);
+        let mut look = Look::new(context, facts, &sound);
         look.snapshot(&snapshot, report).await?;
         let Look { visited, found, count, .. } = look;
         if count == 0 {
@@ -303,7 +325,7 @@ async fn structure(
         }
         if count > found.len() as u64 {
             // Not all are remembered: they are told as a second walk meets them, those of a directory that snapshots share once.
-            let mut again = Look { tell: Some(progress), visited: told, ..Look::new(context, lost, &sound) };
+            let mut again = Look { tell: Some(progress), visited: told, ..Look::new(context, facts, &sound) };
             again.snapshot(&snapshot, &mut Report::default()).await?;
             told = again.visited;
         } else {
@@ -319,12 +341,11 @@ async fn structure(
 /// The walk of one snapshot.
 struct Look<'a> {
     context: &'a Context,
-    /// Packs that cannot be read.
-    lost: &'a BTreeMap<PackNo, PackId>,
+    facts: &'a PackFacts,
     sound: &'a BTreeSet<ChunkId>,
     visited: BTreeSet<ChunkId>,
     /// Chunks not looked up yet, with the file that needs them.
-    asked: Vec<(ChunkId, Arc<RelPath>)>,
+    asked: Vec<(Placed, Arc<RelPath>)>,
     found: Vec<(Vec<u8>, String)>,
     count: u64,
     /// The last path with a problem.
@@ -334,14 +355,10 @@ struct Look<'a> {
 }
 
 impl<'a> Look<'a> {
-    fn new(
-        context: &'a Context,
-        lost: &'a BTreeMap<PackNo, PackId>,
-        sound: &'a BTreeSet<ChunkId>,
-    ) -> Look<'a> {
+    fn new(context: &'a Context, facts: &'a PackFacts, sound: &'a BTreeSet<ChunkId>) -> Look<'a> {
         Look {
             context,
-            lost,
+            facts,
             sound,
             visited: BTreeSet::new(),
             asked: vec![],
@@ -384,7 +401,7 @@ impl<'a> Look<'a> {
     async fn file(&mut self, path: Arc<RelPath>, size: u64, mut chunks: ContentIter) -> Result<()> {
         loop {
             match chunks.next_within(size).await {
-                Ok(Some(placed)) => self.asked.push((placed.id, path.clone())),
+                Ok(Some(placed)) => self.asked.push((placed, path.clone())),
                 Ok(None) => break,
                 Err(error) => {
                     self.passing(error, &path).await?;
@@ -401,14 +418,11 @@ impl<'a> Look<'a> {
     async fn look_up(&mut self) -> Result<()> {
         let asked = std::mem::take(&mut self.asked);
         for batch in asked.chunks(LOOKUP_CHUNKS_MAX) {
-            let ids: Vec<_> = batch.iter().map(|(id, _)| *id).collect();
+            let ids: Vec<_> = batch.iter().map(|(used, _)| used.id).collect();
             let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
-            for ((id, path), place) in batch.iter().zip(&located.places) {
-                let lost = place.and_then(|place| self.lost.get(&place.pack));
-                if place.is_none() {
-                    self.problem(path, unknown(id).to_string());
-                } else if let Some(pack) = lost {
-                    self.problem(path, format!("it lies in pack {}, which cannot be read", pack.short()));
+            for ((used, path), place) in batch.iter().zip(&located.places) {
+                if let Some(why) = self.facts.problem(used, *place) {
+                    self.problem(path, why);
                 }
             }
         }
@@ -451,9 +465,9 @@ async fn packs(
     options: Options,
     report: &mut Report,
     progress: &dyn Progress,
-) -> Result<BTreeMap<PackNo, PackId>> {
+) -> Result<PackFacts> {
     let salt = random::<16>(context.host.entropy.as_ref());
-    let (mut lost, mut lowest) = (BTreeMap::new(), u64::MAX);
+    let (mut facts, mut lowest) = (PackFacts::default(), u64::MAX);
     let mut from = Some(PackNo(0));
     while let Some(next) = from {
         let page = context.api.list_packs(context.ring.keys().repo(), next).await?;
@@ -466,7 +480,7 @@ async fn packs(
             report.under_target += u64::from(held < pack.stripe.scheme.n());
             if held < pack.stripe.scheme.k() {
                 report.unreadable += 1;
-                lost.insert(pack.no, pack.id);
+                facts.lost.insert(pack.no, pack.id);
             }
         }
     }
@@ -475,18 +489,19 @@ async fn packs(
         Subset::Nothing => {}
         // To the end and from the beginning on, until enough was read or all.
         Subset::From(start, _) => {
-            let (end, next) = read(context, &mut chooser, (start, None), report, progress).await?;
+            let (end, next) =
+                read(context, &mut chooser, (start, None), &mut facts, report, progress).await?;
             report.next = next;
             if end && chooser.left > 0 && start > PackNo(0) {
                 let range = (PackNo(0), Some(start));
-                report.next = read(context, &mut chooser, range, report, progress).await?.1;
+                report.next = read(context, &mut chooser, range, &mut facts, report, progress).await?.1;
             }
             report.next = Some(report.next.unwrap_or(PackNo(0)));
         }
-        _ => drop(read(context, &mut chooser, (PackNo(0), None), report, progress).await?),
+        _ => drop(read(context, &mut chooser, (PackNo(0), None), &mut facts, report, progress).await?),
     }
-    lost.extend(report.damaged.iter().filter(|pack| !pack.readable).map(|pack| (pack.no, pack.id)));
-    Ok(lost)
+    facts.lost.extend(report.damaged.iter().filter(|pack| !pack.readable).map(|pack| (pack.no, pack.id)));
+    Ok(facts)
 }
 
 /// Reads what is chosen of a range of packs. Whether the range came to its end, and the first pack that was not reached.
@@ -494,6 +509,7 @@ async fn read(
     context: &Context,
     chooser: &mut Chooser,
     (start, end): (PackNo, Option<PackNo>),
+    facts: &mut PackFacts,
     report: &mut Report,
     progress: &dyn Progress,
 ) -> Result<(bool, Option<PackNo>)> {
@@ -508,20 +524,20 @@ async fn read(
         let mut chosen = Vec::new();
         for pack in page.packs {
             if end.is_some_and(|end| pack.no >= end) {
-                read_packs(context, &health, &topology, chosen, report, progress).await?;
+                read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
                 return Ok((true, None));
             }
             let stop = matches!(chooser.subset, Subset::From(..)) && chooser.left == 0;
             if stop {
                 let no = pack.no;
-                read_packs(context, &health, &topology, chosen, report, progress).await?;
+                read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
                 return Ok((false, Some(no)));
             }
             if chooser.takes(&pack) {
                 chosen.push(pack);
             }
         }
-        read_packs(context, &health, &topology, chosen, report, progress).await?;
+        read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
     }
     Ok((true, None))
 }
@@ -531,6 +547,7 @@ async fn read_packs(
     health: &NodeHealth,
     topology: &Topology,
     chosen: Vec<PackRecord>,
+    facts: &mut PackFacts,
     report: &mut Report,
     progress: &dyn Progress,
 ) -> Result<()> {
@@ -540,7 +557,8 @@ async fn read_packs(
         .map(|pack| settled(context, health, topology, pack))
         .buffered(CHECK_PACKS_IN_FLIGHT);
     while let Some(seen) = reads.next().await {
-        let Seen { shards, chunks, bytes, damage } = seen?;
+        let Seen { no, shards, chunks, bytes, lengths, damage } = seen?;
+        facts.lengths.insert(no, lengths);
         report.shards += shards;
         report.chunks += chunks;
         report.bytes += bytes;
@@ -580,6 +598,8 @@ async fn settled(
 
 /// What one pack showed.
 struct Seen {
+    no: PackNo,
+    lengths: Vec<(u32, u32)>,
     shards: u64,
     chunks: u64,
     bytes: u64,
@@ -608,7 +628,7 @@ async fn deep(
         again(context, health, pack).await
     };
     drop(data);
-    let (mut chunks, mut problems) = (0, Vec::new());
+    let (mut chunks, mut problems, mut lengths) = (0, Vec::new(), Vec::new());
     match whole {
         Ok(bytes) => {
             let mut opened = take_apart(context, pack, bytes.clone()).await;
@@ -618,7 +638,7 @@ async fn deep(
                 opened = take_apart(context, pack, bytes).await;
             }
             chunks = opened.spans.len() as u64;
-            problems = opened.problems;
+            (problems, lengths) = (opened.problems, opened.lengths);
             compare(context, pack, &opened.spans, &mut problems).await?;
         }
         Err(why) => problems.push(why),
@@ -630,7 +650,14 @@ async fn deep(
         shards: bad,
         problems,
     });
-    Ok(Seen { shards: pack.stripe.shards.len() as u64, chunks, bytes: pack.len, damage })
+    Ok(Seen {
+        no: pack.no,
+        lengths,
+        shards: pack.stripe.shards.len() as u64,
+        chunks,
+        bytes: pack.len,
+        damage,
+    })
 }
 
 /// One shard: its payload if it is a data shard, nothing if it is parity and good.
@@ -699,6 +726,8 @@ fn join(data: &[Bytes], pack_len: u64) -> Bytes {
 /// A pack taken apart.
 struct Opened {
     spans: Vec<ChunkSpan>,
+    /// Offset and plaintext length of each chunk that opens.
+    lengths: Vec<(u32, u32)>,
     problems: Vec<String>,
     /// A chunk of it needs later keys.
     later: Option<Error>,
@@ -720,26 +749,26 @@ fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
         Ok(table) => table,
         Err(error) => {
             problems.push(error.to_string());
-            return Opened { spans: Vec::new(), problems, later: None };
+            return Opened { spans: Vec::new(), lengths: Vec::new(), problems, later: None };
         }
     };
     if table.kind != pack.kind || table.chunks.len() != pack.chunks as usize {
         problems.push("its chunk table is not the one in the catalogue".into());
     }
-    let (mut opener, mut later) = (Opener::new(), None);
+    let (mut opener, mut later, mut lengths) = (Opener::new(), None, Vec::with_capacity(table.chunks.len()));
     for span in &table.chunks {
         let end = span.offset as usize + span.len as usize;
         let opened = match bytes.get(span.offset as usize..end) {
-            Some(sealed) => opener.check(keys, table.kind, &span.id, sealed),
+            Some(sealed) => opener.measure(keys, table.kind, &span.id, sealed),
             None => Err(Error::corrupt("pack", "a chunk ends after it")),
         };
-        let Err(error) = opened else { continue };
+        let Err(error) = opened.map(|len| lengths.push((span.offset, len as u32))) else { continue };
         problems.push(error.to_string());
         if matches!(error, Error::LaterKeys { .. }) {
             later = Some(error);
         }
     }
-    Opened { spans: table.chunks, problems, later }
+    Opened { spans: table.chunks, lengths, problems, later }
 }
 
 /// Every chunk of the table must be known, and those the catalogue places here must lie where the table says.

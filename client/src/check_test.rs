@@ -105,3 +105,14 @@ async fn a_sample_is_one_pack_at_least() {
     let report = repository.check(Options { read }, &Silent).await.unwrap();
     assert_eq!(report.packs_read, 1);
 }
+
+#[tokio::test]
+async fn a_chunk_of_another_length_than_its_file_says_is_found_by_reading() {
+    let mut p = Planter::new(20_000).await;
+    let id = p.chunk(PackKind::Data, b"12345").await;
+    let content = Content::Inline(vec![ContentChunk { id, len: 9 }]);
+    let root = p.dir(vec![entry(b"file", Node::File { size: 9, content })]).await;
+    p.snapshot(1, "h", root).await;
+    let report = p.repository().await.check(Options { read: Subset::All }, &Silent).await.unwrap();
+    assert_eq!(report.broken[0].problems[0].0, b"/file");
+}

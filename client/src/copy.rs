@@ -6,8 +6,9 @@ use crate::backup::{self, Gaps, Parent};
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::fetch::ChunkReader;
-use crate::files::source::{Listed, Listing, Opened, Source, SourceFile};
-use crate::files::{FileKind, FileTime, Fingerprint, Meta, RelPath, Stat};
+use crate::files::source::{Listed, Listing, Opened, Source, SourceFile, join};
+use crate::files::{FileKind, FileTime, Fingerprint, Meta, RelPath, Stat, is_zero};
+use crate::format::content::check_chunk_len;
 use crate::format::tree::lookup;
 use crate::format::{ChunkSource, ContentIter, DirIter, Entry, Node, Placed, SnapshotInfo};
 use crate::list::{Filter, Snapshot, Spot, find};
@@ -17,9 +18,9 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use farshore_core::catalogue::{PackKind, SnapshotKind};
 use farshore_core::id::{ChunkId, SnapshotId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
 /// Bytes of one file read ahead.
@@ -95,7 +96,13 @@ impl Repository {
         };
         let (lost, mut ends) = mpsc::channel(1);
         let (trees, reader) = (from.trees(), from.reader());
-        let source = SnapshotSource { trees, reader, snapshot: snapshot.clone(), lost: Lost(lost) };
+        let source = SnapshotSource {
+            trees,
+            reader,
+            snapshot: snapshot.clone(),
+            lost: Lost(lost),
+            marked: Arc::default(),
+        };
         let summary = tokio::select! {
             done = self.backup(&options, Arc::new(source), progress) => done?,
             Some(why) = ends.recv() => return Err(Error::at(&format!("snapshot {}", snapshot.id.short()), why)),
@@ -118,6 +125,17 @@ struct SnapshotSource {
     reader: Arc<ChunkReader>,
     snapshot: Snapshot,
     lost: Lost,
+    marked: Arc<Marked>,
+}
+
+/// The files listed so far that changed while the original was made.
+#[derive(Default)]
+struct Marked(Mutex<BTreeSet<Vec<u8>>>);
+
+impl Marked {
+    fn paths(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Where it is said that the other cluster does not answer, or not us. A backup would take it for a path that cannot be read, and
@@ -167,6 +185,8 @@ impl SnapshotSource {
             chunks: ContentIter::new(self.trees.clone(), content),
             reader: self.reader.clone(),
             pending: BytesMut::new(),
+            zero_chunk: None,
+            held: None,
             seen: Fingerprint::of(*size, &entry.meta),
             lost: self.lost.clone(),
         };
@@ -181,6 +201,19 @@ fn stat(entry: &Entry) -> Stat {
 
 #[async_trait]
 impl Source for SnapshotSource {
+    fn is_snapshot(&self) -> bool {
+        true
+    }
+
+    fn is_inconsistent(&self, path: &[u8]) -> bool {
+        self.marked.paths().contains(path)
+    }
+
+    /// A snapshot does not record what kind of file system it was made from.
+    async fn has_unique_inodes(&self, _: &[u8]) -> bool {
+        false
+    }
+
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {
         if path == b"/" {
             // A snapshot has no entry for its root.
@@ -193,7 +226,12 @@ impl Source for SnapshotSource {
 
     async fn list(&self, path: &[u8]) -> io::Result<Box<dyn Listing>> {
         let entries = DirIter::new(self.trees.clone(), self.dir(path).await?);
-        Ok(Box::new(SnapshotListing { entries, lost: self.lost.clone() }))
+        Ok(Box::new(SnapshotListing {
+            dir: path.to_vec(),
+            entries,
+            lost: self.lost.clone(),
+            marked: self.marked.clone(),
+        }))
     }
 
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened> {
@@ -229,8 +267,10 @@ impl Source for SnapshotSource {
 }
 
 struct SnapshotListing {
+    dir: Vec<u8>,
     entries: DirIter,
     lost: Lost,
+    marked: Arc<Marked>,
 }
 
 #[async_trait]
@@ -239,6 +279,9 @@ impl Listing for SnapshotListing {
         let mut page = Vec::with_capacity(LIST_PAGE);
         while page.len() < LIST_PAGE {
             let Some(entry) = self.lost.sift(self.entries.next().await).await? else { break };
+            if entry.inconsistent {
+                self.marked.paths().insert(join(&self.dir, &entry.name));
+            }
             let stat = Ok(stat(&entry));
             page.push(Listed { name: entry.name, stat });
         }
@@ -252,18 +295,27 @@ struct SnapshotFile {
     chunks: ContentIter,
     reader: Arc<ChunkReader>,
     pending: BytesMut,
+    /// The last chunk that was all zeros. Further uses of it are a hole.
+    zero_chunk: Option<ChunkId>,
+    /// The place after a hole, taken from `chunks` but not read yet.
+    held: Option<Placed>,
     seen: Fingerprint,
     lost: Lost,
 }
 
 impl SnapshotFile {
+    async fn next_place(&mut self) -> io::Result<Option<Placed>> {
+        match self.held.take() {
+            None => self.lost.sift(self.chunks.next_within(self.seen.size).await).await,
+            held => Ok(held),
+        }
+    }
+
     /// Places of the next bytes, so many at least unless the file ends.
     async fn places(&mut self, bytes: u64) -> io::Result<Vec<Placed>> {
         let (mut places, mut sum) = (Vec::new(), 0);
         while sum < bytes {
-            let Some(placed) = self.lost.sift(self.chunks.next_within(self.seen.size).await).await? else {
-                break;
-            };
+            let Some(placed) = self.next_place().await? else { break };
             sum += u64::from(placed.len);
             places.push(placed);
         }
@@ -274,8 +326,9 @@ impl SnapshotFile {
         for place in places {
             let came = read.get(&place.id).ok_or_else(|| io::Error::other("a chunk of it did not come"))?;
             let bytes = self.lost.sift(came.clone()).await?;
-            if bytes.len() != place.len as usize {
-                return Err(io::Error::other("a chunk has another length than its entry says"));
+            check_chunk_len(place.len, bytes.len()).map_err(io::Error::other)?;
+            if is_zero(&bytes) {
+                self.zero_chunk = Some(place.id);
             }
             self.pending.extend_from_slice(&bytes);
         }
@@ -305,6 +358,21 @@ impl SourceFile for SnapshotFile {
             self.take(&places, &read.into_iter().collect()).await?;
         }
         Ok(self.pending.split_to(want.min(self.pending.len())).freeze())
+    }
+    async fn skip_hole(&mut self, max: u64) -> io::Result<u64> {
+        if max == 0 || self.zero_chunk.is_none() || !is_zero(&self.pending) {
+            return Ok(0);
+        }
+        let mut len = self.pending.split().len() as u64;
+        loop {
+            match self.next_place().await? {
+                Some(placed) if Some(placed.id) == self.zero_chunk => len += u64::from(placed.len),
+                other => {
+                    self.held = other;
+                    return Ok(len);
+                }
+            }
+        }
     }
     async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
         Ok(self.seen)

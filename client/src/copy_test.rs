@@ -131,3 +131,29 @@ async fn a_file_whose_lengths_do_not_agree_is_not_copied() {
     let copied = to.copy(&from, &from.latest().await.unwrap(), Arc::new(Silent)).await;
     assert!(matches!(copied, Err(Error::CopyIncomplete { paths: 3, .. })), "{copied:?}");
 }
+
+#[tokio::test]
+async fn a_gap_of_the_original_hides_no_loss_of_the_copy() {
+    let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
+    let content = Content::Inline(vec![ContentChunk { id: ChunkId([9; 32]), len: 5 }]);
+    let root = p.dir(vec![entry(b"a", Node::File { size: 5, content })]).await;
+    p.snapshot(1, "h", root).await;
+    let (from, to) = (p.repository().await, there.repository().await);
+    let mut snapshot = from.latest().await.unwrap();
+    snapshot.info.unreadable = vec![UnreadablePath { path: b"/a".to_vec(), why: "no attributes".into() }];
+    snapshot.info.stats.unreadable = 1;
+    let copied = to.copy(&from, &snapshot, Arc::new(Silent)).await;
+    assert!(matches!(copied, Err(Error::CopyIncomplete { paths: 1, .. })), "{copied:?}");
+}
+
+#[tokio::test]
+async fn a_copy_carries_the_mark_of_a_file_that_changed_while_it_was_read() {
+    let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
+    let file = entry(b"a", Node::File { size: 3, content: p.content(b"abc", 3).await });
+    let root = p.dir(vec![Entry { inconsistent: true, ..file }]).await;
+    p.snapshot(1, "h", root).await;
+    let (from, to) = (p.repository().await, there.repository().await);
+    let copied = to.copy(&from, &from.latest().await.unwrap(), Arc::new(Silent)).await.unwrap();
+    let entry = DirIter::new(to.trees(), copied.info.root).next().await.unwrap().unwrap();
+    assert_eq!((entry.inconsistent, copied.info.stats.inconsistent), (true, 1));
+}

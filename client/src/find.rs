@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::files::RelPath;
 use crate::format::{ChunkSource, Entry, Node};
 use crate::list::{ListedEntry, Snapshot, absolute};
-use crate::select::Select;
+use crate::select::{Select, Selector};
 use crate::walk::{Step, Walk};
 use farshore_core::id::ChunkId;
 use std::collections::BTreeSet;
@@ -25,11 +25,9 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    fn admits(&self, path: &RelPath, entry: &Entry) -> bool {
+    fn admits_time(&self, entry: &Entry) -> bool {
         let at = entry.meta.mtime.as_ms();
-        self.since_ms.is_none_or(|since| at >= since)
-            && self.until_ms.is_none_or(|until| at <= until)
-            && self.select.admits(path)
+        self.since_ms.is_none_or(|since| at >= since) && self.until_ms.is_none_or(|until| at <= until)
     }
 }
 
@@ -37,13 +35,14 @@ impl Wanted {
 pub struct Finder {
     source: Arc<dyn ChunkSource>,
     wanted: Wanted,
+    selector: Selector,
     barren: BTreeSet<(RelPath, ChunkId)>,
 }
 
 impl Finder {
     /// Has looked at nothing yet.
     pub fn new(source: Arc<dyn ChunkSource>, wanted: Wanted) -> Self {
-        Finder { source, wanted, barren: BTreeSet::new() }
+        Finder { source, selector: wanted.select.compile(), wanted, barren: BTreeSet::new() }
     }
 
     /// Calls `each` for every entry of the snapshot that is wanted, in the order of paths. Directories that cannot be read are
@@ -60,10 +59,10 @@ impl Finder {
         while let Some(step) = walk.next().await {
             match step {
                 Step::Entry(path, entry) => {
-                    let admitted = self.wanted.admits(&path, &entry);
+                    let admitted = self.wanted.admits_time(&entry) && self.selector.admits(&path);
                     if let Node::Dir { root } = entry.node {
                         let barren = self.barren.contains(&(path.clone(), root));
-                        if barren || !self.wanted.select.may_contain(&path) {
+                        if barren || !self.selector.may_contain(&path) {
                             walk.skip();
                         } else {
                             inside.push((path.clone(), root, false));

@@ -10,16 +10,17 @@ use std::collections::BTreeMap;
 struct FirstName {
     path: RelPath,
     left: u64,
-    /// Tells what it is from others. The inode's number alone does not: while a backup runs it may be given to
-    /// another file.
-    contents: [u8; 16],
 }
 
-/// First names of files with several, by device and inode. An inode leaves when all its names were met, so this grows only
+/// Device, inode, and a checksum of contents and attributes. The numbers alone prove nothing: an
+/// inode may be reused during a backup, and FUSE and network file systems make them up.
+type Identity = (u64, u64, [u8; 16]);
+
+/// First names of files with several. An inode leaves when all its names were met, so this grows only
 /// with links that point out of what is walked.
 #[derive(Default)]
 pub struct Links {
-    by_inode: BTreeMap<(u64, u64), FirstName>,
+    by_inode: BTreeMap<Identity, FirstName>,
 }
 
 impl Links {
@@ -28,10 +29,10 @@ impl Links {
         if !has_names(meta, node) {
             return None;
         }
-        let inode = (meta.dev, meta.ino);
-        let contents = checksum(&[&encode(node)]);
-        let Some(first) = self.by_inode.get_mut(&inode).filter(|first| first.contents == contents) else {
-            self.by_inode.insert(inode, FirstName { path: path.clone(), left: meta.nlink - 1, contents });
+        let attributes = encode(&(meta.mode, meta.uid, meta.gid, meta.mtime));
+        let inode = (meta.dev, meta.ino, checksum(&[&encode(node), &attributes]));
+        let Some(first) = self.by_inode.get_mut(&inode) else {
+            self.by_inode.insert(inode, FirstName { path: path.clone(), left: meta.nlink - 1 });
             return None;
         };
         let path = first.path.clone();

@@ -4,6 +4,7 @@ use crate::api::CatalogueApi;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::{Meta, RelPath};
+use crate::format::path_list::summary_root;
 use crate::format::tree::{Entry, Node, lookup};
 use crate::format::{ChunkSource, SnapshotInfo};
 use crate::keyring::KeyRing;
@@ -96,7 +97,10 @@ impl Filter {
                     // As in restic the empty one is that of those without any.
                     all.iter().all(|tag| info.tags.contains(tag) || (tag.is_empty() && info.tags.is_empty()))
                 }))
-            && self.paths.iter().all(|path| info.paths.contains(path))
+            && self
+                .paths
+                .iter()
+                .all(|path| info.paths.iter().any(|saved| summary_root(saved).unwrap_or(saved) == path))
     }
 }
 

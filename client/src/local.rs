@@ -6,14 +6,36 @@
 )]
 
 use crate::error::{Error, Result};
+use farshore_core::limits::TEXT_FILE_BYTES_MAX;
+use farshore_core::text::decode_string;
+use farshore_core::units::Bytes;
 use farshore_proto::profile::Profile;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 /// Reads a profile, which `farshore dev` and `farshore cluster init` write.
 pub fn profile(path: &Path) -> Result<Profile> {
-    let text = std::fs::read_to_string(path);
+    let text = read_text(path);
     let text = text.map_err(|e| Error::local(format!("cannot read profile {}", path.display()), e))?;
     Profile::parse(&text).map_err(|e| Error::Credential(format!("{}: {e}", path.display())))
+}
+
+/// Reads a file that a person wrote, in any form that [`farshore_core::text`] accepts.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let bytes = read_bounded(File::open(path)?, TEXT_FILE_BYTES_MAX)?;
+    decode_string(&bytes).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
+}
+
+/// Reads to the end, and fails rather than read more than `limit` bytes.
+pub fn read_bounded(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    match source.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64 > limit {
+        true => {
+            Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than {}", Bytes(limit))))
+        }
+        false => Ok(bytes),
+    }
 }
 
 /// Name of this host.
@@ -29,7 +51,13 @@ pub fn user_name() -> String {
 /// Minutes that local time was ahead of UTC at this moment, by the system's own rules; `None` if it does not know. Retention
 /// counts the days of the place where a snapshot was made.
 pub fn utc_offset_min(unix_ms: u64) -> Option<i16> {
-    let seconds = (unix_ms / 1_000).try_into().ok()?;
+    i16::try_from(utc_offset_secs((unix_ms / 1_000) as i64)? / 60).ok()
+}
+
+/// The same in seconds, also for a moment before 1970.
+#[allow(clippy::useless_conversion, reason = "the C types are narrower on some processors")]
+pub fn utc_offset_secs(unix_secs: i64) -> Option<i64> {
+    let seconds: libc::time_t = unix_secs.try_into().ok()?;
     let mut local = std::mem::MaybeUninit::<libc::tm>::zeroed();
     #[expect(unsafe_code, reason = "the standard library knows no time zones")]
     // SAFETY: all pointers are to values of this frame, zeros are a `tm`, and the result is read only if the second call has
@@ -42,7 +70,7 @@ pub fn utc_offset_min(unix_ms: u64) -> Option<i16> {
         }
         local.assume_init().tm_gmtoff
     };
-    i16::try_from(offset_s / 60).ok()
+    Some(offset_s.into())
 }
 
 #[cfg(test)]

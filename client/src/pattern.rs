@@ -1,8 +1,15 @@
-//! Patterns of paths, read as restic reads them: `*`, `?`, `[a-z]`, `[^a-z]` and `\` within a name, `**` for any number of
-//! names; with a slash in front from the root on, without one at any depth; what a pattern matches is meant with everything
-//! below it.
+//! Path patterns with restic's syntax: `*`, `?`, `[a-z]`, `[^a-z]` and `\` within a name, `**` for
+//! any number of names. A leading slash anchors a pattern at the root; without one it matches at
+//! any depth. A match includes everything below it.
 
-/// Text that is no pattern.
+mod glob;
+mod list;
+
+pub use list::PatternList;
+
+use glob::Glob;
+
+/// Text that is not a valid pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is no pattern: {why}")]
 pub struct BadPattern {
@@ -10,207 +17,89 @@ pub struct BadPattern {
     why: &'static str,
 }
 
-/// Whether upper and lower case of ASCII letters are the same.
+/// Whether a pattern is case-sensitive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Case {
-    /// They differ.
+    /// Upper and lower case differ.
     Kept,
-    /// They are the same.
+    /// Upper and lower case are the same, in every script.
     Ignored,
 }
 
-/// One pattern.
+/// One pattern. It keeps only its text, because a list may have a million of them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pattern {
-    parts: Vec<Part>,
+    /// Valid globs joined by slashes, from the root; in lower case if case is ignored.
+    text: Box<[u8]>,
     case: Case,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
-    /// `**`: any number of names.
-    Any,
-    /// One name.
-    Name(Vec<Token>),
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Token {
-    Byte(u8),
-    /// `?`.
-    One,
-    /// `*`.
-    Many,
-    /// `[…]`: ranges, and whether they are those that do not fit.
-    Class {
-        not: bool,
-        ranges: Vec<(u8, u8)>,
-    },
+    negated: bool,
 }
 
 impl Pattern {
-    /// Reads a pattern.
+    /// Parses a pattern. A leading `!` is an ordinary character.
     pub fn parse(text: &[u8], case: Case) -> Result<Pattern, BadPattern> {
         let bad = |why| BadPattern { text: String::from_utf8_lossy(text).into_owned(), why };
-        let mut parts = Vec::new();
+        let folded = glob::fold(text, case);
+        let mut parts = clean(&folded).map_err(bad)?;
+        parts.iter().try_for_each(|part| Glob::parse(part).map(drop)).map_err(bad)?;
+        if parts.is_empty() && !text.ends_with(b"/") {
+            return Err(bad("it names nothing"));
+        }
         if !text.starts_with(b"/") {
-            parts.push(Part::Any);
+            parts.insert(0, b"**");
         }
-        for part in text.split(|b| *b == b'/').filter(|part| !part.is_empty() && *part != b".") {
-            match part {
-                b"**" if parts.last() == Some(&Part::Any) => {}
-                b"**" => parts.push(Part::Any),
-                b".." => return Err(bad("it leads upwards")),
-                name => parts.push(Part::Name(tokens(name, case).map_err(bad)?)),
-            }
-        }
-        match parts[..] {
-            [] | [Part::Any] if !text.ends_with(b"/") && !text.contains(&b'*') => {
-                Err(bad("it names nothing"))
-            }
-            _ => Ok(Pattern { parts, case }),
+        Ok(Pattern { text: parts.join(&b'/').into(), case, negated: false })
+    }
+
+    /// Parses a line of a list, where a leading `!` negates the pattern.
+    pub fn parse_negatable(text: &[u8], case: Case) -> Result<Pattern, BadPattern> {
+        match text.strip_prefix(b"!") {
+            Some(text) => Ok(Pattern { negated: true, ..Pattern::parse(text, case)? }),
+            None => Pattern::parse(text, case),
         }
     }
 
-    /// One that matches this very path, whatever characters are in it.
+    /// A pattern that matches exactly this path, whatever characters it has.
     pub fn exactly(path: &[u8]) -> Pattern {
-        let parts = path.split(|b| *b == b'/').filter(|part| !part.is_empty());
-        let name = |part: &[u8]| Part::Name(part.iter().map(|b| Token::Byte(*b)).collect());
-        Pattern { parts: parts.map(name).collect(), case: Case::Kept }
+        Pattern { text: glob::escape(path).into(), case: Case::Kept, negated: false }
     }
 
-    /// Whether it matches this very path, given by its names from the root on.
+    /// Whether it matches this path itself, given by its names from the root.
     pub fn matches(&self, path: &[&[u8]]) -> bool {
-        matches(&self.parts, path, self.case)
+        self.alone().matches_below(path, path.len())
     }
 
     /// Whether it matches this path or a directory above it.
     pub fn covers(&self, path: &[&[u8]]) -> bool {
-        (0..=path.len()).any(|end| self.matches(&path[..end]))
+        self.alone().matches(path)
     }
 
     /// Whether it covers this directory or could match something below it.
     pub fn leads_to(&self, dir: &[&[u8]]) -> bool {
-        self.covers(dir) || leads_to(&self.parts, dir, self.case)
+        self.alone().may_match_within(dir)
+    }
+
+    fn alone(&self) -> PatternList {
+        PatternList::new([&Pattern { negated: false, ..self.clone() }])
     }
 }
 
-fn tokens(name: &[u8], case: Case) -> Result<Vec<Token>, &'static str> {
-    let fold = |b: u8| if case == Case::Ignored { b.to_ascii_lowercase() } else { b };
-    let mut tokens = Vec::with_capacity(name.len());
-    let mut rest = name;
-    while let Some((first, mut after)) = rest.split_first() {
-        tokens.push(match first {
-            b'*' => Token::Many,
-            b'?' => Token::One,
-            b'[' => class(&mut after, fold)?,
-            b'\\' => {
-                let (escaped, behind) = after.split_first().ok_or("nothing follows its last backslash")?;
-                after = behind;
-                Token::Byte(fold(*escaped))
-            }
-            byte => Token::Byte(fold(*byte)),
-        });
-        rest = after;
-    }
-    // Of several stars in a row one is enough.
-    tokens.dedup_by(|a, b| *a == Token::Many && *b == Token::Many);
-    Ok(tokens)
+/// The names of a path, outermost first.
+pub(crate) fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/').filter(|name| !name.is_empty())
 }
 
-/// Reads on behind a `[`, up to and with its `]`.
-fn class(rest: &mut &[u8], fold: impl Fn(u8) -> u8) -> Result<Token, &'static str> {
-    let mut take = || {
-        let (first, after) = rest.split_first().ok_or("a [ has no ]")?;
-        *rest = after;
-        Ok::<u8, &'static str>(*first)
-    };
-    let mut byte = take()?;
-    let not = byte == b'^';
-    if not {
-        byte = take()?;
-    }
-    let mut ranges: Vec<(u8, u8)> = Vec::new();
-    let mut dash = false;
-    loop {
-        match byte {
-            b']' if !ranges.is_empty() && !dash => return Ok(Token::Class { not, ranges }),
-            b']' => return Err("a [ is followed by nothing to choose from"),
-            b'-' if !ranges.is_empty() && !dash => dash = true,
-            byte => {
-                let byte = fold(if byte == b'\\' { take()? } else { byte });
-                match ranges.last_mut() {
-                    Some(range) if dash && range.0 == range.1 && range.0 <= byte => range.1 = byte,
-                    _ if dash => return Err("a range in [ ] runs backwards"),
-                    _ => ranges.push((byte, byte)),
-                }
-                dash = false;
-            }
-        }
-        byte = take()?;
-    }
-}
-
-fn matches(pattern: &[Part], path: &[&[u8]], case: Case) -> bool {
-    let one = |part: &Part, name: &&[u8]| match part {
-        Part::Name(tokens) => fits(tokens, name, case),
-        Part::Any => false,
-    };
-    follows(pattern, path, |part| *part == Part::Any, one)
-}
-
-fn leads_to(pattern: &[Part], dir: &[&[u8]], case: Case) -> bool {
-    match (pattern.split_first(), dir.split_first()) {
-        (Some((Part::Any, _)), _) | (Some(_), None) => true,
-        (None, _) => false,
-        (Some((Part::Name(tokens), rest)), Some((name, below))) => {
-            fits(tokens, name, case) && leads_to(rest, below, case)
+/// Resolves `.` and `..` textually.
+fn clean(text: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
+    let mut parts = Vec::new();
+    for part in names(text) {
+        match part {
+            b"." => {}
+            b".." => _ = parts.pop().ok_or("it leads upwards")?,
+            name => parts.push(name),
         }
     }
-}
-
-/// Whether a name fits.
-fn fits(tokens: &[Token], name: &[u8], case: Case) -> bool {
-    let one = |token: &Token, byte: &u8| {
-        let byte = if case == Case::Ignored { byte.to_ascii_lowercase() } else { *byte };
-        match token {
-            Token::Byte(wanted) => *wanted == byte,
-            Token::One => true,
-            Token::Many => false,
-            Token::Class { not, ranges } => {
-                ranges.iter().any(|(from, to)| (*from..=*to).contains(&byte)) != *not
-            }
-        }
-    };
-    follows(tokens, name, |token| *token == Token::Many, one)
-}
-
-/// Whether each item fits its part, where some parts take any number of items. Of those the last one met alone is ever tried
-/// again: what an earlier one might take more of, it can take as well. So many stars cost no more than one.
-fn follows<P, I>(
-    parts: &[P],
-    items: &[I],
-    takes_any: impl Fn(&P) -> bool,
-    fits: impl Fn(&P, &I) -> bool,
-) -> bool {
-    let (mut p, mut i, mut star) = (0, 0, None);
-    while i < items.len() {
-        match parts.get(p) {
-            Some(part) if takes_any(part) => {
-                star = Some((p, i));
-                p += 1;
-            }
-            Some(part) if fits(part, &items[i]) => (p, i) = (p + 1, i + 1),
-            _ => match star {
-                Some((at, from)) => {
-                    star = Some((at, from + 1));
-                    (p, i) = (at + 1, from + 1);
-                }
-                None => return false,
-            },
-        }
-    }
-    parts[p..].iter().all(takes_any)
+    Ok(parts)
 }
 
 #[cfg(test)]
@@ -253,6 +142,11 @@ mod tests {
             (r"[\]]", "/]", true),
             ("a*b*c", "/axxbyyc", true),
             ("a*b*c", "/axxbyyd", false),
+            ("a/../b", "/b", true),
+            ("caf?", "/caf\u{e9}", true),
+            ("caf??", "/caf\u{e9}", false),
+            ("[\u{e0}-\u{ef}]", "/\u{e9}", true),
+            ("[^\u{e9}]", "/\u{e8}", true),
             ("", "", false),
         ] {
             if text.is_empty() {
@@ -261,9 +155,14 @@ mod tests {
             }
             assert_eq!(pattern(text).covers(&parts(path)), covered, "{text} {path}");
         }
-        for bad in ["[", "[]", "[a", "[a-", r"x\", "[b-a]", "a/../b"] {
+        for bad in ["[", "[]", "[a", "[a-", r"x\", "[b-a]", "../b"] {
             assert!(Pattern::parse(bad.as_bytes(), Case::Kept).is_err(), "{bad}");
         }
+        assert!(
+            Pattern::parse("\u{c9}T\u{c9}".as_bytes(), Case::Ignored)
+                .unwrap()
+                .covers(&parts("/\u{e9}t\u{c9}"))
+        );
         let folded = Pattern::parse(b"*.JPG", Case::Ignored).unwrap();
         assert!(folded.covers(&parts("/a/b.jPg")) && !pattern("*.JPG").covers(&parts("/a/b.jpg")));
     }

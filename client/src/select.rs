@@ -2,7 +2,7 @@
 
 use crate::crypto::checksum;
 use crate::files::RelPath;
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, PatternList};
 
 /// A share of all files, drawn by their paths: the same seed draws the same files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +22,7 @@ impl Sample {
 }
 
 /// A choice of paths, relative to the root of what is restored, by patterns. What a pattern matches is taken with
-/// everything below it.
+/// everything below it, unless a later negated one takes it back.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Select {
     /// What is taken; everything if there is none.
@@ -34,14 +34,49 @@ pub struct Select {
 }
 
 impl Select {
+    /// Compiles the patterns. Do that once to test many paths.
+    pub fn compile(&self) -> Selector {
+        let (include, exclude) = (PatternList::new(&self.include), PatternList::new(&self.exclude));
+        Selector { include, exclude, sample: self.sample }
+    }
+
+    /// See [`Selector::admits`].
+    pub fn admits(&self, path: &RelPath) -> bool {
+        self.compile().admits(path)
+    }
+
+    /// See [`Selector::draws`].
+    pub fn draws(&self, path: &RelPath) -> bool {
+        self.sample.is_none_or(|sample| sample.draws(path))
+    }
+
+    /// See [`Selector::may_contain`].
+    pub fn may_contain(&self, dir: &RelPath) -> bool {
+        self.compile().may_contain(dir)
+    }
+
+    /// See [`Selector::may_exclude_below`].
+    pub fn may_exclude_below(&self, dir: &RelPath) -> bool {
+        self.compile().may_exclude_below(dir)
+    }
+}
+
+/// A compiled [`Select`].
+#[derive(Clone, Debug)]
+pub struct Selector {
+    include: PatternList,
+    exclude: PatternList,
+    sample: Option<Sample>,
+}
+
+impl Selector {
     /// Whether the entry at a path is wanted.
     pub fn admits(&self, path: &RelPath) -> bool {
         let parts: Vec<&[u8]> = path.parts().collect();
-        let covered = |pattern: &Pattern| pattern.covers(&parts);
-        (self.include.is_empty() || self.include.iter().any(covered)) && !self.exclude.iter().any(covered)
+        (self.include.is_empty() || self.include.matches(&parts)) && !self.exclude.matches(&parts)
     }
 
-    /// Whether a file is among those that are drawn.
+    /// Whether a file is in the sample.
     pub fn draws(&self, path: &RelPath) -> bool {
         self.sample.is_none_or(|sample| sample.draws(path))
     }
@@ -49,15 +84,12 @@ impl Select {
     /// Whether a directory must be entered: it is wanted, or something below it may be.
     pub fn may_contain(&self, dir: &RelPath) -> bool {
         let parts: Vec<&[u8]> = dir.parts().collect();
-        let leads = |pattern: &Pattern| pattern.leads_to(&parts);
-        (self.include.is_empty() || self.include.iter().any(leads))
-            && !self.exclude.iter().any(|pattern| pattern.covers(&parts))
+        (self.include.is_empty() || self.include.may_match_within(&parts)) && !self.exclude.matches(&parts)
     }
 
-    /// Whether something below a wanted directory may be excluded.
+    /// Whether something below a wanted directory may be left out.
     pub fn may_exclude_below(&self, dir: &RelPath) -> bool {
-        let parts: Vec<&[u8]> = dir.parts().collect();
-        self.exclude.iter().any(|pattern| pattern.leads_to(&parts))
+        self.include.has_negation() || self.exclude.may_match_within(&dir.parts().collect::<Vec<_>>())
     }
 }
 

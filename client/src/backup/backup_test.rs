@@ -711,7 +711,7 @@ async fn a_snapshot_too_scattered_for_its_record_is_announced_once() {
 
 /// Regression: what did not fit the description of a snapshot showed when all else was stored.
 #[tokio::test]
-async fn too_many_paths_are_refused_before_anything_is_read_and_unreadable_ones_give_way() {
+async fn too_many_paths_are_summarized_and_unreadable_ones_give_way() {
     let bench = bench();
     sample_tree(&bench.tree);
     let backup = async |len: usize| {
@@ -719,9 +719,8 @@ async fn too_many_paths_are_refused_before_anything_is_read_and_unreadable_ones_
         options.paths.extend((0..1_000).map(|n| format!("/{n:0len$}").into_bytes()));
         run(&bench.ctx, &options).await
     };
-    let error = backup(1_100).await.unwrap_err();
-    assert!(matches!(&error, Error::Invalid(why) if why.contains("directories")), "{error}");
-    assert_eq!(bench.tree.take_opened(), Vec::<String>::new());
+    let paths = backup(1_100).await.unwrap().info.paths;
+    assert!(matches!(&paths[..], [only] if only.starts_with(b"/./1001 paths ")));
     let info = backup(700).await.unwrap().info;
     assert!(info.stats.unreadable == 1_000 && info.has_unlisted_gaps());
 }

@@ -146,7 +146,9 @@ pub fn is_same(now: &Fingerprint, was: &Entry, scan_ms: (u64, u64), trust: Trust
         (scan_start_ms as i64).saturating_sub(RACY_MS)..=(scan_end_ms as i64).saturating_add(RACY_MS);
     let racy = |time: FileTime| window.contains(&time.as_ms());
     let racy = racy(now.mtime) || (trust.ctime && racy(now.ctime));
-    now == known && !was.inconsistent && !racy
+    // Some FUSE servers and file system images have no times, and report zero for every file.
+    let timeless = known.mtime == FileTime::default() && known.ctime == FileTime::default();
+    now == known && !was.inconsistent && !racy && !timeless
 }
 
 /// The stage: turns every step that claims to be the same into a kept entry, if all its chunks exist, or into a file to

@@ -7,9 +7,11 @@
 
 pub mod ahead;
 pub mod base;
+mod blocks;
 pub mod checkpoint;
 pub mod chunk;
 pub mod commit;
+mod cutter;
 pub mod dedup;
 pub mod lease;
 pub mod ledger;
@@ -32,6 +34,7 @@ use crate::api::{CatalogueApi, SnapshotCommitted, Topology, second_word};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::Source;
+use crate::format::path_list::{summarize, summary_root};
 use crate::format::tree::lookup;
 use crate::format::{ChunkSource, Compression, Entry, Node, RepoConfig, SnapshotInfo, Spare, UnreadablePath};
 use crate::progress::{Event, Progress};
@@ -208,18 +211,23 @@ pub struct Summary {
 /// Makes a snapshot. Unreadable paths do not end it: they are in the summary. A session that ends or chunks that vanish
 /// meanwhile begin it again; what is stored already is not sent twice.
 pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
+    let root = [b"/".to_vec()];
+    let targets = if ctx.source.is_snapshot() { &root[..] } else { &options.paths };
+    let summarized =
+        summarize(&options.paths).map(|summary| Options { paths: vec![summary], ..options.clone() });
+    let options = summarized.as_ref().unwrap_or(options);
     check(ctx, options)?;
     // A stream is gone once it was read.
     let attempts = if ctx.source.is_stream() { 1 } else { ATTEMPTS };
     for _ in 1..attempts {
-        match attempt(ctx, options).await {
+        match attempt(ctx, options, targets).await {
             Err(error @ (Error::SessionEnded(_) | Error::ChunksGone(_))) => {
                 tracing::warn!(%error, "backup begins again");
             }
             done => return done,
         }
     }
-    attempt(ctx, options).await
+    attempt(ctx, options, targets).await
 }
 
 /// What would show only after everything was sent, or never.
@@ -238,7 +246,7 @@ fn check(ctx: &Context, options: &Options) -> Result<()> {
     info.seal(&ctx.keys, &SnapshotId([0; 32]), &*ctx.host.entropy).map(drop)
 }
 
-async fn attempt(ctx: &Context, options: &Options) -> Result<Summary> {
+async fn attempt(ctx: &Context, options: &Options, targets: &[Vec<u8>]) -> Result<Summary> {
     let topology = ctx.catalogue.topology().await?;
     let scheme = compile_at(ctx.catalogue.feature_level(), &ctx.repo.policy, &topology.nodes)
         .map_err(|e| Error::Policy(e.to_string()))?;
@@ -248,10 +256,11 @@ async fn attempt(ctx: &Context, options: &Options) -> Result<Summary> {
     let run = Run {
         ctx,
         options,
+        targets,
         topology,
         coding: Mutex::new(coding),
         session,
-        report: Report::new(ctx.progress.clone(), options),
+        report: Report::new(ctx.progress.clone(), options).for_targets(targets, ctx.source.is_snapshot()),
     };
     let done = run.snapshot().await;
     lease.close().await;
@@ -261,7 +270,10 @@ async fn attempt(ctx: &Context, options: &Options) -> Result<Summary> {
 /// One attempt.
 struct Run<'a> {
     ctx: &'a Context,
+    /// Its paths are those that the snapshot records.
     options: &'a Options,
+    /// The paths to scan.
+    targets: &'a [Vec<u8>],
     topology: Topology,
     coding: Mutex<Coding>,
     session: SessionId,
@@ -433,7 +445,7 @@ impl Run<'_> {
             tokio::try_join!(fill.run(sealed), upload.run(full), commit.run(uploaded)).map(drop)
         };
         let (_, _, _, root, ..) = tokio::try_join!(
-            scan.run(&self.options.paths),
+            scan.run(self.targets),
             keep.run(scanned, kept_in),
             read.run(kept),
             tree.run(pieces),
@@ -458,6 +470,7 @@ impl Run<'_> {
             return false;
         }
         for path in &self.options.paths {
+            let path = summary_root(path).unwrap_or(path);
             let was = entry_at(self.ctx.chunks.clone(), base.info.root, path).await;
             let now = entry_at(trees.clone(), root, path).await;
             match (was, now) {

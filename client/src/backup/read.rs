@@ -2,17 +2,18 @@
 //! disk works while processors hash; only one large file is in hand at a time. Watches for files that change meanwhile.
 
 use super::ahead::{Ahead, First, Opener, Waiting, Window};
+use super::blocks::{Block, Blocks};
 use super::chunk::Chunker;
+use super::cutter::{Cut, Cutter};
 use super::report::Report;
 use super::scan::{Reread, Step};
 use super::twins::{CHUNKS_MAX, Twins};
-use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::xattr::CAPABILITY;
 use crate::files::{Fingerprint, Meta, Opened, SourceFile};
 use crate::format::{ContentChunk, Entry, NewChunk};
 use crate::progress::{Change, Event};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::compute;
 use farshore_core::id::ChunkId;
@@ -23,10 +24,8 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Bytes read of a large file at a time.
-const READ_BYTES: usize = 2 << 20;
-/// A longer file is sparse or damaged: reading its zeros would never end.
-const FILE_BYTES_MAX: u64 = 1 << 50;
+/// Chunks of a hole that travel as one piece.
+const REPEATS_AT_ONCE: u64 = 256;
 /// Attempts at a file that changes while it is read.
 const ATTEMPTS: usize = 2;
 /// What takes longer is read once: it would most likely change the second time, too.
@@ -127,10 +126,13 @@ impl Read<'_> {
         while window.has_room() {
             let step = if window.is_empty() { steps.recv().await } else { steps.try_recv().ok() };
             match step {
-                Some(Step::Read { path, reread }) => match self.twins.expect(&reread.stat.meta) {
-                    true => window.push(Waiting::Twin(path, reread)),
-                    false => window.push_file(path, reread),
-                },
+                Some(Step::Read { path, reread }) => {
+                    let (source, meta) = (&*self.opener.source, &reread.stat.meta);
+                    match self.twins.is_hard_link(source, &path, meta).await && self.twins.expect(meta) {
+                        true => window.push(Waiting::Twin(path, reread)),
+                        false => window.push_file(path, reread),
+                    }
+                }
                 Some(step) => window.push(Waiting::Step(step)),
                 None => break,
             }
@@ -197,7 +199,11 @@ impl Read<'_> {
                 Ok(after) if is_stream || Some(after) == file.stat.fingerprint() => {
                     let read = self.chunks.take().map(|chunks| (after, chunks));
                     self.twins.note(&file.stat.meta, read);
-                    false
+                    if is_stream && after.size == 0 {
+                        self.report
+                            .unreadable(&path, &io::Error::other("no data was read: the input is empty"));
+                    }
+                    self.opener.source.is_inconsistent(&path)
                 }
                 Err(error) if is_stream => {
                     return Err(Error::local(format!("read {}", String::from_utf8_lossy(&path)), error));
@@ -214,7 +220,15 @@ impl Read<'_> {
                     self.report.event(Event::Problem { path: &path, why });
                     true
                 }
-                Err(error) => {
+                Err(mut error) => {
+                    if error.kind() == io::ErrorKind::NotFound && self.opener.source.stat(&path).await.is_ok()
+                    {
+                        // It was replaced, not removed.
+                        if attempt < ATTEMPTS {
+                            continue;
+                        }
+                        error = io::Error::other(format!("it exists but cannot be opened: {error}"));
+                    }
                     self.twins.note(&file.stat.meta, None);
                     self.report.unreadable(&path, &error);
                     self.send(Piece::Gone).await;
@@ -250,38 +264,50 @@ impl Read<'_> {
         Ok(seen)
     }
 
-    /// Reads no further than the file was long when it was opened: one may grow faster than it is sent. Streams, and files of the
-    /// system that say they are empty, are read to their end.
+    /// Reads a file to its end, which may lie beyond the length that `stat` gives. One that grows
+    /// is read only up to that length, because it may grow faster than it is sent.
     async fn stream(&mut self, head: Bytes, rest: Box<dyn SourceFile>, len: u64) -> io::Result<Fingerprint> {
-        if len > FILE_BYTES_MAX {
-            return Err(io::Error::other("it is longer than anything that can be backed up: leave it out"));
-        }
-        let open_end = len == 0 || self.opener.source.is_stream();
-        let mut left = if open_end { u64::MAX } else { len.saturating_sub(head.len() as u64) };
-        let mut cutter =
-            Cutter { chunker: self.chunker.clone(), keys: self.opener.keys.clone(), pending: head.into() };
-        let mut next = read_ahead(rest, left);
+        let stated = (len > 0 && !self.opener.source.is_stream()).then_some(len);
+        let reader = Blocks::new(rest, head.len() as u64, stated)?;
+        let mut cutter = Cutter::new(self.chunker.clone(), self.opener.keys.clone(), head);
+        let mut next = read_ahead(reader);
         loop {
-            let (mut file, bytes) = next.value().await?;
-            let bytes = bytes?;
-            left = left.saturating_sub(bytes.len() as u64);
-            let ended = bytes.len() < READ_BYTES || left == 0;
-            if !ended {
-                next = read_ahead(file, left);
-                let (back, chunks) = compute(&*self.opener.compute, move || cutter.cut(bytes, false)).await;
-                cutter = back;
-                self.chunks(chunks).await;
-                continue;
+            let (mut reader, block) = next.value().await?;
+            let block = block?;
+            if reader.has_ended() {
+                self.cut(cutter, block, true).await;
+                return reader.fingerprint().await;
             }
-            let (_, chunks) = compute(&*self.opener.compute, move || cutter.cut(bytes, true)).await;
-            self.chunks(chunks).await;
-            return file.fingerprint().await;
+            next = read_ahead(reader);
+            cutter = self.cut(cutter, block, false).await;
         }
     }
 
-    async fn chunks(&mut self, chunks: Vec<(ChunkId, Bytes)>) {
-        for (id, plain) in chunks {
-            self.chunk(id, plain).await;
+    async fn cut(&mut self, mut cutter: Cutter, block: Block, is_last: bool) -> Cutter {
+        let job = move || {
+            let cuts = cutter.cut(block, is_last);
+            (cutter, cuts)
+        };
+        let (cutter, cuts) = compute(&*self.opener.compute, job).await;
+        for cut in cuts {
+            match cut {
+                Cut::Chunk(id, plain) => self.chunk(id, plain).await,
+                Cut::Repeat(chunk, count) => self.repeat(chunk, count).await,
+            }
+        }
+        cutter
+    }
+
+    /// Lists a chunk again that was sent earlier in this file.
+    async fn repeat(&mut self, chunk: ContentChunk, mut count: u64) {
+        self.chunks = None;
+        while count > 0 {
+            let batch = count.min(REPEATS_AT_ONCE);
+            count -= batch;
+            let bytes = batch * u64::from(chunk.len);
+            self.report.count(|stats| stats.bytes_read += bytes);
+            self.report.event(Event::Bytes { bytes });
+            self.send(Piece::Known(vec![chunk; batch as usize])).await;
         }
     }
 
@@ -296,37 +322,11 @@ impl Read<'_> {
     }
 }
 
-fn read_ahead(mut file: Box<dyn SourceFile>, left: u64) -> Ahead<(Box<dyn SourceFile>, io::Result<Bytes>)> {
+fn read_ahead(mut reader: Blocks) -> Ahead<(Blocks, io::Result<Block>)> {
     Ahead::start(async move {
-        let bytes = file.read(left.min(READ_BYTES as u64) as usize).await;
-        (file, bytes)
+        let block = reader.next().await;
+        (reader, block)
     })
-}
-
-/// Cuts and names; travels into compute jobs and back.
-struct Cutter {
-    chunker: Chunker,
-    keys: RepoKeys,
-    pending: BytesMut,
-}
-
-impl Cutter {
-    fn cut(mut self, bytes: Bytes, ended: bool) -> (Self, Vec<(ChunkId, Bytes)>) {
-        self.pending.extend_from_slice(&bytes);
-        let mut chunks = Vec::new();
-        while let Some(len) = self.chunker.cut(&self.pending) {
-            chunks.push(self.take(len));
-        }
-        if ended && !self.pending.is_empty() {
-            let len = self.pending.len();
-            chunks.push(self.take(len));
-        }
-        (self, chunks)
-    }
-    fn take(&mut self, len: usize) -> (ChunkId, Bytes) {
-        let plain = self.pending.split_to(len).freeze();
-        (self.keys.chunk_id(PackKind::Data, &plain), plain)
-    }
 }
 
 /// What a finished file is, compared with the parent's entry of its name.

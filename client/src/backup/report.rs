@@ -2,6 +2,7 @@
 
 use super::Options;
 use crate::files::Stat;
+use crate::files::source::join;
 use crate::format::{SnapshotInfo, SnapshotStats, UnreadablePath};
 use crate::progress::{Change, Event, Progress};
 use std::collections::BTreeSet;
@@ -12,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub struct Report {
     progress: Arc<dyn Progress>,
     /// Paths that were asked for.
-    asked: Vec<Vec<u8>>,
+    asked: BTreeSet<Vec<u8>>,
     inner: Mutex<Inner>,
 }
 
@@ -48,7 +49,21 @@ impl Report {
         }
         // They stand in the same description, and what was asked for comes first.
         inner.room += options.paths.iter().map(|path| path.len() + 8).sum::<usize>();
-        Report { progress, asked: options.paths.clone(), inner: Mutex::new(inner) }
+        Report { progress, asked: options.paths.iter().cloned().collect(), inner: Mutex::new(inner) }
+    }
+    /// Sets the paths that are scanned, which a summary may stand for. A copy never meets the gaps
+    /// of its original, so each error of a copy is a further loss.
+    pub(super) fn for_targets(self, targets: &[Vec<u8>], is_copy: bool) -> Self {
+        if is_copy {
+            self.lock().known.clear();
+        }
+        Report { asked: targets.iter().cloned().collect(), ..self }
+    }
+    /// Whether a path was asked for, or leads to one that was.
+    fn is_needed(&self, path: &[u8]) -> bool {
+        let dir = join(path, b"");
+        self.asked.contains(path)
+            || self.asked.range(dir.clone()..).next().is_some_and(|next| next.starts_with(&dir))
     }
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().expect("no holder of this lock panics")
@@ -64,8 +79,9 @@ impl Report {
     /// A path cannot be read; the run goes on without it.
     pub fn unreadable(&self, path: &[u8], why: &io::Error) {
         // What was found in a directory and is gone since was removed. Only what was asked for is missed.
-        if why.kind() == io::ErrorKind::NotFound && !self.asked.iter().any(|asked| asked.starts_with(path)) {
-            let of = self.asked.iter().filter(|asked| path.starts_with(asked));
+        if why.kind() == io::ErrorKind::NotFound && !self.is_needed(path) {
+            let above = (0..path.len()).filter(|end| path[*end] == b'/').map(|end| &path[..end.max(1)]);
+            let of = above.filter_map(|dir| self.asked.get(dir));
             self.lock().thinned.extend(of.cloned());
             return self.progress.event(Event::Gone { path });
         }
@@ -133,7 +149,7 @@ mod tests {
     fn what_is_gone_since_it_was_found_is_missed_by_nobody() {
         let options = Options { paths: vec![b"/srv/a".to_vec()], ..Options::default() };
         let report = Report::new(Arc::new(crate::progress::Silent), &options);
-        for path in [&b"/srv/a/tmp"[..], b"/srv/a", b"/srv"] {
+        for path in [&b"/srv/a/tmp"[..], b"/sr", b"/srv/a", b"/srv"] {
             report.unreadable(path, &io::ErrorKind::NotFound.into());
         }
         report.unreadable(b"/srv/a/shut", &io::ErrorKind::PermissionDenied.into());

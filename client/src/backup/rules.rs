@@ -4,9 +4,11 @@
 use crate::error::{Error, Result};
 use crate::files::source::join;
 use crate::files::{FileKind, Source, Stat};
-use crate::pattern::{BadPattern, Case, Pattern};
+use crate::pattern::{BadPattern, Case, Pattern, PatternList, names};
+use farshore_core::text;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::ffi::OsStr;
+use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,19 +23,16 @@ pub const MARKER_BYTES_MAX: usize = 4 << 10;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exclude {
     pattern: Pattern,
-    takes_back: bool,
 }
 
 impl Exclude {
     /// This very path and what is below it.
     pub fn exactly(path: &[u8]) -> Exclude {
-        Exclude { pattern: Pattern::exactly(path), takes_back: false }
+        Exclude { pattern: Pattern::exactly(path) }
     }
     /// Reads a pattern, with or without `!`.
     pub fn parse(text: &[u8], case: Case) -> std::result::Result<Exclude, BadPattern> {
-        let takes_back = text.starts_with(b"!");
-        let text = text.strip_prefix(b"!").unwrap_or(text);
-        Ok(Exclude { pattern: Pattern::parse(text, case)?, takes_back })
+        Ok(Exclude { pattern: Pattern::parse_negatable(text, case)? })
     }
 }
 
@@ -77,14 +76,14 @@ pub struct Inherited {
 }
 
 impl Rules {
+    /// Compiles the exclude patterns. Do that once to test many paths.
+    pub fn excludes(&self) -> PatternList {
+        PatternList::new(self.exclude.iter().map(|exclude| &exclude.pattern))
+    }
+
     /// Whether patterns leave a path out, whatever it is.
     pub fn exclude(&self, path: &[u8]) -> bool {
-        if self.exclude.is_empty() {
-            return false;
-        }
-        let parts: Vec<&[u8]> = path.split(|b| *b == b'/').filter(|part| !part.is_empty()).collect();
-        let last = self.exclude.iter().rev().find(|exclude| exclude.pattern.matches(&parts));
-        last.is_some_and(|exclude| !exclude.takes_back)
+        self.excludes().matches(&names(path).collect::<Vec<_>>())
     }
 
     /// Whether an entry found in a directory is left out for what it is, or by the files of the directories above it.
@@ -102,16 +101,26 @@ impl Rules {
 
     /// The name of the marker of a directory, if it has one.
     pub async fn marker(&self, source: &dyn Source, dir: &[u8]) -> Option<Vec<u8>> {
+        self.find_marker(source, dir).await.ok().flatten()
+    }
+
+    /// Like [`Self::marker`]; an error if no marker was found and one could not be read.
+    pub(super) async fn find_marker(&self, source: &dyn Source, dir: &[u8]) -> Result<Option<Vec<u8>>> {
+        let mut outcome = Ok(None);
         for marker in &self.markers {
-            // Whatever cannot be read is no marker: then nothing is left out.
-            let Ok(opened) = source.open(&join(dir, &marker.name), marker.header.len().max(1)).await else {
-                continue;
+            let path = join(dir, &marker.name);
+            let found = match marker.header.len() {
+                // Any entry of that name counts, such as the directory `.git`.
+                0 => Ok(source.stat(&path).await.is_ok()),
+                len => read_rules(source, &path, len).await.map(|head| head.starts_with(&marker.header)),
             };
-            if opened.head.starts_with(&marker.header) {
-                return Some(marker.name.clone());
+            match found {
+                Ok(true) => return Ok(Some(marker.name.clone())),
+                Ok(false) => {}
+                Err(error) => outcome = Err(error),
             }
         }
-        None
+        outcome
     }
 
     /// What holds below a directory in which `outer` holds.
@@ -119,25 +128,37 @@ impl Rules {
         let mut inherited = outer.clone();
         for name in &self.ignore_files {
             let path = join(dir, name);
-            let opened = match source.open(&path, IGNORE_FILE_BYTES_MAX + 1).await {
-                Ok(opened) => opened,
-                // A directory or a link of this name means nothing to git either.
-                Err(_) => continue,
-            };
-            let shown = String::from_utf8_lossy(&path).into_owned();
-            if opened.head.len() > IGNORE_FILE_BYTES_MAX {
-                return Err(Error::Invalid(format!("{shown} is too long to be a list of patterns")));
+            let bytes = read_rules(source, &path, IGNORE_FILE_BYTES_MAX + 1).await?;
+            if !bytes.is_empty() {
+                let invalid = |why| Error::Invalid(format!("{}: {why}", String::from_utf8_lossy(&path)));
+                inherited.ignores.push(Arc::new(parse_ignore_file(dir, &bytes).map_err(invalid)?));
             }
-            let mut builder = GitignoreBuilder::new(OsStr::from_bytes(dir));
-            for line in String::from_utf8_lossy(&opened.head).lines() {
-                let added = builder.add_line(None, line).map(drop);
-                added.map_err(|e| Error::Invalid(format!("{shown}: {e}")))?;
-            }
-            let built = builder.build().map_err(|e| Error::Invalid(format!("{shown}: {e}")))?;
-            inherited.ignores.push(Arc::new(built));
         }
         Ok(inherited)
     }
+}
+
+/// The start of a marker or ignore file; empty if there is no such file.
+async fn read_rules(source: &dyn Source, path: &[u8], len: usize) -> Result<bytes::Bytes> {
+    match source.open_following(path, len).await {
+        Ok(opened) => Ok(opened.head),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(bytes::Bytes::new()),
+        Err(_) if source.stat(path).await.is_ok_and(|stat| stat.kind == FileKind::Dir) => {
+            Ok(bytes::Bytes::new())
+        }
+        Err(error) => Err(Error::local(format!("read {}", String::from_utf8_lossy(path)), error)),
+    }
+}
+
+fn parse_ignore_file(dir: &[u8], bytes: &[u8]) -> std::result::Result<Gitignore, String> {
+    if bytes.len() > IGNORE_FILE_BYTES_MAX {
+        return Err("it is too long to be a list of patterns".into());
+    }
+    let mut builder = GitignoreBuilder::new(OsStr::from_bytes(dir));
+    for line in text::lines(&text::decode(bytes).map_err(|why| why.to_string())?) {
+        builder.add_line(None, &String::from_utf8_lossy(line)).map_err(|why| why.to_string())?;
+    }
+    builder.build().map_err(|why| why.to_string())
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::files::source::join;
 use crate::files::{FileKind, Listed, Listing, Meta, Source, Stat};
 use crate::format::tree::name_is_sound;
 use crate::format::{ChunkSource, DirIter, Entry, Node};
+use crate::pattern::{self, PatternList};
 use crate::progress::Event;
 use farshore_core::id::ChunkId;
 use farshore_core::limits::TREE_DEPTH_MAX;
@@ -131,6 +132,9 @@ struct Open {
     inherited: Inherited,
     /// The file system it lies in.
     dev: u64,
+    /// Depth of the nearest path that was asked for. Patterns that match only there or above it
+    /// exclude nothing.
+    target_depth: usize,
 }
 
 /// A directory about to be entered.
@@ -143,6 +147,7 @@ struct Entered {
     wanted: Wanted,
     /// What holds in the directory it lies in.
     outer: Inherited,
+    target_depth: usize,
 }
 
 /// The stage.
@@ -169,22 +174,13 @@ impl Scan<'_> {
     /// Walks the given absolute paths. Ends early without an error if nobody takes the steps any more. An error only if
     /// none of the paths can be looked at.
     pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
-        let mut refused = None;
-        let mut any = false;
-        for path in paths {
-            match self.source.stat(path).await {
-                Ok(_) => any = true,
-                Err(error) => refused = Some((path, error)),
-            }
-        }
-        if let (false, Some((path, error))) = (any, refused) {
-            return Err(Error::local(format!("look at {}", String::from_utf8_lossy(path)), error));
-        }
+        self.require_any(paths).await?;
+        let excludes = self.rules.excludes();
         let mut open: Vec<Open> = Vec::new();
         self.enter_root(Wanted::of(paths), &mut open).await;
         while let Some(top) = open.last_mut() {
             match self.next_name(top).await {
-                Some((listed, asked)) => self.visit(listed, asked, &mut open).await,
+                Some((listed, asked)) => self.visit(listed, asked, &excludes, &mut open).await,
                 None => {
                     open.pop();
                     self.send(Step::Leave).await;
@@ -193,6 +189,16 @@ impl Scan<'_> {
         }
         self.report.event(Event::ScanDone);
         Ok(())
+    }
+
+    /// Fails if none of the paths exists.
+    async fn require_any(&self, paths: &[Vec<u8>]) -> Result<()> {
+        let mut outcome = Ok(());
+        for path in paths {
+            let Err(error) = self.source.stat(path).await else { return Ok(()) };
+            outcome = Err(Error::local(format!("look at {}", String::from_utf8_lossy(path)), error));
+        }
+        outcome
     }
 
     async fn send(&self, step: Step) {
@@ -216,6 +222,7 @@ impl Scan<'_> {
             was: root.map(|root| (None, root)),
             wanted,
             outer: Inherited::default(),
+            target_depth: 0,
         };
         self.enter(entered, open).await;
     }
@@ -256,16 +263,17 @@ impl Scan<'_> {
         }
     }
 
-    async fn visit(&self, listed: Listed, asked: Wanted, open: &mut Vec<Open>) {
+    async fn visit(&self, listed: Listed, asked: Wanted, excludes: &PatternList, open: &mut Vec<Open>) {
         let Listed { name, stat } = listed;
         let Wanted { whole: is_target, below } = asked;
         // Nothing could walk down there again.
-        let too_deep = open.len() >= TREE_DEPTH_MAX;
+        let (depth, too_deep) = (open.len(), open.len() >= TREE_DEPTH_MAX);
         let top = open.last_mut().expect("the caller has just read a name from it");
         let path = join(&top.path, &name);
         // No rule leaves out what was asked for. What is left out is a directory on the way if something below it was.
         let in_target = matches!(top.names, Names::Listing(..));
-        let whole = is_target || (in_target && !self.rules.exclude(&path));
+        let whole = is_target || (in_target && !is_excluded(excludes, &path, top.target_depth));
+        let attribute_error = self.source.take_attribute_error(&path);
         if !whole && below.is_empty() {
             return;
         }
@@ -295,9 +303,14 @@ impl Scan<'_> {
         let left_out = whole && !is_target && self.rules.leave_out(&path, &stat, &top.inherited);
         // A path that was asked for lies where it lies; what is below it must not lead elsewhere.
         let elsewhere = !is_target && self.rules.one_file_system && stat.meta.dev != top.dev;
+        let elsewhere = elsewhere && whole && !left_out && self.is_boundary(&path, &stat).await;
         let is_dir = stat.kind == FileKind::Dir;
         if (left_out && below.is_empty()) || ((left_out || elsewhere) && !is_dir) {
             return;
+        }
+        // Directories that are only on the way to a target need no more than search permission.
+        if let Some(error) = attribute_error.filter(|_| whole && !left_out && !elsewhere) {
+            self.report.unreadable(&path, &error);
         }
         let was = self.was(top, &name).await;
         match stat.kind {
@@ -308,7 +321,9 @@ impl Scan<'_> {
                 });
                 let wanted = Wanted { whole: whole && !left_out && !elsewhere, below };
                 let outer = if is_target { Inherited::default() } else { top.inherited.clone() };
-                self.enter(Entered { name, path, meta: stat.meta, was, wanted, outer }, open).await;
+                let target_depth = if is_target { depth } else { top.target_depth };
+                self.enter(Entered { name, path, meta: stat.meta, was, wanted, outer, target_depth }, open)
+                    .await;
             }
             FileKind::File { .. } => self.file(path, name, stat, was).await,
             _ => {
@@ -316,6 +331,18 @@ impl Scan<'_> {
                 self.send(Step::Other(other_entry(name, stat))).await;
             }
         }
+    }
+
+    /// Whether another file system begins at an entry whose device differs from its directory's. On
+    /// an overlay, a file reports the device of its layer although nothing is mounted there.
+    async fn is_boundary(&self, path: &[u8], stat: &Stat) -> bool {
+        let (is_dir, is_mounted) = (stat.kind == FileKind::Dir, self.source.is_mount_point(path).await);
+        if is_dir && !is_mounted {
+            let path = String::from_utf8_lossy(path);
+            let text = format!("{path} is saved empty: it is a subvolume, and --one-file-system was given");
+            self.report.event(Event::Notice { text: &text });
+        }
+        is_dir || is_mounted
     }
 
     /// What the parent had under this name. A parent that cannot be read costs time, not the backup.
@@ -334,7 +361,7 @@ impl Scan<'_> {
     }
 
     async fn enter(&self, entered: Entered, open: &mut Vec<Open>) {
-        let Entered { name, path, meta, was, wanted, outer } = entered;
+        let Entered { name, path, meta, was, wanted, outer, target_depth } = entered;
         let beside = was
             .as_ref()
             .map(|(_, root)| Beside { entries: DirIter::new(self.chunks.clone(), *root), ahead: None });
@@ -345,13 +372,14 @@ impl Scan<'_> {
             true => (self.names(&path, wanted.below).await, self.inherit(&path, outer).await),
             false => (Names::Wanted(wanted.below.into_iter()), outer),
         };
-        open.push(Open { path, names, beside, inherited, dev });
+        open.push(Open { path, names, beside, inherited, dev, target_depth });
     }
 
     /// The names of a directory of which everything is wanted that no marker leaves out. What was asked for may be there even
     /// if the others cannot be listed.
     async fn names(&self, path: &[u8], mut asked: BTreeMap<Vec<u8>, Wanted>) -> Names {
-        if let Some(marker) = self.rules.marker(self.source, path).await {
+        let marker = self.rules.find_marker(self.source, path).await;
+        if let Some(marker) = marker.map_err(|error| self.rules_ignored(&error)).ok().flatten() {
             asked.entry(marker).or_default().whole = true;
             return Names::Wanted(asked.into_iter());
         }
@@ -366,19 +394,18 @@ impl Scan<'_> {
 
     /// Rules that cannot be read leave nothing out.
     async fn inherit(&self, path: &[u8], outer: Inherited) -> Inherited {
-        match self.rules.inherit(self.source, path, &outer).await {
-            Ok(inherited) => inherited,
-            Err(error) => {
-                let text = format!("nothing is left out by it: {error}");
-                self.report.event(Event::Notice { text: &text });
-                outer
-            }
-        }
+        let inherited = self.rules.inherit(self.source, path, &outer).await;
+        inherited.map_err(|error| self.rules_ignored(&error)).unwrap_or(outer)
+    }
+
+    fn rules_ignored(&self, error: &Error) {
+        self.report.event(Event::Notice { text: &format!("nothing is left out by it: {error}") });
     }
 
     async fn file(&self, path: Vec<u8>, name: Vec<u8>, stat: Stat, was: Option<Entry>) {
         self.report.found(&stat);
         let same = !self.image
+            && !self.source.is_inconsistent(&path)
             && self.base.zip(was.as_ref()).zip(stat.fingerprint()).is_some_and(|((base, was), now)| {
                 is_same(&now, was, (base.info.scan_start_ms, base.info.scan_end_ms), self.trust)
             });
@@ -389,6 +416,11 @@ impl Scan<'_> {
         };
         self.send(step).await;
     }
+}
+
+fn is_excluded(excludes: &PatternList, path: &[u8], target_depth: usize) -> bool {
+    !excludes.is_empty()
+        && excludes.matches_below(&pattern::names(path).collect::<Vec<_>>(), target_depth + 1)
 }
 
 fn other_entry(name: Vec<u8>, stat: Stat) -> Entry {

@@ -1,7 +1,7 @@
 //! Files with several names: the chunks of the first serve the others, so that each is read once. What is remembered is
 //! bounded; a file that falls out of it is read once more.
 
-use crate::files::{Fingerprint, Meta, Stat};
+use crate::files::{Fingerprint, Meta, Source, Stat};
 use crate::format::ContentChunk;
 use std::collections::BTreeMap;
 
@@ -15,6 +15,8 @@ const FILES_MAX: usize = 65_536;
 pub struct Twins {
     files: BTreeMap<(u64, u64), Twin>,
     chunks: usize,
+    /// For each device seen, whether its inode numbers identify files.
+    unique_inodes: BTreeMap<u64, bool>,
 }
 
 enum Twin {
@@ -33,6 +35,14 @@ fn key(meta: &Meta) -> Option<(u64, u64)> {
 }
 
 impl Twins {
+    /// Whether a file has several names and its inode number can be trusted to find the others.
+    pub(super) async fn is_hard_link(&mut self, source: &dyn Source, path: &[u8], meta: &Meta) -> bool {
+        if meta.nlink > 1 && !self.unique_inodes.contains_key(&meta.dev) {
+            self.unique_inodes.insert(meta.dev, source.has_unique_inodes(path).await);
+        }
+        meta.nlink > 1 && self.unique_inodes.get(&meta.dev) == Some(&true)
+    }
+
     /// Whether another name of this file came before. If not, this one is the first.
     pub fn expect(&mut self, meta: &Meta) -> bool {
         let Some(key) = key(meta) else { return false };

@@ -14,6 +14,7 @@ pub use plan::WindowLimits;
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, Reading, unknown};
 use crate::files::RelPath;
+use crate::format::content::check_chunk_len;
 use crate::format::{ChunkSource, Entry, Node};
 use crate::list::{Snapshot, Spot, absolute, find};
 use crate::progress::{Event, Progress};
@@ -215,10 +216,7 @@ impl Writer<'_> {
                 }
                 Piece::Chunk { id, len } => {
                     let bytes = chunks.take(&id).await.map_err(|e| Error::at(&path, e))?;
-                    if bytes.len() != len as usize {
-                        let wrong = Error::corrupt("file", "a chunk has another length than its entry says");
-                        return Err(Error::at(&path, Arc::new(wrong)));
-                    }
+                    check_chunk_len(len, bytes.len()).map_err(|e| Error::at(&path, Arc::new(e)))?;
                     self.progress.event(Event::Bytes { bytes: len.into() });
                     self.step(move |format, made| format.data(bytes, made)).await?;
                 }

@@ -12,13 +12,21 @@ pub mod source;
 
 pub mod xattr;
 
+mod syscalls;
+
 pub mod nowhere;
 
 pub mod meta;
 
 pub use meta::{FileKind, FileTime, Fingerprint, Meta, Stat, Xattr};
 pub use real_source::RealSource;
-pub use real_target::{How, RealTarget};
+pub use real_target::{How, RealTarget, TargetOptions};
 pub use source::{Listed, Listing, Opened, Source, SourceFile};
 pub use stream_source::StreamSource;
 pub use target::{ReadAt, RelPath, Standing, Target, TargetFile};
+
+/// Whether all bytes are zero. Compares by blocks, which is fast at every optimization level.
+pub(crate) fn is_zero(bytes: &[u8]) -> bool {
+    static ZEROS: [u8; 4_096] = [0; 4_096];
+    bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
+}

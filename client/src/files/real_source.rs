@@ -2,15 +2,19 @@
 //! symbolic link but those on the way to what was asked for, and never block on a pipe.
 #![expect(clippy::disallowed_methods, reason = "this file is the seam to the local file system")]
 
-use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat, Xattr};
-use super::source::{Listed, Listing, Opened, Source, SourceFile, join};
-use super::xattr::{CAPABILITY, names as xattr_names, sized};
+mod attributes;
+mod file;
+
+use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
+use super::source::{Listed, Listing, Opened, Source, join};
+use super::syscalls::{self, is_native, retry};
 use async_trait::async_trait;
-use bytes::Bytes;
+use attributes::{AttributeErrors, xattrs};
 use farshore_core::host::{Compute, compute};
-use rustix::buffer::spare_capacity;
-use rustix::fd::{AsFd, OwnedFd};
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, ResolveFlags, SeekFrom};
+use farshore_core::limits::FILE_LEASE_WAIT_MS;
+use file::{fingerprint, open_file, open_quietly};
+use rustix::fd::OwnedFd;
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CString, OsStr, OsString};
@@ -19,12 +23,14 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Duration;
 use std::vec::IntoIter;
+use tokio::time::Instant;
 
 /// Names looked up in one job.
 const LIST_PAGE: usize = 256;
-/// Most bytes of attributes kept for one path; Linux allows more only by the thousands of attributes.
-const XATTR_BYTES_MAX: usize = 1 << 20;
+/// How often a file under a lease is tried.
+const LEASE_POLL: Duration = Duration::from_millis(100);
 /// Longest path that Linux takes in one call, without the zero byte at its end.
 const PATH_BYTES_MAX: usize = 4_095;
 
@@ -33,13 +39,19 @@ pub struct RealSource {
     compute: Arc<dyn Compute>,
     names: Arc<Names>,
     asked: Arc<Asked>,
+    attribute_errors: Arc<AttributeErrors>,
 }
 
 impl RealSource {
     /// Reads the names of users and groups once, from `/etc/passwd` and `/etc/group`; there is no other name service.
     pub fn new(compute: Arc<dyn Compute>) -> Self {
         let names = Names { users: id_names("/etc/passwd"), groups: id_names("/etc/group"), atime: false };
-        RealSource { compute, names: Arc::new(names), asked: Arc::default() }
+        RealSource {
+            compute,
+            names: Arc::new(names),
+            asked: Arc::default(),
+            attribute_errors: Arc::default(),
+        }
     }
 
     /// Keeps when files were last read, too.
@@ -64,6 +76,37 @@ impl RealSource {
         self.asked = Arc::new(Asked { paths: paths.to_vec(), images: true, looked, ..Asked::default() });
         self
     }
+
+    /// Runs a blocking call with the path that links on the way to a target lead to.
+    async fn at<T: Send + 'static>(
+        &self,
+        path: &[u8],
+        call: impl FnOnce(&[u8]) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (path, asked) = (path.to_vec(), self.asked.clone());
+        compute(&*self.compute, move || call(&asked.led(&path)?)).await
+    }
+
+    /// Opens a file. A file server that holds a lease on it is asked to release it by the first
+    /// attempt, and has until the deadline.
+    async fn open_by(&self, path: &[u8], want: usize, deadline: Instant) -> io::Result<Opened> {
+        loop {
+            let (path, on, asked) = (path.to_vec(), self.compute.clone(), self.asked.clone());
+            let opened = compute(&*self.compute, move || open_file(&path, want, on, &asked)).await;
+            if !is_leased(&opened) || Instant::now() >= deadline {
+                return opened;
+            }
+            tokio::time::sleep(LEASE_POLL).await;
+        }
+    }
+}
+
+fn is_leased(opened: &io::Result<Opened>) -> bool {
+    opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+}
+
+fn lease_deadline() -> Instant {
+    Instant::now() + Duration::from_millis(FILE_LEASE_WAIT_MS)
 }
 
 /// Paths that were asked for, and where the links on the way to them lead.
@@ -162,7 +205,8 @@ pub(super) fn accounts(file: &str) -> Vec<(String, u32)> {
         let (name, id) = (fields.next()?, fields.nth(1)?);
         Some((name.to_owned(), id.parse().ok()?))
     };
-    std::fs::read_to_string(file).unwrap_or_default().lines().filter_map(account).collect()
+    // A full name in Latin-1 must not cost the other lines.
+    String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).lines().filter_map(account).collect()
 }
 
 fn id_names(file: &str) -> BTreeMap<u32, String> {
@@ -172,73 +216,103 @@ fn id_names(file: &str) -> BTreeMap<u32, String> {
 
 #[async_trait]
 impl Source for RealSource {
+    fn take_attribute_error(&self, path: &[u8]) -> Option<io::Error> {
+        self.attribute_errors.take(path)
+    }
+
+    async fn has_unique_inodes(&self, path: &[u8]) -> bool {
+        self.at(path, |path| Ok(is_native(open(path, OFlags::PATH)?))).await.unwrap_or(false)
+    }
+
+    async fn is_mount_point(&self, path: &[u8]) -> bool {
+        // Kernels before 5.8 do not tell, and then a file is saved rather than left out.
+        let is_mounted = |path: &[u8]| {
+            let seen =
+                rustix::fs::statx(open(path, OFlags::PATH)?, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
+            let is_dir = FileType::from_raw_mode(seen.stx_mode.into()) == FileType::Directory;
+            let is_known = seen.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT);
+            Ok(if is_known { seen.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) } else { is_dir })
+        };
+        self.at(path, is_mounted).await.unwrap_or(false)
+    }
+
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {
-        let (path, names, asked) = (path.to_vec(), self.names.clone(), self.asked.clone());
-        compute(&*self.compute, move || {
-            let (is_image, path) = (asked.is_image(&path), asked.led(&path)?);
+        let (names, is_image, looked) = (self.names.clone(), self.asked.is_image(path), self.asked.looked);
+        let describe = move |path: &[u8]| {
             let slash = path.iter().rposition(|byte| *byte == b'/');
             let (dir, name) = path.split_at(slash.map_or(0, |at| at + 1));
             // The root lies in itself.
             let name: &[u8] = if name.is_empty() { b"." } else { name };
-            let mut described = look_at(&OpenDir::new(dir, OFlags::PATH)?, name, &names)?;
+            let (described, lost) = look_at(&OpenDir::new(dir)?, name, &names)?;
             if let (true, FileKind::BlockDev { .. }) = (is_image, &described.kind) {
-                let seen = fingerprint(open_quietly(&path)?, asked.looked)?;
-                described = image(described, &seen);
+                return Ok((image(described, &fingerprint(open_quietly(path)?, looked)?), None));
             }
-            Ok(described)
-        })
-        .await
+            Ok((described, lost))
+        };
+        let (described, lost) = self.at(path, describe).await?;
+        self.attribute_errors.set(path, lost);
+        Ok(described)
     }
 
     async fn list(&self, path: &[u8]) -> io::Result<Box<dyn Listing>> {
-        let (path, asked) = (path.to_vec(), self.asked.clone());
-        let (dir, names) = compute(&*self.compute, move || read_names(&asked.led(&path)?)).await?;
+        let (dir, names) = self.at(path, read_names).await?;
+        let lister = Lister {
+            dir,
+            path: path.to_vec(),
+            names: self.names.clone(),
+            attribute_errors: self.attribute_errors.clone(),
+        };
         Ok(Box::new(RealListing {
             compute: self.compute.clone(),
-            names: self.names.clone(),
-            dir: Arc::new(dir),
+            lister: Arc::new(lister),
             left: names.into_iter(),
         }))
     }
 
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened> {
-        let (path, on, asked) = (path.to_vec(), self.compute.clone(), self.asked.clone());
-        compute(&*self.compute, move || open_file(&path, want, on, &asked)).await
+        self.open_by(path, want, lease_deadline()).await
+    }
+
+    async fn open_following(&self, path: &[u8], want: usize) -> io::Result<Opened> {
+        match self.open(path, want).await {
+            Err(error) if rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::LOOP) => {
+                let to = self.at(path, |path| without_links(Path::new(OsStr::from_bytes(path)))).await?;
+                self.open(to.as_os_str().as_bytes(), want).await
+            }
+            opened => opened,
+        }
     }
 
     async fn open_all(&self, paths: &[Vec<u8>], want: usize) -> Vec<io::Result<Opened>> {
-        let (paths, on, asked) = (paths.to_vec(), self.compute.clone(), self.asked.clone());
+        let (batch, on, asked) = (paths.to_vec(), self.compute.clone(), self.asked.clone());
         let open = move |path: &Vec<u8>| open_file(path, want, on.clone(), &asked);
-        compute(&*self.compute, move || paths.iter().map(open).collect()).await
+        let mut all: Vec<_> = compute(&*self.compute, move || batch.iter().map(open).collect()).await;
+        let deadline = lease_deadline();
+        for (opened, path) in all.iter_mut().zip(paths) {
+            if is_leased(opened) {
+                *opened = self.open_by(path, want, deadline).await;
+            }
+        }
+        all
     }
 }
 
 /// Opens a directory and reads all its names, sorted. Names are all it holds, so a million of them is tens of MiB.
 fn read_names(path: &[u8]) -> io::Result<(OpenDir, Vec<Vec<u8>>)> {
-    let dir = OpenDir::new(path, OFlags::RDONLY)?;
-    let names = names(&dir.fd)?;
+    let dir = OpenDir::new(path)?;
+    let names = retry(|| syscalls::names(&dir.fd))?;
     Ok((dir, names))
 }
 
-/// All names in an open directory, sorted.
-pub(super) fn names(dir: impl AsFd) -> io::Result<Vec<Vec<u8>>> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(dir)? {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if name != b"." && name != b".." {
-            names.push(name.to_vec());
-        }
-    }
-    names.sort_unstable();
-    names.dedup();
-    Ok(names)
+/// The sorted names in a directory, through any links. Its access time stays as it is.
+pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    Ok(retry(|| syscalls::names(rustix::fs::open(dir, flags, Mode::empty())?))?)
 }
 
 struct RealListing {
     compute: Arc<dyn Compute>,
-    names: Arc<Names>,
-    dir: Arc<OpenDir>,
+    lister: Arc<Lister>,
     left: IntoIter<Vec<u8>>,
 }
 
@@ -249,10 +323,53 @@ impl Listing for RealListing {
         if page.is_empty() {
             return Ok(Vec::new());
         }
-        let (dir, names) = (self.dir.clone(), self.names.clone());
-        let listed = move |name: Vec<u8>| Listed { stat: look_at(&dir, &name, &names), name };
-        Ok(compute(&*self.compute, move || page.into_iter().map(listed).collect()).await)
+        let lister = self.lister.clone();
+        Ok(compute(&*self.compute, move || lister.describe(page)).await)
     }
+}
+
+/// Describes the entries of one directory.
+struct Lister {
+    dir: OpenDir,
+    /// The path by which the directory was asked for.
+    path: Vec<u8>,
+    names: Arc<Names>,
+    attribute_errors: Arc<AttributeErrors>,
+}
+
+impl Lister {
+    fn describe(&self, page: Vec<Vec<u8>>) -> Vec<Listed> {
+        let mut page: Vec<Listed> =
+            page.into_iter().map(|name| Listed { stat: self.stat(&name), name }).collect();
+        if page.iter().any(|listed| is_not_found(&listed.stat)) && !is_native(&self.dir.fd) {
+            self.confirm_removals(&mut page);
+        }
+        page
+    }
+
+    fn stat(&self, name: &[u8]) -> io::Result<Stat> {
+        let (stat, lost) = look_at(&self.dir, name, &self.names)?;
+        if lost.is_some() {
+            self.attribute_errors.set(&join(&self.path, name), lost);
+        }
+        Ok(stat)
+    }
+
+    /// A share with the wrong character set lists names that it cannot look up. Those files were
+    /// not removed, so they must be reported.
+    fn confirm_removals(&self, page: &mut [Listed]) {
+        let Ok(names) = syscalls::names(&self.dir.fd) else { return };
+        let missing = page.iter_mut().filter(|listed| is_not_found(&listed.stat));
+        for listed in missing.filter(|listed| names.binary_search(&listed.name).is_ok()) {
+            let unreachable =
+                |error| io::Error::other(format!("it is listed but cannot be looked up: {error}"));
+            listed.stat = self.stat(&listed.name).map_err(unreachable);
+        }
+    }
+}
+
+fn is_not_found(stat: &io::Result<Stat>) -> bool {
+    stat.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 /// An open directory, whatever its path leads to by now.
@@ -264,8 +381,8 @@ struct OpenDir {
 }
 
 impl OpenDir {
-    fn new(path: &[u8], flags: OFlags) -> io::Result<Self> {
-        let fd = open(path, flags | OFlags::DIRECTORY).map_err(|error| match error {
+    fn new(path: &[u8]) -> io::Result<Self> {
+        let fd = retry(|| open(path, OFlags::PATH | OFlags::DIRECTORY)).map_err(|error| match error {
             rustix::io::Errno::LOOP => io::Error::other("the way to it leads through a link"),
             other => other.into(),
         })?;
@@ -301,16 +418,16 @@ fn open(path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
     rustix::fs::openat(&dir, last, flags, Mode::empty())
 }
 
-/// What an entry of a directory is.
+/// What an entry of a directory is, and why it lacks extended attributes if it does.
 #[allow(clippy::useless_conversion, reason = "some processors count links in fewer bits")]
-fn look_at(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<Stat> {
-    let stat = rustix::fs::statat(&dir.fd, entry, AtFlags::SYMLINK_NOFOLLOW)?;
+fn look_at(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<(Stat, Option<String>)> {
+    let stat = retry(|| rustix::fs::statat(&dir.fd, entry, AtFlags::SYMLINK_NOFOLLOW))?;
     let kind = match FileType::from_raw_mode(stat.st_mode) {
         FileType::RegularFile => FileKind::File { size: stat.st_size as u64 },
         FileType::Directory => FileKind::Dir,
-        FileType::Symlink => {
-            FileKind::Symlink { target: rustix::fs::readlinkat(&dir.fd, entry, Vec::new())?.into_bytes() }
-        }
+        FileType::Symlink => FileKind::Symlink {
+            target: retry(|| rustix::fs::readlinkat(&dir.fd, entry, Vec::new()))?.into_bytes(),
+        },
         FileType::Fifo => FileKind::Fifo,
         FileType::Socket => FileKind::Socket,
         FileType::CharacterDevice => FileKind::CharDev { rdev: stat.st_rdev },
@@ -318,6 +435,7 @@ fn look_at(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<Stat> {
         FileType::Unknown => return Err(io::Error::other("it is of a kind this program does not know")),
     };
     let name = |map: &BTreeMap<u32, String>, id| map.get(&id).cloned().unwrap_or_default();
+    let (xattrs, lost) = xattrs(dir, entry, stat.st_ino);
     let meta = Meta {
         mode: stat.st_mode & 0o7777,
         uid: stat.st_uid,
@@ -330,138 +448,15 @@ fn look_at(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<Stat> {
         ino: stat.st_ino,
         dev: stat.st_dev,
         nlink: u64::from(stat.st_nlink),
-        xattrs: xattrs(dir, entry, stat.st_ino),
+        xattrs,
     };
-    Ok(Stat { kind, meta })
-}
-
-/// Extended attributes, sorted. File systems without them, and attributes that vanish meanwhile, give none. Most files have none, so
-/// the path is asked first, which is quicker. Should it lead elsewhere by now, some are missed, and none is another directory's.
-fn xattrs(dir: &OpenDir, entry: &[u8], ino: u64) -> Vec<Xattr> {
-    let inside = join(&dir.front, entry);
-    let list = |path: &[u8]| sized(|buffer| rustix::fs::llistxattr(path, buffer));
-    let Some(list) = list(&join(&dir.path, entry)).or_else(|| list(&inside)) else { return Vec::new() };
-    let mut room = XATTR_BYTES_MAX;
-    let mut found = Vec::new();
-    for name in xattr_names(&list) {
-        let value = match name {
-            CAPABILITY if *HAS_PROC => capability(dir, entry, ino),
-            _ => sized(|buffer| rustix::fs::lgetxattr(&inside, name, buffer)),
-        };
-        let Some(value) = value else { continue };
-        let Some(left) = room.checked_sub(name.len() + value.len()) else { break };
-        room = left;
-        found.push((name.to_vec(), value));
-    }
-    found.sort_unstable();
-    found
-}
-
-/// Of the very file that was looked at: it is a privilege, and another file may have the name by now.
-fn capability(dir: &OpenDir, entry: &[u8], ino: u64) -> Option<Vec<u8>> {
-    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file = rustix::fs::openat(&dir.fd, entry, flags, Mode::empty()).ok()?;
-    if rustix::fs::fstat(&file).ok()?.st_ino != ino {
-        return None;
-    }
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    sized(|buffer| rustix::fs::getxattr(&path, CAPABILITY, buffer))
+    Ok((Stat { kind, meta }, lost))
 }
 
 /// A block device as a file. What its node says of times and owners is about the node.
 fn image(device: Stat, seen: &Fingerprint) -> Stat {
     let meta = Meta { mtime: seen.mtime, ctime: seen.ctime, nlink: 1, xattrs: Vec::new(), ..device.meta };
     Stat { kind: FileKind::File { size: seen.size }, meta }
-}
-
-fn open_file(path: &[u8], want: usize, compute: Arc<dyn Compute>, asked: &Asked) -> io::Result<Opened> {
-    let is_image = asked.is_image(path);
-    let fd = open_quietly(&asked.led(path)?)?;
-    let stat = rustix::fs::fstat(&fd)?;
-    let size = match FileType::from_raw_mode(stat.st_mode) {
-        FileType::RegularFile => stat.st_size as u64,
-        FileType::BlockDevice if is_image => device_size(&fd)?,
-        _ => return Err(io::Error::other("it is no longer a regular file")),
-    };
-    // One byte more than the file is long, so that its end shows without another buffer.
-    let room = want.min(usize::try_from(size).unwrap_or(usize::MAX).saturating_add(1));
-    let (head, ended) = fill(&fd, room)?;
-    let (head, ended) = if ended || head.len() >= want {
-        (head, ended)
-    } else {
-        // It grew since we asked for its length.
-        let (more, ended) = fill(&fd, want - head.len())?;
-        ([head, more].concat(), ended)
-    };
-    let looked = asked.looked;
-    let seen = fingerprint(&fd, looked)?;
-    let rest =
-        (!ended).then(|| Box::new(RealFile { fd: Arc::new(fd), looked, compute }) as Box<dyn SourceFile>);
-    Ok(Opened { head: head.into(), seen, rest })
-}
-
-/// Without `NONBLOCK`, opening a pipe that has taken the file's place would wait for a writer forever. Not touching the
-/// access time needs ownership, so it is tried and left out if refused.
-fn open_quietly(path: &[u8]) -> io::Result<OwnedFd> {
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
-    match open(path, flags | OFlags::NOATIME) {
-        Err(rustix::io::Errno::PERM) => Ok(open(path, flags)?),
-        other => Ok(other?),
-    }
-}
-
-/// Reads until `want` bytes are there or the file ends; tells which.
-fn fill(fd: impl AsFd, want: usize) -> io::Result<(Vec<u8>, bool)> {
-    let mut buffer = Vec::with_capacity(want);
-    while buffer.len() < want {
-        match rustix::io::read(&fd, spare_capacity(&mut buffer)) {
-            Ok(0) => return Ok((buffer, true)),
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok((buffer, false))
-}
-
-/// What an open file looks like; `looked` as for [`Asked`].
-fn fingerprint(fd: impl AsFd, looked: FileTime) -> io::Result<Fingerprint> {
-    let stat = rustix::fs::fstat(&fd)?;
-    let (size, mtime) = match FileType::from_raw_mode(stat.st_mode) {
-        FileType::BlockDevice => (device_size(&fd)?, looked),
-        _ => (stat.st_size as u64, FileTime { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 }),
-    };
-    Ok(Fingerprint {
-        size,
-        mtime,
-        ctime: FileTime { secs: stat.st_ctime, nanos: stat.st_ctime_nsec as u32 },
-        ino: stat.st_ino,
-    })
-}
-
-/// A device tells its length only by where it ends; where reading goes on stays as it was.
-fn device_size(fd: impl AsFd) -> io::Result<u64> {
-    let at = rustix::fs::tell(&fd)?;
-    let size = rustix::fs::seek(&fd, SeekFrom::End(0))?;
-    rustix::fs::seek(&fd, SeekFrom::Start(at))?;
-    Ok(size)
-}
-
-struct RealFile {
-    fd: Arc<OwnedFd>,
-    looked: FileTime,
-    compute: Arc<dyn Compute>,
-}
-
-#[async_trait]
-impl SourceFile for RealFile {
-    async fn read(&mut self, want: usize) -> io::Result<Bytes> {
-        let fd = self.fd.clone();
-        compute(&*self.compute, move || fill(&fd, want).map(|(bytes, _)| bytes.into())).await
-    }
-    async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
-        let (fd, looked) = (self.fd.clone(), self.looked);
-        compute(&*self.compute, move || fingerprint(&fd, looked)).await
-    }
 }
 
 /// Makes a path absolute and removes `.`, `..` and doubled slashes by text, as restic does: symbolic links on the way
@@ -489,6 +484,7 @@ pub fn absolute(path: &OsStr) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::xattr::CAPABILITY;
     use farshore_core::host::real::Processors;
     use rustix::fs::XattrFlags;
 
@@ -581,8 +577,8 @@ mod tests {
             return eprintln!("SKIPPED: only root can give capabilities");
         }
         let ino = rustix::fs::stat(&program).unwrap().st_ino;
-        let dir = OpenDir::new(dir.path().as_os_str().as_bytes(), OFlags::PATH).unwrap();
-        let capable = |ino| xattrs(&dir, b"program", ino).iter().any(|(name, _)| name == CAPABILITY);
+        let dir = OpenDir::new(dir.path().as_os_str().as_bytes()).unwrap();
+        let capable = |ino| xattrs(&dir, b"program", ino).0.iter().any(|(name, _)| name == CAPABILITY);
         assert!(capable(ino) && !capable(ino + 1));
     }
 

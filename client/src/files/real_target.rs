@@ -2,19 +2,20 @@
 //! no link inside the target, old or just restored, ever leads a write elsewhere. Blocking calls run through Compute.
 #![expect(clippy::disallowed_methods, reason = "this file is the seam to the file system a restore writes")]
 
+mod file;
+
 use super::meta::{FileKind, FileTime, Meta, Xattr};
-use super::real_source::{accounts, names};
+use super::real_source::accounts;
+use super::syscalls::{names, reopen_dir, without_atime};
 use super::target::{Kept, ReadAt, RelPath, Standing, Target, TargetFile, WholeFile};
-use super::xattr::{sized, unwanted};
+use super::xattr::{self, unwanted};
 use async_trait::async_trait;
-use bytes::Bytes;
-use farshore_core::host::{Compute, DiskFull, Entropy, Host, compute, random};
-use farshore_core::id::{hash_parts, hex, sum_parts};
+use farshore_core::host::{Compute, Entropy, Host, compute, random};
+use farshore_core::id::{hex, sum_parts};
 use farshore_core::limits::TREE_DEPTH_MAX;
-use rustix::buffer::spare_capacity;
+use file::{OpenFile, OpenForReading, RealFile};
 use rustix::fs::{
-    self, AtFlags, FallocateFlags, FileType, FlockOperation, Gid, Mode, OFlags, StatxFlags, Timespec,
-    Timestamps, UTIME_OMIT, Uid, XattrFlags,
+    self, AtFlags, FileType, Gid, Mode, OFlags, StatxFlags, Timespec, Timestamps, UTIME_OMIT, Uid, XattrFlags,
 };
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
@@ -28,16 +29,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 /// Directories kept open, so that the files of one directory do not each walk down from the root.
 const DIRS_OPEN_MAX: usize = 64;
-/// Zeros are looked for in pieces of this size; a hole smaller than a file system block saves nothing.
-const HOLE_BYTES: usize = 4_096;
-/// Bytes that are copied at a time.
-const COPY_BYTES: usize = 1 << 20;
-/// File systems of other machines, by the numbers that Linux gives them: NFS, three of SMB, 9p, Ceph.
-const REMOTE: [u32; 6] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x0102_1997, 0x00c3_6400];
-/// File systems that set room aside at once and keep it: ext4 and XFS.
-const KEEP_ROOM: [u32; 2] = [0xef53, 0x5846_5342];
-/// A shorter file soon shows whether there is room for it.
-const SET_ASIDE_BYTES: u64 = 1 << 30;
 
 /// A directory to restore into. Cheap to clone.
 #[derive(Clone)]
@@ -58,6 +49,9 @@ struct Root {
     /// Whether we may give files to others.
     privileged: bool,
     how: How,
+    options: TargetOptions,
+    /// What the operator has not been told yet.
+    notices: Mutex<Vec<String>>,
     /// Numbers of users and groups here, if names count.
     ids: Option<Ids>,
     /// Where upper and lower case are the same, the paths of this restore. Found out with the first of them, since who only looks
@@ -79,6 +73,21 @@ pub struct How {
     pub owners_by_name: bool,
 }
 
+/// Chooses extended attributes by name.
+pub type XattrFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
+/// Further choices beside [`How`].
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct TargetOptions {
+    /// Write only the differing blocks into existing files, instead of replacing them by new ones.
+    /// An interrupted restore then leaves a file that mixes old and new. A file with several
+    /// names is still replaced.
+    pub in_place: bool,
+    /// Extended attributes that it rejects are neither set nor removed.
+    pub xattr_filter: Option<XattrFilter>,
+}
+
 struct Ids {
     users: BTreeMap<String, u32>,
     groups: BTreeMap<String, u32>,
@@ -93,10 +102,15 @@ impl RealTarget {
     /// Opens the directory, making it and its parents if needed. The path itself may go through links: it is the
     /// operator's own.
     pub async fn open(host: &Host, path: &Path, how: How) -> io::Result<Self> {
+        Self::open_with(host, path, how, TargetOptions::default()).await
+    }
+
+    /// Like [`Self::open`], with further options.
+    pub async fn open_with(host: &Host, path: &Path, how: How, options: TargetOptions) -> io::Result<Self> {
         let (path, run) = (path.to_path_buf(), run_name(host.entropy.as_ref()));
         let root = compute(host.compute.as_ref(), move || {
             std::fs::create_dir_all(&path)?;
-            let fd = fs::open(&path, OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
+            let fd = open_dir(|flags| fs::open(&path, flags, Mode::empty()))?;
             io::Result::Ok(Root {
                 fd: Arc::new(fd),
                 dirs: Mutex::default(),
@@ -106,6 +120,8 @@ impl RealTarget {
                     - clock_gettime(ClockId::Boottime).tv_sec,
                 privileged: rustix::process::geteuid().is_root(),
                 how,
+                options,
+                notices: Mutex::default(),
                 ids: how.owners_by_name.then(|| Ids { users: ids("/etc/passwd"), groups: ids("/etc/group") }),
                 claimed: OnceLock::new(),
             })
@@ -127,6 +143,16 @@ impl RealTarget {
     ) -> io::Result<T> {
         let root = self.root.clone();
         compute(self.compute.as_ref(), move || job(&root)).await
+    }
+}
+
+/// Opens a directory for reading, or with search permission alone, which is all that the ancestors
+/// of restored files need.
+fn open_dir(open: impl Fn(OFlags) -> rustix::io::Result<OwnedFd>) -> rustix::io::Result<OwnedFd> {
+    let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+    match open(flags | OFlags::RDONLY) {
+        Err(rustix::io::Errno::ACCESS) => open(flags | OFlags::PATH),
+        opened => opened,
     }
 }
 
@@ -182,7 +208,7 @@ impl Target for RealTarget {
     }
     async fn names(&self, dir: &RelPath) -> io::Result<Vec<Vec<u8>>> {
         let dir = dir.clone();
-        self.run(move |root| names(&*root.dir(&dir)?)).await
+        self.run(move |root| Ok(names(&*root.dir(&dir)?)?)).await
     }
     async fn is_elsewhere(&self, dir: &RelPath) -> io::Result<bool> {
         let dir = dir.clone();
@@ -250,9 +276,18 @@ impl Target for RealTarget {
             if path == RelPath::root() && !root.privileged {
                 meta.mode |= 0o700;
             }
-            Ok(root.file_meta(&dir, &meta))
+            if !fs::fcntl_getfl(&*dir)?.contains(OFlags::PATH) {
+                return Ok(root.file_meta(&dir, &meta));
+            }
+            let mut kept = Kept::default();
+            let set = reopen_dir(&*dir).map(|dir| kept = root.file_meta(&dir, &meta));
+            kept.note("mode and times", set);
+            Ok(kept)
         })
         .await
+    }
+    fn take_notices(&self) -> Vec<String> {
+        std::mem::take(&mut self.root.notices.lock().expect("no holder of this lock panics"))
     }
     async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<Kept>> {
         let root = self.root.clone();
@@ -274,8 +309,8 @@ impl Root {
             return Ok(fd.clone());
         }
         let parent = self.dir(&parent)?;
-        let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let fd = Arc::new(fs::openat(&*parent, OsStr::from_bytes(name), flags, Mode::empty())?);
+        let fd =
+            Arc::new(open_dir(|flags| fs::openat(&*parent, name, flags | OFlags::NOFOLLOW, Mode::empty()))?);
         let mut dirs = self.dirs.lock().expect("no holder of this lock panics");
         if dirs.len() >= DIRS_OPEN_MAX {
             dirs.clear();
@@ -318,7 +353,8 @@ impl Root {
     fn open_file(&self, path: &RelPath) -> io::Result<OwnedFd> {
         let (dir, name) = self.place(path)?;
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
-        let fd = fs::openat(&*dir, OsStr::from_bytes(&name), flags, Mode::empty())?;
+        let fd =
+            without_atime(flags, |flags| fs::openat(&*dir, OsStr::from_bytes(&name), flags, Mode::empty()))?;
         match FileType::from_raw_mode(fs::fstat(&fd)?.st_mode) {
             FileType::RegularFile => Ok(fd),
             _ => Err(io::Error::other("it is no regular file")),
@@ -435,12 +471,12 @@ impl Root {
         if self.privileged {
             kept.note("owner", self.owner(meta).and_then(|(uid, gid)| fs::fchown(fd, uid, gid)));
         }
-        let had = sized(|buffer| fs::flistxattr(fd, buffer)).unwrap_or_default();
-        for name in unwanted(&had, meta) {
+        let had = kept.xattr_list(xattr::list(|buffer| fs::flistxattr(fd, buffer)));
+        for name in unwanted(&had, meta).filter(|name| self.restores_xattr(name)) {
             kept.note_xattr(name, fs::fremovexattr(fd, OsStr::from_bytes(name)));
         }
         let (lists, plain): (Vec<&Xattr>, Vec<&Xattr>) =
-            meta.xattrs.iter().partition(|(name, _)| name.starts_with(b"system.posix_acl"));
+            self.xattrs(meta).partition(|(name, _)| name.starts_with(b"system.posix_acl"));
         let set =
             |(name, value): &Xattr| fs::fsetxattr(fd, OsStr::from_bytes(name), value, XattrFlags::empty());
         plain.into_iter().for_each(|x| kept.note_xattr(&x.0, set(x)));
@@ -460,11 +496,12 @@ impl Root {
             kept.note("owner", set);
         }
         let path = format!("/proc/self/fd/{}/{name}", dir.as_raw_fd());
-        let had = sized(|buffer| fs::llistxattr(&path, buffer)).unwrap_or_default();
-        for name in unwanted(&had, meta) {
+        // It was just made, so there is nothing to remove where there is no /proc to ask.
+        let had = xattr::list(|buffer| fs::llistxattr(&path, buffer)).unwrap_or_default();
+        for name in unwanted(&had, meta).filter(|name| self.restores_xattr(name)) {
             kept.note_xattr(name, fs::lremovexattr(&path, OsStr::from_bytes(name)));
         }
-        for (name, value) in &meta.xattrs {
+        for (name, value) in self.xattrs(meta) {
             let set = fs::lsetxattr(&path, OsStr::from_bytes(name), value, XattrFlags::empty());
             kept.note_xattr(name, set);
         }
@@ -478,6 +515,15 @@ impl Root {
 }
 
 impl Root {
+    fn restores_xattr(&self, name: &[u8]) -> bool {
+        self.options.xattr_filter.as_ref().is_none_or(|admits| admits(name))
+    }
+
+    /// The extended attributes of an entry that are to be restored.
+    fn xattrs<'a>(&self, meta: &'a Meta) -> impl Iterator<Item = &'a Xattr> {
+        meta.xattrs.iter().filter(|(name, _)| self.restores_xattr(name))
+    }
+
     /// User and group that an entry belongs to here.
     fn numbers(&self, meta: &Meta) -> (u32, u32) {
         let of =
@@ -520,8 +566,7 @@ fn remove(dir: impl AsFd, name: &[u8], on: Mount, depth: usize) -> io::Result<()
     if depth >= TREE_DEPTH_MAX {
         return Err(io::Error::other("directories are nested too deeply"));
     }
-    let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let inner = fs::openat(&dir, shown, flags, Mode::empty())?;
+    let inner = open_dir(|flags| fs::openat(&dir, shown, flags | OFlags::NOFOLLOW, Mode::empty()))?;
     if mount(&inner)? != on {
         return Err(io::Error::other("another file system is mounted there"));
     }
@@ -537,7 +582,8 @@ fn let_owner_in(dir: &OwnedFd) -> io::Result<()> {
     let mode = Mode::from_raw_mode(fs::fstat(dir)?.st_mode);
     if !mode.contains(Mode::RWXU) {
         // If it is another's, what is to be done there fails and says so.
-        let _ = fs::fchmod(dir, mode | Mode::RWXU);
+        let by_path = |_| fs::chmod(format!("/proc/self/fd/{}", dir.as_raw_fd()), mode | Mode::RWXU);
+        let _ = fs::fchmod(dir, mode | Mode::RWXU).or_else(by_path);
     }
     Ok(())
 }
@@ -554,15 +600,7 @@ fn copy(root: &Arc<Root>, first: &RelPath, path: &RelPath, meta: &Meta, why: io:
     let Ok(from) = root.open_file(first) else { return Err(why) };
     let size = fs::fstat(&from)?.st_size as u64;
     let copy = OpenFile::begin(root.clone(), path, size)?;
-    let mut at = 0;
-    while at < size {
-        let bytes = read_all_at(&from, at, COPY_BYTES)?;
-        if bytes.is_empty() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        copy.write_at(at, &bytes)?;
-        at += bytes.len() as u64;
-    }
+    copy.copy_from(&from, size)?;
     let mut kept = copy.finish(meta)?;
     kept.lost.push(format!("it is a copy and no second name of {first}: {why}"));
     Ok(kept)
@@ -608,232 +646,15 @@ impl Kept {
             self.lost.push(format!("{what}: {}", io::Error::from(error)));
         }
     }
+    fn xattr_list(&mut self, listed: rustix::io::Result<Vec<u8>>) -> Vec<u8> {
+        self.note("old xattrs were not removed", listed.as_ref().map(drop).map_err(|error| *error));
+        listed.unwrap_or_default()
+    }
     fn note_xattr(&mut self, name: &[u8], result: rustix::io::Result<()>) {
         if let Err(error) = result {
             let name = String::from_utf8_lossy(name);
             self.lost.push(format!("xattr {name}: {}", io::Error::from(error)));
         }
-    }
-}
-
-/// A file under its temporary name. Removes it unless finished.
-struct OpenFile {
-    root: Arc<Root>,
-    dir: Arc<OwnedFd>,
-    temp: String,
-    name: Vec<u8>,
-    fd: OwnedFd,
-    /// An earlier restore has written into it.
-    begun: bool,
-}
-
-/// The name of a file that is not finished, by which the next restore finds it if this one is killed. The name of the file
-/// itself could be too long with anything added to it.
-fn begun_name(name: &[u8]) -> String {
-    format!(".farshore-begun-{}.tmp", hex(&hash_parts(&[name])[..12]))
-}
-
-/// Whether nobody else has it: another restore may be at work in the same directory. File systems without locks do not tell.
-fn lock(fd: &OwnedFd) -> bool {
-    fs::flock(fd, FlockOperation::NonBlockingLockExclusive) != Err(rustix::io::Errno::WOULDBLOCK)
-}
-
-/// Fails if there is no room for a large file, which would show only after hours of writing.
-fn set_aside(fd: &OwnedFd, size: u64) -> io::Result<()> {
-    let keeps_room = || fs::fstatfs(fd).is_ok_and(|on| KEEP_ROOM.contains(&(on.f_type as u32)));
-    if size < SET_ASIDE_BYTES || !keeps_room() {
-        return Ok(());
-    }
-    match fs::fallocate(fd, FallocateFlags::empty(), 0, size).map_err(io::Error::from) {
-        Err(error) if DiskFull::is(&error) => Err(error),
-        // Some cannot set anything aside, such as ext3.
-        _ => Ok(()),
-    }
-}
-
-impl OpenFile {
-    fn begin(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Self> {
-        root.claim(path)?;
-        let (dir, name) = root.place(path)?;
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let make = |temp: &str| fs::openat(&*dir, temp, flags, Mode::from_raw_mode(0o600));
-        let mut temp = begun_name(&name);
-        let mut made = make(&temp);
-        if made.is_err() {
-            let look = |access: OFlags| {
-                let flags = access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-                fs::openat(&*dir, temp.as_str(), flags, Mode::empty())
-            };
-            // NFS locks only what is open for writing.
-            let left = look(OFlags::RDWR).or_else(|_| look(OFlags::RDONLY));
-            // Whoever looks for what was left meanwhile finds it locked.
-            if left.as_ref().map_or(true, lock) {
-                let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
-                made = make(&temp);
-            }
-        }
-        let fd = match made {
-            Ok(fd) if lock(&fd) => fd,
-            _ => {
-                temp = root.temp_name();
-                make(&temp)?
-            }
-        };
-        if !root.how.sparse
-            && let Err(error) = set_aside(&fd, size)
-        {
-            // Also where unfinished files stay: nothing is in it, and it has all the room that there is.
-            let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
-            return Err(error);
-        }
-        let file = OpenFile { root, dir, temp, name, fd, begun: false };
-        if size > 0 {
-            fs::ftruncate(&file.fd, size)?;
-        }
-        Ok(file)
-    }
-
-    /// The file that an earlier restore has begun, cut or lengthened to `size`. Only one that is ours alone: others may write
-    /// into the directory.
-    fn begun(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Option<Self>> {
-        root.claim(path)?;
-        let (dir, name) = root.place(path)?;
-        let temp = begun_name(&name);
-        let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let fd = match fs::openat(&*dir, temp.as_str(), flags, Mode::empty()) {
-            Err(rustix::io::Errno::NOENT) => return Ok(None),
-            other => other?,
-        };
-        let stat = fs::fstat(&fd)?;
-        // NFS gives what root makes to nobody, and exFAT all files to one user.
-        let is_given_away =
-            || root.try_out(&dir, |made, _| fs::fstat(made)).is_some_and(|made| made.st_uid == stat.st_uid);
-        let ours = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
-            && stat.st_nlink == 1
-            && (stat.st_uid == rustix::process::geteuid().as_raw() || is_given_away());
-        // Whoever had the lock may have given it its own name meanwhile.
-        let named = || fs::statat(&*dir, temp.as_str(), AtFlags::SYMLINK_NOFOLLOW).map(|now| now.st_ino);
-        if !ours || !lock(&fd) || named() != Ok(stat.st_ino) {
-            return Ok(None);
-        }
-        fs::fchmod(&fd, Mode::from_raw_mode(0o600))?;
-        fs::ftruncate(&fd, size)?;
-        Ok(Some(OpenFile { root, dir, temp, name, fd, begun: true }))
-    }
-
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        // What an earlier restore has written may be of another snapshot: a hole would leave it there.
-        if !self.root.how.sparse || self.begun {
-            return write_all_at(&self.fd, offset, bytes);
-        }
-        // Joins neighbouring blocks that are not all zero, so that ordinary data is still one call.
-        let (mut start, mut at) = (0, 0);
-        while at < bytes.len() {
-            let in_block = ((offset + at as u64) % HOLE_BYTES as u64) as usize;
-            let end = (at + HOLE_BYTES - in_block).min(bytes.len());
-            if bytes[at..end].iter().all(|b| *b == 0) {
-                write_all_at(&self.fd, offset + start as u64, &bytes[start..at])?;
-                start = end;
-            }
-            at = end;
-        }
-        write_all_at(&self.fd, offset + start as u64, &bytes[start..])
-    }
-
-    fn finish(mut self, meta: &Meta) -> io::Result<Kept> {
-        let kept = self.root.file_meta(&self.fd, meta);
-        // Whether there is room for its bytes, another machine says here and nowhere else.
-        if fs::fstatfs(&self.fd).is_ok_and(|on| REMOTE.contains(&(on.f_type as u32))) {
-            fs::fsync(&self.fd)?;
-        }
-        fs::renameat(&*self.dir, self.temp.as_str(), &*self.dir, OsStr::from_bytes(&self.name))?;
-        self.temp.clear();
-        Ok(kept)
-    }
-}
-
-impl Drop for OpenFile {
-    fn drop(&mut self) {
-        // The next restore finds it by one name only.
-        let stays = self.root.how.keep_begun && self.temp == begun_name(&self.name);
-        if !self.temp.is_empty() && !stays {
-            let _ = fs::unlinkat(&*self.dir, self.temp.as_str(), AtFlags::empty());
-        }
-    }
-}
-
-fn write_all_at(fd: &OwnedFd, mut offset: u64, mut bytes: &[u8]) -> io::Result<()> {
-    while !bytes.is_empty() {
-        match rustix::io::pwrite(fd, bytes, offset) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => {
-                bytes = &bytes[written..];
-                offset += written as u64;
-            }
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
-}
-
-/// A file that stands in the target, or is being written.
-struct OpenForReading(OwnedFd);
-
-impl ReadAt for OpenForReading {
-    fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        read_all_at(&self.0, offset, len)
-    }
-}
-
-impl ReadAt for OpenFile {
-    fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        read_all_at(&self.fd, offset, len)
-    }
-}
-
-fn read_all_at(fd: &OwnedFd, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(len);
-    while bytes.len() < len {
-        let at = offset + bytes.len() as u64;
-        match rustix::io::pread(fd, spare_capacity(&mut bytes), at) {
-            Ok(0) => break,
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    bytes.truncate(len);
-    Ok(bytes)
-}
-
-/// A large file, written piece by piece.
-struct RealFile {
-    file: Arc<OpenFile>,
-    compute: Arc<dyn Compute>,
-}
-
-#[async_trait]
-impl TargetFile for RealFile {
-    async fn write(&mut self, pieces: Vec<(u64, Bytes)>) -> io::Result<()> {
-        let file = self.file.clone();
-        let write = move || pieces.iter().try_for_each(|(offset, bytes)| file.write_at(*offset, bytes));
-        compute(self.compute.as_ref(), write).await
-    }
-    fn read_back(&self) -> Option<Arc<dyn ReadAt>> {
-        self.written().filter(|_| self.file.begun)
-    }
-    fn written(&self) -> Option<Arc<dyn ReadAt>> {
-        Some(self.file.clone())
-    }
-    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<Kept> {
-        let meta = meta.clone();
-        let RealFile { file, compute: on } = *self;
-        compute(on.as_ref(), move || match Arc::into_inner(file) {
-            Some(file) => file.finish(&meta),
-            // A write was cancelled and its job may still run: the file is not whole.
-            None => Err(io::ErrorKind::Interrupted.into()),
-        })
-        .await
     }
 }
 

@@ -1,6 +1,8 @@
 //! The real target on directories of this machine.
 
+use super::file::begun_name;
 use super::*;
+use bytes::Bytes;
 use std::os::unix::fs::PermissionsExt;
 
 /// Whoever may write into a directory that was there before can put a link where a special file was just made.

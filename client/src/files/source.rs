@@ -27,6 +27,11 @@ pub trait Listing: Send {
 pub trait SourceFile: Send {
     /// The next bytes: about `want`, fewer only at the end of the file; empty at the end.
     async fn read(&mut self, want: usize) -> io::Result<Bytes>;
+    /// Skips the hole at the current position, up to `max` bytes, and returns its length; 0 if
+    /// there is none or the source cannot tell.
+    async fn skip_hole(&mut self, _max: u64) -> io::Result<u64> {
+        Ok(0)
+    }
     /// What the open file looks like now.
     async fn fingerprint(&mut self) -> io::Result<Fingerprint>;
 }
@@ -49,6 +54,30 @@ pub trait Source: Send + Sync {
     /// read ends a backup.
     fn is_stream(&self) -> bool {
         false
+    }
+    /// Whether it is a snapshot being copied. All of it is read, whatever paths the copy records.
+    fn is_snapshot(&self) -> bool {
+        false
+    }
+    /// Whether a file that was listed is known to mix old and new contents.
+    fn is_inconsistent(&self, _path: &[u8]) -> bool {
+        false
+    }
+    /// Why the last [`Stat`] of a path lacks extended attributes, if it does. Reported once.
+    fn take_attribute_error(&self, _path: &[u8]) -> Option<io::Error> {
+        None
+    }
+    /// Whether equal inode numbers on this path's file system prove that two names are one file.
+    async fn has_unique_inodes(&self, _path: &[u8]) -> bool {
+        true
+    }
+    /// Whether something is mounted at a path whose device differs from its directory's.
+    async fn is_mount_point(&self, _path: &[u8]) -> bool {
+        true
+    }
+    /// Opens a file of rules as [`Self::open`] does, but also through a symbolic link.
+    async fn open_following(&self, path: &[u8], want: usize) -> io::Result<Opened> {
+        self.open(path, want).await
     }
     /// What a path is.
     async fn stat(&self, path: &[u8]) -> io::Result<Stat>;

@@ -122,6 +122,10 @@ pub struct Standing {
 pub trait ReadAt: Send + Sync {
     /// The bytes from an offset on, fewer at the end of the file only.
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>>;
+    /// Whether a range is known to be a hole, so that it need not be read.
+    fn is_hole(&self, _offset: u64, _len: usize) -> bool {
+        false
+    }
 }
 
 /// A tree being written. Nothing here follows a symbolic link below the root. Entries that exist are replaced whole,
@@ -162,6 +166,10 @@ pub trait Target: Send + Sync {
     async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<Kept>;
     /// Sets a directory's attributes, once nothing is written into it any more.
     async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept>;
+    /// What the operator should hear about how files were written since the last call.
+    fn take_notices(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// Writes many small files, each whole or not at all; one result per file, in order.
     async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<Kept>> {
         let mut results = Vec::with_capacity(files.len());
@@ -188,6 +196,10 @@ pub trait TargetFile: Send + Sync {
     /// To read whatever is in it, if the target can.
     fn written(&self) -> Option<Arc<dyn ReadAt>> {
         self.read_back()
+    }
+    /// Whether it is the file that stands at its path, rather than a new one.
+    fn is_in_place(&self) -> bool {
+        false
     }
     /// Sets the attributes, then gives the file its name.
     async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<Kept>;

@@ -1,6 +1,8 @@
 //! What reading and writing have in common about extended attributes.
 
 use super::meta::Meta;
+use super::syscalls::retry;
+use rustix::io::Errno;
 
 /// Largest value of one attribute, and longest list of names, that Linux allows.
 const VALUE_BYTES_MAX: usize = 64 << 10;
@@ -10,17 +12,27 @@ pub const CAPABILITY: &[u8] = b"security.capability";
 /// What a call writes into a buffer: first into a small one, and only if that is too short into the largest that Linux
 /// fills. Asking for the length with an empty buffer does not do: rustix answers 0 for it.
 pub fn sized(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> Option<Vec<u8>> {
+    read(call).ok()
+}
+
+/// Like [`sized`], and keeps the error.
+pub(super) fn read(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> rustix::io::Result<Vec<u8>> {
     let mut small = [0u8; 512];
-    match call(&mut small) {
-        Ok(len) => Some(small[..len].to_vec()),
-        Err(rustix::io::Errno::RANGE) => {
+    match retry(|| call(&mut small)) {
+        Err(Errno::RANGE) => {
             let mut large = vec![0u8; VALUE_BYTES_MAX];
-            let len = call(&mut large).ok()?;
-            large.truncate(len);
-            large.shrink_to_fit();
-            Some(large)
+            let len = retry(|| call(&mut large))?;
+            Ok(large[..len].to_vec())
         }
-        Err(_) => None,
+        len => Ok(small[..len?].to_vec()),
+    }
+}
+
+/// The list of names that a call gives; empty on a file system without extended attributes.
+pub(super) fn list(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> rustix::io::Result<Vec<u8>> {
+    match read(call) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::NODATA) => Ok(Vec::new()),
+        listed => listed,
     }
 }
 

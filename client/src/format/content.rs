@@ -87,6 +87,15 @@ pub struct Placed {
     pub len: u32,
 }
 
+/// Checks a chunk's plaintext length against what its file's entry records. Everything that reads
+/// or checks files uses this, so `check` fails exactly where a restore would.
+pub fn check_chunk_len(recorded: u32, found: usize) -> Result<()> {
+    match recorded as usize == found {
+        true => Ok(()),
+        false => Err(Error::corrupt("file", "a chunk has another length than its entry says")),
+    }
+}
+
 /// Reads the chunks of a file in order, one list node in memory at a time.
 pub struct ContentIter {
     source: Arc<dyn ChunkSource>,

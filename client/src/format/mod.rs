@@ -4,6 +4,8 @@
 
 pub mod snapshot;
 
+pub mod path_list;
+
 pub mod config;
 
 pub mod tree;

@@ -170,8 +170,13 @@ impl Opener {
 
     /// Does everything that [`Self::open`] does but hand out the plaintext, and so takes no new memory for it.
     pub fn check(&mut self, keys: &RepoKeys, kind: PackKind, id: &ChunkId, sealed: &[u8]) -> Result<()> {
+        self.measure(keys, kind, id, sealed).map(drop)
+    }
+
+    /// Like [`Self::check`], and returns the length of the plaintext.
+    pub fn measure(&mut self, keys: &RepoKeys, kind: PackKind, id: &ChunkId, sealed: &[u8]) -> Result<usize> {
         match decrypt(&mut self.scratch, keys, kind, id, sealed)? {
-            Body::Raw(plain) => check_name(keys, kind, id, plain),
+            Body::Raw(plain) => check_name(keys, kind, id, plain).map(|()| plain.len()),
             Body::Zstd(len, frame) => {
                 self.plain.clear();
                 self.plain.reserve(len);
@@ -179,7 +184,7 @@ impl Opener {
                 if !done.is_ok_and(|done| done == len) {
                     return Err(corrupt(id, "it does not decompress"));
                 }
-                check_name(keys, kind, id, &self.plain)
+                check_name(keys, kind, id, &self.plain).map(|()| len)
             }
         }
     }

@@ -135,7 +135,7 @@ impl Restore {
 }
 
 fn patterns(texts: &[String]) -> Result<Vec<Pattern>> {
-    let parse = |text: &String| Pattern::parse(text.as_bytes(), Case::Kept);
+    let parse = |text: &String| Pattern::parse_negatable(text.as_bytes(), Case::Kept);
     texts.iter().map(parse).collect::<Result<_, _>>().map_err(|e| Error::Invalid(e.to_string()))
 }
 

@@ -2,7 +2,7 @@
 //! the cluster only trees are read.
 
 use super::plan::{After, Before, PlannedFile};
-use super::prune::Prune;
+use super::prune::{Prune, saved_paths};
 use super::{Context, Options, begin, reuse};
 use crate::error::Result;
 use crate::files::target::Standing;
@@ -46,8 +46,8 @@ pub async fn run(
 ) -> Result<Compared> {
     let (mut planner, top) = begin(context, snapshot, options).await?;
     let root = options.root.as_deref().unwrap_or_default();
-    let (trees, select) = (&context.trees, &options.select);
-    let prune = Prune { target, trees, select, snapshot, root, dry_run: true };
+    let (trees, select) = (&context.trees, &*planner.selector());
+    let prune = Prune { target, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
     let mut compared = Compared::default();
     let wrong = |path: &RelPath, why: &str| progress.event(Event::Problem { path: path.as_bytes(), why });
     // A file that does not fit into one window is judged once.

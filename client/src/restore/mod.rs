@@ -25,6 +25,7 @@ pub use verify::Verified;
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, FetchPlan};
 use crate::files::{Meta, RelPath, Target};
+use crate::format::path_list::summary_root;
 use crate::format::tree::lookup;
 use crate::format::{ChunkSource, Node};
 use crate::list::{Snapshot, Spot, find};
@@ -33,7 +34,7 @@ use crate::walk::Walk;
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, NodeId, PackNo};
 use plan::{After, Planner};
-use prune::Prune;
+use prune::{Prune, saved_paths};
 use reuse::Reuse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,7 +114,11 @@ pub async fn run(
     let Options { overwrite, dry_run, .. } = *options;
     let reuse = Reuse { target, reader: &context.reader, trees: &context.trees, overwrite, dry_run };
     let root = options.root.as_deref().unwrap_or_default();
-    let prune = Prune { target, trees: &context.trees, select: &options.select, snapshot, root, dry_run };
+    let (select, saved) = (&*planner.selector(), saved_paths(snapshot));
+    let prune = Prune { target, trees: &context.trees, select, saved, snapshot, root, dry_run };
+    if options.delete && snapshot.info.paths.iter().any(|path| summary_root(path).is_some()) {
+        writer.notice("nothing is removed: the snapshot's list of paths was too long to record");
+    }
     if options.delete && snapshot.info.has_unlisted_gaps() {
         writer.notice("nothing is removed: the backup could not read more paths than its snapshot lists");
     }
@@ -155,10 +160,10 @@ pub async fn run(
             writer.files(files, &mut reading).await;
         }
         writer.after(plan.after, options.overwrite, options.delete.then_some(&prune)).await;
+        target.take_notices().iter().for_each(|text| writer.notice(text));
         // What is taken away may make room.
         if writer.is_full() && !options.delete {
-            let why =
-                "the target is full: free some space and restore again, what is there is not fetched twice";
+            let why = "the target is full: free some space or use --in-place, and restore again; what is there is not fetched twice";
             return Err(Error::local(why, std::io::ErrorKind::StorageFull.into()));
         }
     }

@@ -6,11 +6,11 @@ use crate::files::{FileKind, Meta, RelPath};
 use crate::format::content::ContentIter;
 use crate::format::{ChunkSource, Content, Entry, Node, Placed};
 use crate::links::Links;
-use crate::select::Select;
+use crate::select::{Select, Selector};
 use crate::walk::{Step, Walk};
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{
-    SMALL_FILE_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_SMALL_BYTES_MAX, WINDOW_USES_MAX,
+    SMALL_FILE_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_REPEAT_DISCOUNT, WINDOW_SMALL_BYTES_MAX, WINDOW_USES_MAX,
 };
 use std::sync::Arc;
 
@@ -119,7 +119,7 @@ impl Window {
 pub struct Planner {
     source: Arc<dyn ChunkSource>,
     walk: Walk,
-    select: Select,
+    select: Arc<Selector>,
     limits: WindowLimits,
     /// Directories we are in, with what the walk said about them.
     open: Vec<(RelPath, Meta, ChunkId)>,
@@ -147,7 +147,21 @@ impl Planner {
     /// Plans what `select` admits of a walk.
     pub fn new(source: Arc<dyn ChunkSource>, walk: Walk, select: Select, limits: WindowLimits) -> Self {
         let (open, links) = (Vec::new(), Links::default());
-        Planner { source, walk, select, limits, open, made: 0, unfinished: None, links }
+        Planner {
+            source,
+            walk,
+            select: Arc::new(select.compile()),
+            limits,
+            open,
+            made: 0,
+            unfinished: None,
+            links,
+        }
+    }
+
+    /// The compiled selection.
+    pub(super) fn selector(&self) -> Arc<Selector> {
+        self.select.clone()
     }
 
     /// The next window, `None` at the end.
@@ -293,7 +307,10 @@ impl Planner {
 
 fn add(file: &mut PlannedFile, placed: Placed, filled: &mut Filled) {
     filled.uses += 1;
-    filled.bytes += u64::from(placed.len);
+    // Each window fetches and checks the chunk of zeros again, so a long hole gets longer windows.
+    let repeats =
+        placed.offset >= WINDOW_BYTES_MAX && file.uses.last().is_some_and(|last| last.id == placed.id);
+    filled.bytes += u64::from(placed.len) / if repeats { WINDOW_REPEAT_DISCOUNT } else { 1 };
     if file.small {
         filled.small_bytes += u64::from(placed.len);
     }

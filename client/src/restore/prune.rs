@@ -6,7 +6,8 @@ use crate::error::{Error, Result};
 use crate::files::{RelPath, Target};
 use crate::format::{ChunkSource, DirIter};
 use crate::list::Snapshot;
-use crate::select::Select;
+use crate::pattern::{Pattern, PatternList};
+use crate::select::Selector;
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{PAGE_ROWS_MAX, TREE_DEPTH_MAX};
 use std::io;
@@ -19,7 +20,9 @@ pub struct Prune<'a> {
     /// The tree.
     pub trees: &'a Arc<dyn ChunkSource>,
     /// What the restore is about; nothing else is taken away.
-    pub select: &'a Select,
+    pub select: &'a Selector,
+    /// Matches what the snapshot has whole; see [`saved_paths`].
+    pub saved: PatternList,
     /// Whose tree it is.
     pub snapshot: &'a Snapshot,
     /// Where the restored tree begins in it.
@@ -171,13 +174,7 @@ impl Prune<'_> {
 
     /// Whether the snapshot knows all that was in a directory.
     fn is_known(&self, dir: &RelPath) -> bool {
-        let Some(path) = self.saved_at(dir) else { return false };
-        let path: Vec<&[u8]> = path.parts().collect();
-        self.snapshot.info.paths.iter().any(|saved| {
-            let mut parts = saved.split(|b| *b == b'/').filter(|part| !part.is_empty());
-            let mut path = path.iter();
-            parts.all(|part| path.next() == Some(&part))
-        })
+        self.saved_at(dir).is_some_and(|path| self.saved.matches(&path.parts().collect::<Vec<_>>()))
     }
 
     async fn extra(&self, dir: &RelPath, node: ChunkId) -> Result<Vec<RelPath>> {
@@ -240,6 +237,11 @@ impl Prune<'_> {
             // What could not be read may be here only.
             && self.saved_at(path).is_some_and(|path| !self.snapshot.info.lacks(&path))
     }
+}
+
+/// The paths that were backed up. The summary of a long list matches nothing.
+pub fn saved_paths(snapshot: &Snapshot) -> PatternList {
+    PatternList::new(&snapshot.info.paths.iter().map(|path| Pattern::exactly(path)).collect::<Vec<_>>())
 }
 
 /// Whether nothing stands there, or something else than a directory.

@@ -5,7 +5,7 @@ use super::plan::{FileEnd, PlannedFile};
 use crate::fetch::ChunkReader;
 use crate::files::target::{ReadAt, Standing};
 use crate::files::{Target, TargetFile};
-use crate::format::content::ContentIter;
+use crate::format::content::{ContentIter, check_chunk_len};
 use crate::format::{ChunkSource, Placed};
 use bytes::Bytes;
 use farshore_core::catalogue::PackKind;
@@ -186,6 +186,7 @@ impl Reuse<'_> {
             let there = match (&mut ready.open, right) {
                 (_, None) => false,
                 (None, Some(_)) => self.dry_run,
+                (Some(open), Some(_)) if open.is_in_place() => true,
                 (Some(open), Some(_)) => {
                     let again = self.right(old, std::slice::from_ref(used), true).await;
                     match again.into_iter().flatten().next() {
@@ -225,28 +226,47 @@ pub async fn right(
     uses: &[Placed],
     kept: bool,
 ) -> Vec<Option<Bytes>> {
-    let mut jobs: Vec<Vec<Placed>> = Vec::new();
+    let (file, uses) = (old.clone(), uses.to_vec());
+    let runs = match uses.windows(2).any(|pair| pair[0].id == pair[1].id) {
+        true => compute(reader.processors(), move || runs(&*file, &uses)).await,
+        false => runs(&*file, &uses),
+    };
+    let mut jobs: Vec<Vec<Run>> = Vec::new();
     let mut bytes = JOB_BYTES;
-    for used in uses {
+    for run in runs {
         if bytes >= JOB_BYTES {
             jobs.push(Vec::new());
             bytes = 0;
         }
-        bytes += u64::from(used.len);
+        bytes += u64::from(run.first.len);
         if let Some(job) = jobs.last_mut() {
-            job.push(*used);
+            job.push(run);
         }
     }
-    let look = |job: Vec<Placed>| {
+    let look = |job: Vec<Run>| {
         let (keys, old) = (reader.keys().clone(), old.clone());
         let look = move |used: &Placed| {
             let bytes = old.read_at(used.offset, used.len as usize).ok()?;
-            let right = bytes.len() == used.len as usize && keys.chunk_id(PackKind::Data, &bytes) == used.id;
+            let right = check_chunk_len(used.len, bytes.len()).is_ok()
+                && keys.chunk_id(PackKind::Data, &bytes) == used.id;
             right.then(|| if kept { Bytes::from(bytes) } else { Bytes::new() })
         };
-        compute(reader.processors(), move || job.iter().map(look).collect::<Vec<_>>())
+        let job = move || job.into_iter().map(|run| (look(&run.first), run.count)).collect::<Vec<_>>();
+        compute(reader.processors(), job)
     };
-    let looked: Vec<Vec<Option<Bytes>>> =
-        futures_util::stream::iter(jobs).map(look).buffered(JOBS).collect().await;
-    looked.into_iter().flatten().collect()
+    let looked: Vec<Vec<_>> = futures_util::stream::iter(jobs).map(look).buffered(JOBS).collect().await;
+    looked.into_iter().flatten().flat_map(|(bytes, count)| std::iter::repeat_n(bytes, count)).collect()
+}
+
+/// Consecutive uses of one chunk that lie in holes, so that the first decides for all; or one use.
+struct Run {
+    first: Placed,
+    count: usize,
+}
+
+/// Touches the file only where a chunk repeats.
+fn runs(file: &dyn ReadAt, uses: &[Placed]) -> Vec<Run> {
+    let is_hole = |used: &Placed| file.is_hole(used.offset, used.len as usize);
+    let alike = |a: &Placed, b: &Placed| (a.id, a.len) == (b.id, b.len) && is_hole(a) && is_hole(b);
+    uses.chunk_by(alike).map(|run| Run { first: run[0], count: run.len() }).collect()
 }

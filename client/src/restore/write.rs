@@ -8,6 +8,7 @@ use super::reuse::{Overwrite, Prepared, Ready, Reuse};
 use crate::fetch::Reading;
 use crate::files::target::{Kept, WholeFile};
 use crate::files::{FileTime, RelPath, Standing, Target, TargetFile};
+use crate::format::content::check_chunk_len;
 use crate::progress::{Event, Progress};
 use bytes::Bytes;
 use farshore_core::host::DiskFull;
@@ -299,11 +300,10 @@ impl<'a> Writer<'a> {
             for (id, result) in fetched {
                 for place in uses.remove(&id).unwrap_or_default() {
                     match &result {
-                        Ok(bytes) if bytes.len() == place.len as usize => {
-                            take(&mut slots[place.slot], place, bytes.clone(), &mut large);
-                        }
-                        Ok(_) => self
-                            .fail(&mut slots[place.slot], "a chunk has another length than its entry says"),
+                        Ok(bytes) => match check_chunk_len(place.len, bytes.len()) {
+                            Ok(()) => take(&mut slots[place.slot], place, bytes.clone(), &mut large),
+                            Err(error) => self.fail(&mut slots[place.slot], &error.to_string()),
+                        },
                         Err(error) => self.fail(&mut slots[place.slot], &error.to_string()),
                     }
                     if slots[place.slot].missing == 0 && matches!(slots[place.slot].state, State::Small(_)) {
@@ -466,6 +466,7 @@ fn why(error: &io::Error) -> String {
             "a file or a link stands in the place of a directory: remove it; --delete does, unless it has to stay"
                 .into()
         }
+        _ if DiskFull::is(error) => format!("{error}; --in-place needs no space for a second copy of a file"),
         _ => error.to_string(),
     }
 }

@@ -355,9 +355,17 @@ pub fn detailed_status_of(mut reply: wire::StatusReply) -> Result<(ClusterStatus
     let details = StatusDetails {
         store_errors: failing.filter_map(store_error).collect(),
         fatal_providers: reply.providers_known.then(|| std::mem::take(&mut reply.fatal_providers)),
+        failed_jobs: jobs_of(std::mem::take(&mut reply.failed_jobs))?,
         policies: reply.policies.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?,
     };
     Ok((status_of(reply)?, details))
+}
+
+fn jobs_of(jobs: Vec<wire::LateJob>) -> Result<Vec<LateJob>, ApiError> {
+    list(jobs, PAGE_ROWS_MAX, "jobs", |job| {
+        let failed = Some(job.failed_code).filter(|code| *code > 0);
+        Ok(LateJob { repo: job.repo, job: job.job, late_ms: job.late_ms, failed })
+    })
 }
 
 /// A node's word on the cluster.
@@ -388,10 +396,7 @@ pub fn status_of(reply: wire::StatusReply) -> Result<ClusterStatus, ApiError> {
         export_every_ms: reply.export_every_ms,
         migrations: list(reply.migrations, MIGRATIONS_MAX, "migrations", Migration::try_from)?,
         scrub_paused: reply.scrub_paused,
-        late_jobs: list(reply.late_jobs, PAGE_ROWS_MAX, "late jobs", |late| {
-            let failed = Some(late.failed_code).filter(|code| *code > 0);
-            Ok(LateJob { repo: late.repo, job: late.job, late_ms: late.late_ms, failed })
-        })?,
+        late_jobs: jobs_of(reply.late_jobs)?,
         drilled_ms: Some(reply.drilled_ms).filter(|at| *at > 0),
         jobs: reply.jobs,
     })

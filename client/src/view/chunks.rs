@@ -4,6 +4,7 @@
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, unknown};
 use crate::format::content::ContentIter;
+use crate::format::content::check_chunk_len;
 use crate::format::{ChunkSource, Content, Placed};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -73,9 +74,7 @@ impl Chunks {
         let mut pieces = Vec::new();
         for (placed, coming) in wanted.iter().zip(coming) {
             let bytes = arrived(coming, &placed.id).await.map_err(|e| Error::at(&"contents", e))?;
-            if bytes.len() != placed.len as usize {
-                return Err(wrong());
-            }
+            check_chunk_len(placed.len, bytes.len())?;
             let from = range.start.saturating_sub(placed.offset) as usize;
             let to = (range.end - placed.offset).min(u64::from(placed.len)) as usize;
             pieces.push(bytes.slice(from.min(to)..to));

@@ -1,0 +1,139 @@
+//! Cuts the blocks of one file into chunks and hashes them. A hole gives the same chunks as its
+//! zeros would, but only the first all-zero chunk is hashed.
+
+use super::blocks::{BLOCK_BYTES, Block};
+use super::chunk::Chunker;
+use crate::crypto::RepoKeys;
+use crate::format::ContentChunk;
+use bytes::{Bytes, BytesMut};
+use farshore_core::catalogue::PackKind;
+use farshore_core::id::ChunkId;
+
+/// The next chunks of a file.
+pub enum Cut {
+    Chunk(ChunkId, Bytes),
+    /// A chunk that came before, so many times.
+    Repeat(ContentChunk, u64),
+}
+
+/// Moves into compute jobs and back.
+pub struct Cutter {
+    chunker: Chunker,
+    keys: RepoKeys,
+    /// The start of the current chunk.
+    pending: BytesMut,
+    /// The chunk that a run of zeros is cut into, once it has been emitted.
+    zero_chunk: Option<ContentChunk>,
+}
+
+impl Cutter {
+    /// Starts with the first bytes of a file.
+    pub fn new(chunker: Chunker, keys: RepoKeys, head: Bytes) -> Self {
+        Cutter { chunker, keys, pending: head.into(), zero_chunk: None }
+    }
+
+    /// The chunks that this block completes.
+    pub fn cut(&mut self, block: Block, is_last: bool) -> Vec<Cut> {
+        let mut cuts = Vec::new();
+        match block {
+            Block::Data(bytes) => {
+                self.pending.extend_from_slice(&bytes);
+                while let Some(len) = self.chunker.cut(&self.pending) {
+                    self.take(len, &mut cuts);
+                }
+            }
+            Block::Hole(len) => self.cut_hole(len, &mut cuts),
+        }
+        if is_last && !self.pending.is_empty() {
+            self.take(self.pending.len(), &mut cuts);
+        }
+        cuts
+    }
+
+    fn cut_hole(&mut self, len: u64, cuts: &mut Vec<Cut>) {
+        let mut done = 0;
+        while done < len {
+            let pending = self.pending.len() as u64;
+            // Zeros from the start of the current chunk to the end of the hole, if it starts in the hole.
+            let zeros = done.checked_sub(pending).map_or(0, |start| len - start);
+            match self.zero_chunk {
+                Some(chunk) if zeros >= u64::from(chunk.len) => {
+                    cuts.push(Cut::Repeat(chunk, zeros / u64::from(chunk.len)));
+                    done = len - zeros % u64::from(chunk.len);
+                    self.pending.clear();
+                    self.chunker.restart();
+                }
+                _ => {
+                    let step = (len - done).min(BLOCK_BYTES as u64);
+                    done += step;
+                    self.push_zeros(step as usize, done, cuts);
+                }
+            }
+        }
+    }
+
+    /// Appends zeros, after which the last `in_hole` bytes of the file are known to be zero.
+    fn push_zeros(&mut self, count: usize, in_hole: u64, cuts: &mut Vec<Cut>) {
+        self.pending.resize(self.pending.len() + count, 0);
+        while let Some(len) = self.chunker.cut(&self.pending) {
+            let is_zero = self.pending.len() as u64 <= in_hole;
+            let chunk = self.take(len, cuts);
+            if is_zero {
+                self.zero_chunk = Some(chunk);
+            }
+        }
+    }
+
+    fn take(&mut self, len: usize, cuts: &mut Vec<Cut>) -> ContentChunk {
+        let plain = self.pending.split_to(len).freeze();
+        let id = self.keys.chunk_id(PackKind::Data, &plain);
+        cuts.push(Cut::Chunk(id, plain));
+        ContentChunk { id, len: len as u32 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crypto::MasterKey;
+    use crate::format::config::ChunkSizes;
+    use farshore_core::host::real::OsEntropy;
+    use farshore_core::host::task::splitmix;
+    use farshore_core::id::RepoId;
+
+    /// The ids of the chunks, and how many of them were hashed.
+    fn chunks(keys: &RepoKeys, blocks: Vec<Block>) -> (Vec<ChunkId>, usize) {
+        let chunker = Chunker::new(keys.gear_table().into(), ChunkSizes { min: 256, mean: 1024, max: 4096 });
+        let mut cutter = Cutter::new(chunker, keys.clone(), Bytes::new());
+        let mut cuts: Vec<Cut> = blocks.into_iter().flat_map(|block| cutter.cut(block, false)).collect();
+        cuts.extend(cutter.cut(Block::Data(Bytes::new()), true));
+        let ids = cuts.iter().flat_map(|cut| match cut {
+            Cut::Chunk(id, _) => vec![*id],
+            Cut::Repeat(chunk, count) => vec![chunk.id; *count as usize],
+        });
+        (ids.collect(), cuts.iter().filter(|cut| matches!(cut, Cut::Chunk(..))).count())
+    }
+
+    #[test]
+    fn a_hole_is_cut_like_its_zeros_and_not_hashed() {
+        let keys = MasterKey::new(&OsEntropy).keys(RepoId([0; 16]));
+        let data = |seed: u64| Block::Data((0..3_000 * seed).map(|at| splitmix(seed, at) as u8).collect());
+        let file = |hole: &dyn Fn(usize) -> Block| {
+            vec![
+                data(1),
+                hole(100),
+                data(2),
+                hole(9 << 20),
+                hole(5_000),
+                data(3),
+                hole(8_192),
+                data(1),
+                hole(70_001),
+            ]
+        };
+        let (read, all) = chunks(&keys, file(&|len| Block::Data(vec![0; len].into())));
+        let (skipped, hashed) = chunks(&keys, file(&|len| Block::Hole(len as u64)));
+        assert!(read == skipped);
+        assert!(hashed < all / 3, "{hashed} of {all}");
+    }
+}

@@ -1,0 +1,133 @@
+//! Opening and reading one regular file or block device.
+
+use super::{Asked, open};
+use crate::files::syscalls::{hole_at, retry, without_atime};
+use crate::files::{FileTime, Fingerprint, Opened, SourceFile};
+use async_trait::async_trait;
+use bytes::Bytes;
+use farshore_core::host::{Compute, compute};
+use rustix::buffer::spare_capacity;
+use rustix::fd::{AsFd, OwnedFd};
+use rustix::fs::{FileType, OFlags, SeekFrom};
+use rustix::io::Errno;
+use std::io;
+use std::sync::Arc;
+
+/// A shorter hole is read like data, in one call with what follows it.
+const HOLE_BYTES_MIN: u64 = 1 << 20;
+
+pub(super) fn open_file(
+    path: &[u8],
+    want: usize,
+    compute: Arc<dyn Compute>,
+    asked: &Asked,
+) -> io::Result<Opened> {
+    let is_image = asked.is_image(path);
+    let fd = open_quietly(&asked.led(path)?)?;
+    let stat = retry(|| rustix::fs::fstat(&fd))?;
+    let size = match FileType::from_raw_mode(stat.st_mode) {
+        FileType::RegularFile => stat.st_size as u64,
+        FileType::BlockDevice if is_image => device_size(&fd)?,
+        _ => return Err(io::Error::other("it is no longer a regular file")),
+    };
+    // One byte more than the file is long, so that its end shows without another buffer.
+    let room = want.min(usize::try_from(size).unwrap_or(usize::MAX).saturating_add(1));
+    let (head, ended) = fill(&fd, room)?;
+    let (head, ended) = if ended || head.len() >= want {
+        (head, ended)
+    } else {
+        // It grew since we asked for its length.
+        let (more, ended) = fill(&fd, want - head.len())?;
+        ([head, more].concat(), ended)
+    };
+    let looked = asked.looked;
+    let seen = fingerprint(&fd, looked)?;
+    let is_sparse = (stat.st_blocks as u64).saturating_mul(512) < stat.st_size as u64;
+    let rest = (!ended)
+        .then(|| Box::new(RealFile { fd: Arc::new(fd), looked, is_sparse, compute }) as Box<dyn SourceFile>);
+    Ok(Opened { head: head.into(), seen, rest })
+}
+
+/// Without `NONBLOCK`, opening a pipe that has taken the file's place would wait for a writer
+/// forever. With it, a file under a lease fails with `WouldBlock`, which the caller waits out.
+pub(super) fn open_quietly(path: &[u8]) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
+    let opened = retry(|| match without_atime(flags, |flags| open(path, flags)) {
+        Err(Errno::AGAIN) => Ok(None),
+        opened => opened.map(Some),
+    });
+    Ok(opened?.ok_or(Errno::AGAIN)?)
+}
+
+/// Reads until `want` bytes are there or the file ends; tells which.
+fn fill(fd: impl AsFd, want: usize) -> io::Result<(Vec<u8>, bool)> {
+    let mut buffer = Vec::with_capacity(want);
+    while buffer.len() < want {
+        match retry(|| rustix::io::read(&fd, spare_capacity(&mut buffer))) {
+            Ok(0) => return Ok((buffer, true)),
+            Ok(_) | Err(Errno::INTR) => {}
+            // Not `WouldBlock`, which stands for a lease: a file such as /proc/kmsg never has more.
+            Err(Errno::AGAIN) => return Err(io::Error::other("reading it would block")),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok((buffer, false))
+}
+
+/// What an open file looks like; `looked` as for [`Asked`].
+pub(super) fn fingerprint(fd: impl AsFd, looked: FileTime) -> io::Result<Fingerprint> {
+    let stat = retry(|| rustix::fs::fstat(&fd))?;
+    let (size, mtime) = match FileType::from_raw_mode(stat.st_mode) {
+        FileType::BlockDevice => (device_size(&fd)?, looked),
+        _ => (stat.st_size as u64, FileTime { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 }),
+    };
+    Ok(Fingerprint {
+        size,
+        mtime,
+        ctime: FileTime { secs: stat.st_ctime, nanos: stat.st_ctime_nsec as u32 },
+        ino: stat.st_ino,
+    })
+}
+
+/// A device tells its length only by where it ends; where reading goes on stays as it was.
+fn device_size(fd: impl AsFd) -> io::Result<u64> {
+    let at = rustix::fs::tell(&fd)?;
+    let size = rustix::fs::seek(&fd, SeekFrom::End(0))?;
+    rustix::fs::seek(&fd, SeekFrom::Start(at))?;
+    Ok(size)
+}
+
+fn skip_hole(fd: &OwnedFd, max: u64) -> io::Result<u64> {
+    // A FUSE file may not be seekable at all.
+    let Ok(offset) = rustix::fs::tell(fd) else { return Ok(0) };
+    let len = Some(hole_at(fd, offset).min(max)).filter(|len| *len >= HOLE_BYTES_MIN).unwrap_or(0);
+    rustix::fs::seek(fd, SeekFrom::Start(offset + len))?;
+    Ok(len)
+}
+
+struct RealFile {
+    fd: Arc<OwnedFd>,
+    looked: FileTime,
+    /// It takes less space than its length.
+    is_sparse: bool,
+    compute: Arc<dyn Compute>,
+}
+
+#[async_trait]
+impl SourceFile for RealFile {
+    async fn read(&mut self, want: usize) -> io::Result<Bytes> {
+        let fd = self.fd.clone();
+        compute(&*self.compute, move || fill(&fd, want).map(|(bytes, _)| bytes.into())).await
+    }
+    async fn skip_hole(&mut self, max: u64) -> io::Result<u64> {
+        if !self.is_sparse || max < HOLE_BYTES_MIN {
+            return Ok(0);
+        }
+        let fd = self.fd.clone();
+        compute(&*self.compute, move || skip_hole(&fd, max)).await
+    }
+    async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
+        let (fd, looked) = (self.fd.clone(), self.looked);
+        compute(&*self.compute, move || fingerprint(&fd, looked)).await
+    }
+}

@@ -1,0 +1,408 @@
+//! Writing one regular file: under a temporary name that is renamed at the end, or in place.
+
+use super::Root;
+use crate::files::syscalls::{hole_at, is_on_network};
+use crate::files::target::{Kept, ReadAt, RelPath, TargetFile};
+use crate::files::{Meta, is_zero};
+use async_trait::async_trait;
+use bytes::Bytes;
+use farshore_core::host::{Compute, DiskFull, compute};
+use farshore_core::id::{hash_parts, hex};
+use rustix::buffer::spare_capacity;
+use rustix::fs::{self, AtFlags, FallocateFlags, FileType, FlockOperation, Mode, OFlags};
+use rustix::io::Errno;
+use std::ffi::OsStr;
+use std::io;
+use std::ops::Range;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+
+/// Zeros and differences are looked for in blocks of this size, the usual one of file systems.
+const BLOCK_BYTES: usize = 4_096;
+/// Bytes that are copied at a time.
+const COPY_BYTES: usize = 1 << 20;
+/// File systems that allocate space at once and keep it: ext4 and XFS.
+const KEEP_ROOM: [u32; 2] = [0xef53, 0x5846_5342];
+/// A shorter file soon shows whether there is space for it.
+const SET_ASIDE_BYTES: u64 = 1 << 30;
+
+/// A file being written. One under a temporary name is removed unless it is finished.
+pub(super) struct OpenFile {
+    root: Arc<Root>,
+    dir: Arc<OwnedFd>,
+    path: RelPath,
+    name: Vec<u8>,
+    /// `None` if the file is written in place, or has its name already.
+    temp: Option<String>,
+    fd: OwnedFd,
+    /// It has earlier contents, of which only the blocks that differ are overwritten.
+    begun: bool,
+}
+
+/// The name of a file that is not finished, by which the next restore finds it if this one is killed. The name of the file
+/// itself could be too long with anything added to it.
+pub(super) fn begun_name(name: &[u8]) -> String {
+    format!(".farshore-begun-{}.tmp", hex(&hash_parts(&[name])[..12]))
+}
+
+/// Whether nobody else has it: another restore may be at work in the same directory. File systems without locks do not tell.
+fn lock(fd: &OwnedFd) -> bool {
+    fs::flock(fd, FlockOperation::NonBlockingLockExclusive) != Err(rustix::io::Errno::WOULDBLOCK)
+}
+
+/// Fails if there is no room for a large file, which would show only after hours of writing.
+fn set_aside(fd: &OwnedFd, size: u64) -> io::Result<()> {
+    let keeps_room = || fs::fstatfs(fd).is_ok_and(|on| KEEP_ROOM.contains(&(on.f_type as u32)));
+    if size < SET_ASIDE_BYTES || !keeps_room() {
+        return Ok(());
+    }
+    match fs::fallocate(fd, FallocateFlags::empty(), 0, size).map_err(io::Error::from) {
+        Err(error) if DiskFull::is(&error) => Err(error),
+        // Some cannot set anything aside, such as ext3.
+        _ => Ok(()),
+    }
+}
+
+impl OpenFile {
+    /// Begins a file of `size` bytes.
+    pub(super) fn begin(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Self> {
+        root.claim(path)?;
+        if let Some(file) = Self::in_place_if_asked(&root, path, size) {
+            return Ok(file);
+        }
+        match Self::temporary(root.clone(), path, size) {
+            // The directory is closed or read-only, and the file may be writable all the same.
+            Err(error)
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::ACCESS | Errno::PERM | Errno::ROFS)
+                ) =>
+            {
+                Self::in_place_instead(&root, path, size, OFlags::empty(), error)
+            }
+            begun => begun,
+        }
+    }
+
+    /// What cannot be written in place, such as a running program, is replaced as usual.
+    fn in_place_if_asked(root: &Arc<Root>, path: &RelPath, size: u64) -> Option<Self> {
+        root.options.in_place.then(|| Self::in_place(root, path, size, OFlags::empty()).ok())?
+    }
+
+    /// The fallback for a file that cannot be replaced, for the reason `why`.
+    fn in_place_instead(
+        root: &Arc<Root>,
+        path: &RelPath,
+        size: u64,
+        create: OFlags,
+        why: io::Error,
+    ) -> io::Result<Self> {
+        let Ok(file) = Self::in_place(root, path, size, create) else { return Err(why) };
+        let notice = format!("{path}: written in place, because it cannot be replaced: {why}");
+        root.notices.lock().expect("no holder of this lock panics").push(notice);
+        Ok(file)
+    }
+
+    /// Opens the file that stands at a path. Refuses one with other names, which would change too.
+    fn in_place(root: &Arc<Root>, path: &RelPath, size: u64, create: OFlags) -> io::Result<Self> {
+        let (dir, name) = root.place(path)?;
+        let flags = create | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let access = if create.is_empty() { OFlags::PATH } else { OFlags::RDONLY | OFlags::NONBLOCK };
+        let handle = fs::openat(&*dir, &name[..], flags | access, Mode::from_raw_mode(0o600))?;
+        let stat = fs::fstat(&handle)?;
+        if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile || stat.st_nlink > 1 {
+            return Err(io::Error::other("it is not a regular file with one name"));
+        }
+        let fd = reopen_for_writing(&handle, Mode::from_raw_mode(stat.st_mode))?;
+        if stat.st_size as u64 != size {
+            fs::ftruncate(&fd, size)?;
+        }
+        Ok(OpenFile { root: root.clone(), dir, path: path.clone(), name, temp: None, fd, begun: true })
+    }
+
+    fn temporary(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Self> {
+        let (dir, name) = root.place(path)?;
+        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let make = |temp: &str| fs::openat(&*dir, temp, flags, Mode::from_raw_mode(0o600));
+        let mut temp = begun_name(&name);
+        let mut made = make(&temp);
+        if made.is_err() {
+            let look = |access: OFlags| {
+                let flags = access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+                fs::openat(&*dir, temp.as_str(), flags, Mode::empty())
+            };
+            // NFS locks only what is open for writing.
+            let left = look(OFlags::RDWR).or_else(|_| look(OFlags::RDONLY));
+            // Whoever looks for what was left meanwhile finds it locked.
+            if left.as_ref().map_or(true, lock) {
+                let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
+                made = make(&temp);
+            }
+        }
+        let fd = match made {
+            Ok(fd) if lock(&fd) => fd,
+            _ => {
+                temp = root.temp_name();
+                make(&temp)?
+            }
+        };
+        if !root.how.sparse
+            && let Err(error) = set_aside(&fd, size)
+        {
+            // Also where unfinished files stay: nothing is in it, and it has all the room that there is.
+            let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
+            return Err(error);
+        }
+        let file = OpenFile { root, dir, path: path.clone(), name, temp: Some(temp), fd, begun: false };
+        if size > 0 {
+            fs::ftruncate(&file.fd, size)?;
+        }
+        Ok(file)
+    }
+
+    /// The file that an earlier restore has begun, cut or lengthened to `size`. Only one that is ours alone: others may write
+    /// into the directory.
+    pub(super) fn begun(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Option<Self>> {
+        root.claim(path)?;
+        let (dir, name) = root.place(path)?;
+        let temp = begun_name(&name);
+        if let Some(file) = Self::in_place_if_asked(&root, path, size) {
+            // An earlier attempt that ran out of space may have left it.
+            let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
+            return Ok(Some(file));
+        }
+        let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let fd = match fs::openat(&*dir, temp.as_str(), flags, Mode::empty()) {
+            Err(rustix::io::Errno::NOENT) => return Ok(None),
+            other => other?,
+        };
+        let stat = fs::fstat(&fd)?;
+        // NFS gives what root makes to nobody, and exFAT all files to one user.
+        let is_given_away =
+            || root.try_out(&dir, |made, _| fs::fstat(made)).is_some_and(|made| made.st_uid == stat.st_uid);
+        let ours = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
+            && stat.st_nlink == 1
+            && (stat.st_uid == rustix::process::geteuid().as_raw() || is_given_away());
+        // Whoever had the lock may have given it its own name meanwhile.
+        let named = || fs::statat(&*dir, temp.as_str(), AtFlags::SYMLINK_NOFOLLOW).map(|now| now.st_ino);
+        if !ours || !lock(&fd) || named() != Ok(stat.st_ino) {
+            return Ok(None);
+        }
+        fs::fchmod(&fd, Mode::from_raw_mode(0o600))?;
+        fs::ftruncate(&fd, size)?;
+        Ok(Some(OpenFile { root, dir, path: path.clone(), name, temp: Some(temp), fd, begun: true }))
+    }
+
+    pub(super) fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if self.begun {
+            let old = read_all_at(&self.fd, offset, bytes.len())?;
+            self.write_blocks(offset, bytes, |block| old.get(block.clone()) == Some(&bytes[block]))
+        } else if self.root.how.sparse {
+            self.write_blocks(offset, bytes, |block| is_zero(&bytes[block]))
+        } else {
+            write_all_at(&self.fd, offset, bytes)
+        }
+    }
+
+    /// Writes the blocks that are not there yet. Neighbouring ones go in one call.
+    fn write_blocks(
+        &self,
+        offset: u64,
+        bytes: &[u8],
+        is_there: impl Fn(Range<usize>) -> bool,
+    ) -> io::Result<()> {
+        let (mut start, mut at) = (0, 0);
+        while at < bytes.len() {
+            let in_block = ((offset + at as u64) % BLOCK_BYTES as u64) as usize;
+            let end = (at + BLOCK_BYTES - in_block).min(bytes.len());
+            if is_there(at..end) {
+                write_all_at(&self.fd, offset + start as u64, &bytes[start..at])?;
+                start = end;
+            }
+            at = end;
+        }
+        write_all_at(&self.fd, offset + start as u64, &bytes[start..])
+    }
+
+    /// A hole comes as many pieces that share one buffer of zeros, which is scanned once.
+    fn write_pieces(&self, pieces: &[(u64, Bytes)]) -> io::Result<()> {
+        let keeps_holes = self.root.how.sparse || self.begun;
+        for same in pieces.chunk_by(|(_, a), (_, b)| std::ptr::eq(&a[..], &b[..])) {
+            let are_zeros = keeps_holes && is_zero(&same[0].1);
+            for (offset, bytes) in same {
+                if !(are_zeros && (!self.begun || self.is_hole(*offset, bytes.len()))) {
+                    self.write_at(*offset, bytes)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the first `size` bytes of another file into this one.
+    pub(super) fn copy_from(&self, from: &OwnedFd, size: u64) -> io::Result<()> {
+        let mut at = 0;
+        while at < size {
+            let bytes = read_all_at(from, at, COPY_BYTES)?;
+            if bytes.is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.write_at(at, &bytes)?;
+            at += bytes.len() as u64;
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self, meta: &Meta) -> io::Result<Kept> {
+        let kept = self.root.file_meta(&self.fd, meta);
+        // A file server reports that it is out of space here and nowhere else.
+        if is_on_network(&self.fd) {
+            fs::fsync(&self.fd)?;
+        }
+        let Some(temp) = &self.temp else { return Ok(kept) };
+        match fs::renameat(&*self.dir, temp.as_str(), &*self.dir, OsStr::from_bytes(&self.name)) {
+            // A bind mount, another user's file in a sticky directory, or a file system without renames.
+            Err(
+                why @ (Errno::BUSY
+                | Errno::XDEV
+                | Errno::PERM
+                | Errno::ACCESS
+                | Errno::NOSYS
+                | Errno::OPNOTSUPP),
+            ) => self.finish_in_place(meta, why.into()),
+            renamed => {
+                renamed?;
+                self.temp = None;
+                Ok(kept)
+            }
+        }
+    }
+
+    fn finish_in_place(mut self, meta: &Meta, why: io::Error) -> io::Result<Kept> {
+        let size = fs::fstat(&self.fd)?.st_size as u64;
+        let owners = [rustix::process::geteuid().as_raw(), self.root.numbers(meta).0];
+        let is_sticky = Mode::from_raw_mode(fs::fstat(&*self.dir)?.st_mode).contains(Mode::SVTX);
+        let create = match fs::statat(&*self.dir, &self.name[..], AtFlags::SYMLINK_NOFOLLOW) {
+            // Anybody could have put it there to read what is restored.
+            Ok(standing) if is_sticky && !owners.contains(&standing.st_uid) => return Err(why),
+            Ok(_) => OFlags::empty(),
+            Err(_) => OFlags::CREATE | OFlags::EXCL,
+        };
+        let file = Self::in_place_instead(&self.root, &self.path, size, create, why)?;
+        file.copy_from(&self.fd, size)?;
+        self.remove_temp();
+        file.finish(meta)
+    }
+
+    fn remove_temp(&mut self) {
+        if let Some(temp) = self.temp.take() {
+            let _ = fs::unlinkat(&*self.dir, temp.as_str(), AtFlags::empty());
+        }
+    }
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        // The next restore finds it by one name only.
+        if !(self.root.how.keep_begun && self.temp == Some(begun_name(&self.name))) {
+            self.remove_temp();
+        }
+    }
+}
+
+/// Opens the inode behind a handle for writing. A read-only file of ours is made writable for that.
+fn reopen_for_writing(handle: &OwnedFd, mode: Mode) -> rustix::io::Result<OwnedFd> {
+    let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
+    let open = || fs::open(&path, OFlags::RDWR | OFlags::CLOEXEC, Mode::empty());
+    match open() {
+        Err(Errno::ACCESS) => {
+            fs::chmod(&path, mode | Mode::RUSR | Mode::WUSR)?;
+            let opened = open();
+            fs::chmod(&path, mode).and(opened)
+        }
+        opened => opened,
+    }
+}
+
+fn write_all_at(fd: &OwnedFd, mut offset: u64, mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match rustix::io::pwrite(fd, bytes, offset) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => {
+                bytes = &bytes[written..];
+                offset += written as u64;
+            }
+            Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// A file that stands in the target, or is being written.
+pub(super) struct OpenForReading(pub OwnedFd);
+
+impl ReadAt for OpenForReading {
+    fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        read_all_at(&self.0, offset, len)
+    }
+    fn is_hole(&self, offset: u64, len: usize) -> bool {
+        hole_at(&self.0, offset) >= len as u64
+    }
+}
+
+impl ReadAt for OpenFile {
+    fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        read_all_at(&self.fd, offset, len)
+    }
+    fn is_hole(&self, offset: u64, len: usize) -> bool {
+        hole_at(&self.fd, offset) >= len as u64
+    }
+}
+
+fn read_all_at(fd: &OwnedFd, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(len);
+    while bytes.len() < len {
+        let at = offset + bytes.len() as u64;
+        match rustix::io::pread(fd, spare_capacity(&mut bytes), at) {
+            Ok(0) => break,
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
+/// A large file, written piece by piece.
+pub(super) struct RealFile {
+    pub file: Arc<OpenFile>,
+    pub compute: Arc<dyn Compute>,
+}
+
+#[async_trait]
+impl TargetFile for RealFile {
+    async fn write(&mut self, pieces: Vec<(u64, Bytes)>) -> io::Result<()> {
+        let file = self.file.clone();
+        compute(self.compute.as_ref(), move || file.write_pieces(&pieces)).await
+    }
+    fn is_in_place(&self) -> bool {
+        self.file.temp.is_none()
+    }
+    fn read_back(&self) -> Option<Arc<dyn ReadAt>> {
+        self.written().filter(|_| self.file.begun)
+    }
+    fn written(&self) -> Option<Arc<dyn ReadAt>> {
+        Some(self.file.clone())
+    }
+    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<Kept> {
+        let meta = meta.clone();
+        let RealFile { file, compute: on } = *self;
+        compute(on.as_ref(), move || match Arc::into_inner(file) {
+            Some(file) => file.finish(&meta),
+            // A write was cancelled and its job may still run: the file is not whole.
+            None => Err(io::ErrorKind::Interrupted.into()),
+        })
+        .await
+    }
+}

@@ -1,0 +1,91 @@
+//! System calls that reading a source and writing a target have in common.
+
+use farshore_core::limits::SOURCE_RETRY_MS;
+use rustix::fd::{AsFd, OwnedFd};
+use rustix::fs::{Dir, Mode, OFlags, SeekFrom};
+use rustix::io::{Errno, Result};
+use std::time::Duration;
+
+/// Magic numbers of network file systems: NFS, three of SMB, 9p and Ceph.
+const NETWORK: [u32; 6] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x0102_1997, 0x00c3_6400];
+/// Those of other file systems that may make up inode numbers: FUSE, aufs and VirtualBox shares.
+const VIRTUAL: [u32; 3] = [0x6573_5546, 0x6175_6673, 0x786f_4256];
+
+/// Whether an open file lies on another machine.
+pub fn is_on_network(fd: impl AsFd) -> bool {
+    rustix::fs::fstatfs(fd).is_ok_and(|on| NETWORK.contains(&(on.f_type as u32)))
+}
+
+/// Whether the kernel itself keeps the names and inodes of this file system.
+pub fn is_native(fd: impl AsFd) -> bool {
+    rustix::fs::fstatfs(fd)
+        .is_ok_and(|on| !NETWORK.iter().chain(&VIRTUAL).any(|magic| *magic == on.f_type as u32))
+}
+
+/// Repeats a call a few times while it fails with an error that may pass.
+#[expect(clippy::disallowed_methods, reason = "it runs on a thread for blocking calls")]
+pub fn retry<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
+    for pause_ms in SOURCE_RETRY_MS {
+        match call() {
+            Err(Errno::INTR | Errno::AGAIN | Errno::BUSY | Errno::STALE | Errno::NOMEM | Errno::TIMEDOUT) => {
+                std::thread::sleep(Duration::from_millis(pause_ms));
+            }
+            done => return done,
+        }
+    }
+    call()
+}
+
+/// Opens with `O_NOATIME`, or without it where that is refused: it needs ownership.
+pub fn without_atime(flags: OFlags, open: impl Fn(OFlags) -> Result<OwnedFd>) -> Result<OwnedFd> {
+    match open(flags | OFlags::NOATIME) {
+        Err(Errno::PERM) => open(flags),
+        opened => opened,
+    }
+}
+
+/// Opens a directory for reading, given any handle to it.
+pub fn reopen_dir(dir: impl AsFd) -> Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    without_atime(flags, |flags| rustix::fs::openat(&dir, ".", flags, Mode::empty()))
+}
+
+/// All names in a directory, sorted. Its access time stays as it is.
+pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
+    let mut names = Vec::new();
+    for entry in Dir::new(reopen_dir(dir)?)? {
+        let entry = entry?;
+        let name = entry.file_name().to_bytes();
+        if name != b"." && name != b".." {
+            names.push(name.to_vec());
+        }
+    }
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
+}
+
+/// The length of the hole at an offset; 0 if there is data, or the file system cannot tell.
+/// Moves the file position.
+pub fn hole_at(fd: impl AsFd, offset: u64) -> u64 {
+    let end = match rustix::fs::seek(&fd, SeekFrom::Data(offset)) {
+        // No data follows.
+        Err(Errno::NXIO) => rustix::fs::fstat(&fd).map(|stat| stat.st_size as u64),
+        found => found,
+    };
+    end.map_or(0, |end| end.saturating_sub(offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_transient_errors_are_retried() {
+        let mut answers = [Err(Errno::STALE), Err(Errno::INTR), Ok(7)].into_iter();
+        assert_eq!(retry(|| answers.next().unwrap()), Ok(7));
+        let mut answers = [Err(Errno::ACCESS), Ok(7)].into_iter();
+        assert_eq!(retry(|| answers.next().unwrap()), Err(Errno::ACCESS));
+        assert_eq!(retry(|| Err::<(), _>(Errno::AGAIN)), Err(Errno::AGAIN));
+    }
+}
