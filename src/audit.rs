@@ -57,12 +57,19 @@ async fn verify(client: &Client, noted: Option<AuditHead>, global: &Global) -> R
     Ok(exit::OK)
 }
 
+/// The moment that `--since` names, by a duration or as a time.
+fn start_ms(since: &str, now_ms: u64) -> Result<u64, Exit> {
+    let by_duration = parse_duration(since).map(|span| now_ms.saturating_sub(span.as_millis() as u64));
+    by_duration.or_else(|why| {
+        zone::parse_time(since).map_err(|_| Exit::failure(format!("--since: {why}, nor a time")))
+    })
+}
+
 async fn list(client: &Client, args: &AuditArgs, global: &Global) -> Result<u8, Exit> {
     let operator = client.operator()?;
-    let since = args.since.as_deref().map(parse_duration).transpose().map_err(Exit::failure)?;
-    let limit = args.limit.unwrap_or(if since.is_some() { usize::MAX } else { LISTED });
+    let limit = args.limit.unwrap_or(if args.since.is_some() { usize::MAX } else { LISTED });
     let head = operator.audit(1, 1).await?;
-    let after_ms = since.map(|since| head.catalogue_ms.saturating_sub(since.as_millis() as u64));
+    let after_ms = args.since.as_deref().map(|since| start_ms(since, head.catalogue_ms)).transpose()?;
     // Records carry a time, but are found by their number: the newest few by counting back, older ones by reading on.
     let mut next = match after_ms {
         Some(_) => 1,

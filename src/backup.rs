@@ -3,7 +3,9 @@
 use crate::args::{BackupArgs, Global, Kind, LeaveOut};
 use crate::exit::{self, Exit};
 use crate::health::{is_away, until_full};
+use crate::path_lists::{self, Expanded};
 use crate::paths::{self, absolute};
+use crate::patterns;
 use crate::print::{self, Meter, Work};
 use crate::profile;
 use crate::repository::stats_json;
@@ -13,10 +15,10 @@ use farshore_client::Error;
 use farshore_client::api::ClusterStatus;
 use farshore_client::backup::base::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
-use farshore_client::backup::{self, Parent};
+use farshore_client::backup::{self, Gaps, Parent};
 use farshore_client::client::Access;
 use farshore_client::files::{RealSource, Source, StreamSource};
-use farshore_client::format::Compression;
+use farshore_client::format::{Compression, SnapshotStats, UnreadablePath};
 use farshore_client::list::Filter;
 use farshore_client::local;
 use farshore_core::catalogue::SnapshotKind;
@@ -25,9 +27,9 @@ use farshore_core::policy::Policy;
 use farshore_core::units::{Bytes, clock, rfc3339};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -35,8 +37,11 @@ use std::sync::Arc;
 pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     // Whatever is wrong with the arguments is said before anything is asked or reached.
     let is_stream = args.input.stdin || args.input.stdin_from_command;
-    let paths = match is_stream {
-        true => vec![absolute(&Path::new("/").join(&args.input.stdin_filename).into_os_string())?],
+    let (paths, gaps) = match is_stream {
+        true => (
+            vec![absolute(&Path::new("/").join(&args.input.stdin_filename).into_os_string())?],
+            Gaps::default(),
+        ),
         false => all_paths(&args, global)?,
     };
     let kind = match (args.kind, args.force) {
@@ -49,7 +54,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
             "--parent goes with --kind incremental: the other kinds know what to build on",
         ));
     }
-    let rules = rules(&args.leave_out)?;
+    let rules = rules(&args.leave_out, global)?;
     let compression = args.compression.as_deref().map(compression).transpose()?;
     let group_by = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
     let time_ms = args.time.as_deref().map(label_time).transpose()?.flatten();
@@ -88,6 +93,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         parent,
         trust: Trust { ctime: !args.ignore_ctime && !args.ignore_inode, inode: !args.ignore_inode },
         time_ms,
+        gaps,
         skip_if_unchanged: args.skip_if_unchanged,
         image: args.image,
         dry_run: args.dry_run,
@@ -111,8 +117,14 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         Access::PutOnly(_) => None,
     };
     let survives = survives(summary.under_target, policy, now.as_ref());
+    let stats = &summary.info.stats;
+    if stats.total_files + stats.others + stats.unreadable == 0 && !args.dry_run {
+        print::warn(global, "the backup has no file: its paths are empty, or everything in them is excluded");
+    }
     if global.json {
-        println!("{}", backup_json(&summary, policy, survives, (now_ms, end), &meter, args.dry_run));
+        let mut line = backup_json(&summary, policy, survives, (now_ms, end), &meter, args.dry_run);
+        line["sources_missing"] = missing_sources(&options, stats, is_stream).into();
+        println!("{line}");
     } else if !global.quiet {
         print!("{}", backup_text(&summary, &survives, &meter, args.dry_run));
     }
@@ -133,27 +145,52 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     })
 }
 
-/// Paths of the arguments and of all lists, each once.
-fn all_paths(args: &BackupArgs, global: &Global) -> Result<Vec<Vec<u8>>, Exit> {
-    let input = &args.input;
-    let mut all = args.paths.clone();
-    for file in &input.files_from {
-        let (found, nothing) = paths::listed(file)?;
-        nothing.iter().for_each(|line| print::warn(global, &format!("{}: nothing is there", line.display())));
-        all.extend(found);
+/// How many of the paths that were asked for gave nothing, because they are missing or closed.
+fn missing_sources(options: &backup::Options, stats: &SnapshotStats, is_stream: bool) -> u64 {
+    let is_missing = |path: &Path| match path.symlink_metadata() {
+        Ok(found) => found.is_dir() && std::fs::read_dir(path).is_err(),
+        Err(_) => true,
+    };
+    let paths = options.paths.iter().map(|path| Path::new(OsStr::from_bytes(path)));
+    match stats.unreadable {
+        0 => 0,
+        _ if is_stream => 1,
+        _ => options.gaps.count + paths.filter(|path| is_missing(path)).count() as u64,
     }
+}
+
+/// Reads the lists with wildcards. A directory in which they cannot be expanded is a gap.
+fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Gaps), Exit> {
+    let (mut expanded, mut gaps) = (Expanded::default(), Gaps::default());
+    files.iter().try_for_each(|file| expanded.read(file))?;
+    for line in expanded.unmatched {
+        print::warn(global, &format!("{}: nothing is there", line.display()));
+    }
+    for (dir, error) in expanded.unlisted {
+        print::warn(global, &format!("cannot list {}: {error}", dir.display()));
+        gaps.count += 1;
+        gaps.listed.push(UnreadablePath { path: absolute(dir.as_os_str())?, why: error.to_string() });
+    }
+    Ok((expanded.paths, gaps))
+}
+
+/// Paths of the arguments and of all lists, each once, and what is known to be missing.
+fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<Vec<u8>>, Gaps), Exit> {
+    let input = &args.input;
+    let (listed, gaps) = expand_lists(&input.files_from, global)?;
+    let mut all = [args.paths.clone(), listed].concat();
     for file in &input.files_from_verbatim {
-        all.extend(paths::verbatim(file)?);
+        all.extend(path_lists::verbatim(file)?);
     }
     for file in &input.files_from_raw {
-        all.extend(paths::raw(file)?);
+        all.extend(path_lists::raw(file)?);
     }
     if all.is_empty() {
         return Err(Exit::failure("nothing to back up: the lists name no path that is there"));
     }
     let mut paths = Vec::with_capacity(all.len());
-    for path in &all {
-        paths.push(absolute(path)?);
+    for path in all {
+        paths.push(absolute(&path)?);
     }
     let asked = || paths.iter().map(|path| Path::new(OsStr::from_bytes(path)));
     // One on the way to another path is followed.
@@ -167,11 +204,11 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<Vec<Vec<u8>>, Exit> {
     }
     let mut known = BTreeSet::new();
     paths.retain(|path| known.insert(path.clone()));
-    Ok(paths)
+    Ok((paths, gaps))
 }
 
-fn rules(args: &LeaveOut) -> Result<Rules, Exit> {
-    let exclude = paths::excludes(&args.excludes, Exclude::parse)?;
+fn rules(args: &LeaveOut, global: &Global) -> Result<Rules, Exit> {
+    let exclude = patterns::excludes(&args.excludes, global, Exclude::parse)?;
     let mut markers: Vec<Marker> = args.exclude_caches.then(Marker::cache_dir).into_iter().collect();
     for text in &args.exclude_if_present {
         let mut parts = text.as_bytes().splitn(2, |b| *b == b':');

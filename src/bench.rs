@@ -91,7 +91,7 @@ pub async fn run(args: BenchArgs, global: &Global) -> Result<u8, Exit> {
     let work = Scratch::new("bench", None)?;
     tokio::select! {
         biased;
-        _ = crate::node::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
+        _ = crate::signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
         done = measure(&args, global, &work.path) => done,
     }
 }

@@ -29,6 +29,7 @@ pub enum Code {
     RpoMissed,
     StoreDown,
     QuorumAtRisk,
+    JobFailed,
 }
 
 /// What does not change about a code.
@@ -47,7 +48,7 @@ pub struct About {
 
 impl Code {
     /// Every code, in the order of the documentation.
-    pub const ALL: [Code; 20] = [
+    pub const ALL: [Code; 21] = [
         Code::NoQuorum,
         Code::DataUnreadable,
         Code::NoSpare,
@@ -68,6 +69,7 @@ impl Code {
         Code::RpoMissed,
         Code::StoreDown,
         Code::QuorumAtRisk,
+        Code::JobFailed,
     ];
 
     /// The code of this name, in whatever case.
@@ -235,6 +237,14 @@ impl Code {
                 &["nodes[].store_error", "nodes[].state", "nodes[].grace_left_ms"],
                 "farshore cluster explain NODE",
             ),
+            Code::JobFailed => about(
+                "JOB_FAILED",
+                Severity::Warn,
+                "The last run of an agent's job made no good backup: it or a hook failed, a path was missing, or the source \
+                 was suddenly empty. The agent's log says which. The next good run clears it.",
+                &["jobs.failed"],
+                "farshore agent status",
+            ),
             Code::QuorumAtRisk => about(
                 "QUORUM_AT_RISK",
                 Severity::Warn,
@@ -272,6 +282,7 @@ impl Code {
             "repair.held" => Some(json!(status.repair.held)),
             "repair.spent_micros" => Some(json!(status.repair.spent_micros)),
             "jobs.late" => Some(json!(status.late_jobs.len())),
+            "jobs.failed" => Some(json!(report.failed_jobs().len())),
             "scrub.paused" => Some(json!(status.scrub_paused)),
             "migrations[].cold" => Some(json!(status.migrations.iter().filter(|m| m.cold).count())),
             "migrations[].shards_left" => {

@@ -69,7 +69,7 @@ pub async fn run(args: DemoArgs) -> Result<u8, Exit> {
     let mut story = Story { steps: Vec::new(), begun: Instant::now() };
     let told = tokio::select! {
         biased;
-        _ = crate::node::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
+        _ = crate::signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
         told = tell(&mut story, &work.path, &source) => told,
     };
     if let Err(Exit { code: exit::INTERRUPTED, .. }) = &told {

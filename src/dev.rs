@@ -304,7 +304,7 @@ pub async fn run(args: DevArgs) -> Result<u8, Exit> {
     let stopped = watch(&mut cluster);
     tokio::select! {
         biased;
-        result = crate::node::stop_signal() => {
+        result = crate::signals::stop_signal() => {
             result?;
             println!("Stopping.");
             cluster.stop().await;

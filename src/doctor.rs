@@ -1,9 +1,11 @@
 //! `farshore doctor`: what can be wrong on a machine before anything of Farshore is, each with what mends it.
 
 use crate::args::{DoctorArgs, Global};
+use crate::codes::Code;
 use crate::exit::{self, Exit};
 use crate::health;
 use crate::profile::{DAYS_FEW, connect, read_profile};
+use farshore_client::local::read_text;
 use farshore_core::host::{Net, WallClock, real};
 use farshore_core::topology::NodeState;
 use farshore_core::units::{Bytes, clock, rfc3339};
@@ -119,7 +121,7 @@ async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Gl
     }
     if let Some(config) = &args.config {
         // Credentials are named in it by their files. What is no such configuration may have anything in it, and so may comments.
-        let text = std::fs::read_to_string(config).unwrap_or_default();
+        let text = read_text(config).unwrap_or_default();
         if farshore_node::config::Config::parse(&text).is_ok() {
             whole["node"] = toml::from_str::<toml::Table>(&text).unwrap_or_default().to_string().into();
         }
@@ -212,11 +214,14 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
         false => findings.add(Mark::Good, "clock", "not behind the cluster's", next),
     }
     let report = health::detailed_report((status, details));
-    let codes: Vec<&str> = crate::codes::Code::ALL
+    let codes: Vec<&str> = Code::ALL
         .into_iter()
         .filter(|code| report.found(*code).next().is_some())
         .map(|code| code.about().name)
         .collect();
+    for finding in report.found(Code::JobFailed).chain(report.found(Code::RpoMissed)) {
+        findings.add(Mark::Doubtful, "backup job", &finding.text, "see the log of its agent");
+    }
     match codes.is_empty() {
         true => findings.add(Mark::Good, "cluster", "healthy", ""),
         false => findings.add(Mark::Doubtful, "cluster", codes.join(", "), "farshore cluster status"),
@@ -225,7 +230,7 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
 
 /// What the machine of a node has to have.
 async fn node(path: &Path, findings: &mut Findings) {
-    let text = std::fs::read_to_string(path).map_err(|e| e.to_string());
+    let text = read_text(path).map_err(|e| e.to_string());
     let config = match text.and_then(|text| Config::parse(&text).map_err(|e| e.to_string())) {
         Ok(config) => config,
         Err(why) => {

@@ -126,7 +126,7 @@ async fn write(
     let mut file = BufWriter::with_capacity(WRITE_BYTES, tokio::fs::File::from_std(file));
     tokio::select! {
         biased;
-        _ = crate::node::stop_signal() => return Err(Failed::Interrupted),
+        _ = crate::signals::stop_signal() => return Err(Failed::Interrupted),
         done = dump.run(archive, &mut file, notices) => done.map_err(Failed::Library)?,
     };
     Ok(file.into_inner())

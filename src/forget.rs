@@ -281,7 +281,7 @@ fn print_group(plan: &ForgetPlan, group: &GroupPlan, args: &ForgetArgs) {
             continue;
         }
         println!("{verb} {}:", snapshots(rows.len() as u64));
-        println!("{:<10} {:<20} {:<16} {:<12} {:<28} Paths", "ID", "Time", "Host", "Tags", "Reasons");
+        println!("{:<10} {:<20} {:<16} {:<12} {:<28} Paths", "ID", "Committed", "Host", "Tags", "Reasons");
         for (snapshot, verdict) in rows {
             print_row(plan, snapshot, verdict, args);
         }
@@ -371,7 +371,7 @@ async fn show_trash(repository: &Repository, trash: &Listing, global: &Global) -
     }
     for s in &trash.unreadable {
         let (time, gone) = (zone::time(s.committed_ms), zone::time(gone(&s.marks)));
-        println!("{:<10} {time:<20} {gone:<20} NOT READABLE: {}", s.id.short(), s.why);
+        println!("{:<10} {:<20} {gone:<20} NOT READABLE (committed {time}): {}", s.id.short(), "-", s.why);
     }
     println!("{} in the trash", snapshots((trash.snapshots.len() + trash.unreadable.len()) as u64));
     Ok(exit::OK)

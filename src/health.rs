@@ -4,7 +4,7 @@ use crate::codes::Code;
 use crate::migrate;
 use crate::repair;
 use crate::survival::Survival;
-use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
+use farshore_client::api::{ClusterStatus, LateJob, NodeStatus, StatusDetails};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_RESERVE_BYTES, FLAP_WINDOW_MS, FLAPS_FREE, SHARD_BYTES_MAX};
 use farshore_core::topology::NodeState;
@@ -252,6 +252,11 @@ pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Rep
         );
         find(Code::RpoMissed, text, "see the log of its agent; farshore agent status lists all jobs");
     }
+    for job in &details.failed_jobs {
+        let (name, repo, code) = (&job.job, &job.repo, job.failed.unwrap_or_default());
+        let text = format!("job {name} of repository {repo} failed with exit code {code}");
+        find(Code::JobFailed, text, "see the log of its agent; farshore agent status lists all jobs");
+    }
     if !status.repair.held.is_empty() && status.under_target > 0 {
         let text = format!("repair waits for its budget: {}", status.repair.held);
         find(Code::BudgetHeld, text, "farshore cluster budget shows the limits and sets others");
@@ -364,7 +369,17 @@ pub fn links(links: &[(String, String, u64)]) -> Vec<Value> {
     links.iter().map(|(from, to, bytes)| json!({"from": from, "to": to, "bytes": bytes})).collect()
 }
 
+fn jobs_json(jobs: &[LateJob]) -> Value {
+    let one = |job: &LateJob| json!({"repo": job.repo, "job": job.job, "late_seconds": job.late_ms / 1_000, "exit_code": job.failed});
+    jobs.iter().map(one).collect()
+}
+
 impl Report {
+    /// Jobs whose last run failed.
+    pub fn failed_jobs(&self) -> &[LateJob] {
+        &self.details.failed_jobs
+    }
+
     /// Every pack at full strength, nothing queued, nobody silent who is expected back, and a leader confirmed it. A node is
     /// given up when its grace is over, and not waited for any longer.
     pub fn settled(&self) -> bool {
@@ -477,9 +492,7 @@ impl Report {
             },
             "jobs": {
                 "known": s.jobs, "last_good_drill": s.drilled_ms.map(rfc3339),
-                "late": s.late_jobs.iter().map(|late| json!({
-                    "repo": late.repo, "job": late.job, "late_seconds": late.late_ms / 1_000, "exit_code": late.failed,
-                })).collect::<Vec<_>>(),
+                "late": jobs_json(&s.late_jobs), "failed": jobs_json(self.failed_jobs()),
             },
             "scrub": { "bad_found": s.repair.bad_found, "paused": s.scrub_paused },
             "migrations": s.migrations.iter().map(|m| migrate::as_json(m, s)).collect::<Vec<_>>(),

@@ -21,7 +21,7 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     if client.find_repository(&name).await.is_ok() {
         return Err(Exit::failure(format!("repository {name:?} already exists")));
     }
-    let (secret, note) = (secret::given(global, true)?, secret::note(None, None));
+    let (secret, note) = (secret::for_new_repository(global)?, secret::note(None, None));
     let key = NewKey { secret, kdf: KdfParams::default(), note };
     // Where nodes are not updated yet clients may be as old, and must open it too.
     let old = client.status().await.is_ok_and(|status| status.feature_level < LEVEL_KEYS);

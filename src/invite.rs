@@ -6,7 +6,9 @@ use crate::args::{Global, InviteArgs, JoinArgs, RenewArgs};
 use crate::cluster::{give_http, parse_node};
 use crate::exit::{self, Exit};
 use crate::node::read_config;
-use crate::profile::{ask, connect};
+use crate::passphrase::ask;
+use crate::profile::connect;
+use crate::setup::read_pem;
 use crate::setup::{self, NewNode, Placing, read, write};
 use farshore_client::Client;
 use farshore_core::catalogue::{Act, ActOutcome, AuditEntry, AuditFault, AuditRecord};
@@ -30,12 +32,9 @@ const CODE_BYTES_MAX: u64 = 1 << 10;
 fn authority(dir: &Path) -> Result<Authority, Exit> {
     let read = |name: &str| {
         let path = dir.join("pki").join(name);
-        fs::read_to_string(&path).map_err(|e| {
-            Exit::failure(format!(
-                "cannot read {}: {e}; only who has the authority's key can do this",
-                path.display()
-            ))
-        })
+        let explain =
+            |e: Exit| Exit::failure(format!("{}; only who has the authority's key can do this", e.message));
+        read_pem(&path).map_err(explain)
     };
     Authority::load(&read("ca.pem")?, &read("ca.key")?).map_err(Exit::failure)
 }
@@ -200,7 +199,7 @@ fn given(args: &JoinArgs) -> Result<String, Exit> {
             let mut line = String::new();
             let read = std::io::stdin().lock().take(CODE_BYTES_MAX).read_line(&mut line);
             read.map_err(|e| Exit::failure(format!("cannot read the code from standard input: {e}")))?;
-            Ok(line)
+            Ok(line.trim_start_matches('\u{feff}').to_owned())
         }
     }
 }
@@ -244,7 +243,7 @@ pub async fn join_client(args: &JoinArgs) -> Result<u8, Exit> {
 pub async fn join_node(args: &JoinArgs) -> Result<u8, Exit> {
     let dir = args.write.clone().unwrap_or_else(|| "/etc/farshore".into());
     let (config, own) = (dir.join("node.toml"), dir.join("node.key"));
-    let known = match fs::read_to_string(&own) {
+    let known = match farshore_client::local::read_text(&own) {
         Ok(pem) => Some(NewKey::load(&pem).map_err(|e| Exit::failure(format!("{}: {e}", own.display())))?),
         Err(e) if e.kind() == ErrorKind::NotFound => None,
         // With another key it would be another node.
@@ -287,7 +286,7 @@ pub fn renew(args: &RenewArgs) -> Result<u8, Exit> {
             "{path} is gone: `farshore cluster renew` without other flags makes it anew, and comes first"
         )));
     }
-    let mut trusted = read(&pki.join("ca.pem"))?;
+    let mut trusted = read_pem(&pki.join("ca.pem"))?;
     if args.authority {
         let old = authority(&args.dir)?;
         let new = Authority::create(old.cluster(), Validity::ten_years(now)).map_err(Exit::failure)?;
@@ -298,14 +297,14 @@ pub fn renew(args: &RenewArgs) -> Result<u8, Exit> {
         write(&pki.join("ca.pem"), &trusted, false)?;
         write(&pki.join("ca.key"), &new.ca_key_pem(), true)?;
     } else if args.forget_old {
-        let (end, key) = ("-----END CERTIFICATE-----\n", read(&pki.join("ca.key"))?);
+        let (end, key) = ("-----END CERTIFICATE-----\n", read_pem(&pki.join("ca.key"))?);
         // The one that signs: of the newest the key may never have been written.
         let signs = trusted.split_inclusive(end).find(|pem| Authority::load(pem, &key).is_ok());
         let none = || Exit::failure("no certificate in pki/ca.pem is that of pki/ca.key");
         trusted = signs.ok_or_else(none)?.to_owned();
         let cluster = authority(&args.dir)?.cluster();
         for node in node_dirs(&args.dir)? {
-            let cert_pem = read(&node.join("node.pem"))?;
+            let cert_pem = read_pem(&node.join("node.pem"))?;
             let held = Credentials { cluster, ca_pem: trusted.clone(), cert_pem, key_pem: String::new() };
             if days_left(&held, now).map_err(Exit::failure)?.is_none() {
                 return Err(Exit::failure(format!(
@@ -322,7 +321,7 @@ pub fn renew(args: &RenewArgs) -> Result<u8, Exit> {
     for node in &nodes {
         write(&node.join("ca.pem"), &trusted, false)?;
         if sign {
-            let public = public_key_of(&read(&node.join("node.pem"))?).map_err(Exit::failure)?;
+            let public = public_key_of(&read_pem(&node.join("node.pem"))?).map_err(Exit::failure)?;
             let (_, new) = authority.certify_node(public, validity).map_err(Exit::failure)?;
             write(&node.join("node.pem"), &new, false)?;
         }

@@ -2,7 +2,8 @@
 
 use crate::args::{Global, KeyCommand, NewKeyArgs};
 use crate::exit::{self, Exit};
-use crate::{profile, secret, zone};
+use crate::secret::{KEY_SAVED, SHOWN_ONCE};
+use crate::{passphrase, profile, secret, zone};
 use farshore_client::Repository;
 use farshore_client::client::{Key, NewKey};
 use farshore_client::crypto::{KdfParams, Secret, SlotInfo};
@@ -137,7 +138,7 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
         return Ok(exit::OK);
     }
     if !global.quiet {
-        println!("saved new key {} {}", if change { "as" } else { "with ID" }, written.id);
+        println!("{KEY_SAVED} {} {}", if change { "as" } else { "with ID" }, written.id);
     }
     if let Some(groups) = groups {
         // It is shown this once, so it is shown even to who wants to hear nothing.
@@ -145,7 +146,7 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
         groups.chunks(5).for_each(|line| println!("{}", line.join("-")));
         if !global.quiet {
             println!(
-                "It is shown only now: write it down and keep it where no fire reaches both it and this machine."
+                "{SHOWN_ONCE}: write it down and keep it where no fire reaches both it and this machine."
             );
         }
     }
@@ -165,8 +166,7 @@ fn new_secret(args: &NewKeyArgs) -> Result<(Secret, Option<Vec<String>>), Exit> 
         // What the file holds is the key, not what should be in it.
         return Ok((secret::key_file(path)?, None));
     }
-    let passphrase =
-        profile::new_passphrase(args.new_password_file.as_deref(), args.new_password_command.as_deref());
+    let passphrase = passphrase::new(args.new_password_file.as_deref(), args.new_password_command.as_deref());
     Ok((Secret::passphrase(passphrase?), None))
 }
 

@@ -14,15 +14,15 @@ macro_rules! eprintln {
     }};
 }
 
-/// That of the standard library would pass on what names have to tell a terminal.
+/// That of the standard library panics on a full disk, and passes control characters to a terminal.
 macro_rules! println {
-    () => { std::println!() };
-    ($($told:tt)*) => { std::println!("{}", $crate::print::seen(format_args!($($told)*))) };
+    () => { println!("") };
+    ($($told:tt)*) => { $crate::stdout::write_or_exit(format_args!("{}\n", format_args!($($told)*))) };
 }
 
 /// The same for what ends its lines itself.
 macro_rules! print {
-    ($($told:tt)*) => { std::print!("{}", $crate::print::seen(format_args!($($told)*))) };
+    ($($told:tt)*) => { $crate::stdout::write_or_exit(format_args!($($told)*)) };
 }
 
 mod access;
@@ -50,12 +50,15 @@ mod invite;
 mod key;
 mod lock;
 mod look;
-mod memory;
+mod ls;
 mod migrate;
 mod more;
 mod mount;
 mod node;
+mod passphrase;
+mod path_lists;
 mod paths;
+mod patterns;
 mod plan;
 mod policy;
 mod print;
@@ -65,11 +68,14 @@ mod quota;
 mod recovery;
 mod repair;
 mod repository;
+mod resources;
 mod restore;
 mod scratch;
 mod secret;
 mod setup;
+mod signals;
 mod stand;
+mod stdout;
 mod survival;
 mod topology;
 mod trace;
@@ -98,31 +104,13 @@ use exit::Exit;
 use serde_json::json;
 use std::process::ExitCode;
 
-/// What a shell says of a program that a closed pipe has ended.
-const PIPE_CLOSED: i32 = 141;
-
-/// Ends quietly when whoever read the output has gone away, as `head` does. The signal that ends other programs then is not let in: it
-/// would come for the lines to nodes, too.
-fn end_with_the_reader() {
-    let usual = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        let text = panic.payload().downcast_ref::<String>().map_or("", String::as_str);
-        if text.starts_with("failed printing to stdout") && text.contains("Broken pipe") {
-            std::process::exit(PIPE_CLOSED);
-        }
-        usual(panic);
-    }));
-}
-
 /// Does what the arguments of this process say.
 pub fn main() -> ExitCode {
-    end_with_the_reader();
     let cli = match args::parse() {
         Ok(cli) => cli,
         Err(asked) if matches!(asked.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
-            // Nothing can be done about a closed pipe.
-            let _ = asked.print();
-            return ExitCode::SUCCESS;
+            stdout::record(asked.print());
+            return finish(Ok(exit::OK), false);
         }
         Err(wrong) => return fail(&Exit::failure(one_line(&wrong)), false),
     };
@@ -136,13 +124,14 @@ pub fn main() -> ExitCode {
         Ok(telling) => telling,
         Err(exit) => return fail(&exit, json),
     };
+    resources::raise_open_files_limit();
     if !matches!(cli.command, Command::Node(_)) {
-        memory::keep_small();
+        resources::keep_small();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let result = match runtime {
         Ok(runtime) => {
-            let result = runtime.block_on(run(cli));
+            let result = runtime.block_on(signals::with_hangup(stays, Box::pin(run(cli))));
             // A blocked file operation must not keep a finished command from ending.
             runtime.shutdown_background();
             result
@@ -150,9 +139,15 @@ pub fn main() -> ExitCode {
         Err(e) => Err(Exit::failure(format!("cannot start: {e}"))),
     };
     drop(telling);
-    match result {
-        Ok(code) => ExitCode::from(code),
-        Err(exit) => fail(&exit, json),
+    finish(result, json)
+}
+
+/// A command whose output was lost has failed, whatever else it achieved.
+fn finish(result: Result<u8, Exit>, json: bool) -> ExitCode {
+    match (result, stdout::failure()) {
+        (Ok(code), None) => ExitCode::from(code),
+        (Ok(code), Some(why)) => fail(&Exit::code(code.max(exit::FAILURE), why), json),
+        (Err(exit), _) => fail(&exit, json),
     }
 }
 
@@ -178,7 +173,10 @@ fn one_line(wrong: &clap::Error) -> String {
 }
 
 async fn run(cli: Cli) -> Result<u8, Exit> {
-    let global = cli.global;
+    let mut global = cli.global;
+    if let Some(file) = global.repository_file.take() {
+        global.repo = Some(profile::repo_name_in(&file)?);
+    }
     let _asked = stand::asked()?;
     if global.stale && !reads_only(&cli.command) {
         return Err(Exit::failure(
@@ -194,7 +192,7 @@ async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Init(args) => init::run(args, &global).await,
         Command::Backup(args) => backup::run(args, &global).await,
         Command::Snapshots(args) => repository::snapshots(args, &global).await,
-        Command::Ls(args) => repository::ls(args, &global).await,
+        Command::Ls(args) => ls::run(args, &global).await,
         Command::Find(args) => look::find(args, &global).await,
         Command::Diff(args) => look::diff(args, &global).await,
         Command::Cat(args) => look::cat(args, &global).await,
@@ -266,10 +264,12 @@ fn completion(args: args::CompletionArgs) -> Result<u8, Exit> {
     if let Some(dir) = args.man {
         std::fs::create_dir_all(&dir)
             .map_err(|e| Exit::failure(format!("cannot make {}: {e}", dir.display())))?;
-        clap_mangen::generate_to(command, &dir)
+        clap_mangen::generate_to(command.disable_help_subcommand(true), &dir)
             .map_err(|e| Exit::failure(format!("cannot write manual pages to {}: {e}", dir.display())))?;
     } else if let Some(shell) = args.shell {
-        clap_complete::generate(shell, &mut command, "farshore", &mut std::io::stdout());
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut command, "farshore", &mut script);
+        print!("{}", String::from_utf8_lossy(&script));
     }
     Ok(exit::OK)
 }

@@ -3,10 +3,11 @@
 
 use crate::args::{Global, LockArgs, Mode};
 use crate::exit::{self, Exit};
-use crate::profile;
+use crate::{print, profile, zone};
 use farshore_client::Repository;
 use farshore_client::list::Filter;
 use farshore_core::catalogue::{Lock, LockMode, RepoLock};
+use farshore_core::duration::has_bare_m;
 use farshore_core::id::SnapshotId;
 use farshore_core::units::{parse_date, parse_duration, rfc3339};
 use serde_json::{Value, json};
@@ -21,7 +22,17 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
     let for_ms = args.for_time.as_deref().map(parse_duration).transpose();
     let for_ms =
         for_ms.map_err(|e| Exit::failure(format!("--for: {e}")))?.map(|time| time.as_millis() as u64);
-    let until_ms = args.until.as_deref().map(parse_date).transpose();
+    if let (Some(text), Some(ms)) = (args.for_time.as_deref().filter(|text| has_bare_m(text)), for_ms) {
+        let (text, span) = (text.trim(), span(ms));
+        let number: String = text.chars().take_while(char::is_ascii_digit).collect();
+        let months = if text == format!("{number}m") { &number } else { "6" };
+        print::warn(
+            global,
+            &format!("--for {text} is {span}: m means minutes here; for months write {months}mo"),
+        );
+    }
+    let parse_until = |text: &str| parse_date(text.trim()).or_else(|_| zone::parse_time(text));
+    let until_ms = args.until.as_deref().map(parse_until).transpose();
     let until_ms = until_ms.map_err(|e| Exit::failure(format!("--until: {e}")))?;
     let asked = for_ms.is_some() || until_ms.is_some() || args.lift;
     match (args.snapshots.is_empty(), asked) {
@@ -39,7 +50,7 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
             let (_, now_ms) = repository.settings().await?;
             if until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
                 return Err(Exit::failure(
-                    "--until names a day that has begun, so nothing would be locked; --lift takes a lock away",
+                    "--until names a time that has passed, or a day that has begun, so nothing would be locked; --lift takes a lock away",
                 ));
             }
             let until_ms = until_ms.or(for_ms.map(|ms| now_ms.saturating_add(ms))).unwrap_or(0);

@@ -2,30 +2,29 @@
 
 use crate::args::{CatArgs, CatWhat, DiffArgs, FindArgs, Global};
 use crate::exit::{self, Exit};
-use crate::print::{self, shown};
+use crate::ls::{entry_json, entry_text};
+use crate::print::shown;
 use crate::profile;
-use crate::repository::{entry_json, entry_text, own_filter, snapshot_json};
+use crate::repository::{own_filter, snapshot_json};
 use crate::zone;
+use crate::{patterns, stdout};
 use farshore_client::Error;
 use farshore_client::diff::{Difference, Side, Tally, Totals};
 use farshore_client::find::Wanted;
 use farshore_client::list::{Filter, ListedEntry, pick};
-use farshore_client::pattern::{Case, Pattern};
+use farshore_client::pattern::Case;
 use farshore_client::select::Select;
 use farshore_core::units::Bytes;
 use serde_json::{Value, json};
-use std::io::Write as _;
 
 /// `farshore find`.
 pub async fn find(args: FindArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let time = |flag: &str, text: Option<&str>| {
-        let ms = text.map(zone::parse_time).transpose().map_err(|e| Exit::failure(format!("{flag}: {e}")))?;
-        Ok::<_, Exit>(ms.map(|ms| ms as i64))
+        text.map(zone::parse_signed_time).transpose().map_err(|e| Exit::failure(format!("{flag}: {e}")))
     };
     let case = if args.ignore_case { Case::Ignored } else { Case::Kept };
-    let include = args.patterns.iter().map(|text| Pattern::parse(text.as_bytes(), case));
-    let include = include.collect::<Result<_, _>>().map_err(Exit::failure)?;
+    let include = patterns::wanted(&args.patterns, case)?;
     let wanted = Wanted {
         select: Select { include, ..Select::default() },
         since_ms: time("--oldest", args.oldest.as_deref())?,
@@ -52,12 +51,11 @@ pub async fn find(args: FindArgs, global: &Global) -> Result<u8, Exit> {
                 found.push(found_json(&entry));
                 return;
             }
-            let mut out = std::io::stdout();
             if std::mem::take(&mut first) {
                 let (id, time) = (snapshot.id.short(), zone::time(snapshot.info.time_ms));
-                let _ = writeln!(out, "Found matching entries in snapshot {id} from {time}");
+                stdout::write(format_args!("Found matching entries in snapshot {id} from {time}\n"));
             }
-            let _ = writeln!(out, "{}", print::seen(entry_text(&entry, args.long)));
+            stdout::write(entry_text(&entry, &args.format) + "\n");
         };
         match finder.look(snapshot, &mut each).await {
             Ok(()) => {}
@@ -108,7 +106,7 @@ pub async fn diff(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
             true => json!({"message_type": "change", "path": path, "modifier": letter}).to_string(),
             false => format!("{letter:<5}{path}"),
         };
-        let _ = writeln!(std::io::stdout(), "{}", print::seen(line));
+        stdout::write(line + "\n");
     };
     let sides = (
         Side { snapshot: &one, path: one_path.as_deref() },

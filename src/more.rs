@@ -86,7 +86,8 @@ pub async fn copy(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
     let to = profile::open(global).await?;
     let own_passphrase = args.from_password_file.is_some() || args.from_password_command.is_some();
     let own_key = own_passphrase || args.from_key_file.is_some();
-    let mut source = Global { repo: Some(args.from_repo.clone()), ..global.clone() };
+    let in_file = args.from_repository_file.as_deref().map(profile::repo_name_in).transpose()?;
+    let mut source = Global { repo: in_file.or(args.from_repo.clone()), ..global.clone() };
     if let Some(profile) = &args.from_profile {
         source.profile = Some(profile.clone());
         // That is a region of the cluster that is copied to, and the other may have none of that name.

@@ -3,7 +3,9 @@
 use crate::args::{DrainArgs, Global, NodeCommand, NodeLeaveArgs, NodeRunArgs};
 use crate::exit::Exit;
 use crate::recovery;
+use crate::setup::read_pem;
 use crate::setup::{BOOTSTRAP, Founder, make_dir, read};
+use crate::signals::{listen, stop_signal};
 use farshore_core::host::real::{SystemClock, TcpNet};
 use farshore_core::host::{Host, real};
 use farshore_node::config::{Config, Seed};
@@ -19,7 +21,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 /// Runs the sub-command.
 pub async fn run(command: NodeCommand, global: &Global) -> Result<u8, Exit> {
@@ -136,7 +138,7 @@ pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
     Ok(Prepared { host, config, credentials, founding })
 }
 
-/// New certificates in the files are taken up after so long.
+/// New certificates in the files are taken up after so long, or at once on SIGHUP.
 const CERTIFICATES_EVERY: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Takes up certificates that have changed. Half of a new set, or one of somebody else, leaves the old ones in use.
@@ -165,9 +167,9 @@ pub fn credentials(path: &Path, config: &Config) -> Result<Credentials, Exit> {
     let beside = path.parent().unwrap_or(Path::new("."));
     Ok(Credentials {
         cluster: config.cluster,
-        ca_pem: read(&beside.join(&config.credentials.ca))?,
-        cert_pem: read(&beside.join(&config.credentials.cert))?,
-        key_pem: read(&beside.join(&config.credentials.key))?,
+        ca_pem: read_pem(&beside.join(&config.credentials.ca))?,
+        cert_pem: read_pem(&beside.join(&config.credentials.cert))?,
+        key_pem: read_pem(&beside.join(&config.credentials.key))?,
     })
 }
 
@@ -175,6 +177,7 @@ async fn run_node(args: NodeRunArgs) -> Result<u8, Exit> {
     if args.with_parent {
         end_with_parent()?;
     }
+    let mut hangup = listen(SignalKind::hangup())?;
     let Prepared { host, config, credentials, founding } = prepare(&args.config).await?;
     let http = config.http.clone();
     let node = match Node::start(host, config, credentials.clone()).await {
@@ -198,7 +201,9 @@ async fn run_node(args: NodeRunArgs) -> Result<u8, Exit> {
     let renewing = async {
         let mut known = credentials;
         loop {
-            tokio::time::sleep(CERTIFICATES_EVERY).await;
+            if tokio::time::timeout(CERTIFICATES_EVERY, hangup.recv()).await.is_ok() {
+                tracing::info!("SIGHUP: reloading certificates");
+            }
             renew(&node, &args.config, &mut known);
         }
     };
@@ -240,18 +245,6 @@ fn host(config: &Config) -> Result<Host, Exit> {
 fn end_with_parent() -> Result<(), Exit> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
         .map_err(|e| Exit::failure(format!("cannot follow the parent process: {e}")))
-}
-
-/// Returns when the process is asked to stop.
-pub async fn stop_signal() -> Result<(), Exit> {
-    let on = |kind| signal(kind).map_err(|e| Exit::failure(format!("cannot listen for signals: {e}")));
-    let (mut term, mut int) = (on(SignalKind::terminate())?, on(SignalKind::interrupt())?);
-    tokio::select! {
-        biased;
-        _ = term.recv() => {}
-        _ = int.recv() => {}
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -3,12 +3,12 @@
 use crate::args::Global;
 use crate::stand::Stand;
 use farshore_client::progress::{Change, Event, Progress};
-use farshore_core::units::{Bytes, clock, rfc3339};
+use farshore_core::units::{Bytes, clock, date_time};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{IsTerminal, Write as _};
+use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -280,11 +280,8 @@ fn verbose_json(action: &str, item: &str, seconds: f64, (files, bytes): (u64, u6
     })
 }
 
-/// A line of progress. A full disk must not end the work; a reader that has gone away does.
 fn say(line: impl fmt::Display) {
-    if let Err(error) = writeln!(std::io::stdout(), "{}", seen(line)) {
-        assert!(farshore_core::host::DiskFull::is(&error), "failed printing to stdout: {error}");
-    }
+    println!("{line}");
 }
 
 impl Progress for Meter {
@@ -376,8 +373,7 @@ pub fn told(text: impl fmt::Display) -> String {
 
 /// `2026-11-20 15:59:59` in UTC.
 pub fn time(unix_ms: u64) -> String {
-    let text = rfc3339(unix_ms);
-    text.get(..19).unwrap_or(&text).replace('T', " ")
+    date_time((unix_ms / 1_000) as i64, ' ')
 }
 
 /// Ten letters as `ls -l` writes them.

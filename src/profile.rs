@@ -1,15 +1,15 @@
 //! From flags and environment to a connected client and an open repository.
 
 use crate::args::Global;
-use crate::exit::{self, Exit, WRONG_CREDENTIAL};
+use crate::exit::Exit;
 use crate::health::name_of;
-use crate::print;
+use crate::{print, secret};
 use farshore_client::client::{Access, Freshness};
-use farshore_client::{Client, Repository};
+use farshore_client::crypto::Secret;
+use farshore_client::{Client, Error, Repository};
 use farshore_core::host::{WallClock, real};
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::days_left;
-use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,6 +92,15 @@ pub fn repo_name(global: &Global) -> Result<&str, Exit> {
     given.ok_or_else(|| Exit::failure("which repository? give -r NAME or set FARSHORE_REPOSITORY"))
 }
 
+/// The name of a repository in a file.
+pub fn repo_name_in(file: &Path) -> Result<String, Exit> {
+    let name = crate::setup::read(file)?.trim().to_owned();
+    match name.is_empty() {
+        true => Err(Exit::failure(format!("{} is empty: it should name the repository", file.display()))),
+        false => Ok(name),
+    }
+}
+
 /// Connects and opens the repository.
 pub async fn open(global: &Global) -> Result<Repository, Exit> {
     repo_name(global)?;
@@ -103,7 +112,7 @@ pub async fn open_as_allowed(global: &Global) -> Result<Access, Exit> {
     let name = repo_name(global)?.to_owned();
     let client = connect(global).await?;
     let sealed = client.find_repository(&name).await?;
-    Ok(client.unlock_as_allowed(sealed, crate::secret::given(global, false)?).await?)
+    unlock(global, |secret| client.unlock_as_allowed(sealed.clone(), secret)).await
 }
 
 /// Opens the repository in a cluster.
@@ -111,92 +120,20 @@ pub async fn open_with(global: &Global, client: Client) -> Result<Repository, Ex
     let name = repo_name(global)?.to_owned();
     // A repository that is not there should not cost a question for its passphrase.
     let sealed = client.find_repository(&name).await?;
-    Ok(client.unlock_with(sealed, crate::secret::given(global, false)?).await?)
+    unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await
 }
 
-/// The passphrase, from wherever the flags say, or asked for on the terminal (twice if it is new).
-pub fn passphrase(global: &Global, new: bool) -> Result<String, Exit> {
-    if let Some(path) = &global.password_file {
-        return from_file(path);
-    }
-    if let Some(command) = &global.password_command {
-        return from_command(command);
-    }
-    if let Some(text) = &global.password {
-        return non_empty(text.clone(), "FARSHORE_PASSWORD");
-    }
-    let none = "no passphrase: give --password-file FILE or set FARSHORE_PASSWORD_FILE or FARSHORE_PASSWORD";
-    typed("repository passphrase: ", new, none)
-}
-
-/// A passphrase that is to become one: from a file or a command, or asked for twice.
-pub fn new_passphrase(file: Option<&Path>, command: Option<&str>) -> Result<String, Exit> {
-    match (file, command) {
-        (Some(path), _) => from_file(path),
-        (None, Some(command)) => from_command(command),
-        (None, None) => {
-            let none = "no new passphrase: give --new-password-file FILE, --new-key-file FILE or --recovery";
-            typed("new passphrase: ", true, none)
+/// Tries each reading of the secret until one is not wrong.
+async fn unlock<T, F>(global: &Global, attempt: impl Fn(Secret) -> F) -> Result<T, Exit>
+where
+    F: Future<Output = farshore_client::Result<T>>,
+{
+    let (first, others) = secret::readings(global)?;
+    let mut opened = attempt(first).await;
+    for secret in others {
+        if matches!(opened, Err(Error::WrongPassword(_))) {
+            opened = attempt(secret).await;
         }
     }
-}
-
-fn typed(prompt: &str, new: bool, none: &str) -> Result<String, Exit> {
-    if !std::io::stdin().is_terminal() {
-        return Err(Exit::code(WRONG_CREDENTIAL, none));
-    }
-    let first = ask(prompt)?;
-    if new && ask("once more: ")? != first {
-        return Err(Exit::code(WRONG_CREDENTIAL, "the two passphrases differ; nothing was changed"));
-    }
-    non_empty(first, "the terminal")
-}
-
-fn from_file(path: &Path) -> Result<String, Exit> {
-    let text = std::fs::read_to_string(path).map_err(|e| {
-        Exit::code(WRONG_CREDENTIAL, format!("cannot read passphrase file {}: {e}", path.display()))
-    })?;
-    non_empty(text.lines().next().unwrap_or_default().to_owned(), &path.display().to_string())
-}
-
-fn from_command(command: &str) -> Result<String, Exit> {
-    let failed = |why: String| Exit::code(WRONG_CREDENTIAL, format!("passphrase command failed: {why}"));
-    let output = std::process::Command::new("sh")
-        .args(["-c", command])
-        .stderr(std::process::Stdio::inherit())
-        .output()
-        .map_err(|e| failed(e.to_string()))?;
-    if !output.status.success() {
-        return Err(failed(output.status.to_string()));
-    }
-    let text = String::from_utf8(output.stdout).map_err(|_| failed("its output is not text".into()))?;
-    non_empty(text.lines().next().unwrap_or_default().to_owned(), "the passphrase command")
-}
-
-fn non_empty(text: String, source: &str) -> Result<String, Exit> {
-    if text.is_empty() {
-        return Err(Exit::code(WRONG_CREDENTIAL, format!("the passphrase from {source} is empty")));
-    }
-    Ok(text)
-}
-
-/// Asks on the terminal without showing what is typed.
-pub fn ask(prompt: &str) -> Result<String, Exit> {
-    use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-    let stdin = std::io::stdin();
-    let failed = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot ask on the terminal: {e}"));
-    eprint!("{prompt}");
-    std::io::stderr().flush().map_err(|e| failed(&e))?;
-    let before = tcgetattr(&stdin).map_err(|e| failed(&e))?;
-    let mut silent = before.clone();
-    silent.local_modes -= LocalModes::ECHO;
-    tcsetattr(&stdin, OptionalActions::Flush, &silent).map_err(|e| failed(&e))?;
-    let mut line = String::new();
-    let read = stdin.lock().read_line(&mut line);
-    tcsetattr(&stdin, OptionalActions::Flush, &before).map_err(|e| failed(&e))?;
-    eprintln!();
-    match read.map_err(|e| failed(&e))? {
-        0 => Err(Exit::code(exit::INTERRUPTED, "nothing was typed")),
-        _ => Ok(line.trim_end_matches(['\r', '\n']).to_owned()),
-    }
+    Ok(opened?)
 }

@@ -3,8 +3,9 @@
 
 use crate::args::{Global, NodeRunArgs, RebuildArgs, RecoverQuorumArgs, RejoinArgs};
 use crate::exit::{self, Exit};
-use crate::node::{Prepared, prepare, stop_signal};
+use crate::node::{Prepared, prepare};
 use crate::print::ago;
+use crate::signals::stop_signal;
 use farshore_client::session::Recovery;
 use farshore_client::session::recovery::{Found, Order};
 use farshore_core::host::{WallClock, real};

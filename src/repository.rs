@@ -2,7 +2,7 @@
 //! wherever restic has the thing.
 
 use crate::against::Against;
-use crate::args::{CheckArgs, Filter as FilterArgs, Global, LsArgs, SnapshotsArgs};
+use crate::args::{CheckArgs, Filter as FilterArgs, Global, SnapshotsArgs};
 use crate::exit::{self, Exit};
 use crate::paths::absolute;
 use crate::print::{self, Meter, Work, count, shown};
@@ -10,16 +10,14 @@ use crate::profile;
 use crate::stand::watched;
 use crate::zone;
 use farshore_client::check::{self, Subset};
-use farshore_client::files::FileTime;
-use farshore_client::format::{Node, SnapshotStats};
-use farshore_client::list::{Filter, LATEST, ListedEntry, Listing, Snapshot, Spec, Unreadable};
+use farshore_client::format::SnapshotStats;
+use farshore_client::list::{Filter, LATEST, Listing, Snapshot, Spec, Unreadable};
 use farshore_client::retention::{GroupBy, GroupKey, lock_of};
 use farshore_core::id::{PackNo, SnapshotId};
 use farshore_core::units::{Bytes, rfc3339};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{ErrorKind, Write as _};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
@@ -29,7 +27,7 @@ pub async fn interruptible<T>(
 ) -> Result<T, Exit> {
     tokio::select! {
         biased;
-        _ = crate::node::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; what was stored will not be sent again")),
+        _ = crate::signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; what was stored will not be sent again")),
         result = work => Ok(result?),
     }
 }
@@ -124,7 +122,13 @@ fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) 
         );
     }
     for s in unreadable {
-        println!("{:<10} {:<20} NOT READABLE: {}", s.id.short(), zone::time(s.committed_ms), s.why);
+        println!(
+            "{:<10} {:<20} NOT READABLE (committed {}): {}",
+            s.id.short(),
+            "-",
+            zone::time(s.committed_ms),
+            s.why
+        );
     }
     let locked = rows.iter().filter(|s| s.marks.lock.is_some()).count();
     let all = count((rows.len() + unreadable.len()) as u64, "snapshot");
@@ -171,124 +175,6 @@ pub fn stats_json(s: &SnapshotStats) -> Value {
         "bytes_read": s.bytes_read, "bytes_sent": s.bytes_sent,
         "files_unreadable": s.unreadable, "files_inconsistent": s.inconsistent,
     })
-}
-
-/// `farshore ls`.
-pub async fn ls(args: LsArgs, global: &Global) -> Result<u8, Exit> {
-    let repository = profile::open(global).await?;
-    let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
-    let (snapshot, base) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
-    // PATH of `SNAP:PATH` is the root of what is asked for and of what is printed.
-    let base = absolute(OsStr::from_bytes(&[b"/".as_slice(), &base.unwrap_or_default()].concat()))?;
-    let base = base.strip_suffix(b"/").unwrap_or(&base);
-    let mut roots: Vec<Vec<u8>> =
-        args.paths.iter().map(|path| absolute(path.as_os_str())).collect::<Result<_, _>>()?;
-    let recursive = args.recursive || roots.is_empty();
-    if roots.is_empty() {
-        roots.push(b"/".to_vec());
-    }
-    if global.json {
-        let mut line = snapshot_json(&snapshot);
-        line["message_type"] = "snapshot".into();
-        line["struct_type"] = "snapshot".into();
-        println!("{line}");
-    }
-    let mut printed = Ok(());
-    for root in roots {
-        let mut each = |mut entry: ListedEntry| {
-            let below = entry.path.strip_prefix(base).filter(|below| !below.is_empty()).map(<[u8]>::to_vec);
-            entry.path = below.unwrap_or(entry.path);
-            let line =
-                if global.json { entry_json(&entry).to_string() } else { entry_text(&entry, args.long) };
-            if printed.is_ok() {
-                printed = writeln!(std::io::stdout(), "{}", print::seen(line));
-            }
-        };
-        repository.ls(&snapshot, &[base, &root[..]].concat(), recursive, &mut each).await?;
-    }
-    match printed {
-        // A reader that has gone away, such as `head`, is no failure.
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Exit::failure(format!("the list is not whole: {error}")))
-        }
-        _ => Ok(exit::OK),
-    }
-}
-
-fn kind(node: &Node) -> (char, &'static str) {
-    match node {
-        Node::File { .. } => ('-', "file"),
-        Node::Dir { .. } => ('d', "dir"),
-        Node::Symlink { .. } => ('l', "symlink"),
-        Node::Fifo => ('p', "fifo"),
-        Node::Socket => ('s', "socket"),
-        Node::CharDev { .. } => ('c', "chardev"),
-        Node::BlockDev { .. } => ('b', "dev"),
-    }
-}
-
-fn file_time(time: FileTime) -> String {
-    let whole = rfc3339(u64::try_from(time.secs).unwrap_or(0).saturating_mul(1_000));
-    format!("{}.{:09}Z", whole.get(..19).unwrap_or(&whole), time.nanos)
-}
-
-/// Length of a file; 0 for all others.
-pub fn size(node: &Node) -> u64 {
-    if let Node::File { size, .. } = node { *size } else { 0 }
-}
-
-/// An entry on one line.
-pub fn entry_text(entry: &ListedEntry, long: bool) -> String {
-    let path = shown(&entry.path);
-    if !long {
-        return path;
-    }
-    let (letter, _) = kind(&entry.node);
-    let m = &entry.meta;
-    let target = match &entry.node {
-        Node::Symlink { target } => format!(" -> {}", shown(target)),
-        _ => String::new(),
-    };
-    let time = zone::time(u64::try_from(m.mtime.as_ms()).unwrap_or(0));
-    format!(
-        "{} {:>5} {:>5} {:>10} {time} {path}{target}",
-        print::permissions(letter, m.mode),
-        m.uid,
-        m.gid,
-        size(&entry.node)
-    )
-}
-
-/// An entry with restic's field names.
-pub fn entry_json(entry: &ListedEntry) -> Value {
-    let (letter, word) = kind(&entry.node);
-    let m = &entry.meta;
-    let name = entry.path.rsplit(|b| *b == b'/').next().unwrap_or_default();
-    let target = if let Node::Symlink { target } = &entry.node { shown(target) } else { String::new() };
-    json!({
-        "name": shown(name), "type": word, "path": shown(&entry.path), "uid": m.uid, "gid": m.gid, "user": m.user,
-        "group": m.group, "size": size(&entry.node), "mode": go_mode(&entry.node, m.mode),
-        "permissions": print::permissions(letter, m.mode), "mtime": file_time(m.mtime), "ctime": file_time(m.ctime),
-        "atime": file_time(m.atime.unwrap_or(m.mtime)), "inode": m.ino, "device_id": m.dev, "links": m.nlink,
-        "linktarget": target, "inconsistent": entry.inconsistent,
-        "message_type": "node", "struct_type": "node",
-    })
-}
-
-/// Kind and permissions as Go's `fs.FileMode` has them, which is what restic prints.
-fn go_mode(node: &Node, mode: u32) -> u32 {
-    let kind = match node {
-        Node::File { .. } => 0,
-        Node::Dir { .. } => 1 << 31,
-        Node::Symlink { .. } => 1 << 27,
-        Node::BlockDev { .. } => 1 << 26,
-        Node::CharDev { .. } => 1 << 26 | 1 << 21,
-        Node::Fifo => 1 << 25,
-        Node::Socket => 1 << 24,
-    };
-    let special = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
-    let special = special.into_iter().filter(|(bit, _)| mode & bit != 0).map(|(_, go)| go);
-    kind | (mode & 0o777) | special.sum::<u32>()
 }
 
 /// `farshore check`.
@@ -342,7 +228,7 @@ fn subset(args: &CheckArgs) -> Result<Subset, Exit> {
             "--cursor goes with a share or a size: parts are read in turn by their numbers",
         ));
     };
-    let start = match std::fs::read_to_string(file) {
+    let start = match farshore_client::local::read_text(file) {
         Ok(text) => text.trim().parse().map_err(|_| {
             Exit::failure(format!("{} does not say where to go on; remove it to begin anew", file.display()))
         })?,

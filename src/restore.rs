@@ -2,15 +2,16 @@
 
 use crate::args::{Global, Replace, RestoreArgs, Which};
 use crate::exit::{self, Exit};
-use crate::paths;
+use crate::ls::size;
 use crate::print::{Meter, Work, count};
 use crate::profile;
-use crate::repository::{own_filter, size};
+use crate::repository::own_filter;
 use crate::setup;
 use crate::stand::watched;
-use farshore_client::files::{How, RealTarget};
+use crate::{paths, patterns};
+use farshore_client::files::{How, RealTarget, TargetOptions};
 use farshore_client::list::{ListedEntry, Snapshot};
-use farshore_client::pattern::{Case, Pattern};
+use farshore_client::pattern::Pattern;
 use farshore_client::restore::{Options, Overwrite, Select, Summary, Verified};
 use farshore_client::{Repository, RestorePlan, RestoreSource};
 use farshore_core::units::{Bytes, clock, total};
@@ -36,7 +37,10 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
             "--verify goes with --overwrite always and if-changed: what is left as it is may differ from the snapshot",
         ));
     }
-    let select = select(&args.which)?;
+    let select = select(&args.which, global)?;
+    let mut target_options = TargetOptions::default();
+    target_options.in_place = args.in_place;
+    target_options.xattr_filter = patterns::xattr_filter(&args.which)?;
     let repository = open(&args, global).await?;
     let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, root) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
@@ -49,7 +53,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         let part = options.root.as_deref().ok_or(refused)?;
         setup::own_or_given_dir(&args.target, owner_of(&repository, &snapshot, part).await?)?;
     }
-    let target = RealTarget::open(repository.host(), &args.target, how)
+    let target = RealTarget::open_with(repository.host(), &args.target, how, target_options)
         .await
         .map_err(|e| Exit::failure(format!("cannot use {}: {e}", args.target.display())))?;
     let meter = Arc::new(Meter::new(global, Work::Restore));
@@ -160,12 +164,10 @@ async fn open(args: &RestoreArgs, global: &Global) -> Result<Repository, Exit> {
     }
 }
 
-fn select(which: &Which) -> Result<Select, Exit> {
-    let kept = (&which.include[..], &which.include_file[..], Case::Kept);
-    let ignored = (&which.iinclude[..], &which.iinclude_file[..], Case::Ignored);
+fn select(which: &Which, global: &Global) -> Result<Select, Exit> {
     Ok(Select {
-        include: paths::patterns([kept, ignored], Pattern::parse)?,
-        exclude: paths::excludes(&which.excludes, Pattern::parse)?,
+        include: patterns::includes(which, global)?,
+        exclude: patterns::excludes(&which.excludes, global, Pattern::parse_negatable)?,
         sample: None,
     })
 }

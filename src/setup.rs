@@ -2,6 +2,7 @@
 //! operator's profile. Secrets are readable by their owner only. `dev`, `demo` and `cluster init` share it.
 
 use crate::exit::Exit;
+use farshore_client::local::read_text;
 use farshore_core::host::{Entropy, WallClock, random, real};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::{Name, NodeRecord, NodeState, Region};
@@ -107,7 +108,7 @@ pub fn write_cluster(dir: &Path, nodes: &[NewNode], placing: &Placing<'_>) -> Re
 /// Gives the node in `dir/nodes/NAME` a new key, and so a new identity: what a machine with a new disk needs.
 pub fn renew_identity(dir: &Path, name: &Name) -> Result<NodeId, Exit> {
     let pki = dir.join("pki");
-    let authority = Authority::load(&read(&pki.join("ca.pem"))?, &read(&pki.join("ca.key"))?);
+    let authority = Authority::load(&read_pem(&pki.join("ca.pem"))?, &read_pem(&pki.join("ca.key"))?);
     let authority = authority.map_err(Exit::failure)?;
     write_keys(&node_dir(dir, name), &authority, Validity::ten_years(real::SystemClock.now_ms()))
 }
@@ -248,7 +249,12 @@ fn mount(path: &Path) -> Option<u64> {
 
 /// Reads a text file.
 pub fn read(path: &Path) -> Result<String, Exit> {
-    fs::read_to_string(path).map_err(|e| Exit::failure(format!("cannot read {}: {e}", path.display())))
+    read_text(path).map_err(|e| Exit::failure(format!("cannot read {}: {e}", path.display())))
+}
+
+/// Reads a certificate or key, without the indentation that pasting adds.
+pub fn read_pem(path: &Path) -> Result<String, Exit> {
+    Ok(read(path)?.lines().map(|line| format!("{}\n", line.trim())).collect())
 }
 
 /// Writes a file whole or not at all.

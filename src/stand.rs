@@ -6,7 +6,7 @@ use crate::repository::interruptible;
 use farshore_core::units::{Bytes, clock};
 use std::fmt;
 use std::pin::pin;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind};
 
 /// What is known of work under way.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ impl fmt::Display for Stand {
 
 /// Whoever asks a command how far it is must not end it, which is what the signal does if nobody waits for it.
 pub fn asked() -> Result<Signal, Exit> {
-    signal(SignalKind::user_defined1()).map_err(|e| Exit::failure(format!("cannot wait for signals: {e}")))
+    crate::signals::listen(SignalKind::user_defined1())
 }
 
 /// Runs work that tells a meter how far it is, until it is done or until Ctrl-C. SIGUSR1 gets an answer.

@@ -45,7 +45,9 @@ fn show(text: &str, redraw: bool, seconds: u64, global: &Global) -> bool {
         (false, _) => format!("{time} UTC\n{text}\n"),
     };
     let mut out = std::io::stdout().lock();
-    out.write_all(page.as_bytes()).and_then(|()| out.flush()).is_ok()
+    let written = out.write_all(page.as_bytes()).and_then(|()| out.flush());
+    drop(out);
+    crate::stdout::record(written) && crate::stdout::failure().is_none()
 }
 
 #[cfg(test)]

@@ -141,7 +141,8 @@ fn is_told_when_it_asks(dev: &Dev) {
     backup.envs(dev.env()).args(["backup", "--stdin"]);
     let mut backup = backup.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // Until this is closed the backup goes on.
-    let input = backup.stdin.take();
+    let mut input = backup.stdin.take().unwrap();
+    std::io::Write::write_all(&mut input, b"a dump").unwrap();
     let (pid, done) = (backup.id(), AtomicBool::new(false));
     let status = format!("/proc/{pid}/status");
     let caught = || {

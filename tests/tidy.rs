@@ -19,7 +19,7 @@ const ARROWS: [(&str, &[&str]); 7] = [
 ];
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
-const HOMES: [(&str, &[&str]); 31] = [
+const HOMES: [(&str, &[&str]); 32] = [
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
@@ -58,6 +58,7 @@ const HOMES: [(&str, &[&str]); 31] = [
     ("hyper", &["proto/src/"]),
     ("axum", &["src/http/", "fuzz/src/cluster/lie.rs"]),
     ("prost_reflect", &["fuzz/src/cluster/lie.rs"]),
+    ("tz", &["src/agent/calendar.rs"]),
     ("notify", &["src/agent/"]),
     ("opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),
     ("tracing_opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),

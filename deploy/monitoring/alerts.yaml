@@ -162,6 +162,14 @@ groups:
         annotations:
           summary: "QUORUM_AT_RISK in the Farshore cluster"
           description: "The data is to survive the loss of a provider or region that a majority of the voters would not. After that loss, backups stop and restores need --stale. A witness in a further place gives the missing vote. Type: farshore cluster nodes"
+      - alert: FarshoreJobFailed
+        expr: "max by (job) (farshore_health{code=\"JOB_FAILED\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "JOB_FAILED in the Farshore cluster"
+          description: "The last run of an agent's job made no good backup: it or a hook failed, a path was missing, or the source was suddenly empty. The agent's log says which. The next good run clears it. Type: farshore agent status"
       - alert: FarshoreRoomEnds
         expr: "max by (job, node) ((farshore_node_used_bytes > 0.9 * farshore_node_capacity_bytes or farshore_node_free_bytes < 0.1 * farshore_node_capacity_bytes) and farshore_node_capacity_bytes > 0 and farshore_node_up == 1)"
         for: 1h

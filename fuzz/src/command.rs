@@ -7,6 +7,8 @@ use farshore::readers::{
 };
 use farshore_client::api::ClusterStatus;
 use farshore_client::session::grpc::detailed_status_of;
+use farshore_core::retention::Span;
+use farshore_core::text::decode_string;
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::parse_duration;
 use farshore_proto::wire;
@@ -17,6 +19,7 @@ use prost::Message;
 pub const TARGETS: &[Target] = &[
     Target { name: "schedule", run: schedule, seeds: schedule_seeds, memory: 0 },
     Target { name: "settings", run: settings, seeds: setting_seeds, memory: 0 },
+    Target { name: "text", run: text, seeds: text_seeds, memory: 0 },
     Target { name: "health", run: health, seeds: health_seeds, memory: 0 },
 ];
 
@@ -35,7 +38,13 @@ fn schedule(bytes: &[u8]) {
 
 fn schedule_seeds() -> Vec<Vec<u8>> {
     let memory = r#"{"served_ms": 1796000000000, "running": false}"#;
-    let calendars = ["daily", "Mon..Fri 02:30", "2026..2030-*-01,15 4:0/15", "*/20 2 1-5 dec sat,sun"];
+    let calendars = [
+        "daily",
+        "Mon..Fri 02:30",
+        "2026..2030-*-01,15 4:0/15",
+        "*/20 2 1-5 dec sat,sun",
+        "Mon-Fri 26-*~07/2 UTC",
+    ];
     calendars.map(|calendar| joined([calendar, "250ms", memory])).into()
 }
 
@@ -45,7 +54,13 @@ fn settings(bytes: &[u8]) {
     match which % 3 {
         0 => drop(AgentConfig::parse(text)),
         1 => drop(Site::parse(text).map(|site| site.nodes())),
-        _ => drop((parse_time(text), parse_node(text), link_of(text))),
+        _ => drop((
+            parse_time(text),
+            parse_node(text),
+            link_of(text),
+            parse_duration(text),
+            text.parse::<Span>(),
+        )),
     }
 }
 
@@ -54,10 +69,25 @@ fn setting_seeds() -> Vec<Vec<u8>> {
         "\0state = '/s'\n[[job]]\nname = 'a'\npaths = ['/a']\nschedule = 'daily'\nflags = ['--tag', 'x']\nwatch = { quiet = '1s' }",
         "\x01[data]\nsize = '1T'\nchanged = 0.1\n[backup]\nevery = '6h'\n[[region]]\nname = 'a/b'\nnodes = 2",
         "\x0220.11.2026 15:59:58",
+        "\x022026-11-20T15:59:58.123+01:00",
+        "\x021y 6mo, 1.5 days and 2h",
         "\x02a1=aws/eu=a1.example:7400",
         "\x02a/b,c/d,rate=1M,day=1G,price=0.02",
     ];
     seeds.map(Vec::from).into()
+}
+
+/// A file that a person has saved.
+fn text(bytes: &[u8]) {
+    if let Ok(decoded) = decode_string(bytes) {
+        assert!(!decoded.contains('\0'), "text has no NUL");
+    }
+}
+
+fn text_seeds() -> Vec<Vec<u8>> {
+    let utf16 = "\u{feff}a\u{1f600}\r\n".encode_utf16();
+    let (little, big) = (utf16.clone().flat_map(u16::to_le_bytes), utf16.skip(1).flat_map(u16::to_be_bytes));
+    vec!["\u{feff}a\r\nb\r".into(), little.collect(), big.collect()]
 }
 
 /// What a node says of the cluster, of repair, and of each node. In pieces, so that a number may grow inside each.

@@ -124,7 +124,7 @@ async fn judge(repository: &Repository, snapshot: &Snapshot) {
     let is_all = snapshot.info.paths == [b"/d"] && snapshot.info.unreadable.is_empty();
     if is_all && copied.is_ok_and(|copy| copy.info.stats.unreadable == 0) {
         let mut entries = Vec::new();
-        repository.ls(snapshot, b"/d", true, &mut |entry| entries.push(entry)).await.expect("it was copied");
+        repository.ls(snapshot, b"/", true, &mut |entry| entries.push(entry)).await.expect("it was copied");
         // As in any backup, a further name of a file is not read: it has the contents of the first.
         for file in
             entries.iter().filter(|entry| matches!(entry.node, Node::File { .. }) && entry.meta.nlink < 2)

@@ -20,6 +20,10 @@ pub struct Calendar {
     years: (i64, i64),
     months: u64,
     days: u64,
+    /// Days count backwards, and the last of the month is 1: systemd's `~`.
+    from_end: bool,
+    /// Local time if there is none.
+    zone: Option<tz::TimeZone>,
     /// Monday is bit 0.
     weekdays: u64,
     /// As cron has it: a day of the month or a day of the week is enough, if both are given.
@@ -30,7 +34,9 @@ pub struct Calendar {
 
 /// Text that names no points in time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no schedule: write daily, Mon..Fri 02:30, *-*-01 04:00, or as in a crontab 30 2 * * 1-5")]
+#[error(
+    "{0:?} is no schedule: write daily, Mon..Fri 02:30, *-*-01 04:00, or as in a crontab 30 2 * * 1-5; a time zone at its end must be in /usr/share/zoneinfo"
+)]
 pub struct BadCalendar(String);
 
 const WEEKDAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
@@ -80,17 +86,63 @@ fn is_long_name(text: &str, short: &str) -> bool {
 impl FromStr for Calendar {
     type Err = BadCalendar;
     fn from_str(text: &str) -> Result<Self, BadCalendar> {
-        let words: Vec<&str> = text.split_whitespace().collect();
+        let mut words: Vec<&str> = text.split_whitespace().collect();
+        let zone = words.last().and_then(|last| zone_named(last));
+        words.truncate(words.len() - usize::from(zone.is_some()));
         let found = match words[..] {
-            ["hourly"] => systemd(&["*:00"]),
-            ["daily"] => systemd(&["00:00"]),
-            ["weekly"] => systemd(&["Mon", "00:00"]),
-            ["monthly"] => systemd(&["*-*-01", "00:00"]),
-            ["yearly" | "annually"] => systemd(&["*-01-01", "00:00"]),
+            [word] if let Some(words) = shorthand(word) => systemd(words),
             [minute, hour, day, month, weekday] => cron([minute, hour, day, month, weekday]),
             _ => systemd(&words),
         };
-        found.ok_or_else(|| BadCalendar(text.into()))
+        found.map(|calendar| Calendar { zone, ..calendar }).ok_or_else(|| BadCalendar(text.into()))
+    }
+}
+
+/// What a shorthand of systemd, or one of cron with its `@`, stands for.
+fn shorthand(word: &str) -> Option<&'static [&'static str]> {
+    Some(match word.to_ascii_lowercase().as_str() {
+        "minutely" => &["*:*"],
+        "hourly" | "@hourly" => &["*:00"],
+        "daily" | "@daily" | "midnight" | "@midnight" => &["00:00"],
+        "weekly" => &["Mon"],
+        "@weekly" => &["Sun"],
+        "monthly" | "@monthly" => &["*-*-01"],
+        "quarterly" => &["*-01,04,07,10-01"],
+        "semiannually" | "semi-annually" => &["*-01,07-01"],
+        "yearly" | "@yearly" | "annually" | "@annually" => &["*-01-01"],
+        _ => return None,
+    })
+}
+
+/// `UTC`, or a zone of the system's database such as `Europe/Berlin`.
+fn zone_named(word: &str) -> Option<tz::TimeZone> {
+    let is_name = word.starts_with(|c: char| c.is_ascii_uppercase()) && !word.contains('.');
+    match word {
+        "UTC" | "utc" => Some(tz::TimeZone::utc()),
+        // The colon asks for a file of the database, rather than a POSIX rule.
+        _ if is_name => tz::TimeZone::from_posix_tz(&format!(":{word}")).ok(),
+        _ => None,
+    }
+}
+
+/// A year of systemd, which may have two digits.
+fn year(text: &str) -> Option<i64> {
+    Some(match text.parse().ok()? {
+        year @ 0..70 => year + 2_000,
+        year @ 70..100 => year + 1_900,
+        year => year,
+    })
+}
+
+/// Days counted from the end of the month. A step goes on towards the end: `07/1` is the last week.
+fn days_from_end(text: &str) -> Option<u64> {
+    match text.split_once('/').filter(|(first, _)| !first.contains(['.', ','])) {
+        Some((first, step)) => {
+            let first: u32 = first.parse().ok().filter(|first| (1..=31).contains(first))?;
+            let step = step.parse().ok().filter(|step| *step > 0)?;
+            Some((1..=first).rev().step_by(step).fold(0, |set, n| set | 1 << n))
+        }
+        None => set(text, (1, 31), "..", &[]),
     }
 }
 
@@ -102,6 +154,8 @@ fn cron([minute, hour, day, month, weekday]: [&str; 5]) -> Option<Calendar> {
         years: (0, i64::MAX),
         months: set(month, (1, 12), "-", &MONTHS)?,
         days: set(day, (1, 31), "-", &[])?,
+        from_end: false,
+        zone: None,
         weekdays: (from_sunday >> 1 | from_sunday << 6) & all(0, 6),
         either: !day.starts_with('*') && !weekday.starts_with('*'),
         hours: set(hour, (0, 23), "-", &[])?,
@@ -115,6 +169,8 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
         years: (0, i64::MAX),
         months: all(1, 12),
         days: all(1, 31),
+        from_end: false,
+        zone: None,
         weekdays: all(0, 6),
         either: false,
         hours: 1,
@@ -127,7 +183,7 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
     for word in words {
         let place = if word.contains(':') {
             3
-        } else if word.contains('-') {
+        } else if !word.starts_with(char::is_alphabetic) {
             2
         } else {
             1
@@ -139,21 +195,23 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
         match place {
             1 => {
                 calendar.weekdays =
-                    set(word, (0, 6), "..", &WEEKDAYS).filter(|_| word.starts_with(char::is_alphabetic))?
+                    set(&word.trim_end_matches(',').replace('-', ".."), (0, 6), "..", &WEEKDAYS)?;
             }
             2 => {
-                let parts: Vec<&str> = word.split('-').collect();
-                let (year, month, day) = match parts[..] {
+                let parts: Vec<&str> = word.split(['-', '~']).collect();
+                let (years, month, day) = match parts[..] {
                     [year, month, day] => (year, month, day),
                     [month, day] => ("*", month, day),
                     _ => return None,
                 };
-                if year != "*" {
-                    let (from, to) = year.split_once("..").unwrap_or((year, year));
-                    calendar.years = (from.parse().ok()?, to.parse().ok()?);
+                if years != "*" {
+                    let (from, to) = years.split_once("..").unwrap_or((years, years));
+                    calendar.years = (year(from)?, year(to)?);
                 }
                 calendar.months = set(month, (1, 12), "..", &[])?;
-                calendar.days = set(day, (1, 31), "..", &[])?;
+                calendar.from_end = word.ends_with(&format!("~{day}"));
+                calendar.days =
+                    if calendar.from_end { days_from_end(day)? } else { set(day, (1, 31), "..", &[])? };
             }
             _ => {
                 let parts: Vec<&str> = word.split(':').collect();
@@ -173,6 +231,13 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
 impl Calendar {
     /// The first point after a moment, both in Unix milliseconds; nothing if there is none for years.
     pub fn after(&self, ms: u64, offset: Offset<'_>) -> Option<u64> {
+        let in_zone = |ms: u64| match &self.zone {
+            Some(zone) => {
+                zone.find_local_time_type((ms / 1_000) as i64).map_or(0, |at| i64::from(at.ut_offset() / 60))
+            }
+            None => offset(ms),
+        };
+        let offset: Offset<'_> = &in_zone;
         let today = (ms as i64 / 60_000 + offset(ms)).div_euclid(DAY_MIN);
         let mut found: Option<(i64, u64)> = None;
         // A day later than the first one found, since clocks that are put back can change the order.
@@ -191,6 +256,7 @@ impl Calendar {
     fn has_day(&self, day: i64) -> bool {
         let (year, month, date) = civil(day);
         debug_assert!(first_of_month(year, month) <= day);
+        let date = if self.from_end { first_of_month(year + month / 12, month % 12 + 1) - day } else { date };
         // 1970-01-01 was a Thursday.
         let (on_date, on_weekday) =
             (self.days >> date & 1 == 1, self.weekdays >> (day + 3).rem_euclid(7) & 1 == 1);
@@ -269,6 +335,31 @@ pub(super) mod tests {
         }
         // The 13th and every Friday.
         assert_eq!(times("0 12 13 * fri", "2026-01-10", 2), ["2026-01-13 11:00", "2026-01-16 11:00"]);
+    }
+
+    #[test]
+    fn shorthands_zones_and_days_from_the_end() {
+        for (text, first) in [
+            ("minutely", "2026-02-02 00:00"),
+            ("@daily", "2026-02-02 23:00"),
+            ("Daily UTC", "2026-02-02 00:00"),
+            ("@weekly", "2026-02-07 23:00"),
+            ("weekly", "2026-02-08 23:00"),
+            ("quarterly", "2026-03-31 22:00"),
+            ("semiannually", "2026-06-30 22:00"),
+            ("Tue-Fri 02:00", "2026-02-03 01:00"),
+            ("*-*~01 12:00", "2026-02-28 11:00"),
+            ("Mon *-12~07/1 12:00", "2026-12-28 11:00"),
+            ("26-12-31 02:00", "2026-12-31 01:00"),
+        ] {
+            assert_eq!(times(text, "2026-02-02", 1), [first], "{text}");
+        }
+        if std::path::Path::new("/usr/share/zoneinfo/Asia/Tokyo").exists() {
+            assert_eq!(times("02:00 Asia/Tokyo", "2026-02-02", 1), ["2026-02-02 17:00"]);
+        }
+        assert!(
+            "02:00 Europe/Atlantis".parse::<Calendar>().is_err() && "@reboot".parse::<Calendar>().is_err()
+        );
     }
 
     #[test]

@@ -47,6 +47,9 @@ pub struct Job {
     pub repository: Option<String>,
     #[serde(default)]
     pub paths: Vec<PathBuf>,
+    /// A source that had data may be empty without failing the job, as a spool directory is.
+    #[serde(default)]
+    pub may_be_empty: bool,
     /// Further flags of `farshore backup`.
     #[serde(default)]
     pub flags: Vec<String>,

@@ -1,20 +1,22 @@
 //! `farshore agent`: backups on a schedule, backups when something changes, and drills, from one file.
 
 mod calendar;
+mod check;
 #[doc(hidden)]
 pub mod config;
 pub mod due;
 mod run;
+mod sources;
 pub mod state;
 mod watch;
 
 use crate::access::scope;
 use crate::args::{AgentCommand, AgentRunArgs, Global};
 use crate::exit::{self, Exit};
-use crate::node::stop_signal;
 use crate::paths::cache_dir;
-use crate::print::ago;
+use crate::print::{ago, count, warn};
 use crate::profile::{connect, repo_name};
+use crate::signals::stop_signal;
 use config::{Config, Job};
 use due::{Due, Plan};
 use farshore_client::backup::own_list::OwnList;
@@ -70,14 +72,17 @@ struct Agent {
 
 async fn agent(args: AgentRunArgs, global: &Global) -> Result<u8, Exit> {
     let config = Config::read(&args.config)?;
+    let warnings = check::warnings(&config, global, SystemClock.now_ms());
     if args.check {
-        println!(
-            "{} is right: {}",
-            args.config.display(),
-            crate::print::count(config.jobs.len() as u64, "job")
-        );
+        warnings.iter().for_each(|warning| warn(global, warning));
+        let (file, jobs) = (args.config.display(), count(config.jobs.len() as u64, "job"));
+        match warnings.len() {
+            0 => println!("{file} is right: {jobs}"),
+            some => println!("{file} is valid: {jobs}, {}", count(some as u64, "warning")),
+        }
         return Ok(exit::OK);
     }
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let program =
         std::env::current_exe().map_err(|e| Exit::failure(format!("cannot find this program: {e}")))?;
     let names = config.jobs.iter().map(|job| job.name.clone());
@@ -220,7 +225,7 @@ impl Agent {
         if changed && !full {
             flags.push("--skip-if-unchanged");
         }
-        let outcome = self.runner.back_up(job, &flags).await;
+        let outcome = self.runner.back_up(job, &flags, &self.store).await;
         let after = match outcome {
             Outcome::Saved => {
                 let full_ms = if full { now } else { memory.full_ms };

@@ -2,6 +2,8 @@
 //! own, so that its memory goes back and its end is never ours.
 
 use super::config::{Config, Hooks, Job};
+use super::sources;
+use super::state::Store;
 use crate::args::{Global, backup_host};
 use crate::exit::{self, Exit};
 use crate::profile::{connect, repo_name};
@@ -51,17 +53,21 @@ pub struct Runner {
     pub stop: watch::Receiver<bool>,
 }
 
+/// What was typed, with what the configuration says of a job.
+pub fn job_global(config: &Config, typed: &Global, job: &Job) -> Global {
+    let mut global = typed.clone();
+    global.profile = config.profile.clone().or(global.profile);
+    global.repo = job.repository.clone().or(config.repository.clone()).or(global.repo);
+    if config.password_file.is_some() || config.key_file.is_some() {
+        (global.password, global.password_command, global.recovery_key_file) = (None, None, None);
+        (global.password_file, global.key_file) = (config.password_file.clone(), config.key_file.clone());
+    }
+    global
+}
+
 impl Runner {
-    /// What was typed, with what the configuration says of a job.
-    pub fn global(&self, job: &Job) -> Global {
-        let (config, mut global) = (&self.config, self.global.clone());
-        global.profile = config.profile.clone().or(global.profile);
-        global.repo = job.repository.clone().or(config.repository.clone()).or(global.repo);
-        if config.password_file.is_some() || config.key_file.is_some() {
-            (global.password, global.password_command, global.recovery_key_file) = (None, None, None);
-            (global.password_file, global.key_file) = (config.password_file.clone(), config.key_file.clone());
-        }
-        global
+    fn global(&self, job: &Job) -> Global {
+        job_global(&self.config, &self.global, job)
     }
 
     async fn cluster(&self, job: &Job) -> Result<Cluster, Exit> {
@@ -119,7 +125,7 @@ impl Runner {
     }
 
     /// Makes a backup, with all that belongs to it. The hooks `failed` and `finally` run also if the agent is told to end meanwhile.
-    pub async fn back_up(&self, job: &Job, further: &[&str]) -> Outcome {
+    pub async fn back_up(&self, job: &Job, further: &[&str], store: &Store) -> Outcome {
         let name = &job.name;
         let cluster = match self.cluster(job).await {
             Ok(cluster) => cluster,
@@ -140,7 +146,7 @@ impl Runner {
             Err(error) => tracing::warn!(job = %name, %error, "the cluster was not told that the job begins"),
         }
         tracing::info!(job = %name, "backup begins");
-        let work = self.with_hooks(job, further);
+        let work = self.with_hooks(job, further, store);
         let renewed = async {
             loop {
                 tokio::time::sleep(RENEW).await;
@@ -175,10 +181,10 @@ impl Runner {
         }
     }
 
-    async fn with_hooks(&self, job: &Job, further: &[&str]) -> Result<Option<SnapshotId>, u8> {
+    async fn with_hooks(&self, job: &Job, further: &[&str], store: &Store) -> Result<Option<SnapshotId>, u8> {
         let hooks = &job.hooks;
         let mut result = match self.hook(job, "before", &hooks.before, &[]).await {
-            Ok(()) => self.backup(job, further).await,
+            Ok(()) => self.backup(job, further, store).await,
             Err(code) => Err(code),
         };
         let code = [("FARSHORE_EXIT_CODE", result.err().unwrap_or(0).to_string())];
@@ -200,19 +206,18 @@ impl Runner {
         result
     }
 
-    async fn backup(&self, job: &Job, further: &[&str]) -> Result<Option<SnapshotId>, u8> {
+    async fn backup(&self, job: &Job, further: &[&str], store: &Store) -> Result<Option<SnapshotId>, u8> {
         let command = self.command(job, backup_args(job, further));
         let (code, said) = self.run(job, command).await?;
-        match code {
-            // What cannot be listed looks like an empty directory, and an empty snapshot is no backup.
-            exit::SOURCE_UNREADABLE if summary(&said).is_some_and(|s| s["total_files_processed"] == 0) => {
-                tracing::error!(job = %job.name, "no file could be read");
-                Err(code)
-            }
-            // Saved, though some of the source could not be read, or nodes were missing.
-            exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET => Ok(snapshot_in(&said)),
-            code => Err(code),
+        // With these a snapshot was saved, though some files were unreadable, or nodes were missing.
+        if !matches!(code, exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET) {
+            return Err(code);
         }
+        if let Err(why) = sources::judge(job, &summary(&said).ok_or(exit::FAILURE)?, store).await {
+            tracing::error!(job = %job.name, "not a good backup: {why}");
+            return Err(exit::SOURCE_UNREADABLE);
+        }
+        Ok(snapshot_in(&said))
     }
 
     async fn keep(&self, job: &Job) -> Result<(), u8> {

@@ -4,7 +4,7 @@ use crate::exit::Exit;
 use crate::setup::make_dir;
 use farshore_core::topology::Name;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -42,10 +42,20 @@ pub struct Memory {
     pub running: bool,
 }
 
+/// All that the file has of a job.
+#[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
+struct Record {
+    #[serde(flatten)]
+    memory: Memory,
+    /// The sources that had data at the last good backup.
+    #[serde(default)]
+    with_data: BTreeSet<String>,
+}
+
 /// The memory of all jobs, in a file.
 pub struct Store {
     file: PathBuf,
-    jobs: Mutex<BTreeMap<Name, Memory>>,
+    jobs: Mutex<BTreeMap<Name, Record>>,
     /// Held for as long as this agent lives.
     _lock: File,
 }
@@ -65,7 +75,7 @@ impl Store {
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| Exit::failure(format!("another agent runs with {}", dir.display())))?;
         let file = dir.join("agent.json");
-        let known: BTreeMap<Name, Memory> = match std::fs::read(&file) {
+        let known: BTreeMap<Name, Record> = match std::fs::read(&file) {
             // It came with a restore and tells of the run that saved it: what follows every run would undo what was restored.
             Ok(_) if is_restored(&file) => BTreeMap::new(),
             // One that is damaged costs a run at the wrong time at worst.
@@ -73,7 +83,8 @@ impl Store {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(e) => return Err(failed("read", &e)),
         };
-        let new = || Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
+        let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
+        let new = || Record { memory: memory.clone(), ..Record::default() };
         let jobs = names.map(|name| (name.clone(), known.get(&name).cloned().unwrap_or_else(new))).collect();
         // A machine that is off at each of its times would be new at every start.
         keep(&file, &jobs);
@@ -82,13 +93,31 @@ impl Store {
 
     /// What is known of a job.
     pub fn get(&self, job: &Name) -> Memory {
-        self.jobs.lock().expect("no holder of this lock panics").get(job).cloned().unwrap_or_default()
+        self.record(job).memory
     }
 
     /// Remembers it.
     pub fn put(&self, job: &Name, memory: Memory) {
+        self.replace(job, Record { memory, ..self.record(job) });
+    }
+
+    /// The sources of a job that had data at its last good backup.
+    pub fn sources_with_data(&self, job: &Name) -> BTreeSet<String> {
+        self.record(job).with_data
+    }
+
+    /// Remembers them.
+    pub fn set_sources_with_data(&self, job: &Name, with_data: BTreeSet<String>) {
+        self.replace(job, Record { with_data, ..self.record(job) });
+    }
+
+    fn record(&self, job: &Name) -> Record {
+        self.jobs.lock().expect("no holder of this lock panics").get(job).cloned().unwrap_or_default()
+    }
+
+    fn replace(&self, job: &Name, record: Record) {
         let mut jobs = self.jobs.lock().expect("no holder of this lock panics");
-        if jobs.insert(job.clone(), memory.clone()) != Some(memory) {
+        if jobs.insert(job.clone(), record.clone()) != Some(record) {
             keep(&self.file, &jobs);
         }
     }
@@ -101,13 +130,13 @@ fn is_restored(file: &Path) -> bool {
 }
 
 /// What cannot be written is told and goes on in memory.
-fn keep(file: &Path, jobs: &BTreeMap<Name, Memory>) {
+fn keep(file: &Path, jobs: &BTreeMap<Name, Record>) {
     if let Err(error) = write(file, jobs) {
         tracing::error!(%error, file = %file.display(), "remember what was done");
     }
 }
 
-fn write(file: &Path, jobs: &BTreeMap<Name, Memory>) -> std::io::Result<()> {
+fn write(file: &Path, jobs: &BTreeMap<Name, Record>) -> std::io::Result<()> {
     let new = file.with_extension("new");
     let mut open = File::create(&new)?;
     open.write_all(&serde_json::to_vec_pretty(jobs)?)?;

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use farshore_core::catalogue::Role;
 use farshore_core::topology::Name;
+use farshore_core::units::parse_duration;
 use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
@@ -354,7 +355,7 @@ pub struct AuditArgs {
     /// List at most so many of the newest
     #[arg(long, value_name = "N")]
     pub limit: Option<usize>,
-    /// List those of this span of catalogue time, up to now
+    /// List those of this span of catalogue time up to now, or those since this time
     #[arg(long, value_name = "DURATION")]
     pub since: Option<String>,
 }
@@ -400,7 +401,7 @@ pub struct StatusArgs {
 pub struct Watching {
     /// Look again every so many seconds until Ctrl-C
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2",
-        value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        value_parser = interval_seconds)]
     pub watch: Option<u64>,
 }
 
@@ -443,4 +444,11 @@ pub struct ScrubArgs {
     /// Have every shard read at least this often, such as 30d; `default` for what each node is configured with
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["wait", "status"])]
     pub every: Option<String>,
+}
+
+/// A number of seconds, or a duration.
+fn interval_seconds(text: &str) -> Result<u64, String> {
+    let seconds = text.parse().or_else(|_| parse_duration(text).map(|interval| interval.as_secs()));
+    let seconds = seconds.map_err(|error| error.to_string())?;
+    (1..=86_400).contains(&seconds).then_some(seconds).ok_or_else(|| "give one second to one day".into())
 }

@@ -95,7 +95,7 @@ pub struct KeepRules {
     /// Keep the last N yearly snapshots
     #[arg(short = 'y', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_yearly: Count,
-    /// Keep snapshots newer than this before the newest, such as 1y5m7d2h
+    /// Keep snapshots newer than this before the newest, such as 1y5mo7d2h or "2 weeks"; m is months here
     #[arg(long, value_name = "DURATION", default_value = "0h", hide_default_value = true)]
     pub keep_within: Span,
     /// Keep hourly snapshots newer than this before the newest
@@ -158,10 +158,10 @@ pub struct LockArgs {
     /// How hard
     #[arg(long, value_enum, default_value_t = Mode::Governance)]
     pub mode: Mode,
-    /// For how long, such as 30d: from now for a snapshot, from each commit on for a repository
+    /// For how long, such as 30d or 6mo (m is minutes): from now for a snapshot, from each commit on for a repository
     #[arg(long = "for", value_name = "DURATION", conflicts_with_all = ["until", "lift"])]
     pub for_time: Option<String>,
-    /// Until the beginning of this day in UTC, such as 2030-01-31
+    /// Until the beginning of this day in UTC, such as 2030-01-31, or until this time
     #[arg(long, value_name = "DATE", conflicts_with = "lift")]
     pub until: Option<String>,
     /// Take the lock away; governance mode only, and only with --bypass-governance

@@ -11,6 +11,7 @@ mod keeping;
 mod key;
 mod looking;
 mod more;
+mod needless;
 mod plan;
 mod repository;
 mod restore;
@@ -42,13 +43,7 @@ use std::path::PathBuf;
 
 /// Backups erasure-coded across clouds by a cluster that heals itself.
 #[derive(Parser, Debug)]
-#[command(
-    name = "farshore",
-    version,
-    max_term_width = 100,
-    disable_help_subcommand = true,
-    args_override_self = true
-)]
+#[command(name = "farshore", version, max_term_width = 100, args_override_self = true)]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,
@@ -56,25 +51,17 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Flags of restic for what is always so here, or never, with or without a value. Scripts have them.
-const NEEDLESS: [(&str, bool); 8] = [
-    ("no-lock", false),
-    ("no-cache", false),
-    ("cleanup-cache", false),
-    ("no-extra-verify", false),
-    ("no-scan", false),
-    ("retry-lock", true),
-    ("read-concurrency", true),
-    ("pack-size", true),
-];
-
 /// Reads the arguments of this process.
 pub fn parse() -> Result<Cli, clap::Error> {
     let matches = matches(std::env::args_os())?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     let typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     let global = &mut cli.global;
-    global.repo_typed = typed("repo");
+    global.repo_typed = typed("repo") || typed("repository_file");
+    // A flag wins over the environment, and otherwise a name over a file.
+    if global.repo.is_some() && (typed("repo") || !typed("repository_file")) {
+        global.repository_file = None;
+    }
     // Who types what opens the repository means that, whatever the environment has.
     if ["password_file", "password_command", "key_file", "recovery_key_file"].into_iter().any(typed) {
         global.password = None;
@@ -92,11 +79,7 @@ fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Err
 
 /// Every command and flag that is accepted.
 fn command() -> clap::Command {
-    let needless = NEEDLESS.map(|(name, has_value)| {
-        let action = if has_value { ArgAction::Set } else { ArgAction::SetTrue };
-        Arg::new(name).long(name).action(action).global(true).hide(true)
-    });
-    Cli::command().args(needless)
+    needless::accept(Cli::command())
 }
 
 /// `--verbose=2` is `-vv`. What comes behind `--` is not ours.
@@ -140,6 +123,20 @@ pub fn backup_host(args: impl IntoIterator<Item = OsString>) -> Option<String> {
     }
 }
 
+/// The lists of paths and patterns that a backup with these arguments reads.
+pub fn backup_input_files(args: impl IntoIterator<Item = OsString>) -> Vec<PathBuf> {
+    let Ok(Cli { command: Command::Backup(args), .. }) = parsed(args) else { return Vec::new() };
+    let (input, excludes) = (args.input, args.leave_out.excludes);
+    [
+        input.files_from,
+        input.files_from_verbatim,
+        input.files_from_raw,
+        excludes.exclude_file,
+        excludes.iexclude_file,
+    ]
+    .concat()
+}
+
 /// Whether a backup with these arguments would store nothing.
 pub fn is_dry_run(args: impl IntoIterator<Item = OsString>) -> bool {
     matches!(parsed(args), Ok(Cli { command: Command::Backup(args), .. }) if args.dry_run)
@@ -157,6 +154,9 @@ pub struct Global {
     /// Repository inside the cluster
     #[arg(short, long, global = true, env = "FARSHORE_REPOSITORY", value_name = "NAME")]
     pub repo: Option<String>,
+    /// File that contains the name of the repository
+    #[arg(long, global = true, env = "FARSHORE_REPOSITORY_FILE", value_name = "FILE")]
+    pub repository_file: Option<PathBuf>,
     /// The repository was named by a flag, and not by the environment
     #[arg(skip)]
     pub repo_typed: bool,

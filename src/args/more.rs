@@ -33,8 +33,16 @@ pub struct CopyArgs {
     /// Only these snapshots of the source
     pub snapshots: Vec<String>,
     /// Repository to copy from
-    #[arg(long, env = "FARSHORE_FROM_REPOSITORY", value_name = "NAME")]
-    pub from_repo: String,
+    #[arg(
+        long,
+        env = "FARSHORE_FROM_REPOSITORY",
+        value_name = "NAME",
+        required_unless_present = "from_repository_file"
+    )]
+    pub from_repo: Option<String>,
+    /// File that contains its name
+    #[arg(long, value_name = "FILE")]
+    pub from_repository_file: Option<PathBuf>,
     /// Profile of the cluster that it lies in; by default the one that is copied to
     #[arg(long, env = "FARSHORE_FROM_PROFILE", value_name = "FILE")]
     pub from_profile: Option<PathBuf>,

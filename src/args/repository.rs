@@ -54,11 +54,42 @@ pub struct LsArgs {
     /// With paths: go below the directories in them, too
     #[arg(long)]
     pub recursive: bool,
+    #[command(flatten)]
+    pub format: EntryFormat,
+    /// Sort the entries
+    #[arg(short, long, value_enum, default_value_t = SortBy::Name, value_name = "KEY")]
+    pub sort: SortBy,
+    /// Reverse the order
+    #[arg(long)]
+    pub reverse: bool,
+    /// Write the export format of ncdu; view it with `ncdu -f -`
+    #[arg(long, conflicts_with_all = ["sort", "reverse"])]
+    pub ncdu: bool,
+    #[command(flatten)]
+    pub filter: Filter,
+}
+
+/// How `ls` and `find` print an entry.
+#[derive(Args, Debug)]
+pub struct EntryFormat {
     /// Long listing: mode, owner, size, time
     #[arg(short, long)]
     pub long: bool,
-    #[command(flatten)]
-    pub filter: Filter,
+    /// With --long: sizes in KiB, MiB and so on
+    #[arg(long)]
+    pub human_readable: bool,
+}
+
+/// What `ls` sorts by.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SortBy {
+    Name,
+    Size,
+    #[value(alias = "time")]
+    Mtime,
+    Atime,
+    Ctime,
+    Extension,
 }
 
 #[derive(Args, Debug)]
@@ -69,9 +100,8 @@ pub struct FindArgs {
     /// Take upper and lower case for the same
     #[arg(short, long)]
     pub ignore_case: bool,
-    /// Long listing: mode, owner, size, time
-    #[arg(short, long)]
-    pub long: bool,
+    #[command(flatten)]
+    pub format: EntryFormat,
     /// Changed at this time or later, such as 2026-11-20 or "2026-11-20 15:59"; local time
     #[arg(short = 'O', long, value_name = "TIME")]
     pub oldest: Option<String>,

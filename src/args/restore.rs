@@ -39,6 +39,10 @@ pub struct RestoreArgs {
     /// Read back all that was restored, and compare it with the snapshot
     #[arg(long)]
     pub verify: bool,
+    /// Write only the differing blocks into existing files, for a disk without space for a second copy. An interrupted
+    /// restore leaves such a file partly old
+    #[arg(long)]
+    pub in_place: bool,
     /// Leave runs of zeros as holes
     #[arg(long)]
     pub sparse: bool,
@@ -75,4 +79,10 @@ pub struct Which {
     pub iinclude_file: Vec<PathBuf>,
     #[command(flatten)]
     pub excludes: Excludes,
+    /// Restore only the extended attributes whose names match; may be repeated
+    #[arg(long, value_name = "PATTERN", conflicts_with = "exclude_xattr")]
+    pub include_xattr: Vec<OsString>,
+    /// Do not restore the extended attributes whose names match; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    pub exclude_xattr: Vec<OsString>,
 }

@@ -57,7 +57,7 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
     }
     tokio::select! {
         biased;
-        result = crate::node::stop_signal() => {
+        result = crate::signals::stop_signal() => {
             result?;
             unmount(unmounter, &at)?;
         }

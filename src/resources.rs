@@ -1,4 +1,15 @@
-//! What the allocator of the system has to be told once. Called by `main` before it starts a thread.
+//! Process-wide limits on memory and open files. Set by `main` before it starts a thread.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Raises the soft limit to the hard one. A backup holds one directory open for each level of depth,
+/// a restore several hundred files, and a node its connections.
+pub fn raise_open_files_limit() {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::debug!(%error, "cannot raise the limit on open files");
+    }
+}
 
 /// Heaps that glibc may divide threads over. By default it makes up to eight a processor, and each keeps what its
 /// threads freed: buffers of megabytes wander from thread to thread here, so every heap grows to the peak of all.

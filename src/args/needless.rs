@@ -1,0 +1,69 @@
+//! restic's flags that have nothing to do here. They are accepted and ignored, because scripts pass
+//! them. A trailing `=` means that the flag takes a value.
+
+use clap::{Arg, ArgAction, Command};
+
+const GLOBAL: &[&str] = &[
+    "cacert=",
+    "cleanup-cache",
+    // `backup` has a real one, which takes the place of this.
+    "compression=",
+    "http-user-agent=",
+    "insecure-tls",
+    "key-hint=",
+    "no-cache",
+    "no-extra-verify",
+    "no-lock",
+    "no-scan",
+    "pack-size=",
+    "read-concurrency=",
+    "retry-lock=",
+    "stuck-request-timeout=",
+    "tls-client-cert=",
+];
+
+/// The cluster decides by itself what to compact.
+const REPACKING: &[&str] = &[
+    "max-repack-size=",
+    "max-unused=",
+    "repack-cacheable-only",
+    "repack-small",
+    "repack-smaller-than=",
+    "repack-uncompressed",
+];
+
+/// `copy` chunks the data again, so a repository needs nothing from the one it is copied from.
+const INIT: &[&str] = &[
+    "copy-chunker-params",
+    "from-key-hint=",
+    "from-password-command=",
+    "from-password-file=",
+    "from-repo=",
+    "from-repository-file=",
+    "repository-version=",
+];
+
+const BY_COMMAND: [(&str, &[&str]); 5] = [
+    ("check", &["with-cache"]),
+    ("copy", &["from-key-hint="]),
+    ("forget", REPACKING),
+    ("init", INIT),
+    ("prune", REPACKING),
+];
+
+/// Adds all of them, hidden from the help.
+pub fn accept(command: Command) -> Command {
+    let global = GLOBAL.iter().copied().map(flag).chain([flag("option=").short('o')]);
+    let add = |command: Command| {
+        let own = BY_COMMAND.iter().filter(|(name, _)| *name == command.get_name());
+        let flags: Vec<Arg> = own.flat_map(|(_, flags)| *flags).copied().map(flag).collect();
+        command.args(flags)
+    };
+    command.args(global.map(|flag| flag.global(true))).mut_subcommands(add)
+}
+
+fn flag(spec: &'static str) -> Arg {
+    let (name, action) =
+        spec.strip_suffix('=').map_or((spec, ArgAction::SetTrue), |name| (name, ArgAction::Set));
+    Arg::new(name).long(name).action(action).hide(true)
+}

@@ -1,0 +1,140 @@
+//! Getting a passphrase: from a file, a command, the environment or the terminal.
+
+use crate::args::Global;
+use crate::exit::{self, Exit, WRONG_CREDENTIAL};
+use farshore_client::local::read_bounded;
+use farshore_core::limits::TEXT_FILE_BYTES_MAX;
+use farshore_core::text::decode_string;
+use std::io::{BufRead, IsTerminal, Write};
+use std::path::Path;
+
+/// A passphrase as it was given.
+pub struct Passphrase {
+    /// What a new key is made with, or why there is none.
+    meant: Result<String, Exit>,
+    /// Other readings that an existing key may have been made with.
+    others: Vec<String>,
+}
+
+impl Passphrase {
+    /// The passphrase for a new key.
+    pub fn for_new_key(self) -> Result<String, Exit> {
+        self.meant
+    }
+
+    /// The readings to try on existing keys: the likeliest, and the others.
+    pub fn readings(self) -> Result<(String, Vec<String>), Exit> {
+        let mut others = self.others;
+        others.retain(|other| !other.is_empty());
+        let first = self.meant.or_else(|why| others.pop().ok_or(why))?;
+        others.retain(|other| *other != first);
+        others.dedup();
+        Ok((first, others))
+    }
+
+    /// The first line that is not blank, without white space around it. Earlier releases took the
+    /// first line as it was, with any byte order mark and spaces.
+    fn in_file(bytes: &[u8], source: &str) -> Self {
+        let text = decode_string(bytes)
+            .map_err(|why| wrong(format!("cannot read the passphrase from {source}: {why}")));
+        let line =
+            text.map(|text| text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default().to_owned());
+        let raw = str::from_utf8(bytes).ok().and_then(|text| text.lines().next());
+        let others = raw.into_iter().chain(line.as_deref().ok()).map(str::to_owned).collect();
+        Passphrase { meant: line.and_then(|line| non_empty(line.trim(), source)), others }
+    }
+
+    /// Exactly this text. It may also be the contents of the file that a key was made from.
+    fn exactly(text: &str, source: &str) -> Self {
+        let as_file =
+            Self::in_file(text.as_bytes(), source).meant.ok().filter(|_| !text.trim().contains('\n'));
+        Passphrase { meant: non_empty(text, source), others: as_file.into_iter().collect() }
+    }
+}
+
+/// The passphrase, from wherever the flags say, or asked for on the terminal (twice if it is new).
+pub fn given(global: &Global, new: bool) -> Result<Passphrase, Exit> {
+    match (&global.password_file, &global.password_command, &global.password) {
+        (Some(path), ..) => from_file(path),
+        (_, Some(command), _) => from_command(command),
+        (.., Some(text)) => Ok(Passphrase::exactly(text, "FARSHORE_PASSWORD")),
+        _ => {
+            let none =
+                "no passphrase: give --password-file FILE or set FARSHORE_PASSWORD_FILE or FARSHORE_PASSWORD";
+            typed("repository passphrase: ", new, none)
+        }
+    }
+}
+
+/// The passphrase of a further key: from a file or a command, or asked for twice.
+pub fn new(file: Option<&Path>, command: Option<&str>) -> Result<String, Exit> {
+    let none = "no new passphrase: give --new-password-file FILE, --new-key-file FILE or --recovery";
+    let given = match (file, command) {
+        (Some(path), _) => from_file(path),
+        (None, Some(command)) => from_command(command),
+        (None, None) => typed("new passphrase: ", true, none),
+    };
+    given?.for_new_key()
+}
+
+fn typed(prompt: &str, new: bool, none: &str) -> Result<Passphrase, Exit> {
+    if !std::io::stdin().is_terminal() {
+        return Err(wrong(none));
+    }
+    let first = ask(prompt)?;
+    if new && ask("once more: ")? != first {
+        return Err(wrong("the two passphrases differ; nothing was changed"));
+    }
+    Ok(Passphrase::exactly(&first, "the terminal"))
+}
+
+fn from_file(path: &Path) -> Result<Passphrase, Exit> {
+    let bytes = std::fs::File::open(path).and_then(|file| read_bounded(file, TEXT_FILE_BYTES_MAX));
+    let bytes = bytes.map_err(|e| wrong(format!("cannot read passphrase file {}: {e}", path.display())))?;
+    Ok(Passphrase::in_file(&bytes, &path.display().to_string()))
+}
+
+fn from_command(command: &str) -> Result<Passphrase, Exit> {
+    let failed = |why: String| wrong(format!("passphrase command failed: {why}"));
+    let output = std::process::Command::new("sh")
+        .args(["-c", command])
+        .stderr(std::process::Stdio::inherit())
+        .output()
+        .map_err(|e| failed(e.to_string()))?;
+    if !output.status.success() {
+        return Err(failed(output.status.to_string()));
+    }
+    Ok(Passphrase::in_file(&output.stdout, "the passphrase command"))
+}
+
+fn non_empty(text: &str, source: &str) -> Result<String, Exit> {
+    match text {
+        "" => Err(wrong(format!("the passphrase from {source} is empty"))),
+        text => Ok(text.to_owned()),
+    }
+}
+
+fn wrong(why: impl std::fmt::Display) -> Exit {
+    Exit::code(WRONG_CREDENTIAL, why)
+}
+
+/// Asks on the terminal without showing what is typed.
+pub fn ask(prompt: &str) -> Result<String, Exit> {
+    use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+    let stdin = std::io::stdin();
+    let failed = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot ask on the terminal: {e}"));
+    eprint!("{prompt}");
+    std::io::stderr().flush().map_err(|e| failed(&e))?;
+    let before = tcgetattr(&stdin).map_err(|e| failed(&e))?;
+    let mut silent = before.clone();
+    silent.local_modes -= LocalModes::ECHO;
+    tcsetattr(&stdin, OptionalActions::Flush, &silent).map_err(|e| failed(&e))?;
+    let mut line = String::new();
+    let read = stdin.lock().read_line(&mut line);
+    tcsetattr(&stdin, OptionalActions::Flush, &before).map_err(|e| failed(&e))?;
+    eprintln!();
+    match read.map_err(|e| failed(&e))? {
+        0 => Err(Exit::code(exit::INTERRUPTED, "nothing was typed")),
+        _ => Ok(line.trim_end_matches(['\r', '\n']).to_owned()),
+    }
+}
