@@ -1,6 +1,7 @@
 //! An agent at work: a job on a schedule with hooks, a job that follows changes, drills, two agents that want the same job, and a promise
 //! that is broken.
 
+use crate::harness::scratch::Scratch;
 use crate::harness::{Dev, alerts, farshore, send_signal, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -151,4 +152,49 @@ fn two_machines_take_turns_and_a_stop_thaws_what_was_frozen() {
     wait_for("the second makes the backup", || snapshots(&dev) == 1);
     stop(next);
     dev.stop();
+}
+
+#[test]
+fn a_job_whose_source_gives_nothing_has_failed_for_all_to_see() {
+    let s = Scratch::start();
+    s.write("etc/a", "1");
+    s.write("share/b", "2");
+    let watch = "watch = { quiet = '200ms', at_most = '2s' }\npromised = '1h'";
+    let text = format!(
+        "state = '@/state'\n[[job]]\nname = 'gappy'\npaths = ['@/etc', '@/typo']\n{watch}\n\
+         hooks = {{ after = 'touch @/after', failed = 'touch @/failed' }}\n\
+         [[job]]\nname = 'emptied'\npaths = ['@/share']\n{watch}\n"
+    );
+    s.write("agent.toml", s.expand(&text));
+    let running = agent(&s.dev, &s.path("agent.toml"));
+    wait_for("the share is saved", || job(&s.dev, "emptied")["saved"].is_object());
+    send_signal(running.id(), Signal::HUP).unwrap();
+    fs::remove_file(s.path("share/b")).unwrap();
+    wait_for("both have failed", || {
+        s.dev.status()["jobs"]["failed"].as_array().is_some_and(|all| all.len() == 2)
+    });
+    assert!(job(&s.dev, "gappy")["saved"].is_null());
+    assert!(s.path("failed").exists() && !s.path("after").exists());
+    for command in ["cluster status", "doctor"] {
+        let said = s.run(command).out;
+        assert!(said.contains("job gappy") && said.contains("job emptied"), "{command}: {said}");
+    }
+    alerts::fire(&s.dev, &["JOB_FAILED"]);
+    stop(running);
+}
+
+#[test]
+fn a_check_warns_of_what_cannot_work() {
+    let work = tempfile::tempdir().unwrap();
+    let text = "state = '@/state'\npassword_file = '@/none'\n[[job]]\nname = 'j'\npaths = ['@/typo']\n\
+                flags = ['--exclude-file', '@/lost']\nschedule = '0 0 31 2 *'\n\
+                [[job]]\nname = 'k'\npaths = ['@']\nschedule = 'weekly'\npromised = '1 day'\n";
+    let config = work.path().join("agent.toml");
+    fs::write(&config, text.replace('@', work.path().to_str().unwrap())).unwrap();
+    let checked = farshore().args(["agent", "run", "--check", "--config"]).arg(config).output().unwrap();
+    let said = String::from_utf8_lossy(&checked.stderr);
+    for warning in ["/none", "/typo", "/lost", "is never due", "is promised every"] {
+        assert!(said.contains(warning), "{warning}: {said}");
+    }
+    assert!(checked.status.success() && String::from_utf8_lossy(&checked.stdout).contains("5 warnings"));
 }

@@ -4,7 +4,9 @@ pub mod alerts;
 pub mod attributes;
 pub mod cluster;
 pub mod compare;
+pub mod odd_fs;
 pub mod s3;
+pub mod scratch;
 
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
