@@ -1,4 +1,4 @@
-//! The `farshore` command: arguments in, one exit code out. What it does is in one file per command.
+//! The `farshore` command: arguments in, one exit code out. Each command is in `commands/`.
 
 #![expect(
     clippy::disallowed_methods,
@@ -10,80 +10,42 @@ macro_rules! eprintln {
     () => { eprintln!("") };
     ($($told:tt)*) => {{
         use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), "{}", $crate::print::told(format_args!($($told)*)));
+        let _ = writeln!(std::io::stderr(), "{}", $crate::output::terminal::told(format_args!($($told)*)));
     }};
 }
 
 /// That of the standard library panics on a full disk, and passes control characters to a terminal.
 macro_rules! println {
     () => { println!("") };
-    ($($told:tt)*) => { $crate::stdout::write_or_exit(format_args!("{}\n", format_args!($($told)*))) };
+    ($($told:tt)*) => { $crate::output::stdout::write_or_exit(format_args!("{}\n", format_args!($($told)*))) };
 }
 
 /// The same for what ends its lines itself.
 macro_rules! print {
-    ($($told:tt)*) => { $crate::stdout::write_or_exit(format_args!($($told)*)) };
+    ($($told:tt)*) => { $crate::output::stdout::write_or_exit(format_args!($($told)*)) };
 }
 
-mod access;
-mod against;
+// Top-down: a module uses only those below it.
+mod commands;
+
+mod admin;
 mod agent;
-mod args;
-mod audit;
-mod backup;
-mod bench;
-mod children;
-mod cluster;
-mod codes;
-mod demo;
-mod dev;
-mod doctor;
-mod drill;
-mod dump;
-mod exit;
-mod explain;
-mod forget;
-mod health;
 mod http;
-mod init;
-mod invite;
-mod key;
-mod lock;
-mod look;
-mod ls;
-mod migrate;
-mod more;
-mod mount;
-mod node;
-mod passphrase;
-mod path_lists;
-mod paths;
-mod patterns;
-mod plan;
-mod policy;
-mod print;
-mod profile;
-mod prune;
-mod quota;
-mod recovery;
-mod repair;
-mod repository;
+mod sandbox;
+
+mod provision;
+
+mod context;
+
+mod health;
+
+mod output;
+
+mod args;
+
+mod exit;
 mod resources;
-mod restore;
-mod scratch;
-mod secret;
-mod setup;
-mod signals;
-mod stand;
-mod stdout;
-mod survival;
-mod topology;
 mod trace;
-mod trees;
-mod upkeep;
-mod watch;
-mod what_if;
-mod zone;
 
 /// What reads files, arguments and answers, for `farshore-fuzz`.
 #[doc(hidden)]
@@ -91,16 +53,18 @@ pub mod readers {
     pub use crate::agent::config::Config as AgentConfig;
     pub use crate::agent::due::{Due, Plan};
     pub use crate::agent::state::Memory;
-    pub use crate::cluster::parse_node;
-    pub use crate::health::{detailed_report, report};
-    pub use crate::plan::site::Site;
-    pub use crate::upkeep::link_of;
-    pub use crate::zone::parse_time;
+    pub use crate::commands::cluster::budget::link_of;
+    pub use crate::commands::plan::site::Site;
+    pub use crate::health::report::{detailed_report, report};
+    pub use crate::output::zone::parse_time;
+    pub use crate::provision::addresses::parse_node;
 }
 
-use args::{Cli, Command};
+use args::Command;
 use clap::error::ErrorKind;
+use context::signals;
 use exit::Exit;
+use output::stdout;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -131,7 +95,7 @@ pub fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let result = match runtime {
         Ok(runtime) => {
-            let result = runtime.block_on(signals::with_hangup(stays, Box::pin(run(cli))));
+            let result = runtime.block_on(signals::with_hangup(stays, Box::pin(commands::run(cli))));
             // A blocked file operation must not keep a finished command from ending.
             runtime.shutdown_background();
             result
@@ -170,118 +134,4 @@ fn one_line(wrong: &clap::Error) -> String {
     let said: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
     let said = said.join(" ");
     format!("{}; see farshore --help", said.trim_start_matches("error: ").trim_end_matches('.'))
-}
-
-async fn run(cli: Cli) -> Result<u8, Exit> {
-    let mut global = cli.global;
-    if let Some(file) = global.repository_file.take() {
-        global.repo = Some(profile::repo_name_in(&file)?);
-    }
-    let _asked = stand::asked()?;
-    if global.stale && !reads_only(&cli.command) {
-        return Err(Exit::failure(
-            "--stale goes with commands that only read: snapshots, ls, find, diff, cat, dump, mount, stats, restore, check",
-        ));
-    }
-    let could_be_stale = !global.stale && reads_only(&cli.command);
-    let result = match cli.command {
-        Command::Demo(args) => demo::run(args).await,
-        Command::Dev(args) => dev::run(args).await,
-        Command::Node(command) => node::run(command, &global).await,
-        Command::Cluster(command) => cluster::run(command, &global).await,
-        Command::Init(args) => init::run(args, &global).await,
-        Command::Backup(args) => backup::run(args, &global).await,
-        Command::Snapshots(args) => repository::snapshots(args, &global).await,
-        Command::Ls(args) => ls::run(args, &global).await,
-        Command::Find(args) => look::find(args, &global).await,
-        Command::Diff(args) => look::diff(args, &global).await,
-        Command::Cat(args) => look::cat(args, &global).await,
-        Command::Dump(args) => dump::run(args, &global).await,
-        Command::Mount(args) => mount::run(args, &global).await,
-        Command::Restore(args) => restore::run(args, &global).await,
-        Command::Stats(args) => more::stats(args, &global).await,
-        Command::Tag(args) => more::tag(args, &global).await,
-        Command::Copy(args) => more::copy(args, &global).await,
-        Command::Forget(args) => forget::forget(args, &global).await,
-        Command::Undelete(args) => forget::undelete(args, &global).await,
-        Command::Prune(args) => prune::run(args, &global).await,
-        Command::Policy(args) => policy::run(args, &global).await,
-        Command::Lock(args) => lock::run(args, &global).await,
-        Command::Key(command) => key::run(command, &global).await,
-        Command::Check(args) => repository::check(args, &global).await,
-        Command::Agent(command) => agent::run(command, &global).await,
-        Command::Drill(args) => drill::run(args, &global).await,
-        Command::Plan(args) => plan::run(args, &global).await,
-        Command::Doctor(args) => doctor::run(args, &global).await,
-        Command::Bench(args) => bench::run(args, &global).await,
-        Command::Completion(args) => completion(args),
-        Command::Version => Ok(version(&global)),
-        Command::Unlock => Ok(exit::OK),
-        Command::Sim { args } => simulate(args),
-    };
-    match result {
-        // The libraries know nodes by their ids; people know them by their names.
-        Err(exit) if exit.code == exit::UNAVAILABLE => {
-            let mut exit = profile::with_names(exit, &global).await;
-            if could_be_stale {
-                exit.message += "; where most voters are gone, --stale reads what any node still knows";
-            }
-            Err(exit)
-        }
-        result => result,
-    }
-}
-
-fn reads_only(command: &Command) -> bool {
-    use Command::{Cat, Check, Diff, Dump, Find, Ls, Mount, Restore, Snapshots, Stats};
-    matches!(
-        command,
-        Snapshots(_)
-            | Stats(_)
-            | Ls(_)
-            | Find(_)
-            | Diff(_)
-            | Cat(_)
-            | Dump(_)
-            | Mount(_)
-            | Restore(_)
-            | Check(_)
-    )
-}
-
-fn version(global: &args::Global) -> u8 {
-    let version = env!("CARGO_PKG_VERSION");
-    match global.json {
-        true => println!("{}", json!({"message_type": "version", "version": version})),
-        false => println!("farshore {version}"),
-    }
-    exit::OK
-}
-
-/// Both are made from the flags themselves.
-fn completion(args: args::CompletionArgs) -> Result<u8, Exit> {
-    let mut command = <Cli as clap::CommandFactory>::command();
-    if let Some(dir) = args.man {
-        std::fs::create_dir_all(&dir)
-            .map_err(|e| Exit::failure(format!("cannot make {}: {e}", dir.display())))?;
-        clap_mangen::generate_to(command.disable_help_subcommand(true), &dir)
-            .map_err(|e| Exit::failure(format!("cannot write manual pages to {}: {e}", dir.display())))?;
-    } else if let Some(shell) = args.shell {
-        let mut script = Vec::new();
-        clap_complete::generate(shell, &mut command, "farshore", &mut script);
-        print!("{}", String::from_utf8_lossy(&script));
-    }
-    Ok(exit::OK)
-}
-
-/// The simulator replaces libc's clock and randomness, so it is a program of its own, beside this one.
-fn simulate(args: Vec<std::ffi::OsString>) -> Result<u8, Exit> {
-    use std::os::unix::process::CommandExt;
-    let own = std::env::current_exe().map_err(|e| Exit::failure(format!("cannot find this program: {e}")))?;
-    let program = own.with_file_name("farshore-sim");
-    let failed = std::process::Command::new(&program).args(args).exec();
-    Err(Exit::failure(format!(
-        "cannot start {}: {failed}; install farshore-sim as you installed farshore, or run `cargo build --release -p farshore-sim`",
-        program.display()
-    )))
 }

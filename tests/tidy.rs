@@ -54,7 +54,7 @@ const HOMES: [(&str, &[&str]); 32] = [
     ("ignore", &["client/src/backup/rules.rs"]),
     ("tar", &["client/src/dump/as_tar.rs"]),
     ("zip", &["client/src/dump/as_zip.rs"]),
-    ("fuser", &["src/mount/"]),
+    ("fuser", &["src/commands/mount/"]),
     ("hyper", &["proto/src/"]),
     ("axum", &["src/http/", "fuzz/src/cluster/lie.rs"]),
     ("prost_reflect", &["fuzz/src/cluster/lie.rs"]),
@@ -181,8 +181,9 @@ fn foreign_crates_stay_at_home() {
 fn modules_use_only_those_below() {
     let mut faults = Vec::new();
     let sources = sources();
-    for (folder, _) in ARROWS.iter().filter(|(f, _)| *f != "src") {
-        let lib = &sources.iter().find(|(name, _)| *name == format!("{folder}/src/lib.rs")).unwrap().1;
+    for (folder, _) in ARROWS {
+        let root = if folder == "src" { "src/".into() } else { format!("{folder}/src/") };
+        let lib = &sources.iter().find(|(name, _)| *name == format!("{root}lib.rs")).unwrap().1;
         let order: BTreeMap<&str, usize> = lib
             .lines()
             .filter_map(|line| {
@@ -192,7 +193,7 @@ fn modules_use_only_those_below() {
             .map(|(rank, module)| (module, rank))
             .collect();
         for (name, text) in sources.iter().filter(|(name, _)| !is_test(name)) {
-            let Some(rest) = name.strip_prefix(&format!("{folder}/src/")) else { continue };
+            let Some(rest) = name.strip_prefix(&root) else { continue };
             let own = rest.split(['/', '.']).next().unwrap();
             let Some(own_rank) = order.get(own) else { continue };
             for (at, line) in code_lines(text) {
@@ -206,6 +207,18 @@ fn modules_use_only_those_below() {
                     }
                 }
             }
+        }
+    }
+    report(faults);
+}
+
+/// A parent names its children directly; any other path into `commands` leads to another command.
+#[test]
+fn a_command_imports_no_other() {
+    let mut faults = Vec::new();
+    for (name, text) in sources().iter().filter(|(name, _)| name.starts_with("src/commands/")) {
+        for (at, line) in code_lines(text).filter(|(_, line)| line.contains("crate::commands")) {
+            faults.push(format!("{name}:{}: {}", at + 1, line.trim()));
         }
     }
     report(faults);

@@ -228,6 +228,11 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
     Some(calendar)
 }
 
+/// Minutes that local time is ahead of UTC at a moment.
+pub fn local_offset(ms: u64) -> i64 {
+    farshore_client::local::utc_offset_min(ms).unwrap_or(0).into()
+}
+
 impl Calendar {
     /// The first point after a moment, both in Unix milliseconds; nothing if there is none for years.
     pub fn after(&self, ms: u64, offset: Offset<'_>) -> Option<u64> {

@@ -1,11 +1,12 @@
 //! Warnings about a configuration that is valid but cannot work as this machine stands.
 
 use super::calendar::Calendar;
+use super::calendar::local_offset as offset;
+use super::config::backup_args;
 use super::config::{Config, Job};
-use super::offset;
-use super::run::{backup_args, job_global};
+use super::run::job_global;
 use crate::args::{Global, backup_input_files};
-use crate::print::span;
+use crate::output::text::span;
 use rustix::fs::Access;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,15 +1,16 @@
-//! The file that `farshore agent run --config` reads.
+//! The file that `farshore agent run --config` reads, and the command lines of its jobs.
 
 use super::due::Plan;
-use super::run::{backup_args, drill_args, forget_args};
+use crate::args::backup_host;
 use crate::args::{is_dry_run, understood};
+use crate::context::files;
 use crate::exit::Exit;
-use crate::setup;
 use farshore_core::id::hash_parts;
 use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
 use serde::de::{Deserialize, Deserializer, Error};
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -140,7 +141,7 @@ fn some_duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>,
 impl Config {
     /// Reads and checks it. Every schedule is known to be one afterwards.
     pub fn read(path: &Path) -> Result<Self, Exit> {
-        Self::parse(&setup::read(path)?)
+        Self::parse(&files::read(path)?)
             .map_err(|e| Exit::failure(format!("{}: {}", path.display(), e.trim().replace('\n', " "))))
     }
 
@@ -221,6 +222,44 @@ impl Job {
         let calendar = drill.schedule.parse().map_err(|e| format!("drill of job {}: {e}", self.name))?;
         Ok(Some(Plan { calendar, jitter_ms: 0, run_missed: true, seed: self.seed("drill") }))
     }
+}
+
+/// The command that makes a backup of a job. What is said last counts, and that is `further`.
+pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
+    // Behind `--` stands a command whose output is backed up.
+    let end = job.flags.iter().position(|flag| flag == "--").unwrap_or(job.flags.len());
+    let (flags, command) = job.flags.split_at(end);
+    let mut args = args(job, "backup", &["--json"], flags);
+    args.extend(further.iter().map(OsString::from));
+    args.extend(command.iter().map(OsString::from));
+    if !job.paths.is_empty() {
+        args.push("--".into());
+        args.extend(job.paths.iter().map(OsString::from));
+    }
+    args
+}
+
+/// The command that forgets what a job is not to keep, of this machine alone: others with the same job keep what they want.
+pub fn forget_args(job: &Job) -> Vec<OsString> {
+    let host = backup_host(backup_args(job, &[])).unwrap_or_else(farshore_client::local::host_name);
+    args(job, "forget", &["--host", &host], &job.keep)
+}
+
+/// The command that tries a restore of a job's backup. If it writes, then in the place of the one before: no drill begins where
+/// anything stands.
+pub fn drill_args(job: &Job, flags: &[String]) -> Vec<OsString> {
+    args(job, "drill", &["--json", &format!("--name={}", job.name)], flags)
+}
+
+fn args(job: &Job, verb: &str, ours: &[&str], flags: &[String]) -> Vec<OsString> {
+    let label = label(job);
+    let ours = [&[verb, "--quiet", "--tag", &label], ours].concat();
+    ours.into_iter().map(OsString::from).chain(flags.iter().map(OsString::from)).collect()
+}
+
+/// What tells the snapshots of a job from all others.
+fn label(job: &Job) -> String {
+    format!("job-{}", job.name)
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! One job from its time to its report: lease, hooks, backup, retention. The backup itself is `farshore backup`, in a process of its
 //! own, so that its memory goes back and its end is never ours.
 
-use super::config::{Config, Hooks, Job};
+use super::config::{Config, Hooks, Job, backup_args, drill_args, forget_args};
 use super::sources;
 use super::state::Store;
-use crate::args::{Global, backup_host};
+use crate::args::Global;
+use crate::context::profile::{connect, repo_name};
 use crate::exit::{self, Exit};
-use crate::profile::{connect, repo_name};
 use farshore_client::Client;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::random;
@@ -327,44 +327,6 @@ impl Runner {
             }
         }
     }
-}
-
-/// The command that makes a backup of a job. What is said last counts, and that is `further`.
-pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
-    // Behind `--` stands a command whose output is backed up.
-    let end = job.flags.iter().position(|flag| flag == "--").unwrap_or(job.flags.len());
-    let (flags, command) = job.flags.split_at(end);
-    let mut args = args(job, "backup", &["--json"], flags);
-    args.extend(further.iter().map(OsString::from));
-    args.extend(command.iter().map(OsString::from));
-    if !job.paths.is_empty() {
-        args.push("--".into());
-        args.extend(job.paths.iter().map(OsString::from));
-    }
-    args
-}
-
-/// The command that forgets what a job is not to keep, of this machine alone: others with the same job keep what they want.
-pub fn forget_args(job: &Job) -> Vec<OsString> {
-    let host = backup_host(backup_args(job, &[])).unwrap_or_else(farshore_client::local::host_name);
-    args(job, "forget", &["--host", &host], &job.keep)
-}
-
-/// The command that tries a restore of a job's backup. If it writes, then in the place of the one before: no drill begins where
-/// anything stands.
-pub fn drill_args(job: &Job, flags: &[String]) -> Vec<OsString> {
-    args(job, "drill", &["--json", &format!("--name={}", job.name)], flags)
-}
-
-fn args(job: &Job, verb: &str, ours: &[&str], flags: &[String]) -> Vec<OsString> {
-    let label = label(job);
-    let ours = [&[verb, "--quiet", "--tag", &label], ours].concat();
-    ours.into_iter().map(OsString::from).chain(flags.iter().map(OsString::from)).collect()
-}
-
-/// What tells the snapshots of a job from all others.
-fn label(job: &Job) -> String {
-    format!("job-{}", job.name)
 }
 
 async fn report(cluster: &Cluster, job: &Job, report: JobReport) -> farshore_client::Result<Option<u64>> {

@@ -1,7 +1,7 @@
 //! What an agent remembers between its runs. Small, written whole each time, and never half.
 
+use crate::context::files::make_dir;
 use crate::exit::Exit;
-use crate::setup::make_dir;
 use farshore_core::topology::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

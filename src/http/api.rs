@@ -1,7 +1,7 @@
 //! Every route of the HTTP interface, and the OpenAPI description made from the same table.
 
 use super::metrics;
-use crate::health;
+use crate::health::report;
 use axum::http::StatusCode;
 use farshore_client::session::grpc::detailed_status_of;
 use farshore_core::catalogue::RepoLock;
@@ -195,9 +195,9 @@ impl Ask {
         CatalogueClient::new(self.inside.clone())
     }
 
-    async fn seen(&self) -> Result<health::Report, Failed> {
+    async fn seen(&self) -> Result<report::Report, Failed> {
         let reply = self.admin().status(StatusRequest {}).await?.into_inner();
-        Ok(health::detailed_report(detailed_status_of(reply)?))
+        Ok(report::detailed_report(detailed_status_of(reply)?))
     }
 
     async fn ready(self) -> Result<Answer, Failed> {
@@ -217,7 +217,7 @@ impl Ask {
         let jobs = self.catalogue().list_jobs(as_found(wire::ListJobsRequest::default())).await?;
         let reply = self.admin().status(as_found(StatusRequest {})).await?.into_inner();
         let text = metrics::text(
-            &health::detailed_report(detailed_status_of(reply)?),
+            &report::detailed_report(detailed_status_of(reply)?),
             self.node,
             &jobs.into_inner().jobs,
         );

@@ -1,8 +1,8 @@
 //! What the status says, for Prometheus: one family a fact, names by its conventions. Each node tells of itself; of the cluster only the
 //! leader does, so that sums over all nodes are right.
 
-use crate::codes::Code;
-use crate::health::Report;
+use crate::health::codes::Code;
+use crate::health::report::Report;
 use farshore_core::id::NodeId;
 use farshore_core::topology::NodeState;
 use farshore_proto::wire::KnownJob;
@@ -224,7 +224,7 @@ pub fn certificate(days: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health;
+    use crate::health::report;
 
     /// `deploy/monitoring/alerts.yaml`: an alert for each health code, with what it means and what to type.
     fn alerts() -> String {
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn the_dashboard_shows_what_there_is() {
-        let seen = health::report(health::sample());
+        let seen = report::report(report::sample());
         let text = text(&seen, seen.status().leader.unwrap(), &[]);
         let dashboard = include_str!("../../deploy/monitoring/grafana.json");
         let names = dashboard
@@ -363,16 +363,16 @@ mod tests {
     /// Regression: it went on to raise what had been wrong when it was cut off, and each promised backup as missed.
     #[test]
     fn a_leader_that_is_cut_off_speaks_for_itself_alone() {
-        let mut status = health::sample();
+        let mut status = report::sample();
         status.stale = true;
-        let text = text(&health::report(status), NodeId(1), &[]);
+        let text = text(&report::report(status), NodeId(1), &[]);
         assert!(text.contains("farshore_raft_leader 0\n") && !text.contains("RPO_MISSED"), "{text}");
         assert!(text.contains("code=\"NO_QUORUM\",severity=\"error\"} 1\n"), "{text}");
     }
 
     #[test]
     fn names_are_unique_and_every_code_is_there() {
-        let seen = health::report(health::sample());
+        let seen = report::report(report::sample());
         let leader = seen.status().leader.unwrap_or(NodeId(1));
         let text = text(&seen, leader, &[]);
         let mut names: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();

@@ -1,0 +1,18 @@
+//! The repositories that a grant applies to.
+
+use crate::args::Global;
+use crate::exit::Exit;
+use farshore_client::Client;
+use farshore_core::id::RepoId;
+
+/// The repository that a grant or a question is about. Only a flag narrows it: a variable set for backups must not.
+pub async fn scope(client: &Client, global: &Global) -> Result<Option<RepoId>, Exit> {
+    match &global.repo {
+        Some(name) if global.repo_typed => Ok(Some(client.find_repository(name).await?.id())),
+        _ => Ok(None),
+    }
+}
+
+/// What whoever makes the first grant has to know.
+pub const FIRST_GRANT: &str =
+    "This was the first grant: from now on a client that `farshore cluster clients` does not list is refused";

@@ -1,0 +1,56 @@
+//! The nodes that `--lose` names, for `what-if` and `drill`.
+
+use crate::admin::topology;
+use crate::args::Gone;
+use crate::exit::Exit;
+use farshore_client::api::Topology;
+use farshore_core::id::NodeId;
+use farshore_core::topology::NodeState;
+use std::collections::BTreeSet;
+
+/// The nodes that are meant. What nobody knows is an error that names what is known.
+pub fn resolve(topology: &Topology, args: &Gone) -> Result<Vec<NodeId>, Exit> {
+    let living = || topology.nodes.iter().filter(|node| node.state != NodeState::Retired);
+    let known = |names: BTreeSet<&str>| names.into_iter().collect::<Vec<_>>().join(", ");
+    let mut gone = BTreeSet::new();
+    for region in &args.region {
+        let of = living().filter(|node| node.region.as_str() == region).map(|node| node.id);
+        if add(&mut gone, of) == 0 {
+            let regions = known(living().map(|node| node.region.as_str()).collect());
+            return Err(Exit::failure(format!("there is no region {region}; there are {regions}")));
+        }
+    }
+    for provider in &args.provider {
+        let of = living().filter(|node| node.region.provider() == provider).map(|node| node.id);
+        if add(&mut gone, of) == 0 {
+            let providers = known(living().map(|node| node.region.provider()).collect());
+            return Err(Exit::failure(format!("there is no provider {provider}; there are {providers}")));
+        }
+    }
+    for name in &args.node {
+        let is_known = living().any(|node| node.name.as_str() == name || node.id.to_string() == *name);
+        if !is_known {
+            let nodes = known(living().map(|node| node.name.as_str()).collect());
+            return Err(Exit::failure(format!("there is no node {name}; there are {nodes}")));
+        }
+        gone.insert(topology::find(topology, name)?.id);
+    }
+    Ok(gone.into_iter().collect())
+}
+
+fn add(to: &mut BTreeSet<NodeId>, nodes: impl Iterator<Item = NodeId>) -> usize {
+    let nodes: Vec<NodeId> = nodes.collect();
+    to.extend(&nodes);
+    nodes.len()
+}
+
+/// The flags of an outage, as text.
+pub fn asked(args: &Gone) -> String {
+    let named = |word: &str, names: &[String]| match names {
+        [] => None,
+        [one] => Some(format!("{word} {one}")),
+        many => Some(format!("{word}s {}", many.join(", "))),
+    };
+    let parts = [named("provider", &args.provider), named("region", &args.region), named("node", &args.node)];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" and ")
+}

@@ -1,0 +1,157 @@
+//! The lists of `backup --files-from`, `--files-from-verbatim` and `--files-from-raw`.
+
+use crate::context::paths::{entries, list_bytes, list_text};
+use crate::exit::Exit;
+use farshore_client::files::real_source::list_names;
+use farshore_client::pattern::{Case, Pattern, PatternList};
+use farshore_core::text;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// What a list with wildcards names.
+#[derive(Default)]
+pub struct Expanded {
+    /// The paths to back up. One without wildcards is here even if it is missing.
+    pub paths: Vec<OsString>,
+    /// Lines with wildcards that match nothing.
+    pub unmatched: Vec<OsString>,
+    /// Directories in which wildcards could not be expanded.
+    pub unlisted: Vec<(PathBuf, io::Error)>,
+}
+
+impl Expanded {
+    /// Adds the lines of a file.
+    pub fn read(&mut self, file: &Path) -> Result<(), Exit> {
+        entries(&list_text(file)?).try_for_each(|line| self.add(line))
+    }
+
+    fn add(&mut self, line: &[u8]) -> Result<(), Exit> {
+        let literal = OsStr::from_bytes(line);
+        // A name such as `photo [1].jpg` was meant as it is, if it exists.
+        let is_literal = !has_wildcard(line) || exists(literal);
+        let before = (self.paths.len(), self.unlisted.len());
+        if is_literal {
+            self.paths.push(literal.to_owned());
+        }
+        match has_wildcard(line).then(|| self.expand(line)) {
+            Some(Err(bad)) if !is_literal => return Err(bad),
+            _ if before == (self.paths.len(), self.unlisted.len()) => self.unmatched.push(literal.to_owned()),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Adds every existing path that matches, names ascending.
+    fn expand(&mut self, pattern: &[u8]) -> Result<(), Exit> {
+        let mut places = vec![PathBuf::from(if pattern.starts_with(b"/") { "/" } else { "." })];
+        let mut is_named = true;
+        for part in pattern.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
+            if !has_wildcard(part) {
+                places.iter_mut().for_each(|place| place.push(OsStr::from_bytes(part)));
+                continue;
+            }
+            let name = PatternList::new([
+                &Pattern::parse(&[b"/", part].concat(), Case::Kept).map_err(Exit::failure)?
+            ]);
+            places = places.iter().flat_map(|dir| self.matching(dir, &name, is_named)).collect();
+            is_named = false;
+        }
+        // What cannot be looked at stays, so that the backup reports it.
+        places.retain(|place| !place.symlink_metadata().is_err_and(|error| is_absent(&error)));
+        self.paths.extend(places.into_iter().map(PathBuf::into_os_string));
+        Ok(())
+    }
+
+    /// The matching entries of a directory. It must exist if the line names it without wildcards.
+    fn matching(&mut self, dir: &Path, name: &PatternList, is_named: bool) -> Vec<PathBuf> {
+        let names = list_names(dir).unwrap_or_else(|error| {
+            if is_named || !is_absent(&error) {
+                self.unlisted.push((dir.to_owned(), error));
+            }
+            Vec::new()
+        });
+        names
+            .iter()
+            .filter(|entry| name.matches(&[entry]))
+            .map(|entry| dir.join(OsStr::from_bytes(entry)))
+            .collect()
+    }
+}
+
+fn has_wildcard(text: &[u8]) -> bool {
+    text.iter().any(|byte| b"*?[\\".contains(byte))
+}
+
+fn exists(path: &OsStr) -> bool {
+    Path::new(path).symlink_metadata().is_ok()
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// Paths of a file, one a line, as they are. A final CR belongs to the line ending, unless a file
+/// of that name exists.
+pub fn verbatim(file: &Path) -> Result<Vec<OsString>, Exit> {
+    let list = list_text(file)?;
+    let lines = text::lines_with_cr(&list).zip(text::lines(&list));
+    let paths =
+        lines.map(|(raw, line)| if raw != line && exists(OsStr::from_bytes(raw)) { raw } else { line });
+    Ok(paths.filter(|path| !path.is_empty()).map(|path| OsStr::from_bytes(path).to_owned()).collect())
+}
+
+/// Paths of a file that each end with a zero byte.
+pub fn raw(file: &Path) -> Result<Vec<OsString>, Exit> {
+    let text = list_bytes(file)?;
+    let Some(text) = text.strip_suffix(b"\0") else {
+        return match text.is_empty() {
+            true => Ok(Vec::new()),
+            false => {
+                Err(Exit::failure(format!("{}: the last path does not end with a zero byte", file.display())))
+            }
+        };
+    };
+    let mut paths = Vec::new();
+    for path in text.split(|b| *b == 0) {
+        if path.is_empty() {
+            return Err(Exit::failure(format!("{}: a path in it is empty", file.display())));
+        }
+        paths.push(OsStr::from_bytes(path).to_owned());
+    }
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_in_their_three_forms() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["a.txt", "b.txt", "c [1]", " d", "Icon\r"] {
+            std::fs::write(dir.path().join(name), b"").unwrap();
+        }
+        let (list, root) = (dir.path().join("list"), dir.path().display());
+        let names = |paths: &[OsString]| -> Vec<String> {
+            paths.iter().map(|path| Path::new(path).file_name().unwrap().to_str().unwrap().into()).collect()
+        };
+        let lines = ["[ab].txt  ", "nothing*", "c [1]", "missing", "share/*"]
+            .map(|line| format!(" {root}/{line}\r\n"));
+        std::fs::write(&list, format!("\u{feff}# a comment\n\n{}", lines.concat())).unwrap();
+        let mut expanded = Expanded::default();
+        expanded.read(&list).unwrap();
+        assert_eq!(names(&expanded.paths), ["a.txt", "b.txt", "c [1]", "missing"]);
+        assert_eq!(names(&expanded.unmatched), ["nothing*"]);
+        assert_eq!(expanded.unlisted[0].0, dir.path().join("share"));
+        std::fs::write(&list, format!("\u{feff}{root}/ d\r\n{root}/Icon\r\n#x\n")).unwrap();
+        assert_eq!(names(&verbatim(&list).unwrap()), [" d", "Icon\r", "#x"]);
+        std::fs::write(&list, b"a\0b\n\0").unwrap();
+        assert_eq!(raw(&list).unwrap(), ["a", "b\n"]);
+        for bad in ["a\0b", "a\0\0"] {
+            std::fs::write(&list, bad).unwrap();
+            assert!(raw(&list).is_err());
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! `farshore bench`: whole flows against a cluster on this machine, each beside a plain copy of the same tree, and beside restic
+//! where there is one. It prints ratios within one run: machines differ, and what else they do changes by the minute.
+
+use crate::args::{BenchArgs, Global};
+use crate::context::signals;
+use crate::exit::{self, Exit};
+use crate::output::terminal::warn;
+use crate::sandbox::cluster::{DevCluster, Shape};
+use crate::sandbox::dataset::{self, Extent};
+use crate::sandbox::scratch::Scratch;
+use farshore_client::{Backup, Client, KdfParams, Policy, Restore};
+use rustix::fs::syncfs;
+use rustix::time::{ClockId, clock_gettime};
+use serde::Serialize;
+use serde_json::json;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::time::Instant;
+
+/// Name and passphrase of both repositories.
+const NAME: &str = "bench";
+
+/// No shard is rebuilt because a busy machine has kept a node silent.
+const GRACE: &str = "1h";
+
+/// One file in so many changes, and one byte in so many at most.
+const CHANGED: usize = 50;
+
+/// What Linux counts the processor time of others in, seconds.
+const TICK: f64 = 0.01;
+
+/// What is measured, in this order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    First,
+    Unchanged,
+    Changed,
+    Restore,
+    OneFile,
+}
+
+impl Step {
+    const ALL: [Step; 5] = [Step::First, Step::Unchanged, Step::Changed, Step::Restore, Step::OneFile];
+
+    fn word(self) -> &'static str {
+        match self {
+            Step::First => "first backup",
+            Step::Unchanged => "unchanged backup",
+            Step::Changed => "changed backup",
+            Step::Restore => "restore",
+            Step::OneFile => "restore of one file",
+        }
+    }
+}
+
+/// Seconds that something took, or how often those of something else go into them.
+#[derive(Clone, Copy, Serialize)]
+struct Took {
+    wall: f64,
+    cpu: f64,
+}
+
+impl Took {
+    fn over(self, other: Took) -> Took {
+        Took { wall: self.wall / other.wall, cpu: self.cpu / other.cpu.max(TICK) }
+    }
+}
+
+/// One line of the table: this program's time ÷ that of others, and bytes sent or read ÷ those of the tree.
+#[derive(Serialize)]
+struct Row {
+    step: &'static str,
+    copy: Took,
+    restic: Option<Took>,
+    traffic: f64,
+}
+
+impl Row {
+    fn text(&self) -> String {
+        let Row { step, copy, restic, traffic } = self;
+        let [wall, cpu] = [restic.map(|r| r.wall), restic.map(|r| r.cpu)].map(shown);
+        format!("{step:<20} {:>11.2} {:>11.2} {wall:>14} {cpu:>13} {traffic:>17.2}", copy.wall, copy.cpu)
+    }
+}
+
+fn shown(ratio: Option<f64>) -> String {
+    ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"))
+}
+
+/// `farshore bench`.
+pub async fn run(args: BenchArgs, global: &Global) -> Result<u8, Exit> {
+    let work = Scratch::new("bench", None)?;
+    tokio::select! {
+        biased;
+        _ = signals::stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted")),
+        done = measure(&args, global, &work.path) => done,
+    }
+}
+
+async fn measure(args: &BenchArgs, global: &Global, work: &Path) -> Result<u8, Exit> {
+    let tell = |line: &str| {
+        if !global.json && !global.quiet {
+            println!("{line}");
+        }
+    };
+    tell(&format!("farshore bench: six nodes on this machine, working in {}", work.display()));
+    let bench = Bench::prepare(args, global, work).await?;
+    let Extent { files, bytes } = bench.extent;
+    tell(&format!("{}\n", bench.extent));
+    tell("Step                 wall ÷ copy  CPU ÷ copy  wall ÷ restic  CPU ÷ restic  traffic ÷ source");
+    let mut rows = Vec::new();
+    for step in Step::ALL {
+        let row = bench.take(step).await?;
+        tell(&row.text());
+        rows.push(row);
+    }
+    let (stored, restic_stored) = bench.stored().await?;
+    bench.cluster.stop().await;
+    tell(&format!("\nStored ÷ source: {stored:.2}, parity included; restic {}", shown(restic_stored)));
+    tell(
+        "2.00 ÷ copy is twice what a plain copy of the whole tree takes until it is on the disk; the six nodes share this machine, so \
+         that their work is in the wall times, though in no CPU time.",
+    );
+    if global.json {
+        let line = json!({
+            "message_type": "bench", "files": files, "bytes": bytes, "steps": rows, "stored": stored,
+            "restic_stored": restic_stored,
+        });
+        println!("{line}");
+    }
+    Ok(exit::OK)
+}
+
+/// All that takes part, on one disk.
+struct Bench {
+    tree: PathBuf,
+    extent: Extent,
+    /// The one that is restored alone.
+    file: PathBuf,
+    /// Where copies and restored trees go.
+    target: PathBuf,
+    disk: File,
+    cluster: DevCluster,
+    restic: Option<Restic>,
+}
+
+impl Bench {
+    async fn prepare(args: &BenchArgs, global: &Global, work: &Path) -> Result<Self, Exit> {
+        let tree = work.join("tree");
+        match &args.path {
+            Some(path) => dataset::copy(path, &tree).await?,
+            None => dataset::grow(&tree, args.size.0).await?,
+        }
+        dataset::settle().await;
+        let extent = dataset::measure(&tree)?;
+        let mut files = dataset::files(&tree)?;
+        files.retain(|(_, len)| *len > 0);
+        let nothing = || Exit::failure("there is nothing to measure with: no file has anything in it");
+        let (file, _) = files.get(files.len() / 2).ok_or_else(nothing)?;
+
+        let shape = Shape { regions: 3, nodes_per_region: 2, grace: GRACE.into() };
+        let mut cluster = DevCluster::start(&work.join("cluster"), &shape).await?;
+        let client = cluster.client().await?;
+        cluster.ready(&client).await?;
+        client.create_repository(NAME, Policy::default(), NAME, KdfParams::default()).await?;
+        let restic = Restic::new(work.join("restic")).await;
+        if let (Err(why), false) = (&restic, global.quiet) {
+            warn(global, &format!("not beside restic: {}", why.message));
+        }
+        Ok(Bench {
+            file: file.clone(),
+            tree,
+            extent,
+            target: work.join("target"),
+            disk: File::open(work).map_err(Exit::failure)?,
+            cluster,
+            restic: restic.ok(),
+        })
+    }
+
+    /// Everybody's turn. The copy comes first, and with it the tree into memory.
+    async fn take(&self, step: Step) -> Result<Row, Exit> {
+        if step == Step::Changed {
+            dataset::change(&self.tree, CHANGED)?;
+        }
+        let ((), copy) = self.timed(dataset::copy(&self.tree, &self.target)).await?;
+        let restic = match &self.restic {
+            Some(restic) => Some(self.timed(restic.take(step, self)).await?.1),
+            None => None,
+        };
+        let (traffic, own) = self.timed(self.own(step)).await?;
+        Ok(Row {
+            step: step.word(),
+            copy: own.over(copy),
+            restic: restic.map(|restic| own.over(restic)),
+            traffic: self.of_source(traffic),
+        })
+    }
+
+    /// Does something and takes the time until all that it wrote is on the disk.
+    async fn timed<T>(&self, work: impl Future<Output = Result<T, Exit>>) -> Result<(T, Took), Exit> {
+        // What others have written is not waited for.
+        syncfs(&self.disk).map_err(Exit::failure)?;
+        let (began, spent) = (Instant::now(), processor_seconds());
+        let done = work.await?;
+        syncfs(&self.disk).map_err(Exit::failure)?;
+        let took = Took { wall: began.elapsed().as_secs_f64(), cpu: processor_seconds() - spent };
+        if self.target.exists() {
+            fs::remove_dir_all(&self.target).map_err(Exit::failure)?;
+        }
+        Ok((done, took))
+    }
+
+    /// As a command does it, which connects first and makes a key of the passphrase. Says how much was sent or read.
+    async fn own(&self, step: Step) -> Result<u64, Exit> {
+        let client = Client::from_profile(self.cluster.profile_path()).await?;
+        let repository = client.open_repository(NAME, NAME).await?;
+        if matches!(step, Step::First | Step::Unchanged | Step::Changed) {
+            return Ok(Backup::new(&repository, [&self.tree]).run().await?.info.stats.bytes_sent);
+        }
+        let mut restore = Restore::new(&repository, &repository.latest().await?, &self.target);
+        if step == Step::OneFile {
+            restore = restore.path(&self.file);
+        }
+        let restored = restore.run().await?;
+        match restored.problems {
+            0 => Ok(restored.bytes_planned),
+            problems => Err(Exit::failure(format!("{problems} paths could not be restored"))),
+        }
+    }
+
+    /// What all backups have left on the nodes, and in restic's repository, for each byte of the tree.
+    async fn stored(&self) -> Result<(f64, Option<f64>), Exit> {
+        let client = Client::from_profile(self.cluster.profile_path()).await?;
+        let stored = client.open_repository(NAME, NAME).await?.stored().await?;
+        let restic = self.restic.as_ref().map(|restic| dataset::measure(&restic.repository())).transpose()?;
+        Ok((self.of_source(stored.shard_bytes), restic.map(|restic| self.of_source(restic.bytes))))
+    }
+
+    fn of_source(&self, bytes: u64) -> f64 {
+        bytes as f64 / self.extent.bytes as f64
+    }
+}
+
+/// Processor time of this process, and of those of its children that have ended. The nodes have not.
+fn processor_seconds() -> f64 {
+    let own = clock_gettime(ClockId::ProcessCPUTime);
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    own.tv_sec as f64 + own.tv_nsec as f64 / 1e9 + children_seconds(&stat)
+}
+
+/// The 16th and 17th field. The second is a name in brackets, which may hold anything.
+fn children_seconds(stat: &str) -> f64 {
+    let behind_name = stat.rsplit(')').next().unwrap_or_default();
+    let ticks = behind_name.split_whitespace().skip(13).take(2).filter_map(|field| field.parse::<f64>().ok());
+    ticks.sum::<f64>() * TICK
+}
+
+/// The other program, with a repository and a cache of its own.
+struct Restic {
+    dir: PathBuf,
+}
+
+impl Restic {
+    /// If it is there, and new enough to compress.
+    async fn new(dir: PathBuf) -> Result<Self, Exit> {
+        let restic = Restic { dir };
+        restic.run(&["init", "--repository-version", "2"].map(OsStr::new)).await?;
+        Ok(restic)
+    }
+
+    fn repository(&self) -> PathBuf {
+        self.dir.join("repository")
+    }
+
+    async fn take(&self, step: Step, bench: &Bench) -> Result<(), Exit> {
+        let (tree, target) = (bench.tree.as_os_str(), bench.target.as_os_str());
+        let [backup, restore, latest, to, include] =
+            ["backup", "restore", "latest", "--target", "--include"].map(OsStr::new);
+        match step {
+            Step::First | Step::Unchanged | Step::Changed => self.run(&[backup, tree]).await,
+            Step::Restore => self.run(&[restore, latest, to, target]).await,
+            Step::OneFile => {
+                let pattern = pattern_of(&bench.file);
+                self.run(&[restore, latest, to, target, include, &pattern]).await
+            }
+        }
+    }
+
+    async fn run(&self, arguments: &[&OsStr]) -> Result<(), Exit> {
+        let mut command = tokio::process::Command::new("restic");
+        // Where this machine's backups go is none of our business.
+        for (name, _) in std::env::vars_os() {
+            if name.as_bytes().starts_with(b"RESTIC_") {
+                command.env_remove(name);
+            }
+        }
+        command.env("RESTIC_REPOSITORY", self.repository()).env("RESTIC_PASSWORD", NAME);
+        command.env("RESTIC_CACHE_DIR", self.dir.join("cache"));
+        let running = command.args(arguments).arg("--quiet").stdin(Stdio::null()).kill_on_drop(true).output();
+        let done = running.await.map_err(|e| Exit::failure(format!("cannot start restic: {e}")))?;
+        match done.status.success() {
+            true => Ok(()),
+            false => {
+                let said = String::from_utf8_lossy(&done.stderr);
+                let why = said.trim().lines().next_back().unwrap_or_default();
+                Err(Exit::failure(format!("restic has failed ({}): {why}", done.status)))
+            }
+        }
+    }
+}
+
+/// A pattern that only this path matches.
+fn pattern_of(path: &Path) -> OsString {
+    let mut pattern = Vec::new();
+    for &byte in path.as_os_str().as_bytes() {
+        if b"*?[]\\".contains(&byte) {
+            pattern.push(b'\\');
+        }
+        pattern.push(byte);
+    }
+    OsString::from_vec(pattern)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn processor_time_of_children_is_found_behind_any_name() {
+        let stat = "71 (a b) S 1) S 1 71 71 0 -1 4194560 9 9 0 0 900 800 150 50 20 0 1 0 5 1 1";
+        assert_eq!(children_seconds(stat), 2.0);
+        assert_eq!(children_seconds(""), 0.0);
+    }
+
+    #[test]
+    fn a_path_is_a_pattern_of_itself() {
+        assert_eq!(pattern_of(Path::new("/a/b*[1]?\\")), r"/a/b\*\[1\]\?\\");
+    }
+}

@@ -1,0 +1,84 @@
+//! `farshore check --against`: whether the newest backup of a path holds what is there now.
+
+use crate::context::paths::absolute;
+use crate::context::signals::watched;
+use crate::exit::Exit;
+use crate::output::progress::Meter;
+use crate::output::text::count;
+use crate::output::{terminal, zone};
+use farshore_client::Repository;
+use farshore_client::files::{How, RealTarget};
+use farshore_client::list::{Filter, Snapshot};
+use farshore_client::restore::{Compared, Options};
+use farshore_core::units::Bytes;
+use serde_json::{Value, json};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// A path, the snapshot that it was compared with, and what came of it.
+pub struct Against {
+    path: Vec<u8>,
+    snapshot: Snapshot,
+    found: Compared,
+}
+
+impl Against {
+    /// Compares a path with the newest snapshot of a host that has it.
+    pub async fn run(
+        repository: &Repository,
+        host: String,
+        path: &Path,
+        meter: &Meter,
+    ) -> Result<Self, Exit> {
+        let path = absolute(path.as_os_str())?;
+        let unusable =
+            |e| Exit::failure(format!("cannot compare {} with its backup: {e}", terminal::shown(&path)));
+        let here = Path::new(OsStr::from_bytes(&path));
+        let is_dir = here.symlink_metadata().map_err(unusable)?.is_dir();
+        let of_host = Filter { hosts: vec![host.clone()], ..Filter::default() };
+        let snapshots = repository.snapshots(&of_host).await?;
+        let has = |snapshot: &&Snapshot| {
+            snapshot.info.paths.iter().any(|saved| here.starts_with(OsStr::from_bytes(saved)))
+        };
+        let Some(snapshot) = snapshots.iter().rev().find(has).cloned() else {
+            let path = terminal::shown(&path);
+            return Err(Exit::failure(format!(
+                "no snapshot of {host} has {path}: back it up, or name another host with --host"
+            )));
+        };
+        // A directory is compared by what is in it; anything else is an entry of the directory around it.
+        let around = if is_dir { here } else { here.parent().unwrap_or(here) };
+        let target = RealTarget::open(repository.host(), around, How::default()).await.map_err(unusable)?;
+        let options = Options { root: Some(path.clone()), ..Options::default() };
+        let found = watched(meter, repository.compare(&snapshot, &options, &target, meter)).await?;
+        Ok(Against { path, snapshot, found })
+    }
+
+    /// Paths that differ though nothing says that they were changed.
+    pub fn wrong(&self) -> u64 {
+        self.found.wrong
+    }
+
+    /// With what the check says.
+    pub fn json(&self) -> Value {
+        let Compared { files, bytes, changed, gone, new, wrong } = self.found;
+        json!({
+            "path": terminal::shown(&self.path), "snapshot_id": self.snapshot.id.to_string(), "files": files,
+            "bytes": bytes, "changed": changed, "gone": gone, "new": new, "wrong": wrong,
+        })
+    }
+
+    /// In two lines.
+    pub fn text(&self) -> String {
+        let Compared { files, bytes, changed, gone, new, wrong } = self.found;
+        format!(
+            "{} against snapshot {} of {}: {} ({}) are as they were backed up\n  since then {changed} changed, {gone} gone, {new} new or left out; {wrong} differ though nothing says that they were changed\n",
+            terminal::shown(&self.path),
+            self.snapshot.id.short(),
+            zone::time(self.snapshot.info.time_ms),
+            count(files, "file"),
+            Bytes(bytes),
+        )
+    }
+}

@@ -1,0 +1,169 @@
+//! `farshore cluster budget`: limits and prices of repair traffic.
+
+use crate::args::{BudgetArgs, Global};
+use crate::context::profile::connect;
+use crate::exit::{self, Exit};
+use crate::output::text::money;
+use farshore_core::catalogue::{LinkBudget, Upkeep};
+use farshore_core::topology::Region;
+use farshore_core::units::Bytes;
+use serde_json::{Value, json};
+
+/// What `money` writes.
+fn micros(text: &str) -> Option<u64> {
+    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
+    let digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
+    if whole.is_empty() || !digits(whole) || !digits(part) || part.len() > 6 {
+        return None;
+    }
+    let part = format!("{part:0<6}").parse::<u64>().ok()?;
+    whole.parse::<u64>().ok()?.checked_mul(1_000_000)?.checked_add(part)
+}
+
+fn limit(flag: &str, text: &str) -> Result<Option<u64>, Exit> {
+    match text {
+        "none" => Ok(None),
+        text => match text.parse::<Bytes>() {
+            Ok(Bytes(0)) => {
+                Err(Exit::failure(format!("{flag}: nothing would ever move; `none` for no limit")))
+            }
+            Ok(Bytes(bytes)) => Ok(Some(bytes)),
+            Err(e) => Err(Exit::failure(format!("{flag}: {e}"))),
+        },
+    }
+}
+
+/// `FROM,TO[,rate=BYTES][,day=BYTES][,price=PER_GIB]`, or `FROM,TO,none`.
+pub fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit> {
+    let bad = |why: &dyn std::fmt::Display| {
+        Exit::failure(format!("--link {text}: {why}; write FROM,TO,rate=10M,day=100G,price=0.02"))
+    };
+    let mut parts = text.split(',');
+    let mut region = || parts.next().unwrap_or_default().parse::<Region>().map_err(|e| bad(&e));
+    let (from, to) = (region()?, region()?);
+    let mut link =
+        LinkBudget { from: from.clone(), to: to.clone(), bytes_s: None, bytes_day: None, micros_gib: 0 };
+    let mut says = false;
+    for part in parts {
+        says = true;
+        match part.split_once('=') {
+            Some(("rate", rate)) => link.bytes_s = limit("rate", rate)?,
+            Some(("day", bytes)) => link.bytes_day = limit("day", bytes)?,
+            Some(("price", price)) => {
+                link.micros_gib = micros(price).ok_or_else(|| bad(&"a price is a number such as 0.02"))?;
+            }
+            None if part == "none" => return Ok((from, to, None)),
+            _ => return Err(bad(&format!("{part:?} is no limit"))),
+        }
+    }
+    match says {
+        true => Ok((from, to, Some(link))),
+        false => Err(bad(&"it says nothing of the link")),
+    }
+}
+
+/// Shows the budgets, after changing what is asked for.
+pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
+    let links: Vec<_> = args.link.iter().map(|text| link_of(text)).collect::<Result<_, _>>()?;
+    let client = connect(global).await?;
+    let operator = client.operator()?;
+    let before = operator.upkeep().await?;
+    let mut upkeep = before.clone();
+    for (from, to, link) in links {
+        upkeep.links.retain(|known| (&known.from, &known.to) != (&from, &to));
+        upkeep.links.extend(link);
+    }
+    if let Some(rate) = &args.node_rate {
+        upkeep.node_bytes_s = limit("--node-rate", rate)?;
+    }
+    if let Some(spend) = &args.spend {
+        let bad = || Exit::failure(format!("--spend: {spend:?} is no amount of money such as 5 or 0.50"));
+        upkeep.spend_micros_day = match spend.as_str() {
+            "none" => None,
+            spend => Some(micros(spend).ok_or_else(bad)?),
+        };
+    }
+    if upkeep != before {
+        upkeep = operator.set_upkeep(upkeep).await?;
+    }
+    let spent = client.status().await?.repair.spent_micros;
+    if global.json {
+        println!("{}", budget_json(&upkeep, spent));
+    } else if !global.quiet {
+        print!("{}", budget_text(&upkeep, spent));
+    }
+    Ok(exit::OK)
+}
+
+fn budget_json(upkeep: &Upkeep, spent: u64) -> Value {
+    let link = |link: &LinkBudget| {
+        json!({
+            "from": link.from.as_str(), "to": link.to.as_str(), "bytes_per_second": link.bytes_s,
+            "bytes_per_day": link.bytes_day, "price_micros_per_gib": link.micros_gib,
+        })
+    };
+    json!({
+        "message_type": "budget", "node_bytes_per_second": upkeep.node_bytes_s,
+        "spend_micros_per_day": upkeep.spend_micros_day, "spent_micros": spent,
+        "links": upkeep.links.iter().map(link).collect::<Vec<_>>(),
+    })
+}
+
+fn budget_text(upkeep: &Upkeep, spent: u64) -> String {
+    let rate = |rate: Option<u64>| rate.map_or("no limit".into(), |rate| format!("{}/s", Bytes(rate)));
+    let mut lines = vec![format!("each node    {}", rate(upkeep.node_bytes_s))];
+    let most = upkeep.spend_micros_day.map_or("no limit".into(), |most| format!("{} a day", money(most)));
+    lines.push(format!("money        {most}; {} since this leader's day began", money(spent)));
+    for link in &upkeep.links {
+        let day = link.bytes_day.map_or("no limit".into(), |day| Bytes(day).to_string());
+        lines.push(format!(
+            "{} -> {}   {}, {day} a day, {} for a GiB",
+            link.from,
+            link.to,
+            rate(link.bytes_s),
+            money(link.micros_gib)
+        ));
+    }
+    if upkeep.links.is_empty() {
+        lines.push("links        no limit, and no price is known".into());
+    }
+    lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn money_is_written_and_read_exactly() {
+        for (amount, text) in
+            [(0, "0.00"), (5_000_000, "5.00"), (20_000, "0.02"), (1, "0.000001"), (1_234_500, "1.2345")]
+        {
+            assert_eq!((money(amount).as_str(), micros(text)), (text, Some(amount)));
+        }
+        assert_eq!(micros("3"), Some(3_000_000));
+        for bad in ["", ".5", "1.2345678", "-1", "1e3", "x", "99999999999999999999"] {
+            assert_eq!(micros(bad), None, "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn links_are_limited_priced_and_let_go() {
+        let (from, to, link) = link_of("aws/a,gcp/b,rate=10M,day=100G,price=0.02").unwrap();
+        let link = link.unwrap();
+        assert_eq!((from.as_str(), to.as_str()), ("aws/a", "gcp/b"));
+        assert_eq!((link.bytes_s, link.bytes_day), (Some(10 << 20), Some(100 << 30)));
+        assert_eq!(link.micros_gib, 20_000);
+        assert!(link_of("aws/a,gcp/b,none").unwrap().2.is_none());
+        for bad in [
+            "aws/a",
+            "aws/a,gcp/b",
+            "aws/a,b,rate=1",
+            "aws/a,gcp/b,rate=0",
+            "aws/a,gcp/b,price=x",
+            "aws/a,gcp/b,a=1",
+        ] {
+            assert!(link_of(bad).is_err(), "{bad}");
+        }
+    }
+}

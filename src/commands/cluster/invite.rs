@@ -1,0 +1,192 @@
+//! `farshore cluster invite`: issues a certificate to the machine that presents a one-time code.
+
+use crate::admin::grants::{FIRST_GRANT, scope};
+use crate::args::{Global, InviteArgs};
+use crate::context::profile::connect;
+use crate::exit::{self, Exit};
+use crate::provision::addresses::{give_http, parse_node};
+use crate::provision::enrol::authority;
+use crate::provision::setup::{self, NewNode, Placing};
+use farshore_client::Client;
+use farshore_core::catalogue::{Act, ActOutcome, AuditEntry, AuditFault, AuditRecord};
+use farshore_core::host::{Entropy, real};
+use farshore_core::topology::{Name, NodeRecord, NodeState};
+use farshore_core::units::{parse_duration, rfc3339};
+use farshore_proto::join::{Guest, JoinCode, JoinError, admit};
+use farshore_proto::pki::{Authority, Validity};
+use std::path::PathBuf;
+use tokio::time::Instant;
+
+/// Whoever tries more codes than this is guessing.
+const TRIES_MAX: u32 = 10;
+
+/// `farshore cluster invite`: prints a code and waits until somebody has used it.
+pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
+    let authority = authority(&args.dir)?;
+    let ttl = parse_duration(&args.ttl).map_err(|e| Exit::failure(format!("--ttl: {e}")))?;
+    let client = connect(global).await?;
+    if client.topology().await?.cluster != authority.cluster() {
+        return Err(Exit::failure("the authority is that of another cluster than the profile"));
+    }
+    let (guest, extra) = match (&args.node, &args.client) {
+        (Some(text), _) => (Guest::Node, node_config(&client, &authority, text).await?),
+        (None, Some(name)) => {
+            refuse_revoked(&client, name).await?;
+            (Guest::Client(name.clone()), endpoints(&client).await?)
+        }
+        (None, None) => {
+            return Err(Exit::failure(
+                "who is invited? --node NAME=PROVIDER/REGION=HOST:PORT or --client NAME",
+            ));
+        }
+    };
+    let host = real::client_host();
+    let mut listener = host
+        .net
+        .listen(&args.listen)
+        .await
+        .map_err(|e| Exit::failure(format!("listen on {}: {e}", args.listen)))?;
+    let port = listener.local_addr().rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default();
+    let addr =
+        args.advertise.clone().unwrap_or_else(|| format!("{}:{port}", farshore_client::local::host_name()));
+    let code = JoinCode::new(addr, authority.ca_cert_pem(), host.entropy.as_ref());
+    let verb = if guest == Guest::Node { "node join" } else { "cluster join" };
+    println!("On the new machine, within {}:\n  farshore {verb} {code}", args.ttl);
+    println!("If it has other users, leave the code out and type it when asked: they could be quicker.");
+
+    let (deadline, mut refused) = (Instant::now() + ttl, 0);
+    let who = loop {
+        let (stream, from) = match tokio::time::timeout_at(deadline, listener.accept()).await {
+            Ok(Ok(accepted)) => accepted,
+            Ok(Err(error)) => return Err(Exit::failure(format!("wait for the new machine: {error}"))),
+            Err(_) => return Err(Exit::failure("nobody came in time; the code is of no use any more")),
+        };
+        let validity = Validity::days(host.clock.now_ms(), args.days);
+        match admit(stream, &authority, &code, &guest, &extra, validity).await {
+            Ok(who) => break who,
+            Err(error) => {
+                eprintln!("farshore: {from} was refused: {error}");
+                refused += u32::from(matches!(error, JoinError::Refused(_)));
+            }
+        }
+        if refused >= TRIES_MAX {
+            return Err(Exit::code(
+                exit::CHECK_FAILED,
+                "somebody guesses at the code, so it was given up; nobody has joined",
+            ));
+        }
+    };
+    println!("{who} has joined; the code is used up");
+    if let (Guest::Client(name), Some(role)) = (&guest, args.role) {
+        let repo = scope(&client, global).await?;
+        let first = client.operator()?.grant(name, role, repo).await?;
+        println!("{name} has the role {role}");
+        if first {
+            println!("{FIRST_GRANT}");
+        }
+    }
+    Ok(exit::OK)
+}
+
+/// A client is the name in its certificate, and certificates are good for years: with its name a stolen one would get its role back.
+async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
+    let operator = client.operator()?;
+    // What it may do now, whoever has its certificate may do already.
+    if operator.clients().await?.iter().any(|known| known.name == *name) {
+        return Ok(());
+    }
+    let mut revoked = None;
+    let note = |record: AuditRecord| {
+        if takes_back(&record.entry, name) {
+            revoked = Some(record.entry.time_ms);
+        }
+    };
+    // Whether the chain is whole is for `cluster audit` to say.
+    if let Err(later @ AuditFault::Newer(..)) = operator.check_audit(None, note).await? {
+        return Err(Exit::failure(later));
+    }
+    match revoked {
+        None => Ok(()),
+        Some(at) => Err(Exit::failure(format!(
+            "{name} was revoked on {}, and whoever has that certificate would be let in again with the new one: invite another \
+             name, or `farshore cluster grant` {name} a role if it is to have its old place",
+            &rfc3339(at)[..10]
+        ))),
+    }
+}
+
+/// Whether something that this client had been granted was taken back.
+fn takes_back(entry: &AuditEntry, name: &Name) -> bool {
+    let its_own = matches!(&entry.act, Act::Revoke { client, .. } if client == name);
+    its_own && entry.outcome != ActOutcome::NotGranted
+}
+
+/// Whom a new client may ask.
+async fn endpoints(client: &Client) -> Result<String, Exit> {
+    let nodes = client.topology().await?.nodes;
+    let up = nodes.iter().filter(|node| node.state != NodeState::Retired);
+    let addrs = up.map(|node| node.addr.as_str()).collect();
+    Ok(begun_anywhere(addrs, client.host().entropy.as_ref()).join("\n"))
+}
+
+/// The same round from another place: a client stays with the first that answers, and a fleet would crowd one node.
+fn begun_anywhere<'a>(mut addrs: Vec<&'a str>, entropy: &dyn Entropy) -> Vec<&'a str> {
+    let first = entropy.below(addrs.len() as u64) as usize;
+    addrs.rotate_left(first);
+    addrs
+}
+
+async fn node_config(client: &Client, authority: &Authority, text: &str) -> Result<String, Exit> {
+    let new = parse_node(text)?;
+    let mut known: Vec<_> =
+        client.topology().await?.nodes.into_iter().filter(|n| n.state != NodeState::Retired).collect();
+    // The same one again gets a new certificate for the key that it has.
+    let other = |node: &&NodeRecord| node.region != new.region || node.addr != new.advertise;
+    if let Some(twice) = known.iter().filter(|node| node.name == new.name).find(other) {
+        return Err(Exit::failure(format!("there is a node {} already, in {}", twice.name, twice.region)));
+    }
+    known.retain(|node| node.name != new.name);
+    let others = known.iter().map(|node| NewNode {
+        name: node.name.clone(),
+        region: node.region.clone(),
+        listen: node.addr.clone(),
+        advertise: node.addr.clone(),
+        http: String::new(),
+    });
+    let mut nodes: Vec<NewNode> = others.chain([new]).collect();
+    // The others of its machine have taken the first.
+    give_http(&mut nodes);
+    let (new, others) = nodes.split_last().expect("the new one is there");
+    let ids: Vec<_> = known.iter().map(|node| node.id).collect();
+    let beside = |_: &Name| PathBuf::new();
+    let data = |_: &Name| PathBuf::from("/var/lib/farshore");
+    let placing = Placing { config_dir: &beside, data_dir: &data, capacity: "1T", extra: "" };
+    Ok(setup::configuration(authority.cluster(), new, others, &ids, &placing))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farshore_core::catalogue::Actor;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn new_clients_do_not_all_begin_with_the_same_node() {
+        let first = |_| begun_anywhere(vec!["a", "b", "c"], &real::OsEntropy)[0];
+        assert_eq!((0..200).map(first).collect::<BTreeSet<_>>().len(), 3);
+        assert!(begun_anywhere(vec![], &real::OsEntropy).is_empty());
+    }
+
+    #[test]
+    fn a_revocation_counts_only_if_it_took_something_back() {
+        let [name, other] = ["laptop", "ops"].map(|name| name.parse::<Name>().unwrap());
+        let counts = |client: &Name, repo: Option<&str>, outcome| {
+            let act = Act::Revoke { client: client.clone(), repo: repo.map(|repo| repo.parse().unwrap()) };
+            let actor = Actor::Client(other.clone());
+            takes_back(&AuditEntry { seq: 1, time_ms: 1, index: 1, actor, act, outcome }, &name)
+        };
+        let done = || ActOutcome::Changed { count: 1 };
+        assert!(counts(&name, None, done()) && counts(&name, Some("docs"), done()));
+        assert!(!counts(&name, None, ActOutcome::NotGranted) && !counts(&other, None, done()));
+    }
+}

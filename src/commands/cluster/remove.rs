@@ -1,0 +1,15 @@
+//! `farshore cluster remove`: removes a node that is gone for good.
+
+use crate::admin::topology::{change_now, find};
+use crate::args::{Global, RemoveArgs};
+use crate::context::profile::connect;
+use crate::exit::{self, Exit};
+use farshore_core::topology::Change;
+
+/// Takes a node out for good.
+pub async fn run(args: &RemoveArgs, global: &Global) -> Result<u8, Exit> {
+    let client = connect(global).await?;
+    let node = find(&client.topology().await?, &args.node)?;
+    change_now(&client, Change::Remove(node.id), args.accept_loss, false, global).await?;
+    Ok(exit::OK)
+}

@@ -1,0 +1,82 @@
+//! `farshore find`: searches snapshots for paths. Output and JSON fields follow restic.
+
+use crate::args::{FindArgs, Global};
+use crate::context::filter::own_filter;
+use crate::context::{patterns, profile};
+use crate::exit::{self, Exit};
+use crate::output::entry::entry_text;
+use crate::output::entry::found_json;
+use crate::output::{stdout, zone};
+use farshore_client::Error;
+use farshore_client::find::Wanted;
+use farshore_client::list::{ListedEntry, pick};
+use farshore_client::pattern::Case;
+use farshore_client::select::Select;
+use serde_json::{Value, json};
+
+/// `farshore find`.
+pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
+    let repository = profile::open(global).await?;
+    let time = |flag: &str, text: Option<&str>| {
+        text.map(zone::parse_signed_time).transpose().map_err(|e| Exit::failure(format!("{flag}: {e}")))
+    };
+    let case = if args.ignore_case { Case::Ignored } else { Case::Kept };
+    let include = patterns::wanted(&args.patterns, case)?;
+    let wanted = Wanted {
+        select: Select { include, ..Select::default() },
+        since_ms: time("--oldest", args.oldest.as_deref())?,
+        until_ms: time("--newest", args.newest.as_deref())?,
+    };
+    let all = repository.snapshots(&own_filter(args.filter, &args.snapshot)?).await?;
+    let mut chosen = Vec::new();
+    for name in &args.snapshot {
+        chosen.push(pick(&all, name)?.clone());
+    }
+    let mut snapshots = if args.snapshot.is_empty() { all } else { chosen };
+    // The newest first, as a rule.
+    snapshots.sort_by_key(|s| std::cmp::Reverse((s.committed_ms, s.id)));
+    if args.reverse {
+        snapshots.reverse();
+    }
+    let mut finder = repository.finder(wanted);
+    let (mut report, mut damaged, mut why) = (Vec::new(), Vec::new(), None);
+    for snapshot in &snapshots {
+        let mut found = Vec::new();
+        let mut first = true;
+        let mut each = |entry: ListedEntry| {
+            if global.json {
+                found.push(found_json(&entry));
+                return;
+            }
+            if std::mem::take(&mut first) {
+                let (id, time) = (snapshot.id.short(), zone::time(snapshot.info.time_ms));
+                stdout::write(format_args!("Found matching entries in snapshot {id} from {time}\n"));
+            }
+            stdout::write(entry_text(&entry, &args.format) + "\n");
+        };
+        match finder.look(snapshot, &mut each).await {
+            Ok(()) => {}
+            // What is looked for may be in another one.
+            Err(error @ (Error::Corrupt { .. } | Error::Unreadable { .. })) => {
+                damaged.push(snapshot.id.short());
+                why = why.or(Some(error));
+            }
+            Err(error) => return Err(error.into()),
+        }
+        if !found.is_empty() {
+            report.push(json!({"hits": found.len(), "snapshot": snapshot.id.to_string(), "matches": found}));
+        } else if !first {
+            println!();
+        }
+    }
+    if global.json {
+        println!("{}", Value::from(report));
+    }
+    match why {
+        None => Ok(exit::OK),
+        Some(error) => {
+            let said = format!("not all was searched of {}: {error}", damaged.join(", "));
+            Err(Exit::code(error.exit_code(), said))
+        }
+    }
+}

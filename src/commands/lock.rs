@@ -1,0 +1,114 @@
+//! `farshore lock`: keeps snapshots from being forgotten, for a time, by anybody. The cluster enforces it; here it is
+//! only asked for.
+
+use crate::args::{Global, LockArgs, Mode};
+use crate::context::profile;
+use crate::exit::{self, Exit};
+use crate::output::{terminal, zone};
+use farshore_client::Repository;
+use farshore_client::list::Filter;
+use farshore_core::catalogue::{Lock, LockMode, RepoLock};
+use farshore_core::duration::has_bare_m;
+use farshore_core::id::SnapshotId;
+use farshore_core::units::{parse_date, parse_duration, rfc3339};
+use serde_json::{Value, json};
+
+/// `farshore lock`.
+pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
+    let repository = profile::open(global).await?;
+    let mode = match args.mode {
+        Mode::Governance => LockMode::Governance,
+        Mode::Compliance => LockMode::Compliance,
+    };
+    let for_ms = args.for_time.as_deref().map(parse_duration).transpose();
+    let for_ms =
+        for_ms.map_err(|e| Exit::failure(format!("--for: {e}")))?.map(|time| time.as_millis() as u64);
+    if let (Some(text), Some(ms)) = (args.for_time.as_deref().filter(|text| has_bare_m(text)), for_ms) {
+        let (text, span) = (text.trim(), span(ms));
+        let number: String = text.chars().take_while(char::is_ascii_digit).collect();
+        let months = if text == format!("{number}m") { &number } else { "6" };
+        terminal::warn(
+            global,
+            &format!("--for {text} is {span}: m means minutes here; for months write {months}mo"),
+        );
+    }
+    let parse_until = |text: &str| parse_date(text.trim()).or_else(|_| zone::parse_time(text));
+    let until_ms = args.until.as_deref().map(parse_until).transpose();
+    let until_ms = until_ms.map_err(|e| Exit::failure(format!("--until: {e}")))?;
+    let asked = for_ms.is_some() || until_ms.is_some() || args.lift;
+    match (args.snapshots.is_empty(), asked) {
+        (true, false) => {}
+        (false, false) => return Err(Exit::failure("for how long? give --for 30d or --until 2030-01-31")),
+        (true, true) => {
+            if until_ms.is_some() {
+                return Err(Exit::failure(
+                    "a repository locks each snapshot for a time after its commit: give --for 30d, or name snapshots",
+                ));
+            }
+            repository.lock(for_ms.map(|for_ms| RepoLock { mode, for_ms }), args.bypass_governance).await?;
+        }
+        (false, true) => {
+            let (_, now_ms) = repository.settings().await?;
+            if until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
+                return Err(Exit::failure(
+                    "--until names a time that has passed, or a day that has begun, so nothing would be locked; --lift takes a lock away",
+                ));
+            }
+            let until_ms = until_ms.or(for_ms.map(|ms| now_ms.saturating_add(ms))).unwrap_or(0);
+            let all = repository.list(&Filter::default()).await?;
+            let ids = args.snapshots.iter().map(|name| all.id_of(name));
+            for id in ids.collect::<Result<Vec<SnapshotId>, _>>()? {
+                repository.lock_snapshot(id, Lock { mode, until_ms }, args.bypass_governance).await?;
+            }
+        }
+    }
+    show(&repository, global).await
+}
+
+/// What is locked now.
+async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
+    let (settings, now_ms) = repository.settings().await?;
+    let all = repository.list(&Filter::default()).await?;
+    let unreadable = all.unreadable.iter().map(|s| (s.id, s.marks));
+    let marks = all.snapshots.iter().map(|s| (s.id, s.marks)).chain(unreadable);
+    let own = |lock: Option<Lock>| lock.filter(|lock| lock.holds(now_ms));
+    let locks: Vec<_> = marks.filter_map(|(id, marks)| Some((id, own(marks.lock)?))).collect();
+    if global.json {
+        let row = |(id, lock): &(SnapshotId, Lock)| json!({"id": id.to_string(), "mode": lock.mode.word(), "until": rfc3339(lock.until_ms)});
+        let repo =
+            settings.lock.map(|lock| json!({"mode": lock.mode.word(), "seconds": lock.for_ms / 1_000}));
+        let rows: Vec<Value> = locks.iter().map(row).collect();
+        println!("{}", json!({"message_type": "locks", "repository": repo, "snapshots": rows}));
+        return Ok(exit::OK);
+    }
+    if global.quiet {
+        return Ok(exit::OK);
+    }
+    match settings.lock {
+        None => println!("the repository locks no snapshot by itself"),
+        Some(lock) => println!(
+            "every snapshot is locked in {} mode for {} after its commit",
+            lock.mode.word(),
+            span(lock.for_ms)
+        ),
+    }
+    for (id, lock) in locks {
+        println!(
+            "snapshot {} is locked in {} mode until {}",
+            id.short(),
+            lock.mode.word(),
+            rfc3339(lock.until_ms)
+        );
+    }
+    Ok(exit::OK)
+}
+
+/// Days, hours, minutes or seconds, whichever is whole.
+fn span(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    let units = [(86_400, "days"), (3_600, "hours"), (60, "minutes")];
+    match units.into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit)) {
+        Some((unit, word)) => format!("{} {word}", seconds / unit),
+        None => format!("{seconds} seconds"),
+    }
+}

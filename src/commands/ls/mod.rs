@@ -1,0 +1,81 @@
+//! `farshore ls`: lists a snapshot. Flags and JSON fields follow restic.
+
+mod ncdu;
+
+use crate::args::{Global, LsArgs, SortBy};
+use crate::context::filter::own_filter;
+use crate::context::paths::absolute;
+use crate::context::profile;
+use crate::exit::{self, Exit};
+use crate::output::entry::{entry_json, entry_text, file_name, size};
+use crate::output::snapshot::snapshot_json;
+use crate::output::stdout;
+use farshore_client::list::ListedEntry;
+use ncdu::Ncdu;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+/// `farshore ls`.
+pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
+    if args.ncdu && global.json {
+        return Err(Exit::failure("--ncdu and --json are two output formats: give one of them"));
+    }
+    let repository = profile::open(global).await?;
+    let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
+    let (snapshot, base) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
+    // PATH of `SNAP:PATH` is the root of what is asked for and of what is printed.
+    let base = absolute(OsStr::from_bytes(&[b"/".as_slice(), &base.unwrap_or_default()].concat()))?;
+    let base = base.strip_suffix(b"/").unwrap_or(&base);
+    let mut roots: Vec<Vec<u8>> =
+        args.paths.iter().map(|path| absolute(path.as_os_str())).collect::<Result<_, _>>()?;
+    let recursive = args.recursive || roots.is_empty();
+    if roots.is_empty() {
+        roots.push(b"/".to_vec());
+    }
+    if global.json {
+        let mut line = snapshot_json(&snapshot);
+        line["message_type"] = "snapshot".into();
+        line["struct_type"] = "snapshot".into();
+        println!("{line}");
+    }
+    let mut ncdu = args.ncdu.then(|| Ncdu::begin(&snapshot_json(&snapshot)));
+    let mut print = |entry: &ListedEntry| match &mut ncdu {
+        Some(ncdu) => ncdu.entry(entry),
+        None if global.json => _ = stdout::write(format_args!("{}\n", entry_json(entry))),
+        None => _ = stdout::write(entry_text(entry, &args.format) + "\n"),
+    };
+    let (is_sorted, mut held) = (args.sort != SortBy::Name || args.reverse, Vec::new());
+    for root in roots {
+        let mut each = |mut entry: ListedEntry| {
+            let below = entry.path.strip_prefix(base).filter(|below| !below.is_empty()).map(<[u8]>::to_vec);
+            entry.path = below.unwrap_or(entry.path);
+            if is_sorted { held.push(entry) } else { print(&entry) }
+        };
+        repository.ls(&snapshot, &[base, &root[..]].concat(), recursive, &mut each).await?;
+    }
+    sort(&mut held, args.sort, args.reverse);
+    held.iter().for_each(print);
+    ncdu.into_iter().for_each(Ncdu::end);
+    Ok(exit::OK)
+}
+
+fn sort(entries: &mut [ListedEntry], by: SortBy, reverse: bool) {
+    let atime = |entry: &ListedEntry| entry.meta.atime.unwrap_or(entry.meta.mtime);
+    entries.sort_by(|a, b| match by {
+        // They were listed in this order.
+        SortBy::Name => std::cmp::Ordering::Equal,
+        SortBy::Size => (size(&a.node), &a.path).cmp(&(size(&b.node), &b.path)),
+        SortBy::Mtime => (a.meta.mtime, &a.path).cmp(&(b.meta.mtime, &b.path)),
+        SortBy::Atime => (atime(a), &a.path).cmp(&(atime(b), &b.path)),
+        SortBy::Ctime => (a.meta.ctime, &a.path).cmp(&(b.meta.ctime, &b.path)),
+        SortBy::Extension => (extension(&a.path), &a.path).cmp(&(extension(&b.path), &b.path)),
+    });
+    if reverse {
+        entries.reverse();
+    }
+}
+
+fn extension(path: &[u8]) -> &[u8] {
+    let name = file_name(path);
+    name.iter().rposition(|byte| *byte == b'.').map_or(&[], |dot| &name[dot..])
+}

@@ -1,0 +1,116 @@
+//! One module for each command. A command never imports another; shared code lies below.
+
+mod agent;
+mod backup;
+mod bench;
+mod cat;
+mod check;
+pub mod cluster;
+mod completion;
+mod copy;
+mod demo;
+mod dev;
+mod diff;
+mod doctor;
+mod drill;
+mod dump;
+mod find;
+mod forget;
+mod init;
+mod key;
+mod lock;
+mod ls;
+mod mount;
+mod node;
+pub mod plan;
+mod policy;
+mod prune;
+mod restore;
+mod sim;
+mod snapshots;
+mod stats;
+mod tag;
+mod undelete;
+mod version;
+
+use crate::args::{Cli, Command};
+use crate::context::{profile, signals};
+use crate::exit::{self, Exit};
+
+/// Runs the command that the arguments name.
+pub async fn run(cli: Cli) -> Result<u8, Exit> {
+    let mut global = cli.global;
+    if let Some(file) = global.repository_file.take() {
+        global.repo = Some(profile::repo_name_in(&file)?);
+    }
+    let _asked = signals::asked()?;
+    if global.stale && !reads_only(&cli.command) {
+        return Err(Exit::failure(
+            "--stale goes with commands that only read: snapshots, ls, find, diff, cat, dump, mount, stats, restore, check",
+        ));
+    }
+    let could_be_stale = !global.stale && reads_only(&cli.command);
+    let result = match cli.command {
+        Command::Demo(args) => demo::run(args).await,
+        Command::Dev(args) => dev::run(args).await,
+        Command::Node(command) => node::run(command, &global).await,
+        Command::Cluster(command) => cluster::run(command, &global).await,
+        Command::Init(args) => init::run(args, &global).await,
+        Command::Backup(args) => backup::run(args, &global).await,
+        Command::Snapshots(args) => snapshots::run(args, &global).await,
+        Command::Ls(args) => ls::run(args, &global).await,
+        Command::Find(args) => find::run(args, &global).await,
+        Command::Diff(args) => diff::run(args, &global).await,
+        Command::Cat(args) => cat::run(args, &global).await,
+        Command::Dump(args) => dump::run(args, &global).await,
+        Command::Mount(args) => mount::run(args, &global).await,
+        Command::Restore(args) => restore::run(args, &global).await,
+        Command::Stats(args) => stats::run(args, &global).await,
+        Command::Tag(args) => tag::run(args, &global).await,
+        Command::Copy(args) => copy::run(args, &global).await,
+        Command::Forget(args) => forget::run(args, &global).await,
+        Command::Undelete(args) => undelete::run(args, &global).await,
+        Command::Prune(args) => prune::run(args, &global).await,
+        Command::Policy(args) => policy::run(args, &global).await,
+        Command::Lock(args) => lock::run(args, &global).await,
+        Command::Key(command) => key::run(command, &global).await,
+        Command::Check(args) => check::run(args, &global).await,
+        Command::Agent(command) => agent::run(command, &global).await,
+        Command::Drill(args) => drill::run(args, &global).await,
+        Command::Plan(args) => plan::run(args, &global).await,
+        Command::Doctor(args) => doctor::run(args, &global).await,
+        Command::Bench(args) => bench::run(args, &global).await,
+        Command::Completion(args) => completion::run(args),
+        Command::Version => Ok(version::run(&global)),
+        Command::Unlock => Ok(exit::OK),
+        Command::Sim { args } => sim::run(args),
+    };
+    match result {
+        // The libraries know nodes by their ids; people know them by their names.
+        Err(exit) if exit.code == exit::UNAVAILABLE => {
+            let mut exit = profile::with_names(exit, &global).await;
+            if could_be_stale {
+                exit.message += "; where most voters are gone, --stale reads what any node still knows";
+            }
+            Err(exit)
+        }
+        result => result,
+    }
+}
+
+fn reads_only(command: &Command) -> bool {
+    use Command::{Cat, Check, Diff, Dump, Find, Ls, Mount, Restore, Snapshots, Stats};
+    matches!(
+        command,
+        Snapshots(_)
+            | Stats(_)
+            | Ls(_)
+            | Find(_)
+            | Diff(_)
+            | Cat(_)
+            | Dump(_)
+            | Mount(_)
+            | Restore(_)
+            | Check(_)
+    )
+}

@@ -1,0 +1,44 @@
+//! `farshore node join`: obtains a node's certificate and configuration with a one-time code.
+
+use crate::args::JoinArgs;
+use crate::context::files::write;
+use crate::exit::{self, Exit};
+use crate::provision::enrol::{given, joined, try_out};
+use farshore_core::host::real;
+use farshore_proto::pki::NewKey;
+use std::fs;
+use std::io::ErrorKind;
+
+/// `farshore node join`: configuration and keys of a node for a code. A node that has keys keeps them and gets a new certificate.
+pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
+    let dir = args.write.clone().unwrap_or_else(|| "/etc/farshore".into());
+    let (config, own) = (dir.join("node.toml"), dir.join("node.key"));
+    let known = match farshore_client::local::read_text(&own) {
+        Ok(pem) => Some(NewKey::load(&pem).map_err(|e| Exit::failure(format!("{}: {e}", own.display())))?),
+        Err(e) if e.kind() == ErrorKind::NotFound => None,
+        // With another key it would be another node.
+        Err(e) => return Err(Exit::failure(format!("cannot read {}: {e}", own.display()))),
+    };
+    let is_new = known.is_none();
+    fs::create_dir_all(&dir).map_err(|e| Exit::failure(format!("cannot make {}: {e}", dir.display())))?;
+    try_out(&own)?;
+    let joined = joined(&given(args)?, &real::client_host(), known).await?;
+    write(&dir.join("ca.pem"), &joined.ca_pem, false)?;
+    write(&dir.join("node.pem"), &joined.cert_pem, false)?;
+    // A file anew would belong to whoever runs this, and the node could not read it.
+    if is_new {
+        write(&own, &joined.key_pem, true)?;
+    }
+    if config.exists() {
+        println!("{} has a new certificate; the node takes it up by itself", joined.who);
+        return Ok(exit::OK);
+    }
+    write(&config, &joined.extra, false)?;
+    println!(
+        "{} belongs to the cluster. Look at {} (`capacity`, `data_dir`), then",
+        joined.who,
+        config.display()
+    );
+    println!("  farshore node run --config {}", config.display());
+    Ok(exit::OK)
+}

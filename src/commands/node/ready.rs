@@ -1,0 +1,91 @@
+//! `farshore node ready`: the readiness probe.
+
+use crate::exit::Exit;
+use crate::provision::local_node::{credentials, read_config};
+use farshore_core::host::real::{SystemClock, TcpNet};
+use farshore_node::config::Config;
+use farshore_proto::channel;
+use farshore_proto::tls::{Expect, Tls};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Asks the node on this machine whether it takes part, as a probe does.
+pub async fn run(path: &Path) -> Result<u8, Exit> {
+    let config = read_config(path)?;
+    match &config.http {
+        Some(addr) if crate::http::is_loopback(addr) => ready_by_http(addr),
+        // There a certificate is asked for, as for everything else; so everything else can be asked as well.
+        _ => ready_by_grpc(path, &config).await,
+    }
+}
+
+async fn ready_by_grpc(path: &Path, config: &Config) -> Result<u8, Exit> {
+    let tls = Tls::new(&credentials(path, config)?, Arc::new(SystemClock)).map_err(Exit::failure)?;
+    let addr = from_here(&config.listen);
+    let line = channel::connect(Arc::new(TcpNet), Arc::new(tls), addr.clone(), Expect::AnyNode);
+    let asked = tokio::time::timeout(PROBE, channel::is_serving(line)).await;
+    match asked.unwrap_or_else(|_| Err("it takes too long".into())) {
+        Ok(true) => {
+            println!("ready");
+            Ok(crate::exit::OK)
+        }
+        Ok(false) => {
+            Err(Exit::code(crate::exit::UNAVAILABLE, "not ready: it has no leader, or the cluster misses it"))
+        }
+        Err(why) => Err(Exit::code(crate::exit::UNAVAILABLE, format!("no answer from {addr}: {why}"))),
+    }
+}
+
+/// Where this machine reaches a node that listens there. Others may come through a balancer that waits for it to be ready.
+fn from_here(listen: &str) -> String {
+    match listen.parse::<SocketAddr>() {
+        Ok(addr) if addr.ip().is_unspecified() => {
+            let own = if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+            SocketAddr::new(own, addr.port()).to_string()
+        }
+        _ => listen.into(),
+    }
+}
+
+/// For how long a node may think about whether it is ready.
+const PROBE: Duration = Duration::from_secs(5);
+
+fn ready_by_http(addr: &str) -> Result<u8, Exit> {
+    use std::io::{Read, Write};
+    let silent =
+        |e: std::io::Error| Exit::code(crate::exit::UNAVAILABLE, format!("no answer from {addr}: {e}"));
+    let mut stream = std::net::TcpStream::connect(addr).map_err(silent)?;
+    stream.set_read_timeout(Some(PROBE)).map_err(silent)?;
+    stream
+        .write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        .map_err(silent)?;
+    let mut answer = String::new();
+    stream.take(1 << 16).read_to_string(&mut answer).map_err(silent)?;
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    if head.starts_with("HTTP/1.1 200") {
+        println!("ready");
+        return Ok(crate::exit::OK);
+    }
+    let why: serde_json::Value = serde_json::from_str(body.trim()).unwrap_or_default();
+    Err(Exit::code(
+        crate::exit::UNAVAILABLE,
+        format!("not ready: {}", why["error"].as_str().unwrap_or(body.trim())),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It went by way of the address that others use: a balancer that sends nobody to a pod before it is ready.
+    #[test]
+    fn a_node_is_asked_for_its_readiness_where_it_listens() {
+        assert_eq!(from_here("0.0.0.0:7400"), "127.0.0.1:7400");
+        assert_eq!(from_here("[::]:7400"), "[::1]:7400");
+        for listen in ["10.0.0.5:7400", "a1.example.org:7400"] {
+            assert_eq!(from_here(listen), listen);
+        }
+    }
+}

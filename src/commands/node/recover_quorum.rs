@@ -1,0 +1,21 @@
+//! `farshore node recover-quorum`: makes this replica the only voter.
+
+use crate::args::RecoverQuorumArgs;
+use crate::exit::{self, Exit};
+use crate::provision::local_node::{Prepared, prepare};
+use farshore_node::rescue;
+
+/// `farshore node recover-quorum`.
+pub async fn run(args: RecoverQuorumArgs) -> Result<u8, Exit> {
+    let Prepared { host, config, credentials, .. } = prepare(&args.config).await?;
+    let name = config.name.clone();
+    let confirmed = args.i_have_lost_the_other_voters.as_deref();
+    let (found, era) =
+        rescue::recover_quorum(host, config, credentials, confirmed).await.map_err(Exit::failure)?;
+    println!(
+        "{name} goes on alone from log entry {} of term {}, in era {era}. Start it as usual; on every other node that is \
+         left run `farshore node rejoin`, then start it too.",
+        found.last_index, found.last_term
+    );
+    Ok(exit::OK)
+}

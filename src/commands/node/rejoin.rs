@@ -1,0 +1,41 @@
+//! `farshore node rejoin`: discards this node's replica, so that it is fetched again.
+
+use crate::args::RejoinArgs;
+use crate::exit::{self, Exit};
+use crate::provision::local_node::{Prepared, prepare};
+use farshore_core::host::{WallClock, real};
+use farshore_node::recover;
+use farshore_node::rescue;
+use std::path::{Path, PathBuf};
+
+/// `farshore node rejoin`.
+pub async fn run(args: RejoinArgs) -> Result<u8, Exit> {
+    let Prepared { host, config, credentials, .. } = prepare(&args.config).await?;
+    let dir = config.data_dir.clone();
+    let confirmed = args.i_give_up_this_replica.as_deref();
+    let given_up = rescue::may_rejoin(host.clone(), config, credentials, confirmed);
+    let given_up = given_up.await.map_err(Exit::failure)?;
+    let mut kept = Vec::new();
+    for name in ["catalogue", "raft"] {
+        kept.extend(move_away(&dir, name)?);
+    }
+    recover::forget(&host).await.map_err(|e| Exit::failure(format!("{}: {e}", dir.display())))?;
+    println!("Given up: {given_up}.");
+    for path in kept {
+        println!("Kept for you as {}; delete it once the node is up to date.", path.display());
+    }
+    println!("Start the node as usual; it learns the catalogue from the others and keeps its shards.");
+    Ok(exit::OK)
+}
+
+/// Gives a directory a name that nothing uses; `None` if it is not there.
+fn move_away(dir: &Path, name: &str) -> Result<Option<PathBuf>, Exit> {
+    let from = dir.join(name);
+    if !from.exists() {
+        return Ok(None);
+    }
+    let to = dir.join(format!("{name}.given-up-{}", real::SystemClock.now_ms()));
+    let moved = std::fs::rename(&from, &to).and_then(|()| std::fs::File::open(dir)?.sync_all());
+    moved.map_err(|e| Exit::failure(format!("cannot move {} away: {e}", from.display())))?;
+    Ok(Some(to))
+}

@@ -1,0 +1,89 @@
+//! `farshore node run`: runs a node until it is stopped.
+
+use crate::args::NodeRunArgs;
+use crate::context::signals::{listen, stop_signal};
+use crate::exit::Exit;
+use crate::provision::local_node::{Prepared, credentials, prepare, read_config};
+use farshore_node::{Node, StartError};
+use farshore_proto::tls::Credentials;
+use std::path::Path;
+use tokio::signal::unix::SignalKind;
+
+/// New certificates in the files are taken up after so long, or at once on SIGHUP.
+const CERTIFICATES_EVERY: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Takes up certificates that have changed. Half of a new set, or one of somebody else, leaves the old ones in use.
+fn renew(node: &Node, path: &Path, known: &mut Credentials) {
+    let found = match read_config(path).and_then(|config| credentials(path, &config)) {
+        Ok(found) if found.ca_pem == known.ca_pem && found.cert_pem == known.cert_pem => return,
+        Ok(found) => found,
+        Err(error) => return tracing::warn!(error = %error.message, "look for new certificates"),
+    };
+    match node.tls().renew(&found) {
+        Ok(()) => {
+            tracing::info!("new certificates are in use");
+            *known = found;
+        }
+        Err(error) => tracing::warn!(%error, "the new certificates cannot be used; the old ones stay"),
+    }
+}
+
+pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
+    if args.with_parent {
+        end_with_parent()?;
+    }
+    let mut hangup = listen(SignalKind::hangup())?;
+    let Prepared { host, config, credentials, founding } = prepare(&args.config).await?;
+    let http = config.http.clone();
+    let node = match Node::start(host, config, credentials.clone()).await {
+        Err(retired @ StartError::Retired) => {
+            println!("{retired}");
+            return Ok(crate::exit::OK);
+        }
+        started => started.map_err(Exit::failure)?,
+    };
+    let _answering = match &http {
+        Some(addr) => Some(crate::http::listen(&node, addr).await?),
+        None => None,
+    };
+    let wait_and_put_away = async {
+        if founding.exists() {
+            node.formed().await;
+            put_away(&founding)?;
+        }
+        std::future::pending().await
+    };
+    let renewing = async {
+        let mut known = credentials;
+        loop {
+            if tokio::time::timeout(CERTIFICATES_EVERY, hangup.recv()).await.is_ok() {
+                tracing::info!("SIGHUP: reloading certificates");
+            }
+            renew(&node, &args.config, &mut known);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = renewing => unreachable!("certificates are looked at for ever"),
+        result = stop_signal() => result?,
+        failed = wait_and_put_away => return failed,
+        why = node.failed() => match node.is_retired() {
+            // No failure, or a service manager would start it again for ever.
+            true => println!("{why}"),
+            false => return Err(Exit::failure(why)),
+        },
+    }
+    node.stop().await;
+    Ok(crate::exit::OK)
+}
+
+/// The cluster has formed: the permission to found it must not lie around for a day when this disk is empty again.
+fn put_away(founding: &Path) -> Result<(), Exit> {
+    std::fs::rename(founding, founding.with_extension("done"))
+        .map_err(|e| Exit::failure(format!("cannot put away {}: {e}", founding.display())))
+}
+
+fn end_with_parent() -> Result<(), Exit> {
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
+        .map_err(|e| Exit::failure(format!("cannot follow the parent process: {e}")))
+}

@@ -1,0 +1,93 @@
+//! `farshore policy`: what a repository survives, how its packs are coded, and how far a change of both has come.
+
+use crate::args::{Global, PolicyArgs};
+use crate::context::profile;
+use crate::exit::{self, Exit};
+use farshore_client::api::GarbageReport;
+use farshore_client::{Client, Error};
+use farshore_core::policy::{self, Policy};
+use farshore_core::units::{Bytes, parse_duration};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a change is looked after.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// `farshore policy`.
+pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
+    let wait = args.wait.as_deref().map(parse_duration).transpose().map_err(Exit::failure)?;
+    let goal: Option<Policy> = match &args.survive {
+        Some(goal) => Some(goal.parse().map_err(|e| Exit::failure(format!("--survive: {e}")))?),
+        None => None,
+    };
+    let name = profile::repo_name(global)?;
+    let client = profile::connect(global).await?;
+    let found = client.find_repository(name).await?;
+    if let Some(policy) = goal {
+        client.set_policy(found.id(), policy).await?;
+    }
+    let deadline = Instant::now() + wait.unwrap_or(Duration::ZERO);
+    let mut seen = client.prune(found.id(), true).await?;
+    while seen.recode > 0 && Instant::now() < deadline {
+        tokio::time::sleep(LOOK).await;
+        seen = client.prune(found.id(), true).await?;
+    }
+    // The record that was found knows the former one.
+    show(&client, goal.unwrap_or(found.policy()), goal.is_some(), &seen, global).await?;
+    Ok(if wait.is_some() && seen.recode > 0 { exit::UNDER_TARGET } else { exit::OK })
+}
+
+/// `is_asked`: all packs were to follow it just now.
+async fn show(
+    client: &Client,
+    policy: Policy,
+    is_asked: bool,
+    seen: &GarbageReport,
+    global: &Global,
+) -> Result<(), Exit> {
+    let topology = client.topology().await?;
+    let code = match client.scheme_for(&policy).await {
+        Err(Error::Policy(why)) => Err(why),
+        other => Ok(other?),
+    };
+    if global.json {
+        let scheme = code.ok().map(|s| {
+            let mut scheme = json!({"k": s.k(), "m": s.m(), "spread": s.spread()});
+            if let Some(limit) = s.provider_spread() {
+                scheme["provider_spread"] = limit.into();
+            }
+            scheme
+        });
+        let line = json!({
+            "message_type": "policy", "survive": policy.to_string(), "scheme": scheme, "packs": seen.packs,
+            "bytes": seen.bytes, "recode": seen.recode, "recode_bytes": seen.recode_bytes,
+        });
+        println!("{line}");
+    } else if !global.quiet {
+        println!("survive {policy}");
+        match code {
+            Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &topology.nodes)),
+            Err(error) => println!("new packs are coded as far as possible: {error}"),
+        }
+        match seen.recode {
+            0 if is_asked => {
+                println!("{} packs, {}: all coded as the policy asks for", seen.packs, Bytes(seen.bytes));
+            }
+            0 => println!(
+                "{} packs, {}: none waits to be coded anew; what was stored on fewer nodes keeps its code until \
+                 `farshore policy --survive \"{policy}\"`",
+                seen.packs,
+                Bytes(seen.bytes)
+            ),
+            n => println!(
+                "{n} of {} packs, {} of {}, are still to be coded anew; they stay readable, and `farshore policy --wait 1h` \
+                 waits for it",
+                seen.packs,
+                Bytes(seen.recode_bytes),
+                Bytes(seen.bytes)
+            ),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,15 @@
+//! `farshore prune`: collects garbage now.
+
+use crate::admin::garbage::collect;
+use crate::args::{Global, PruneArgs};
+use crate::context::profile;
+use crate::exit::{self, Exit};
+
+/// `farshore prune`.
+pub async fn run(args: PruneArgs, global: &Global) -> Result<u8, Exit> {
+    let name = profile::repo_name(global)?;
+    let client = profile::connect(global).await?;
+    let repo = client.find_repository(name).await?.id();
+    collect(&client, repo, args.dry_run, global).await?;
+    Ok(exit::OK)
+}

@@ -1,0 +1,73 @@
+//! Reading and writing the operator's files, with errors that name the path.
+
+use crate::exit::Exit;
+use farshore_client::local::read_text;
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// Makes a directory for its owner alone.
+pub fn make_dir(dir: &Path) -> Result<(), Exit> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(dir)
+        .map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))
+}
+
+/// Makes a directory if it is not there, and refuses one that another user has put where everybody may put something, as into
+/// `/tmp`: he could read what is written there, and exchange it.
+pub fn own_dir(dir: &Path) -> Result<(), Exit> {
+    own_or_given_dir(dir, None)
+}
+
+/// The same, but the directory itself may have been given to this user.
+pub fn own_or_given_dir(dir: &Path, given_to: Option<u32>) -> Result<(), Exit> {
+    let failed = |e: std::io::Error| Exit::failure(format!("cannot use {}: {e}", dir.display()));
+    fs::create_dir_all(dir).map_err(failed)?;
+    // By parts, since a slash at the end would lead through a link.
+    let whole: PathBuf = std::path::absolute(dir).map_err(failed)?.components().collect();
+    for (inner, outer) in whole.ancestors().zip(whole.ancestors().skip(1)) {
+        let is_open_to_all = fs::metadata(outer).map_err(failed)?.mode() & 0o1002 == 0o1002;
+        let owner = fs::symlink_metadata(inner).map_err(failed)?.uid();
+        let is_ours = [0, rustix::process::geteuid().as_raw()].contains(&owner);
+        let is_given = inner == whole && given_to == Some(owner);
+        // Not just anybody mounts something there.
+        if is_open_to_all && !is_ours && !is_given && mount(inner) == mount(&outer.join(".")) {
+            return Err(Exit::failure(format!(
+                "{} belongs to another user, who could read and exchange what is written there: name another directory",
+                inner.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Which mount a path lies in. Kernels before 5.8 do not tell.
+fn mount(path: &Path) -> Option<u64> {
+    let seen = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
+    StatxFlags::from_bits_retain(seen.stx_mask).contains(StatxFlags::MNT_ID).then_some(seen.stx_mnt_id)
+}
+
+/// Reads a text file.
+pub fn read(path: &Path) -> Result<String, Exit> {
+    read_text(path).map_err(|e| Exit::failure(format!("cannot read {}: {e}", path.display())))
+}
+
+/// Reads a certificate or key, without the indentation that pasting adds.
+pub fn read_pem(path: &Path) -> Result<String, Exit> {
+    Ok(read(path)?.lines().map(|line| format!("{}\n", line.trim())).collect())
+}
+
+/// Writes a file whole or not at all.
+pub fn write(path: &Path, text: &str, secret: bool) -> Result<(), Exit> {
+    let temp = path.with_extension("new");
+    let failed = |e: std::io::Error| Exit::failure(format!("cannot write {}: {e}", path.display()));
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(if secret { 0o600 } else { 0o644 });
+    let mut file = options.open(&temp).map_err(failed)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
+    fs::rename(&temp, path).map_err(failed)
+}

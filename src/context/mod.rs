@@ -1,0 +1,10 @@
+//! What a command works with: the connection, credentials, files, filters and signals.
+
+pub mod files;
+pub mod filter;
+pub mod passphrase;
+pub mod paths;
+pub mod patterns;
+pub mod profile;
+pub mod secret;
+pub mod signals;

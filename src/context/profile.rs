@@ -1,0 +1,141 @@
+//! From flags and environment to a connected client and an open repository.
+
+use crate::args::Global;
+use crate::context::{files, secret};
+use crate::exit::Exit;
+use crate::health::status::name_of;
+use crate::output::{progress, terminal, text};
+use farshore_client::client::{Access, Freshness};
+use farshore_client::crypto::Secret;
+use farshore_client::{Client, Error, Repository};
+use farshore_core::host::{WallClock, real};
+use farshore_proto::profile::Profile;
+use farshore_proto::tls::days_left;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Certificates that end sooner are worth a word.
+pub const DAYS_FEW: u64 = 30;
+
+/// An error is not kept back longer than this for the sake of better words.
+const NAMES_WITHIN: Duration = Duration::from_secs(3);
+
+impl From<farshore_client::Error> for Exit {
+    fn from(error: farshore_client::Error) -> Self {
+        Exit { code: error.exit_code(), message: error.to_string() }
+    }
+}
+
+/// Connects to the cluster of the profile.
+pub async fn connect(global: &Global) -> Result<Client, Exit> {
+    let profile = read_profile(global)?;
+    if !global.quiet
+        && let Ok(Some(days @ ..DAYS_FEW)) = days_left(&profile.credentials(), real::SystemClock.now_ms())
+    {
+        terminal::warn(
+            global,
+            &format!("the certificate of this machine ends in {days} days; see farshore doctor"),
+        );
+    }
+    let freshness = if global.stale { Freshness::AsFound } else { Freshness::Confirmed };
+    let client = Client::connect_as(real::client_host(), profile, freshness).await?;
+    let mut client = client.telling(Arc::new(progress::Notices(global.clone())));
+    if let Some(home) = &global.near {
+        client = client.near(home).await?;
+    }
+    if global.limit_upload.is_some() || global.limit_download.is_some() {
+        client = client.limited(global.limit_upload.clone(), global.limit_download.clone());
+    }
+    if global.stale {
+        say_how_old(&client, global).await?;
+    }
+    Ok(client)
+}
+
+/// Nobody confirms a stale answer, so whoever reads it must know how old it may be.
+async fn say_how_old(client: &Client, global: &Global) -> Result<(), Exit> {
+    let status = client.status().await?;
+    let name = name_of(&status, status.answering);
+    let age = real::SystemClock.now_ms().saturating_sub(status.catalogue_ms);
+    let text = format!(
+        "stale: the catalogue is read as {name} or another replica knows it, unconfirmed; its last change was \
+         {} (log entry {}), and snapshots made later are not seen",
+        text::ago(age),
+        status.applied
+    );
+    terminal::warn(global, &text);
+    Ok(())
+}
+
+/// The profile that the flags or the environment name.
+pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
+    let Some(path) = &global.profile else {
+        return Err(Exit::failure(
+            "which cluster? give --profile FILE or set FARSHORE_PROFILE (try `farshore dev --dir ./dev` for one to play with)",
+        ));
+    };
+    Ok(farshore_client::local::profile(path)?)
+}
+
+/// The same error with node ids replaced by names, as far as some node still knows them.
+pub async fn with_names(mut exit: Exit, global: &Global) -> Exit {
+    let names = async { connect(global).await.ok()?.topology().await.ok() };
+    let Ok(Some(topology)) = tokio::time::timeout(NAMES_WITHIN, names).await else { return exit };
+    for node in &topology.nodes {
+        exit.message = exit.message.replace(&node.id.to_string(), node.name.as_str());
+    }
+    exit
+}
+
+/// Name of the repository, as given.
+pub fn repo_name(global: &Global) -> Result<&str, Exit> {
+    let given = global.repo.as_deref().filter(|name| !name.is_empty());
+    given.ok_or_else(|| Exit::failure("which repository? give -r NAME or set FARSHORE_REPOSITORY"))
+}
+
+/// The name of a repository in a file.
+pub fn repo_name_in(file: &Path) -> Result<String, Exit> {
+    let name = files::read(file)?.trim().to_owned();
+    match name.is_empty() {
+        true => Err(Exit::failure(format!("{} is empty: it should name the repository", file.display()))),
+        false => Ok(name),
+    }
+}
+
+/// Connects and opens the repository.
+pub async fn open(global: &Global) -> Result<Repository, Exit> {
+    repo_name(global)?;
+    open_with(global, connect(global).await?).await
+}
+
+/// Connects and opens the repository, also with a key that can only add.
+pub async fn open_as_allowed(global: &Global) -> Result<Access, Exit> {
+    let name = repo_name(global)?.to_owned();
+    let client = connect(global).await?;
+    let sealed = client.find_repository(&name).await?;
+    unlock(global, |secret| client.unlock_as_allowed(sealed.clone(), secret)).await
+}
+
+/// Opens the repository in a cluster.
+pub async fn open_with(global: &Global, client: Client) -> Result<Repository, Exit> {
+    let name = repo_name(global)?.to_owned();
+    // A repository that is not there should not cost a question for its passphrase.
+    let sealed = client.find_repository(&name).await?;
+    unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await
+}
+
+/// Tries each reading of the secret until one is not wrong.
+async fn unlock<T, F>(global: &Global, attempt: impl Fn(Secret) -> F) -> Result<T, Exit>
+where
+    F: Future<Output = farshore_client::Result<T>>,
+{
+    let (first, others) = secret::readings(global)?;
+    let mut opened = attempt(first).await;
+    for secret in others {
+        if matches!(opened, Err(Error::WrongPassword(_))) {
+            opened = attempt(secret).await;
+        }
+    }
+    Ok(opened?)
+}

@@ -1,0 +1,94 @@
+//! What opens a repository, from wherever the flags and the environment say: a recovery key, a key file or a passphrase.
+
+use crate::args::Global;
+use crate::context::passphrase;
+use crate::exit::{Exit, WRONG_CREDENTIAL};
+use farshore_client::crypto::{Secret, SlotNote};
+use farshore_client::local::{self, read_bounded};
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::text::decode_string;
+use std::io::IsTerminal;
+use std::path::Path;
+
+/// More than this no key file and no sheet of paper holds.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// How `key add --recovery` begins the line above the key.
+pub const KEY_SAVED: &str = "saved new key";
+
+/// How it begins the line below the key.
+pub const SHOWN_ONCE: &str = "It is shown only now";
+
+/// The secret that a new repository is locked with.
+pub fn for_new_repository(global: &Global) -> Result<Secret, Exit> {
+    match key(global)? {
+        Some(key) => Ok(key),
+        None => passphrase::given(global, true)?.for_new_key().map(Secret::passphrase),
+    }
+}
+
+/// The secret that opens a repository, and other readings of it to try if that is wrong.
+pub fn readings(global: &Global) -> Result<(Secret, Vec<Secret>), Exit> {
+    if let Some(key) = key(global)? {
+        return Ok((key, Vec::new()));
+    }
+    let (first, others) = passphrase::given(global, false)?.readings()?;
+    Ok((Secret::passphrase(first), others.into_iter().map(Secret::passphrase).collect()))
+}
+
+/// The recovery key or key file that the flags name. The rarer is asked for on purpose, so it goes first.
+fn key(global: &Global) -> Result<Option<Secret>, Exit> {
+    match &global.recovery_key_file {
+        Some(path) => recovery_key(path).map(Some),
+        None => global.key_file.as_deref().map(key_file).transpose(),
+    }
+}
+
+fn recovery_key(path: &Path) -> Result<Secret, Exit> {
+    let text = match path.as_os_str() == "-" {
+        true if std::io::stdin().is_terminal() => passphrase::ask("recovery key, 13 groups: ")?,
+        true => text(read_bounded(std::io::stdin(), FILE_BYTES_MAX), "standard input")?,
+        false => text(read_file(path), &path.display().to_string())?,
+    };
+    Secret::recovery_key(&groups_in(&text)).map_err(wrong)
+}
+
+/// The key within all that `key add --recovery` prints, as text or as JSON.
+fn groups_in(text: &str) -> String {
+    let json: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+    let is_prose =
+        |line: &str| [KEY_SAVED, SHOWN_ONCE].iter().any(|start| line.trim_start().starts_with(start));
+    let lines = json["recovery_key"].as_str().unwrap_or(text).lines();
+    lines.filter(|line| !is_prose(line)).collect::<Vec<_>>().join("\n")
+}
+
+/// What a key file holds. A line ending that an editor or a secret store has added is ignored.
+pub fn key_file(path: &Path) -> Result<Secret, Exit> {
+    let bytes = read_file(path).map_err(|e| wrong(format!("cannot read {}: {e}", path.display())))?;
+    let key = ["", "\n", "\r\n"].iter().find_map(|end| Secret::key_file(bytes.strip_suffix(end.as_bytes())?));
+    key.ok_or_else(|| {
+        wrong(format!("{} is no key file: it has {} bytes instead of 32", path.display(), bytes.len()))
+    })
+}
+
+/// What a key of this user on this host says of itself.
+pub fn note(user: Option<String>, host: Option<String>) -> SlotNote {
+    SlotNote {
+        user: user.unwrap_or_else(local::user_name),
+        host: host.unwrap_or_else(local::host_name),
+        created_ms: SystemClock.now_ms(),
+    }
+}
+
+fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
+    read_bounded(std::fs::File::open(path)?, FILE_BYTES_MAX)
+}
+
+fn text(bytes: std::io::Result<Vec<u8>>, shown: &str) -> Result<String, Exit> {
+    let bytes = bytes.map_err(|e| wrong(format!("cannot read {shown}: {e}")))?;
+    decode_string(&bytes).map_err(|why| wrong(format!("{shown} holds no recovery key: {why}")))
+}
+
+fn wrong(why: impl std::fmt::Display) -> Exit {
+    Exit::code(WRONG_CREDENTIAL, why)
+}

@@ -1,0 +1,106 @@
+//! What signals do. SIGTERM and SIGINT stop a command cleanly. So does SIGHUP, except in a node or
+//! an agent, and under `nohup`. SIGUSR1 prints progress.
+
+use crate::exit::{self, Exit};
+use crate::output::progress::Meter;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Runs until done or until Ctrl-C, which drops the work: nothing half-done is ever visible.
+pub async fn interruptible<T>(
+    work: impl Future<Output = farshore_client::error::Result<T>>,
+) -> Result<T, Exit> {
+    tokio::select! {
+        biased;
+        _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; what was stored will not be sent again")),
+        result = work => Ok(result?),
+    }
+}
+
+/// How long a command has to show that it handles a hangup itself.
+const HANDLER_GRACE: Duration = Duration::from_millis(200);
+
+static HANGUP_STOPS: AtomicBool = AtomicBool::new(false);
+
+/// The command has seen a signal to stop and is cleaning up.
+static STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Starts listening for a signal, which no longer ends the process from then on.
+pub fn listen(kind: SignalKind) -> Result<Signal, Exit> {
+    signal(kind).map_err(|e| Exit::failure(format!("cannot listen for signals: {e}")))
+}
+
+/// Returns when the process is asked to stop.
+pub async fn stop_signal() -> Result<(), Exit> {
+    let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut hangup =
+        HANGUP_STOPS.load(Ordering::Relaxed).then(|| listen(SignalKind::hangup())).transpose()?;
+    tokio::select! {
+        biased;
+        _ = term.recv() => {}
+        _ = int.recv() => {}
+        Some(()) = async { hangup.as_mut()?.recv().await } => {}
+    }
+    STOPPING.store(true, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Runs a command with SIGHUP handled. A service outlives it.
+pub async fn with_hangup(
+    is_service: bool,
+    command: impl Future<Output = Result<u8, Exit>>,
+) -> Result<u8, Exit> {
+    if is_hangup_ignored() {
+        return command.await;
+    }
+    let mut hangup = listen(SignalKind::hangup())?;
+    HANGUP_STOPS.store(!is_service, Ordering::Relaxed);
+    let unhandled = async {
+        hangup.recv().await;
+        tokio::time::sleep(HANDLER_GRACE).await;
+        if is_service || STOPPING.load(Ordering::Relaxed) {
+            std::future::pending().await
+        }
+    };
+    tokio::select! {
+        biased;
+        result = command => result,
+        () = unhandled => Err(Exit::code(exit::INTERRUPTED, "interrupted by SIGHUP")),
+    }
+}
+
+/// Whether the parent process, such as `nohup`, has set SIGHUP to be ignored.
+fn is_hangup_ignored() -> bool {
+    let mut action = std::mem::MaybeUninit::<libc::sigaction>::zeroed();
+    #[expect(unsafe_code, reason = "there is no safe way to ask for a signal's disposition")]
+    // SAFETY: without a new action the call only fills in `action`, and zeros are a valid one.
+    unsafe {
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), action.as_mut_ptr());
+        action.assume_init().sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Whoever asks a command how far it is must not end it, which is what the signal does if nobody waits for it.
+pub fn asked() -> Result<Signal, Exit> {
+    listen(SignalKind::user_defined1())
+}
+
+/// Runs work that tells a meter how far it is, until it is done or until Ctrl-C. SIGUSR1 gets an answer.
+pub async fn watched<T>(
+    meter: &Meter,
+    work: impl Future<Output = farshore_client::Result<T>>,
+) -> Result<T, Exit> {
+    let mut asked = asked()?;
+    let mut work = pin!(interruptible(work));
+    let done = loop {
+        tokio::select! {
+            biased;
+            Some(()) = asked.recv() => meter.tell(),
+            done = &mut work => break done,
+        }
+    };
+    meter.finish();
+    done
+}

@@ -1,0 +1,11 @@
+//! What commands print, and how: progress, entries, snapshots, times.
+
+pub mod entry;
+pub mod progress;
+pub mod snapshot;
+pub mod status_line;
+pub mod stdout;
+pub mod terminal;
+pub mod text;
+pub mod watch;
+pub mod zone;

@@ -1,0 +1,70 @@
+//! Counts, durations, modes and prices as text.
+
+use farshore_core::units::date_time;
+
+/// `2026-11-20 15:59:59` in UTC.
+pub fn time(unix_ms: u64) -> String {
+    date_time((unix_ms / 1_000) as i64, ' ')
+}
+
+/// Ten letters as `ls -l` writes them.
+pub fn permissions(kind: char, mode: u32) -> String {
+    let mut text = String::from(kind);
+    for (shift, special, letter) in [(6, 0o4000, 's'), (3, 0o2000, 's'), (0, 0o1000, 't')] {
+        let bits = mode >> shift;
+        text.push(if bits & 4 != 0 { 'r' } else { '-' });
+        text.push(if bits & 2 != 0 { 'w' } else { '-' });
+        text.push(match (bits & 1 != 0, mode & special != 0) {
+            (true, true) => letter,
+            (false, true) => letter.to_ascii_uppercase(),
+            (true, false) => 'x',
+            (false, false) => '-',
+        });
+    }
+    text
+}
+
+/// `1 pack`, `2 packs`, `3 repositories`.
+pub fn count(number: u64, word: &str) -> String {
+    match (number, word.strip_suffix('y')) {
+        (1, _) => format!("1 {word}"),
+        (_, Some(stem)) => format!("{number} {stem}ies"),
+        _ => format!("{number} {word}s"),
+    }
+}
+
+/// A span of time in the largest unit that does not hide much of it.
+pub fn span(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// How long ago something was, for people.
+pub fn ago(ms: u64) -> String {
+    format!("{} ago", span(ms))
+}
+
+/// Millionths of the currency unit, as people write money.
+pub fn money(micros: u64) -> String {
+    let text = format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000);
+    let cut = text.trim_end_matches('0');
+    // At least two places.
+    let places = cut.len().max(text.len() - 4);
+    text[..places].into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_read_like_ls() {
+        assert_eq!(permissions('d', 0o755), "drwxr-xr-x");
+        assert_eq!(permissions('-', 0o4711), "-rws--x--x");
+        assert_eq!(permissions('-', 0o1640), "-rw-r----T");
+    }
+}

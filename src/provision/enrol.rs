@@ -1,0 +1,59 @@
+//! What the commands that invite, join and renew share.
+
+use crate::args::JoinArgs;
+use crate::context::files::{read_pem, write};
+use crate::context::passphrase::ask;
+use crate::exit::{self, Exit};
+use farshore_core::host::Host;
+use farshore_proto::join::{JoinCode, JoinError, Joined, join};
+use farshore_proto::pki::{Authority, NewKey};
+use std::fs;
+use std::io::{BufRead as _, IsTerminal as _, Read as _};
+use std::path::Path;
+
+/// No code is as long as this.
+const CODE_BYTES_MAX: u64 = 1 << 10;
+
+/// Loads the CA's certificate and key from a cluster's directory.
+pub fn authority(dir: &Path) -> Result<Authority, Exit> {
+    let read = |name: &str| {
+        let path = dir.join("pki").join(name);
+        let explain =
+            |e: Exit| Exit::failure(format!("{}; only who has the authority's key can do this", e.message));
+        read_pem(&path).map_err(explain)
+    };
+    Authority::load(&read("ca.pem")?, &read("ca.key")?).map_err(Exit::failure)
+}
+
+/// Fails where no file can be written beside this one. Asked before a code is used up, since it works once.
+pub fn try_out(beside: &Path) -> Result<(), Exit> {
+    let trial = beside.with_extension("trial");
+    write(&trial, "", true)?;
+    fs::remove_file(&trial).map_err(|e| Exit::failure(format!("cannot remove {}: {e}", trial.display())))
+}
+
+/// The code, typed or piped if it is not among the arguments.
+pub fn given(args: &JoinArgs) -> Result<String, Exit> {
+    match &args.code {
+        Some(code) => Ok(code.clone()),
+        None if std::io::stdin().is_terminal() => ask("code: "),
+        None => {
+            let mut line = String::new();
+            let read = std::io::stdin().lock().take(CODE_BYTES_MAX).read_line(&mut line);
+            read.map_err(|e| Exit::failure(format!("cannot read the code from standard input: {e}")))?;
+            Ok(line.trim_start_matches('\u{feff}').to_owned())
+        }
+    }
+}
+
+/// Redeems a one-time code.
+pub async fn joined(code: &str, host: &Host, key: Option<NewKey>) -> Result<Joined, Exit> {
+    let code: JoinCode = code.parse().map_err(Exit::failure)?;
+    let stream = host.net.dial(&code.addr).await;
+    let stream =
+        stream.map_err(|e| Exit::code(exit::UNAVAILABLE, format!("cannot reach {}: {e}", code.addr)))?;
+    join(stream, &code, key).await.map_err(|e| match e {
+        JoinError::Refused(_) | JoinError::Stranger => Exit::code(exit::WRONG_CREDENTIAL, e),
+        other => Exit::failure(other),
+    })
+}

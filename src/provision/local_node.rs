@@ -1,0 +1,76 @@
+//! The configuration, credentials and storage of the node on this machine.
+
+use crate::context::files::{make_dir, read, read_pem};
+use crate::exit::Exit;
+use crate::provision::setup::{BOOTSTRAP, Founder};
+use farshore_core::host::{Host, real};
+use farshore_node::config::{Config, Seed};
+use farshore_node::disk::RealDisk;
+use farshore_node::disk::bucket::BucketDisk;
+use farshore_node::disk::mount::Mount;
+use farshore_node::kv::RealKv;
+use farshore_node::store::{SHARDS_DIR, TEMP_DIR};
+use farshore_proto::tls::Credentials;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// What every command about a node on this machine begins with.
+pub struct Prepared {
+    /// The real seams, below the node's data directory.
+    pub host: Host,
+    /// The node's configuration.
+    pub config: Config,
+    /// Its keys.
+    pub credentials: Credentials,
+    /// Where the permission to found the cluster lies, if there is one.
+    pub founding: PathBuf,
+}
+
+/// Reads configuration and keys.
+pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
+    let mut config = read_config(path)?;
+    let beside = path.parent().unwrap_or(Path::new("."));
+    let founding = beside.join(BOOTSTRAP);
+    if founding.exists() {
+        config.bootstrap = Some(read_founders(&founding)?);
+    }
+    let credentials = credentials(path, &config)?;
+    let mut host = host(&config)?;
+    if let Some(bucket) = &config.bucket {
+        let owner = farshore_node::run::owner(&config, &credentials, host.clock.clone());
+        let bucket = BucketDisk::open(bucket, owner.map_err(Exit::failure)?.to_string());
+        let bucket = Arc::new(bucket.await.map_err(Exit::failure)?);
+        host.disk = Arc::new(Mount::new(host.disk, bucket, SHARDS_DIR, TEMP_DIR));
+    }
+    Ok(Prepared { host, config, credentials, founding })
+}
+
+/// A node's configuration.
+pub fn read_config(path: &Path) -> Result<Config, Exit> {
+    Config::parse(&read(path)?).map_err(|e| Exit::failure(format!("{}: {e}", path.display())))
+}
+
+/// The certificates and the key that a configuration names.
+pub fn credentials(path: &Path, config: &Config) -> Result<Credentials, Exit> {
+    let beside = path.parent().unwrap_or(Path::new("."));
+    Ok(Credentials {
+        cluster: config.cluster,
+        ca_pem: read_pem(&beside.join(&config.credentials.ca))?,
+        cert_pem: read_pem(&beside.join(&config.credentials.cert))?,
+        key_pem: read_pem(&beside.join(&config.credentials.key))?,
+    })
+}
+
+fn read_founders(path: &Path) -> Result<Vec<Seed>, Exit> {
+    let bad = |e: &dyn std::fmt::Display| Exit::failure(format!("{}: {e}", path.display()));
+    let founders: Vec<Founder> = serde_json::from_str(&read(path)?).map_err(|e| bad(&e))?;
+    founders.into_iter().map(|f| Ok(Seed { id: f.id.parse().map_err(|e| bad(&e))?, addr: f.addr })).collect()
+}
+
+fn host(config: &Config) -> Result<Host, Exit> {
+    let dir: PathBuf = config.data_dir.clone();
+    make_dir(&dir)?;
+    let disk = RealDisk::new(dir.clone());
+    let kv = RealKv::with_cache(dir, config.cache);
+    Ok(Host { disk: Arc::new(disk), kv: Arc::new(kv), ..real::client_host() })
+}

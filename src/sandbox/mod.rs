@@ -1,0 +1,6 @@
+//! A local cluster and generated data, for `dev`, `demo` and `bench`.
+
+pub mod cluster;
+pub mod dataset;
+pub mod process;
+pub mod scratch;
