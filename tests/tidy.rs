@@ -100,7 +100,8 @@ fn sources() -> Vec<(String, String)> {
 
 /// Test code may look up and down; it is not shipped.
 fn is_test(name: &str) -> bool {
-    ["_test.rs", "/tests.rs", "/testing.rs", "/testkit.rs"].iter().any(|end| name.ends_with(end))
+    name.contains("/tests/")
+        || ["_test.rs", "/tests.rs", "/testing.rs", "/testkit.rs"].iter().any(|end| name.ends_with(end))
 }
 
 fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {

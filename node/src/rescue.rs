@@ -6,7 +6,7 @@ use crate::catalogue::Catalogue;
 use crate::config::Config;
 use crate::identity::{Claim, Identity};
 use crate::listen::{Listening, listen};
-use crate::maintain::report::Reports;
+use crate::maintain::scrub::suspects::Reports;
 use crate::raft::RaftStoreError;
 use crate::raft::passport::Passport;
 use crate::raft::reseat::{self, Found, ReseatError, Seat, Unfinished};

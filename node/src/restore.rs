@@ -6,7 +6,7 @@
 use crate::config::Config;
 use crate::identity::{Claim, IdentityError};
 use crate::listen::listen;
-use crate::maintain::report::Reports;
+use crate::maintain::scrub::suspects::Reports;
 use crate::raft::passport::Passport;
 use crate::raft::reseat;
 use crate::recover::{self, Replica};

@@ -6,14 +6,16 @@ use crate::config::Config;
 use crate::form;
 use crate::identity::{Identity, IdentityError};
 use crate::listen::{Listening, listen};
-use crate::maintain::build::Builder;
-use crate::maintain::collect;
-use crate::maintain::foreground::Foreground;
-use crate::maintain::health::Health;
-use crate::maintain::lease::Leases;
-use crate::maintain::near::Near;
-use crate::maintain::report::Reports;
-use crate::maintain::{Shared, exporter, lead, survey};
+use crate::maintain::export::schedule;
+use crate::maintain::gc::collect;
+use crate::maintain::leases::Leases;
+use crate::maintain::membership::failure_detector::Health;
+use crate::maintain::repair::local_io::Near;
+use crate::maintain::repair::rebuild::Builder;
+use crate::maintain::repair::scheduler;
+use crate::maintain::repair::throttle::Foreground;
+use crate::maintain::scrub::suspects::Reports;
+use crate::maintain::{Shared, redundancy};
 use crate::raft::passport::{Passport, RETIRED};
 use crate::raft::reseat;
 use crate::raft::{Consensus, RaftStoreError};
@@ -238,10 +240,10 @@ impl Node {
             reports,
             health: Health::new(config.timing),
             leases: Leases::new(config.timing.session_lease),
-            surveyed: survey::Surveyed::default(),
-            repairs: lead::Repairs::default(),
+            surveyed: redundancy::Surveyed::default(),
+            repairs: scheduler::Repairs::default(),
             collecting: collect::Collecting::default(),
-            exports: exporter::Exports::default(),
+            exports: schedule::Exports::default(),
             host,
         });
         let listening = listen(listener, tls.clone(), rpc::routes(&shared));

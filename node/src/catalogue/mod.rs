@@ -33,42 +33,6 @@ mod ordinals;
 
 mod error;
 
-#[cfg(test)]
-mod example_test;
-
-#[cfg(test)]
-mod audit_test;
-
-#[cfg(test)]
-mod fixture_test;
-
-#[cfg(test)]
-mod bounds_test;
-
-#[cfg(test)]
-mod catalogue_test;
-
-#[cfg(test)]
-mod compare_test;
-
-#[cfg(test)]
-mod model;
-
-#[cfg(test)]
-mod model_upkeep;
-
-#[cfg(test)]
-mod model_access;
-
-#[cfg(test)]
-mod model_jobs;
-
-#[cfg(test)]
-mod model_quota;
-
-#[cfg(test)]
-mod model_locks;
-
 pub use error::CatalogueError;
 pub use garbage::{PackUse, RepoUse};
 pub use image::{ImagePage, ImageReader, ImageRow, ImageWriter};
@@ -241,3 +205,6 @@ fn load<K: KvRead + ?Sized>(records: &Records<K>) -> Result<(Generation, Head, S
     let state = stored.get::<States>(&StateKey)?.unwrap_or_default();
     Ok((root, head, state))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,59 +1,19 @@
 //! What a node does by itself. One spine: a trigger makes the leader read a view, a pure planner turns it into tasks,
-//! one executor does them, and a command records what was done. Only `sweep.rs` ever deletes a shard.
+//! one executor does them, and a command records what was done. `gc/sweep.rs` deletes condemned shards.
 //!
 //! Each worker has its file; they share nothing but [`Shared`] and speak to each other through the catalogue.
 
-pub mod pulse;
-
-pub mod survey;
-
-pub mod lead;
-
-pub mod budget;
-
-pub mod verify;
-
-pub mod collect;
-
-pub mod compact;
-
-pub mod retain;
-
-pub mod orphans;
-
-pub mod execute;
-
+pub mod denials;
 pub mod export;
-
-pub mod exporter;
-
-pub mod proof;
-
-pub mod speed;
-
+pub mod gc;
+pub mod leases;
+pub mod membership;
+pub mod redundancy;
+pub mod repair;
 pub mod scrub;
 
-pub mod sweep;
-
-pub mod lease;
-
-pub mod leave;
-
-pub mod raise;
-
-pub mod health;
-
-pub mod slow;
-
-pub mod near;
-
-pub mod build;
-
-pub mod foreground;
-
-pub mod report;
-
-pub mod refused;
+mod aliases;
+pub use aliases::*;
 
 use crate::catalogue::{CatalogueError, View};
 use crate::config::{Seed, Timing};

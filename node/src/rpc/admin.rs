@@ -7,8 +7,10 @@ use super::topology::link_bytes;
 use super::{answer, explain, internal, jobs, topology, upkeep, what_if};
 use crate::catalogue::Safety;
 use crate::maintain::Shared;
-use crate::maintain::lead::Urgent;
-use crate::maintain::{collect, exporter, scrub};
+use crate::maintain::export::schedule;
+use crate::maintain::gc::collect;
+use crate::maintain::repair::scheduler::Urgent;
+use crate::maintain::scrub;
 use bytes::Bytes;
 use farshore_core::catalogue::{Reach, Right};
 use farshore_core::id::{NodeId, RepoId, ShardId};
@@ -235,7 +237,7 @@ impl AdminService {
         if !self.shared.consensus.is_leader() {
             return Err(ApiError::NoQuorum("this node does not lead".into()));
         }
-        let made = exporter::export_now(&self.shared).await;
+        let made = schedule::export_now(&self.shared).await;
         let made = made.map_err(|why| ApiError::TooBusy(format!("the catalogue was not exported: {why}")))?;
         let scheme = made.parts.first().map(|part| part.scheme);
         Ok(ExportCatalogueReply {

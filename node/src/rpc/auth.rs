@@ -7,7 +7,7 @@
 
 use crate::catalogue::View;
 use crate::maintain::Shared;
-use crate::maintain::refused::Refused;
+use crate::maintain::denials::Refused;
 use crate::raft::Consensus;
 use crate::rpc::internal;
 use farshore_core::catalogue::{Actor, Command, Reach, Refusal, Reply, Right};

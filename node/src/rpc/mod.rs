@@ -31,9 +31,9 @@ pub mod auth;
 pub mod health;
 
 use crate::maintain::Shared;
-use crate::maintain::health::Load;
-use crate::maintain::report::Reports;
-use crate::maintain::slow::Pace;
+use crate::maintain::membership::failure_detector::Load;
+use crate::maintain::membership::slow_nodes::Pace;
+use crate::maintain::scrub::suspects::Reports;
 use crate::raft::membership::MembershipError;
 use crate::recover::Ground;
 use crate::rpc::raft::HeartbeatSink;

@@ -5,7 +5,7 @@ use super::auth::carry_out;
 use super::internal;
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::Shared;
-use crate::maintain::verify::good_shards;
+use crate::maintain::repair::verify::good_shards;
 use farshore_core::catalogue::{Command, PackRecord, Subject, Verification};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_proto::status::ApiError;

@@ -1,0 +1,9 @@
+//! Tests of the whole catalogue, most of them against a simple model of it.
+
+mod audit;
+mod bounds;
+mod commands;
+mod compare;
+mod example;
+mod fixture;
+mod model;

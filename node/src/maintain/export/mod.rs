@@ -1,0 +1,223 @@
+//! Makes an export of the catalogue: codes it into the shard stores of all nodes, for the day on which every replica is
+//! lost. It is recorded when all of it is durable; what is not recorded may still be found by a rebuild, since each part
+//! says what it is. When one is made is `schedule.rs`.
+
+pub mod schedule;
+
+use crate::catalogue::part::export_tag;
+use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
+use crate::maintain::Shared;
+use crate::plan::export::{Export, export_layout};
+use crate::raft::reseat::seal_entry;
+use crate::worker::WorkFailed;
+use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord};
+use farshore_core::erasure::Scheme;
+use farshore_core::host::{compute, random};
+use farshore_core::id::{ExportId, PackId};
+use farshore_core::limits::{EXPORT_MAKE_MS, EXPORT_MAKE_PACK_US, EXPORT_PARTS_MAX};
+use farshore_core::placement::{Candidate, candidates};
+use farshore_core::scatter::{floor_holds, scatter};
+use farshore_core::stripe::{Coding, shards_of};
+use std::time::Duration;
+
+/// How long making a whole export may take, with so many packs in the catalogue.
+pub fn time_to_make(packs: u64) -> Duration {
+    Duration::from_millis(EXPORT_MAKE_MS) + Duration::from_micros(packs * EXPORT_MAKE_PACK_US)
+}
+
+/// Makes an export and records it.
+pub async fn make(shared: &Shared, what: Export) -> Result<ExportRecord, WorkFailed> {
+    let made = async {
+        match what {
+            Export::Base => base(shared).await,
+            Export::Increment { from } => increment(shared, from).await,
+        }
+    };
+    // What is recorded later than this may have been taken for left over (`orphans.rs`).
+    let packs = if what == Export::Base { shared.view()?.counts().packs } else { 0 };
+    let made = tokio::time::timeout(time_to_make(packs), made).await;
+    let export = made.map_err(|_| WorkFailed("the export takes too long".into()))??;
+    shared.propose_leading(Command::RecordExport { export: export.clone() }).await?;
+    tracing::info!(base = export.base, to = export.to, bytes = export.bytes, "catalogue exported");
+    Ok(export)
+}
+
+async fn base(shared: &Shared) -> Result<ExportRecord, WorkFailed> {
+    let writer = ImageWriter::begin(shared.consensus.catalogue())?;
+    let mut sending = Sending::begin(shared, &writer.view()?, None)?;
+    let mut pages = VerifiedPages::of(writer);
+    while let Some(page) = pages.next()? {
+        for row in &page {
+            sending.make_room().await?;
+            sending.builder.push_row(row);
+        }
+    }
+    sending.end().await
+}
+
+/// The pages of an image. They end in an error unless their rows add up to its state hash, so an
+/// export that a recovery would refuse gets no last part and is never recorded.
+struct VerifiedPages {
+    writer: ImageWriter,
+    hash: StateHash,
+}
+
+impl VerifiedPages {
+    fn of(writer: ImageWriter) -> Self {
+        VerifiedPages { writer, hash: StateHash::default() }
+    }
+
+    fn next(&mut self) -> Result<Option<ImagePage>, WorkFailed> {
+        let page = self.writer.next_page()?;
+        match &page {
+            Some(page) => self.hash = self.writer.add_up(self.hash, page)?,
+            None if self.hash == self.writer.state_hash() => {}
+            None => return Err(WorkFailed("the catalogue's rows do not add up to its state hash".into())),
+        }
+        Ok(page)
+    }
+}
+
+async fn increment(shared: &Shared, from: u64) -> Result<ExportRecord, WorkFailed> {
+    let view = shared.view()?;
+    let mut sending = Sending::begin(shared, &view, Some(from))?;
+    let mut next = from + 1;
+    while next <= view.applied() {
+        let entries = shared.consensus.entries(next)?.unwrap_or_default();
+        if entries.is_empty() {
+            return Err(WorkFailed(format!("log entry {next} was purged before it was exported")));
+        }
+        for entry in entries.iter().filter(|entry| entry.log_id.index <= view.applied()) {
+            sending.make_room().await?;
+            sending.builder.push(&[&seal_entry(entry)]);
+            next = entry.log_id.index + 1;
+        }
+    }
+    sending.end().await
+}
+
+/// An export on its way.
+struct Sending<'a> {
+    shared: &'a Shared,
+    scheme: Scheme,
+    candidates: Vec<Candidate>,
+    /// Single nodes whose loss each part must survive.
+    floor: u8,
+    header: PartHeader,
+    builder: PartBuilder,
+    record: ExportRecord,
+}
+
+impl<'a> Sending<'a> {
+    /// An export of what `view` shows: all of it, or what came after entry `from`.
+    fn begin(shared: &'a Shared, view: &View, from: Option<u64>) -> Result<Self, WorkFailed> {
+        let (candidates, scheme) = export_layout(candidates(&view.nodes()?));
+        let export = ExportId(random(shared.host.entropy.as_ref()));
+        let counts = view.counts();
+        let exports = view.exports()?;
+        let before = exports.iter().rev().find(|export| Some(export.to) == from);
+        let after = before.map(|export| export_tag(export.id)).unwrap_or_default();
+        let (base, from, to, time_ms) = (from.is_none(), from.unwrap_or(0), view.applied(), view.time_ms());
+        let header = PartHeader {
+            cluster: shared.cluster,
+            export,
+            base,
+            last: false,
+            number: 0,
+            from,
+            to,
+            time_ms,
+            state_hash: view.state_hash(),
+            snapshots: counts.snapshots,
+            packs: counts.packs,
+            era: shared.consensus.era().unwrap_or(0),
+            after,
+        };
+        let made_ms = shared.host.clock.now_ms();
+        let record =
+            ExportRecord { id: export, base, from, to, time_ms, made_ms, bytes: 0, parts: Vec::new() };
+        let floor = u8::from(candidates.len() > 1);
+        Ok(Sending { shared, scheme, floor, header, builder: PartBuilder::default(), record, candidates })
+    }
+
+    /// Sends the part that is full.
+    async fn make_room(&mut self) -> Result<(), WorkFailed> {
+        if self.builder.is_full(self.header.number) { self.send(false).await } else { Ok(()) }
+    }
+
+    async fn end(mut self) -> Result<ExportRecord, WorkFailed> {
+        self.send(true).await?;
+        Ok(self.record)
+    }
+
+    async fn send(&mut self, last: bool) -> Result<(), WorkFailed> {
+        let header = PartHeader { last, ..self.header };
+        self.header.number += 1;
+        if self.record.parts.len() >= EXPORT_PARTS_MAX {
+            return Err(WorkFailed(format!("the catalogue needs more than {EXPORT_PARTS_MAX} parts")));
+        }
+        let part = std::mem::take(&mut self.builder).close(&header);
+        let len = part.len() as u64;
+        let scheme = self.scheme;
+        let coding = Coding { cluster: self.shared.cluster, repo: EXPORT_REPO, session: None, scheme };
+        let coded = compute(self.shared.host.compute.as_ref(), move || {
+            let pack = PackId::of(&part);
+            shards_of(coding, pack, part).map(|puts| (pack, puts))
+        });
+        let (pack, puts) = coded.await?;
+        // Any third of the nodes is to be enough, wherever they are.
+        let (shards, per_node) = (self.shared.shards.as_ref(), 1);
+        let sent = scatter(shards, &self.shared.reached, per_node, &self.candidates, &puts).await;
+        if !floor_holds(&sent.shards, scheme, self.floor) {
+            let why = sent.failed.last().map_or_else(String::new, |(_, error)| format!(": {error}"));
+            return Err(WorkFailed(format!("too few nodes take the export{why}")));
+        }
+        self.record.bytes += len;
+        self.record.parts.push(ExportPart { pack, len, scheme, shards: sent.shards });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalogue::Catalogue;
+    use crate::kv::memory::MemoryKv;
+    use farshore_core::catalogue::{Actor, Proposal};
+    use farshore_core::host::kv::{Kv, KvOp, KvRead};
+    use farshore_core::id::{ClusterId, NodeId};
+    use farshore_core::topology::{NodeRecord, NodeState};
+    use std::sync::Arc;
+
+    #[test]
+    fn an_image_that_lacks_a_row_ends_in_an_error() {
+        const NODES: u8 = 2;
+        let kv = Arc::new(MemoryKv::new());
+        let catalogue = Catalogue::open(kv.clone()).unwrap();
+        let (id, name, region) = (NodeId(1), "n".parse().unwrap(), "a/b".parse().unwrap());
+        let node = NodeRecord {
+            id,
+            name,
+            region,
+            zone: None,
+            addr: "h:1".into(),
+            capacity: 1,
+            state: NodeState::Up,
+        };
+        let mut tx = catalogue.begin();
+        for (index, command) in
+            (1..).zip([Command::FormCluster { cluster: ClusterId([1; 16]) }, Command::PutNode { node }])
+        {
+            tx.apply(index, &Proposal { time_ms: 7, actor: Actor::Node(id), command }).unwrap();
+        }
+        tx.commit().unwrap();
+        let read_all = || {
+            let mut pages = VerifiedPages::of(ImageWriter::begin(&catalogue).unwrap());
+            std::iter::from_fn(|| pages.next().transpose()).collect::<Result<Vec<_>, _>>()
+        };
+        assert!(read_all().is_ok());
+        let (key, _) = kv.scan(NODES, &[], &[0xff; 32], 1).unwrap().remove(0);
+        kv.write(vec![KvOp::Delete(NODES, key)]).unwrap();
+        assert!(read_all().unwrap_err().to_string().contains("state hash"));
+    }
+}

@@ -1,0 +1,314 @@
+//! Packs of which little is needed are emptied into new ones: their needed chunks are copied as they are, sealed, without
+//! keys, and keep their ordinals. The old packs are dead then and go as any garbage does, which is what waits for
+//! readers and sessions.
+//!
+//! The leader does it, one new pack after the other and mostly a few in a round: it is never urgent, and repair needs the links
+//! more. It waits for nodes that are silent, if a new pack would lie worse without them than with them.
+
+use crate::catalogue::{PackUse, RepoUse, View};
+use crate::maintain::Shared;
+use crate::worker::WorkFailed;
+use bytes::Bytes;
+use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord};
+use farshore_core::gather::{PackRange, gather_ranges};
+use farshore_core::health::Doubt;
+use farshore_core::host::{compute, random};
+use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId};
+use farshore_core::limits::{COMPACTIONS_PER_ROUND, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACK_CHUNKS_MAX};
+use farshore_core::mutant::{Mutant, mutant};
+use farshore_core::pack::{PackBuilder, ROW_BYTES, TRAILER_BYTES};
+use farshore_core::peer::ShardError;
+use farshore_core::placement::{Level, assign, candidates};
+use farshore_core::policy::{self, Policy};
+use farshore_core::scatter::{floor_holds, narrower, scatter};
+use farshore_core::stripe::{Coding, encode};
+use farshore_core::topology::NodeRecord;
+use tokio::time::Instant;
+
+/// The shards of a new pack are stored within so many passes of garbage collection, or it is given up.
+pub const MADE_PASSES: u32 = 5;
+
+/// Empties some of these packs: a few before `until`, and more before `earned` while no operator waits. How many; those that
+/// could not be are met again in the next round.
+pub async fn compact(
+    shared: &Shared,
+    of: &RepoUse,
+    sparse: &[PackUse],
+    earned: Instant,
+    until: Instant,
+) -> Result<u64, WorkFailed> {
+    let (mut emptied, mut done, mut failed) = (0, 0, 0);
+    let mut groups = groups(sparse);
+    // Some may fail again and again, and must not be all that is ever tried.
+    let first = u32::from_le_bytes(random(shared.host.entropy.as_ref())) as usize % groups.len().max(1);
+    groups.rotate_left(first);
+    for group in groups {
+        let is_asked = shared.collecting.is_asked();
+        let is_over = shared.leading().is_none() || failed >= COMPACTIONS_PER_ROUND;
+        if is_over || !goes_on(done, is_asked, earned, until) {
+            break;
+        }
+        // It may go on for hours. What is needed since stays where it is; nodes and policy are those of now.
+        let view = shared.view()?;
+        let Some(repo) = view.repo(of.repo)? else { break };
+        if misses_silent(&repo.policy, &view.nodes()?, |id| shared.reached.doubt(id) == Doubt::Unreachable) {
+            tracing::debug!(repo = %repo.id, "nodes are silent: what is there stays until they are back");
+            break;
+        }
+        match empty(shared, &view, of, &repo, &group).await {
+            // They cannot be read now.
+            Ok(0) => continue,
+            Ok(packs) => (emptied, done) = (emptied + packs, done + 1),
+            // Repair comes first, and what moved meanwhile is looked at anew.
+            Err(error) => {
+                tracing::warn!(packs = ?group, %error, "packs not compacted");
+                failed += 1;
+            }
+        }
+    }
+    Ok(emptied)
+}
+
+/// Whether another new pack is begun after so many.
+fn goes_on(done: usize, is_asked: bool, earned: Instant, until: Instant) -> bool {
+    let now = Instant::now();
+    (done < COMPACTIONS_PER_ROUND && now < until) || (!is_asked && now < earned)
+}
+
+/// Packs of one kind whose needed chunks fill about one new pack, by what their tables suggest.
+fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
+    let mut groups = Vec::new();
+    for tree in [false, true] {
+        let (mut group, mut bytes, mut chunks) = (Vec::new(), 0, 0);
+        let of_kind = sparse.iter().filter(|p| tree == (p.kind == farshore_core::catalogue::PackKind::Tree));
+        for pack in of_kind {
+            let needed = pack.len * pack.live / pack.chunks.max(1);
+            let full =
+                bytes + needed > PACK_BYTES_DEFAULT as u64 || chunks + pack.live > PACK_CHUNKS_MAX as u64;
+            if full && !group.is_empty() {
+                groups.push(std::mem::take(&mut group));
+                (bytes, chunks) = (0, 0);
+            }
+            group.push(pack.no);
+            (bytes, chunks) = (bytes + needed, chunks + pack.live);
+        }
+        if !group.is_empty() {
+            groups.push(group);
+        }
+    }
+    groups
+}
+
+/// Whether a new pack would lie worse than it could, since nodes are silent that are expected back. Its code is made for these
+/// too, so that nothing else can be what it lacks. A pack that lies well is not given up for such a one: who is lost for good
+/// in the meantime would take more of it along.
+fn misses_silent(policy: &Policy, nodes: &[NodeRecord], is_silent: impl Fn(NodeId) -> bool) -> bool {
+    let Ok(scheme) = policy::compile(policy, nodes) else { return false };
+    let mut answering = candidates(nodes);
+    answering.retain(|node| !is_silent(node.id));
+    assign(StripeId([0; 16]), scheme, 1, &answering, &[], &|_, _| false).level > Level::Full
+}
+
+/// Copies what is needed of these packs into one new pack, as far as it fits, and has it recorded.
+async fn empty(
+    shared: &Shared,
+    view: &View,
+    of: &RepoUse,
+    repo: &RepoRecord,
+    group: &[PackNo],
+) -> Result<u64, WorkFailed> {
+    let nodes = view.nodes()?;
+    let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
+    let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
+    let mut new: Option<PackBuilder> = None;
+    let mut from = Vec::new();
+    for no in group {
+        let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
+        let builder = new.get_or_insert_with(|| PackBuilder::new(pack.kind, PACK_BYTES_DEFAULT));
+        let needed = needed_of(view, of, &pack)?;
+        let bytes: usize = needed.iter().map(|(_, chunk)| chunk.len as usize + ROW_BYTES).sum();
+        let fits = builder.len() + bytes + TRAILER_BYTES <= PACK_BYTES_DEFAULT;
+        // A pack may be as long as any can be with one table, and not fit with another.
+        let is_possible = builder.len() + bytes <= PACK_BYTES_MAX;
+        if needed.is_empty() || !(fits || builder.is_empty() && is_possible) {
+            continue;
+        }
+        for ((id, _), sealed) in needed.iter().zip(read(shared, &pack, &needed).await?) {
+            builder.add(*id, &sealed);
+        }
+        from.push(*no);
+    }
+    let Some(mut new) = new.filter(|new| !new.is_empty()) else { return Ok(0) };
+    if mutant(Mutant::RecodeDropsFirst) && of.recoding.is_some() {
+        shared.propose_leading(Command::CondemnPacks { packs: from.clone() }).await?;
+        drop_at_once(shared, repo.id, &from).await?;
+    }
+    // It must be another pack than the old one, if that is copied whole, and than one that was tried before, whose shards may
+    // be on their way to being deleted.
+    new.set_times(u32::from_le_bytes(random(shared.host.entropy.as_ref())));
+    // What others cannot take in the place of full nodes would be sent in vain, time and again.
+    let (room, len) = (shared.room(Instant::now())?, new.len() as u64);
+    let full = room.into_iter().filter(|(_, room)| *room < len).map(|(node, _)| node).collect();
+    let scheme = narrower(&repo.policy, &nodes, &full, scheme).unwrap_or(scheme);
+    let coding = Coding { cluster: shared.cluster, repo: repo.id, session: None, scheme };
+    let stripe = compute(shared.host.compute.as_ref(), move || encode(coding, new)).await?;
+    // After that the first of its shards may be taken for left over, and a pack must not be recorded without them.
+    let time = shared.timing.collect_every * MADE_PASSES;
+    let candidates = candidates(&nodes);
+    let per_node = repo.policy.per_node(scheme);
+    let scattered = scatter(shared.shards.as_ref(), &shared.reached, per_node, &candidates, &stripe.puts);
+    let scattered = tokio::time::timeout(time, scattered).await;
+    let scattered =
+        scattered.map_err(|_| WorkFailed("the nodes took too long to store the new pack".into()))?;
+    if !floor_holds(&scattered.shards, scheme, repo.policy.floor_nodes) {
+        return Err(WorkFailed("too few nodes took shards of the new pack".into()));
+    }
+    // A full node is no reason to wait: what is copied makes room on it.
+    let fell_silent = |id| {
+        let holds = scattered.shards.iter().any(|shard| shard.node == Some(id));
+        let mut failed = scattered.failed.iter();
+        !holds
+            && (shared.reached.doubt(id) == Doubt::Unreachable
+                || failed.any(|(node, why)| *node == id && matches!(why, ShardError::Unreachable(..))))
+    };
+    if scattered.level > Level::Full && misses_silent(&repo.policy, &nodes, fell_silent) {
+        return Err(WorkFailed("nodes fell silent: what is there stays until they are back".into()));
+    }
+    let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
+    let compacts = Command::CompactPacks { repo: repo.id, pack, from };
+    match shared.propose_leading(compacts).await? {
+        Reply::PacksCommitted { .. } => Ok(emptied),
+        reply => Err(WorkFailed(format!("the catalogue answered beside the point: {reply:?}"))),
+    }
+}
+
+/// Chunks that live in a pack and that a snapshot needs, in the order of their bytes.
+fn needed_of(
+    view: &View,
+    of: &RepoUse,
+    pack: &PackRecord,
+) -> Result<Vec<(ChunkId, ChunkRecord)>, WorkFailed> {
+    let ids = view.chunks_of(pack.no)?;
+    let places = view.lookup(pack.repo, &ids)?;
+    let mut needed: Vec<_> = ids
+        .into_iter()
+        .zip(places)
+        .filter_map(|(id, place)| Some((id, place?)))
+        .filter(|(_, chunk)| chunk.pack == pack.no && of.live.contains(chunk.ordinal))
+        .collect();
+    needed.sort_by_key(|(_, chunk)| chunk.offset);
+    Ok(needed)
+}
+
+/// Their sealed bytes, verified against the hashes of the shards they came from.
+async fn read(
+    shared: &Shared,
+    pack: &PackRecord,
+    needed: &[(ChunkId, ChunkRecord)],
+) -> Result<Vec<Bytes>, WorkFailed> {
+    let range = |chunk: &ChunkRecord| PackRange { offset: chunk.offset.into(), len: chunk.len.into() };
+    let ranges: Vec<_> = needed.iter().map(|(_, chunk)| range(chunk)).collect();
+    let own = shared.own.id;
+    let prefer = move |node: NodeId| u64::from(node != own);
+    let gathered = gather_ranges(
+        shared.shards.as_ref(),
+        &pack.stripe,
+        pack.repo,
+        pack.len,
+        &ranges,
+        &prefer,
+        &shared.reached,
+    )
+    .await?;
+    Ok(gathered.bytes)
+}
+
+/// The deliberate defect of dropping without a second look.
+pub(super) async fn drop_at_once(shared: &Shared, repo: RepoId, packs: &[PackNo]) -> Result<(), WorkFailed> {
+    let view = shared.view()?;
+    let of = view.repo_use(repo)?;
+    let mut condemned = Vec::new();
+    for no in packs {
+        let page = view.pack_uses(&of, *no, 1)?;
+        condemned
+            .extend(page.rows.iter().filter(|pack| pack.no == *no).filter_map(|pack| pack.as_condemned()));
+    }
+    shared.propose_leading(Command::DropPacks { packs: condemned, looked: u64::MAX }).await?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farshore_core::catalogue::PackKind;
+    use farshore_core::topology::NodeState;
+    use std::time::Duration;
+
+    /// An operator waited for copies that were begun after he had asked.
+    #[test]
+    fn only_while_no_operator_waits_is_the_rest_from_looking_filled() {
+        let past = Instant::now();
+        let later = past + Duration::from_secs(3_600);
+        let few = COMPACTIONS_PER_ROUND - 1;
+        assert!(goes_on(few + 9, false, later, past));
+        assert!(!goes_on(0, true, later, past));
+        for is_asked in [false, true] {
+            assert!(goes_on(few, is_asked, past, later));
+            assert!(!goes_on(few + 1, is_asked, past, later));
+        }
+    }
+
+    /// A region was silent for minutes, and packs that lay in all three were copied into the two others and deleted. Then one of
+    /// these was lost.
+    #[test]
+    fn nothing_is_copied_to_where_it_lies_worse_while_nodes_are_silent() {
+        use NodeState::{Down, Lost, Suspect, Up};
+        let misses = |goal: &str, regions: &[(&str, usize, NodeState)], silent: u64| {
+            let places = regions.iter().flat_map(|(name, count, state)| vec![(*name, *state); *count]);
+            let nodes = places.zip(1..).map(|((region, state), id)| NodeRecord {
+                id: NodeId(id),
+                name: format!("n{id}").parse().unwrap(),
+                region: region.parse().unwrap(),
+                zone: None,
+                addr: String::new(),
+                capacity: 1 << 40,
+                state,
+            });
+            let nodes: Vec<_> = nodes.collect();
+            misses_silent(&goal.parse().unwrap(), &nodes, |id| id == NodeId(silent))
+        };
+        let (a, b) = (("p/a", 2, Up), ("p/b", 2, Up));
+        for state in [Down, Suspect] {
+            assert!(misses("1 region", &[a, b, ("p/c", 2, state)], 0), "{state:?}");
+        }
+        assert!(misses("1 region", &[a, b, ("p/c", 2, Up)], 6), "nobody has said so yet");
+        assert!(!misses("1 region", &[a, b, ("p/c", 2, Up)], 0));
+        assert!(!misses("1 region", &[a, b, ("p/c", 2, Lost)], 0), "nobody waits for who is given up");
+        let wide = [("p/a", 9, Up), ("p/b", 9, Up), ("p/c", 8, Up), ("p/c", 1, Down)];
+        assert!(!misses("1 region", &wide, 0), "the others are enough");
+        for count in 2..5 {
+            assert!(!misses("1 node", &[("p/a", count, Up)], 0), "{count} nodes are all there are");
+        }
+    }
+
+    #[test]
+    fn packs_of_a_kind_are_put_together_until_a_new_one_is_full() {
+        let third = PACK_BYTES_DEFAULT as u64 / 3;
+        let pack = |no, kind, live| PackUse {
+            no: PackNo(no),
+            kind,
+            len: third * 10,
+            chunks: 10,
+            live,
+            condemned: None,
+            weak: false,
+            other_code: false,
+        };
+        let (data, tree) = (PackKind::Data, PackKind::Tree);
+        let sparse =
+            [pack(1, data, 1), pack(2, tree, 1), pack(3, data, 2), pack(4, data, 1), pack(5, data, 9)];
+        let expected = [vec![1, 3], vec![4], vec![5], vec![2]];
+        assert_eq!(groups(&sparse), expected.map(|group| group.into_iter().map(PackNo).collect::<Vec<_>>()));
+        assert!(groups(&[]).is_empty());
+    }
+}
