@@ -43,9 +43,10 @@ mod output;
 
 mod args;
 
-mod exit;
 mod resources;
 mod trace;
+
+mod exit;
 
 /// What reads files, arguments and answers, for `farshore-fuzz`.
 #[doc(hidden)]
