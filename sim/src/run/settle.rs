@@ -155,6 +155,10 @@ impl Run<'_> {
                 if looked || gone && (read || work == Some(Work::Lock)) {
                     return Ok(());
                 }
+                // A backup can fill small nodes between two regular checks of their space.
+                if why.contains("(full)") {
+                    self.judge_weather()?;
+                }
                 let since = match work {
                     Some(Work::Restore | Work::RestoreNewest) => self.readable_since,
                     Some(Work::Check) => self.sound_since,
