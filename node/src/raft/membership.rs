@@ -86,11 +86,22 @@ fn plan_for(policies: &[Policy], members: &Members, nodes: &[NodeRecord]) -> Opt
 /// must be a majority without it.
 fn leader_must_stay(leader: NodeId, step: &Step, members: &Members, nodes: &[NodeRecord]) -> bool {
     let removes_leader = matches!(step, Step::SetVoters(next) if !next.contains(&leader));
-    let is_absent = |node: &&NodeRecord| matches!(node.state, NodeState::Suspect | NodeState::Down);
     let others = nodes.iter().filter(|node| node.id != leader && members.voters.contains(&node.id));
     let absent = others.filter(is_absent).count();
     let voters = members.voters.len();
     removes_leader && members.joining.is_none() && absent > 0 && voters <= voters / 2 + 1 + absent
+}
+
+/// Whether a step gives up votes while it keeps an absent voter. The smaller set would have no
+/// voter to spare, and another one may have failed unnoticed.
+fn shrinks_around_absence(step: &Step, members: &Members, nodes: &[NodeRecord]) -> bool {
+    let Step::SetVoters(next) = step else { return false };
+    let keeps_absent = nodes.iter().filter(is_absent).any(|node| next.contains(&node.id));
+    keeps_absent && members.joining.is_none() && next.len() < members.voters.len()
+}
+
+fn is_absent(node: &&NodeRecord) -> bool {
+    matches!(node.state, NodeState::Suspect | NodeState::Down)
 }
 
 impl Consensus {
@@ -134,8 +145,12 @@ impl Consensus {
         let policies = self.catalogue().view().and_then(|view| view.distinct_policies());
         let policies = policies.map_err(|error| MembershipError::Stopped(error.to_string()))?;
         let Some(step) = plan_for(&policies, &members, nodes) else { return Ok(false) };
-        if self.leader().is_some_and(|leader| leader_must_stay(leader, &step, &members, nodes)) {
-            return Err(MembershipError::Later("the leader keeps its vote while a voter is absent".into()));
+        if self.leader().is_some_and(|leader| leader_must_stay(leader, &step, &members, nodes))
+            || shrinks_around_absence(&step, &members, nodes)
+        {
+            return Err(MembershipError::Later(
+                "this change waits until an absent voter is back or lost".into(),
+            ));
         }
         tracing::info!(?step, "change membership");
         self.enact(step).await.map(|()| true)
@@ -274,6 +289,15 @@ mod tests {
         assert!(!leader_must_stay(NodeId(1), &step(&[2, 3, 4]), &three, &nodes(Up)));
         assert!(!leader_must_stay(NodeId(3), &step(&[2, 3, 4]), &three, &nodes(Down)));
         assert!(!leader_must_stay(NodeId(1), &step(&[2, 3, 4, 5, 6]), &five, &nodes(Down)));
+    }
+
+    #[test]
+    fn five_voters_do_not_become_three_of_which_one_is_absent() {
+        let step = |ids: &[u64]| Step::SetVoters(ids.iter().copied().map(NodeId).collect());
+        let (five, nodes) = (members(&[], &[1, 2, 3, 4, 5], &[]), [node(1, "a/a", Down), node(2, "a/b", Up)]);
+        assert!(shrinks_around_absence(&step(&[1, 2, 3]), &five, &nodes));
+        assert!(!shrinks_around_absence(&step(&[2, 3, 4]), &five, &nodes));
+        assert!(!shrinks_around_absence(&step(&[1, 2, 3, 4, 6]), &five, &nodes));
     }
 
     #[test]
