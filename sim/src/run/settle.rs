@@ -155,9 +155,9 @@ impl Run<'_> {
                 if looked || gone && (read || work == Some(Work::Lock)) {
                     return Ok(());
                 }
-                // A backup can fill small nodes between two regular checks of their space.
-                if why.contains("(full)") {
-                    self.judge_weather()?;
+                // Backups can fill small nodes, the final ones after a drain too.
+                if why.contains("(full)") && !(0..self.cluster.machines.len()).all(|at| self.has_room(at)) {
+                    return Ok(());
                 }
                 let since = match work {
                     Some(Work::Restore | Work::RestoreNewest) => self.readable_since,

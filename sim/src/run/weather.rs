@@ -67,7 +67,7 @@ impl Run<'_> {
     }
 
     /// Whether a node can take more of what comes, where nodes offer little.
-    fn has_room(&self, at: usize) -> bool {
+    pub(super) fn has_room(&self, at: usize) -> bool {
         let Some(capacity_kib) = self.plan.knobs.capacity_kib else { return true };
         let node = self.cluster.node(at);
         node.is_none_or(|node| node.shared().store.stats().used < capacity_kib * 1_024 / 2)
