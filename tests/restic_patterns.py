@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 NAMES = ["a", "b", "ab", "A", "doc", "Doc", "x.txt", "y.TXT", "z.log", "é", "É.txt", "日本", "ж.log", "a b", "[x]", ".hid"]
-WILDCARDS = ["*", "?", "??", "*.txt", "*.log", "?.*", "a*", "*b", "[a-c]", "[^a]", "[à-ÿ]*", "[A-Z]*", "É*", ".*", r"\[x\]"]
+WILDCARDS = ["*", "?", "??", "*.txt", "*.log", "?.*", "a*", "*b", "[a-c]", "[^a]", "[à-ÿ]*", "[A-F]*", "É*", ".*", r"\[x\]"]
 LISTS_PER_TREE = 25
 
 
