@@ -312,6 +312,10 @@ impl ShardStore {
         let lock = self.lock_of(id);
         let _held = lock.lock().await;
         let Some(mut entry) = self.index.get(id)?.filter(|entry| entry.hash == hash) else { return Ok(()) };
+        if entry.bad && !bad {
+            // A put whose directory sync failed leaves an intact file under a name that is not durable yet.
+            self.host.disk.sync_dir(dir_of(&file_name(id))).await?;
+        }
         if !bad {
             entry.last_verified_ms = self.host.clock.now_ms();
         }

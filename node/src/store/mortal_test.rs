@@ -17,6 +17,7 @@ everywhere! {
     a_bad_sector_in_a_header_does_not_keep_the_node_from_starting
     names_that_a_killed_process_left_are_made_durable_before_a_receipt_vouches_for_them
     a_put_that_fails_after_its_rename_leaves_nothing_unknown
+    verify_accepts_a_half_published_shard_only_after_a_directory_sync
 }
 
 /// A disk that stops for good at its n-th call, in the middle of an append.
@@ -383,6 +384,21 @@ async fn a_put_that_fails_after_its_rename_leaves_nothing_unknown(place: Place) 
     put(&store, &header, &payload).await.unwrap();
     assert_eq!(get(&store, &header).await.unwrap(), payload);
     assert_eq!(store.stats().shards, 1);
+}
+
+async fn verify_accepts_a_half_published_shard_only_after_a_directory_sync(place: Place) {
+    let bench = Bench::new(&place).await;
+    let disk = MortalDisk::immortal(&bench);
+    let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, ROOMY).await.unwrap();
+    let (header, payload) = shard(1, 1000, 1);
+    disk.stubborn.store(true, Ordering::SeqCst);
+    assert!(put(&store, &header, &payload).await.is_err());
+    assert!(store.verify(header.id, header.hash).await.is_err());
+    assert_eq!(store.vouch(&header).await.unwrap(), None);
+    disk.stubborn.store(false, Ordering::SeqCst);
+    store.verify(header.id, header.hash).await.unwrap();
+    assert!(disk.synced.lock().unwrap().contains(dir_of(&file_name(header.id))));
+    assert_eq!(store.vouch(&header).await.unwrap(), Some(header.hash));
 }
 
 /// What a bucket answers while it cannot be used is no word about any shard: none is lost, none is rotten.
