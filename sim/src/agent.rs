@@ -59,6 +59,8 @@ pub struct Agent {
     client: Client,
     repositories: Vec<Repository>,
     source: Arc<SimSource>,
+    /// The client's profile names the cluster's first `endpoints` machines.
+    pub(crate) endpoints: usize,
 }
 
 /// A backup under way.
@@ -161,6 +163,7 @@ impl Agent {
         F: Future<Output = Result<Vec<Repository>, Violation>> + Send,
     {
         let profile = cluster.profile("sim")?;
+        let endpoints = profile.endpoints.len();
         let (scope, label, seed, host) = cluster.client_host();
         let (world, host_name) = (cluster.world.clone(), host_name.to_string());
         let history = cluster.history.clone();
@@ -183,6 +186,7 @@ impl Agent {
                 client,
                 repositories,
                 source,
+                endpoints,
             })
         })
     }

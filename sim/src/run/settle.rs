@@ -16,6 +16,8 @@ use std::sync::Arc;
 const SETTLED_US: u64 = 20_000_000;
 /// An answer that comes within this time has had one attempt.
 const ONE_ATTEMPT_US: u64 = 400_000;
+/// Part of the client's error when it reaches no node.
+const NO_NODE_ANSWERS: &str = "no node of the cluster answers";
 
 /// How a piece of work ended.
 pub(crate) enum Did {
@@ -159,6 +161,12 @@ impl Run<'_> {
                 if why.contains("(full)") && !(0..self.cluster.machines.len()).all(|at| self.has_room(at)) {
                     return Ok(());
                 }
+                // No client can find a cluster of which it knows no node. Its operator updates the profile.
+                if why.contains(NO_NODE_ANSWERS) && self.has_obsolete_profile(number) {
+                    self.vacate(number, false);
+                    work.into_iter().for_each(|work| self.seats[number].ask(work));
+                    return self.enter(number);
+                }
                 let since = match work {
                     Some(Work::Restore | Work::RestoreNewest) => self.readable_since,
                     Some(Work::Check) => self.sound_since,
@@ -177,6 +185,12 @@ impl Run<'_> {
                 }
             }
         }
+    }
+
+    /// Whether every node that existed when the client started has been retired since.
+    fn has_obsolete_profile(&self, number: usize) -> bool {
+        let agent = self.seats[number].agent.as_ref();
+        agent.is_some_and(|agent| (0..agent.endpoints).all(|at| self.cluster.retired(at)))
     }
 
     /// Whether a client has begun to forget this acknowledged snapshot.
