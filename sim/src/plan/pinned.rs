@@ -4,7 +4,7 @@
 use super::{BadPlan, Plan};
 
 /// The kept plans by name, as written.
-pub const PINNED: [(&str, &str); 17] = [
+pub const PINNED: [(&str, &str); 18] = [
     ("backup-fills-last-node", include_str!("../../scenarios/backup-fills-last-node.json")),
     ("corrupt-copy-on-full-node", include_str!("../../scenarios/corrupt-copy-on-full-node.json")),
     ("failed-image", include_str!("../../scenarios/failed-image.json")),
@@ -17,6 +17,7 @@ pub const PINNED: [(&str, &str); 17] = [
     ("merged-region-is-full", include_str!("../../scenarios/merged-region-is-full.json")),
     ("outdated-policy", include_str!("../../scenarios/outdated-policy.json")),
     ("prune-beside-backup", include_str!("../../scenarios/prune-beside-backup.json")),
+    ("recode-on-full-node", include_str!("../../scenarios/recode-on-full-node.json")),
     ("renew-ending", include_str!("../../scenarios/renew-ending.json")),
     ("spoilt-stays", include_str!("../../scenarios/spoilt-stays.json")),
     ("unflushed-vote", include_str!("../../scenarios/unflushed-vote.json")),

@@ -13,9 +13,10 @@ use crate::run::{Newest, OPERATION, Run, SCRUB_PERIOD, orders};
 use crate::truth::Truth;
 use farshore_client::api::ClusterStatus;
 use farshore_core::catalogue::{Migration, PackRecord};
-use farshore_core::id::{NodeId, PackNo};
+use farshore_core::id::NodeId;
 use farshore_core::limits::PAGE_ROWS_MAX;
-use farshore_core::topology::NodeState;
+use farshore_core::shard::file_len;
+use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_node::catalogue::CatalogueError;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +32,17 @@ const LOOK: Duration = Duration::from_secs(1);
 const TIDY_LOOKS: u64 = 10;
 /// Scrubs until nothing more is found, at most.
 const SCRUBS_MAX: u32 = 16;
+
+/// Free bytes of the fullest node in service. Only recorded shards count, so garbage excuses nothing.
+fn least_free(nodes: &[NodeRecord], packs: &[PackRecord]) -> u64 {
+    let used = |id: NodeId| -> u64 {
+        let held =
+            |pack: &PackRecord| pack.stripe.shards.iter().filter(|s| s.node == Some(id)).count() as u64;
+        packs.iter().map(|pack| held(pack) * file_len(pack.stripe.shard_len)).sum()
+    };
+    let in_service = nodes.iter().filter(|node| node.takes_shards());
+    in_service.map(|node| node.capacity.saturating_sub(used(node.id))).min().unwrap_or(0)
+}
 
 impl Run<'_> {
     /// From the end of the last fault to the last check.
@@ -153,15 +165,18 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Repositories with packs that wait to be coded for a policy that the nodes can give.
+    /// Counts the repositories with packs to re-encode, where the nodes have the topology and the space for it.
     fn waiting_for_code(&self) -> Result<usize, CatalogueError> {
-        let Some(Newest { view, .. }) = &self.newest else { return Ok(1) };
+        let Some(Newest { view, packs }) = &self.newest else { return Ok(1) };
         let (nodes, mut waiting) = (view.nodes()?, 0);
+        let least_free = least_free(&nodes, packs);
         for repo in view.repos(None, PAGE_ROWS_MAX)?.rows {
-            let possible = farshore_core::policy::compile(&repo.policy, &nodes).is_ok();
-            let (mut waits, mut from) = (false, Some(PackNo(0)));
-            while let Some(start) = from.filter(|_| possible && !waits) {
-                (waits, from) = view.waits_for_code(repo.id, start, PAGE_ROWS_MAX)?;
+            let Ok(scheme) = farshore_core::policy::compile(&repo.policy, &nodes) else { continue };
+            // The new copy is stored before the old one is deleted.
+            let fits = |pack: &&PackRecord| file_len(scheme.shard_len(pack.len)) <= least_free;
+            let mut waits = false;
+            for pack in packs.iter().filter(|pack| pack.repo == repo.id).filter(fits) {
+                waits |= view.waits_for_code(repo.id, pack.no, 1)?.0;
             }
             waiting += usize::from(waits);
         }

@@ -10,6 +10,7 @@ use crate::maintain::Shared;
 use crate::worker::WorkFailed;
 use bytes::Bytes;
 use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord};
+use farshore_core::erasure::Scheme;
 use farshore_core::gather::{PackRange, gather_ranges};
 use farshore_core::health::Doubt;
 use farshore_core::host::{compute, random};
@@ -18,12 +19,17 @@ use farshore_core::limits::{COMPACTIONS_PER_ROUND, PACK_BYTES_DEFAULT, PACK_BYTE
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::pack::{PackBuilder, ROW_BYTES, TRAILER_BYTES};
 use farshore_core::peer::ShardError;
-use farshore_core::placement::{Level, assign, candidates};
+use farshore_core::placement::{Candidate, Level, assign, candidates};
 use farshore_core::policy::{self, Policy};
 use farshore_core::scatter::{floor_holds, narrower, scatter};
+use farshore_core::shard::file_len;
 use farshore_core::stripe::{Coding, encode};
 use farshore_core::topology::NodeRecord;
+use std::collections::BTreeMap;
 use tokio::time::Instant;
+
+/// Free bytes of each node that has reported them.
+type FreeSpace = BTreeMap<NodeId, u64>;
 
 /// The shards of a new pack are stored within so many passes of garbage collection, or it is given up.
 pub const MADE_PASSES: u32 = 5;
@@ -109,6 +115,30 @@ fn misses_silent(policy: &Policy, nodes: &[NodeRecord], is_silent: impl Fn(NodeI
     assign(StripeId([0; 16]), scheme, 1, &answering, &[], &|_, _| false).level > Level::Full
 }
 
+/// The scheme for a new pack of `len` bytes: narrower than `scheme` if nodes are too full for it.
+fn scheme_for(policy: &Policy, nodes: &[NodeRecord], free: &FreeSpace, scheme: Scheme, len: u64) -> Scheme {
+    let full = free.iter().filter(|(_, free)| **free < len).map(|(node, _)| *node).collect();
+    narrower(policy, nodes, &full, scheme).unwrap_or(scheme)
+}
+
+/// Whether the nodes have the space to store a new pack of `len` bytes above the write floor.
+fn has_space(policy: &Policy, nodes: &[NodeRecord], free: &FreeSpace, scheme: Scheme, len: u64) -> bool {
+    let scheme = scheme_for(policy, nodes, free, scheme, len);
+    let shard_bytes = file_len(scheme.shard_len(len));
+    let shards_that_fit = |node: &Candidate| {
+        free.get(&node.id).map_or(u64::MAX, |free| free / shard_bytes).min(scheme.n() as u64) as usize
+    };
+    let mut slots: Vec<usize> = candidates(nodes).iter().map(shards_that_fit).collect();
+    slots.sort_unstable();
+    // The best case: shards are dealt out evenly, as far as each node has space.
+    let (mut left, count) = (scheme.n(), slots.len());
+    for (dealt, slot) in slots.iter_mut().enumerate() {
+        *slot = (*slot).min(left / (count - dealt));
+        left -= *slot;
+    }
+    slots.iter().rev().skip(policy.floor_nodes.into()).sum::<usize>() >= scheme.k()
+}
+
 /// Copies what is needed of these packs into one new pack, as far as it fits, and has it recorded.
 async fn empty(
     shared: &Shared,
@@ -120,6 +150,7 @@ async fn empty(
     let nodes = view.nodes()?;
     let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
     let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
+    let free = shared.room(Instant::now())?;
     let mut new: Option<PackBuilder> = None;
     let mut from = Vec::new();
     for no in group {
@@ -131,6 +162,12 @@ async fn empty(
         // A pack may be as long as any can be with one table, and not fit with another.
         let is_possible = builder.len() + bytes <= PACK_BYTES_MAX;
         if needed.is_empty() || !(fits || builder.is_empty() && is_possible) {
+            continue;
+        }
+        // The shards of a failed attempt would take the remaining space until they are swept.
+        let len = (builder.len() + bytes + TRAILER_BYTES) as u64;
+        if !has_space(&repo.policy, &nodes, &free, scheme, len) {
+            tracing::debug!(pack = no.0, "too little free space to copy the pack");
             continue;
         }
         for ((id, _), sealed) in needed.iter().zip(read(shared, &pack, &needed).await?) {
@@ -146,10 +183,7 @@ async fn empty(
     // It must be another pack than the old one, if that is copied whole, and than one that was tried before, whose shards may
     // be on their way to being deleted.
     new.set_times(u32::from_le_bytes(random(shared.host.entropy.as_ref())));
-    // What others cannot take in the place of full nodes would be sent in vain, time and again.
-    let (room, len) = (shared.room(Instant::now())?, new.len() as u64);
-    let full = room.into_iter().filter(|(_, room)| *room < len).map(|(node, _)| node).collect();
-    let scheme = narrower(&repo.policy, &nodes, &full, scheme).unwrap_or(scheme);
+    let scheme = scheme_for(&repo.policy, &nodes, &free, scheme, new.len() as u64);
     let coding = Coding { cluster: shared.cluster, repo: repo.id, session: None, scheme };
     let stripe = compute(shared.host.compute.as_ref(), move || encode(coding, new)).await?;
     // After that the first of its shards may be taken for left over, and a pack must not be recorded without them.
@@ -289,6 +323,26 @@ mod tests {
         for count in 2..5 {
             assert!(!misses("1 node", &[("p/a", count, Up)], 0), "{count} nodes are all there are");
         }
+    }
+
+    #[test]
+    fn a_pack_is_copied_only_if_the_nodes_have_space_for_it() {
+        let node = |id| NodeRecord {
+            id: NodeId(id),
+            name: format!("n{id}").parse().unwrap(),
+            region: "p/a".parse().unwrap(),
+            zone: None,
+            addr: String::new(),
+            capacity: 1 << 40,
+            state: NodeState::Up,
+        };
+        let nodes: Vec<_> = (1..=2).map(node).collect();
+        let policy: Policy = "1 node".parse().unwrap();
+        let scheme = policy::compile(&policy, &nodes).unwrap();
+        let free = FreeSpace::from([(NodeId(1), 1 << 30), (NodeId(2), 100_000)]);
+        assert!(has_space(&policy, &nodes, &free, scheme, 50_000));
+        assert!(!has_space(&policy, &nodes, &free, scheme, 500_000));
+        assert!(has_space(&policy, &nodes, &FreeSpace::new(), scheme, 500_000), "no node has reported yet");
     }
 
     #[test]
