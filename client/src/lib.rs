@@ -177,3 +177,5 @@ pub mod testing;
 #[cfg(test)]
 #[path = "../../node/src/testkit.rs"]
 mod fixtures;
+
+mod aliases;

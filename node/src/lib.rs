@@ -12,7 +12,7 @@ pub mod restore;
 
 pub mod listen;
 
-pub mod form;
+pub mod bootstrap;
 
 pub mod rpc;
 
@@ -42,3 +42,7 @@ pub use run::{Node, StartError};
 
 #[cfg(test)]
 pub(crate) mod testkit;
+
+mod aliases;
+#[doc(hidden)]
+pub use bootstrap as form;

@@ -1,9 +1,9 @@
 //! One node from start to stop. Read [`Node::start`] first: each step may rely on those above it, and a stop undoes
 //! them from the last to the first.
 
+use crate::bootstrap;
 use crate::catalogue::{Catalogue, CatalogueError, View};
 use crate::config::Config;
-use crate::form;
 use crate::identity::{Identity, IdentityError};
 use crate::listen::{Listening, listen};
 use crate::maintain::export::schedule;
@@ -249,7 +249,8 @@ impl Node {
         let listening = listen(listener, tls.clone(), rpc::routes(&shared));
         tracing::info!("answering");
 
-        let forming = config.bootstrap.map(|founders| form::start(shared.clone(), founders, config.peers));
+        let forming =
+            config.bootstrap.map(|founders| bootstrap::start(shared.clone(), founders, config.peers));
         let mut workers = Workers::default();
         shared.start_workers(&mut workers);
         tracing::info!("workers started");
