@@ -1,10 +1,12 @@
 //! What commands print, and how: progress, entries, snapshots, times.
 
 pub mod entry;
+pub mod json;
 pub mod progress;
 pub mod snapshot;
 pub mod status_line;
 pub mod stdout;
+pub mod table;
 pub mod terminal;
 pub mod text;
 pub mod watch;

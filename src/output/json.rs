@@ -1,0 +1,58 @@
+//! Prints `--json` output from `Serialize` types.
+//!
+//! A command's lines are the variants of one enum with `#[serde(tag = "message_type")]`. The type
+//! also derives `JsonSchema`, and a test generates the command's file in `docs/json` from it. Doc
+//! comments become the descriptions there, so every field needs one that names its unit.
+
+#[cfg(test)]
+pub mod testing;
+
+use serde::Serialize;
+use serde_json::Value;
+
+/// Converts an output type to a JSON value, which displays as one line with sorted keys.
+pub fn to_value(value: &impl Serialize) -> Value {
+    serde_json::to_value(value).expect("output types have only string keys")
+}
+
+/// Prints one line of JSON to standard output.
+pub fn print(value: &impl Serialize) {
+    println!("{}", to_value(value));
+}
+
+/// Prints one line of JSON to standard error.
+pub fn eprint(value: &impl Serialize) {
+    eprintln!("{}", to_value(value));
+}
+
+/// Generates a self-contained schema of what `T` serializes to.
+///
+/// Every field is required unless it has `skip_serializing_if`, and every object is closed.
+#[cfg_attr(not(test), allow(dead_code))]
+pub fn schema<T: schemars::JsonSchema>() -> Value {
+    let settings = schemars::generate::SchemaSettings::draft2020_12()
+        .for_serialize()
+        .with(|settings| settings.inline_subschemas = true)
+        .with_transform(schemars::transform::RecursiveTransform(normalize));
+    settings.into_generator().into_root_schema_for::<T>().to_value()
+}
+
+/// Brings one subschema into the style that `tests/contracts.py` checks.
+fn normalize(schema: &mut schemars::Schema) {
+    let Some(schema) = schema.as_object_mut() else { return };
+    // Formats such as `uint64` are Rust's types, and no part of JSON Schema.
+    schema.remove("format");
+    if let Some(Value::String(text)) = schema.get_mut("description") {
+        *text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    }
+    let Some(Value::Object(properties)) = schema.get_mut("properties") else { return };
+    // The tag of an enum has no doc comment.
+    for tag in properties.values_mut().filter_map(Value::as_object_mut) {
+        if tag.contains_key("const") {
+            tag.entry("description").or_insert("Identifies the kind of object.".into());
+        }
+    }
+    let has_variants = schema.contains_key("oneOf") || schema.contains_key("anyOf");
+    assert!(!has_variants, "a flattened enum cannot be closed; put the shared fields into each variant");
+    schema.entry("additionalProperties").or_insert(false.into());
+}
