@@ -1,59 +1,59 @@
-//! What can go wrong inside the catalogue. A refusal of a command is no error: it is a reply, and every replica gives
-//! the same one. An error here means that this replica cannot go on.
+//! Catalogue errors, after which this replica must stop. A refused command is not an error: it is a
+//! reply, and every replica gives the same one.
 
 use farshore_core::host::kv::{KvError, Table};
 
-/// Why the catalogue cannot answer or go on.
+/// A failure to read or update the catalogue.
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogueError {
-    /// The store below failed or returned a corrupt record; a voter that sees this gives up its vote.
+    /// The store failed or returned a corrupt record. A voter that sees this gives up its vote.
     #[error(transparent)]
     Kv(#[from] KvError),
-    /// A row was written by a newer program. Update this node.
+    /// A newer release wrote this row. Upgrade this node.
     #[error("a row of table {table} has version {version}, which this program does not know; update it")]
     UnknownVersion {
-        /// Where.
+        /// Table that holds the row.
         table: Table,
-        /// What its version byte says.
+        /// The row's version byte.
         version: u8,
     },
-    /// A row passes its checksum and still is not what its table holds.
+    /// A row passes its checksum but does not decode as its table's type.
     #[error("a row of table {table} does not decode: {what}")]
     BadRow {
-        /// Where.
+        /// Table that holds the row.
         table: Table,
         /// What is wrong.
         what: &'static str,
     },
-    /// Two rows that must agree do not: our own mistake, or damage that checksums cannot see.
+    /// Two rows are inconsistent: a bug, or corruption that checksums cannot detect.
     #[error("the catalogue contradicts itself: {0}")]
     Torn(&'static str),
-    /// The log index is not above what was applied.
+    /// The log index is not above the last applied index.
     #[error("log entry {index} comes after entry {applied} was applied")]
     OutOfOrder {
-        /// Entry offered.
+        /// Index of the rejected entry.
         index: u64,
-        /// Last one applied.
+        /// Index of the last applied entry.
         applied: u64,
     },
-    /// Another transaction was committed, or an image installed, since this one began.
+    /// Another transaction committed, or an image was installed, since this transaction began.
     #[error("the catalogue changed under a transaction")]
     Conflict,
-    /// The cluster uses what this node cannot do, or is held back from.
+    /// The cluster's feature level is above what this node supports or is configured to allow.
     #[error(
         "the cluster is at feature level {cluster} and this node can do {own}: update its program, or raise \
          `feature_level_max` in its configuration"
     )]
     Level {
-        /// What the cluster uses.
+        /// The cluster's feature level.
         cluster: u32,
-        /// What this node can do.
+        /// This node's highest feature level.
         own: u32,
     },
-    /// An image is being staged already.
+    /// Another image is already being staged.
     #[error("another catalogue image is being installed")]
     Staging,
-    /// An image is not what its sender promised; nothing of it was installed.
+    /// An image failed validation. Nothing was installed.
     #[error("catalogue image refused: {0}")]
     BadImage(String),
 }

@@ -1,5 +1,6 @@
-//! What garbage collection asks of a view: what a repository's snapshots need, which sessions are open, and how much of
-//! each pack is needed. Exact arithmetic on sets of ordinals; no keys, no tree is walked.
+//! Queries for garbage collection: a repository's live chunks, its open sessions, and how much of
+//! each pack is live. They are exact set operations on ordinals, so they need no encryption keys
+//! and walk no trees.
 
 use super::error::CatalogueError;
 use super::live::LiveSet;
@@ -13,57 +14,60 @@ use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::{Policy, has_room};
 use farshore_core::topology::{NodeRecord, NodeState};
 
-/// What a repository needs, as of one applied index.
+/// A repository's live chunks and open sessions at one applied index.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RepoUse {
-    /// Which repository.
+    /// The repository's id.
     pub repo: RepoId,
     /// Applied index of the view.
     pub looked: u64,
-    /// Everything that its snapshots need, those in the trash included.
+    /// Union of the live sets of its snapshots, including those in the trash.
     pub live: LiveSet,
-    /// Packs from here on may belong to an open session.
+    /// Lowest pack number that may belong to an open session.
     pub first_own: Option<PackNo>,
     /// Log index at which the oldest open session was opened.
     pub oldest_session: Option<u64>,
-    /// Open sessions.
+    /// Number of open sessions.
     pub sessions: u64,
-    /// A change of policy, and the policy of now.
+    /// The last policy change, if any, and the current policy.
     pub recoding: Option<(Recoding, Policy)>,
-    /// Every node while one is emptied, as packs can count on it, else none.
+    /// All nodes while a drain is in progress, to check whether a pack's scheme still fits.
+    /// Otherwise empty.
     pub nodes: Vec<NodeRecord>,
 }
 
-/// How much of a pack is needed.
+/// How much of a pack is live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PackUse {
-    /// Which pack.
+    /// The pack's number.
     pub no: PackNo,
-    /// What it is filled with.
+    /// The kind of chunks it holds.
     pub kind: PackKind,
-    /// Bytes before coding.
+    /// Size before erasure coding, in bytes.
     pub len: u64,
-    /// Chunks in its table, those that live elsewhere or nowhere included.
+    /// Chunks in its table, including those that were moved or deleted.
     pub chunks: u64,
-    /// Chunks that some snapshot needs and that live here.
+    /// Chunks stored in this pack that a snapshot references.
     pub live: u64,
     /// Log index of its condemnation, if it is condemned.
     pub condemned: Option<u64>,
-    /// Not at full strength.
+    /// The pack is degraded.
     pub weak: bool,
-    /// Coded in another way than the policy asks for now, or than the nodes that stay have room for.
+    /// The pack needs re-encoding: its scheme does not fit the current policy, or the nodes that
+    /// remain after a drain.
     pub other_code: bool,
 }
 
 impl PackUse {
-    /// Name and condemnation together, if it is condemned.
+    /// Returns the pack's number and condemnation index, if it is condemned.
     pub fn as_condemned(&self) -> Option<CondemnedPack> {
         self.condemned.map(|at| CondemnedPack { no: self.no, at })
     }
 }
 
-/// Whoever is lost outside the regions that are emptied counts as down until an operator removes it: it comes back, or is
-/// replaced, sooner than everything is coded anew for fewer nodes.
+/// Treats lost nodes outside the migrating regions as down. Such a node returns, or is replaced,
+/// sooner than every pack could be re-encoded for fewer nodes. It stops counting when an operator
+/// removes it.
 fn awaited(mut nodes: Vec<NodeRecord>, moving: &[Migration]) -> Vec<NodeRecord> {
     for node in nodes.iter_mut().filter(|node| node.state == NodeState::Lost) {
         if moving.iter().all(|migration| migration.from != node.region) {
@@ -73,7 +77,7 @@ fn awaited(mut nodes: Vec<NodeRecord>, moving: &[Migration]) -> Vec<NodeRecord> 
     nodes
 }
 
-/// Whether it has a shard on a node that is emptied, and those that stay have no room for its code.
+/// Whether the pack has a shard on a draining node and the remaining nodes cannot hold its scheme.
 fn cannot_leave(nodes: &[NodeRecord], pack: &PackRecord) -> bool {
     let leaves = |id| nodes.iter().any(|node| node.id == id && node.state == NodeState::Draining);
     pack.stripe.shards.iter().filter_map(|shard| shard.node).any(leaves)
@@ -81,7 +85,8 @@ fn cannot_leave(nodes: &[NodeRecord], pack: &PackRecord) -> bool {
 }
 
 impl View {
-    /// What a repository needs. Holds the union of its live sets, a bit or less for each chunk.
+    /// Computes a repository's usage. The union of its live sets takes at most about one bit of
+    /// memory per chunk.
     pub fn repo_use(&self, repo: RepoId) -> Result<RepoUse, CatalogueError> {
         let mut live = LiveSet::default();
         let mut span = Span::within(&repo);
@@ -100,7 +105,8 @@ impl View {
             }
         }
         let policy = self.repo(repo)?.map(|repo| repo.policy);
-        // Nodes may be emptied although packs are too wide for who stays, and backups that had begun before commit some more.
+        // A drain may start although some packs are too wide for the remaining nodes. Backups that
+        // were already running may commit more such packs.
         let (moving, nodes) = (self.migrations()?, self.nodes()?);
         let empties = !moving.is_empty() || nodes.iter().any(|node| node.state == NodeState::Draining);
         let nodes = if empties { awaited(nodes, &moving) } else { Vec::new() };
@@ -116,7 +122,8 @@ impl View {
         })
     }
 
-    /// Whether some of these packs of a repository, from number `from` on, wait to be coded anew; and where to go on.
+    /// Checks up to `limit` packs of a repository, starting at `from`. Returns whether any awaits
+    /// re-encoding after a policy change, and where the next page starts.
     pub fn waits_for_code(
         &self,
         repo: RepoId,
@@ -132,7 +139,7 @@ impl View {
         Ok((page.rows.iter().any(waits), page.next))
     }
 
-    /// How much is needed of the repository's packs, from number `from` on.
+    /// Lists the usage of the repository's packs, starting at `from`.
     pub fn pack_uses(
         &self,
         of: &RepoUse,
@@ -160,7 +167,7 @@ impl View {
         })
     }
 
-    /// Ordinals of the chunks that live in a pack.
+    /// Ordinals of the chunks stored in a pack.
     pub fn ordinals_of(&self, pack: &PackRecord) -> Result<Ordinals, CatalogueError> {
         let moved = self.get::<PackOrdinals>(&pack.no)?;
         Ok(moved.unwrap_or_else(|| Ordinals::range(pack.first_ordinal, pack.chunks)))
@@ -178,7 +185,7 @@ mod tests {
     use farshore_core::erasure::Scheme;
     use farshore_core::id::NodeId;
 
-    /// One node was lost while a region moved, and everything was coded anew for the five that were left.
+    /// A single lost node must not cause every pack to be re-encoded during a migration.
     #[test]
     fn packs_of_a_region_that_moves_wait_for_a_node_that_is_lost_elsewhere() {
         use NodeState::{Draining, Lost, Retired, Up};

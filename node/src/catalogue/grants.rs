@@ -1,5 +1,6 @@
-//! Whether a client may have a command carried out, or may see what it asks for. Asked by `apply` for every command, so that
-//! no replica that lags behind lets anybody change what was forbidden a moment ago; and by the services for everything else.
+//! Authorisation of clients. `apply` checks every command against the replicated state, so a
+//! lagging replica cannot accept a change under a revoked grant. The RPC services check all other
+//! requests.
 
 use super::error::CatalogueError;
 use super::read::Read;
@@ -11,8 +12,7 @@ use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
 use farshore_core::topology::Name;
 use std::iter::successors;
 
-/// What a client was granted. As long as nobody was granted anything, everybody is an administrator: so it was before there
-/// were grants.
+/// A client's grants. Until the first grant is made, every client is an administrator.
 pub(super) fn grants_of(rows: &impl Read, state: &State, client: &Name) -> Result<Grants, CatalogueError> {
     if state.rows_of(Clients::TABLE) == 0 {
         return Ok(Grants::admin());
@@ -20,7 +20,7 @@ pub(super) fn grants_of(rows: &impl Read, state: &State, client: &Name) -> Resul
     Ok(rows.get::<Clients>(&NameKey(client.to_string()))?.unwrap_or_default())
 }
 
-/// Why a client lacks a right; nothing if it has it.
+/// Returns the refusal if the client lacks the right.
 pub(super) fn lacks(
     rows: &impl Read,
     state: &State,
@@ -37,7 +37,7 @@ pub(super) fn lacks(
     Ok(Some(Refusal::NotGranted { client: client.clone(), right, repo }))
 }
 
-/// Why somebody may not have a command carried out. Nodes may: what they do of their own accord is nobody's to grant.
+/// Returns the refusal if the actor may not run the command. Nodes may run every command.
 pub(super) fn refused(
     rows: &impl Read,
     state: &State,
@@ -63,8 +63,11 @@ pub(super) fn refused(
     lacks(rows, state, client, need_of(rows, state.level, command)?)
 }
 
-/// Jobs `web17` and `web17.db` are those of client `web17`, if it adds to the repository: nobody else holds them up, calls them
-/// well or takes their promises back. Of several such clients the longest name counts.
+/// Whether the job belongs to another client.
+///
+/// Client `web17` owns the jobs `web17` and `web17.db` if it may add to the repository. Other
+/// clients must not block those jobs, report their success or cancel their deadlines. If several
+/// client names match, the longest wins.
 fn is_anothers(rows: &impl Read, repo: RepoId, job: &Name, client: &Name) -> Result<bool, CatalogueError> {
     for name in successors(Some(job.as_str()), |name| Some(name.rsplit_once('.')?.0)) {
         if name == client.as_str() {
@@ -78,7 +81,7 @@ fn is_anothers(rows: &impl Read, repo: RepoId, job: &Name, client: &Name) -> Res
     Ok(false)
 }
 
-/// The repository of a session. One that is not open is nobody's.
+/// The scope of a session: its repository, or `Anywhere` if the session is not open.
 pub(super) fn reach_of(rows: &impl Read, session: &SessionId) -> Result<Reach, CatalogueError> {
     Ok(rows.get::<Sessions>(session)?.map_or(Reach::Anywhere, |open| Reach::Repo(open.repo)))
 }
@@ -89,7 +92,7 @@ fn need_of(rows: &impl Read, level: u32, command: &Command) -> Result<(Right, Re
         Command::CommitPacks { session, .. } => (Right::Add, reach_of(rows, session)?),
         Command::CommitSnapshot { snapshot, .. } => (Right::Add, Reach::Repo(snapshot.repo)),
         Command::ReportJob { repo, .. } => (Right::Add, Reach::Repo(*repo)),
-        // A tenant does not limit itself.
+        // Only an operator sets quotas, so that a tenant cannot raise its own.
         Command::ChangeRepository { change: RepoChange::SetQuota { .. }, .. } => {
             (Right::Operate, Reach::Cluster)
         }
@@ -99,7 +102,7 @@ fn need_of(rows: &impl Read, level: u32, command: &Command) -> Result<(Right, Re
         Command::Grant { repo: Some(repo), .. } | Command::Revoke { repo: Some(repo), .. } => {
             (Right::Govern, Reach::Repo(*repo))
         }
-        // What remains is an operator's, or asked for by nodes alone.
+        // All other commands come from operators or nodes.
         _ => (Right::Operate, Reach::Cluster),
     })
 }
@@ -114,14 +117,14 @@ fn right_to_change(
         RepoChange::Forget { bypass: true, .. } | RepoChange::LockSnapshot { bypass: true, .. } => {
             Right::Govern
         }
-        // What nobody can take back is not for whoever only cleans up. Older releases let it pass, and all replicas have to
-        // say the same.
+        // A compliance lock is irreversible, so the right to forget is not enough. Older releases
+        // allow it, and replicas must agree, so the check depends on the feature level.
         RepoChange::LockSnapshot { lock: Lock { mode: LockMode::Compliance, .. }, .. }
             if level >= LEVEL_FOR_GOOD =>
         {
             Right::Govern
         }
-        // Whoever adds snapshots clears away the checkpoints they make superfluous.
+        // A backup client removes the checkpoints that its snapshots supersede.
         RepoChange::Forget { snapshots, .. } | RepoChange::Purge { snapshots, .. }
             if are_checkpoints(rows, repo, snapshots)? =>
         {
@@ -133,7 +136,8 @@ fn right_to_change(
         | RepoChange::Purge { .. }
         | RepoChange::LockSnapshot { .. } => Right::Forget,
         RepoChange::MarkVerified { .. } => Right::Read,
-        // Nodes cannot tell another description from rubbish, and no trash keeps the old one.
+        // `Describe` is destructive: nodes cannot validate the new description, and the trash does
+        // not keep the old one.
         RepoChange::Describe { .. }
         | RepoChange::Lock { .. }
         | RepoChange::SetTrash { .. }
@@ -144,7 +148,8 @@ fn right_to_change(
     })
 }
 
-/// Whether none of these is a whole snapshot. Those that are not there are passed over by every command, too.
+/// Whether all of these snapshots are checkpoints. Unknown ids are skipped, as the commands skip
+/// them.
 fn are_checkpoints(rows: &impl Read, repo: RepoId, ids: &[SnapshotId]) -> Result<bool, CatalogueError> {
     for id in ids.iter().take(SNAPSHOTS_PER_COMMAND_MAX) {
         let key = (repo, *id);
@@ -154,6 +159,6 @@ fn are_checkpoints(rows: &impl Read, repo: RepoId, ids: &[SnapshotId]) -> Result
             return Ok(false);
         }
     }
-    // More are refused anyway.
+    // The command refuses a longer list anyway.
     Ok(ids.len() <= SNAPSHOTS_PER_COMMAND_MAX)
 }

@@ -1,8 +1,10 @@
-//! A whole catalogue out and in: the body of a Raft snapshot, in pages of bounded size.
+//! Catalogue images: a full copy of the catalogue in bounded pages, used as the body of a Raft
+//! snapshot.
 //!
-//! Rows come in table and key order, without their generation. The receiver stages them under the next generation,
-//! checks count and hash, and installs them by one atomic batch that names the new generation. Until then the old
-//! catalogue is whole and live; a transfer that breaks off leaves only rows that nobody reads.
+//! Rows are sent in table and key order, without their generation. The receiver stages them under
+//! the next generation and verifies the row count and hash. One atomic batch then switches to the
+//! new generation. Until then the old catalogue stays live, so an interrupted transfer leaves only
+//! unreferenced rows.
 
 use super::error::CatalogueError;
 use super::migrate::{check_row, decode};
@@ -28,7 +30,7 @@ pub struct ImageRow {
 /// Rows in table and key order.
 pub type ImagePage = Vec<ImageRow>;
 
-/// Streams the catalogue as it was when this began.
+/// Streams a point-in-time image of the catalogue.
 #[derive(Clone)]
 pub struct ImageWriter {
     records: FrozenRecords,
@@ -52,20 +54,20 @@ impl ImageWriter {
     pub fn applied(&self) -> u64 {
         self.head.applied
     }
-    /// State hash that the receiver must arrive at.
+    /// State hash that the receiver must reproduce.
     pub fn state_hash(&self) -> StateHash {
         self.head.hash
     }
-    /// The catalogue that is written, for questions.
+    /// A read-only view of the state in this image.
     pub fn view(&self) -> Result<View, CatalogueError> {
         let state = self.stored().get::<States>(&StateKey)?.unwrap_or_default();
         Ok(View::new(self.records.clone(), self.generation, self.head, state))
     }
-    /// Rows given out so far; the total once `next_page` has answered `None`.
+    /// Rows returned so far. This is the total once `next_page` has returned `None`.
     pub fn rows(&self) -> u64 {
         self.rows
     }
-    /// What the Raft glue had kept when this began.
+    /// Reads Raft metadata from this image.
     pub fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
         self.stored().get::<Notes>(&key)
     }
@@ -79,7 +81,7 @@ impl ImageWriter {
             if room == 0 {
                 return Ok(Some(self.count(page)));
             }
-            // Rows may be megabytes each, so what is read at a time is bounded by bytes as well.
+            // A row can be megabytes long, so each read is also bounded in bytes.
             let rows = self.stored().raw_scan_some(*table, &self.span, IMAGE_ROWS_READ, room)?;
             if rows.is_empty() {
                 self.table += 1;
@@ -96,7 +98,7 @@ impl ImageWriter {
         Ok((!page.is_empty()).then(|| self.count(page)))
     }
 
-    /// State hash worked out anew from all rows, for checks: it must equal [`ImageWriter::state_hash`].
+    /// Recomputes the state hash from all rows. The result must equal [`ImageWriter::state_hash`].
     pub fn rehash(mut self) -> Result<StateHash, CatalogueError> {
         let mut hash = StateHash::default();
         while let Some(page) = self.next_page()? {
@@ -105,7 +107,7 @@ impl ImageWriter {
         Ok(hash)
     }
 
-    /// State hash of all rows so far, given that of all before this page.
+    /// Adds a page's rows to the running state hash `before`.
     pub fn add_up(&self, before: StateHash, page: &ImagePage) -> Result<StateHash, CatalogueError> {
         let hashed = page.iter().filter(|row| is_hashed(row.table, &row.key));
         hashed.into_iter().try_fold(before, |hash, row| {
@@ -124,7 +126,7 @@ impl ImageWriter {
     }
 }
 
-/// Receives an image beside the live catalogue. Dropping it before `finish` installs nothing.
+/// Stages an image beside the live catalogue. Dropping it before `finish` installs nothing.
 pub struct ImageReader {
     catalogue: Catalogue,
     generation: Generation,
@@ -135,7 +137,7 @@ pub struct ImageReader {
 }
 
 impl ImageReader {
-    /// Prepares to stage an image; clears what an interrupted one has left.
+    /// Starts staging, after deleting the rows of any interrupted image.
     pub fn begin(catalogue: &Catalogue) -> Result<Self, CatalogueError> {
         while catalogue.drop_old_generation(IMAGE_ROWS_READ)? > 0 {}
         let mut live = catalogue.inner.live();
@@ -143,7 +145,8 @@ impl ImageReader {
             return Err(CatalogueError::Staging);
         }
         live.staging = true;
-        // If this one breaks off, its rows lie where all counts as cleared.
+        // Reset the cleanup cursors of the staging generation, or cleanup would skip this image's
+        // rows if it is interrupted.
         live.cleared.retain(|(_, first), _| *first == 0);
         let generation = live.generation + 1;
         drop(live);
@@ -151,7 +154,7 @@ impl ImageReader {
         Ok(ImageReader { catalogue, generation, last: None, rows: 0, hash: StateHash::default(), head: None })
     }
 
-    /// Stages a page. Rows must ascend over the whole image, so that none comes twice.
+    /// Stages a page. Rows must ascend across the whole image, which rules out duplicates.
     pub fn add_page(&mut self, page: &[ImageRow]) -> Result<(), CatalogueError> {
         let mut batch = Vec::with_capacity(page.len());
         for row in page {
@@ -185,7 +188,7 @@ impl ImageReader {
         Ok(())
     }
 
-    /// Checks the whole image against what its sender promised, installing nothing.
+    /// Verifies the staged rows against the sender's row count and hash. Installs nothing.
     pub fn check(&self, rows: u64, hash: StateHash) -> Result<(), CatalogueError> {
         if self.rows != rows {
             return Err(CatalogueError::BadImage(format!("{} rows arrived of {rows}", self.rows)));
@@ -196,13 +199,13 @@ impl ImageReader {
         Ok(())
     }
 
-    /// What the sender's Raft glue had kept.
+    /// Reads the sender's Raft metadata from the staged image.
     pub fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
         Stored { records: &self.catalogue.inner.records, generation: self.generation }.get::<Notes>(&key)
     }
 
-    /// Checks the whole image and installs it, atomically; durable after the next flush of the store. Afterwards call
-    /// [`Catalogue::drop_old_generation`] until it answers 0.
+    /// Verifies the image and installs it atomically. It is durable after the store's next flush.
+    /// Afterwards, call [`Catalogue::drop_old_generation`] until it returns 0.
     pub fn finish(self, rows: u64, hash: StateHash) -> Result<(), CatalogueError> {
         self.check(rows, hash)?;
         let head = self.head.unwrap_or_default();

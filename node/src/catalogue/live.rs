@@ -1,23 +1,24 @@
-//! Live sets of snapshots: compressed bitmaps of ordinals. The home of the `roaring` crate in the node. The bytes come
-//! from clients, so nothing is believed before it has been checked.
+//! Live sets of snapshots: compressed bitmaps of ordinals. This is the node's only use of the
+//! `roaring` crate. The bytes come from clients and are validated before use.
 
 use super::ordinals::{Bits, Ordinals, SEGMENT};
 use farshore_core::id::Ordinal;
 use farshore_core::limits::SNAPSHOT_BITMAP_BYTES_MAX;
 use roaring::RoaringTreemap;
 
-/// Bytes that are no live set.
+/// Bytes that are not a valid live set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("live set {0}")]
 pub struct BadLiveSet(&'static str);
 
-/// Ordinals of every chunk that a snapshot needs.
+/// Ordinals of every chunk that a snapshot references.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct LiveSet(RoaringTreemap);
 
 impl LiveSet {
-    /// Reads a serialised `RoaringTreemap`. Only the one canonical form is taken: no repeated or empty parts, nothing
-    /// left over, so that memory stays in proportion to the bytes, and equal sets are equal bytes.
+    /// Decodes a serialised `RoaringTreemap`. Only the canonical form is accepted: no repeated or
+    /// empty parts and no trailing bytes. This keeps memory proportional to the input, and equal
+    /// sets have equal encodings.
     pub fn decode(bytes: &[u8]) -> Result<Self, BadLiveSet> {
         if bytes.len() > SNAPSHOT_BITMAP_BYTES_MAX {
             return Err(BadLiveSet("is too large"));
@@ -33,19 +34,19 @@ impl LiveSet {
         Ok(set)
     }
 
-    /// The bytes that `decode` reads.
+    /// Serialises the set for [`LiveSet::decode`].
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.0.serialized_size());
         self.0.serialize_into(&mut bytes).expect("writing to memory cannot fail");
         bytes
     }
 
-    /// How many chunks.
+    /// Number of ordinals in the set.
     pub fn len(&self) -> u64 {
         self.0.len()
     }
 
-    /// Whether the snapshot needs nothing.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -57,7 +58,7 @@ impl LiveSet {
         ordinals.take(limit).map(Ordinal).collect()
     }
 
-    /// Segments that hold some of them, ascending.
+    /// Numbers of the segments that contain a member, ascending.
     pub(crate) fn segments(&self) -> impl Iterator<Item = Ordinal> + '_ {
         let mut ordinals = self.0.iter();
         std::iter::from_fn(move || {
@@ -67,7 +68,7 @@ impl LiveSet {
         })
     }
 
-    /// Whether any of these is needed.
+    /// Whether the set contains any of these ordinals.
     pub fn needs_any(&self, of: &Ordinals) -> bool {
         of.runs().any(|(from, to)| {
             let mut ordinals = self.0.iter();
@@ -76,40 +77,39 @@ impl LiveSet {
         })
     }
 
-    /// Whether this one is needed.
+    /// Whether the set contains this ordinal.
     pub fn contains(&self, ordinal: Ordinal) -> bool {
         self.0.contains(ordinal.0)
     }
 
-    /// How many of these are needed.
+    /// How many of these ordinals the set contains.
     pub fn count(&self, of: &Ordinals) -> u64 {
         of.runs().map(|(from, to)| self.0.range_cardinality(from..to)).sum()
     }
 
-    /// Whether both have an ordinal in common.
+    /// Whether the two sets intersect.
     pub fn meets(&self, other: &LiveSet) -> bool {
         !self.0.is_disjoint(&other.0)
     }
 
-    /// With these as well. Runs that lie side by side cost next to nothing.
+    /// Inserts these ordinals. Adjacent runs take almost no extra memory.
     pub fn put(&mut self, of: &Ordinals) {
         of.runs().for_each(|(from, to)| {
             self.0.insert_range(from..to);
         });
     }
 
-    /// Those in one segment.
+    /// The members within one segment, as a bitmap.
     pub(crate) fn bits_of(&self, segment: Ordinal) -> Bits {
         let mut bits = Bits::default();
         let first = segment.0.saturating_mul(SEGMENT);
         let mut ordinals = self.0.iter();
         ordinals.advance_to(first);
-        // A set bit for each that lies less than a segment beyond the first.
         ordinals.take_while(|o| *o - first < SEGMENT).for_each(|o| bits.set((o - first) as u16));
         bits
     }
 
-    /// With everything that another needs.
+    /// Inserts every member of `other`.
     pub fn add(&mut self, other: &LiveSet) {
         self.0 |= &other.0;
     }

@@ -1,4 +1,4 @@
-//! Rows to bytes and back, old versions included. A version this program does not know is a typed error, never a guess.
+//! Encoding and decoding of rows, including old versions. An unknown version is a typed error.
 
 use super::error::CatalogueError;
 use super::tables::{Key, Rows};
@@ -6,12 +6,12 @@ use farshore_core::host::kv::Table;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A row's payload in the format written today.
+/// Encodes a row's payload in the current version.
 pub(crate) fn encode<R: Rows>(value: &R::Value) -> Result<Vec<u8>, CatalogueError> {
     to_bytes(R::TABLE, value)
 }
 
-/// A row's value from any format ever written. So far there is one.
+/// Decodes a row's payload of any known version.
 pub(crate) fn decode<R: Rows>(version: u8, payload: &[u8]) -> Result<R::Value, CatalogueError> {
     match version {
         1 => from_bytes(R::TABLE, payload),
@@ -19,7 +19,7 @@ pub(crate) fn decode<R: Rows>(version: u8, payload: &[u8]) -> Result<R::Value, C
     }
 }
 
-/// A row's key, from the bytes behind its generation.
+/// Decodes a key whose generation prefix has been removed.
 pub(crate) fn decode_key<R: Rows>(bytes: &[u8]) -> Result<R::Key, CatalogueError> {
     R::Key::read(bytes).ok_or(CatalogueError::BadRow { table: R::TABLE, what: "key of another shape" })
 }
@@ -36,7 +36,7 @@ fn from_bytes<T: DeserializeOwned>(table: Table, payload: &[u8]) -> Result<T, Ca
     }
 }
 
-/// Whether a row from outside has a key and a value that this program can read.
+/// Checks that the key and value of an untrusted row decode.
 pub(crate) fn check_row(table: Table, key: &[u8], version: u8, payload: &[u8]) -> Result<(), CatalogueError> {
     use super::tables::*;
     fn check<R: Rows>(key: &[u8], version: u8, payload: &[u8]) -> Result<(), CatalogueError> {

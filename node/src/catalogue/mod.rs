@@ -1,9 +1,10 @@
-//! The replicated catalogue: a pure state machine over its own tables in Kv. No clock, no randomness, no I/O but its
-//! tables; ids and times are inside the commands (`farshore_core::catalogue::Command` says what each does).
+//! The replicated catalogue: a deterministic state machine over its own key-value tables. It uses
+//! no clock, randomness or other I/O. Commands carry their ids and timestamps;
+//! `farshore_core::catalogue::Command` documents each one.
 //!
-//! One writer applies log entries through a [`Tx`]; any number of readers ask a [`View`], which is the state after one
-//! applied entry and does not change. A whole catalogue travels as an image (`image.rs`), staged beside the live rows
-//! under the next generation and installed by one batch.
+//! A single writer applies log entries through a [`Tx`]. Readers query a [`View`], an immutable
+//! state at one applied index. A Raft snapshot transfers the whole catalogue as an image
+//! (`image.rs`).
 
 pub mod part;
 
@@ -54,7 +55,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tables::*;
 
-/// The catalogue of one replica. Clones share it.
+/// One replica's catalogue. Clones share the same state.
 #[derive(Clone)]
 pub struct Catalogue {
     inner: Arc<Inner>,
@@ -63,25 +64,25 @@ pub struct Catalogue {
 pub(crate) struct Inner {
     records: Records,
     live: Mutex<Live>,
-    /// Highest feature level that this node can do; it takes part in no cluster that uses more.
+    /// Highest feature level this node supports. It refuses to serve a cluster above that level.
     level: u32,
 }
 
-/// What the writer needs at hand. Readers take it from their own frozen view.
+/// The writer's cached state. Readers load theirs from a frozen view.
 struct Live {
     generation: Generation,
     head: Head,
     state: State,
-    /// Raised by every commit and every installed image, so that a transaction notices that it is out of date.
+    /// Incremented by every commit and image install, so that a stale transaction is detected.
     change: u64,
     /// An image is being staged under the next generation.
     staging: bool,
-    /// Where the removal of dead rows goes on, by table and first dead generation.
+    /// Resume keys for the cleanup of dead rows, by table and first dead generation.
     cleared: BTreeMap<(Table, Generation), Vec<u8>>,
 }
 
 impl Inner {
-    /// Whether this node can take part at a feature level of the cluster's.
+    /// Fails if this node does not support the cluster's feature level.
     fn check_level(&self, cluster: u32) -> Result<(), CatalogueError> {
         if cluster > self.level {
             return Err(CatalogueError::Level { cluster, own: self.level });
@@ -100,7 +101,8 @@ impl Catalogue {
         Self::open_at(kv, FEATURE_LEVEL)
     }
 
-    /// Opens it on a node that is held back to a feature level. Refused if the cluster is beyond it.
+    /// Opens the catalogue on a node limited to feature level `level`. Fails if the cluster's level
+    /// is higher.
     pub fn open_at(kv: Arc<dyn Kv>, level: u32) -> Result<Self, CatalogueError> {
         let records = Records::new(kv);
         let (generation, head, state) = load(&records)?;
@@ -112,19 +114,19 @@ impl Catalogue {
         Ok(Catalogue { inner: Arc::new(inner) })
     }
 
-    /// Begins a transaction. There is one writer: a second transaction that overlaps fails to commit.
+    /// Begins a transaction. If two transactions overlap, the second commit fails.
     pub fn begin(&self) -> Tx {
         Tx::new(self.inner.clone())
     }
 
-    /// The state after the last committed transaction. Cheap; later changes do not show.
+    /// An immutable view of the last committed state. Cheap to create.
     pub fn view(&self) -> Result<View, CatalogueError> {
         let records = self.inner.records.freeze()?;
         let (generation, head, state) = load(&records)?;
         Ok(View::new(records, generation, head, state))
     }
 
-    /// What the Raft glue kept under `key`.
+    /// Reads the Raft metadata stored under `key`.
     pub fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
         self.view()?.note(key)
     }
@@ -139,33 +141,36 @@ impl Catalogue {
         self.inner.live().state.time_ms
     }
 
-    /// Waits until everything committed so far survives a power loss.
+    /// Waits until all committed transactions are durable.
     pub async fn flush(&self) -> Result<(), CatalogueError> {
         Ok(self.inner.records.flush().await?)
     }
 
-    /// Ends once a change could not be stored, with the reason: nothing is stored any more until it is opened again.
+    /// Resolves with the cause once a write has failed. The store accepts no more writes until it
+    /// is reopened.
     pub async fn failed(&self) -> String {
         self.inner.records.failed().await
     }
-    /// Ends once a record was met that is not what was written, with what is wrong. Cancel-safe.
+    /// Resolves with a description once a corrupt record has been read. Cancel-safe.
     pub async fn damaged(&self) -> String {
         self.inner.records.damaged().await
     }
-    /// The first such record.
+    /// Describes the first corruption found, if any.
     pub fn damage(&self) -> Option<String> {
         self.inner.records.damage()
     }
-    /// Notes that the rows do not belong together, each of them whole as it may be.
+    /// Reports corruption that checksums miss: rows that are intact but inconsistent with each
+    /// other.
     pub fn note_damage(&self, what: String) {
         self.inner.records.note_damage(what);
     }
 
-    /// Removes up to `page` rows that belong to no live catalogue: what an installed image replaced, or an interrupted
-    /// one left. Returns how many; call again until it is 0. Fewer are removed at a time where they are large, since each
-    /// is read.
+    /// Deletes up to `page` dead rows: those replaced by an image, or left by an interrupted one.
+    /// Returns the number deleted; call it until it returns 0. Each row is read first, so a call
+    /// deletes fewer rows when they are large.
     pub fn drop_old_generation(&self, page: usize) -> Result<usize, CatalogueError> {
-        // Held to the end: no image may begin to stage rows between the look and the removal.
+        // Hold the lock throughout, so that no image starts staging between the scan and the
+        // delete.
         let mut live = self.inner.live();
         let mut dead = vec![(0, live.generation)];
         if !live.staging {
@@ -178,7 +183,8 @@ impl Catalogue {
                 if rest == 0 {
                     break;
                 }
-                // An engine walks over all that was removed until it has merged it away: never twice over the same.
+                // The engine iterates over tombstones until it compacts them, so resume where the
+                // last call stopped.
                 let known = live.cleared.get(&(table, *first)).cloned();
                 let (from, to) = (known.unwrap_or_else(|| first.to_be_bytes().to_vec()), end.to_be_bytes());
                 let rows = self.inner.records.scan_some(table, &from, &to, rest, IMAGE_PAGE_BYTES)?;
@@ -197,7 +203,7 @@ impl Catalogue {
     }
 }
 
-/// Generation, head and state of the live catalogue; those of an empty one if the store is new.
+/// Loads the live generation, head and state. A new store yields the defaults.
 fn load<K: KvRead + ?Sized>(records: &Records<K>) -> Result<(Generation, Head, State), CatalogueError> {
     let root = Stored { records, generation: ROOT }.get::<Root>(&RootKey)?.unwrap_or(0);
     let stored = Stored { records, generation: root };

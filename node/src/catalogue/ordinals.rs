@@ -1,5 +1,6 @@
-//! Sets of ordinals as rows: those whose chunks live in one pack, and which of 65,536 neighbours are absent or condemned.
-//! Both have one canonical form, so that equal sets are equal bytes on every replica, whatever library is linked.
+//! Stored sets of ordinals: the chunks of one pack, and the absent or condemned ordinals of a
+//! segment. Both have a canonical encoding that depends on no bitmap library, so equal sets are
+//! equal bytes on every replica.
 
 use farshore_core::id::Ordinal;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -14,17 +15,17 @@ impl Ordinals {
         if len == 0 { Self::default() } else { Ordinals(vec![(first.0, first.0 + u64::from(len))]) }
     }
 
-    /// How many.
+    /// Number of ordinals in the set.
     pub fn len(&self) -> u64 {
         self.0.iter().map(|(from, to)| to - from).sum()
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Runs as first ordinal and first one after the run, ascending.
+    /// The runs as half-open ranges, ascending.
     pub fn runs(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.0.iter().copied()
     }
@@ -34,7 +35,7 @@ impl Ordinals {
         self.0.iter().flat_map(|(from, to)| *from..*to).map(Ordinal)
     }
 
-    /// With these as well.
+    /// Returns the union with `more`.
     #[must_use]
     pub fn with(&self, more: &[Ordinal]) -> Self {
         let mut runs = self.0.clone();
@@ -50,7 +51,7 @@ impl Ordinals {
         Ordinals(merged)
     }
 
-    /// Without these.
+    /// Returns the set without `less`.
     #[must_use]
     pub fn without(&self, less: &[Ordinal]) -> Self {
         let mut less: Vec<u64> = less.iter().map(|o| o.0).collect();
@@ -73,7 +74,7 @@ impl Ordinals {
     }
 }
 
-/// Written as the gap before each run and its length, which are small numbers.
+/// Encodes each run as the gap before it and its length, which keeps the varints short.
 impl Serialize for Ordinals {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let mut at = 0;
@@ -104,13 +105,13 @@ impl<'de> Deserialize<'de> for Ordinals {
     }
 }
 
-/// Ordinals in one segment.
+/// Number of ordinals in a segment.
 pub(crate) const SEGMENT: u64 = 1 << 16;
 const WORDS: usize = (SEGMENT / 64) as usize;
-/// Runs above which 8 KiB of bits are shorter.
+/// With more runs than this, the 8 KiB bitmap is the shorter encoding.
 const RUNS_MAX: usize = WORDS * 8 / 4;
 
-/// The segment of an ordinal, as a key, and its place in it.
+/// The ordinal's segment number and its offset in that segment.
 pub(crate) fn segment_of(ordinal: Ordinal) -> (Ordinal, u16) {
     (Ordinal(ordinal.0 / SEGMENT), (ordinal.0 % SEGMENT) as u16)
 }
@@ -129,7 +130,7 @@ impl Bits {
     pub fn set(&mut self, at: u16) {
         self.0[usize::from(at) / 64] |= 1 << (at % 64);
     }
-    /// Sets a run, its last place included.
+    /// Sets the bits `first..=last`.
     fn set_run(&mut self, first: u16, last: u16) {
         let (from, to) = (usize::from(first) / 64, usize::from(last) / 64);
         for (at, word) in self.0.iter_mut().enumerate().take(to + 1).skip(from) {
@@ -144,7 +145,7 @@ impl Bits {
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }
-    /// Places set in both, ascending.
+    /// Offsets set in both bitmaps, ascending.
     pub fn common<'a>(&'a self, other: &'a Bits) -> impl Iterator<Item = u16> + 'a {
         let words = self.0.iter().zip(other.0.iter()).enumerate();
         words.flat_map(|(i, (a, b))| places(i, a & b))
@@ -152,7 +153,7 @@ impl Bits {
     fn iter(&self) -> impl Iterator<Item = u16> + '_ {
         self.0.iter().enumerate().flat_map(|(i, word)| places(i, *word))
     }
-    /// Runs as first and last place.
+    /// The runs as inclusive ranges.
     fn runs(&self) -> Vec<(u16, u16)> {
         let mut runs: Vec<(u16, u16)> = Vec::new();
         for at in self.iter() {
@@ -165,7 +166,7 @@ impl Bits {
     }
 }
 
-/// Places of the set bits of a word.
+/// Offsets of the set bits of a word.
 fn places(word_at: usize, mut word: u64) -> impl Iterator<Item = u16> {
     std::iter::from_fn(move || {
         let bit = word.trailing_zeros();
@@ -201,7 +202,8 @@ impl<'de> Deserialize<'de> for Bits {
             }
             Form::Words(_) => Err(bad("a segment of another size")),
             Form::Runs(runs) => {
-                // Asked before any bit is set: each run may name all places, and there may be as many runs as bytes.
+                // Validate before setting bits. Otherwise a hostile input could repeat a
+                // full-length run millions of times.
                 let ascend = runs.iter().all(|(first, last)| first <= last)
                     && runs.windows(2).all(|pair| pair[0].1 < u16::MAX && pair[0].1 + 1 < pair[1].0);
                 if !ascend || runs.len() > RUNS_MAX {
@@ -215,12 +217,12 @@ impl<'de> Deserialize<'de> for Bits {
     }
 }
 
-/// What is known of 65,536 neighbouring ordinals. Those that are neither are present.
+/// The state of 65,536 consecutive ordinals. An ordinal in neither bitmap is present.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Segment {
-    /// Given out, but no chunk is there under them: deleted, or never used.
+    /// Allocated ordinals without a chunk: deleted, or never used.
     pub absent: Bits,
-    /// Their packs are condemned.
+    /// Ordinals whose pack is condemned.
     pub condemned: Bits,
 }
 
@@ -287,7 +289,7 @@ mod tests {
             let bytes = postcard::to_stdvec(&steps).unwrap();
             assert!(postcard::from_bytes::<Ordinals>(&bytes).is_err(), "{steps:?}");
         }
-        // The last would take minutes if its bits were set first.
+        // The last case takes minutes if bits are set before validation.
         let all = (0, u16::MAX);
         for runs in [vec![(1u16, 0u16)], vec![(0, 1), (2, 3)], vec![(5, 6), (1, 2)], vec![all; 2_000_000]] {
             let bytes = postcard::to_stdvec(&Form::Runs(runs.clone())).unwrap();

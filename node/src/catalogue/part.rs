@@ -1,6 +1,7 @@
-//! The pieces of an exported catalogue, as bytes (docs/format.md, "Catalogue export"). What a record means, a row or an
-//! entry of the log, is for those who make and read exports; here it is bytes. Everything is checked before it is
-//! believed: the bytes come back from disks on the worst day.
+//! The byte format of one part of a catalogue export (docs/reference/format/catalogue.md).
+//!
+//! A record is a row or a log entry; the exporter and recovery interpret it. Parts are read from
+//! disk during disaster recovery, so everything is validated before use.
 
 use super::image::ImageRow;
 use super::tables::StateHash;
@@ -12,24 +13,24 @@ use farshore_core::limits::{
 
 const MAGIC: [u8; 8] = *b"FSEXPRT\0";
 const VERSION: u16 = 1;
-/// Bytes before the records.
+/// Length of the header that precedes the records.
 pub const PART_HEADER_BYTES: usize = 128;
 const SUM_BYTES: usize = 16;
 const FLAG_BASE: u8 = 1;
 const FLAG_LAST: u8 = 2;
 
-/// What a part says about itself and the export it belongs to.
+/// Describes a part and the export it belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartHeader {
-    /// Whose catalogue.
+    /// The cluster whose catalogue was exported.
     pub cluster: ClusterId,
-    /// Which export.
+    /// The export's id.
     pub export: ExportId,
-    /// A whole catalogue; otherwise log entries.
+    /// True for a full export (base), false for an increment of log entries.
     pub base: bool,
-    /// No part comes after it.
+    /// True for the export's last part.
     pub last: bool,
-    /// Its place, from 0.
+    /// The part's position in the export, from 0.
     pub number: u32,
     /// Last log entry before the export; 0 for a base.
     pub from: u64,
@@ -39,42 +40,42 @@ pub struct PartHeader {
     pub time_ms: u64,
     /// State hash after that entry.
     pub state_hash: StateHash,
-    /// Snapshots the catalogue has then, for people.
+    /// Number of snapshots at that entry, for display.
     pub snapshots: u64,
-    /// Packs the catalogue has then, for people.
+    /// Number of packs at that entry, for display.
     pub packs: u64,
-    /// Era of the log in which it was made: indices are given out again after a recovery.
+    /// Era (recovery epoch) of the log. Log indices are reused after a recovery.
     pub era: u32,
-    /// What the id of the export begins with whose last entry is `from`; zeros if it names none. Only this tells which
-    /// history a later era goes on from.
+    /// Tag of the export that ends at `from`, or zeros for none. Only this link identifies the
+    /// history that a later era continues.
     pub after: ExportTag,
 }
 
-/// The beginning of an export's id.
+/// A prefix of an export's id.
 pub type ExportTag = [u8; 12];
 
-/// How an export is named in the header of another.
+/// The tag by which other exports refer to this one.
 pub fn export_tag(export: ExportId) -> ExportTag {
     let [tag @ .., _, _, _, _] = export.0;
     tag
 }
 
-/// Bytes that are not a part.
+/// Why bytes are not a valid part.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadPart {
-    /// Too short or cut off.
+    /// Truncated.
     #[error("it is cut short")]
     Short,
-    /// Something else altogether.
+    /// Not an export part.
     #[error("its magic bytes are wrong")]
     Magic,
     /// Written by a later release.
     #[error("its version {0} is newer than this program")]
     Version(u16),
-    /// Damaged.
+    /// Corrupt.
     #[error("its checksum is wrong")]
     Checksum,
-    /// Undamaged, but no correct program writes this.
+    /// The header or the record framing is invalid.
     #[error("it is not valid: {0}")]
     Field(&'static str),
 }
@@ -99,8 +100,8 @@ impl PartHeader {
         out
     }
 
-    /// Reads what a part begins with, unchecked but for its form: enough to choose by, not to build on. Returns also
-    /// the length of the records.
+    /// Parses the header and returns it with the length of the records. The checksum is not
+    /// verified, so use the result only to select parts.
     pub fn peek(bytes: &[u8]) -> Result<(Self, u64), BadPart> {
         let bytes: &[u8; PART_HEADER_BYTES] = bytes.first_chunk().ok_or(BadPart::Short)?;
         if bytes[0..8] != MAGIC {
@@ -123,7 +124,7 @@ impl PartHeader {
             state_hash: StateHash(field(bytes, 72)),
             snapshots: number(88),
             packs: number(96),
-            // Zero in parts that were written before there was this field: era 0.
+            // Parts that predate this field hold zeros, which means era 0.
             era: u32::from_le_bytes(field(bytes, 112)),
             after: field(bytes, 116),
         };
@@ -151,7 +152,7 @@ fn checksum(bytes: &[u8]) -> [u8; SUM_BYTES] {
     sum_parts(&[b"farshore catalogue export part", bytes])
 }
 
-/// A part that is being filled.
+/// Builds a part record by record.
 pub struct PartBuilder {
     bytes: Vec<u8>,
 }
@@ -163,7 +164,7 @@ impl Default for PartBuilder {
 }
 
 impl PartBuilder {
-    /// Adds a record, as parts laid end to end.
+    /// Appends one record, given as slices to concatenate.
     pub fn push(&mut self, record: &[&[u8]]) {
         let len: usize = record.iter().map(|piece| piece.len()).sum();
         self.bytes.extend_from_slice(&(len as u32).to_le_bytes());
@@ -174,20 +175,20 @@ impl PartBuilder {
         let key_len = (row.key.len() as u16).to_le_bytes();
         self.push(&[&[row.table], &key_len, &row.key, &row.value]);
     }
-    /// Whether it holds enough for the part of this number.
+    /// Whether the part has reached the size limit for part `number`.
     pub fn is_full(&self, number: u32) -> bool {
         let is_small = number < EXPORT_SMALL_PARTS;
         self.bytes.len() >= if is_small { EXPORT_PART_BYTES } else { EXPORT_LARGE_PART_BYTES }
     }
-    /// Bytes so far.
+    /// Current length in bytes, including the header.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
-    /// Whether it holds nothing.
+    /// Whether the part has no records.
     pub fn is_empty(&self) -> bool {
         self.bytes.len() == PART_HEADER_BYTES
     }
-    /// The bytes of the part.
+    /// Writes the header and checksum, and returns the finished part.
     pub fn close(mut self, header: &PartHeader) -> Bytes {
         let body = self.bytes.len() - PART_HEADER_BYTES;
         self.bytes[..PART_HEADER_BYTES].copy_from_slice(&header.encode(body));
@@ -197,16 +198,16 @@ impl PartBuilder {
     }
 }
 
-/// A part that was checked as a whole.
+/// A part whose checksum and framing were verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Part {
-    /// What it says about itself.
+    /// The part's header.
     pub header: PartHeader,
     records: Bytes,
 }
 
 impl Part {
-    /// Checks a part's bytes.
+    /// Parses and verifies a part.
     pub fn decode(bytes: Bytes) -> Result<Self, BadPart> {
         let (header, body) = PartHeader::peek(&bytes)?;
         if body > PACK_BYTES_MAX as u64 || bytes.len() != PART_HEADER_BYTES + body as usize + SUM_BYTES {
@@ -223,7 +224,8 @@ impl Part {
         Ok(part)
     }
 
-    /// Its records, in order. `None` stands for one that leaves the part and is the last; not after [`Part::decode`].
+    /// Iterates over the records. A record that overruns the part yields a final `None`;
+    /// [`Part::decode`] rejects such parts.
     pub fn records(&self) -> impl Iterator<Item = Option<Bytes>> + '_ {
         let mut at = 0;
         std::iter::from_fn(move || {
@@ -241,7 +243,7 @@ impl Part {
         })
     }
 
-    /// Its records as rows of an image.
+    /// Parses the records as image rows.
     pub fn rows(&self) -> Result<Vec<ImageRow>, BadPart> {
         let row = |record: Option<Bytes>| {
             let record = record?;
@@ -287,7 +289,7 @@ mod tests {
         assert_eq!((old.era, old.after, old.to), (0, ExportTag::default(), 7));
     }
 
-    /// Of a catalogue of more than 16 GiB no whole export succeeded.
+    /// The number of parts is bounded, so parts must grow for a catalogue above 16 GiB to fit.
     #[test]
     fn later_parts_are_larger() {
         let (mut part, bytes) = (PartBuilder::default(), vec![0; EXPORT_PART_BYTES]);
@@ -331,7 +333,7 @@ mod tests {
         #[test]
         fn rubbish_never_panics(bytes: Vec<u8>, body: Vec<u8>) {
             let _ = Part::decode(bytes.into());
-            // Right sums around wrong records.
+            // Malformed records under a valid checksum.
             let mut builder = PartBuilder::default();
             builder.bytes.extend_from_slice(&body);
             if let Ok(part) = Part::decode(builder.close(&header(true))) {

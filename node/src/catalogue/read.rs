@@ -1,4 +1,4 @@
-//! Typed reading, the same for a frozen view and for a transaction that sees its own writes.
+//! Typed reads, shared by frozen views and by transactions, which see their own writes.
 
 use super::error::CatalogueError;
 use super::migrate::{decode, decode_key};
@@ -13,14 +13,14 @@ pub(crate) type Payload = (u8, Vec<u8>);
 /// Keys and values of some rows.
 pub(crate) type Found<R> = Vec<(<R as Rows>::Key, <R as Rows>::Value)>;
 
-/// Typed reading over raw rows. Keys are without their generation.
+/// Typed reads on top of raw rows. Keys exclude the generation prefix.
 pub(crate) trait Read {
-    /// One row.
+    /// Reads one undecoded row.
     fn raw_get(&self, table: Table, key: &[u8]) -> Result<Option<Payload>, CatalogueError>;
     /// Up to `limit` rows of a span, ascending.
     fn raw_scan(&self, table: Table, span: &Span, limit: usize) -> Result<Vec<Row>, CatalogueError>;
 
-    /// One value.
+    /// Reads and decodes one value.
     fn get<R: Rows>(&self, key: &R::Key) -> Result<Option<R::Value>, CatalogueError> {
         let row = self.raw_get(R::TABLE, &key_bytes(key))?;
         row.map(|(version, payload)| decode::<R>(version, &payload)).transpose()
@@ -38,7 +38,7 @@ pub(crate) trait Read {
     }
 }
 
-/// Where the audit chain ends: its last record has the number of the rows there are.
+/// The head of the audit chain. The last record's sequence number equals the table's row count.
 pub(crate) fn audit_head(rows: &impl Read, state: &State) -> Result<AuditHead, CatalogueError> {
     let seq = state.rows_of(Audits::TABLE);
     if seq == 0 {
@@ -55,7 +55,8 @@ pub(crate) struct Stored<'a, K: KvRead + ?Sized> {
 }
 
 impl<K: KvRead + ?Sized> Stored<'_, K> {
-    /// Rows of a span, ascending, up to `limit` and until they come to `bytes_max`; at least one, if there is one.
+    /// Scans a span in key order until `limit` rows or `bytes_max` bytes. The byte limit never
+    /// suppresses the first row.
     pub fn raw_scan_some(
         &self,
         table: Table,

@@ -1,5 +1,5 @@
-//! How safe the packs are: what is unreadable, what hangs by a thread, and which region must not be lost. A whole look
-//! goes over every pack, so it is made page by page, in the background, and never holds more than the totals.
+//! Redundancy statistics: unreadable and endangered packs, and the regions whose loss would lose
+//! data. A scan visits every pack, so it runs page by page in the background and keeps only totals.
 
 use super::error::CatalogueError;
 use super::view::View;
@@ -9,34 +9,36 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::{NodeRecord, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The result of a whole look at all packs.
+/// The result of a scan of all packs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Safety {
-    /// Packs looked at.
+    /// Packs scanned.
     pub packs: u64,
-    /// Packs that are not spread over n nodes within the spread limit, shards on lost nodes not counted.
+    /// Degraded packs: not spread over n nodes within the spread limit. Shards on lost nodes do not
+    /// count.
     pub under_target: u64,
-    /// Packs with exactly k shards on nodes that answer: readable, nothing spare.
+    /// Packs with exactly k shards on reachable nodes: readable, with no redundancy left.
     pub endangered: u64,
-    /// Packs with fewer than k shards on nodes that answer: not readable until some come back.
+    /// Packs with fewer than k shards on reachable nodes: unreadable until nodes return.
     pub unreadable: u64,
-    /// Regions whose loss would make some pack unreadable that is readable now.
+    /// Regions whose loss would make a readable pack unreadable.
     pub fatal_regions: BTreeSet<Region>,
-    /// Providers whose loss would do the same.
+    /// Providers whose loss would make a readable pack unreadable.
     pub fatal_providers: BTreeSet<String>,
-    /// Regions and providers whose loss would make some such pack unreadable although its repository's policy names it.
+    /// Those regions and providers whose loss the affected repository's policy requires it to
+    /// survive.
     pub promised: BTreeSet<String>,
 }
 
 impl Safety {
-    /// Every pack would survive the loss of any one region more.
+    /// Whether every pack would survive the further loss of any one region.
     pub fn survives_region(&self) -> bool {
         self.unreadable == 0 && self.fatal_regions.is_empty()
     }
 }
 
-/// A look at all packs that is under way. Pages may come from later and later views: a pack that changes meanwhile
-/// counts as it was when it was looked at.
+/// A scan of all packs in progress. Each page may come from a newer view; a pack counts as it was
+/// when it was scanned.
 pub struct SafetyScan {
     nodes: BTreeMap<NodeId, NodeRecord>,
     policies: BTreeMap<RepoId, Policy>,
@@ -45,19 +47,19 @@ pub struct SafetyScan {
 }
 
 impl SafetyScan {
-    /// Begins a look; the nodes are taken as they are now.
+    /// Starts a scan with the node states in `view`.
     pub fn begin(view: &View) -> Result<Self, CatalogueError> {
         let nodes = view.nodes()?.into_iter().map(|node| (node.id, node)).collect();
         Ok(SafetyScan { nodes, policies: view.policies()?, next: PackNo(0), safety: Safety::default() })
     }
 
-    /// The same with the nodes as somebody knows them better.
+    /// Replaces the node states with more recent ones.
     #[must_use]
     pub fn knowing(self, nodes: Vec<NodeRecord>) -> Self {
         SafetyScan { nodes: nodes.into_iter().map(|node| (node.id, node)).collect(), ..self }
     }
 
-    /// Looks at up to `limit` packs more. The result, once all were looked at.
+    /// Scans up to `limit` more packs. Returns the result after the last pack.
     pub fn step(&mut self, view: &View, limit: usize) -> Result<Option<Safety>, CatalogueError> {
         let page = view.all_packs(self.next, limit)?;
         page.rows.iter().for_each(|pack| self.feed(pack));
@@ -71,8 +73,8 @@ impl SafetyScan {
     fn feed(&mut self, pack: &PackRecord) {
         let k = pack.stripe.scheme.k();
         let region = |id| self.nodes.get(&id).filter(|node| node.state.counts()).map(|node| &node.region);
-        // Shards of a silent node are expected back, so repair does not owe them; but what can be lost now is decided
-        // by those that can be read now.
+        // Shards on an unreachable node are expected back, so they do not make a pack degraded. The
+        // current risk depends only on shards that are readable now.
         let answering = |id| self.nodes.get(&id).filter(|node| node.state.answers()).map(|node| &node.region);
         let mut by_region = BTreeMap::<&Region, usize>::new();
         for holder in pack.stripe.shards.iter().filter_map(|shard| answering(shard.node?)) {

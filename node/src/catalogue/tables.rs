@@ -1,7 +1,8 @@
-//! Key layout: which table holds which rows under which key. It never reads or writes a store itself.
+//! The schema: tables, their keys and their values. This module does no I/O.
 //!
-//! Every stored key starts with the 4-byte big-endian generation of the catalogue it belongs to, so that an image can be
-//! staged beside the live rows (`image.rs`). The one exception is the root row, which names the live generation.
+//! Every stored key starts with a 4-byte big-endian generation, so that an image can be staged
+//! beside the live rows (`image.rs`). The exception is the root row, which names the live
+//! generation.
 
 use super::ordinals::{Ordinals, Segment};
 use farshore_core::catalogue::{
@@ -19,23 +20,23 @@ use farshore_core::topology::{Intent, NodeRecord};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 
-/// Number of a catalogue among those in the store; only the one the root row names is live.
+/// Identifies one copy of the catalogue in the store. The root row names the live one.
 pub(crate) type Generation = u32;
 
-/// Prefix of the root row, and therefore no generation.
+/// Key prefix reserved for the root row.
 pub(crate) const ROOT: Generation = Generation::MAX;
 
 /// A kind of row: its table, key and value.
 pub(crate) trait Rows {
-    /// Table it lives in.
+    /// Number of the table.
     const TABLE: Table;
-    /// Format written today; `migrate.rs` reads it and all before it.
+    /// Current row version. `migrate.rs` decodes this and all earlier versions.
     const VERSION: u8 = 1;
-    /// Feature level that a cluster must be at for such a row to be written.
+    /// Lowest cluster feature level at which these rows may be written.
     const LEVEL: u32 = LEVEL_FIRST;
-    /// What finds a row.
+    /// The key type.
     type Key: Key;
-    /// What a row says.
+    /// The value type.
     type Value: Serialize + DeserializeOwned;
 }
 
@@ -57,25 +58,25 @@ macro_rules! tables {
 tables! {
     /// Names the live generation; lies outside any generation.
     Root = 1, RootKey => Generation;
-    /// Hash over the state and how far the log was applied; not part of what it hashes.
+    /// The state hash and the applied index. Excluded from the state hash.
     Heads = 1, HeadKey => Head;
-    /// Everything of which there is one.
+    /// Cluster-wide singleton values.
     States = 1, StateKey => State;
-    /// Opaque bytes kept by the Raft glue; in the image, but not in the state hash.
+    /// Opaque Raft metadata. Included in images, excluded from the state hash.
     Notes = 1, NoteKey => Vec<u8>;
     /// Nodes.
     Nodes = 2, NodeId => NodeRecord;
     /// Repositories.
     Repos = 3, RepoId => RepoRecord;
-    /// Repository names, each taken once.
+    /// Repository ids by unique name.
     RepoNames = 4, NameKey => RepoId;
     /// Open sessions; an ended one has no row.
     Sessions = 5, SessionId => SessionRecord;
     /// Packs by number.
     Packs = 6, PackNo => PackRecord;
-    /// Packs by what they hold.
+    /// Pack numbers by content id.
     PackIds = 7, (RepoId, PackId) => PackNo;
-    /// Packs by one of their codings.
+    /// Pack numbers by stripe id.
     Stripes = 8, StripeId => PackNo;
     /// Chunks.
     Chunks = 9, (RepoId, ChunkId) => ChunkRecord;
@@ -87,15 +88,16 @@ tables! {
     Snapshots = 12, (RepoId, SnapshotId) => SnapshotRecord;
     /// Which shards of a pack a node holds, as a bit per index.
     Holders = 13, (NodeId, PackNo) => u32;
-    /// Packs not known to be at full strength.
+    /// Packs known to be degraded.
     UnderTargets = 14, PackNo => UnderTarget;
     /// Copies that their node should delete.
     Condemneds = 15, (NodeId, ShardId) => ();
-    /// Live sets of snapshots, those in the trash included; apart so that a listing does not load them.
+    /// Live sets of snapshots, including those in the trash. Stored separately so that listings do
+    /// not load them.
     LiveSets = 32, (RepoId, SnapshotId) => Vec<u8>;
-    /// Chunks of a pack in the order of its table, also those that live elsewhere.
+    /// Chunks of a pack in table order, including those now stored in another pack.
     PackChunks = 33, PackNo => Vec<ChunkId>;
-    /// Ordinals of the chunks that live in a pack. A pack without a row has all it was given and no others.
+    /// Ordinals of the chunks stored in a pack. No row: exactly the range allocated at commit.
     PackOrdinals = 34, PackNo => Ordinals;
     /// Packs without a live chunk, and the log index of their condemnation.
     CondemnedPacks = 35, (RepoId, PackNo) => u64;
@@ -103,39 +105,39 @@ tables! {
     Segments = 36, (RepoId, Ordinal) => Segment;
     /// Snapshots in the trash, without their live sets.
     Trash = 37, (RepoId, SnapshotId) => SnapshotRecord;
-    /// What is kept beside snapshots, those in the trash included. No row: nothing is.
+    /// Locks and timestamps of snapshots, including those in the trash. No row: defaults.
     Marks = 38, (RepoId, SnapshotId) => SnapshotMarks;
-    /// What is kept beside repositories. No row: nothing is.
+    /// Repository settings. No row: defaults.
     Settings = 39, RepoId => RepoSettings;
-    /// Ids of sessions that have ended, and the log index at which: they are not opened again.
+    /// Ended sessions and the log index at which each ended. They cannot be reopened.
     Ended = 40, SessionId => u64;
     /// Exports of the catalogue that are not condemned.
     Exports = 41, ExportKey => ExportRecord;
-    /// Audit records by number. The number of rows is the number of the last one, which is the head of the chain.
+    /// Audit records by sequence number. The row count is the number of the chain's head.
     Audits = 42, AuditKey => AuditRecord, since LEVEL_AUDIT;
-    /// The feature level that each node's program can do.
+    /// Highest feature level that each node supports.
     NodeLevels = 43, NodeId => u32;
-    /// What operators want of the topology.
+    /// The topology that operators have requested.
     Intents = 44, IntentKey => Intent;
-    /// The number that each node's data directory drew when it was new.
+    /// The random id that each node's data directory received at creation.
     Incarnations = 45, NodeId => u64;
-    /// Changes of policy that packs may still be behind of. No row: the policy is the first one.
+    /// Policy changes for which packs may still need re-encoding. No row: the policy never changed.
     Recodings = 46, RepoId => Recoding, since LEVEL_RECODE;
-    /// Regions that are being emptied into others, by their name.
+    /// Region migrations in progress, by source region.
     Migrations = 47, NameKey => Migration, since LEVEL_MIGRATE;
-    /// Packs of which a shard was moved for a subject, and whose stripe was not read since.
+    /// Packs that were moved or re-encoded for a subject and await verification.
     Moveds = 48, (Subject, PackNo) => (), since LEVEL_MIGRATE;
-    /// What reading moved stripes again has shown, by number from 1.
+    /// Results of verifying moved stripes, numbered from 1.
     Verifications = 49, VerificationKey => Verification, since LEVEL_MIGRATE;
     /// The stripes of a verification.
     VerifiedStripes = 50, (VerificationKey, PackNo) => VerifiedStripe, since LEVEL_MIGRATE;
-    /// Limits of the cluster's own work. No row: there are none.
+    /// Maintenance settings and traffic limits. No row: no limits.
     Upkeeps = 51, IntentKey => Upkeep, since LEVEL_MIGRATE;
-    /// What clients were granted. No rows: every client may do everything.
+    /// Grants by client. No rows: every client is an administrator.
     Clients = 52, NameKey => Grants, since LEVEL_ACCESS;
-    /// What agents have reported of their jobs.
+    /// Job status reported by agents.
     Jobs = 53, JobKey => JobRecord, since LEVEL_ACCESS;
-    /// What repositories may take of the cluster, and what they have taken. No row: all of it, and nobody counts.
+    /// Quotas and usage by repository. No row: unlimited, and usage is not tracked.
     Quotas = 54, RepoId => QuotaUse, since LEVEL_ACCESS;
 }
 
@@ -145,7 +147,7 @@ pub(crate) const TABLES: [Table; 38] = [
     45, 46, 47, 48, 49, 50, 51, 52, 53, 54,
 ];
 
-/// Hash over the state, and the last log entry that is in it.
+/// The state hash and the log index it applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Head {
     /// See [`StateHash`].
@@ -154,8 +156,9 @@ pub(crate) struct Head {
     pub applied: u64,
 }
 
-/// Wrapping sum, over all hashed rows, of the first 16 bytes of each row's BLAKE3 hash: it does not depend on the
-/// order of changes and follows each change at constant cost. Replicas with the same applied index agree on it.
+/// The wrapping sum of the first 16 bytes of each hashed row's BLAKE3 hash. It is independent of
+/// the order of changes and is updated in constant time. Replicas at the same applied index have
+/// the same hash.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct StateHash(pub [u8; 16]);
 
@@ -166,31 +169,32 @@ impl std::fmt::Display for StateHash {
 }
 
 impl StateHash {
-    /// With one row more.
+    /// Adds a row's hash.
     pub(crate) fn plus(self, row: StateHash) -> Self {
         StateHash(u128::from_le_bytes(self.0).wrapping_add(u128::from_le_bytes(row.0)).to_le_bytes())
     }
-    /// With one row less.
+    /// Subtracts a row's hash.
     pub(crate) fn minus(self, row: StateHash) -> Self {
         StateHash(u128::from_le_bytes(self.0).wrapping_sub(u128::from_le_bytes(row.0)).to_le_bytes())
     }
-    /// What one row adds. `key` is without its generation.
+    /// The hash of one row. `key` excludes the generation prefix.
     pub(crate) fn of_row(table: Table, key: &[u8], version: u8, payload: &[u8]) -> Self {
         StateHash(sum_parts(&[b"farshore catalogue row", &[table], key, &[version], payload]))
     }
 }
 
-/// Whether a row takes part in the state hash: the head carries the hash, and notes belong to consensus.
+/// Whether the state hash covers this row. It excludes the head, which stores the hash, and Raft
+/// metadata.
 pub(crate) fn is_hashed(table: Table, key: &[u8]) -> bool {
     table != States::TABLE || key == STATE_TAG
 }
 
-/// Everything of which there is one.
+/// Cluster-wide singleton values.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct State {
-    /// Set once, when the cluster is formed.
+    /// Set once, at bootstrap.
     pub cluster: Option<ClusterId>,
-    /// Feature level that the cluster uses; never falls.
+    /// The cluster's feature level. Never decreases.
     pub level: u32,
     /// Catalogue time; never runs backwards.
     pub time_ms: u64,
@@ -198,9 +202,9 @@ pub(crate) struct State {
     pub next_pack: PackNo,
     /// Bytes of all packs before coding.
     pub pack_bytes: u64,
-    /// Highest log index at which a session ended that is no longer remembered.
+    /// Highest end index among the sessions pruned from [`Ended`].
     pub ended_forgotten: u64,
-    /// Rows of each table but the first, kept exactly.
+    /// Exact row count of every table except table 1.
     pub rows: BTreeMap<Table, u64>,
 }
 
@@ -219,24 +223,23 @@ impl Default for State {
 }
 
 impl State {
-    /// Rows of a table.
+    /// Number of rows in a table.
     pub fn rows_of(&self, table: Table) -> u64 {
         self.rows.get(&table).copied().unwrap_or(0)
     }
 }
 
-/// A pack below full strength, with what tells whether a snapshot needs it.
+/// A degraded pack, with its ordinal range to test whether a snapshot references it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct UnderTarget {
-    /// Owner.
     pub repo: RepoId,
     /// First ordinal of its chunks.
     pub first_ordinal: Ordinal,
-    /// How many.
+    /// Number of chunks.
     pub chunks: u32,
 }
 
-/// What the Raft glue keeps beside the state.
+/// Key of the Raft metadata stored with the state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NoteKey {
     /// Last applied log id.
@@ -245,15 +248,15 @@ pub enum NoteKey {
     Membership,
 }
 
-/// Bytes that find a row. The order of the bytes is the order of the keys.
+/// A row key. Its encoding preserves key order.
 pub(crate) trait Key: Sized {
     /// Appends the key.
     fn write(&self, to: &mut Vec<u8>);
-    /// Reads what `write` wrote, and nothing else.
+    /// Decodes exactly what `write` produces; anything else gives `None`.
     fn read(bytes: &[u8]) -> Option<Self>;
 }
 
-/// A key of constant length, which may therefore be part of another.
+/// A fixed-length key, usable as part of a composite key.
 pub(crate) trait FixedKey: Key {
     /// Length in bytes.
     const LEN: usize;
@@ -325,10 +328,10 @@ impl<A: FixedKey, B: FixedKey> FixedKey for (A, B) {
     const LEN: usize = A::LEN + B::LEN;
 }
 
-/// Key of [`Exports`]: the newest is the last.
+/// Key of [`Exports`], ordered oldest first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ExportKey {
-    /// Last log entry in it.
+    /// Last log index in the export.
     pub to: u64,
     pub id: ExportId,
 }
@@ -348,7 +351,7 @@ impl Key for ExportKey {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct VerificationKey(pub u64);
 
-/// A tag and 16 bytes; a node's number comes first in them, and zeros fill the rest.
+/// A tag byte and 16 id bytes. A node id is padded with trailing zeros.
 impl Key for Subject {
     fn write(&self, to: &mut Vec<u8>) {
         match self {
@@ -379,7 +382,7 @@ impl FixedKey for Subject {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct AuditKey(pub u64);
 
-/// Key of [`RepoNames`], [`Migrations`] and [`Clients`]: the checked name itself.
+/// Key of [`RepoNames`], [`Migrations`] and [`Clients`]: a validated name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NameKey(pub String);
 
@@ -392,7 +395,7 @@ impl Key for NameKey {
     }
 }
 
-/// Key of [`Jobs`]: those of a repository stand together.
+/// Key of [`Jobs`], ordered by repository and then name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct JobKey {
     pub repo: RepoId,
@@ -432,7 +435,7 @@ macro_rules! tag_keys {
     };
 }
 tag_keys! {
-    /// Key of [`Root`]: empty behind its own prefix.
+    /// Key of [`Root`]: empty after the [`ROOT`] prefix.
     RootKey = b"";
     /// Key of [`Heads`].
     HeadKey = HEAD_TAG;
@@ -458,14 +461,14 @@ impl Key for NoteKey {
     }
 }
 
-/// A key's bytes.
+/// Encodes a key.
 pub(crate) fn key_bytes(key: &impl Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(64);
     key.write(&mut bytes);
     bytes
 }
 
-/// A key as stored: behind its generation.
+/// Prefixes a key with its generation.
 pub(crate) fn stored_key(generation: Generation, key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(4 + key.len());
     bytes.extend_from_slice(&generation.to_be_bytes());
@@ -489,7 +492,7 @@ impl Span {
     pub fn from(key: &impl Key) -> Self {
         Span { from: key_bytes(key), to: Vec::new() }
     }
-    /// All above `key`, or every key. Right only where no key is the beginning of another.
+    /// Keys above `key`, or all keys for `None`. Correct only if no key is a prefix of another.
     pub fn after(key: Option<&impl Key>) -> Self {
         key.map_or_else(Span::all, |key| Span { from: just_after(key), to: Vec::new() })
     }
@@ -534,10 +537,10 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// A span's bounds as stored.
+/// A span's bounds with the generation prefix.
 pub(crate) fn stored_span(generation: Generation, span: &Span) -> (Vec<u8>, Vec<u8>) {
     let to = if span.to.is_empty() {
-        // The root row's prefix is the greatest, so a live generation always has a next one.
+        // Cannot overflow: the highest value is reserved for the root row.
         (generation + 1).to_be_bytes().to_vec()
     } else {
         stored_key(generation, &span.to)

@@ -1,5 +1,5 @@
-//! A transaction: any number of log entries applied as one atomic batch. It sees its own writes; a refused command
-//! leaves nothing behind; nothing reaches the store before `commit`.
+//! Transactions: any number of log entries applied as one atomic batch. A transaction sees its own
+//! writes, rolls back refused commands, and writes nothing to the store before `commit`.
 
 use super::error::CatalogueError;
 use super::migrate::encode;
@@ -17,16 +17,16 @@ use std::sync::Arc;
 /// Changes by table and key; `None` removes.
 type Layer = BTreeMap<(Table, Vec<u8>), Option<Payload>>;
 
-/// Changes to the catalogue that are not yet in the store. Dropping it forgets them.
+/// Uncommitted changes to the catalogue. Dropping it discards them.
 pub struct Tx {
     inner: Arc<Inner>,
     generation: Generation,
     change: u64,
     head: Head,
     pub(crate) state: State,
-    /// Changes of commands that were carried out.
+    /// Changes of completed commands.
     done: Layer,
-    /// Changes of the command being carried out.
+    /// Changes of the current command.
     step: Layer,
 }
 
@@ -38,8 +38,8 @@ impl Tx {
         Tx { inner, generation, change, head, state, done: Layer::new(), step: Layer::new() }
     }
 
-    /// Carries out one command. A refusal is a reply like any other. After an error the transaction must be dropped,
-    /// and this replica must not go on.
+    /// Applies one command. A refusal is an ordinary reply. After an error, drop the transaction
+    /// and stop this replica.
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Result<Reply, CatalogueError> {
         self.pass(index)?;
         let floor_ms = if mutant(Mutant::TimeBackwards) { 0 } else { self.state.time_ms };
@@ -54,14 +54,14 @@ impl Tx {
             self.state = state;
         }
         if let Some(act) = act.filter(|_| Audits::LEVEL <= self.state.level) {
-            // Behind the undoing: that somebody tried stays.
+            // Written after the rollback, so that refused attempts are audited too.
             apply::record_act(self, index, &proposal.actor, act, &reply, changed)?;
         }
         self.done.append(&mut self.step);
         Ok(reply)
     }
 
-    /// Whether this node can go on at a feature level.
+    /// Fails if this node does not support the feature level.
     pub(crate) fn check_level(&self, cluster: u32) -> Result<(), CatalogueError> {
         self.inner.check_level(cluster)
     }
@@ -75,14 +75,15 @@ impl Tx {
         Ok(())
     }
 
-    /// Keeps bytes for the Raft glue, atomically with the commands of this transaction.
+    /// Stores Raft metadata atomically with this transaction's commands.
     pub fn note(&mut self, key: NoteKey, bytes: Vec<u8>) -> Result<(), CatalogueError> {
         self.put::<Notes>(&key, &bytes)?;
         self.done.append(&mut self.step);
         Ok(())
     }
 
-    /// Forgets which data directory each node has: a node is admitted under whatever number it says next.
+    /// Clears the recorded incarnations, so that each node is admitted with the next one it
+    /// presents.
     pub fn forget_incarnations(&mut self) -> Result<(), CatalogueError> {
         for (node, _) in self.scan::<Incarnations>(&Span::all(), NODES_MAX)? {
             self.remove::<Incarnations>(&node)?;
@@ -123,7 +124,7 @@ impl Tx {
         self.change(R::TABLE, key_bytes(key), None)
     }
 
-    /// The one place where a row changes: hash and row counts follow here and cannot be forgotten.
+    /// Every row change passes through here, which keeps the state hash and row counts correct.
     fn change(&mut self, table: Table, key: Vec<u8>, new: Option<Payload>) -> Result<(), CatalogueError> {
         let old = self.raw_get(table, &key)?;
         if old == new {
@@ -172,7 +173,7 @@ impl Read for Tx {
                 rows.take_while(|((t, key), _)| *t == table && (span.to.is_empty() || *key < span.to));
             changes.extend(inside.map(|((_, key), row)| (key.as_slice(), row.as_ref())));
         }
-        // With this many more, rows that were removed here cannot make the answer too short.
+        // Read extra rows to make up for those that this transaction deleted.
         let removed = changes.values().filter(|row| row.is_none()).count();
         let stored = self.stored().raw_scan(table, span, limit + removed)?;
         let mut rows =

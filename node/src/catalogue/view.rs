@@ -1,5 +1,5 @@
-//! Read-only questions to the catalogue at one applied entry. Every listing comes in pages, so that memory stays
-//! bounded however large the catalogue is.
+//! Read-only queries at one applied index. Listings are paged, so memory stays bounded for any
+//! catalogue size.
 
 use super::error::CatalogueError;
 use super::grants;
@@ -25,7 +25,7 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::{Intent, Name, NodeRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The catalogue after one applied entry. Cheap to make; does not change.
+/// An immutable view of the catalogue at one applied index. Cheap to create.
 pub struct View {
     records: FrozenRecords,
     generation: Generation,
@@ -33,7 +33,7 @@ pub struct View {
     state: State,
 }
 
-/// Part of a listing.
+/// One page of a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page<T, K> {
     /// In key order.
@@ -42,7 +42,7 @@ pub struct Page<T, K> {
     pub next: Option<K>,
 }
 
-/// Exact numbers of rows.
+/// Exact row counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     /// Nodes, in any state.
@@ -57,13 +57,13 @@ pub struct Counts {
     pub pack_bytes: u64,
     /// Distinct chunks.
     pub chunks: u64,
-    /// Snapshots, those in the trash not counted.
+    /// Snapshots, excluding the trash.
     pub snapshots: u64,
     /// Snapshots in the trash.
     pub trash: u64,
     /// Packs condemned and not dropped yet.
     pub condemned_packs: u64,
-    /// Packs listed as below full strength. Packs of a node that was lost join the list as the planner looks at them.
+    /// Packs listed as degraded. A lost node's packs are added as the repair planner scans them.
     pub under_target: u64,
     /// Copies still to be swept.
     pub condemned: u64,
@@ -78,11 +78,11 @@ impl View {
     pub fn applied(&self) -> u64 {
         self.head.applied
     }
-    /// Equal on all replicas with the same applied index.
+    /// The state hash, equal on all replicas at the same applied index.
     pub fn state_hash(&self) -> StateHash {
         self.head.hash
     }
-    /// The cluster, once it is formed.
+    /// The cluster's id, once it is bootstrapped.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.state.cluster
     }
@@ -94,7 +94,7 @@ impl View {
     pub fn time_ms(&self) -> u64 {
         self.state.time_ms
     }
-    /// Exact numbers of rows.
+    /// Exact row counts.
     pub fn counts(&self) -> Counts {
         let rows = |table| self.state.rows_of(table);
         Counts {
@@ -111,7 +111,7 @@ impl View {
             condemned: rows(Condemneds::TABLE),
         }
     }
-    /// What the Raft glue kept.
+    /// Reads the Raft metadata stored under `key`.
     pub fn note(&self, key: NoteKey) -> Result<Option<Vec<u8>>, CatalogueError> {
         self.get::<Notes>(&key)
     }
@@ -125,19 +125,19 @@ impl View {
         self.get::<Nodes>(&id)
     }
 
-    /// What operators want of the topology.
+    /// The topology that operators have requested.
     pub fn intent(&self) -> Result<Intent, CatalogueError> {
         Ok(self.get::<Intents>(&IntentKey)?.unwrap_or_default())
     }
-    /// Regions that are being emptied into others, by name.
+    /// Region migrations in progress, ordered by source region.
     pub fn migrations(&self) -> Result<Vec<Migration>, CatalogueError> {
         Ok(values(self.scan::<Migrations>(&Span::all(), MIGRATIONS_MAX)?))
     }
-    /// Limits of the cluster's own work.
+    /// Maintenance settings and traffic limits.
     pub fn upkeep(&self) -> Result<Upkeep, CatalogueError> {
         Ok(self.get::<Upkeeps>(&IntentKey)?.unwrap_or_default())
     }
-    /// Subjects whose moved stripes were not all read again, ascending.
+    /// Subjects with moved stripes that await verification, ascending.
     pub fn moved_subjects(&self) -> Result<Vec<Subject>, CatalogueError> {
         let (mut subjects, mut span) = (Vec::new(), Span::all());
         while let Some(((subject, _), ())) = self.scan::<Moveds>(&span, 1)?.pop() {
@@ -146,7 +146,7 @@ impl View {
         }
         Ok(subjects)
     }
-    /// Packs whose stripes were moved for a subject and not read since, after `after`.
+    /// A subject's moved packs that await verification, starting after `after`.
     pub fn moved(
         &self,
         subject: Subject,
@@ -157,12 +157,12 @@ impl View {
         let span = after.map_or(span.clone(), |after| span.beyond(&(subject, after)));
         Ok(self.scan::<Moveds>(&span, limit)?.into_iter().map(|((_, pack), ())| pack).collect())
     }
-    /// Records of what was read again, by number.
+    /// Verification records, by number.
     pub fn verifications(&self) -> Result<Vec<(u64, Verification)>, CatalogueError> {
         let rows = self.scan::<Verifications>(&Span::all(), VERIFICATIONS_MAX + 1)?;
         Ok(rows.into_iter().map(|(key, row)| (key.0, row)).collect())
     }
-    /// Stripes of one record, after `after`.
+    /// Stripes of one verification record, starting after `after`.
     pub fn verified_stripes(
         &self,
         number: u64,
@@ -178,11 +178,11 @@ impl View {
             .map(|((_, pack), row)| (pack, row))
             .collect())
     }
-    /// The number of each node's data directory.
+    /// The incarnation of each node's data directory.
     pub fn incarnations(&self) -> Result<BTreeMap<NodeId, u64>, CatalogueError> {
         Ok(self.scan::<Incarnations>(&Span::all(), NODES_MAX)?.into_iter().collect())
     }
-    /// The feature level that each node's program can do.
+    /// Highest feature level that each node supports.
     pub fn node_levels(&self) -> Result<BTreeMap<NodeId, u32>, CatalogueError> {
         Ok(self.scan::<NodeLevels>(&Span::all(), NODES_MAX)?.into_iter().collect())
     }
@@ -196,7 +196,7 @@ impl View {
         let rows = self.page::<Repos>(Span::after(after.as_ref()), limit)?;
         Ok(paged(rows, limit, |repo| repo.id))
     }
-    /// What every repository is to survive.
+    /// The durability policy of every repository.
     pub fn policies(&self) -> Result<BTreeMap<RepoId, Policy>, CatalogueError> {
         let (mut policies, mut after) = (BTreeMap::new(), None);
         loop {
@@ -208,7 +208,7 @@ impl View {
             }
         }
     }
-    /// The policies that repositories have, each once.
+    /// The distinct durability policies in use.
     pub fn distinct_policies(&self) -> Result<Vec<Policy>, CatalogueError> {
         let mut policies: Vec<Policy> = self.policies()?.into_values().collect();
         policies.sort_unstable();
@@ -241,16 +241,16 @@ impl View {
         self.get::<Sessions>(&id)
     }
 
-    /// Where chunks lie: one answer per id, in order.
+    /// Looks up the location of chunks. Returns one result per id, in order.
     pub fn lookup(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Vec<Option<ChunkRecord>>, CatalogueError> {
         ids.iter().map(|id| self.get::<Chunks>(&(repo, *id))).collect()
     }
 
-    /// The ordinals under which chunks need not be sent again: those of packs that are condemned or lost are not offered.
-    /// One answer per id, in order.
+    /// Deduplication lookup: the ordinal of each chunk that need not be uploaded again. Chunks in
+    /// condemned or lost packs count as absent. Returns one result per id, in order.
     pub fn offered(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Vec<Option<Ordinal>>, CatalogueError> {
         let mut gone = BTreeMap::<PackNo, bool>::new();
-        // Exact counts: while nothing is condemned or weak, there is nothing to ask.
+        // Fast path: skip the per-pack checks while no pack is condemned or degraded.
         let rows = |table| self.state.rows_of(table);
         let all_good = rows(CondemnedPacks::TABLE) == 0 && rows(UnderTargets::TABLE) == 0;
         let mut nodes = None;
@@ -298,15 +298,15 @@ impl View {
     pub fn pack(&self, no: PackNo) -> Result<Option<PackRecord>, CatalogueError> {
         self.get::<Packs>(&no)
     }
-    /// One pack by what it holds.
+    /// Finds a pack by its content id.
     pub fn pack_by_id(&self, repo: RepoId, id: PackId) -> Result<Option<PackRecord>, CatalogueError> {
         self.pack_at(self.get::<PackIds>(&(repo, id))?)
     }
-    /// The pack that a stripe codes.
+    /// Finds the pack that a stripe encodes.
     pub fn pack_of_stripe(&self, stripe: StripeId) -> Result<Option<PackRecord>, CatalogueError> {
         self.pack_at(self.get::<Stripes>(&stripe)?)
     }
-    /// Packs by their stripes, from one id to another and both included.
+    /// Packs whose stripe id lies in `first..=last`.
     pub fn packs_of_stripes(
         &self,
         first: StripeId,
@@ -315,7 +315,7 @@ impl View {
     ) -> Result<Vec<PackNo>, CatalogueError> {
         Ok(values(self.scan::<Stripes>(&Span::from(&first).up_to(&last), limit)?))
     }
-    /// Packs of a repository by what they hold, from one id to another and both included.
+    /// A repository's packs whose content id lies in `first..=last`.
     pub fn packs_by_ids(
         &self,
         repo: RepoId,
@@ -325,7 +325,7 @@ impl View {
     ) -> Result<Vec<PackNo>, CatalogueError> {
         Ok(values(self.scan::<PackIds>(&Span::from(&(repo, first)).up_to(&(repo, last)), limit)?))
     }
-    /// Whether a pack waits to be deleted.
+    /// Whether a pack is condemned.
     pub fn is_condemned_pack(&self, repo: RepoId, no: PackNo) -> Result<bool, CatalogueError> {
         self.has::<CondemnedPacks>(&(repo, no))
     }
@@ -351,9 +351,9 @@ impl View {
         let next = rows.last().filter(|_| rows.len() >= limit).map(|pack| PackNo(pack.no.0 + 1));
         Ok(Page { rows, next })
     }
-    /// An ordinal above those of all packs of a repository below number `from`, and not above those of any other.
-    /// Numbers and ordinals of a repository ascend together, so that halving finds it, even if the pack of that number was
-    /// dropped or is another repository's.
+    /// The ordinal that separates a repository's packs numbered below `from` from the rest. Pack
+    /// numbers and ordinals ascend together, so binary search finds it even if pack `from` was
+    /// dropped or belongs to another repository.
     fn ordinal_from(&self, repo: RepoId, from: PackNo) -> Result<Ordinal, CatalogueError> {
         if let Some(pack) = self.pack(from)?.filter(|pack| pack.repo == repo) {
             return Ok(pack.first_ordinal);
@@ -394,7 +394,7 @@ impl View {
     ) -> Result<Page<SnapshotRecord, SnapshotId>, CatalogueError> {
         self.records::<Trash>(repo, after, limit, false)
     }
-    /// A page of either: it ends when its rows have come to many bytes, too.
+    /// A page of snapshots or of the trash, bounded in rows and in bytes.
     fn records<R: Rows<Key = (RepoId, SnapshotId), Value = SnapshotRecord>>(
         &self,
         repo: RepoId,
@@ -424,15 +424,15 @@ impl View {
         page.next = page.rows.last().map(|row| row.id);
         Ok(page)
     }
-    /// What is kept beside a snapshot.
+    /// A snapshot's lock and timestamps.
     pub fn marks(&self, repo: RepoId, id: SnapshotId) -> Result<SnapshotMarks, CatalogueError> {
         Ok(self.get::<Marks>(&(repo, id))?.unwrap_or_default())
     }
-    /// What is kept beside a repository.
+    /// A repository's settings.
     pub fn settings(&self, repo: RepoId) -> Result<RepoSettings, CatalogueError> {
         Ok(self.get::<Settings>(&repo)?.unwrap_or_default())
     }
-    /// What a repository may take of the cluster and has taken, if it was limited.
+    /// A repository's quota and usage, if it has a quota.
     pub fn quota(&self, repo: RepoId) -> Result<Option<QuotaUse>, CatalogueError> {
         self.get::<Quotas>(&repo)
     }
@@ -440,17 +440,18 @@ impl View {
         self.get::<LiveSets>(key)?.ok_or(CatalogueError::Torn("a snapshot lacks its live set"))
     }
 
-    /// Packs listed as below full strength, from number `from` on.
+    /// Packs listed as degraded, starting at `from`.
     pub fn under_target(&self, from: PackNo, limit: usize) -> Result<Page<PackNo, PackNo>, CatalogueError> {
         let rows = self.scan::<UnderTargets>(&Span::from(&from), limit)?;
         let rows = rows.into_iter().map(|(no, _)| no).collect();
         Ok(paged(rows, limit, |no| PackNo(no.0 + 1)))
     }
-    /// Whether a pack is listed as below full strength.
+    /// Whether a pack is listed as degraded.
     pub fn is_under_target(&self, no: PackNo) -> Result<bool, CatalogueError> {
         self.has::<UnderTargets>(&no)
     }
-    /// Packs of which a node is the recorded holder of a shard, and a bit for each shard index, from number `from` on.
+    /// Packs with a shard on `node`, starting at `from`, each with a bitmask of the shard indices
+    /// held.
     pub fn packs_held_by(
         &self,
         node: NodeId,
@@ -490,7 +491,7 @@ impl View {
         self.has::<Condemneds>(&(copy.node, copy.shard))
     }
 
-    /// Next ordinal of a repository: every ordinal below it was given out.
+    /// A repository's next ordinal. All lower ordinals have been allocated.
     pub fn next_ordinal(&self, repo: RepoId) -> Result<Ordinal, CatalogueError> {
         Ok(self.get::<NextOrdinals>(&repo)?.unwrap_or_default())
     }
@@ -500,8 +501,8 @@ impl View {
         Ok(values(self.scan::<Exports>(&Span::all(), EXPORT_ROWS_MAX)?))
     }
 
-    /// Audit records from number `from` on, as they are stored: version byte, then postcard. Whoever checks the chain reads
-    /// them itself, so that a record which does not decode is named and not hidden behind an error of ours.
+    /// Undecoded audit records starting at `from`: a version byte, then postcard. The verifier
+    /// decodes them, so it can name a corrupt record instead of failing with a catalogue error.
     pub fn audit(&self, from: u64, limit: usize) -> Result<Vec<(u64, Vec<u8>)>, CatalogueError> {
         let rows = self.raw_scan(Audits::TABLE, &Span::from(&AuditKey(from)), limit.min(PAGE_ROWS_MAX))?;
         let row = |row: Row| {
@@ -510,12 +511,12 @@ impl View {
         };
         rows.into_iter().map(row).collect()
     }
-    /// Where the audit chain ends.
+    /// The head of the audit chain.
     pub fn audit_head(&self) -> Result<AuditHead, CatalogueError> {
         audit_head(self, &self.state)
     }
 
-    /// Every client that was granted something, by name. None: every client may do everything.
+    /// Every client with a grant, by name. If there is none, every client is an administrator.
     pub fn clients(&self) -> Result<Vec<(Name, Grants)>, CatalogueError> {
         let rows = self.scan::<Clients>(&Span::all(), CLIENTS_MAX)?;
         let named = |(key, grants): (NameKey, Grants)| Some((key.0.parse().ok()?, grants));
@@ -531,7 +532,7 @@ impl View {
             jobs.extend(rows.into_iter().map(|(key, job)| (key.repo, job)));
         }
     }
-    /// Why a client lacks a right; nothing if it has it.
+    /// Returns the refusal if the client lacks the right.
     pub fn lacks(
         &self,
         client: &Name,
@@ -540,11 +541,11 @@ impl View {
     ) -> Result<Option<Refusal>, CatalogueError> {
         grants::lacks(self, &self.state, client, (right, reach))
     }
-    /// Why somebody may not have a command carried out, as far as is known here; nothing if it may.
+    /// Returns the refusal if this view does not authorise the actor to run the command.
     pub fn refuses(&self, actor: &Actor, command: &Command) -> Result<Option<Refusal>, CatalogueError> {
         grants::refused(self, &self.state, actor, command)
     }
-    /// What a call under a session concerns.
+    /// The authorisation scope of a request made under a session.
     pub fn reach_of(&self, session: SessionId) -> Result<Reach, CatalogueError> {
         grants::reach_of(self, &session)
     }

@@ -1,5 +1,5 @@
-//! Why things are as they are: one stripe with the fate of each shard and what repair would do, and one node with what hangs
-//! on it. Pure, and made with the planner itself, so that it never says anything else than what will be done.
+//! Explains a stripe (the state of each shard and the planned repairs) or a node (the data that
+//! depends on it). Pure. It calls the repair planner, so the explanation matches what repair does.
 
 use super::repair::per_node;
 use super::what_if::Count;
@@ -11,18 +11,18 @@ use farshore_core::placement::{Choice, Level, level_of};
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::collections::BTreeMap;
 
-/// What is known of one shard.
+/// The state of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ShardState {
-    /// Recorded on a node that answers.
+    /// On a reachable node.
     Good,
-    /// Recorded on a silent node that is expected back.
+    /// On an unreachable node that is expected back.
     Silent,
-    /// Recorded on a node that is given up; it counts again if that node comes back.
+    /// On a lost or retired node. It counts again if a lost node returns.
     Lost,
-    /// Nobody has it, but for a copy that was found damaged and waits to be deleted.
+    /// No holder. A corrupt copy awaits deletion.
     Bad,
-    /// Nobody has it.
+    /// No holder.
     Missing,
 }
 
@@ -39,35 +39,35 @@ impl ShardState {
     }
 }
 
-/// One shard.
+/// The explanation of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShardStory {
-    /// What is known of it.
+    /// The shard's state.
     pub state: ShardState,
-    /// Who holds it by the catalogue; of a bad one, whose copy it was.
+    /// The recorded holder. For a bad shard, the node with the corrupt copy.
     pub holder: Option<NodeId>,
-    /// Where placement would have it now.
+    /// Where placement would put it now.
     pub choice: Choice,
 }
 
-/// One stripe.
+/// The explanation of one stripe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StripeStory {
-    /// All shards held and well spread, those of silent nodes included.
+    /// Whether the stripe is fully redundant, counting shards on unreachable nodes.
     pub at_target: bool,
-    /// Shards on nodes that answer, beyond k, now and after the worst loss of one region.
+    /// Reachable shards beyond k, now and after the worst loss of one region.
     pub priority: Priority,
-    /// How its shards lie.
+    /// The current placement level.
     pub level: Level,
-    /// How they can lie at best on the nodes that there are.
+    /// The best placement level that the current nodes allow.
     pub wanted: Level,
-    /// By index.
+    /// The shards, by index.
     pub shards: Vec<ShardStory>,
-    /// What the planner would do: alternatives as much as companions.
+    /// The planned repairs. Some may be alternatives to each other.
     pub tasks: Vec<Rebuild>,
 }
 
-/// Tells the story of the first pack of a view.
+/// Explains the first pack of a view.
 pub fn explain_stripe(view: &PlanView) -> Option<StripeStory> {
     let pack = view.packs.first()?;
     let stripe = &pack.stripe;
@@ -78,7 +78,7 @@ pub fn explain_stripe(view: &PlanView) -> Option<StripeStory> {
     let shards = stripe.shards.iter().zip(choices).map(|(shard, choice)| story(view, pack, shard, choice));
     let plan = plan_repair(&PlanView { packs: vec![pack.clone()], ..view.clone() }, STRIPE_SHARDS_MAX);
     let level = match level_of(stripe.scheme, good.iter().map(|(_, node)| *node), region) {
-        // No level of its own where only nodes are named.
+        // A policy that names only nodes has no separate `Shared` level.
         Level::Shared if per_node(&view.policies, pack) == 1 => Level::Doubled,
         level => level,
     };
@@ -115,9 +115,9 @@ fn answering<'a>(view: &'a PlanView, pack: &'a PackRecord) -> impl Iterator<Item
 /// Shards and their bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Shards {
-    /// How many.
+    /// Number of shards.
     pub count: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
@@ -128,32 +128,32 @@ impl Shards {
     }
 }
 
-/// What hangs on one node.
+/// The data that depends on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeStory {
     /// Shards that the catalogue records there.
     pub held: Shards,
-    /// Packs that it has a shard of, by the shards beyond k on nodes that answer.
+    /// Packs with a shard on the node, keyed by their reachable shards beyond k.
     pub spare: BTreeMap<i64, Count>,
-    /// Of its shards, what repair would make elsewhere now.
+    /// The node's shards that repair would rebuild elsewhere now.
     pub now: Shards,
-    /// And what it would if the node were lost.
+    /// The node's shards that repair would rebuild if the node were lost.
     pub if_lost: Shards,
 }
 
-/// A look at all packs of one node that is under way.
+/// A scan of one node's packs in progress.
 pub struct NodeScan {
     node: NodeId,
     story: NodeStory,
 }
 
 impl NodeScan {
-    /// Begins a look.
+    /// Starts a scan of `node`.
     pub fn begin(node: NodeId) -> Self {
         NodeScan { node, story: NodeStory::default() }
     }
 
-    /// Looks at packs that it has a shard of.
+    /// Adds a page of the node's packs.
     pub fn feed(&mut self, view: &PlanView) {
         for pack in &view.packs {
             let here = pack.stripe.shards.iter().filter(|shard| shard.node == Some(self.node)).count();
@@ -171,12 +171,12 @@ impl NodeScan {
         self.planned(&PlanView { nodes, ..view.clone() }, |story| &mut story.if_lost);
     }
 
-    /// The result.
+    /// Finishes the scan and returns the result.
     pub fn end(self) -> NodeStory {
         self.story
     }
 
-    /// Adds up which of the node's shards the planner would make elsewhere.
+    /// Counts the node's shards that the planner would rebuild elsewhere.
     fn planned(&mut self, view: &PlanView, into: impl Fn(&mut NodeStory) -> &mut Shards) {
         let packs: BTreeMap<_, _> = view.packs.iter().map(|pack| (pack.no, pack)).collect();
         for Task::Rebuild(task) in plan_repair(view, usize::MAX).tasks {

@@ -1,8 +1,9 @@
-//! When the catalogue is exported, and how an export is coded. Pure.
+//! Decides when to export the catalogue and how to encode the export. Pure.
 //!
-//! A base is a whole catalogue; an increment is what the log has brought since. Increments are frequent, because what is
-//! in none of them is lost if every replica is; a base comes when increments pile up, when the nodes that hold the chain
-//! have thinned out, when the last try failed, and once a day in any case, so that what rot has taken from it is made good.
+//! A base is a full export; an increment holds the log entries since the previous export.
+//! Increments are frequent, because changes not yet exported are lost if every replica is lost. A
+//! new base is due when increments pile up, when too few nodes hold the chain, or when the last
+//! base failed. One is also made daily, to replace shards lost to bit rot.
 
 use farshore_core::catalogue::ExportRecord;
 use farshore_core::erasure::Scheme;
@@ -16,20 +17,20 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::{NodeRecord, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a plan looks at.
+/// The export planner's input.
 #[derive(Clone, Copy, Debug)]
 pub struct ExportView<'a> {
-    /// Exports that are recorded, the newest last.
+    /// Recorded exports, oldest first.
     pub exports: &'a [ExportRecord],
     /// All nodes.
     pub nodes: &'a [NodeRecord],
-    /// The log has brought something since the newest export that is worth one.
+    /// The log has changes worth exporting since the newest export.
     pub news: bool,
-    /// Entries that it has brought.
+    /// Number of log entries since the newest export.
     pub entries: u64,
-    /// A whole export may be begun; otherwise one is under way, or failed a moment ago.
+    /// A base may start. False while one is running or has just failed.
     pub may_base: bool,
-    /// The last whole export failed. Increments do not show whether another would.
+    /// The last base failed. Successful increments do not show whether a retry would succeed.
     pub base_failed: bool,
     /// The leader's clock.
     pub now_ms: u64,
@@ -44,32 +45,34 @@ pub enum Export {
     Base,
     /// The log after this entry.
     Increment {
-        /// Last entry that is exported already.
+        /// Last log index already exported.
         from: u64,
     },
 }
 
-/// A base that fewer nodes hold than did is not made again sooner than after this many intervals.
+/// Minimum age, in export intervals, at which a base that has lost holders is replaced.
 const WEAK_INTERVALS: u64 = 6;
 
-/// What whole exports may take on average, bytes a millisecond.
+/// Average bandwidth allowed for bases, in bytes per millisecond.
 const BASE_BYTES_PER_MS: u64 = 300;
-/// Half of what the log keeps behind an image (`RaftTuning::keep_logs`): who waits longer has to export everything.
+/// Half the entries that the log keeps behind a Raft snapshot (`RaftTuning::keep_logs`). Waiting
+/// longer risks that the log is truncated, which forces a base.
 const ENTRIES_MAX: u64 = 500;
-/// So many intervals are waited at most, well before that is called late.
+/// Longest pause between increments, in export intervals. Well below the threshold for reporting an
+/// export as late.
 const PAUSE_INTERVALS: u64 = 10;
 
-/// What is due now, if anything.
+/// Returns the export that is due, if any.
 pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
     let Some(at) = view.exports.iter().rposition(|export| export.base) else {
         return view.may_base.then_some(Export::Base);
     };
     let (base, chain) = (&view.exports[at], &view.exports[at + 1..]);
-    // A clock that was set back must not hold up anything.
+    // Use the absolute difference, so that a clock set backwards does not delay exports.
     let age = |export: &ExportRecord| view.now_ms.abs_diff(export.made_ms);
     let grown: u64 = chain.iter().map(|increment| increment.bytes).sum();
     let long = chain.len() >= EXPORT_INCREMENTS_MAX || grown > base.bytes.max(EXPORT_INCREMENT_BYTES_MIN);
-    // Who did not take the base is away or full, and will not take the next one either.
+    // A node that did not accept the base is down or full, and is unlikely to accept the next one.
     let weak_age =
         if was_weak(base, view.nodes) { EXPORT_WEAK_AGE_MS } else { view.every_ms * WEAK_INTERVALS };
     let weak = || view.exports[at..].iter().any(|export| is_weak(export, view.nodes));
@@ -81,7 +84,7 @@ pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
         return Some(Export::Base);
     }
     let newest = chain.last().unwrap_or(base);
-    // So many of them bring the next base, so they come more rarely the more that weighs.
+    // A fixed number of increments triggers the next base, so space them out as the base grows.
     let pause_ms = match view.entries {
         ENTRIES_MAX.. => 0,
         _ => base.bytes / BASE_BYTES_PER_MS / EXPORT_INCREMENTS_MAX as u64,
@@ -90,14 +93,14 @@ pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
     (view.news && age(newest) >= every_ms).then_some(Export::Increment { from: newest.to })
 }
 
-/// Whether fewer than three in four of the nodes that could hold a part do, or a part would not
-/// survive the loss that [`export_layout`] provides for.
+/// Whether a part is held by fewer than three quarters of the eligible nodes, or would not survive
+/// the loss that [`export_layout`] provides for.
 fn is_weak(export: &ExportRecord, nodes: &[NodeRecord]) -> bool {
     let counting: BTreeSet<NodeId> = nodes.iter().filter(|n| n.state.counts()).map(|n| n.id).collect();
     held_by_few(export, nodes, |node| counting.contains(node))
 }
 
-/// Whether fewer ever held one, of as many nodes as there are now.
+/// Whether the export would be weak even if none of its holders had been lost.
 fn was_weak(export: &ExportRecord, nodes: &[NodeRecord]) -> bool {
     held_by_few(export, nodes, |_| true)
 }
@@ -115,15 +118,16 @@ fn held_by_few(export: &ExportRecord, nodes: &[NodeRecord], counts: impl Fn(&Nod
     })
 }
 
-/// A provider if there are two, else a region if there are two.
+/// The loss to survive: a provider if there are at least two, otherwise a region if there are at
+/// least two.
 fn largest_survivable_loss(regions: Vec<&Region>) -> Option<Policy> {
     [Policy::ONE_PROVIDER, Policy::default()]
         .into_iter()
         .find(|goal| goal.is_kept(regions.iter().copied(), 1))
 }
 
-/// The nodes that get a shard of an export, and its scheme. It survives the loss of any one
-/// provider, however few nodes the others have.
+/// Chooses an export's nodes and scheme. The export survives the loss of any one provider, however
+/// few nodes the other providers have.
 pub fn export_layout(candidates: Vec<Candidate>) -> (Vec<Candidate>, Scheme) {
     let mut chosen = take_turns(take_turns(candidates, Region::as_str), Region::provider);
     chosen.truncate(STRIPE_SHARDS_MAX);
@@ -136,7 +140,7 @@ pub fn export_layout(candidates: Vec<Candidate>) -> (Vec<Candidate>, Scheme) {
     (chosen, scheme)
 }
 
-/// Orders the nodes so that each domain gets its first turn before any gets its second.
+/// Orders the nodes round-robin by failure domain.
 fn take_turns(nodes: Vec<Candidate>, domain: fn(&Region) -> &str) -> Vec<Candidate> {
     let mut turns = BTreeMap::<String, usize>::new();
     let number = |node: Candidate| {
@@ -149,8 +153,8 @@ fn take_turns(nodes: Vec<Candidate>, domain: fn(&Region) -> &str) -> Vec<Candida
     numbered.into_iter().map(|(_, node)| node).collect()
 }
 
-/// How an export is coded over `nodes` nodes in `regions` regions: a shard on each, and any third of them is enough.
-/// It is small, and needed when little else is left.
+/// The scheme of an export over `nodes` nodes in `regions` regions: one shard per node, any third
+/// of which suffices. Exports are small, and are needed when most of the cluster is gone.
 pub fn export_scheme(nodes: usize, regions: usize) -> Scheme {
     let n = nodes.clamp(2, STRIPE_SHARDS_MAX);
     let k = (n / 3).max(1);
@@ -217,7 +221,7 @@ mod tests {
         let large = [ExportRecord { bytes: 3 << 30, ..export(true, 5, 1_000, 6) }];
         assert_eq!(due(&large, &nodes(6), true, 41_000), None);
         assert_eq!(due(&large, &nodes(6), true, 61_000), Some(Export::Increment { from: 5 }));
-        // The log may be cut.
+        // The log may soon be truncated.
         let cut = plan_export(&ExportView { entries: ENTRIES_MAX, ..view(&large, &nodes(6), 41_000) });
         assert_eq!(cut, Some(Export::Increment { from: 5 }));
     }
@@ -232,7 +236,8 @@ mod tests {
         assert_eq!(plan_export(&ExportView { exports: &[], ..busy }), None, "there is nothing to add to");
     }
 
-    /// An operator had asked for bases that failed, and heard of it for a day after he had made room.
+    /// A failed base is retried promptly, or its alert would stay for a day after the cause is
+    /// fixed.
     #[test]
     fn a_base_that_failed_is_tried_again_although_none_is_due() {
         let (nodes, young) = (nodes(6), [export(true, 5, 1_000, 6)]);

@@ -1,57 +1,58 @@
-//! What to do about packs that nobody needs: pure, from what a view says of one repository.
+//! Plans garbage collection for one repository. Pure.
 
 use crate::catalogue::{PackUse, RepoUse};
 use farshore_core::id::PackNo;
 use farshore_core::mutant::{Mutant, mutant};
 
-/// What there is in a repository, in packs and bytes before coding.
+/// A repository's garbage statistics. Sizes are before erasure coding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Totals {
     /// All packs.
     pub packs: u64,
-    /// Their bytes.
+    /// Bytes of all packs.
     pub bytes: u64,
-    /// Packs without a live chunk that may go on to be condemned.
+    /// Packs without a live chunk that can be condemned.
     pub dead: u64,
-    /// Their bytes.
+    /// Bytes of the `dead` packs.
     pub dead_bytes: u64,
-    /// Packs condemned before, and dead still.
+    /// Condemned packs that still have no live chunk.
     pub condemned: u64,
-    /// Their bytes.
+    /// Bytes of the `condemned` packs.
     pub condemned_bytes: u64,
-    /// Of those, packs that wait for a session opened before their condemnation.
+    /// Condemned packs that wait for a session opened before their condemnation.
     pub waiting: u64,
     /// Packs without a live chunk that may belong to an open session.
     pub in_use: u64,
-    /// Their bytes.
+    /// Bytes of the `in_use` packs.
     pub in_use_bytes: u64,
-    /// Packs of which less is needed than was asked about, also those that have to be repaired before they are copied.
+    /// Packs whose live fraction is below the threshold, including those that need repair before
+    /// compaction.
     pub sparse: u64,
-    /// Bytes that copying them would free.
+    /// Bytes that compacting the `sparse` packs would free.
     pub sparse_bytes: u64,
-    /// Packs that are coded in another way than the policy asks for now.
+    /// Packs that need re-encoding.
     pub recode: u64,
-    /// Their bytes.
+    /// Bytes of the `recode` packs.
     pub recode_bytes: u64,
 }
 
-/// What to propose.
+/// The garbage collection actions to propose.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GarbagePlan {
-    /// To be condemned.
+    /// Packs to condemn.
     pub condemn: Vec<PackNo>,
-    /// Condemned, and needed after all.
+    /// Condemned packs that are live again.
     pub revive: Vec<PackNo>,
-    /// Condemned before this look, dead still, and nobody is waited for.
+    /// Packs to drop: condemned before this scan, still dead, and not waiting for a session.
     pub drop: Vec<PackUse>,
-    /// Worth copying: so little is needed of them, or they are to be coded in another way. Ascending.
+    /// Packs to compact because they are sparse or need re-encoding, ascending.
     pub sparse: Vec<PackUse>,
-    /// To be coded in another way, and not at full strength.
+    /// Degraded packs that need re-encoding.
     pub recode_weak: Vec<PackUse>,
 }
 
-/// Sorts packs of one repository by what is to be done about them, and counts them. `sparse_percent`: packs of which less
-/// is needed are worth copying.
+/// Classifies one repository's packs and adds them to `totals`. Packs with fewer than
+/// `sparse_percent` percent live chunks are compacted.
 pub fn plan_garbage(
     of: &RepoUse,
     packs: &[PackUse],
@@ -79,7 +80,7 @@ pub fn plan_garbage(
                     totals.in_use += 1;
                     totals.in_use_bytes += pack.len;
                 }
-                // It is copied when the sessions of now have ended, and owed until then.
+                // Counted as pending now, and re-encoded once the open sessions have ended.
                 if pack.other_code {
                     totals.recode += 1;
                     totals.recode_bytes += pack.len;
@@ -93,13 +94,14 @@ pub fn plan_garbage(
             None if pack.other_code => {
                 totals.recode += 1;
                 totals.recode_bytes += pack.len;
-                // A code that does not fit the nodes may be what keeps it weak: still, those at full strength come first.
+                // A scheme that does not fit the nodes may be why the pack is degraded, so
+                // re-encode it too, but last.
                 if pack.weak { plan.recode_weak.push(*pack) } else { plan.sparse.push(*pack) }
             }
             None if pack.live * 100 < pack.chunks * sparse_percent => {
                 totals.sparse += 1;
                 totals.sparse_bytes += pack.len * (pack.chunks - pack.live) / pack.chunks;
-                // What is weak is repaired first: copying needs its shards as well.
+                // Repair a degraded pack first, since compaction has to read its shards.
                 if !pack.weak {
                     plan.sparse.push(*pack);
                 }

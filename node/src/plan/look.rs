@@ -1,5 +1,5 @@
-//! What the repair planner looks at, read from the catalogue page by page: packs listed as under target, and packs of
-//! nodes that were lost or are being emptied. The only part of planning that reads anything.
+//! Reads the repair planner's input from the catalogue, page by page: packs listed as degraded, and
+//! packs on lost or draining nodes. This is the only planning module that does I/O.
 
 use super::Routes;
 use super::repair::PlanView;
@@ -10,7 +10,7 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One round over all packs that may need repair. It holds no more than its place.
+/// A cursor for one pass over all packs that may need repair.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RepairScan {
     stage: Stage,
@@ -19,23 +19,23 @@ pub struct RepairScan {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Stage {
-    /// Packs listed as under target...
+    /// First, the packs listed as degraded.
     #[default]
     Listed,
-    /// ...then the packs of one leaving node after the other...
+    /// Then the packs of each leaving node, in order of node id.
     HeldBy(NodeId),
-    /// ...and the round is over.
+    /// The pass is complete.
     Over,
 }
 
 impl RepairScan {
-    /// Begins a round.
+    /// Starts a pass.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The next packs, at most `limit` of them, maybe none; `None` once the round is over. The view may be another each
-    /// time: a pack that changes meanwhile is met again in the next round.
+    /// Returns the next page of up to `limit` packs, possibly empty, or `None` after the pass. Each
+    /// call may use a newer view. A pack that changes meanwhile is seen in the next pass.
     pub fn step(&mut self, view: &View, limit: usize) -> Result<Option<PlanView>, CatalogueError> {
         let nodes = view.nodes()?;
         let (found, next) = match self.stage {
@@ -81,7 +81,7 @@ impl RepairScan {
         Ok((packs, listed))
     }
 
-    /// Whether an earlier stage of this round came by this pack.
+    /// Whether an earlier stage of this pass has covered the pack.
     fn was_met(&self, nodes: &[NodeRecord], pack: &PackRecord, is_listed: bool) -> bool {
         let Stage::HeldBy(now) = self.stage else { return false };
         let earlier = |id: &NodeId| *id < now && nodes.iter().any(|node| node.id == *id && leaves(node));
@@ -95,19 +95,21 @@ impl RepairScan {
             Stage::HeldBy(id) => node.id > id,
             Stage::Over => false,
         };
-        // The view has its nodes by id.
+        // `nodes` is sorted by id.
         let next = nodes.iter().filter(ahead).find(|node| leaves(node));
         self.stage = next.map_or(Stage::Over, |node| Stage::HeldBy(node.id));
         self.from = PackNo(0);
     }
 }
 
-/// Its shards need another home although their stripes were never rewritten.
+/// Whether the node is lost, retired or draining. Its shards must move although their stripe
+/// records are unchanged.
 pub fn leaves(node: &NodeRecord) -> bool {
     !node.state.counts() || node.state == NodeState::Draining
 }
 
-/// Some packs that a node holds, from number `from` on, as the planner sees them; and where to go on.
+/// Returns the planner's view of a page of a node's packs, starting at `from`, and where the next
+/// page starts.
 pub fn packs_of(
     view: &View,
     node: NodeId,
@@ -128,7 +130,7 @@ pub fn packs_of(
     Ok((PlanView { nodes, packs, listed, condemned, routes, policies, room: BTreeMap::new() }, page.next))
 }
 
-/// One pack as the planner sees it, with every copy of its shards that is still to be swept, whoever holds it.
+/// The planner's view of one pack, with its condemned copies on all nodes that are not retired.
 pub fn look_at(view: &View, pack: PackRecord) -> Result<PlanView, CatalogueError> {
     let nodes = view.nodes()?;
     let mut condemned = BTreeSet::new();
@@ -142,7 +144,7 @@ pub fn look_at(view: &View, pack: PackRecord) -> Result<PlanView, CatalogueError
     Ok(PlanView { nodes, packs, listed, condemned, routes, policies, room: BTreeMap::new() })
 }
 
-/// What the repositories of these packs are to survive.
+/// The durability policies of these packs' repositories.
 pub fn policies_of(view: &View, packs: &[PackRecord]) -> Result<BTreeMap<RepoId, Policy>, CatalogueError> {
     let repos: BTreeSet<RepoId> = packs.iter().map(|pack| pack.repo).collect();
     let mut policies = BTreeMap::new();
@@ -152,7 +154,7 @@ pub fn policies_of(view: &View, packs: &[PackRecord]) -> Result<BTreeMap<RepoId,
     Ok(policies)
 }
 
-/// Copies of these packs' shards that are still to be swept from nodes that answer.
+/// Condemned copies of these packs' shards on nodes that accept shards or are draining.
 pub fn condemned_of(
     view: &View,
     nodes: &[NodeRecord],

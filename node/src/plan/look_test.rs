@@ -1,5 +1,5 @@
-//! Planner, scan and catalogue together: what the scan finds in a real catalogue is planned, recorded by commands, and
-//! found in order in the end.
+//! Tests the scan and the planner against a real catalogue: planned repairs are recorded by
+//! commands until no pack is degraded.
 
 use super::{RepairScan, Task, plan_repair};
 use crate::catalogue::{Catalogue, SafetyScan};
@@ -47,7 +47,7 @@ impl Cluster {
         }
     }
 
-    /// One round of the scan, everything it leads to carried out. How many shards were placed.
+    /// Runs one pass and executes its tasks. Returns the number of shards placed.
     fn repair_round(&mut self, limit: usize) -> usize {
         let mut scan = RepairScan::new();
         let mut placed = 0;
@@ -169,7 +169,7 @@ fn a_drained_node_ends_up_empty_and_may_retire() {
 
 #[test]
 fn a_bad_shard_does_not_return_to_its_node_before_the_sweep() {
-    // Node 2 is the only free one and must not take shard 2 back, so another shard makes room for it.
+    // Node 2 is the only free node and must not take shard 2 back, so another shard swaps with it.
     let mut cluster = Cluster::new(1);
     (6..9).for_each(|id| cluster.become_state(id, &[Up, Draining]));
     cluster.must(Command::ShardBad { pack: PackNo(0), index: 2, node: NodeId(2) });

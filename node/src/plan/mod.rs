@@ -1,5 +1,5 @@
-//! Planners: pure functions from what a leader sees to what should be done. They propose and never do; whoever carries a
-//! task out proves it by a command that the catalogue may still refuse. A plan is data: print it, assert on it.
+//! Planners: pure functions from the leader's view to a list of tasks. A planner executes nothing.
+//! The executor records each result with a command, which the catalogue may still refuse.
 
 pub mod what_if;
 
@@ -36,54 +36,56 @@ use farshore_core::placement::Level;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Something to be done.
+/// A unit of repair work.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Task {
     /// Make shard `index` of a pack durable on a node that should hold it, then record it.
     Rebuild(Rebuild),
 }
 
-/// One shard to be made durable elsewhere. By itself it leaves its stripe better off, whatever becomes of other tasks.
+/// Rebuilds or moves one shard. Each task stands alone: it does not depend on any other task
+/// succeeding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rebuild {
-    /// Which pack.
+    /// The pack that the shard belongs to.
     pub pack: PackNo,
-    /// Whose it is.
+    /// The pack's repository.
     pub repo: RepoId,
-    /// Generation of its stripe that the plan was made for. Another generation makes the task void: plan again.
+    /// The stripe generation that the task was planned for. If it has changed, plan again.
     pub generation: u64,
-    /// Which shard.
+    /// The shard's index in the stripe.
     pub index: u8,
-    /// Good shards and who holds them, by index; at least k, unless it reclaims. If `index` is among them, its copy can
-    /// simply be moved.
+    /// Indices and holders of the good shards: at least k, unless `reclaims` is set. If `index` is
+    /// among them, the shard can simply be copied.
     pub from_holders: Vec<(u8, NodeId)>,
-    /// Who shall hold it.
+    /// The target node.
     pub to: NodeId,
-    /// Name of its stripe, for people.
+    /// The stripe's id, for display.
     pub stripe: StripeId,
     /// Bytes of the shard.
     pub bytes: u64,
-    /// It has a copy that is condemned and not swept yet: that copy counts again if it is whole, and nothing is sent.
+    /// The target has a condemned copy that is not swept yet. If that copy is intact, it is reused
+    /// and nothing is transferred.
     pub reclaims: bool,
-    /// What comes first.
+    /// How urgent the task is.
     pub priority: Priority,
 }
 
 impl Rebuild {
-    /// Its place among all tasks.
+    /// The task's sort key in the repair queue.
     pub fn urgency(&self) -> Urgency {
         (self.priority, self.pack, self.index)
     }
 
-    /// The same, and of one pack first what costs nothing.
+    /// Like [`Rebuild::urgency`], but a pack's reclaims sort first because they transfer nothing.
     pub fn order(&self) -> (Priority, PackNo, bool, u8) {
         (self.priority, self.pack, !self.reclaims, self.index)
     }
 }
 
-/// Puts tasks that come by urgency into the order in which they are done: every second place is for the most urgent, and the
-/// others are for one repository after the other. Else whoever adds weak packs faster than they are mended keeps those of all
-/// others weak.
+/// Reorders tasks, given by urgency, for fairness. Every second slot goes to the most urgent task,
+/// and the others go round-robin to the repositories. Otherwise a tenant that adds degraded packs
+/// faster than they are repaired would starve the rest.
 pub fn take_turns(tasks: &mut VecDeque<Rebuild>) {
     let mut counts = BTreeMap::<RepoId, usize>::new();
     let mut turns = Vec::with_capacity(tasks.len());
@@ -102,26 +104,28 @@ pub fn take_turns(tasks: &mut VecDeque<Rebuild>) {
     tasks.extend(placed.into_iter().map(|(_, task)| task));
 }
 
-/// Which region takes what another holds, while that one is emptied.
+/// The destination region of each region that is being migrated.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Routes(BTreeMap<Region, Region>);
 
 impl Routes {
-    /// Those of these migrations.
+    /// The routes of these migrations.
     pub fn of<'a>(migrations: impl IntoIterator<Item = &'a Migration>) -> Self {
         Routes(migrations.into_iter().map(|m| (m.from.clone(), m.to.clone())).collect())
     }
 
-    /// These, and one more that is thought of.
+    /// Adds a hypothetical route.
     #[must_use]
     pub fn with(mut self, more: Option<&(Region, Region)>) -> Self {
         self.0.extend(more.cloned());
         self
     }
 
-    /// What `place` finds under the routes, unless that is weaker than what it finds without: a route is a wish, what
-    /// must be survived is not, and nobody who stays makes room for it. `place` is told whether to keep to them; `cost` is
-    /// the level, whether a shard has no place, and how many move that could stay.
+    /// Returns the placement that follows the routes, unless ignoring them costs less. A route is
+    /// only a preference: it never reduces durability or displaces a shard that could stay.
+    ///
+    /// `place` receives whether to follow the routes. `cost` returns the placement level, whether a
+    /// shard has no node, and the number of avoidable moves.
     fn prefer<T>(&self, cost: impl Fn(&T) -> (Level, bool, usize), place: impl Fn(bool) -> T) -> T {
         if self.0.is_empty() {
             return place(false);
@@ -130,7 +134,8 @@ impl Routes {
         if cost(&routed) <= cost(&free) { routed } else { free }
     }
 
-    /// Whether `to` is not where the shards of a node that is emptied shall go; `from` holds the shard.
+    /// Whether moving a shard from the leaving node `from` to `to` would ignore the route of its
+    /// region.
     fn leads_elsewhere(
         &self,
         nodes: &BTreeMap<NodeId, NodeRecord>,
@@ -144,10 +149,10 @@ impl Routes {
     }
 }
 
-/// The order of repair; the smaller, the earlier.
+/// Sort key of the repair queue. Smaller is earlier.
 pub type Urgency = (Priority, PackNo, u8);
 
-/// How urgent a task is; the smaller, the more.
+/// How urgent a task is. Smaller is more urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Priority {
     /// Good shards beyond k that would be left after the worst further loss of one region; negative if too few.
@@ -157,7 +162,7 @@ pub struct Priority {
 }
 
 impl Priority {
-    /// For a stripe that needs k shards and has good ones in these regions, one entry for each shard.
+    /// The priority of a stripe that needs `k` shards. `good` yields the region of each good shard.
     pub fn of<R: Ord>(k: usize, good: impl IntoIterator<Item = R>) -> Self {
         let mut by_region = BTreeMap::<R, i16>::new();
         good.into_iter().for_each(|region| *by_region.entry(region).or_default() += 1);

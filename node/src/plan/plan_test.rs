@@ -1,5 +1,6 @@
-//! The planner on a model: plans are carried out in any order, with failures of nodes in between, until nothing is left
-//! to do. A model stripe obeys the catalogue's rules, condemned copies included.
+//! Tests the repair planner on a model. Tasks run in any order, with node failures in between,
+//! until none is left. A model stripe obeys the catalogue's rules, including those for condemned
+//! copies.
 
 use super::repair::PlanView;
 use super::{Rebuild, Task, plan_repair, take_turns};
@@ -62,7 +63,7 @@ fn good(view: &PlanView, pack: &PackRecord) -> usize {
     pack.stripe.shards.iter().filter(counts).count()
 }
 
-/// What `PlaceShard` does. False if it would be refused.
+/// Simulates `PlaceShard`. Returns false if it would be refused.
 fn carry_out(view: &mut PlanView, task: &Rebuild) -> bool {
     let pack = view.packs.iter_mut().find(|pack| pack.no == task.pack).unwrap();
     if pack.stripe.generation != task.generation {
@@ -70,7 +71,7 @@ fn carry_out(view: &mut PlanView, task: &Rebuild) -> bool {
     }
     let shard = ShardId { stripe: pack.stripe.id, index: task.index };
     let copy = Condemned { node: task.to, shard };
-    // Reclaimed, it may have been swept meanwhile.
+    // A reclaimed copy may have been swept meanwhile.
     assert!(!view.condemned.remove(&copy) || task.reclaims, "planned onto a condemned copy");
     let to = view.nodes[&task.to].state;
     assert!(to.takes_shards() || (task.reclaims && to == NodeState::Draining));
@@ -85,7 +86,7 @@ fn rebuilds(view: &PlanView) -> Vec<Rebuild> {
     plan_repair(view, 1_000).tasks.into_iter().map(|Task::Rebuild(task)| task).collect()
 }
 
-/// Carries plans out until there is nothing to do. `order` says which task comes first, and when copies are swept.
+/// Executes plans until none is left. `order` picks the next task and when copies are swept.
 fn converge(view: &mut PlanView, order: &[prop::sample::Index]) -> Result<(), TestCaseError> {
     let mut order = order.iter().cycle();
     for _ in 0..200 {
@@ -161,7 +162,7 @@ proptest! {
     }
 }
 
-/// The repository of all packs is to survive these, and no region.
+/// A policy for the test repository that survives two nodes but no region.
 fn two_nodes() -> (RepoId, Policy) {
     (RepoId([0; 16]), "2 nodes".parse().unwrap())
 }
@@ -197,7 +198,8 @@ fn a_silent_node_costs_nothing_and_a_lost_one_is_replaced() {
     }
 }
 
-/// It was chosen again and again, by what it offers, while its neighbour was empty.
+/// Placement by configured capacity must not keep choosing a full node while its neighbour is
+/// empty.
 #[test]
 fn a_full_node_is_sent_nothing() {
     let mut states = [NodeState::Up; 12];
@@ -218,7 +220,7 @@ fn nothing_is_planned_that_helps_nothing() {
     assert!(rebuilds(&view).is_empty());
 }
 
-/// Regression: what was written while a region was away stayed in the others when one node of it was back.
+/// Packs written during a region outage spread back as soon as one of its nodes returns.
 #[test]
 fn a_region_that_comes_back_with_one_node_takes_its_share() {
     let mut states = UP;
@@ -232,7 +234,7 @@ fn a_region_that_comes_back_with_one_node_takes_its_share() {
     assert_eq!(holders, [0, 1, 2, 2, 3, 4]);
 }
 
-/// Regression: a node that was added to the greatest region took the second shard of a node elsewhere.
+/// A node added to the largest region must not take a shard that is co-located in another region.
 #[test]
 fn a_region_gets_more_than_its_share_only_if_nodes_alone_are_to_be_survived() {
     let mut states = [NodeState::Up; 7];
@@ -256,7 +258,7 @@ fn doubled_shards_move_when_nodes_come_back() {
     assert!(tasks.iter().all(|task| task.from_holders.len() == 6));
 }
 
-/// Regression: a node that was given up and came back deleted what it had, and was sent the same by its neighbour.
+/// A lost node that returns must not delete its shards only to receive the same ones again.
 #[test]
 fn what_a_returned_node_still_has_is_reclaimed() {
     let mut view = view(3, &UP, vec![placed([0, 1, 2, 3, 4, 2])]);
@@ -264,18 +266,18 @@ fn what_a_returned_node_still_has_is_reclaimed() {
     let copies = [shard(5), shard(4)].map(|shard| Condemned { node: NodeId(5), shard });
     view.condemned.extend(copies);
     let tasks = rebuilds(&view);
-    // Its own copy of the shard that is doubled up; not that of one which is where it should be.
+    // It reclaims its copy of the co-located shard, but not that of a well-placed shard.
     assert_eq!((tasks[0].index, tasks[0].to, tasks[0].reclaims), (5, NodeId(5), true), "{tasks:?}");
     assert!(tasks[1..].iter().all(|task| !task.reclaims));
     assert!(carry_out(&mut view, &tasks[0]) && rebuilds(&view).is_empty());
-    // Its neighbour is lost, with the copy that took its place.
+    // Its neighbour is lost, along with the replacement copy.
     let mut lost = view.clone();
     lost.packs = vec![placed([0, 1, 2, 3, 4, 6])];
     lost.condemned = [copies[0]].into();
     lost.nodes.insert(NodeId(6), node(6, 3, NodeState::Lost));
     let tasks = rebuilds(&lost);
     assert_eq!((tasks[0].index, tasks[0].to, tasks[0].reclaims), (5, NodeId(5), true), "{tasks:?}");
-    // A copy that was found bad is made anew once it is gone.
+    // A corrupt copy is rebuilt once it has been swept.
     let mut missing = placed([0, 1, 2, 3, 4, 5]);
     missing.stripe.shards[5].node = None;
     (view.packs, view.condemned) = (vec![missing], [copies[0]].into());
@@ -312,7 +314,7 @@ fn the_most_endangered_stripe_comes_first() {
     assert_eq!(plan_repair(&view, 1).tasks.len(), 1);
 }
 
-/// A customer who added weak packs faster than they were mended kept those of all others weak.
+/// A tenant that adds degraded packs faster than they are repaired must not starve the others.
 #[test]
 fn no_repository_has_every_place_in_the_queue_of_repair() {
     let weak = pack(1, Scheme::new(4, 2, 2).unwrap(), &[Some(0), Some(1), Some(2), Some(3), Some(4), None]);
@@ -333,7 +335,7 @@ fn an_unreadable_stripe_is_reported_and_left_alone() {
     assert_eq!(plan.unreadable, [PackNo(1)]);
 }
 
-/// Regression: nothing was planned for it, and the copy that would have made it readable was swept.
+/// Otherwise the copy that would make the stripe readable is swept.
 #[test]
 fn any_copy_that_is_left_is_tried_for_an_unreadable_stripe() {
     let mut states = UP;

@@ -1,6 +1,5 @@
-//! What a change of the topology would do: which shards would move, over which links, how full nodes would be, and how
-//! safe packs would be before and after. Pure: nodes and packs in, numbers out. It looks at every pack once and holds
-//! no more than the sums.
+//! Previews a topology change: the shards that would move, the traffic per link, the usage of each
+//! node, and the redundancy before and after. Pure. It visits each pack once and keeps only totals.
 
 use super::Routes;
 use super::repair::{Standing, per_node};
@@ -13,43 +12,45 @@ use farshore_core::reliability::{Grid, Rates, RegionModel};
 use farshore_core::topology::{Change, NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How safe all packs are together.
+/// Redundancy over all packs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Strength {
-    /// Packs at full strength.
+    /// Fully redundant packs.
     pub at_target: u64,
-    /// Good shards beyond k of the weakest pack; negative if it cannot be read. Nothing if there is no pack.
+    /// Good shards beyond k in the weakest pack; negative if it is unreadable. `None` if there are
+    /// no packs.
     pub spare: Option<i64>,
-    /// The same after the worst loss of one region.
+    /// Like `spare`, after the worst loss of one region.
     pub spare_after_region: Option<i64>,
 }
 
-/// The sums.
+/// The predicted effect of a topology change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Preview {
-    /// Packs looked at.
+    /// Packs scanned.
     pub packs: u64,
-    /// Shards that get another home.
+    /// Shards that would move.
     pub moves: u64,
-    /// Their bytes.
+    /// Bytes that would move.
     pub moved_bytes: u64,
-    /// Bytes by link between two regions. A shard goes from the node that gives it up straight to the one that takes it.
+    /// Bytes per link between two regions. A shard goes directly from its old node to its new one.
     pub links: BTreeMap<(Region, Region), u64>,
     /// Bytes of shards on each node, before and after.
     pub stored: BTreeMap<NodeId, (u64, u64)>,
-    /// Shards of leaving nodes that no other node can take at the strength they have, by scheme.
+    /// Shards on leaving nodes that cannot move without reducing redundancy, by scheme.
     pub stuck: BTreeMap<String, u64>,
-    /// Packs that would not survive a provider any more though their policy asks for it, by repository.
+    /// Packs that would no longer survive a provider loss as their policy requires, by repository.
     pub weakened: BTreeMap<RepoId, u64>,
-    /// Packs that could be read again if nodes came back that are removed.
+    /// Packs that are recoverable only if lost nodes return which this change removes.
     pub given_up: u64,
-    /// As the packs are.
+    /// Redundancy before the change.
     pub before: Strength,
-    /// As they will be.
+    /// Redundancy after the change.
     pub after: Strength,
 }
 
-/// The nodes once the changes are done: who is drained has gone. `added` are thought of as there and up.
+/// The nodes after the changes complete. Draining nodes are retired, and the hypothetical `added`
+/// nodes are included.
 pub fn nodes_after(nodes: &[NodeRecord], changes: &[Change], added: &[NodeRecord]) -> Vec<NodeRecord> {
     let state = |node: &NodeRecord| match changes.iter().find(|change| change.node() == node.id) {
         Some(Change::Drain(_) | Change::Remove(_)) => NodeState::Retired,
@@ -61,19 +62,19 @@ pub fn nodes_after(nodes: &[NodeRecord], changes: &[Change], added: &[NodeRecord
     known.chain(added.iter().cloned()).collect()
 }
 
-/// A look at all packs that is under way.
+/// A preview scan in progress.
 pub struct PreviewScan {
     before: BTreeMap<NodeId, NodeRecord>,
     after: BTreeMap<NodeId, NodeRecord>,
     routes: Routes,
     policies: BTreeMap<RepoId, Policy>,
-    /// Who stays, if what does not fit them is coded anew.
+    /// The nodes after the change, if packs that do not fit them are re-encoded. Otherwise empty.
     stay: Vec<NodeRecord>,
     preview: Preview,
 }
 
 impl PreviewScan {
-    /// From the nodes as they are to the nodes as they would be, where emptied regions go as `routes` say.
+    /// Starts a preview of the change from `before` to `after`, with migrations following `routes`.
     pub fn begin(before: &[NodeRecord], after: &[NodeRecord], routes: Routes) -> Self {
         let by_id = |nodes: &[NodeRecord]| -> BTreeMap<NodeId, NodeRecord> {
             nodes.iter().map(|node| (node.id, node.clone())).collect()
@@ -86,19 +87,20 @@ impl PreviewScan {
         PreviewScan { before, after, routes, policies, stay: Vec::new(), preview }
     }
 
-    /// Looks out for what these repositories are promised.
+    /// Sets the repositories' durability policies.
     #[must_use]
     pub fn promising(self, policies: BTreeMap<RepoId, Policy>) -> Self {
         PreviewScan { policies, ..self }
     }
 
-    /// What the nodes that stay have no room for is coded anew, and speaks against nothing.
+    /// Assumes that packs too wide for the remaining nodes are re-encoded, so they do not count as
+    /// stuck.
     #[must_use]
     pub fn recoding(self) -> Self {
         PreviewScan { stay: self.after.values().cloned().collect(), ..self }
     }
 
-    /// Looks at one pack.
+    /// Adds one pack to the preview.
     pub fn feed(&mut self, pack: &PackRecord) {
         let stripe = &pack.stripe;
         let counts = |nodes: &BTreeMap<NodeId, NodeRecord>, id: NodeId| {
@@ -130,14 +132,15 @@ impl PreviewScan {
             let was = Standing::of(&self.before, &self.policies, pack, &held);
             let will_be = Standing::of(&self.after, &self.policies, pack, &found.nodes);
             let worse = found.level > Level::Full && will_be.is_closer_than(&was);
-            // What was missing before is not this change's doing, nor is it moved by it.
+            // Shards that were already missing are not attributed to this change.
             for (index, to) in found.nodes.iter().enumerate() {
                 let left = held[index].is_some() && stays[index].is_none();
                 match to {
                     _ if !left && held[index].is_none() => {}
                     Some(to) if !worse => then[index] = Some(*to),
                     _ if left => {
-                        // Repair makes nothing worse, so the shard stays where it is and its node cannot go.
+                        // Repair never reduces redundancy, so the shard stays and its node cannot
+                        // leave.
                         then[index] = held[index];
                         if self.stay.is_empty() || has_room(stripe.scheme, &self.stay) {
                             *self.preview.stuck.entry(stripe.scheme.to_string()).or_default() += 1;
@@ -150,7 +153,7 @@ impl PreviewScan {
         self.count(pack, &held, &then);
     }
 
-    /// The result.
+    /// Finishes the scan and returns the result.
     pub fn end(self) -> Preview {
         self.preview
     }
@@ -178,7 +181,7 @@ impl PreviewScan {
                 let regions = held.iter().flatten().filter_map(|id| nodes.get(id)).map(|node| &node.region);
                 policy.is_kept(regions, scheme.k())
             };
-            // Who is emptied has a record in both.
+            // A draining node has a record in both maps.
             if keeps(held, &self.before) && !keeps(then, &self.after) {
                 *self.preview.weakened.entry(pack.repo).or_default() += 1;
             }
@@ -188,13 +191,14 @@ impl PreviewScan {
         preview.before.note(scheme, held, |id| before.get(&id).map(|node| &node.region));
         preview.after.note(scheme, then, |id| {
             let stays = after.get(&id).filter(|node| node.state.counts());
-            // A node that cannot go is still there.
+            // A node that cannot leave still holds its shards.
             let node = stays.or_else(|| before.get(&id)).or_else(|| after.get(&id));
             node.map(|node| &node.region)
         });
     }
 
-    /// Whether a pack has enough shards on disks that may come back, and would not without the lost nodes that are removed.
+    /// Whether the pack is recoverable with the lost nodes that this change removes, but not
+    /// without them.
     fn gives_up(&self, pack: &PackRecord) -> bool {
         let is = |nodes: &BTreeMap<NodeId, NodeRecord>, id: NodeId, state: NodeState| {
             nodes.get(&id).is_some_and(|node| node.state == state)
@@ -219,7 +223,8 @@ impl PreviewScan {
         }
     }
 
-    /// Who takes shards then, and silent holders, who keep what they have.
+    /// Nodes that accept shards after the change, plus unreachable holders, which keep their
+    /// shards.
     fn candidates(&self, held: &[Option<NodeId>]) -> Vec<Candidate> {
         let holders: BTreeSet<NodeId> = held.iter().flatten().copied().collect();
         let able = self.after.values().filter(|node| node.takes_shards() || holders.contains(&node.id));
@@ -248,29 +253,29 @@ impl Strength {
     }
 }
 
-/// What becomes of a policy.
+/// The effect of a topology change on a policy.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Outlook {
-    /// What must be survived.
+    /// The durability policy.
     pub policy: Policy,
-    /// What new packs are coded with now.
+    /// The scheme of new packs before the change.
     pub before: Result<Coded, PolicyError>,
-    /// And then.
+    /// The scheme of new packs after the change.
     pub after: Result<Coded, PolicyError>,
 }
 
-/// A scheme and the chance that a stripe of it is lost within a year, if the model knows such a scheme.
+/// A scheme and the annual loss probability of one stripe, if the model supports the scheme.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Coded {
     /// k, m and spread.
     pub scheme: Scheme,
-    /// Nodes fail, nothing else does.
+    /// Loss probability if only nodes fail.
     pub nodes_alone: Option<f64>,
-    /// Whole regions do too.
+    /// Loss probability if whole regions fail too.
     pub with_regions: Option<f64>,
 }
 
-/// What becomes of a policy under these nodes.
+/// Compiles a policy for the nodes before and after a change.
 pub fn outlook(policy: &Policy, before: &[NodeRecord], after: &[NodeRecord]) -> Outlook {
     let coded = |nodes: &[NodeRecord]| compile(policy, nodes).map(coded);
     Outlook { policy: *policy, before: coded(before), after: coded(after) }

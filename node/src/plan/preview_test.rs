@@ -1,4 +1,4 @@
-//! Previews of small clusters, worked out by hand, and against the planner that will do the work.
+//! Tests previews against small worked examples and against the repair planner.
 
 use super::*;
 use crate::plan::{PlanView, Task, plan_repair};
@@ -45,7 +45,7 @@ fn preview(nodes: &[NodeRecord], changes: &[Change], packs: &[PackRecord], route
     scan.end()
 }
 
-/// A backup had seen the new region, and the old one could not be emptied any more.
+/// Packs that span both the old and the new region must not block the migration.
 #[test]
 fn a_region_moves_although_packs_are_wider_than_what_stays() {
     let nodes: Vec<_> = (1..=8).map(|id| node(id, 4)).collect();
@@ -87,7 +87,7 @@ fn shards_that_no_other_node_can_take_are_named() {
     assert_eq!(seen.after.at_target, 1, "it keeps what it cannot give away");
 }
 
-/// Each was accepted, and never ended: repair makes nothing lie closer together than it does.
+/// Such a drain would never finish, because repair never concentrates shards further.
 #[test]
 fn a_drain_that_would_double_up_more_is_named_also_where_shards_are_doubled_up() {
     let nodes: Vec<_> = (1..=5).map(|id| node(id, 3)).collect();
@@ -109,7 +109,8 @@ fn what_only_lost_nodes_have_is_not_given_up_silently() {
     assert_eq!((given_up(&[1]), given_up(&[1, 2]), given_up(&[1, 2, 3])), (0, 0, 1));
 }
 
-/// Whoever was promised to survive a provider had most of his shards moved to one.
+/// A migration must not concentrate shards at one provider if the policy requires surviving its
+/// loss.
 #[test]
 fn a_region_does_not_move_to_a_provider_that_holds_too_much() {
     let at = |id, region: &str| NodeRecord { region: region.parse().unwrap(), ..node(id, 1) };
@@ -160,8 +161,8 @@ fn a_region_that_moves_goes_where_it_shall_and_the_planner_agrees() {
     }
     assert_eq!(moves, 4);
 
-    // With one node only there, it takes one shard of each stripe, and the others stay: everywhere else they would lie closer
-    // together than before.
+    // With only one node, the new region takes one shard of each stripe. The others stay, since any
+    // move would concentrate them.
     nodes.pop();
     let mut view = PlanView { nodes: by_id(&nodes), packs: packs.to_vec(), ..view };
     let mut homes = Vec::new();
@@ -207,7 +208,7 @@ fn a_policy_that_becomes_impossible_is_seen() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// What the planner does until it has nothing left to do is what was foretold.
+    /// The preview matches what the repair planner does when run to completion.
     #[test]
     fn it_foretells_what_repair_does(each in 2u64..5, gone in 1u64..7, seed in 0u8..200) {
         let mut nodes: Vec<_> = (1..=3 * each).map(|id| node(id, 3)).collect();

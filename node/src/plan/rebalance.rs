@@ -1,9 +1,9 @@
-//! Shards that move from full nodes to empty ones of the same region, so that a node that was added takes its share of what
-//! is there already. Pure.
+//! Plans moves from fuller to emptier nodes of a region, so that a new node takes its share of the
+//! existing data. Pure.
 //!
-//! Only within a region: between regions a move costs money and gains no room that new packs would not find by themselves.
-//! Every move leaves the giver no emptier than the taker, so that the sum of the squares of how full they are falls with
-//! each and moving comes to an end.
+//! Moves stay within a region. Cross-region traffic costs money, and new packs use the free space
+//! of other regions anyway. No move leaves the source emptier than the target, so the sum of
+//! squared utilisations falls and rebalancing terminates.
 
 use super::{PlanView, Priority, Rebuild};
 use farshore_core::catalogue::{Condemned, PackRecord};
@@ -12,43 +12,44 @@ use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::{NodeRecord, Region};
 use std::collections::BTreeMap;
 
-/// Nodes of a region differ by more than this part of their capacity before anything moves...
+/// Rebalancing starts when utilisation within a region differs by more than this.
 const BEGINS_PERMILLE: u64 = 100;
-/// ...and then until they differ by less than this.
+/// Rebalancing stops before the difference falls below this.
 const ENDS_PERMILLE: u64 = 20;
 
-/// A node that is too full beside another of its region.
+/// Two nodes of a region whose utilisation differs enough to rebalance.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Slope {
-    /// The fullest.
+    /// The fullest node.
     pub from: NodeId,
-    /// The emptiest.
+    /// The emptiest node.
     pub to: NodeId,
     region: Region,
 }
 
-/// How full a node is.
+/// A node's disk usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fill {
-    /// Bytes that it uses.
+    /// Bytes used.
     pub used: u64,
-    /// Bytes that it could use as far as its disk goes, which may have less room than the node offers.
+    /// Bytes that its disk allows it to use. This may be less than its configured capacity.
     pub most: u64,
 }
 
-/// How full nodes are, of those that are well enough to say.
+/// Disk usage of the nodes that report it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Fills(pub BTreeMap<NodeId, Fill>);
 
 impl Fills {
-    /// Nothing of a node that has nothing and no room: it neither gives nor takes.
+    /// The node's utilisation. `None` if it is unknown or the node has no capacity; such a node is
+    /// not rebalanced.
     fn permille(&self, node: &NodeRecord) -> Option<u64> {
         let Fill { used, most } = *self.0.get(&node.id)?;
         let permille = (u128::from(used) * 1_000).checked_div(node.capacity.min(most).into())?;
         Some(permille as u64)
     }
 
-    /// The slopes within regions that are steep enough to begin with, the steepest first.
+    /// The imbalances large enough to rebalance, at most one per region, largest first.
     pub fn slopes<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeRecord>) -> Vec<Slope> {
         let mut regions = BTreeMap::<&Region, Vec<(u64, NodeId)>>::new();
         for node in nodes.into_iter().filter(|node| node.takes_shards()) {
@@ -66,8 +67,8 @@ impl Fills {
     }
 }
 
-/// Moves down a slope, of the packs in the view, and adds what they do to `fills`. At most `limit` of them; none of a stripe
-/// that is not at its target, since repair has that one in hand.
+/// Plans up to `limit` moves that reduce an imbalance, and applies their effect to `fills`.
+/// Degraded stripes are left to repair.
 pub fn plan_rebalance(view: &PlanView, slope: &Slope, fills: &mut Fills, limit: usize) -> Vec<Rebuild> {
     let (Some(from), Some(to)) = (view.nodes.get(&slope.from), view.nodes.get(&slope.to)) else {
         return Vec::new();
@@ -115,7 +116,7 @@ fn step_down(view: &PlanView, pack: &PackRecord, from: &NodeRecord, to: &NodeRec
         stripe: stripe.id,
         bytes: stripe.shard_len,
         reclaims: false,
-        // Behind everything that makes something safer.
+        // Lowest priority: every repair comes first.
         priority: Priority { spare_after_region: i16::MAX, spare: i16::MAX },
     })
 }

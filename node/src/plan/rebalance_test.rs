@@ -1,4 +1,4 @@
-//! Moves down a slope: they end, they never go up, and they weaken nothing.
+//! Tests that rebalancing terminates, never increases an imbalance, and never reduces redundancy.
 
 use super::*;
 use farshore_core::catalogue::{PackKind, ShardRecord, StripeRecord};
@@ -42,7 +42,7 @@ fn pack(no: u64, holders: [u64; 3]) -> PackRecord {
     }
 }
 
-/// Three regions of nodes; what is stored lies on the first node of each, or where `spread` says.
+/// Three regions of nodes. Shards are on the first node of each region, or as `spread` says.
 fn view(each: u64, packs: u64, spread: &[u8]) -> (PlanView, Fills) {
     let nodes = (0..3 * each).map(|i| node(i + 1, i % 3, 100 * SHARD));
     let nodes: BTreeMap<_, _> = nodes.map(|node| (node.id, node)).collect();
@@ -73,7 +73,7 @@ fn a_new_node_takes_its_share_of_its_region() {
     let tasks = plan_rebalance(&view, &slope, &mut fills, 999);
     assert_eq!(tasks.len(), 29, "59 of 100 against 1 down to 31 against 29");
     assert!(tasks.iter().all(|task| task.from_holders.len() == 3 && task.to == slope.to));
-    // A pack that repair has in hand, and one that the taker has a copy of to delete, stay.
+    // Skip a degraded pack, and a pack of which the target has a condemned copy.
     view.listed.insert(PackNo(0));
     let shard = ShardId { stripe: StripeId([1; 16]), index: tasks[1].index };
     view.condemned.insert(Condemned { node: slope.to, shard });
@@ -89,7 +89,8 @@ fn little_differences_and_nodes_that_say_nothing_move_nothing() {
     assert_eq!(fills.slopes(view.nodes.values()), []);
 }
 
-/// By what it offered it was the emptiest, and it was sent shards for ever that its disk had no room for.
+/// A node that is emptiest by configured capacity must not be sent shards that its disk cannot
+/// hold.
 #[test]
 fn a_disk_that_is_full_of_other_things_takes_no_more_than_it_can() {
     let (view, mut fills) = view(2, 60, &[]);

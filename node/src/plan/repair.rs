@@ -1,7 +1,7 @@
-//! Stripes below full strength → rebuild tasks, most endangered first. Pure.
+//! The repair planner: turns degraded stripes into rebuild tasks, most endangered first. Pure.
 //!
-//! Every task must make its stripe strictly better by itself (see `Standing`). So a stripe that is as good as it can be
-//! gives no task, however far from its target it is, and carrying tasks out always comes to an end.
+//! Every task must strictly improve its stripe by itself (see `Standing`). A stripe that cannot be
+//! improved yields no task, however degraded it is, so repair always terminates.
 
 use super::{Priority, Rebuild, Routes, Task};
 use farshore_core::catalogue::{Condemned, PackRecord};
@@ -12,34 +12,36 @@ use farshore_core::shard::file_len;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the planner looks at: some packs, and all that bears on them.
+/// The planner's input: some packs and the cluster state that affects them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PlanView {
     /// Every node.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// Packs that may need work.
     pub packs: Vec<PackRecord>,
-    /// Those of them that the catalogue lists as under target.
+    /// Those packs that the catalogue lists as degraded.
     pub listed: BTreeSet<PackNo>,
-    /// Copies of their shards that are still to be swept: no node is sent what it has to delete, and such a copy may be
-    /// reclaimed instead.
+    /// Condemned copies of their shards. A node is never sent a shard that it has yet to delete,
+    /// but its copy may be reclaimed.
     pub condemned: BTreeSet<Condemned>,
-    /// Where regions that are emptied shall go.
+    /// Destinations of the regions being migrated.
     pub routes: Routes,
-    /// What the repositories of the packs are to survive.
+    /// The durability policies of the packs' repositories.
     pub policies: BTreeMap<RepoId, Policy>,
-    /// Bytes that nodes can still take; who has not said is taken to have room.
+    /// Free bytes per node. A node without an entry is assumed to have space.
     pub room: BTreeMap<NodeId, u64>,
 }
 
-/// What should be done about the packs of a [`PlanView`].
+/// The repair actions for the packs of a [`PlanView`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RepairPlan {
     /// Most urgent first.
     pub tasks: Vec<Task>,
-    /// Packs with fewer than k good shards: only what is still to be swept somewhere can help until a holder comes back.
+    /// Packs with fewer than k good shards. Until a holder returns, only reclaiming a condemned
+    /// copy can help.
     pub unreadable: Vec<PackNo>,
-    /// Packs that are listed as under target and are not, or the other way round: to be proposed as a recheck.
+    /// Packs whose entry in the list of degraded packs is out of date. Propose a `Recheck` for
+    /// them.
     pub recheck: Vec<PackNo>,
 }
 
@@ -64,12 +66,12 @@ pub fn plan_repair(view: &PlanView, limit: usize) -> RepairPlan {
 }
 
 impl PlanView {
-    /// Region of a node that counts.
+    /// The node's region, unless the node is lost or retired.
     fn region(&self, id: NodeId) -> Option<&Region> {
         self.nodes.get(&id).filter(|node| node.state.counts()).map(|node| &node.region)
     }
 
-    /// Shards on nodes that count, and who holds them.
+    /// Indices and holders of the shards on nodes that are neither lost nor retired.
     pub fn good_holders(&self, pack: &PackRecord) -> Vec<(u8, NodeId)> {
         let good = |(index, node): (u8, Option<NodeId>)| {
             Some((index, node.filter(|id| self.region(*id).is_some())?))
@@ -77,8 +79,9 @@ impl PlanView {
         (0u8..).zip(pack.stripe.shards.iter().map(|shard| shard.node)).filter_map(good).collect()
     }
 
-    /// One task for each shard whose move to its assigned node is an improvement by itself. They are alternatives as
-    /// much as companions: the first to be recorded raises the generation, and the rest are planned anew.
+    /// Plans one task for each shard whose move improves the stripe by itself. The tasks may be
+    /// alternatives: the first one recorded increments the generation, and the rest are planned
+    /// again.
     fn plan_pack(&self, pack: &PackRecord, good: Vec<(u8, NodeId)>) -> Vec<Rebuild> {
         let stripe = &pack.stripe;
         let held = held_of(pack, &good);
@@ -112,8 +115,8 @@ impl PlanView {
             return tasks;
         }
         for (index, own) in &changed {
-            // Two moves may be good together and bad alone, such as two shards that change regions; then one that takes
-            // the other's place is good alone.
+            // Two moves may help only together, as when two shards swap regions. Sending one shard
+            // to the other's target then helps by itself.
             let others = changed.iter().map(|(_, to)| *to);
             let Some(to) = [*own].into_iter().chain(others).find(|to| improves(*index, *to)) else {
                 continue;
@@ -123,9 +126,9 @@ impl PlanView {
         tasks
     }
 
-    /// Condemned copies that would make the stripe better if they counted again: of a node that was given up and came back,
-    /// while its shards are still doubled up elsewhere, or lost there. A copy whose shard is recorded nowhere may be the one that
-    /// was found bad; it is tried only if there are too few others.
+    /// Condemned copies that would improve the stripe if reclaimed. They are typically on a lost
+    /// node that returned, while their replacements are co-located or lost. A copy of a shard with
+    /// no recorded holder may be the corrupt one, so it is tried only if the stripe is unreadable.
     fn reclaimable(&self, pack: &PackRecord, held: &[Option<NodeId>]) -> Vec<(u8, NodeId)> {
         let stripe = &pack.stripe;
         let now = Standing::of(&self.nodes, &self.policies, pack, held);
@@ -148,7 +151,8 @@ impl PlanView {
         of_stripe.filter(better).map(|copy| (copy.shard.index, copy.node)).collect()
     }
 
-    /// Where every shard of a pack should be, and why: what its good holders have stays if it may.
+    /// Computes each shard's target node, with the reason. Good shards stay in place where
+    /// possible.
     pub fn place(&self, pack: &PackRecord, good: &[(u8, NodeId)]) -> (Level, Vec<Choice>) {
         let held = held_of(pack, good);
         let candidates = self.candidates(good);
@@ -177,7 +181,8 @@ impl PlanView {
         !stays && (!takes || is_full || self.condemned.contains(&Condemned { node, shard }))
     }
 
-    /// Nodes that take shards, and silent holders, who keep what they have. A draining holder keeps nothing.
+    /// Nodes that accept shards, plus unreachable holders, which keep their shards. Draining
+    /// holders are excluded.
     fn candidates(&self, good: &[(u8, NodeId)]) -> Vec<Candidate> {
         let holders = good.iter().map(|(_, node)| *node).collect::<BTreeSet<_>>();
         let keeps = |node: &&NodeRecord| {
@@ -200,16 +205,17 @@ pub(super) fn per_node(policies: &BTreeMap<RepoId, Policy>, pack: &PackRecord) -
     policies.get(&pack.repo).copied().unwrap_or_default().per_node(pack.stripe.scheme)
 }
 
-/// How far a stripe is from its target; compared field by field, less is better. The order is that of the levels in
-/// `farshore_core::placement`.
+/// How far a stripe is from its target placement. Fields compare in order, and smaller is better.
+/// The order matches the levels in `farshore_core::placement`.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Standing {
-    /// Shards that nobody holds.
+    /// Shards without a holder.
     missing: usize,
-    /// How crowded nodes, providers and regions are. Nodes count by the sum of squares of their
-    /// shards. They come first, unless they may take several shards to keep the scheme's limits.
+    /// How concentrated the shards are on nodes, providers and regions. Nodes score the sum of
+    /// their squared shard counts. That score comes first, unless the policy lets a node hold
+    /// several shards.
     closeness: (usize, Excess, usize),
-    /// Shards on nodes that are being emptied.
+    /// Shards on draining nodes.
     draining: usize,
 }
 
@@ -234,7 +240,7 @@ impl Standing {
         Standing { missing: held.iter().filter(|node| node.is_none()).count(), closeness, draining }
     }
 
-    /// Whether shards lie closer together than there.
+    /// Whether the shards are more concentrated than in `other`.
     pub(super) fn is_closer_than(&self, other: &Standing) -> bool {
         self.closeness > other.closeness
     }

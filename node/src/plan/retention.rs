@@ -1,14 +1,14 @@
-//! What a repository's own retention policy drops: pure, from its settings and snapshots. Nodes know neither hosts nor
-//! paths nor tags, and need not: groups and tags are keyed hashes, times are catalogue time.
+//! Applies a repository's stored retention policy. Pure. Nodes never see hosts, paths or tags in
+//! the clear: groups and tags are keyed hashes, and times are catalogue time.
 
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
 use farshore_core::id::SnapshotId;
 use farshore_core::retention::{BadPolicy, Candidate, Policy, TagHash, emptied, evaluate};
 
-/// What evaluation needs of a snapshot and what is kept beside it.
+/// Builds the retention input for one snapshot.
 pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {
     let label = &snapshot.label;
-    // A checkpoint is nobody's backup: the repository does not lock it.
+    // Repository locks exclude checkpoints.
     let from_repository = settings.lock.filter(|_| !label.partial).map(|lock| lock.of(snapshot.committed_ms));
     let locks = [marks.lock, from_repository].into_iter().flatten();
     Candidate {
@@ -25,8 +25,8 @@ pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &Sna
     }
 }
 
-/// Snapshots that the policy drops at this catalogue time. A policy that nobody watches never empties a group, although
-/// one that keeps by tags alone says so: an operator who means it does it by hand.
+/// Snapshots that the policy drops at catalogue time `now_ms`. Automatic retention never empties a
+/// group, even if a tag-only policy would. An operator must do that by hand.
 pub fn plan_retention(
     policy: &str,
     now_ms: u64,
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(due("last=1", &plain, &rows), [1]);
         rows[0].1.verified_ms = Some(5);
         assert_eq!(due("last=1", &plain, &rows), [0; 0]);
-        // A checkpoint that a whole snapshot has made superfluous goes whatever the repository locks.
+        // A superseded checkpoint is dropped despite the repository's lock.
         let mut old = record(2, 0);
         (old.label.partial, old.id) = (true, SnapshotId([9; 32]));
         rows.push((old, none));

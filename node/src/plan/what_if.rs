@@ -1,7 +1,8 @@
-//! What would become of everything if some nodes were gone: which packs and snapshots could not be read, how much would
-//! be spare, what repair would have to make good and whether there is room for it, and whether backups go on. Pure:
-//! nodes, packs and live sets in, numbers out. It looks at every pack once, repository by repository, and holds sums, a
-//! few names, and for one repository at a time a bit or less for each chunk that would be unreadable.
+//! Predicts the effect of losing some nodes: unreadable packs and snapshots, remaining redundancy,
+//! the repair work and space needed, and whether backups can continue. Pure.
+//!
+//! It visits each pack once, repository by repository. It keeps totals, a few names, and about one
+//! bit per unreadable chunk of the current repository.
 
 use super::PlanView;
 use crate::catalogue::{LiveSet, Ordinals};
@@ -19,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Packs, and their bytes before coding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Count {
-    /// How many.
+    /// Number of packs.
     pub packs: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
@@ -32,21 +33,22 @@ impl Count {
     }
 }
 
-/// What becomes of some packs.
+/// The effect on a set of packs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PackFate {
-    /// All of them.
+    /// All packs in the set.
     pub all: Count,
-    /// Those with fewer than k shards on nodes that answer and would be left.
+    /// Packs with fewer than k shards on the remaining reachable nodes.
     pub unreadable: Count,
-    /// Of those, packs that could not be read even if every other silent node came back.
+    /// Packs that would stay unreadable even if every other unreachable node returned.
     pub gone: Count,
-    /// All of them, by the shards beyond k that would be left on nodes that answer.
+    /// All packs, keyed by their shards beyond k on the remaining reachable nodes.
     pub spare: BTreeMap<i64, Count>,
 }
 
 impl PackFate {
-    /// Notes one pack that has so many shards beyond k now, and would if every silent node came back.
+    /// Counts one pack. `spare` is its reachable shards beyond k; `spare_at_last` assumes that
+    /// every unreachable node returns.
     pub fn note(&mut self, bytes: u64, spare: i64, spare_at_last: i64) {
         self.all.add(bytes);
         self.spare.entry(spare).or_default().add(bytes);
@@ -58,32 +60,32 @@ impl PackFate {
         }
     }
 
-    /// The order of repositories: less is worse.
+    /// Sort key for repositories. Smaller is worse.
     fn rank(&self) -> (Reverse<u64>, Reverse<u64>, i64) {
         let least = self.spare.keys().next().copied().unwrap_or(i64::MAX);
         (Reverse(self.gone.bytes), Reverse(self.unreadable.bytes), least)
     }
 }
 
-/// What becomes of a repository.
+/// The effect on one repository.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RepoFate {
-    /// Which one.
+    /// The repository's record.
     pub repo: RepoRecord,
     /// Its packs.
     pub packs: PackFate,
-    /// Its snapshots; neither checkpoints of runs that have not ended nor those in the trash.
+    /// Its snapshots, excluding checkpoints and the trash.
     pub snapshots: SnapshotFate,
 }
 
-/// What becomes of some snapshots.
+/// The effect on a set of snapshots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotFate {
-    /// All of them.
+    /// Number of snapshots in the set.
     pub all: u64,
-    /// Those that need an unreadable pack.
+    /// Snapshots that reference an unreadable pack.
     pub incomplete: u64,
-    /// Those that need one that is gone for good.
+    /// Snapshots that reference a permanently lost pack.
     pub for_good: u64,
 }
 
@@ -92,81 +94,81 @@ pub struct SnapshotFate {
 pub struct LostSnapshot {
     /// Catalogue time of its commit.
     pub committed_ms: u64,
-    /// Which one.
+    /// The snapshot's id.
     pub id: SnapshotId,
     /// Name of its repository.
     pub repository: Name,
-    /// How it was made.
+    /// The snapshot's kind.
     pub kind: &'static str,
-    /// Even if every other silent node came back.
+    /// Whether it stays incomplete even if every other unreachable node returns.
     pub for_good: bool,
 }
 
-/// What repair would do once the nodes are given up, beginning with what it owes already.
+/// The repair work once the nodes are declared lost, including repairs already pending.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RebuildFate {
-    /// Shards that it would make.
+    /// Shards to rebuild.
     pub shards: u64,
-    /// Their bytes.
+    /// Bytes to rebuild.
     pub bytes: u64,
-    /// Bytes that would be read for them: k shards for each.
+    /// Bytes to read: k shards for each rebuilt shard.
     pub moved_bytes: u64,
-    /// Of the shards, those that are owed already.
+    /// Shards to rebuild that are already pending repair.
     pub owed: u64,
     /// Shards that no node could take.
     pub homeless: u64,
-    /// Their bytes.
+    /// Bytes of the `homeless` shards.
     pub homeless_bytes: u64,
-    /// Packs that would lie more densely than they should.
+    /// Packs whose shards would be more concentrated than their target placement allows.
     pub crowded: u64,
-    /// Bytes that nodes would get, and the room they have.
+    /// For each node, the bytes it would receive and its free space.
     pub nodes: BTreeMap<NodeId, (u64, u64)>,
 }
 
-/// Whether backups of a policy go on.
+/// Whether backups under a policy can continue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WriteFate {
-    /// What must be survived.
+    /// The durability policy.
     pub policy: Policy,
-    /// Repositories that ask for it.
+    /// Number of repositories that use it.
     pub repositories: u64,
-    /// While the nodes are silent: whether at full strength, or why not at all.
+    /// While the nodes are unreachable: whether new packs are fully redundant, or why writes fail.
     pub away: Result<bool, String>,
-    /// Once they are given up.
+    /// Like `away`, once the nodes are removed.
     pub lost: Result<bool, String>,
 }
 
-/// The answer.
+/// The predicted effect of losing the nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WhatIf {
     /// All packs.
     pub packs: PackFate,
     /// All snapshots.
     pub snapshots: SnapshotFate,
-    /// Repositories there are.
+    /// Number of repositories.
     pub repositories: u64,
-    /// The worst of them, the worst first.
+    /// The worst affected repositories, worst first.
     pub worst: Vec<RepoFate>,
-    /// Some of the snapshots that would be incomplete: the newest, newest first.
+    /// The newest snapshots that would be incomplete, newest first.
     pub lost: Vec<LostSnapshot>,
     /// What repair would have to do.
     pub rebuild: RebuildFate,
-    /// What becomes of new backups, by policy.
+    /// The effect on new backups, by policy.
     pub writes: Vec<WriteFate>,
 }
 
-/// A look at everything that is under way.
+/// A what-if scan in progress.
 pub struct WhatIfScan {
-    /// As things are.
+    /// The nodes in their current state.
     before: BTreeMap<NodeId, NodeRecord>,
-    /// What the planner of repair would see with the gone ones given up.
+    /// The repair planner's view with the `gone` nodes declared lost.
     after: PlanView,
     gone: BTreeSet<NodeId>,
     /// Bytes of shards recorded on each node.
     stored: BTreeMap<NodeId, u64>,
     policies: BTreeMap<Policy, u64>,
     lost: BTreeSet<LostSnapshot>,
-    /// The repository that is being looked at.
+    /// This and the next three fields describe the current repository.
     packs: PackFate,
     snapshots: SnapshotFate,
     unreadable: LiveSet,
@@ -175,7 +177,7 @@ pub struct WhatIfScan {
 }
 
 impl WhatIfScan {
-    /// Begins a look at what would be without `gone`.
+    /// Starts a scan that assumes the loss of the `gone` nodes.
     pub fn begin(nodes: &[NodeRecord], gone: &BTreeSet<NodeId>) -> Self {
         let by_id = |nodes: Vec<NodeRecord>| nodes.into_iter().map(|node| (node.id, node)).collect();
         WhatIfScan {
@@ -193,19 +195,19 @@ impl WhatIfScan {
         }
     }
 
-    /// Has repair go by what these repositories are promised.
+    /// Sets the repositories' durability policies, which guide the predicted repair.
     #[must_use]
     pub fn promising(mut self, policies: BTreeMap<RepoId, Policy>) -> Self {
         self.after.policies = policies;
         self
     }
 
-    /// Whether a pack could not be read: then its ordinals are wanted.
+    /// Whether a pack would be unreadable. If so, pass its ordinals to `feed`.
     pub fn is_unreadable(&self, pack: &PackRecord) -> bool {
         self.spare(pack, NodeState::answers) < 0
     }
 
-    /// Looks at one pack of the repository that is being looked at.
+    /// Adds one pack of the current repository.
     pub fn feed(&mut self, pack: &PackRecord, ordinals: Option<&Ordinals>) {
         let spare = self.spare(pack, NodeState::answers);
         let at_last = self.spare(pack, |state| state != NodeState::Retired);
@@ -219,12 +221,14 @@ impl WhatIfScan {
         self.foresee_repair(pack);
     }
 
-    /// Whether some pack of this repository could not be read, so that live sets are wanted.
+    /// Whether the current repository has an unreadable pack. If so, pass live sets to
+    /// `feed_snapshot`.
     pub fn has_holes(&self) -> bool {
         !self.unreadable.is_empty()
     }
 
-    /// Looks at one snapshot of the repository, after all its packs. `live` is what it needs, if that is known.
+    /// Adds one snapshot of the current repository, with its live set if it was loaded. Call it
+    /// after all packs were added.
     pub fn feed_snapshot(&mut self, repository: &Name, snapshot: &SnapshotRecord, live: Option<&LiveSet>) {
         if snapshot.label.partial {
             return;
@@ -248,7 +252,7 @@ impl WhatIfScan {
         }
     }
 
-    /// The repository is done; the next one may follow.
+    /// Finishes the current repository.
     pub fn end_repo(&mut self, repo: RepoRecord) {
         *self.policies.entry(repo.policy).or_default() += 1;
         let (packs, snapshots) = (std::mem::take(&mut self.packs), std::mem::take(&mut self.snapshots));
@@ -261,7 +265,7 @@ impl WhatIfScan {
         self.sum.worst.truncate(WHAT_IF_REPOS_MAX);
     }
 
-    /// The answer. `free` is what the disks of nodes have left, as far as anybody knows.
+    /// Finishes the scan. `free` is the free disk space of the nodes that report it.
     pub fn end(mut self, free: &BTreeMap<NodeId, u64>) -> WhatIf {
         for (id, (_, room)) in &mut self.sum.rebuild.nodes {
             let capacity = self.after.nodes.get(id).map_or(0, |node| node.capacity);
@@ -275,7 +279,7 @@ impl WhatIfScan {
         self.sum
     }
 
-    /// Shards beyond k that would be left on nodes in such states.
+    /// Shards beyond k on the remaining nodes whose state satisfies `counts`.
     fn spare(&self, pack: &PackRecord, counts: impl Fn(NodeState) -> bool) -> i64 {
         let is_left = |id: &NodeId| {
             !self.gone.contains(id) && self.before.get(id).is_some_and(|node| counts(node.state))
@@ -284,7 +288,7 @@ impl WhatIfScan {
         left as i64 - pack.stripe.scheme.k() as i64
     }
 
-    /// What repair would have to make of this pack, as its planner would place it.
+    /// Adds the rebuilds that this pack would need, placed as the repair planner would.
     fn foresee_repair(&mut self, pack: &PackRecord) {
         let stripe = &pack.stripe;
         let bytes = file_len(stripe.shard_len);
@@ -350,10 +354,11 @@ fn write_fate(policy: Policy, repositories: u64, nodes: &[NodeRecord], gone: &BT
     WriteFate { policy, repositories, away: writes(NodeState::Down), lost: writes(NodeState::Retired) }
 }
 
-/// What a client would do with one pack: compile the policy, place the shards, look at the floor. Whether at full strength.
+/// Simulates writing one pack: compiles the policy, places the shards and checks the write floor.
+/// Returns whether the pack would be fully redundant.
 fn try_write(policy: &Policy, nodes: &[NodeRecord]) -> Result<bool, String> {
     let scheme = compile(policy, nodes).map_err(|why| why.to_string())?;
-    // How many shards a node gets does not depend on the stripe, only which ones.
+    // The stripe id decides which shards a node gets, but not how many.
     let (stripe, per_node) = (StripeId([0; 16]), policy.per_node(scheme));
     let placed = assign(stripe, scheme, per_node, &candidates(nodes), &[], &|_, _| false);
     let shards: Vec<ShardRecord> =

@@ -1,4 +1,4 @@
-//! The planner against a model that knows every shard and every chunk and counts by hand, and small clusters worked out.
+//! Tests predictions against small worked examples and a model that counts every shard and chunk.
 
 use super::*;
 use farshore_core::catalogue::{PackKind, SnapshotKind, SnapshotLabel, StripeRecord};
@@ -54,7 +54,7 @@ fn snapshot(which: u8, partial: bool) -> SnapshotRecord {
     }
 }
 
-/// A repository of packs, each with its ordinals, and of snapshots, each with the packs that it needs a chunk of.
+/// Scans one repository. Each snapshot is given as the packs that it references.
 fn look(
     nodes: &[NodeRecord],
     gone: &BTreeSet<NodeId>,
@@ -67,7 +67,7 @@ fn look(
         scan.feed(pack, scan.is_unreadable(pack).then_some(&ordinals));
     }
     for (which, needs) in snapshots.iter().enumerate() {
-        // Only the last chunk of each: whoever takes the first for the whole pack sees nothing.
+        // Reference only each pack's last chunk, to catch code that checks only the first ordinal.
         let last = |at: &usize| Ordinal(packs[*at].first_ordinal.0 + u64::from(packs[*at].chunks) - 1);
         let live: LiveSet = needs.iter().map(last).collect();
         scan.feed_snapshot(&repo(1).name, &snapshot(which as u8, false), Some(&live));
@@ -169,7 +169,7 @@ fn the_worst_repositories_are_named_first() {
     let (nodes, scheme, packs) = six();
     let mut scan = WhatIfScan::begin(&nodes, &in_region(&nodes, &[1]));
     for which in 0..100 {
-        // Only one of them hangs by less than a thread.
+        // Only one repository has a pack with less redundancy.
         let weak = pack(9, scheme, &[Some(1), Some(2), Some(3), Some(4), None, None], 1);
         scan.feed(if which == 70 { &weak } else { &packs[0] }, None);
         scan.end_repo(repo(which));
@@ -180,7 +180,8 @@ fn the_worst_repositories_are_named_first() {
     assert_eq!(seen.packs.unreadable.packs, 1);
 }
 
-/// A cluster, some packs with holders anywhere, who is gone, and which packs each snapshot needs.
+/// Node states, the holders of each pack, the lost nodes, and the packs that each snapshot
+/// references.
 type World = (Vec<NodeState>, Vec<Vec<Option<u64>>>, Vec<bool>, Vec<Vec<usize>>);
 
 fn world() -> impl Strategy<Value = World> {
@@ -199,8 +200,8 @@ fn world() -> impl Strategy<Value = World> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
-    /// Every number is what counting shard by shard gives, and repair, carried out step by step by its own planner on nodes
-    /// that are lost, makes as many shards as were foretold.
+    /// Every total matches a shard-by-shard count, and the repair planner rebuilds as many shards
+    /// as predicted.
     #[test]
     fn the_model_counts_the_same((states, holders, gone, needs) in world()) {
         let scheme = Scheme::new(3, 2, 2).unwrap();
@@ -232,7 +233,7 @@ proptest! {
         prop_assert_eq!(seen.snapshots.incomplete, snapshots(&|at| now(at) < 3));
         prop_assert_eq!(seen.snapshots.for_good, snapshots(&|at| at_last(at) < 3));
 
-        // Nobody leaves while repair works, so that all it does is to make good what is missing.
+        // No node drains during the repair, so it only rebuilds missing shards.
         let settle = |node: &NodeRecord| match gone.contains(&node.id) && node.state != NodeState::Retired {
             true => NodeRecord { state: NodeState::Lost, ..node.clone() },
             false => node.clone(),

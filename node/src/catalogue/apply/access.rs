@@ -1,4 +1,4 @@
-//! Grants given and taken back.
+//! `Grant` and `Revoke`: changes to the access rights of clients.
 
 use super::super::read::Read;
 use super::super::tables::*;
@@ -15,7 +15,8 @@ pub(super) fn grant(tx: &mut Tx, actor: &Actor, client: &Name, repo: Option<Repo
     {
         return Err(Refusal::NoRepo.into());
     }
-    // From the first grant on only those listed may do anything: whoever makes it must not lock itself out.
+    // The first grant turns access control on. Make the caller an administrator so that it is not
+    // locked out.
     if let Actor::Client(first) = actor
         && tx.state.rows_of(Clients::TABLE) == 0
     {
@@ -27,7 +28,8 @@ pub(super) fn grant(tx: &mut Tx, actor: &Actor, client: &Name, repo: Option<Repo
         None => grants.cluster = Some(role),
         Some(repo) => drop(grants.repos.insert(repo, role)),
     }
-    // The administrator of one repository does not use up the room of all.
+    // Repository grants may fill only half the table, so one repository's administrator cannot
+    // exhaust it.
     let room = if repo.is_some() { CLIENTS_MAX / 2 } else { CLIENTS_MAX };
     let many = tx.state.rows_of(Clients::TABLE) >= room as u64 && !tx.has::<Clients>(&key)?;
     if many || grants.repos.len() > CLIENT_REPOS_MAX {
@@ -41,7 +43,7 @@ pub(super) fn grant(tx: &mut Tx, actor: &Actor, client: &Name, repo: Option<Repo
     Ok(Reply::Done)
 }
 
-/// Says how many grants were taken.
+/// Replies with the number of grants revoked.
 pub(super) fn revoke(tx: &mut Tx, client: &Name, repo: Option<RepoId>) -> Outcome {
     let key = NameKey(client.to_string());
     let Some(mut grants) = tx.get::<Clients>(&key)? else { return Ok(Reply::Changed { count: 0 }) };

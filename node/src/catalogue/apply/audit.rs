@@ -1,5 +1,6 @@
-//! What stays of administrative and destructive acts: a record in the same step, so that no act is without its record and no
-//! record without its act. Daily work (packs, snapshots, sessions, repair, garbage) leaves none.
+//! The audit log of administrative and destructive commands. A record is written atomically with
+//! its command. Routine commands (packs, snapshots, sessions, repair, garbage collection) are not
+//! audited.
 
 use super::super::error::CatalogueError;
 use super::super::read::{Read, audit_head};
@@ -12,7 +13,8 @@ use farshore_core::catalogue::{
 use farshore_core::id::{AuditHash, RepoId};
 use farshore_core::topology::{Name, NodeRecord};
 
-/// What a record would say of a command; asked before it is carried out, since some acts are known by what was there.
+/// The audit event for a command, if it has one. Call it before applying the command, because some
+/// events depend on the previous state.
 pub(in super::super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>, CatalogueError> {
     Ok(match command {
         Command::CreateRepository { repo } => {
@@ -53,7 +55,7 @@ pub(in super::super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>
         Command::Revoke { client, repo } => {
             named(tx, *repo)?.map(|repo| Act::Revoke { client: client.clone(), repo })
         }
-        // The chain begins in a cluster that is formed.
+        // The audit chain starts after bootstrap.
         Command::FormCluster { .. } => None,
         Command::OpenSession { .. }
         | Command::EndSessions { .. }
@@ -74,13 +76,14 @@ pub(in super::super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>
     })
 }
 
-/// The name of a repository, if one is meant; nothing if there is none.
+/// Resolves an optional repository id to its name. The outer `None` means that the repository does
+/// not exist.
 fn named(tx: &Tx, repo: Option<RepoId>) -> Result<Option<Option<Name>>, CatalogueError> {
     let Some(repo) = repo else { return Ok(Some(None)) };
     Ok(tx.get::<Repos>(&repo)?.map(|repo| Some(repo.name)))
 }
 
-/// A node that says where it is listens on another address every now and then; only what placement goes by is an act.
+/// Only changes that affect placement are audited. Address changes are routine.
 fn place_node(tx: &Tx, new: &NodeRecord) -> Result<Option<Act>, CatalogueError> {
     let NodeRecord { id, name, region, zone, capacity, .. } = new;
     let same = |old: &NodeRecord| old.region == *region && old.zone == *zone && old.capacity == *capacity;
@@ -123,7 +126,8 @@ fn repo_act(change: &RepoChange, known: &RepoRecord) -> Option<RepoAct> {
     })
 }
 
-/// Writes the record of an act that changed something, or that a lock or a missing grant refused. `changed` says whether any row did.
+/// Appends an audit record if the command took effect, or was refused by a lock or a missing grant.
+/// `changed` says whether any row changed.
 pub(in super::super) fn record_act(
     tx: &mut Tx,
     index: u64,
@@ -139,8 +143,8 @@ pub(in super::super) fn record_act(
     tx.put::<Audits>(&AuditKey(seq), &AuditRecord::behind(head.hash, entry))
 }
 
-/// Repeating a command is harmless and leaves no second record; of refusals only those by a lock or
-/// for want of a grant are acts worth knowing.
+/// A retry of an idempotent command leaves no second record. Refusals are recorded only if a lock
+/// or a missing grant caused them.
 fn outcome_of(act: &Act, reply: &Reply, changed: bool) -> Option<ActOutcome> {
     match reply {
         Reply::Refused(Refusal::Locked(snapshot, mode, until_ms)) => {
@@ -150,7 +154,8 @@ fn outcome_of(act: &Act, reply: &Reply, changed: bool) -> Option<ActOutcome> {
         Reply::Refused(Refusal::NotGranted { .. }) => Some(ActOutcome::NotGranted),
         Reply::Refused(_) | Reply::Changed { count: 0 } => None,
         Reply::Changed { count } => Some(ActOutcome::Changed { count: *count }),
-        // An era that no session was open to see has begun all the same, and a level changes no row.
+        // These two take effect even if no row changes: a new era may end no session, and the level
+        // is part of `State`.
         _ if changed || matches!(act, Act::BeginEra { .. } | Act::RaiseLevel { .. }) => {
             Some(ActOutcome::Done)
         }

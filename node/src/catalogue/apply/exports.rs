@@ -1,4 +1,4 @@
-//! `RecordExport`: which exports of the catalogue lie among the shards, and which of them go.
+//! `RecordExport`: records a catalogue export and condemns the exports it supersedes.
 
 use super::super::error::CatalogueError;
 use super::super::read::Read;
@@ -21,13 +21,13 @@ pub(super) fn record(tx: &mut Tx, export: &ExportRecord) -> Outcome {
         return malformed("an export does not end before it begins");
     }
     for (node, shard) in export.parts.iter().flat_map(copies) {
-        // An export that took long enough may have been taken for what somebody gave up.
+        // The shards of a slow export may already have been condemned as orphans.
         if tx.has::<Condemneds>(&(node, shard))? {
             return Err(Refusal::StillCondemned.into());
         }
     }
     let key = ExportKey { to: export.to, id: export.id };
-    // A base makes room.
+    // A base is exempt from the limit because it removes older exports.
     if !export.base && !tx.has::<Exports>(&key)? && tx.state.rows_of(Exports::TABLE) >= EXPORTS_MAX {
         return malformed("too many exports are recorded");
     }
@@ -38,7 +38,7 @@ pub(super) fn record(tx: &mut Tx, export: &ExportRecord) -> Outcome {
     Ok(Reply::Done)
 }
 
-/// Condemns what only bases need that are no longer kept.
+/// Removes the bases beyond the retained number, and their increments, and condemns their shards.
 fn drop_useless(tx: &mut Tx) -> Result<(), CatalogueError> {
     let known = tx.scan::<Exports>(&Span::all(), EXPORT_ROWS_MAX)?;
     let bases = known.iter().rev().filter(|(_, export)| export.base);
@@ -60,7 +60,7 @@ fn condemn_all(tx: &mut Tx, export: &ExportRecord) -> Result<(), CatalogueError>
     Ok(())
 }
 
-/// Who holds what of a part.
+/// The part's shards and their holders.
 fn copies(part: &ExportPart) -> impl Iterator<Item = (NodeId, ShardId)> + '_ {
     let stripe = part.stripe();
     let held = part.shards.iter().zip(0u8..);

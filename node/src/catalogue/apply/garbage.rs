@@ -1,9 +1,12 @@
-//! Packs that nobody needs: condemned, revived, dropped, or emptied into a new pack. Nothing here deletes a shard; it
-//! only says which copies their nodes have to delete.
+//! Garbage collection commands: condemn, revive, drop and compact packs. They delete no shard; they
+//! only record which copies the nodes must delete.
 //!
-//! Why a dropped pack cannot be missed: a client that was told "present" before the condemnation holds a session opened
-//! before, and while one is open the pack stays; a snapshot committed after the condemnation revives what it names, and
-//! one committed before was seen by the second look, which is later than the condemnation.
+//! A dropped pack is never needed, for three reasons:
+//!
+//! - A client that deduplicated against the pack has a session older than the condemnation. The
+//!   pack stays while such a session is open.
+//! - A snapshot committed after the condemnation revives the packs it references.
+//! - A snapshot committed before it is seen by the second scan, which runs after the condemnation.
 
 use super::super::error::CatalogueError;
 use super::super::live::LiveSet;
@@ -19,12 +22,12 @@ use farshore_core::limits::{GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX, ORPHANS_MAX, 
 use farshore_core::mutant::{Mutant, mutant};
 use std::collections::BTreeMap;
 
-/// The oldest open session of a repository, as garbage collection sees it.
+/// Lower bounds over a repository's open sessions.
 #[derive(Clone, Copy, Default)]
 struct Oldest {
-    /// Packs from here on may belong to an open session.
+    /// Lowest pack number that may belong to an open session.
     first_pack: Option<PackNo>,
-    /// Log index that opened it.
+    /// Log index at which the oldest session was opened.
     opened: Option<u64>,
 }
 
@@ -75,7 +78,7 @@ pub(super) fn revive(tx: &mut Tx, which: &[PackNo]) -> Outcome {
     Ok(Reply::Changed { count })
 }
 
-/// Takes a pack's condemnation back, if there is one.
+/// Clears a pack's condemnation. Returns whether it was condemned.
 pub(super) fn revive_pack(tx: &mut Tx, pack: &PackRecord) -> Result<bool, CatalogueError> {
     let key = (pack.repo, pack.no);
     if !tx.has::<CondemnedPacks>(&key)? {
@@ -88,7 +91,7 @@ pub(super) fn revive_pack(tx: &mut Tx, pack: &PackRecord) -> Result<bool, Catalo
     Ok(true)
 }
 
-/// Revives every condemned pack that a snapshot names a chunk of.
+/// Revives every condemned pack that holds a chunk of `live`.
 pub(super) fn revive_named(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), CatalogueError> {
     let mut span = Span::within(&repo);
     loop {
@@ -119,7 +122,7 @@ pub(super) fn drop_dead(tx: &mut Tx, which: &[CondemnedPack], looked: u64) -> Ou
             continue;
         }
         chunks += pack.chunks as usize;
-        // The first is dropped however large it is, so that every pack can be.
+        // The first pack is exempt from the limit, so that even the largest pack can be dropped.
         if count > 0 && chunks > GARBAGE_CHUNKS_MAX {
             break;
         }
@@ -132,7 +135,7 @@ pub(super) fn drop_dead(tx: &mut Tx, which: &[CondemnedPack], looked: u64) -> Ou
 fn drop_pack(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let (repo, no) = (pack.repo, pack.no);
     for id in tx.get::<PackChunks>(&no)?.unwrap_or_default() {
-        // One that lives elsewhere by now stays.
+        // Keep chunks that have moved to another pack.
         if tx.get::<Chunks>(&(repo, id))?.is_some_and(|chunk| chunk.pack == no) {
             tx.remove::<Chunks>(&(repo, id))?;
         }
@@ -160,10 +163,11 @@ pub(super) fn condemn_orphans(tx: &mut Tx, node: NodeId, copies: &[Orphan]) -> O
     for orphan in copies {
         let awaited = match orphan.session {
             Some(session) => tx.has::<Sessions>(&session)?,
-            // Whoever may have a receipt for it had a session when it was noticed.
+            // Any client that may still commit this shard had a session open when the shard was
+            // noticed.
             None => opened.is_some_and(|opened| opened <= orphan.seen),
         };
-        // No pack names the parts of an export; they are all that is left on the day on which every replica is lost.
+        // No pack references the parts of an export, but disaster recovery depends on them.
         if awaited || exported.contains(&orphan.shard.stripe) || is_named(tx, node, orphan)? {
             continue;
         }
@@ -200,7 +204,7 @@ pub(super) fn compact(tx: &mut Tx, repo: RepoId, pack: &PackCommit, from: &[Pack
     Ok(Reply::PacksCommitted { packs: vec![committed] })
 }
 
-/// Whether one of these packs had to be coded anew for a change of policy. All others are only emptied.
+/// Whether a policy change required re-encoding one of these packs, as opposed to plain compaction.
 fn recodes(tx: &Tx, repo: &RepoRecord, from: &[PackNo]) -> Result<bool, CatalogueError> {
     let Some(recoding) = tx.get::<Recodings>(&repo.id)? else { return Ok(false) };
     for no in from {

@@ -1,4 +1,4 @@
-//! What agents report of their jobs.
+//! `ReportJob`: the status that agents report for their jobs.
 
 use super::super::read::Read;
 use super::super::tables::*;
@@ -25,7 +25,7 @@ pub(super) fn report(tx: &mut Tx, repo: RepoId, name: &Name, report: &JobReport)
         let what = format!("a cluster knows at most {JOBS_MAX} jobs; `farshore agent forget` removes one");
         return Err(Refusal::Malformed(what).into());
     }
-    // One tenant does not use up the room of all.
+    // The per-repository limit keeps one tenant from exhausting the table.
     if known.is_none() && tx.scan::<Jobs>(&Span::within(&repo), JOBS_PER_REPO_MAX)?.len() >= JOBS_PER_REPO_MAX
     {
         let what =
@@ -42,7 +42,7 @@ pub(super) fn report(tx: &mut Tx, repo: RepoId, name: &Name, report: &JobReport)
             job.run = Some(JobRun { id: run, until_ms: now.saturating_add(for_ms.min(JOB_RUN_MS_MAX)) });
             job.promised_ms = promised_ms;
         }
-        // What was made counts, whoever runs the job meanwhile; his run is his to end.
+        // Record the snapshot even if another run has started since. That run stays open.
         JobReport::Saved { run, snapshot } => {
             (job.run, job.failed) = (other(&run), None);
             job.saved = Some(JobSaved { at_ms: now, snapshot });

@@ -1,4 +1,4 @@
-//! `RaiseLevel`: the cluster uses what a newer release brings once every node can do it.
+//! `RaiseLevel`: enables a newer release's features once every node supports them.
 
 use super::super::read::Read;
 use super::super::tables::*;
@@ -8,7 +8,7 @@ use farshore_core::catalogue::{Refusal, Reply};
 use farshore_core::level::LEVEL_FIRST;
 use farshore_core::limits::NODES_MAX;
 
-/// Refuses what needs a higher level than the cluster's: nodes that do not know it would stop.
+/// Refuses a command above the cluster's feature level, because older nodes would stop on it.
 pub(super) fn allows(cluster: u32, needed: u32) -> Result<(), Stop> {
     if needed <= cluster {
         return Ok(());
@@ -16,7 +16,7 @@ pub(super) fn allows(cluster: u32, needed: u32) -> Result<(), Stop> {
     Err(Refusal::LevelNeeded(needed, cluster).into())
 }
 
-/// Whoever is lost is not waited for: it learns on its return that it has to be updated.
+/// Raises the level. Lost nodes are ignored; one that returns is told to upgrade.
 pub(super) fn raise(tx: &mut Tx, to: u32) -> Outcome {
     if to <= tx.state.level {
         return Ok(Reply::Done);
@@ -33,7 +33,8 @@ pub(super) fn raise(tx: &mut Tx, to: u32) -> Outcome {
     if !known {
         return Err(Refusal::Malformed(format!("no node is known that could do feature level {to}")).into());
     }
-    // Every other replica goes on at the new level. One that cannot must not go on at the old one.
+    // The other replicas continue at the new level, so a replica that does not support it must
+    // stop.
     tx.check_level(to)?;
     tx.state.level = to;
     Ok(Reply::Done)

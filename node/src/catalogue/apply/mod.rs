@@ -1,5 +1,8 @@
-//! Command in, rows changed, reply out. Deterministic: no clock, no randomness, no I/O but the tables of the
-//! transaction, and work bounded by the size of the command.
+//! The state machine's transition function: dispatches each command to its handler.
+//!
+//! Handlers are deterministic. They use no clock, randomness or I/O beyond the transaction's
+//! tables. Their work is bounded by the command's size or a fixed limit, except for the first count
+//! of a quota and the revival of condemned packs.
 
 mod sessions;
 
@@ -46,11 +49,11 @@ use farshore_core::limits::{
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::{NodeRecord, NodeState};
 
-/// Why a command stops halfway.
+/// Why a handler returned early.
 pub(super) enum Stop {
-    /// The command is refused: all it did is undone, and every replica says the same.
+    /// The command is refused and rolled back. Every replica gives the same reply.
     Refused(Refusal),
-    /// The replica cannot go on.
+    /// The replica must stop.
     Failed(CatalogueError),
 }
 
@@ -67,7 +70,7 @@ impl From<CatalogueError> for Stop {
 
 type Outcome = Result<Reply, Stop>;
 
-/// Carries out a command. The caller undoes what a refused command has changed.
+/// Runs a command and turns a refusal into a reply. The caller rolls back a refused command.
 pub(super) fn apply(
     tx: &mut Tx,
     index: u64,
@@ -156,8 +159,8 @@ fn put_node(tx: &mut Tx, node: &NodeRecord) -> Outcome {
     Ok(Reply::Done)
 }
 
-/// Shards of a node that stops counting are not touched here: there may be millions. The planner finds them by
-/// holder, and they count again at once if the node comes back.
+/// Changes only the node's row, since a node may hold millions of shards. The repair planner finds
+/// a lost node's shards through the holder index, and they count again as soon as the node returns.
 fn set_node_state(tx: &mut Tx, id: NodeId, from: NodeState, to: NodeState) -> Outcome {
     let mut node = tx.get::<Nodes>(&id)?.ok_or(Refusal::NoNode(id))?;
     if node.state == to && from.may_become(to) {
@@ -166,7 +169,7 @@ fn set_node_state(tx: &mut Tx, id: NodeId, from: NodeState, to: NodeState) -> Ou
     if node.state != from || !from.may_become(to) {
         return Err(Refusal::BadTransition(id, node.state).into());
     }
-    // A drained node leaves empty. A lost one may leave with all it had: its shards have stopped counting long ago.
+    // A draining node must be empty to retire. A lost node need not be: its shards no longer count.
     let holds = !tx.scan::<Holders>(&Span::within(&id), 1)?.is_empty() && !mutant(Mutant::RetireFull);
     if from == NodeState::Draining && to == NodeState::Retired && holds {
         return Err(Refusal::NotEmpty(id).into());

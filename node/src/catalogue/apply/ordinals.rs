@@ -1,5 +1,5 @@
-//! What follows when chunks move, appear or go: the ordinals of a pack, and which ordinals are absent or condemned.
-//! Every change of either is here.
+//! Maintains the ordinal sets as chunks are added, moved or deleted: each pack's ordinals, and the
+//! absent and condemned bitmaps. No other module writes them.
 
 use super::super::error::CatalogueError;
 use super::super::ordinals::{Bits, Ordinals, Segment, segment_of};
@@ -9,13 +9,13 @@ use super::super::tx::Tx;
 use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{Ordinal, RepoId};
 
-/// Ordinals of the chunks that live in this pack.
+/// Ordinals of the chunks stored in this pack.
 pub(super) fn of_pack(tx: &Tx, pack: &PackRecord) -> Result<Ordinals, CatalogueError> {
     let moved = tx.get::<PackOrdinals>(&pack.no)?;
     Ok(moved.unwrap_or_else(|| given_to(pack)))
 }
 
-/// What a pack was given at its commit.
+/// The range allocated to a pack at commit.
 fn given_to(pack: &PackRecord) -> Ordinals {
     Ordinals::range(pack.first_ordinal, pack.chunks)
 }
@@ -27,7 +27,7 @@ pub(super) fn set_of_pack(tx: &mut Tx, pack: &PackRecord, set: &Ordinals) -> Res
     tx.put::<PackOrdinals>(&pack.no, set)
 }
 
-/// No chunk is there under these any more, or never was.
+/// Marks ordinals as having no chunk.
 pub(super) fn set_absent(
     tx: &mut Tx,
     repo: RepoId,
@@ -47,7 +47,7 @@ pub(super) fn set_condemned(
     change(tx, repo, which, |segment, at| segment.condemned.set(at))
 }
 
-/// Neither absent nor condemned.
+/// Marks ordinals as neither absent nor condemned.
 pub(super) fn set_present(
     tx: &mut Tx,
     repo: RepoId,
@@ -59,7 +59,7 @@ pub(super) fn set_present(
     })
 }
 
-/// Reads and writes each segment once for each run of neighbours in it.
+/// Applies `each` to the ordinals, with one read and write per run of ordinals in the same segment.
 fn change(
     tx: &mut Tx,
     repo: RepoId,

@@ -1,4 +1,4 @@
-//! `CommitPacks`: each pack is checked whole before anything of it is written.
+//! `CommitPacks`: validates packs and records them with their chunks and shards.
 
 use super::super::error::CatalogueError;
 use super::super::read::Read;
@@ -31,7 +31,7 @@ pub(super) fn commit(tx: &mut Tx, session: SessionId, packs: &[PackCommit]) -> O
     let before = quota::counted(tx, repo.id)?;
     let mut committed = Vec::with_capacity(packs.len());
     for pack in packs {
-        // Packs that are no longer good for anything: asked once each, since neighbours tend to lie together.
+        // Cache the answer per pack, since neighbouring chunks tend to share one.
         let mut gone = BTreeMap::<PackNo, bool>::new();
         committed.push(commit_one(tx, &repo, pack, |tx, span| {
             let Some(known) = tx.get::<Chunks>(&(repo.id, span.id))? else { return Ok(false) };
@@ -47,7 +47,8 @@ pub(super) fn commit(tx: &mut Tx, session: SessionId, packs: &[PackCommit]) -> O
     Ok(Reply::PacksCommitted { packs: committed })
 }
 
-/// A pack that is answered as absent: condemned, or lost. What is sent again takes the place of what was in it.
+/// Whether a pack is condemned or lost. Deduplication reports its chunks as absent, and a new
+/// upload replaces them.
 fn is_gone(tx: &Tx, repo: RepoId, no: PackNo) -> Result<bool, CatalogueError> {
     if tx.has::<CondemnedPacks>(&(repo, no))? {
         return Ok(true);
@@ -59,8 +60,7 @@ fn is_gone(tx: &Tx, repo: RepoId, no: PackNo) -> Result<bool, CatalogueError> {
     shards::is_lost(tx, &pack)
 }
 
-/// Records one pack, or finds it recorded. `moves` says whether a chunk that is known shall live in this pack from now
-/// on.
+/// Records one pack, idempotently. `moves` decides whether an existing chunk moves into this pack.
 pub(super) fn commit_one(
     tx: &mut Tx,
     repo: &RepoRecord,
@@ -87,7 +87,7 @@ fn malformed(what: String) -> Stop {
     Refusal::Malformed(format!("pack commit is malformed: {what}")).into()
 }
 
-/// What can be checked without looking anything up.
+/// Validation that needs no catalogue reads.
 fn check_shape(pack: &PackCommit) -> Result<(), Stop> {
     if pack.len == 0 || pack.len > PACK_BYTES_MAX as u64 {
         return Err(malformed(format!("pack {} has {} bytes", pack.id, pack.len)));
@@ -108,7 +108,7 @@ fn check_shape(pack: &PackCommit) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The chunk table ascends, no chunk overlaps the next or the end of the pack, and no id comes twice.
+/// Checks that chunks ascend, do not overlap, end within the pack and have distinct ids.
 fn check_table(pack_len: u64, chunks: &[ChunkSpan]) -> Result<(), &'static str> {
     let mut free_from = 0;
     let mut ids = BTreeSet::<ChunkId>::new();
@@ -125,7 +125,8 @@ fn check_table(pack_len: u64, chunks: &[ChunkSpan]) -> Result<(), &'static str> 
     Ok(())
 }
 
-/// The holders exist, none still has to sweep an older copy, and the write floor holds.
+/// Checks that the holders exist, that none has yet to sweep an older copy, and that the write
+/// floor is met.
 fn check_shards(tx: &Tx, repo: RepoId, pack: &PackCommit, floor_nodes: u8) -> Result<(), Stop> {
     let nodes = shards::holders(tx, &pack.shards)?;
     let stripe = stripe_id(repo, pack);
@@ -145,8 +146,8 @@ fn check_shards(tx: &Tx, repo: RepoId, pack: &PackCommit, floor_nodes: u8) -> Re
     Ok(())
 }
 
-/// Shards that would remain if the `worst` nodes that hold most of them were lost. Shards on nodes that do not count
-/// are gone already.
+/// Shards that would remain after losing the `worst` nodes that hold the most. Shards on lost or
+/// retired nodes are excluded.
 fn left_after_worst_nodes(shards: &[ShardRecord], nodes: &BTreeMap<NodeId, NodeRecord>, worst: u8) -> usize {
     let counts = |id: NodeId| nodes.get(&id).is_some_and(|node| node.state.counts());
     let held = shards.iter().filter(|shard| shard.node.is_some_and(counts)).copied().collect::<Vec<_>>();
@@ -176,7 +177,8 @@ fn stripe_id(repo: RepoId, pack: &PackCommit) -> StripeId {
     StripeId::of(repo, pack.id, k, m, CODEC_RS)
 }
 
-/// The pack is known already: the same answer as the first time. Whoever asks needs it, so it is no longer condemned.
+/// Answers a repeated commit like the first one. The caller needs the pack, so it is revived if it
+/// was condemned.
 fn again(tx: &mut Tx, repo: RepoId, pack: &PackCommit, no: PackNo) -> Result<PackCommitted, Stop> {
     let known = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a pack id names no pack"))?;
     let other = || malformed(format!("pack {} is known with other contents", pack.id));
@@ -222,8 +224,9 @@ fn record(
     Ok(PackCommitted { id: pack.id, no, ordinals })
 }
 
-/// Every chunk of the table uses up one ordinal, so that packs are given consecutive ones. A chunk that is known keeps
-/// the ordinal it has, and its place unless it moves here; the ordinal it would have got stays unused for ever.
+/// Records the pack's chunks and returns their ordinals. Every table entry consumes one ordinal, so
+/// each pack gets a contiguous range. An existing chunk keeps its old ordinal, even if it moves
+/// here, and the new one is never used.
 fn record_chunks(
     tx: &mut Tx,
     pack: &PackRecord,

@@ -1,5 +1,6 @@
-//! What repositories may take of the cluster: counted with every pack that comes or becomes garbage, refused where a client adds
-//! one. Shards count and not packs, since it is the client who chooses the code.
+//! Repository quotas. Usage changes when a pack is committed, condemned or revived, and limits are
+//! enforced on client commits. Usage counts shard bytes rather than pack bytes, because the client
+//! chooses the erasure scheme.
 
 use super::super::error::CatalogueError;
 use super::super::read::Read;
@@ -11,9 +12,9 @@ use farshore_core::id::RepoId;
 use farshore_core::limits::SESSIONS_OPEN_MAX;
 use farshore_core::units::DAY_MS;
 
-/// Packs looked at in one step when they are counted.
+/// Packs read per page when computing usage.
 const PAGE: usize = 1_000;
-/// A repository holds at most so many times the session places that it leaves to others.
+/// A repository may hold at most this many sessions for each slot that remains free.
 const SHARE: u64 = 3;
 
 pub(super) fn set(tx: &mut Tx, repo: RepoId, quota: Quota) -> Outcome {
@@ -35,7 +36,8 @@ pub(super) fn set(tx: &mut Tx, repo: RepoId, quota: Quota) -> Outcome {
     Ok(Reply::Done)
 }
 
-/// The one piece of work here that grows with the repository; it is done once.
+/// Computes usage from scratch. The cost grows with the repository, but is paid only when a quota
+/// is first set.
 fn bytes_of(tx: &Tx, repo: RepoId) -> Result<u64, CatalogueError> {
     let (mut bytes, mut span) = (0, Span::within(&repo));
     loop {
@@ -55,25 +57,26 @@ fn taken(pack: &PackRecord) -> u64 {
     pack.stripe.shard_len.saturating_mul(pack.stripe.scheme.n() as u64)
 }
 
-/// A pack has come, or is garbage no more.
+/// Charges a new or revived pack.
 pub(super) fn add(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let Some(of) = tx.get::<Quotas>(&pack.repo)? else { return Ok(()) };
     tx.put::<Quotas>(&pack.repo, &QuotaUse { bytes: of.bytes.saturating_add(taken(pack)), ..of })
 }
 
-/// A pack has become garbage: what takes its place, coded anew or compacted, must not count beside it.
+/// Refunds a condemned pack, so that it does not count beside its re-encoded or compacted
+/// replacement.
 pub(super) fn remove(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let Some(of) = tx.get::<Quotas>(&pack.repo)? else { return Ok(()) };
     tx.put::<Quotas>(&pack.repo, &QuotaUse { bytes: of.bytes.saturating_sub(taken(pack)), ..of })
 }
 
-/// Bytes counted so far; nothing if nobody counts.
+/// Current usage in bytes, or `None` if the repository has no quota.
 pub(super) fn counted(tx: &Tx, repo: RepoId) -> Result<Option<u64>, CatalogueError> {
     Ok(tx.get::<Quotas>(&repo)?.map(|of| of.bytes))
 }
 
-/// Refuses what a client has added since `before` if it was too much, and notes it for the day if not. Whoever is beyond a
-/// limit that was lowered may still commit what is there already.
+/// Checks the bytes added since `before` against the quota and adds them to the daily total. A
+/// commit that adds nothing passes even if the repository is over a lowered limit.
 pub(super) fn check_added(tx: &mut Tx, repo: &RepoRecord, before: Option<u64>) -> Result<(), Stop> {
     let (Some(before), Some(mut of)) = (before, tx.get::<Quotas>(&repo.id)?) else { return Ok(()) };
     let added = of.bytes.saturating_sub(before);
@@ -93,7 +96,7 @@ pub(super) fn check_added(tx: &mut Tx, repo: &RepoRecord, before: Option<u64>) -
     Ok(())
 }
 
-/// The same for what was there already and counts again: the limit of a day is for what is sent.
+/// Checks revived packs against the total quota. The daily limit applies only to uploads.
 pub(super) fn check_revived(tx: &Tx, repo: &RepoRecord, before: Option<u64>) -> Result<(), Stop> {
     let (Some(before), Some(of)) = (before, tx.get::<Quotas>(&repo.id)?) else { return Ok(()) };
     match of.quota.bytes.filter(|max| of.bytes > before && of.bytes > *max) {
@@ -102,8 +105,8 @@ pub(super) fn check_revived(tx: &Tx, repo: &RepoRecord, before: Option<u64>) -> 
     }
 }
 
-/// Refuses one session more than a repository may have open: by its quota, or since whoever may add to one repository must not
-/// keep all others from being backed up.
+/// Refuses a new session beyond the repository's quota or fair share. The share keeps one
+/// repository's clients from blocking all other backups.
 pub(super) fn check_session(tx: &Tx, repo: RepoId) -> Result<(), Stop> {
     let taken = tx.state.rows_of(Sessions::TABLE);
     let quota = tx.get::<Quotas>(&repo)?.and_then(|of| of.quota.sessions).map_or(u64::MAX, u64::from);
@@ -112,7 +115,7 @@ pub(super) fn check_session(tx: &Tx, repo: RepoId) -> Result<(), Stop> {
         _ => SHARE * SESSIONS_OPEN_MAX.saturating_sub(taken),
     };
     let most = quota.min(share);
-    // As long as all of them together hold less, nobody has to be counted.
+    // Fast path: even the cluster-wide count is below this repository's limit.
     if taken < most {
         return Ok(());
     }

@@ -1,5 +1,5 @@
-//! Snapshots forgotten, brought back, purged, locked and marked; what an operator sets for a repository. The locks are
-//! enforced here and nowhere else, on catalogue time.
+//! `ChangeRepository`: forgets, undeletes, purges and locks snapshots, and changes repository
+//! settings. Locks are enforced only here, against catalogue time.
 
 use super::super::read::Read;
 use super::super::tables::*;
@@ -39,8 +39,8 @@ pub(super) fn change(tx: &mut Tx, repo: RepoId, change: &RepoChange) -> Outcome 
     }
 }
 
-/// The slots are opaque here. What is kept from happening is that a repository loses its last one, or that one admin
-/// undoes what another did.
+/// Replaces the opaque key slots by compare-and-set, so that concurrent administrators cannot
+/// overwrite each other. At least one slot must remain.
 fn set_key_slots(tx: &mut Tx, repo: RepoId, expected: &[u8; 32], slots: &[Vec<u8>]) -> Outcome {
     let known = tx.get::<Repos>(&repo)?.ok_or(Refusal::NoRepo)?;
     let fit = |slot: &Vec<u8>| (1..=KEY_SLOT_BYTES_MAX).contains(&slot.len());
@@ -59,7 +59,7 @@ fn set_key_slots(tx: &mut Tx, repo: RepoId, expected: &[u8; 32], slots: &[Vec<u8
     Ok(Reply::Done)
 }
 
-/// The description is opaque here. A checkpoint has none that anybody reads.
+/// Replaces a snapshot's opaque description by compare-and-set. Checkpoints cannot be changed.
 fn describe(
     tx: &mut Tx,
     key: (RepoId, SnapshotId),
@@ -78,7 +78,7 @@ fn describe(
     if known.sealed == sealed && known.label.tags == tags {
         return Ok(Reply::Done);
     }
-    // Where the tree begins stands in the description alone: without it the snapshot is lost.
+    // Only the description holds the tree's root, so overwriting it can destroy the snapshot.
     check_unlocked(tx, &known, &settings_of(tx, key.0)?, false)?;
     if known.sealed_hash() != *expected {
         return Err(Refusal::StaleSnapshot(key.1).into());
@@ -97,7 +97,7 @@ fn set_policy(tx: &mut Tx, repo: RepoId, policy: Policy, scheme: Scheme) -> Outc
     }
     let open = tx.get::<Recodings>(&repo)?;
     let former = match open {
-        // Sessions opened under either may still be open.
+        // Same policy again: sessions opened under the former policy may still be running.
         Some(open) if known.policy == policy => open.former,
         _ => known.policy,
     };
@@ -124,7 +124,7 @@ fn forget(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], bypass: bool) -> Outc
     Ok(Reply::Changed { count })
 }
 
-/// Refuses what would take a snapshot away while a lock keeps it, its own or that of its repository.
+/// Refuses a destructive change while the snapshot's lock or the repository's lock holds.
 fn check_unlocked(
     tx: &Tx,
     snapshot: &SnapshotRecord,
@@ -132,7 +132,7 @@ fn check_unlocked(
     bypass: bool,
 ) -> Result<(), Stop> {
     let marks = tx.get::<Marks>(&(snapshot.repo, snapshot.id))?.unwrap_or_default();
-    // A checkpoint is nobody's backup: the next run makes it superfluous.
+    // Repository locks exclude checkpoints, which the next run supersedes.
     let from_repo = settings.lock.filter(|_| !snapshot.label.partial);
     let locks = [marks.lock, from_repo.map(|lock| lock.of(snapshot.committed_ms))];
     let now_ms = tx.state.time_ms;
@@ -150,7 +150,7 @@ fn undelete(tx: &mut Tx, repo: RepoId, which: &[SnapshotId]) -> Outcome {
     for id in which {
         let key = (repo, *id);
         let Some(snapshot) = tx.get::<Trash>(&key)? else {
-            // Asked for twice, or purged meanwhile, which must not look like success.
+            // A retry succeeds, but a snapshot that was purged meanwhile must be reported.
             if tx.has::<Snapshots>(&key)? {
                 continue;
             }
@@ -185,7 +185,7 @@ fn purge(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], early: bool) -> Outcom
     Ok(Reply::Changed { count })
 }
 
-/// Removes a checkpoint at once.
+/// Removes a checkpoint immediately, bypassing the trash.
 pub(super) fn replace(tx: &mut Tx, repo: RepoId, id: SnapshotId) -> Result<(), Stop> {
     let key = (repo, id);
     for known in [tx.get::<Snapshots>(&key)?, tx.get::<Trash>(&key)?].into_iter().flatten() {
@@ -254,7 +254,7 @@ fn mark_verified(tx: &mut Tx, repo: RepoId, id: SnapshotId) -> Outcome {
     Ok(Reply::Done)
 }
 
-/// Settings of a repository that exists.
+/// The repository's settings. Refuses if the repository does not exist.
 pub(super) fn settings_of(tx: &Tx, repo: RepoId) -> Result<RepoSettings, Stop> {
     if !tx.has::<Repos>(&repo)? {
         return Err(Refusal::NoRepo.into());

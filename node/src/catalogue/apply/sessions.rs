@@ -1,5 +1,5 @@
-//! Sessions opened and ended. An ended one is remembered for as long as its id might be sent again by a call that comes
-//! late: opened once more, it could commit packs that were dropped because it had ended.
+//! Opens and ends sessions. Ended ids are remembered so that a delayed request cannot reopen one. A
+//! reopened session could commit packs that were dropped after it ended.
 
 use super::super::error::CatalogueError;
 use super::super::read::Read;
@@ -39,7 +39,7 @@ pub(super) fn open(tx: &mut Tx, index: u64, id: SessionId, repo: RepoId, seen: u
 
 pub(super) fn end(tx: &mut Tx, index: u64, sessions: &[SessionId]) -> Outcome {
     for id in sessions {
-        // One that is not open may be opened by a call that is still under way: it shall not be.
+        // Record unknown ids too: a request to open that session may still be in flight.
         tx.remove::<Sessions>(id)?;
         if !tx.has::<Ended>(id)? {
             tx.put::<Ended>(id, &index)?;
@@ -51,8 +51,8 @@ pub(super) fn end(tx: &mut Tx, index: u64, sessions: &[SessionId]) -> Outcome {
     Ok(Reply::Done)
 }
 
-/// Ends every session: ordinals that were acknowledged after what is known here will be given out once more, and no
-/// client may name the old ones.
+/// Ends every session after a recovery. Ordinals acknowledged after the recovered state will be
+/// allocated again, so no client may use the old ones.
 pub(super) fn begin_era(tx: &mut Tx, index: u64) -> Outcome {
     let open = tx.scan::<Sessions>(&Span::all(), SESSIONS_OPEN_MAX as usize)?;
     let open: Vec<SessionId> = open.into_iter().map(|(id, _)| id).collect();
@@ -65,7 +65,7 @@ fn forget_older_half(tx: &mut Tx) -> Result<(), CatalogueError> {
     ended.truncate(ended.len() / 2);
     for (id, at) in ended {
         tx.remove::<Ended>(&id)?;
-        // Whoever has seen a later index than this cannot have sent the opening of one of these.
+        // A client that has seen this index cannot be retrying the opening of a pruned session.
         tx.state.ended_forgotten = tx.state.ended_forgotten.max(at);
     }
     Ok(())

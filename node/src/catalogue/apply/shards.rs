@@ -1,5 +1,5 @@
-//! Changes of one stripe: a shard placed, found bad, or its strength looked at again. The holder index, the list of
-//! packs under target and the condemned copies follow every change here, and only here.
+//! Stripe changes: placing a shard, reporting it corrupt, and rechecking redundancy. This module
+//! keeps the holder index, the list of degraded packs and the condemned copies in step.
 
 use super::super::error::CatalogueError;
 use super::super::read::Read;
@@ -30,7 +30,7 @@ pub(super) fn place(tx: &mut Tx, no: PackNo, generation: u64, index: u8, node: N
     if tx.has::<Condemneds>(&(node, shard))? {
         return Err(Refusal::StillCondemned.into());
     }
-    // Copy before condemn: the new copy is durable already, so the old one may go now.
+    // The new copy is already durable, so the old one can be condemned.
     if let Some(holder) = holder {
         condemn(tx, holder, shard)?;
         let emptied = tx.get::<Nodes>(&holder)?.is_some_and(|node| node.state == NodeState::Draining);
@@ -75,7 +75,7 @@ fn shard_of(pack: &PackRecord, index: u8) -> Result<ShardRecord, Stop> {
     shard.ok_or_else(|| Refusal::Malformed(format!("pack {} has no shard {index}", pack.no.0)).into())
 }
 
-/// A retired node sweeps nothing any more, so its copies need no record.
+/// Marks a copy for deletion. Retired nodes never sweep, so their copies are not recorded.
 pub(super) fn condemn(tx: &mut Tx, node: NodeId, shard: ShardId) -> Result<(), CatalogueError> {
     match tx.get::<Nodes>(&node)? {
         Some(holder) if holder.state != NodeState::Retired => tx.put::<Condemneds>(&(node, shard), &()),
@@ -92,7 +92,7 @@ fn hold(tx: &mut Tx, old: PackRecord, index: u8, node: Option<NodeId>) -> Result
     put_pack(tx, Some(&old), &new)
 }
 
-/// Removes a pack's row and all that follows from where its shards were: their copies are condemned.
+/// Removes a pack's row and its index entries, and condemns its shards.
 pub(super) fn drop_pack(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     for (node, held) in held_by_node(&pack.stripe.shards) {
         tx.remove::<Holders>(&(node, pack.no))?;
@@ -104,13 +104,13 @@ pub(super) fn drop_pack(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueE
     tx.remove::<Packs>(&pack.no)
 }
 
-/// Fewer shards than needed are held by nodes that count, so that the pack cannot be read as things are.
+/// Whether fewer than k shards remain on nodes that are neither lost nor retired.
 pub(super) fn is_lost(tx: &Tx, pack: &PackRecord) -> Result<bool, CatalogueError> {
     let nodes = holders(tx, &pack.stripe.shards)?;
     Ok(pack.stripe.is_lost(|node| nodes.get(&node).is_some_and(|node| node.state.counts())))
 }
 
-/// Writes a pack's row and all that follows from where its shards are.
+/// Writes a pack's row, and updates the holder index and the list of degraded packs.
 pub(super) fn put_pack(
     tx: &mut Tx,
     old: Option<&PackRecord>,
@@ -139,7 +139,7 @@ fn held_by_node(shards: &[ShardRecord]) -> BTreeMap<NodeId, u32> {
     held
 }
 
-/// Lists the pack as under target, or takes it off the list.
+/// Adds the pack to the list of degraded packs, or removes it.
 fn list_by_strength(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let nodes = holders(tx, &pack.stripe.shards)?;
     let region = |id| nodes.get(&id).filter(|node| node.state.counts()).map(|node| &node.region);
@@ -150,7 +150,7 @@ fn list_by_strength(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError
     tx.put::<UnderTargets>(&pack.no, &row)
 }
 
-/// The nodes that are named as holders and known.
+/// The records of the shards' holders. Unknown nodes are skipped.
 pub(super) fn holders(
     tx: &Tx,
     shards: &[ShardRecord],

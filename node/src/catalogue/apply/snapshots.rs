@@ -1,4 +1,4 @@
-//! `CommitSnapshot`: a snapshot is recorded only when every chunk it needs is there.
+//! `CommitSnapshot`: records a snapshot only if every chunk it references exists.
 
 use super::super::error::CatalogueError;
 use super::super::live::LiveSet;
@@ -25,8 +25,8 @@ pub(super) fn commit(
         return Err(Refusal::Malformed("description of the snapshot is too large".into()).into());
     }
     let live = LiveSet::decode(&snapshot.live).map_err(|bad| Refusal::Malformed(bad.to_string()))?;
-    // Asked before the session: whoever repeats a commit whose answer was lost may have been expired meanwhile, and the
-    // snapshot may even have been forgotten.
+    // Detect a retry before checking the session. Since the lost reply, the session may have
+    // expired and the snapshot may have been forgotten.
     let known = tx.get::<Snapshots>(&key)?.map_or_else(|| tx.get::<Trash>(&key), |known| Ok(Some(known)))?;
     if let Some(known) = known {
         let bytes = tx.get::<LiveSets>(&key)?.ok_or(CatalogueError::Torn("a snapshot lacks its live set"))?;
@@ -40,7 +40,7 @@ pub(super) fn commit(
         open.ok_or(Refusal::NoSession(session))?;
     }
     upkeep::check_thawed(tx)?;
-    // What is needed again counts again, beside what was uploaded since, though it is not sent again.
+    // Revived packs count against the quota again, although they are not uploaded again.
     let repo = tx.get::<Repos>(&snapshot.repo)?.ok_or(Refusal::NoRepo)?;
     let before = quota::counted(tx, repo.id)?;
     require(tx, repo.id, &live)?;
@@ -48,7 +48,8 @@ pub(super) fn commit(
     if let Some(checkpoint) = replaces {
         retention::replace(tx, snapshot.repo, checkpoint)?;
     }
-    // Later than every commit before, so that "latest" means one snapshot although the time may stand still.
+    // Commit times strictly increase, so "latest" is unambiguous even if catalogue time stands
+    // still.
     let settings = retention::settings_of(tx, snapshot.repo)?;
     let committed_ms = tx.state.time_ms.max(settings.last_committed_ms.saturating_add(1));
     tx.put::<Settings>(&snapshot.repo, &RepoSettings { last_committed_ms: committed_ms, ..settings })?;
@@ -58,7 +59,7 @@ pub(super) fn commit(
     Ok(committed(tx, row.committed_ms, snapshot.repo, &live)?)
 }
 
-/// Every chunk is there, or was condemned and is needed again.
+/// Checks that every chunk exists, and revives the condemned packs that hold any of them.
 fn require(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
     let (mut gone, mut condemned) = (Vec::new(), false);
     let next = tx.get::<NextOrdinals>(&repo)?.unwrap_or_default();
@@ -79,8 +80,8 @@ fn require(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Everything but the commit time, the live set, which is kept apart, and what may have been changed since: the snapshot can have
-/// been tagged before its commit is repeated.
+/// Whether `offered` is a retry of `known`. Ignores the commit time and the separately stored live
+/// set. Also ignores the description and tags, which may have changed before the retry.
 fn same(known: &SnapshotRecord, offered: &SnapshotRecord) -> bool {
     let fixed = |record: &SnapshotRecord| {
         let label = SnapshotLabel { tags: Vec::new(), ..record.label.clone() };
@@ -93,8 +94,8 @@ fn committed(tx: &Tx, committed_ms: u64, repo: RepoId, live: &LiveSet) -> Result
     Ok(Reply::SnapshotCommitted { committed_ms, under_target: under_target(tx, repo, live)? })
 }
 
-/// Packs of the snapshot that are listed as below full strength. Looks at a bounded number of rows, so that the answer
-/// is a lower bound when very many packs are below strength.
+/// Counts the snapshot's degraded packs. The scan is bounded, so the result is a lower bound when
+/// very many packs are degraded.
 fn under_target(tx: &Tx, repo: RepoId, live: &LiveSet) -> Result<u32, CatalogueError> {
     let (mut count, mut looks) = (0, 0);
     let mut span = Span::all();

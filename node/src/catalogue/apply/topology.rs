@@ -1,5 +1,5 @@
-//! Who belongs to the cluster, as operators want it: nodes admitted under the number of their data directory, changes staged,
-//! and changes enacted by compare-and-set on the topology's epoch.
+//! Cluster membership: admits nodes under their incarnation, and stages and applies topology
+//! changes by compare-and-set on the topology epoch.
 
 use super::super::error::CatalogueError;
 use super::super::read::Read;
@@ -39,7 +39,7 @@ pub(super) fn stage(tx: &mut Tx, request: [u8; 16], epoch: u64, changes: &[Chang
     raise(tx, intent, request)
 }
 
-/// All or none: the caller undoes what a refused command has changed.
+/// Applies all changes or none: the caller rolls back a refused command.
 pub(super) fn change(tx: &mut Tx, request: [u8; 16], epoch: u64, changes: &[Change]) -> Outcome {
     let Some(mut intent) = at_epoch(tx, request, epoch)? else { return Ok(Reply::Done) };
     check(tx, changes)?;
@@ -50,7 +50,7 @@ pub(super) fn change(tx: &mut Tx, request: [u8; 16], epoch: u64, changes: &[Chan
             Change::Keep(node) | Change::Remove(node) => intent.leaving.remove(node),
         };
     }
-    // What was staged for these nodes is done with.
+    // Discard the staged changes for these nodes.
     intent.staged.retain(|staged| changes.iter().all(|change| change.node() != staged.node()));
     raise(tx, intent, request)
 }
@@ -59,7 +59,7 @@ fn intent(tx: &Tx) -> Result<Intent, CatalogueError> {
     Ok(tx.get::<Intents>(&IntentKey)?.unwrap_or_default())
 }
 
-/// The intent, if it is at this epoch; nothing, if this very request has been carried out already.
+/// Returns the intent if it is at `epoch`, or `None` if this request was already applied.
 pub(super) fn at_epoch(tx: &Tx, request: [u8; 16], epoch: u64) -> Result<Option<Intent>, Stop> {
     let intent = intent(tx)?;
     if intent.epoch == epoch {
@@ -100,14 +100,15 @@ pub(super) fn enact(tx: &mut Tx, change: Change, leaving: bool) -> Result<(), St
     let state = tx.get::<Nodes>(&id)?.ok_or(Refusal::NoNode(id))?.state;
     let way: &[NodeState] = match (change, state) {
         (Change::Drain(_), Draining) | (Change::Remove(_), Retired) => &[],
-        // Its shards must not count again before it is back.
+        // A lost node's shards must not count again until it returns.
         (Change::Drain(_), Lost) => return Err(Refusal::BadTransition(id, state).into()),
         (Change::Drain(_), _) => &[Draining],
         (Change::Keep(_), Draining) => &[Up],
-        // It was to leave and fell silent before it had.
+        // The node was lost while draining.
         (Change::Keep(_), Lost) if leaving => &[],
         (Change::Keep(_), _) => return Err(Refusal::BadTransition(id, state).into()),
-        // An empty node is gone at once; who holds shards has to be drained, or lost.
+        // An empty node retires immediately. A node that holds shards must be drained first, or be
+        // lost.
         (Change::Remove(_), Lost | Draining) => &[Retired],
         (Change::Remove(_), _) => &[Draining, Retired],
     };

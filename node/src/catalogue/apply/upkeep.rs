@@ -1,4 +1,4 @@
-//! Regions that move to others, the record of what was read again after it was moved, and the limits of all that work.
+//! Maintenance commands: region migrations, verification of moved stripes, and traffic limits.
 
 use super::super::error::CatalogueError;
 use super::super::read::Read;
@@ -109,7 +109,7 @@ pub(super) fn check_thawed(tx: &Tx) -> Result<(), Stop> {
     }
 }
 
-/// Notes that a pack's stripe is to be read again.
+/// Queues a pack's stripe for verification.
 pub(super) fn moved(tx: &mut Tx, subject: Subject, pack: PackNo) -> Result<(), CatalogueError> {
     match tx.state.level >= LEVEL_MIGRATE {
         true => tx.put::<Moveds>(&(subject, pack), &()),
@@ -144,7 +144,8 @@ fn new(tx: &Tx, subject: Subject) -> Verification {
     Verification { subject, begun_ms, ended_ms: None, stripes: 0, good: 0, short: 0, weakest: None }
 }
 
-/// Whether it was waited for. A pack that is gone is waited for no longer, and is in no record.
+/// Records the result for one stripe. Returns whether the stripe left the verification queue. A
+/// dropped pack leaves the queue without a result.
 fn note(tx: &mut Tx, number: u64, row: &mut Verification, read: &StripeRead) -> Result<bool, Stop> {
     let waiting = (row.subject, read.pack);
     if !tx.has::<Moveds>(&waiting)? {
@@ -175,7 +176,8 @@ fn note(tx: &mut Tx, number: u64, row: &mut Verification, read: &StripeRead) -> 
     Ok(true)
 }
 
-/// A record may have many stripes, so that each command forgets some of the oldest, and its row with the last of them.
+/// Prunes the oldest verification. It may have many stripes, so each command deletes one batch, and
+/// the last batch deletes the record.
 fn forget_oldest(tx: &mut Tx) -> Result<(), CatalogueError> {
     if tx.state.rows_of(Verifications::TABLE) <= VERIFICATIONS_MAX as u64 {
         return Ok(());

@@ -1,4 +1,5 @@
-//! The audit chain: what the model says of it, and what the catalogue keeps of acts that were done, repeated or refused.
+//! The audit chain: the model's expected records, and tests of applied, repeated and refused
+//! commands.
 
 use super::commands::{image_of, install, new_catalogue, prologue, rise, snapshot};
 use super::model::Model;
@@ -8,7 +9,7 @@ use farshore_core::id::*;
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::topology::{NodeRecord, NodeState};
 
-/// What an auditor should know of a command, judged by what is different afterwards.
+/// The expected audit event of a command, derived from the change in the model.
 pub(super) fn audited(
     before: &Model,
     after: &Model,
@@ -68,7 +69,7 @@ pub(super) fn audited(
         Command::BeginEra { era, node } => Act::BeginEra { era, node },
         Command::Grant { client, repo, role } if denied || before.clients != after.clients => {
             let repo = repo.map(|repo| Some(after.repos.get(&repo)?.name.clone()));
-            // One that is not there has no name, and nothing can be granted in it.
+            // An unknown repository has no name, and grants on it are refused.
             let repo = repo.map_or(Some(None), |name| name.map(Some))?;
             Act::Grant { client, repo, role }
         }
@@ -215,7 +216,8 @@ fn an_attempt_to_forget_what_is_locked_is_recorded_and_changes_nothing_else() {
     assert_eq!(*found, act);
 }
 
-/// Regression: whoever held a stolen credential wrote rubbish over the description, in which alone the root of the tree stands.
+/// Only the description holds the tree's root, so a stolen credential must not be able to overwrite
+/// it under a lock.
 #[test]
 fn nobody_writes_over_the_description_of_a_locked_snapshot() {
     let mut acting = Acting::begin();
@@ -255,7 +257,8 @@ fn what_is_repeated_or_concerns_nobody_leaves_no_record() {
     assert_eq!(acting.new_records().len(), 4, "an era that nobody had a session in is one");
 }
 
-/// The chain is part of the state: whoever changes a record in a replica has another state hash, and no image carries it.
+/// The chain is part of the state: a tampered record changes the state hash, so no image can carry
+/// it.
 #[test]
 fn every_flipped_byte_of_every_stored_record_is_found() {
     let mut acting = Acting::begin();

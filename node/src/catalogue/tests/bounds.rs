@@ -1,4 +1,4 @@
-//! What is read for one answer: no more than the answer needs, and never many large rows at a time.
+//! Bounds on read amplification: a query reads only what it needs, and few large rows at a time.
 
 use super::commands::{ACTOR, image_of, install, new_catalogue, pack, prologue, rise, snapshot};
 use crate::catalogue::*;
@@ -7,7 +7,7 @@ use farshore_core::catalogue::*;
 use farshore_core::id::*;
 use farshore_core::limits::{IMAGE_PAGE_BYTES, SNAPSHOT_SEALED_BYTES_MAX};
 
-/// A catalogue with the nodes, repositories and sessions that the others have, and what is read from its store.
+/// A catalogue with the standard test setup, and counters of the reads from its store.
 fn watched() -> (Catalogue, Arc<Scanned>) {
     let (kv, scanned) = Watched::new();
     let catalogue = Catalogue::open(kv).unwrap();
@@ -83,7 +83,8 @@ fn large_rows_travel_and_go_a_few_at_a_time() {
     assert!((SNAPSHOT_SEALED_BYTES_MAX..=most).contains(&largest), "{largest} bytes read at a time");
 }
 
-/// Each page was looked for from the beginning of all that had been removed: for weeks after an image of 80 GB.
+/// Cleanup must resume where it stopped. Rescanning the tombstones for each page takes weeks for an
+/// 80 GB catalogue.
 #[test]
 fn a_replaced_catalogue_is_walked_over_once() {
     let (catalogue, scanned) = watched();
@@ -97,7 +98,7 @@ fn a_replaced_catalogue_is_walked_over_once() {
     assert_eq!(scanned.passed(), 0);
 }
 
-/// Those behind the first page were invisible: nobody was told that their backups had stopped.
+/// Jobs beyond the first page must be listed, or their missed backups go unreported.
 #[test]
 fn all_jobs_are_seen_however_many_there_are() {
     let (catalogue, _) = watched();

@@ -1,5 +1,5 @@
-//! The catalogue against the model: random commands, valid and hostile, must give the same replies and leave the same
-//! state; however they are batched, and also when the state travels as an image.
+//! Model-based tests: random valid and hostile commands must give the same replies and state as the
+//! model, for any batching and across image transfers.
 
 use super::compare::compare;
 use super::model::{Model, kind};
@@ -15,14 +15,14 @@ use farshore_core::units::DAY_MS;
 use proptest::prelude::*;
 
 pub(super) const NODES: u64 = 7;
-/// Who asks, where it does not matter.
+/// The actor for tests in which it does not matter.
 pub(super) const ACTOR: Actor = Actor::Node(NodeId(1));
 
 pub(super) fn new_catalogue() -> Catalogue {
     Catalogue::open(Arc::new(MemoryKv::new())).unwrap()
 }
 
-/// Now a node, now a client.
+/// Alternates between a node and several clients.
 fn asker(nth: u64) -> Actor {
     if nth.is_multiple_of(3) { ACTOR } else { Actor::Client(format!("c{}", nth % 5).parse().unwrap()) }
 }
@@ -111,7 +111,7 @@ pub(super) fn snapshot(which: u8, repo: u8, live: &[u64], how: u8) -> SnapshotRe
     }
 }
 
-/// A command, up to what can only be said when the state is known.
+/// A command template, resolved against the model's current state.
 #[derive(Clone, Debug)]
 enum Wish {
     Fixed(Command),
@@ -122,7 +122,7 @@ enum Wish {
         index: u8,
         node: u64,
     },
-    /// A copy that is condemned, back where it lies.
+    /// Places a shard on the node that has a condemned copy of it.
     Return {
         copy: usize,
     },
@@ -163,7 +163,7 @@ enum Wish {
     Revive {
         packs: Vec<usize>,
     },
-    /// As condemned, or one index beside it.
+    /// The condemnation index is exact, or off by one.
     Drop {
         packs: Vec<usize>,
         off: u64,
@@ -183,7 +183,7 @@ enum Wish {
         which: u8,
         skip: usize,
     },
-    /// At the current epoch, plus this; what it does.
+    /// A migration command at the current epoch plus an offset.
     Migration {
         request: u8,
         off: u64,
@@ -191,7 +191,8 @@ enum Wish {
         to: Region,
         how: u8,
     },
-    /// By place among what was moved: pack, generation off by, good shards.
+    /// Each stripe is a position among the moved packs, a generation offset and a mask of good
+    /// shards.
     Verified {
         subject: usize,
         stripes: Vec<(usize, u64, u8)>,
@@ -279,13 +280,14 @@ fn change() -> impl Strategy<Value = RepoChange> {
     ]
 }
 
-/// Descriptions that are often there: what snapshots begin with, and two others. None is no description.
+/// Descriptions that often match the stored one: the initial values, two others, and the invalid
+/// empty one.
 fn described() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![4 => (0..5u8).prop_map(|n| vec![n; 10]), 4 => (0..2u8).prop_map(|n| vec![n; 3]), 1 => Just(vec![])]
 }
 
-/// Few enough that what is expected is often there; the first is what repositories begin with. Some are too many, or too
-/// large.
+/// Few enough variants that compare-and-set often succeeds. The first is the initial value. Some
+/// exceed the limits.
 fn slots() -> impl Strategy<Value = Vec<Vec<u8>>> {
     prop_oneof![
         3 => Just(vec![vec![4]]),
@@ -297,7 +299,7 @@ fn slots() -> impl Strategy<Value = Vec<Vec<u8>>> {
 fn topology() -> impl Strategy<Value = Wish> {
     let change = (0..3usize, 1..=NODES)
         .prop_map(|(kind, node)| [Change::Drain, Change::Keep, Change::Remove][kind](NodeId(node)));
-    // One before the current one is the same request again, or somebody who looked too early.
+    // The previous epoch stands for a retry or a stale client.
     let off = prop_oneof![6 => Just(0u64), 2 => Just(u64::MAX), 1 => Just(1u64)];
     let changes = prop::collection::vec(change, 0..3);
     (0..3u8, off, changes, prop::bool::weighted(0.3))
@@ -322,7 +324,7 @@ fn command() -> impl Strategy<Value = Command> {
     let holders = prop_oneof![3 => spread, 2 => prop::collection::vec(holder(), 6)];
     let any_pack = (0..6u8, holders, prop_oneof![4 => Just(0u8), 1 => 0..14u8]);
     let packs = prop::collection::vec(any_pack.prop_map(|(w, h, how)| damage(pack(w, &h), how)), 0..3);
-    // Many, since an id that has ended is of no use any more; some few come again and again.
+    // Many ids, since an ended one cannot be reused. A few recur often.
     let session = || {
         prop_oneof![1 => 0..8u16, 4 => 0..4_000u16].prop_map(|s| {
             let [low, high] = s.to_le_bytes();
@@ -388,7 +390,7 @@ fn job() -> impl Strategy<Value = Command> {
         1 => any::<Option<u64>>().prop_map(|promised_ms| JobReport::Planned { promised_ms }),
         1 => Just(JobReport::Gone),
     ];
-    // Two jobs, so that two agents often want the same; they are named after a client.
+    // Few jobs, so that agents often collide. They are named after a client.
     (0..2u8, 0..1u8, report).prop_map(|(repo, job, report)| Command::ReportJob {
         repo: RepoId([repo; 16]),
         job: format!("c{job}").parse().unwrap(),
@@ -396,7 +398,7 @@ fn job() -> impl Strategy<Value = Command> {
     })
 }
 
-/// Administrators most of the time, since whoever may do nothing tells nothing about the other commands.
+/// Mostly administrators, since a client without rights exercises no other command.
 fn grant() -> impl Strategy<Value = Command> {
     let client = || (0..5u64).prop_map(|c| format!("c{c}").parse::<Name>().unwrap());
     let repo = || prop::option::of((0..3u8).prop_map(|r| RepoId([r; 16])));
@@ -472,7 +474,8 @@ fn resolve(wish: Wish, model: &Model) -> Command {
         Wish::Revive { packs } => Command::RevivePacks { packs: some(&packs) },
         Wish::Drop { packs, off, looked } => {
             let at = |no: &PackNo| model.condemned_packs.get(&no.0).copied().unwrap_or(3) + off;
-            // What the second look sees needed is never proposed; that is the planner's part of the proof.
+            // The planner never proposes a pack that its second scan finds live. Its own tests
+            // cover that.
             let mut dead = some(&packs);
             dead.retain(|no| !model.is_live(*no));
             let packs: Vec<_> = dead.iter().map(|no| CondemnedPack { no: *no, at: at(no) }).collect();
@@ -536,7 +539,7 @@ fn resolve(wish: Wish, model: &Model) -> Command {
             let nth = model.migrations.keys().next().cloned();
             match how {
                 0..=1 => Command::Migrate { request, epoch, from, to, cold: how == 1 },
-                // Ended most of the time, since all that is written is refused during a cold one.
+                // Usually end the migration, since a cold one blocks all writes.
                 _ => Command::EndMigration { request, epoch, from: nth.unwrap_or(from), keep: how > 2 },
             }
         }
@@ -551,7 +554,7 @@ fn resolve(wish: Wish, model: &Model) -> Command {
     }
 }
 
-/// What is waiting to be read again, or something else.
+/// Reports stripes that await verification, or unrelated ones.
 fn verified(model: &Model, subject: usize, stripes: &[(usize, u64, u8)], end: bool) -> Command {
     let mut subjects: Vec<_> = model.moved.iter().map(|(subject, _)| *subject).collect();
     subjects.extend(model.verifications.values().map(|(row, _)| row.subject));
@@ -567,7 +570,8 @@ fn verified(model: &Model, subject: usize, stripes: &[(usize, u64, u8)], end: bo
     Command::RecordVerified { subject, stripes: stripes.iter().map(read).collect(), end }
 }
 
-/// A formed cluster of six nodes in three regions with two repositories and a session for each.
+/// A bootstrapped cluster of six nodes in three regions, with two repositories and a session for
+/// each.
 pub(super) fn prologue() -> Vec<Command> {
     let mut commands = vec![Command::FormCluster { cluster: ClusterId([9; 16]) }];
     commands.extend((1..NODES).map(|id| Command::PutNode { node: node(id) }));
@@ -579,7 +583,7 @@ pub(super) fn prologue() -> Vec<Command> {
     commands
 }
 
-/// All six nodes are updated, and the cluster uses what that brings.
+/// Upgrades all six nodes and raises the feature level.
 pub(super) fn rise() -> Vec<Command> {
     let admit = |id| Command::AdmitNode { node: node(id), incarnation: 1, level: FEATURE_LEVEL };
     (1..NODES).map(admit).chain([Command::RaiseLevel { to: FEATURE_LEVEL }]).collect()
@@ -594,7 +598,7 @@ pub(super) fn image_of(catalogue: &Catalogue) -> (Vec<ImagePage>, u64, StateHash
     (pages, writer.rows(), writer.state_hash())
 }
 
-/// State hash and row counts, worked out anew from the rows.
+/// Recomputes the state hash and row counts from the rows, and compares them.
 pub(super) fn recount(catalogue: &Catalogue) {
     let (pages, _, claimed) = image_of(catalogue);
     let mut hash = StateHash::default();
@@ -621,7 +625,7 @@ pub(super) fn install(from: &Catalogue, into: &Catalogue) {
     reader.finish(rows, hash).unwrap();
 }
 
-/// The commands as they were resolved, with what the model answered, and the model in the end.
+/// Returns the resolved commands with the model's replies, and the final model.
 fn run_model(wishes: Vec<(u64, Wish)>, updated: bool) -> (Vec<(Proposal, Reply)>, Model) {
     let mut model = Model::default();
     let mut log = Vec::new();
@@ -696,7 +700,7 @@ fn random_commands_agree_with_the_model() {
                     let mut tx = catalogue.begin();
                     let wish = (0..50u64, wish());
                     for index in 1..=EACH as u64 {
-                        // Most histories are of an updated cluster, and some never become one.
+                        // Most histories use an upgraded cluster; some never upgrade.
                         let mut known = prologue();
                         known.extend(rise().into_iter().filter(|_| run % 3 > 0));
                         let known = known.into_iter().nth(index as usize - 1);
@@ -705,7 +709,8 @@ fn random_commands_agree_with_the_model() {
                             None => wish.new_tree(&mut runner).unwrap().current(),
                         };
                         let command = resolve(wish, &model);
-                        // Days pass in every second one: what counts by the day begins anew, and the trash is due.
+                        // Every second history spans days, so that daily quotas reset and the trash
+                        // expires.
                         let days = if run.is_multiple_of(2) { index / 1_000 * 3 } else { 0 };
                         let time_ms = time_ms + index / 40 + days * DAY_MS;
                         let proposal = Proposal { time_ms, actor: asker(index), command };
@@ -770,7 +775,7 @@ fn the_random_commands_reach_every_kind_of_reply() {
         "PacksCommitted",
         "SnapshotCommitted",
     ]);
-    // Some are a matter of luck.
+    // Some replies are rare.
     for round in 0..5_000 {
         if missing.is_empty() {
             return;

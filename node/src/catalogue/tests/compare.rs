@@ -1,4 +1,4 @@
-//! Everything that a view says against what the model holds.
+//! Compares every query of a view with the model.
 
 use super::audit::records;
 use super::commands::NODES;
@@ -125,7 +125,7 @@ fn compare_repo(view: &View, model: &Model, repo: &RepoRecord) {
     assert!(view.snapshots(repo.id, None, 9, false).unwrap().rows.iter().all(|row| row.live.is_empty()));
 }
 
-/// What garbage collection goes by, and what an ordinal is: worked out one by one.
+/// Recomputes the garbage collection inputs and ordinals one by one, and compares them.
 fn compare_use(view: &View, model: &Model, repo: &RepoRecord) {
     let of = view.repo_use(repo.id).unwrap();
     let all = model.snapshots.values().chain(model.trash.values()).filter(|s| s.repo == repo.id);

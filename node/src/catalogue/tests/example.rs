@@ -1,4 +1,5 @@
-//! The catalogue on one small example: images, views, transactions, restarts, and how safe the packs are.
+//! Example-based tests on a small catalogue: images, views, transactions, restarts and redundancy
+//! statistics.
 
 use super::commands::{ACTOR, image_of, install, new_catalogue, pack, prologue, recount, snapshot};
 use crate::catalogue::*;
@@ -83,12 +84,13 @@ fn a_commit_is_repeated_although_its_snapshot_was_tagged_and_forgotten_since() {
     let forget = RepoChange::Forget { snapshots: vec![id], bypass: false };
     assert_eq!(apply(Command::ChangeRepository { repo, change: forget }), Reply::Changed { count: 1 });
     assert_eq!(apply(commit(&first)), answer);
-    // Another snapshot under the same id is none of this.
+    // A different snapshot with the same id is not a retry.
     let other = snapshot(1, 0, &[0, 1], 0);
     assert_eq!(apply(commit(&other)), Reply::Refused(Refusal::SnapshotExists(id)));
 }
 
-/// Replicas of two releases gave two answers, and their catalogues differed from then on.
+/// The rule depends on the feature level. Otherwise replicas of two releases would reply
+/// differently and diverge.
 #[test]
 fn a_lock_for_good_is_the_administrators_from_its_level_on() {
     let catalogue = lived_in();
@@ -109,7 +111,8 @@ fn a_lock_for_good_is_the_administrators_from_its_level_on() {
     }
 }
 
-/// Whoever stole one server held up the jobs of all others, and took back their promises, so that nobody missed a backup.
+/// A compromised client must not block other clients' jobs or cancel their deadlines, which would
+/// hide missed backups.
 #[test]
 fn a_job_named_after_a_client_is_that_clients() {
     let catalogue = lived_in();
@@ -126,7 +129,7 @@ fn a_job_named_after_a_client_is_that_clients() {
     ] {
         tx.put::<Clients>(&NameKey(client.into()), &grants).unwrap();
     }
-    // Else the first refusal would undo them.
+    // Otherwise the first refusal would roll them back.
     tx.note(NoteKey::Applied, vec![1]).unwrap();
     let mut index = catalogue.applied();
     let mut may = |client: &str, job: &str| {
@@ -144,7 +147,8 @@ fn a_job_named_after_a_client_is_that_clients() {
     assert!(may("thief", "home"), "a tenant elsewhere takes no name from this repository");
 }
 
-/// A tenant that had its packs condemned, filled its quota anew and then named the old ones again had both.
+/// A tenant must not exceed its quota by letting packs be condemned, refilling the quota and then
+/// reviving them.
 #[test]
 fn what_a_snapshot_needs_again_counts_against_the_quota() {
     let catalogue = lived_in();
@@ -173,7 +177,7 @@ fn what_a_snapshot_needs_again_counts_against_the_quota() {
 
     let both = apply(commit(&[0, 3, 8, 11, 12]));
     assert!(matches!(both, Reply::Refused(Refusal::OverQuota(..))), "{both:?}");
-    // What is there already is never too much, however little it may be by now.
+    // Existing data is always accepted, even under a lowered quota.
     assert_eq!(apply(limit(1)), Reply::Done);
     assert!(matches!(apply(commit(&[12])), Reply::SnapshotCommitted { .. }));
 }
@@ -220,7 +224,7 @@ fn a_damaged_image_is_refused_and_the_old_state_stays() {
     for at in 0..all.len() {
         let mut flipped = all.clone();
         let last = flipped[at].value.len() - 1;
-        // The head's row count is not hashed, but the head names the hash; notes are told apart from it.
+        // The head row is not hashed, but it stores the hash. Raft metadata is treated separately.
         flipped[at].value[last] ^= 1;
         let mut missing = all.clone();
         missing.remove(at);
@@ -250,7 +254,7 @@ fn an_interrupted_image_leaves_nothing_behind() {
     assert_eq!(catalogue.drop_old_generation(9).unwrap(), 0, "what is being staged is not dropped");
     drop(reader);
     assert!(catalogue.drop_old_generation(9).unwrap() > 0);
-    // What breaks off again lies where the first was cleared away.
+    // A second interrupted image uses the key range that was just cleaned.
     while catalogue.drop_old_generation(9).unwrap() > 0 {}
     ImageReader::begin(&catalogue).unwrap().add_page(&pages[0]).unwrap();
     assert!(catalogue.drop_old_generation(9).unwrap() > 0);
@@ -354,8 +358,8 @@ fn a_page_of_large_snapshots_ends_early() {
     assert_eq!((second.rows.len(), second.next), (2, None));
 }
 
-/// A client with its own idea of safety could commit packs that one lost region makes unreadable, and every answer would
-/// have called them at full strength.
+/// A client must not commit packs that cannot survive a region loss and yet count as fully
+/// redundant.
 #[test]
 fn a_scheme_weaker_than_the_policy_is_refused() {
     let catalogue = lived_in();
@@ -375,7 +379,7 @@ fn a_scheme_weaker_than_the_policy_is_refused() {
     assert!(matches!(commit(103, weak(4, 2, 2)), Reply::PacksCommitted { .. }));
 }
 
-/// Anyone with a certificate could open sessions without end, each a row that every leader looks at each second.
+/// Sessions are bounded, because the leader scans all of them every second.
 #[test]
 fn sessions_are_not_opened_without_end() {
     let catalogue = new_catalogue();
@@ -396,7 +400,7 @@ fn sessions_are_not_opened_without_end() {
     assert!(matches!(open(most + 3, 7), Reply::SessionOpen { opened: 9 }), "repeating is harmless");
 }
 
-/// Regression: whoever may add to one repository opened every session there is, and nobody else was backed up any more.
+/// One repository's clients must not take every session slot and block all other backups.
 #[test]
 fn no_repository_takes_the_places_of_all_others() {
     let catalogue = lived_in();
@@ -423,8 +427,8 @@ fn no_repository_takes_the_places_of_all_others() {
     }
 }
 
-/// Regression: after one change of policy all that garbage collection compacted was noted as moved by it, and the records of
-/// that drove out the proof that a region had arrived elsewhere.
+/// After a policy change, plain compaction must not queue verifications. Their records would evict
+/// the record of a region migration.
 #[test]
 fn only_what_a_change_of_policy_codes_anew_is_to_be_read_again() {
     let catalogue = lived_in();
@@ -450,8 +454,8 @@ fn only_what_a_change_of_policy_codes_anew_is_to_be_read_again() {
     assert!(waits(102, 3, (2, 1, 1)), "it was in another code");
 }
 
-/// No pack names the shards of an export: taken for orphans, they would be deleted one by one, and nobody would notice before
-/// the day on which they are all that is left.
+/// No pack references an export's shards. Deleting them as orphans would go unnoticed until
+/// disaster recovery needs them.
 #[test]
 fn what_a_recorded_export_names_is_no_orphan() {
     let catalogue = lived_in();

@@ -1,4 +1,4 @@
-//! Every row, command and reply, as version 1 writes it: decoded, compared with what it is, and encoded again.
+//! Version 1 fixtures of every row, command and reply: each is decoded, compared and encoded again.
 
 use super::audit::records;
 use crate::catalogue::migrate::{check_row, decode, decode_key, encode};
@@ -310,7 +310,7 @@ fn audit_records() -> Vec<(AuditRecord, String)> {
     ];
     let of_repo = repo_acts.into_iter().map(|act| Act::ChangeRepository { repo: REPO, name: name(), act });
     acts.extend(of_repo);
-    // Behind those of earlier levels: each record is bound to the one before it.
+    // Appended after the events of earlier levels, because each record hashes its predecessor.
     acts.extend([
         Act::Migrate { epoch: 5, from: migration().from, to: migration().to, cold: true },
         Act::EndMigration { epoch: 6, from: migration().from, keep: true },
@@ -578,7 +578,7 @@ fn what_frames_rows_and_commands_has_fixtures() {
     fixtures.end();
 }
 
-/// A chain kept as it was written verifies with the program of today.
+/// A stored audit chain still verifies with the current code.
 #[test]
 fn the_kept_audit_chain_verifies() {
     let mut check = AuditCheck::default();
@@ -590,7 +590,8 @@ fn the_kept_audit_chain_verifies() {
     assert!(records(&super::commands::new_catalogue().view().unwrap()).is_empty());
 }
 
-/// Replicas of two releases carry out one log. Another number here is another meaning, and needs a feature level.
+/// Replicas of two releases apply the same log. Changing one of these limits changes a command's
+/// result, and needs a feature level.
 #[test]
 fn limits_that_commands_are_judged_by_stay() {
     use farshore_core::limits::*;
@@ -614,7 +615,7 @@ fn limits_that_commands_are_judged_by_stay() {
     }
 }
 
-/// They lie in rows, commands and replies as the position of their variant.
+/// Rows, commands and replies store these enums by variant index.
 #[test]
 fn variants_keep_their_places() {
     fn stay<T: Serialize + Debug>(all: impl IntoIterator<Item = T>) {

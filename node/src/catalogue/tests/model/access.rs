@@ -1,4 +1,4 @@
-//! The model's grants: what each role may do, said once more and in other words.
+//! The model's grants: an independent statement of what each role may do.
 
 use super::{Model, malformed, no};
 use farshore_core::catalogue::*;
@@ -35,7 +35,7 @@ impl Model {
             Command::ReportJob { repo, job, .. } => {
                 there(if self.is_anothers(repo, job, client) { WHO_GOVERNS } else { WHO_ADDS }, repo)
             }
-            // A tenant does not limit itself: the same as for all that follows.
+            // Only an operator sets quotas, as with all remaining commands.
             Command::ChangeRepository { change: RepoChange::SetQuota { .. }, .. } => {
                 granted.cluster == Some(Role::Admin)
             }

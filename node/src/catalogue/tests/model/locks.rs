@@ -5,7 +5,7 @@ use farshore_core::catalogue::*;
 use farshore_core::id::{RepoId, SnapshotId};
 
 impl Model {
-    /// Why a lock keeps a snapshot as it is, if one does.
+    /// The refusal, if a lock protects the snapshot.
     pub(super) fn locked(&self, repo: RepoId, id: SnapshotId, bypass: bool) -> Option<Reply> {
         let row = self.snapshots.get(&(repo, id))?;
         let mut locks = Vec::from_iter(self.marks.get(&(repo, id)).and_then(|marks| marks.lock));
@@ -16,7 +16,7 @@ impl Model {
         }
         locks.retain(|lock| lock.until_ms > self.time_ms);
         locks.retain(|lock| !bypass || lock.mode == LockMode::Compliance);
-        // Of two that end together the one of the repository is named.
+        // On a tie, the repository's lock is reported.
         let lock = locks.into_iter().max_by_key(|lock| lock.until_ms)?;
         Some(no(Refusal::Locked(id, lock.mode, lock.until_ms)))
     }

@@ -1,5 +1,5 @@
-//! A second, simple-minded catalogue for tests: whole-state maps, every derived fact worked out anew. It shares no code
-//! with `apply`, so that a mistake has to be made twice to go unnoticed.
+//! A naive reference model of the catalogue: plain maps, with every derived value recomputed. It
+//! shares no code with `apply`, so a bug goes unnoticed only if both have it.
 
 mod access;
 mod jobs;
@@ -45,7 +45,7 @@ pub(super) struct Model {
     pub incarnations: BTreeMap<NodeId, u64>,
     pub exports: Vec<ExportRecord>,
     pub audit: Vec<AuditRecord>,
-    /// Rises since the founding.
+    /// Feature level increases since bootstrap.
     pub rises: u32,
     pub node_levels: BTreeMap<NodeId, u32>,
     pub clients: BTreeMap<String, Grants>,
@@ -487,7 +487,7 @@ impl Model {
             .collect()
     }
 
-    /// Whether a snapshot, in the trash or not, needs a chunk that lives in this pack.
+    /// Whether a snapshot, in the trash or not, references a chunk stored in this pack.
     pub fn is_live(&self, no: PackNo) -> bool {
         let homed = |snapshot: &SnapshotRecord| {
             let live = roaring::RoaringTreemap::deserialize_from(&snapshot.live[..]).unwrap();
@@ -498,7 +498,7 @@ impl Model {
         self.snapshots.values().chain(self.trash.values()).any(homed)
     }
 
-    /// What deduplication may be told.
+    /// The expected result of a deduplication lookup.
     pub fn offered(&self, repo: RepoId, id: ChunkId) -> Option<Ordinal> {
         let chunk = self.chunks.get(&(repo, id))?;
         (!self.is_gone(chunk.pack)).then_some(chunk.ordinal)
@@ -737,7 +737,7 @@ impl Model {
                 offset: c.offset,
                 len: c.len,
             };
-            // A chunk of a pack that is good for nothing lives here from now on, and so does a compacted one.
+            // A chunk moves here if its pack is condemned or lost, or if this is a compaction.
             let known = self.chunks.get(&(repo, c.id)).copied();
             let ordinal = known.map_or(new.ordinal, |known| known.ordinal);
             if known.is_none_or(|known| compacts || self.is_gone(known.pack)) {
@@ -816,8 +816,8 @@ impl Model {
         Reply::SnapshotCommitted { committed_ms, under_target }
     }
 
-    /// Packs below strength in which a chunk lives that is needed. What a pack was given and does not use counts as well
-    /// as long as nothing was moved.
+    /// Counts the degraded packs that hold a referenced chunk. Ordinals allocated to a pack but
+    /// unused also count, as long as nothing was moved.
     fn weak_packs(&self, repo: RepoId, live: &roaring::RoaringTreemap) -> u32 {
         let needed = |no: &&PackNo| {
             let mut inside = self.chunks.iter().filter(|((r, _), chunk)| *r == repo && chunk.pack == **no);

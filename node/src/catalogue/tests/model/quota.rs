@@ -1,4 +1,4 @@
-//! The model's quotas: everything counted anew each time.
+//! The model's quotas, recomputed on every use.
 
 use super::{Model, no};
 use farshore_core::catalogue::*;
@@ -31,7 +31,7 @@ impl Model {
         }
     }
 
-    /// What a snapshot needs is garbage no more, and counts.
+    /// Revives the packs that a snapshot references and checks the quota.
     pub(super) fn revive_needed(&mut self, repo: RepoId, live: &roaring::RoaringTreemap) -> Option<Reply> {
         let before = self.bytes_of(repo);
         let needed =

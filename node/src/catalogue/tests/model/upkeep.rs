@@ -12,7 +12,7 @@ impl Model {
         Some(no(Refusal::Frozen(cold.from.clone(), cold.to.clone())))
     }
 
-    /// What is answered already, before anything is looked at.
+    /// The reply if the epoch check alone decides it: a retry or a stale request.
     fn topology_answer(&self, request: [u8; 16], epoch: u64) -> Option<Reply> {
         let again = request != [0; 16] && request == self.intent.request && self.intent.epoch == epoch + 1;
         match self.intent.epoch == epoch {
@@ -75,7 +75,7 @@ impl Model {
         Reply::Done
     }
 
-    /// What a change of policy had coded anew is read again, and what was only emptied is not.
+    /// Queues re-encoded packs for verification, but not merely compacted ones.
     pub(super) fn compacted(&mut self, repo: RepoId, from: &[PackNo], into: PackNo) {
         let Some(recoding) = self.recodings.get(&repo) else { return };
         let policy = self.repos[&repo].policy;
