@@ -7,7 +7,7 @@ pub mod explain;
 
 pub mod preview;
 
-pub mod look;
+pub mod scan;
 
 pub mod repair;
 
@@ -20,15 +20,12 @@ pub mod garbage;
 pub mod retention;
 
 pub use garbage::{GarbagePlan, Totals, plan_garbage};
-pub use look::{RepairScan, condemned_of, leaves, look_at, packs_of, policies_of};
 pub use repair::{PlanView, RepairPlan, plan_repair};
 pub use retention::{candidate, plan_retention};
+pub use scan::{RepairScan, condemned_of, leaves, look_at, packs_of, policies_of};
 
-#[cfg(test)]
-mod plan_test;
-
-#[cfg(test)]
-mod look_test;
+#[doc(hidden)]
+pub use crate::aliases::catalogue::plan::*;
 
 use farshore_core::catalogue::Migration;
 use farshore_core::id::{NodeId, PackNo, RepoId, StripeId};

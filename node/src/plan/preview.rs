@@ -290,5 +290,4 @@ fn coded(scheme: Scheme) -> Coded {
 }
 
 #[cfg(test)]
-#[path = "preview_test.rs"]
 mod tests;

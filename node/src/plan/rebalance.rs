@@ -122,5 +122,4 @@ fn step_down(view: &PlanView, pack: &PackRecord, from: &NodeRecord, to: &NodeRec
 }
 
 #[cfg(test)]
-#[path = "rebalance_test.rs"]
 mod tests;

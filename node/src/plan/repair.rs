@@ -245,3 +245,6 @@ impl Standing {
         self.closeness > other.closeness
     }
 }
+
+#[cfg(test)]
+mod tests;

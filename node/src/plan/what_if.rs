@@ -376,5 +376,4 @@ fn try_write(policy: &Policy, nodes: &[NodeRecord]) -> Result<bool, String> {
 }
 
 #[cfg(test)]
-#[path = "what_if_test.rs"]
 mod tests;

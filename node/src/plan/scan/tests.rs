@@ -1,9 +1,9 @@
 //! Tests the scan and the planner against a real catalogue: planned repairs are recorded by
 //! commands until no pack is degraded.
 
-use super::{RepairScan, Task, plan_repair};
 use crate::catalogue::{Catalogue, SafetyScan};
 use crate::kv::memory::MemoryKv;
+use crate::plan::{RepairScan, Task, plan_repair};
 use farshore_core::catalogue::*;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::*;

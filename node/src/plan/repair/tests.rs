@@ -2,8 +2,8 @@
 //! until none is left. A model stripe obeys the catalogue's rules, including those for condemned
 //! copies.
 
-use super::repair::PlanView;
-use super::{Rebuild, Task, plan_repair, take_turns};
+use super::PlanView;
+use crate::plan::{Rebuild, Task, plan_repair, take_turns};
 use farshore_core::catalogue::{Condemned, PackKind, PackRecord, ShardRecord, StripeRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, Ordinal, PackId, PackNo, RepoId, ShardHash, ShardId, StripeId};

@@ -172,3 +172,6 @@ pub fn condemned_of(
     }
     Ok(condemned)
 }
+
+#[cfg(test)]
+mod tests;
