@@ -14,9 +14,9 @@ pub mod safety;
 
 pub mod view;
 
-mod tx;
-
 mod apply;
+
+mod tx;
 
 mod garbage;
 

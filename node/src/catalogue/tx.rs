@@ -1,16 +1,15 @@
 //! Transactions: any number of log entries applied as one atomic batch. A transaction sees its own
 //! writes, rolls back refused commands, and writes nothing to the store before `commit`.
+//! `Tx::apply` is in `apply/mod.rs`.
 
+use super::Inner;
 use super::error::CatalogueError;
 use super::migrate::encode;
 use super::read::{Payload, Read, Stored};
 use super::tables::*;
-use super::{Inner, apply};
 use crate::kv::record::{self, Row};
-use farshore_core::catalogue::{Proposal, Reply};
 use farshore_core::host::kv::{KvOp, Table};
 use farshore_core::limits::NODES_MAX;
-use farshore_core::mutant::{Mutant, mutant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -30,6 +29,12 @@ pub struct Tx {
     step: Layer,
 }
 
+/// The head and state of a transaction before a command.
+pub(super) struct Savepoint {
+    head: Head,
+    state: State,
+}
+
 impl Tx {
     pub(crate) fn new(inner: Arc<Inner>) -> Self {
         let live = inner.live();
@@ -38,27 +43,26 @@ impl Tx {
         Tx { inner, generation, change, head, state, done: Layer::new(), step: Layer::new() }
     }
 
-    /// Applies one command. A refusal is an ordinary reply. After an error, drop the transaction
-    /// and stop this replica.
-    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Result<Reply, CatalogueError> {
-        self.pass(index)?;
-        let floor_ms = if mutant(Mutant::TimeBackwards) { 0 } else { self.state.time_ms };
-        self.state.time_ms = proposal.time_ms.max(floor_ms);
-        let (head, state) = (self.head, self.state.clone());
-        let act = apply::act_of(self, &proposal.command)?;
-        let reply = apply::apply(self, index, &proposal.actor, &proposal.command)?;
-        let changed = !self.step.is_empty();
-        if matches!(reply, Reply::Refused(_)) && !mutant(Mutant::HalfRefused) {
-            self.step.clear();
-            self.head = head;
-            self.state = state;
-        }
-        if let Some(act) = act.filter(|_| Audits::LEVEL <= self.state.level) {
-            // Written after the rollback, so that refused attempts are audited too.
-            apply::record_act(self, index, &proposal.actor, act, &reply, changed)?;
-        }
+    /// Saves the state to return to if the current command is refused.
+    pub(super) fn savepoint(&self) -> Savepoint {
+        Savepoint { head: self.head, state: self.state.clone() }
+    }
+
+    /// Whether the current command has changed a row.
+    pub(super) fn step_changed_rows(&self) -> bool {
+        !self.step.is_empty()
+    }
+
+    /// Discards the changes of the current command.
+    pub(super) fn roll_back(&mut self, to: Savepoint) {
+        self.step.clear();
+        self.head = to.head;
+        self.state = to.state;
+    }
+
+    /// Keeps the changes of the current command, so that a later rollback does not affect them.
+    pub(super) fn finish_step(&mut self) {
         self.done.append(&mut self.step);
-        Ok(reply)
     }
 
     /// Fails if this node does not support the feature level.
@@ -78,7 +82,7 @@ impl Tx {
     /// Stores Raft metadata atomically with this transaction's commands.
     pub fn note(&mut self, key: NoteKey, bytes: Vec<u8>) -> Result<(), CatalogueError> {
         self.put::<Notes>(&key, &bytes)?;
-        self.done.append(&mut self.step);
+        self.finish_step();
         Ok(())
     }
 
@@ -88,7 +92,7 @@ impl Tx {
         for (node, _) in self.scan::<Incarnations>(&Span::all(), NODES_MAX)? {
             self.remove::<Incarnations>(&node)?;
         }
-        self.done.append(&mut self.step);
+        self.finish_step();
         Ok(())
     }
 
@@ -98,7 +102,7 @@ impl Tx {
         self.put::<States>(&StateKey, &state)?;
         let head = self.head;
         self.put::<Heads>(&HeadKey, &head)?;
-        self.done.append(&mut self.step);
+        self.finish_step();
         let generation = self.generation;
         let batch =
             std::mem::take(&mut self.done).into_iter().map(|change| to_op(generation, change)).collect();

@@ -15,7 +15,7 @@ use farshore_core::topology::{Name, NodeRecord};
 
 /// The audit event for a command, if it has one. Call it before applying the command, because some
 /// events depend on the previous state.
-pub(in super::super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>, CatalogueError> {
+pub(super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>, CatalogueError> {
     Ok(match command {
         Command::CreateRepository { repo } => {
             Some(Act::CreateRepository { repo: repo.id, name: repo.name.clone() })
@@ -128,7 +128,7 @@ fn repo_act(change: &RepoChange, known: &RepoRecord) -> Option<RepoAct> {
 
 /// Appends an audit record if the command took effect, or was refused by a lock or a missing grant.
 /// `changed` says whether any row changed.
-pub(in super::super) fn record_act(
+pub(super) fn record_act(
     tx: &mut Tx,
     index: u64,
     actor: &Actor,

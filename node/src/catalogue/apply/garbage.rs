@@ -1,4 +1,4 @@
-//! Garbage collection commands: condemn, revive, drop and compact packs. They delete no shard; they
+//! Garbage collection commands: condemn, revive and drop packs. They delete no shard; they
 //! only record which copies the nodes must delete.
 //!
 //! A dropped pack is never needed, for three reasons:
@@ -13,10 +13,8 @@ use super::super::live::LiveSet;
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, Stop, exports, ordinals, packs, quota, shards, upkeep};
-use farshore_core::catalogue::{
-    CondemnedPack, Orphan, PackCommit, PackRecord, Refusal, Reply, RepoRecord, Subject,
-};
+use super::{Outcome, Stop, exports, ordinals, quota, shards};
+use farshore_core::catalogue::{CondemnedPack, Orphan, PackRecord, Refusal, Reply};
 use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::limits::{GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX, ORPHANS_MAX, SESSIONS_OPEN_MAX};
 use farshore_core::mutant::{Mutant, mutant};
@@ -41,7 +39,7 @@ fn oldest_sessions(tx: &Tx) -> Result<BTreeMap<RepoId, Oldest>, CatalogueError> 
     Ok(oldest)
 }
 
-fn check_len(len: usize, most: usize, what: &str) -> Result<(), Stop> {
+pub(super) fn check_len(len: usize, most: usize, what: &str) -> Result<(), Stop> {
     if len <= most {
         return Ok(());
     }
@@ -183,35 +181,4 @@ fn is_named(tx: &Tx, node: NodeId, orphan: &Orphan) -> Result<bool, CatalogueErr
     let pack = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a stripe names no pack"))?;
     let shard = pack.stripe.shards.get(usize::from(orphan.shard.index));
     Ok(shard.is_some_and(|shard| shard.node == Some(node)))
-}
-
-pub(super) fn compact(tx: &mut Tx, repo: RepoId, pack: &PackCommit, from: &[PackNo]) -> Outcome {
-    check_len(from.len(), GARBAGE_PACKS_MAX, "packs")?;
-    let known = tx.get::<Repos>(&repo)?.ok_or(Refusal::NoRepo)?;
-    let committed = packs::commit_one(tx, &known, pack, |tx, chunk| {
-        let moved = || Refusal::Malformed(format!("chunk {} has moved or is gone", chunk.id));
-        let place = tx.get::<Chunks>(&(repo, chunk.id))?.ok_or_else(moved)?;
-        let source = tx.get::<Packs>(&place.pack)?.ok_or_else(moved)?;
-        if from.contains(&place.pack) && source.kind == pack.kind && place.len == chunk.len {
-            Ok(true)
-        } else {
-            Err(moved().into())
-        }
-    })?;
-    if recodes(tx, &known, from)? {
-        upkeep::moved(tx, Subject::Repository(repo), committed.no)?;
-    }
-    Ok(Reply::PacksCommitted { packs: vec![committed] })
-}
-
-/// Whether a policy change required re-encoding one of these packs, as opposed to plain compaction.
-fn recodes(tx: &Tx, repo: &RepoRecord, from: &[PackNo]) -> Result<bool, CatalogueError> {
-    let Some(recoding) = tx.get::<Recodings>(&repo.id)? else { return Ok(false) };
-    for no in from {
-        let pack = tx.get::<Packs>(no)?.filter(|pack| pack.repo == repo.id);
-        if pack.is_some_and(|pack| recoding.concerns(*no, pack.stripe.scheme, &repo.policy)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -6,13 +6,15 @@
 
 mod sessions;
 
-mod garbage;
-
-mod exports;
+mod compact;
 
 mod packs;
 
 mod snapshots;
+
+mod garbage;
+
+mod exports;
 
 mod retention;
 
@@ -34,14 +36,12 @@ mod jobs;
 
 mod quota;
 
-pub(super) use audit::{act_of, record_act};
-
 use super::error::CatalogueError;
 use super::grants;
 use super::read::Read;
 use super::tables::*;
 use super::tx::Tx;
-use farshore_core::catalogue::{Actor, Command, EXPORT_REPO, Refusal, Reply, RepoRecord};
+use farshore_core::catalogue::{Actor, Command, EXPORT_REPO, Proposal, Refusal, Reply, RepoRecord};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::limits::{
     KEY_SLOT_BYTES_MAX, KEY_SLOTS_MAX, NODE_ADDR_BYTES_MAX, NODES_MAX, REPO_CONFIG_BYTES_MAX,
@@ -70,21 +70,34 @@ impl From<CatalogueError> for Stop {
 
 type Outcome = Result<Reply, Stop>;
 
-/// Runs a command and turns a refusal into a reply. The caller rolls back a refused command.
-pub(super) fn apply(
-    tx: &mut Tx,
-    index: u64,
-    actor: &Actor,
-    command: &Command,
-) -> Result<Reply, CatalogueError> {
-    match carry_out(tx, index, actor, command) {
-        Ok(reply) => Ok(reply),
-        Err(Stop::Refused(refusal)) => Ok(Reply::Refused(refusal)),
-        Err(Stop::Failed(error)) => Err(error),
+impl Tx {
+    /// Applies one command. A refusal is an ordinary reply. After an error, drop the transaction
+    /// and stop this replica.
+    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Result<Reply, CatalogueError> {
+        self.pass(index)?;
+        let floor_ms = if mutant(Mutant::TimeBackwards) { 0 } else { self.state.time_ms };
+        self.state.time_ms = proposal.time_ms.max(floor_ms);
+        let savepoint = self.savepoint();
+        let act = audit::act_of(self, &proposal.command)?;
+        let reply = match dispatch(self, index, &proposal.actor, &proposal.command) {
+            Ok(reply) => reply,
+            Err(Stop::Refused(refusal)) => Reply::Refused(refusal),
+            Err(Stop::Failed(error)) => return Err(error),
+        };
+        let changed = self.step_changed_rows();
+        if matches!(reply, Reply::Refused(_)) && !mutant(Mutant::HalfRefused) {
+            self.roll_back(savepoint);
+        }
+        if let Some(act) = act.filter(|_| Audits::LEVEL <= self.state.level) {
+            // Written after the rollback, so that refused attempts are audited too.
+            audit::record_act(self, index, &proposal.actor, act, &reply, changed)?;
+        }
+        self.finish_step();
+        Ok(reply)
     }
 }
 
-fn carry_out(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outcome {
+fn dispatch(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outcome {
     level::allows(tx.state.level, command.level())?;
     if let Some(refusal) = grants::refused(tx, &tx.state, actor, command)? {
         return Err(refusal.into());
@@ -110,7 +123,7 @@ fn carry_out(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outco
         Command::RevivePacks { packs } => garbage::revive(tx, packs),
         Command::DropPacks { packs, looked } => garbage::drop_dead(tx, packs, *looked),
         Command::CondemnOrphans { node, copies } => garbage::condemn_orphans(tx, *node, copies),
-        Command::CompactPacks { repo, pack, from } => garbage::compact(tx, *repo, pack, from),
+        Command::CompactPacks { repo, pack, from } => compact::compact(tx, *repo, pack, from),
         Command::ChangeRepository { repo, change } => retention::change(tx, *repo, change),
         Command::AdmitNode { node, incarnation, level } => topology::admit(tx, node, *incarnation, *level),
         Command::StageTopology { request, epoch, changes } => topology::stage(tx, *request, *epoch, changes),
