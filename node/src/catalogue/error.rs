@@ -10,7 +10,7 @@ pub enum CatalogueError {
     #[error(transparent)]
     Kv(#[from] KvError),
     /// A newer release wrote this row. Upgrade this node.
-    #[error("a row of table {table} has version {version}, which this program does not know; update it")]
+    #[error("a row of table {table} has unsupported version {version}; upgrade this node")]
     UnknownVersion {
         /// Table that holds the row.
         table: Table,
@@ -26,10 +26,10 @@ pub enum CatalogueError {
         what: &'static str,
     },
     /// Two rows are inconsistent: a bug, or corruption that checksums cannot detect.
-    #[error("the catalogue contradicts itself: {0}")]
+    #[error("the catalogue is inconsistent: {0}")]
     Torn(&'static str),
     /// The log index is not above the last applied index.
-    #[error("log entry {index} comes after entry {applied} was applied")]
+    #[error("log entry {index} is out of order: entry {applied} is already applied")]
     OutOfOrder {
         /// Index of the rejected entry.
         index: u64,
@@ -37,7 +37,7 @@ pub enum CatalogueError {
         applied: u64,
     },
     /// Another transaction committed, or an image was installed, since this transaction began.
-    #[error("the catalogue changed under a transaction")]
+    #[error("the catalogue was modified during the transaction")]
     Conflict,
     /// The cluster's feature level is above what this node supports or is configured to allow.
     #[error(

@@ -68,7 +68,7 @@ impl PackUse {
 /// Treats lost nodes outside the migrating regions as down. Such a node returns, or is replaced,
 /// sooner than every pack could be re-encoded for fewer nodes. It stops counting when an operator
 /// removes it.
-fn awaited(mut nodes: Vec<NodeRecord>, moving: &[Migration]) -> Vec<NodeRecord> {
+fn treat_lost_as_down(mut nodes: Vec<NodeRecord>, moving: &[Migration]) -> Vec<NodeRecord> {
     for node in nodes.iter_mut().filter(|node| node.state == NodeState::Lost) {
         if moving.iter().all(|migration| migration.from != node.region) {
             node.state = NodeState::Down;
@@ -91,7 +91,8 @@ impl View {
         let mut live = LiveSet::default();
         let mut span = Span::within(&repo);
         while let Some((key, bytes)) = self.scan::<LiveSets>(&span, 1)?.pop() {
-            let set = LiveSet::decode(&bytes).map_err(|_| CatalogueError::Torn("a live set is no set"))?;
+            let set = LiveSet::decode(&bytes)
+                .map_err(|_| CatalogueError::Torn("a stored live set does not decode"))?;
             live.add(&set);
             span = Span::within(&repo).beyond(&key);
         }
@@ -109,7 +110,7 @@ impl View {
         // were already running may commit more such packs.
         let (moving, nodes) = (self.migrations()?, self.nodes()?);
         let empties = !moving.is_empty() || nodes.iter().any(|node| node.state == NodeState::Draining);
-        let nodes = if empties { awaited(nodes, &moving) } else { Vec::new() };
+        let nodes = if empties { treat_lost_as_down(nodes, &moving) } else { Vec::new() };
         Ok(RepoUse {
             repo,
             nodes,
@@ -124,7 +125,7 @@ impl View {
 
     /// Checks up to `limit` packs of a repository, starting at `from`. Returns whether any awaits
     /// re-encoding after a policy change, and where the next page starts.
-    pub fn waits_for_code(
+    pub fn has_pending_recode(
         &self,
         repo: RepoId,
         from: PackNo,
@@ -187,7 +188,7 @@ mod tests {
 
     /// A single lost node must not cause every pack to be re-encoded during a migration.
     #[test]
-    fn packs_of_a_region_that_moves_wait_for_a_node_that_is_lost_elsewhere() {
+    fn a_migration_waits_for_a_node_lost_in_another_region() {
         use NodeState::{Draining, Lost, Retired, Up};
         let [from, to] = ["c/c", "d/d"].map(|region| region.parse().unwrap());
         let moving = [Migration { from, to, cold: false, since_ms: 0, nodes: [NodeId(4)].into() }];
@@ -202,10 +203,10 @@ mod tests {
                 capacity: 1,
                 state,
             });
-            has_room(Scheme::new(k, m, 2).unwrap(), &awaited(nodes.collect(), &moving))
+            has_room(Scheme::new(k, m, 2).unwrap(), &treat_lost_as_down(nodes.collect(), &moving))
         };
         assert!(fits((4, 2), Up) && fits((4, 2), Lost));
-        assert!(!fits((4, 2), Retired), "an operator has said that it is gone");
-        assert!(!fits((5, 2), Up), "whoever is lost in the region that is emptied is not waited for");
+        assert!(!fits((4, 2), Retired), "a retired node does not count");
+        assert!(!fits((5, 2), Up), "a lost node in the migrating region does not count");
     }
 }

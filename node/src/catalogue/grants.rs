@@ -56,11 +56,11 @@ pub(super) fn refused(
     }
     if let Command::ReportJob { repo, job, .. } = command
         && state.level >= LEVEL_FOR_GOOD
-        && is_anothers(rows, *repo, job, client)?
+        && is_owned_by_other(rows, *repo, job, client)?
     {
         return lacks(rows, state, client, (Right::Govern, Reach::Repo(*repo)));
     }
-    lacks(rows, state, client, need_of(rows, state.level, command)?)
+    lacks(rows, state, client, required_right(rows, state.level, command)?)
 }
 
 /// Whether the job belongs to another client.
@@ -68,7 +68,12 @@ pub(super) fn refused(
 /// Client `web17` owns the jobs `web17` and `web17.db` if it may add to the repository. Other
 /// clients must not block those jobs, report their success or cancel their deadlines. If several
 /// client names match, the longest wins.
-fn is_anothers(rows: &impl Read, repo: RepoId, job: &Name, client: &Name) -> Result<bool, CatalogueError> {
+fn is_owned_by_other(
+    rows: &impl Read,
+    repo: RepoId,
+    job: &Name,
+    client: &Name,
+) -> Result<bool, CatalogueError> {
     for name in successors(Some(job.as_str()), |name| Some(name.rsplit_once('.')?.0)) {
         if name == client.as_str() {
             return Ok(false);
@@ -86,7 +91,7 @@ pub(super) fn reach_of(rows: &impl Read, session: &SessionId) -> Result<Reach, C
     Ok(rows.get::<Sessions>(session)?.map_or(Reach::Anywhere, |open| Reach::Repo(open.repo)))
 }
 
-fn need_of(rows: &impl Read, level: u32, command: &Command) -> Result<(Right, Reach), CatalogueError> {
+fn required_right(rows: &impl Read, level: u32, command: &Command) -> Result<(Right, Reach), CatalogueError> {
     Ok(match command {
         Command::OpenSession { repo, .. } => (Right::Add, Reach::Repo(*repo)),
         Command::CommitPacks { session, .. } => (Right::Add, reach_of(rows, session)?),

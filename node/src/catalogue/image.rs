@@ -72,17 +72,18 @@ impl ImageWriter {
         self.stored().get::<Notes>(&key)
     }
 
-    /// The next page, of about [`IMAGE_PAGE_BYTES`] unless one row is larger; `None` after the last.
+    /// The next page, of about [`IMAGE_PAGE_BYTES`] unless one row is larger; `None` after the
+    /// last.
     pub fn next_page(&mut self) -> Result<Option<ImagePage>, CatalogueError> {
         let mut page = ImagePage::new();
         let mut bytes = 0;
         while let Some(table) = TABLES.get(self.table) {
-            let room = IMAGE_PAGE_BYTES.saturating_sub(bytes);
-            if room == 0 {
+            let budget = IMAGE_PAGE_BYTES.saturating_sub(bytes);
+            if budget == 0 {
                 return Ok(Some(self.count(page)));
             }
             // A row can be megabytes long, so each read is also bounded in bytes.
-            let rows = self.stored().raw_scan_some(*table, &self.span, IMAGE_ROWS_READ, room)?;
+            let rows = self.stored().raw_scan_some(*table, &self.span, IMAGE_ROWS_READ, budget)?;
             if rows.is_empty() {
                 self.table += 1;
                 self.span = Span::all();
@@ -191,7 +192,7 @@ impl ImageReader {
     /// Verifies the staged rows against the sender's row count and hash. Installs nothing.
     pub fn check(&self, rows: u64, hash: StateHash) -> Result<(), CatalogueError> {
         if self.rows != rows {
-            return Err(CatalogueError::BadImage(format!("{} rows arrived of {rows}", self.rows)));
+            return Err(CatalogueError::BadImage(format!("received {} of {rows} rows", self.rows)));
         }
         if self.hash != hash || self.head.unwrap_or_default().hash != hash {
             return Err(CatalogueError::BadImage(format!("its rows hash to {}, not to {hash}", self.hash)));

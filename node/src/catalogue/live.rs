@@ -88,7 +88,7 @@ impl LiveSet {
     }
 
     /// Whether the two sets intersect.
-    pub fn meets(&self, other: &LiveSet) -> bool {
+    pub fn intersects(&self, other: &LiveSet) -> bool {
         !self.0.is_disjoint(&other.0)
     }
 
@@ -130,13 +130,13 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn sets_come_back(ordinals in prop::collection::vec(0..200_000u64, 0..300), far: u64) {
+        fn sets_round_trip(ordinals in prop::collection::vec(0..200_000u64, 0..300), far: u64) {
             let set: LiveSet = ordinals.into_iter().chain([far]).map(Ordinal).collect();
             prop_assert_eq!(LiveSet::decode(&set.encode()).unwrap(), set);
         }
 
         #[test]
-        fn rubbish_is_refused_or_canonical(
+        fn corrupt_bytes_are_refused_or_canonical(
             ordinals in prop::collection::vec(0..200_000u64, 0..100),
             flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
             cut: prop::sample::Index,
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn questions() {
+    fn set_queries() {
         let range = |first, len| Ordinals::range(Ordinal(first), len);
         let set: LiveSet = [3, 4, 1 << 40].into_iter().map(Ordinal).collect();
         assert_eq!(set.from_on(Ordinal(4), 9), [Ordinal(4), Ordinal(1 << 40)]);

@@ -21,7 +21,7 @@ pub(crate) fn decode<R: Rows>(version: u8, payload: &[u8]) -> Result<R::Value, C
 
 /// Decodes a key whose generation prefix has been removed.
 pub(crate) fn decode_key<R: Rows>(bytes: &[u8]) -> Result<R::Key, CatalogueError> {
-    R::Key::read(bytes).ok_or(CatalogueError::BadRow { table: R::TABLE, what: "key of another shape" })
+    R::Key::read(bytes).ok_or(CatalogueError::BadRow { table: R::TABLE, what: "invalid key" })
 }
 
 fn to_bytes<T: Serialize>(table: Table, value: &T) -> Result<Vec<u8>, CatalogueError> {
@@ -31,8 +31,8 @@ fn to_bytes<T: Serialize>(table: Table, value: &T) -> Result<Vec<u8>, CatalogueE
 fn from_bytes<T: DeserializeOwned>(table: Table, payload: &[u8]) -> Result<T, CatalogueError> {
     match postcard::take_from_bytes(payload) {
         Ok((value, [])) => Ok(value),
-        Ok(_) => Err(CatalogueError::BadRow { table, what: "bytes left over" }),
-        Err(_) => Err(CatalogueError::BadRow { table, what: "value of another shape" }),
+        Ok(_) => Err(CatalogueError::BadRow { table, what: "trailing bytes" }),
+        Err(_) => Err(CatalogueError::BadRow { table, what: "invalid value" }),
     }
 }
 

@@ -91,7 +91,7 @@ impl Inner {
     }
 
     fn live(&self) -> MutexGuard<'_, Live> {
-        self.live.lock().expect("no holder of this lock panics")
+        self.live.lock().expect("lock poisoned")
     }
 }
 

@@ -148,10 +148,10 @@ impl Bits {
     /// Offsets set in both bitmaps, ascending.
     pub fn common<'a>(&'a self, other: &'a Bits) -> impl Iterator<Item = u16> + 'a {
         let words = self.0.iter().zip(other.0.iter()).enumerate();
-        words.flat_map(|(i, (a, b))| places(i, a & b))
+        words.flat_map(|(i, (a, b))| set_offsets(i, a & b))
     }
     fn iter(&self) -> impl Iterator<Item = u16> + '_ {
-        self.0.iter().enumerate().flat_map(|(i, word)| places(i, *word))
+        self.0.iter().enumerate().flat_map(|(i, word)| set_offsets(i, *word))
     }
     /// The runs as inclusive ranges.
     fn runs(&self) -> Vec<(u16, u16)> {
@@ -167,7 +167,7 @@ impl Bits {
 }
 
 /// Offsets of the set bits of a word.
-fn places(word_at: usize, mut word: u64) -> impl Iterator<Item = u16> {
+fn set_offsets(word_at: usize, mut word: u64) -> impl Iterator<Item = u16> {
     std::iter::from_fn(move || {
         let bit = word.trailing_zeros();
         (word != 0).then(|| {
@@ -198,16 +198,16 @@ impl<'de> Deserialize<'de> for Bits {
             Form::Words(words) if words.len() == WORDS => {
                 let bits = Bits(words.into());
                 let sparse = bits.runs().len() <= RUNS_MAX;
-                if sparse { Err(bad("a sparse segment is written as runs")) } else { Ok(bits) }
+                if sparse { Err(bad("a sparse segment must be encoded as runs")) } else { Ok(bits) }
             }
-            Form::Words(_) => Err(bad("a segment of another size")),
+            Form::Words(_) => Err(bad("wrong segment size")),
             Form::Runs(runs) => {
                 // Validate before setting bits. Otherwise a hostile input could repeat a
                 // full-length run millions of times.
                 let ascend = runs.iter().all(|(first, last)| first <= last)
                     && runs.windows(2).all(|pair| pair[0].1 < u16::MAX && pair[0].1 + 1 < pair[1].0);
                 if !ascend || runs.len() > RUNS_MAX {
-                    return Err(bad("segment runs"));
+                    return Err(bad("invalid segment runs"));
                 }
                 let mut bits = Bits::default();
                 runs.into_iter().for_each(|(first, last)| bits.set_run(first, last));
@@ -264,7 +264,7 @@ mod tests {
         }
 
         #[test]
-        fn segments_come_back(places in prop::collection::btree_set(any::<u16>(), 0..200), every in 1..4usize) {
+        fn segments_round_trip(places in prop::collection::btree_set(any::<u16>(), 0..200), every in 1..4usize) {
             let mut bits = Bits::default();
             places.iter().for_each(|at| bits.set(*at));
             if every == 2 {

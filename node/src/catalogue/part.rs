@@ -15,7 +15,7 @@ const MAGIC: [u8; 8] = *b"FSEXPRT\0";
 const VERSION: u16 = 1;
 /// Length of the header that precedes the records.
 pub const PART_HEADER_BYTES: usize = 128;
-const SUM_BYTES: usize = 16;
+const CHECKSUM_BYTES: usize = 16;
 const FLAG_BASE: u8 = 1;
 const FLAG_LAST: u8 = 2;
 
@@ -64,7 +64,7 @@ pub fn export_tag(export: ExportId) -> ExportTag {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadPart {
     /// Truncated.
-    #[error("it is cut short")]
+    #[error("it is truncated")]
     Short,
     /// Not an export part.
     #[error("its magic bytes are wrong")]
@@ -135,7 +135,7 @@ impl PartHeader {
             return Err(BadPart::Field("part number or log entries out of bounds"));
         }
         if header.base && (header.from != 0 || header.after != ExportTag::default()) {
-            return Err(BadPart::Field("a base has nothing before it"));
+            return Err(BadPart::Field("a base must not have a predecessor"));
         }
         Ok((header, number(104)))
     }
@@ -148,7 +148,7 @@ fn field<const N: usize>(bytes: &[u8; PART_HEADER_BYTES], at: usize) -> [u8; N] 
     out
 }
 
-fn checksum(bytes: &[u8]) -> [u8; SUM_BYTES] {
+fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     sum_parts(&[b"farshore catalogue export part", bytes])
 }
 
@@ -210,16 +210,16 @@ impl Part {
     /// Parses and verifies a part.
     pub fn decode(bytes: Bytes) -> Result<Self, BadPart> {
         let (header, body) = PartHeader::peek(&bytes)?;
-        if body > PACK_BYTES_MAX as u64 || bytes.len() != PART_HEADER_BYTES + body as usize + SUM_BYTES {
+        if body > PACK_BYTES_MAX as u64 || bytes.len() != PART_HEADER_BYTES + body as usize + CHECKSUM_BYTES {
             return Err(BadPart::Short);
         }
-        let end = bytes.len() - SUM_BYTES;
+        let end = bytes.len() - CHECKSUM_BYTES;
         if checksum(&bytes[..end]) != bytes[end..] {
             return Err(BadPart::Checksum);
         }
         let part = Part { header, records: bytes.slice(PART_HEADER_BYTES..end) };
         if part.records().any(|record| record.is_none()) {
-            return Err(BadPart::Field("a record leaves the part"));
+            return Err(BadPart::Field("a record overruns the part"));
         }
         Ok(part)
     }
@@ -252,7 +252,7 @@ impl Part {
             Some(ImageRow { table: head[0], key: key.to_vec(), value: value.to_vec() })
         };
         let rows: Option<Vec<ImageRow>> = self.records().map(row).collect();
-        rows.ok_or(BadPart::Field("a row is cut short"))
+        rows.ok_or(BadPart::Field("a row is truncated"))
     }
 }
 
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_says_its_era_and_an_old_one_is_of_era_0() {
+    fn a_part_stores_its_era_and_an_old_part_has_era_0() {
         let bytes = PartBuilder::default().close(&header(false));
         assert_eq!(&bytes[112..128], b"\x0c\0\0\0\x0d\x0d\x0d\x0d\x0d\x0d\x0d\x0d\x0d\x0d\x0d\x0d");
         let mut old = bytes.to_vec();
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_never_changes_its_shape() {
+    fn the_part_format_is_stable() {
         let mut part = PartBuilder::default();
         part.push_row(&ImageRow { table: 5, key: b"key".to_vec(), value: b"value".to_vec() });
         let bytes = part.close(&header(true));
@@ -312,7 +312,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(128))]
         #[test]
-        fn parts_come_back_and_any_flipped_bit_is_noticed(
+        fn parts_round_trip_and_any_flipped_bit_is_detected(
             base: bool, rows: Vec<(u8, Vec<u8>, Vec<u8>)>, bit: prop::sample::Index, cut: prop::sample::Index
         ) {
             let rows: Vec<ImageRow> =

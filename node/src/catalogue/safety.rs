@@ -55,7 +55,7 @@ impl SafetyScan {
 
     /// Replaces the node states with more recent ones.
     #[must_use]
-    pub fn knowing(self, nodes: Vec<NodeRecord>) -> Self {
+    pub fn with_nodes(self, nodes: Vec<NodeRecord>) -> Self {
         SafetyScan { nodes: nodes.into_iter().map(|node| (node.id, node)).collect(), ..self }
     }
 

@@ -560,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_back_and_rubbish_does_not() {
+    fn keys_round_trip_and_invalid_keys_are_rejected() {
         let key = (NodeId(7), ShardId { stripe: StripeId([3; 16]), index: 9 });
         let bytes = key_bytes(&key);
         assert_eq!(<(NodeId, ShardId)>::read(&bytes), Some(key));

@@ -1,6 +1,9 @@
 //! Explains a stripe (the state of each shard and the planned repairs) or a node (the data that
 //! depends on it). Pure. It calls the repair planner, so the explanation matches what repair does.
 
+#[doc(hidden)]
+pub use crate::aliases::catalogue::explain::*;
+
 use super::repair::per_node;
 use super::what_if::Count;
 use super::{PlanView, Priority, Rebuild, Task, plan_repair};
@@ -28,7 +31,7 @@ pub enum ShardState {
 
 impl ShardState {
     /// Lower-case word used on the wire and in JSON.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             ShardState::Good => "good",
             ShardState::Silent => "silent",
@@ -41,7 +44,7 @@ impl ShardState {
 
 /// The explanation of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ShardStory {
+pub struct ShardExplanation {
     /// The shard's state.
     pub state: ShardState,
     /// The recorded holder. For a bad shard, the node with the corrupt copy.
@@ -52,7 +55,7 @@ pub struct ShardStory {
 
 /// The explanation of one stripe.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StripeStory {
+pub struct StripeExplanation {
     /// Whether the stripe is fully redundant, counting shards on unreachable nodes.
     pub at_target: bool,
     /// Reachable shards beyond k, now and after the worst loss of one region.
@@ -62,27 +65,28 @@ pub struct StripeStory {
     /// The best placement level that the current nodes allow.
     pub wanted: Level,
     /// The shards, by index.
-    pub shards: Vec<ShardStory>,
+    pub shards: Vec<ShardExplanation>,
     /// The planned repairs. Some may be alternatives to each other.
     pub tasks: Vec<Rebuild>,
 }
 
 /// Explains the first pack of a view.
-pub fn explain_stripe(view: &PlanView) -> Option<StripeStory> {
+pub fn explain_stripe(view: &PlanView) -> Option<StripeExplanation> {
     let pack = view.packs.first()?;
     let stripe = &pack.stripe;
     let region = |id: NodeId| view.nodes.get(&id).map(|node| &node.region);
     let counting = |id: NodeId| view.nodes.get(&id).filter(|node| node.state.counts()).map(|n| &n.region);
     let good = view.good_holders(pack);
     let (wanted, choices) = view.place(pack, &good);
-    let shards = stripe.shards.iter().zip(choices).map(|(shard, choice)| story(view, pack, shard, choice));
+    let shards =
+        stripe.shards.iter().zip(choices).map(|(shard, choice)| explain_shard(view, pack, shard, choice));
     let plan = plan_repair(&PlanView { packs: vec![pack.clone()], ..view.clone() }, STRIPE_SHARDS_MAX);
     let level = match level_of(stripe.scheme, good.iter().map(|(_, node)| *node), region) {
         // A policy that names only nodes has no separate `Shared` level.
         Level::Shared if per_node(&view.policies, pack) == 1 => Level::Doubled,
         level => level,
     };
-    Some(StripeStory {
+    Some(StripeExplanation {
         at_target: stripe.at_target(counting),
         priority: Priority::of(stripe.scheme.k(), answering(view, pack).filter_map(region)),
         level,
@@ -92,7 +96,12 @@ pub fn explain_stripe(view: &PlanView) -> Option<StripeStory> {
     })
 }
 
-fn story(view: &PlanView, pack: &PackRecord, shard: &ShardRecord, choice: Choice) -> ShardStory {
+fn explain_shard(
+    view: &PlanView,
+    pack: &PackRecord,
+    shard: &ShardRecord,
+    choice: Choice,
+) -> ShardExplanation {
     let id = ShardId { stripe: pack.stripe.id, index: choice.index };
     let node = shard.node.and_then(|node| view.nodes.get(&node));
     let state = match node.map(|node| node.state) {
@@ -100,11 +109,13 @@ fn story(view: &PlanView, pack: &PackRecord, shard: &ShardRecord, choice: Choice
         Some(NodeState::Down) => ShardState::Silent,
         Some(NodeState::Lost | NodeState::Retired) => ShardState::Lost,
         None => match view.condemned.iter().find(|copy| copy.shard == id) {
-            Some(copy) => return ShardStory { state: ShardState::Bad, holder: Some(copy.node), choice },
+            Some(copy) => {
+                return ShardExplanation { state: ShardState::Bad, holder: Some(copy.node), choice };
+            }
             None => ShardState::Missing,
         },
     };
-    ShardStory { state, holder: shard.node, choice }
+    ShardExplanation { state, holder: shard.node, choice }
 }
 
 fn answering<'a>(view: &'a PlanView, pack: &'a PackRecord) -> impl Iterator<Item = NodeId> + 'a {
@@ -130,7 +141,7 @@ impl Shards {
 
 /// The data that depends on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct NodeStory {
+pub struct NodeExplanation {
     /// Shards that the catalogue records there.
     pub held: Shards,
     /// Packs with a shard on the node, keyed by their reachable shards beyond k.
@@ -144,45 +155,48 @@ pub struct NodeStory {
 /// A scan of one node's packs in progress.
 pub struct NodeScan {
     node: NodeId,
-    story: NodeStory,
+    explanation: NodeExplanation,
 }
 
 impl NodeScan {
     /// Starts a scan of `node`.
     pub fn begin(node: NodeId) -> Self {
-        NodeScan { node, story: NodeStory::default() }
+        NodeScan { node, explanation: NodeExplanation::default() }
     }
 
     /// Adds a page of the node's packs.
     pub fn feed(&mut self, view: &PlanView) {
         for pack in &view.packs {
             let here = pack.stripe.shards.iter().filter(|shard| shard.node == Some(self.node)).count();
-            self.story.held.add(here as u64, pack.stripe.shard_len);
+            self.explanation.held.add(here as u64, pack.stripe.shard_len);
             let spare = answering(view, pack).count() as i64 - pack.stripe.scheme.k() as i64;
-            let count = self.story.spare.entry(spare).or_default();
+            let count = self.explanation.spare.entry(spare).or_default();
             (count.packs, count.bytes) = (count.packs + 1, count.bytes + pack.len);
         }
-        self.planned(view, |story| &mut story.now);
-        let lost = |node: &NodeRecord| match node.id == self.node && node.state != NodeState::Retired {
-            true => NodeRecord { state: NodeState::Lost, ..node.clone() },
-            false => node.clone(),
+        self.count_planned(view, |explanation| &mut explanation.now);
+        let lost = |node: &NodeRecord| {
+            if node.id == self.node && node.state != NodeState::Retired {
+                NodeRecord { state: NodeState::Lost, ..node.clone() }
+            } else {
+                node.clone()
+            }
         };
         let nodes = view.nodes.iter().map(|(id, node)| (*id, lost(node))).collect();
-        self.planned(&PlanView { nodes, ..view.clone() }, |story| &mut story.if_lost);
+        self.count_planned(&PlanView { nodes, ..view.clone() }, |explanation| &mut explanation.if_lost);
     }
 
     /// Finishes the scan and returns the result.
-    pub fn end(self) -> NodeStory {
-        self.story
+    pub fn end(self) -> NodeExplanation {
+        self.explanation
     }
 
     /// Counts the node's shards that the planner would rebuild elsewhere.
-    fn planned(&mut self, view: &PlanView, into: impl Fn(&mut NodeStory) -> &mut Shards) {
+    fn count_planned(&mut self, view: &PlanView, into: impl Fn(&mut NodeExplanation) -> &mut Shards) {
         let packs: BTreeMap<_, _> = view.packs.iter().map(|pack| (pack.no, pack)).collect();
         for Task::Rebuild(task) in plan_repair(view, usize::MAX).tasks {
             let shard = packs.get(&task.pack).and_then(|p| p.stripe.shards.get(usize::from(task.index)));
             if shard.is_some_and(|shard| shard.node == Some(self.node)) {
-                into(&mut self.story).add(1, task.bytes);
+                into(&mut self.explanation).add(1, task.bytes);
             }
         }
     }
@@ -232,49 +246,49 @@ mod tests {
     const UP: [NodeState; 6] = [NodeState::Up; 6];
     const ALL: [Option<u64>; 6] = [Some(1), Some(2), Some(3), Some(4), Some(5), Some(6)];
 
-    fn states(story: &StripeStory) -> Vec<&'static str> {
-        story.shards.iter().map(|shard| shard.state.word()).collect()
+    fn states(explanation: &StripeExplanation) -> Vec<&'static str> {
+        explanation.shards.iter().map(|shard| shard.state.as_str()).collect()
     }
 
     #[test]
     fn a_whole_stripe_needs_nothing() {
-        let story = explain_stripe(&view(UP, ALL)).unwrap();
-        assert_eq!(states(&story), ["good"; 6]);
-        assert!(story.at_target && story.tasks.is_empty());
-        assert_eq!((story.priority.spare, story.priority.spare_after_region), (2, 0));
-        assert!(story.shards.iter().all(|shard| shard.choice.why == Why::Held));
+        let explanation = explain_stripe(&view(UP, ALL)).unwrap();
+        assert_eq!(states(&explanation), ["good"; 6]);
+        assert!(explanation.at_target && explanation.tasks.is_empty());
+        assert_eq!((explanation.priority.spare, explanation.priority.spare_after_region), (2, 0));
+        assert!(explanation.shards.iter().all(|shard| shard.choice.why == Why::Held));
     }
 
     #[test]
-    fn each_shard_says_what_became_of_it() {
+    fn each_shard_reports_its_state() {
         let mut nodes = UP;
         (nodes[0], nodes[1]) = (NodeState::Down, NodeState::Lost);
         let mut seen = view(nodes, [Some(1), Some(2), None, None, Some(5), Some(6)]);
         let shard = ShardId { stripe: StripeId([9; 16]), index: 2 };
         seen.condemned.insert(Condemned { node: NodeId(3), shard });
-        let story = explain_stripe(&seen).unwrap();
-        assert_eq!(states(&story), ["silent", "lost", "bad", "missing", "good", "good"]);
-        assert_eq!(story.shards[2].holder, Some(NodeId(3)), "whose copy is bad");
-        assert_eq!(story.priority.spare, -2);
-        assert!(!story.at_target);
-        let [task] = &story.tasks[..] else { panic!("{:?}", story.tasks) };
-        assert!(task.reclaims && task.to == NodeId(3), "nothing to make it of but what is left");
+        let explanation = explain_stripe(&seen).unwrap();
+        assert_eq!(states(&explanation), ["silent", "lost", "bad", "missing", "good", "good"]);
+        assert_eq!(explanation.shards[2].holder, Some(NodeId(3)), "whose copy is bad");
+        assert_eq!(explanation.priority.spare, -2);
+        assert!(!explanation.at_target);
+        let [task] = &explanation.tasks[..] else { panic!("{:?}", explanation.tasks) };
+        assert!(task.reclaims && task.to == NodeId(3), "only reclaiming a copy can help");
     }
 
     #[test]
-    fn what_it_says_will_be_done_is_what_the_planner_does() {
+    fn the_explanation_matches_the_planner() {
         let mut nodes = UP;
         nodes[1] = NodeState::Lost;
         let seen = view(nodes, ALL);
-        let story = explain_stripe(&seen).unwrap();
+        let explanation = explain_stripe(&seen).unwrap();
         let plan = plan_repair(&seen, 10);
-        assert!(!story.tasks.is_empty());
-        assert_eq!(plan.tasks, story.tasks.into_iter().map(Task::Rebuild).collect::<Vec<_>>());
+        assert!(!explanation.tasks.is_empty());
+        assert_eq!(plan.tasks, explanation.tasks.into_iter().map(Task::Rebuild).collect::<Vec<_>>());
     }
 
     #[test]
-    fn a_node_is_waited_for_before_its_shards_are_made_anew() {
-        let story = |state| {
+    fn shards_are_rebuilt_only_once_their_node_is_lost() {
+        let explanation = |state| {
             let mut nodes = UP;
             nodes[0] = state;
             let mut scan = NodeScan::begin(NodeId(1));
@@ -283,9 +297,13 @@ mod tests {
         };
         let one = Shards { count: 1, bytes: 1_000 };
         for (state, now, spare) in [(NodeState::Up, 0, 2), (NodeState::Down, 0, 1), (NodeState::Lost, 1, 1)] {
-            let story = story(state);
-            assert_eq!((story.held, story.now.count, story.if_lost), (one, now, one), "{state:?}");
-            assert_eq!(story.spare.keys().copied().collect::<Vec<_>>(), [spare], "{state:?}");
+            let explanation = explanation(state);
+            assert_eq!(
+                (explanation.held, explanation.now.count, explanation.if_lost),
+                (one, now, one),
+                "{state:?}"
+            );
+            assert_eq!(explanation.spare.keys().copied().collect::<Vec<_>>(), [spare], "{state:?}");
         }
     }
 }

@@ -129,7 +129,7 @@ fn largest_survivable_loss(regions: Vec<&Region>) -> Option<Policy> {
 /// Chooses an export's nodes and scheme. The export survives the loss of any one provider, however
 /// few nodes the other providers have.
 pub fn export_layout(candidates: Vec<Candidate>) -> (Vec<Candidate>, Scheme) {
-    let mut chosen = take_turns(take_turns(candidates, Region::as_str), Region::provider);
+    let mut chosen = interleave(interleave(candidates, Region::as_str), Region::provider);
     chosen.truncate(STRIPE_SHARDS_MAX);
     let regions = || chosen.iter().map(|node| &node.region);
     let wide = export_scheme(chosen.len(), regions().collect::<BTreeSet<_>>().len());
@@ -141,7 +141,7 @@ pub fn export_layout(candidates: Vec<Candidate>) -> (Vec<Candidate>, Scheme) {
 }
 
 /// Orders the nodes round-robin by failure domain.
-fn take_turns(nodes: Vec<Candidate>, domain: fn(&Region) -> &str) -> Vec<Candidate> {
+fn interleave(nodes: Vec<Candidate>, domain: fn(&Region) -> &str) -> Vec<Candidate> {
     let mut turns = BTreeMap::<String, usize>::new();
     let number = |node: Candidate| {
         let turn = turns.entry(domain(&node.region).into()).or_default();
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(plan_export(&view), Some(Export::Base));
         let busy = ExportView { may_base: false, ..view };
         assert_eq!(plan_export(&busy), Some(Export::Increment { from: 5 }));
-        assert_eq!(plan_export(&ExportView { exports: &[], ..busy }), None, "there is nothing to add to");
+        assert_eq!(plan_export(&ExportView { exports: &[], ..busy }), None, "an increment needs a base");
     }
 
     /// A failed base is retried promptly, or its alert would stay for a day after the cause is
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn first_a_base_then_increments_while_there_is_news() {
+    fn first_a_base_then_increments_while_the_log_changes() {
         let nodes = nodes(6);
         assert_eq!(due(&[], &nodes, false, 0), Some(Export::Base));
         let mut exports = vec![export(true, 5, 1_000, 6)];
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_that_few_nodes_hold_is_made_anew_after_a_while() {
+    fn a_chain_with_few_holders_is_replaced_after_a_delay() {
         let six = nodes(6);
         let weak = [export(true, 5, 1_000, 6), export(false, 9, 11_000, 4)];
         assert_eq!(due(&weak, &six, false, 60_999), None);
@@ -290,7 +290,7 @@ mod tests {
         assert_eq!(due(&strong, &six, false, 61_000), None);
         let mut lost = six.clone();
         lost[..2].iter_mut().for_each(|node| node.state = NodeState::Lost);
-        assert_eq!(due(&strong, &lost, false, 61_000), None, "nobody else could hold more");
+        assert_eq!(due(&strong, &lost, false, 61_000), None, "no other node could hold a shard");
         lost[0].id = NodeId(17);
         lost[0].state = NodeState::Up;
         lost[1].id = NodeId(18);

@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(plan.condemn, [PackNo(1)]);
         assert_eq!(plan.revive, [PackNo(6)]);
         assert_eq!(plan.drop, [packs[3]], "5 waits for the session of 30");
-        assert_eq!(plan.sparse, [packs[1]], "3 is full enough, 7 is weak, 9 may be a session's own");
+        assert_eq!(plan.sparse, [packs[1]], "3 is full enough, 7 is degraded, 9 may belong to a session");
         let expected = Totals {
             packs: 9,
             bytes: 900,
@@ -182,14 +182,14 @@ mod tests {
             sparse_bytes: 100,
             ..Totals::default()
         };
-        assert_eq!(totals, expected, "what is weak has its garbage all the same");
+        assert_eq!(totals, expected, "garbage in a degraded pack is counted");
         let plan = plan_garbage(&repo(None, None), &packs, 60, &mut Totals::default());
-        assert_eq!(plan.drop.len(), 2, "nobody is waited for");
+        assert_eq!(plan.drop.len(), 2, "no session is open");
         assert_eq!(plan.condemn, [PackNo(1), PackNo(8)]);
     }
 
     #[test]
-    fn packs_of_another_code_are_copied_however_full_and_the_weak_ones_last() {
+    fn full_packs_are_re_encoded_too_and_degraded_ones_last() {
         let other = |no, live, weak| PackUse { other_code: true, weak, ..pack(no, live, None) };
         let packs = [
             other(1, 10, true),
@@ -204,9 +204,9 @@ mod tests {
         assert_eq!(
             (totals.recode, totals.recode_bytes, totals.sparse),
             (3, 300, 0),
-            "that of a session is owed"
+            "a pack of an open session counts as pending"
         );
-        assert_eq!(plan.condemn, [PackNo(3)], "what nobody needs is not copied");
+        assert_eq!(plan.condemn, [PackNo(3)], "a dead pack is not compacted");
     }
 
     #[test]
@@ -216,6 +216,6 @@ mod tests {
         let plan = plan_garbage(&repo(None, Some(21)), &[pack(4, 0, Some(20))], 60, &mut Totals::default());
         assert_eq!(plan.drop.len(), 1);
         let young = plan_garbage(&repo(None, None), &[pack(4, 0, Some(51))], 60, &mut Totals::default());
-        assert!(young.drop.is_empty(), "condemned after this look");
+        assert!(young.drop.is_empty(), "condemned after this scan");
     }
 }

@@ -22,7 +22,7 @@ pub mod retention;
 pub use garbage::{GarbagePlan, Totals, plan_garbage};
 pub use repair::{PlanView, RepairPlan, plan_repair};
 pub use retention::{candidate, plan_retention};
-pub use scan::{RepairScan, condemned_of, leaves, look_at, packs_of, policies_of};
+pub use scan::{RepairScan, condemned_of, leaves, packs_of, policies_of, view_of_pack};
 
 #[doc(hidden)]
 pub use crate::aliases::catalogue::plan::*;
@@ -152,7 +152,8 @@ pub type Urgency = (Priority, PackNo, u8);
 /// How urgent a task is. Smaller is more urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Priority {
-    /// Good shards beyond k that would be left after the worst further loss of one region; negative if too few.
+    /// Good shards beyond k that would be left after the worst further loss of one region; negative
+    /// if too few.
     pub spare_after_region: i16,
     /// Good shards beyond k now.
     pub spare: i16,

@@ -1,8 +1,11 @@
 //! Previews a topology change: the shards that would move, the traffic per link, the usage of each
 //! node, and the redundancy before and after. Pure. It visits each pack once and keeps only totals.
 
+#[doc(hidden)]
+pub use crate::aliases::catalogue::preview::*;
+
 use super::Routes;
-use super::repair::{Standing, per_node};
+use super::repair::{PlacementScore, per_node};
 use farshore_core::catalogue::PackRecord;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, RepoId};
@@ -14,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Redundancy over all packs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Strength {
+pub struct Redundancy {
     /// Fully redundant packs.
     pub at_target: u64,
     /// Good shards beyond k in the weakest pack; negative if it is unreadable. `None` if there are
@@ -44,9 +47,9 @@ pub struct Preview {
     /// Packs that are recoverable only if lost nodes return which this change removes.
     pub given_up: u64,
     /// Redundancy before the change.
-    pub before: Strength,
+    pub before: Redundancy,
     /// Redundancy after the change.
-    pub after: Strength,
+    pub after: Redundancy,
 }
 
 /// The nodes after the changes complete. Draining nodes are retired, and the hypothetical `added`
@@ -89,7 +92,7 @@ impl PreviewScan {
 
     /// Sets the repositories' durability policies.
     #[must_use]
-    pub fn promising(self, policies: BTreeMap<RepoId, Policy>) -> Self {
+    pub fn with_policies(self, policies: BTreeMap<RepoId, Policy>) -> Self {
         PreviewScan { policies, ..self }
     }
 
@@ -129,9 +132,9 @@ impl PreviewScan {
                 (found.level, found.nodes.iter().any(Option::is_none), moves.count())
             };
             let found = self.routes.prefer(cost, place);
-            let was = Standing::of(&self.before, &self.policies, pack, &held);
-            let will_be = Standing::of(&self.after, &self.policies, pack, &found.nodes);
-            let worse = found.level > Level::Full && will_be.is_closer_than(&was);
+            let was = PlacementScore::of(&self.before, &self.policies, pack, &held);
+            let will_be = PlacementScore::of(&self.after, &self.policies, pack, &found.nodes);
+            let worse = found.level > Level::Full && will_be.is_more_concentrated_than(&was);
             // Shards that were already missing are not attributed to this change.
             for (index, to) in found.nodes.iter().enumerate() {
                 let left = held[index].is_some() && stays[index].is_none();
@@ -170,7 +173,7 @@ impl PreviewScan {
             if let (Some(from), Some(to)) = (from, to)
                 && from != to
             {
-                self.carry(*from, *to, bytes);
+                self.count_move(*from, *to, bytes);
             }
         }
         if self.gives_up(pack) {
@@ -212,7 +215,7 @@ impl PreviewScan {
         removed > 0 && may_return >= k && may_return - removed < k
     }
 
-    fn carry(&mut self, from: NodeId, to: NodeId, bytes: u64) {
+    fn count_move(&mut self, from: NodeId, to: NodeId, bytes: u64) {
         self.preview.moves += 1;
         self.preview.moved_bytes += bytes;
         let region =
@@ -232,7 +235,7 @@ impl PreviewScan {
     }
 }
 
-impl Strength {
+impl Redundancy {
     fn note<'a>(
         &mut self,
         scheme: Scheme,

@@ -5,6 +5,9 @@
 //! of other regions anyway. No move leaves the source emptier than the target, so the sum of
 //! squared utilisations falls and rebalancing terminates.
 
+#[doc(hidden)]
+pub use crate::aliases::catalogue::rebalance::*;
+
 use super::{PlanView, Priority, Rebuild};
 use farshore_core::catalogue::{Condemned, PackRecord};
 use farshore_core::id::{NodeId, ShardId};
@@ -13,13 +16,13 @@ use farshore_core::topology::{NodeRecord, Region};
 use std::collections::BTreeMap;
 
 /// Rebalancing starts when utilisation within a region differs by more than this.
-const BEGINS_PERMILLE: u64 = 100;
+const START_PERMILLE: u64 = 100;
 /// Rebalancing stops before the difference falls below this.
-const ENDS_PERMILLE: u64 = 20;
+const STOP_PERMILLE: u64 = 20;
 
 /// Two nodes of a region whose utilisation differs enough to rebalance.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Slope {
+pub struct Imbalance {
     /// The fullest node.
     pub from: NodeId,
     /// The emptiest node.
@@ -50,27 +53,32 @@ impl Fills {
     }
 
     /// The imbalances large enough to rebalance, at most one per region, largest first.
-    pub fn slopes<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeRecord>) -> Vec<Slope> {
+    pub fn imbalances<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeRecord>) -> Vec<Imbalance> {
         let mut regions = BTreeMap::<&Region, Vec<(u64, NodeId)>>::new();
         for node in nodes.into_iter().filter(|node| node.takes_shards()) {
             if let Some(permille) = self.permille(node) {
                 regions.entry(&node.region).or_default().push((permille, node.id));
             }
         }
-        let slopes = regions.into_iter().filter_map(|(region, fills)| {
+        let imbalances = regions.into_iter().filter_map(|(region, fills)| {
             let ((high, from), (low, to)) = (*fills.iter().max()?, *fills.iter().min()?);
-            Some((high - low, Slope { from, to, region: region.clone() }))
+            Some((high - low, Imbalance { from, to, region: region.clone() }))
         });
-        let mut slopes: Vec<_> = slopes.filter(|(by, _)| *by > BEGINS_PERMILLE).collect();
-        slopes.sort_by_key(|(by, slope)| std::cmp::Reverse((*by, slope.from)));
-        slopes.into_iter().map(|(_, slope)| slope).collect()
+        let mut imbalances: Vec<_> = imbalances.filter(|(by, _)| *by > START_PERMILLE).collect();
+        imbalances.sort_by_key(|(by, imbalance)| std::cmp::Reverse((*by, imbalance.from)));
+        imbalances.into_iter().map(|(_, imbalance)| imbalance).collect()
     }
 }
 
 /// Plans up to `limit` moves that reduce an imbalance, and applies their effect to `fills`.
 /// Degraded stripes are left to repair.
-pub fn plan_rebalance(view: &PlanView, slope: &Slope, fills: &mut Fills, limit: usize) -> Vec<Rebuild> {
-    let (Some(from), Some(to)) = (view.nodes.get(&slope.from), view.nodes.get(&slope.to)) else {
+pub fn plan_rebalance(
+    view: &PlanView,
+    imbalance: &Imbalance,
+    fills: &mut Fills,
+    limit: usize,
+) -> Vec<Rebuild> {
+    let (Some(from), Some(to)) = (view.nodes.get(&imbalance.from), view.nodes.get(&imbalance.to)) else {
         return Vec::new();
     };
     let mut tasks = Vec::new();
@@ -78,12 +86,12 @@ pub fn plan_rebalance(view: &PlanView, slope: &Slope, fills: &mut Fills, limit: 
         if tasks.len() >= limit {
             break;
         }
-        let Some(task) = step_down(view, pack, from, to) else { continue };
+        let Some(task) = plan_move(view, pack, from, to) else { continue };
         let mut after = fills.clone();
         after.0.entry(from.id).and_modify(|fill| fill.used = fill.used.saturating_sub(task.bytes));
         after.0.entry(to.id).and_modify(|fill| fill.used += task.bytes);
         let (Some(high), Some(low)) = (after.permille(from), after.permille(to)) else { break };
-        if high < low + ENDS_PERMILLE {
+        if high < low + STOP_PERMILLE {
             break;
         }
         *fills = after;
@@ -92,7 +100,7 @@ pub fn plan_rebalance(view: &PlanView, slope: &Slope, fills: &mut Fills, limit: 
     tasks
 }
 
-fn step_down(view: &PlanView, pack: &PackRecord, from: &NodeRecord, to: &NodeRecord) -> Option<Rebuild> {
+fn plan_move(view: &PlanView, pack: &PackRecord, from: &NodeRecord, to: &NodeRecord) -> Option<Rebuild> {
     let stripe = &pack.stripe;
     let region = |id: NodeId| view.nodes.get(&id).filter(|node| node.state.counts()).map(|node| &node.region);
     if view.listed.contains(&pack.no) || !stripe.at_target(region) {

@@ -1,7 +1,7 @@
 //! The repair planner: turns degraded stripes into rebuild tasks, most endangered first. Pure.
 //!
-//! Every task must strictly improve its stripe by itself (see `Standing`). A stripe that cannot be
-//! improved yields no task, however degraded it is, so repair always terminates.
+//! Every task must strictly improve its stripe by itself (see `PlacementScore`). A stripe that
+//! cannot be improved yields no task, however degraded it is, so repair always terminates.
 
 use super::{Priority, Rebuild, Routes, Task};
 use farshore_core::catalogue::{Condemned, PackRecord};
@@ -88,12 +88,12 @@ impl PlanView {
         let wanted = self.place(pack, &good).1.into_iter().map(|choice| (choice.index, choice.node));
         let changed = wanted.filter(|(index, to)| held[usize::from(*index)] != *to);
         let changed = changed.filter_map(|(index, to)| Some((index, to?))).collect::<Vec<_>>();
-        let now = Standing::of(&self.nodes, &self.policies, pack, &held);
+        let now = PlacementScore::of(&self.nodes, &self.policies, pack, &held);
         let improves = |index: u8, to: NodeId| {
             let mut then = held.clone();
             then[usize::from(index)] = Some(to);
             !self.is_barred(pack, &held, to, index)
-                && Standing::of(&self.nodes, &self.policies, pack, &then) < now
+                && PlacementScore::of(&self.nodes, &self.policies, pack, &then) < now
         };
         let regions = good.iter().filter_map(|(_, node)| self.region(*node));
         let priority = Priority::of(stripe.scheme.k(), regions);
@@ -131,7 +131,7 @@ impl PlanView {
     /// no recorded holder may be the corrupt one, so it is tried only if the stripe is unreadable.
     fn reclaimable(&self, pack: &PackRecord, held: &[Option<NodeId>]) -> Vec<(u8, NodeId)> {
         let stripe = &pack.stripe;
-        let now = Standing::of(&self.nodes, &self.policies, pack, held);
+        let now = PlacementScore::of(&self.nodes, &self.policies, pack, held);
         let is_unreadable = held.iter().flatten().count() < stripe.scheme.k();
         let better = |copy: &&Condemned| {
             let index = usize::from(copy.shard.index);
@@ -145,7 +145,7 @@ impl PlanView {
             };
             (record.node.is_some() || is_unreadable)
                 && self.nodes.get(&copy.node).is_some_and(may)
-                && Standing::of(&self.nodes, &self.policies, pack, &then) < now
+                && PlacementScore::of(&self.nodes, &self.policies, pack, &then) < now
         };
         let of_stripe = self.condemned.iter().filter(|copy| copy.shard.stripe == stripe.id);
         of_stripe.filter(better).map(|copy| (copy.shard.index, copy.node)).collect()
@@ -208,18 +208,18 @@ pub(super) fn per_node(policies: &BTreeMap<RepoId, Policy>, pack: &PackRecord) -
 /// How far a stripe is from its target placement. Fields compare in order, and smaller is better.
 /// The order matches the levels in `farshore_core::placement`.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Standing {
+pub(super) struct PlacementScore {
     /// Shards without a holder.
     missing: usize,
     /// How concentrated the shards are on nodes, providers and regions. Nodes score the sum of
     /// their squared shard counts. That score comes first, unless the policy lets a node hold
     /// several shards.
-    closeness: (usize, Excess, usize),
+    concentration: (usize, Excess, usize),
     /// Shards on draining nodes.
     draining: usize,
 }
 
-impl Standing {
+impl PlacementScore {
     pub(super) fn of(
         nodes: &BTreeMap<NodeId, NodeRecord>,
         policies: &BTreeMap<RepoId, Policy>,
@@ -235,14 +235,14 @@ impl Standing {
         }
         let excess = Excess::of(pack.stripe.scheme, holders().map(|node| &node.region));
         let on_nodes = by_node.values().map(|held| held * held).sum();
-        let closeness =
+        let concentration =
             if per_node(policies, pack) > 1 { (0, excess, on_nodes) } else { (on_nodes, excess, 0) };
-        Standing { missing: held.iter().filter(|node| node.is_none()).count(), closeness, draining }
+        PlacementScore { missing: held.iter().filter(|node| node.is_none()).count(), concentration, draining }
     }
 
     /// Whether the shards are more concentrated than in `other`.
-    pub(super) fn is_closer_than(&self, other: &Standing) -> bool {
-        self.closeness > other.closeness
+    pub(super) fn is_more_concentrated_than(&self, other: &PlacementScore) -> bool {
+        self.concentration > other.concentration
     }
 }
 

@@ -1,6 +1,9 @@
 //! Reads the repair planner's input from the catalogue, page by page: packs listed as degraded, and
 //! packs on lost or draining nodes. This is the only planning module that does I/O.
 
+#[doc(hidden)]
+pub use crate::aliases::catalogue::scan::*;
+
 use super::Routes;
 use super::repair::PlanView;
 use crate::catalogue::{CatalogueError, View};
@@ -70,7 +73,7 @@ impl RepairScan {
         for no in found {
             let is_listed = view.is_under_target(no)?;
             let Some(pack) = view.pack(no)? else { continue };
-            if self.was_met(nodes, &pack, is_listed) {
+            if self.was_visited(nodes, &pack, is_listed) {
                 continue;
             }
             if is_listed {
@@ -82,7 +85,7 @@ impl RepairScan {
     }
 
     /// Whether an earlier stage of this pass has covered the pack.
-    fn was_met(&self, nodes: &[NodeRecord], pack: &PackRecord, is_listed: bool) -> bool {
+    fn was_visited(&self, nodes: &[NodeRecord], pack: &PackRecord, is_listed: bool) -> bool {
         let Stage::HeldBy(now) = self.stage else { return false };
         let earlier = |id: &NodeId| *id < now && nodes.iter().any(|node| node.id == *id && leaves(node));
         is_listed || pack.stripe.shards.iter().filter_map(|shard| shard.node).any(|id| earlier(&id))
@@ -131,7 +134,7 @@ pub fn packs_of(
 }
 
 /// The planner's view of one pack, with its condemned copies on all nodes that are not retired.
-pub fn look_at(view: &View, pack: PackRecord) -> Result<PlanView, CatalogueError> {
+pub fn view_of_pack(view: &View, pack: PackRecord) -> Result<PlanView, CatalogueError> {
     let nodes = view.nodes()?;
     let mut condemned = BTreeSet::new();
     for node in nodes.iter().filter(|node| node.state != NodeState::Retired) {

@@ -197,7 +197,7 @@ impl WhatIfScan {
 
     /// Sets the repositories' durability policies, which guide the predicted repair.
     #[must_use]
-    pub fn promising(mut self, policies: BTreeMap<RepoId, Policy>) -> Self {
+    pub fn with_policies(mut self, policies: BTreeMap<RepoId, Policy>) -> Self {
         self.after.policies = policies;
         self
     }
@@ -218,7 +218,7 @@ impl WhatIfScan {
                 self.gone_for_good.put(ordinals);
             }
         }
-        self.foresee_repair(pack);
+        self.predict_repair(pack);
     }
 
     /// Whether the current repository has an unreadable pack. If so, pass live sets to
@@ -234,10 +234,10 @@ impl WhatIfScan {
             return;
         }
         self.snapshots.all += 1;
-        if !live.is_some_and(|live| live.meets(&self.unreadable)) {
+        if !live.is_some_and(|live| live.intersects(&self.unreadable)) {
             return;
         }
-        let for_good = live.is_some_and(|live| live.meets(&self.gone_for_good));
+        let for_good = live.is_some_and(|live| live.intersects(&self.gone_for_good));
         self.snapshots.incomplete += 1;
         self.snapshots.for_good += u64::from(for_good);
         self.lost.insert(LostSnapshot {
@@ -289,7 +289,7 @@ impl WhatIfScan {
     }
 
     /// Adds the rebuilds that this pack would need, placed as the repair planner would.
-    fn foresee_repair(&mut self, pack: &PackRecord) {
+    fn predict_repair(&mut self, pack: &PackRecord) {
         let stripe = &pack.stripe;
         let bytes = file_len(stripe.shard_len);
         let good = self.after.good_holders(pack);
@@ -342,9 +342,12 @@ impl WhatIf {
 
 /// The nodes with some of them in this state.
 fn with_state(nodes: &[NodeRecord], which: &BTreeSet<NodeId>, state: NodeState) -> Vec<NodeRecord> {
-    let set = |node: &NodeRecord| match which.contains(&node.id) && node.state != NodeState::Retired {
-        true => NodeRecord { state, ..node.clone() },
-        false => node.clone(),
+    let set = |node: &NodeRecord| {
+        if which.contains(&node.id) && node.state != NodeState::Retired {
+            NodeRecord { state, ..node.clone() }
+        } else {
+            node.clone()
+        }
     };
     nodes.iter().map(set).collect()
 }

@@ -30,8 +30,8 @@ pub(super) fn grant(tx: &mut Tx, actor: &Actor, client: &Name, repo: Option<Repo
     }
     // Repository grants may fill only half the table, so one repository's administrator cannot
     // exhaust it.
-    let room = if repo.is_some() { CLIENTS_MAX / 2 } else { CLIENTS_MAX };
-    let many = tx.state.rows_of(Clients::TABLE) >= room as u64 && !tx.has::<Clients>(&key)?;
+    let limit = if repo.is_some() { CLIENTS_MAX / 2 } else { CLIENTS_MAX };
+    let many = tx.state.rows_of(Clients::TABLE) >= limit as u64 && !tx.has::<Clients>(&key)?;
     if many || grants.repos.len() > CLIENT_REPOS_MAX {
         let what = format!(
             "at most {CLIENTS_MAX} clients have grants, each for at most {CLIENT_REPOS_MAX} repositories"
@@ -51,9 +51,10 @@ pub(super) fn revoke(tx: &mut Tx, client: &Name, repo: Option<RepoId>) -> Outcom
         None => usize::from(grants.cluster.take().is_some()) + std::mem::take(&mut grants.repos).len(),
         Some(repo) => usize::from(grants.repos.remove(&repo).is_some()),
     };
-    match grants == Grants::default() {
-        true => tx.remove::<Clients>(&key)?,
-        false => tx.put::<Clients>(&key, &grants)?,
+    if grants == Grants::default() {
+        tx.remove::<Clients>(&key)?;
+    } else {
+        tx.put::<Clients>(&key, &grants)?;
     }
     keep_an_admin(tx)?;
     Ok(Reply::Changed { count: count as u32 })
@@ -61,8 +62,9 @@ pub(super) fn revoke(tx: &mut Tx, client: &Name, repo: Option<RepoId>) -> Outcom
 
 fn keep_an_admin(tx: &Tx) -> Result<(), super::Stop> {
     let clients = tx.scan::<Clients>(&Span::all(), CLIENTS_MAX)?;
-    match clients.iter().any(|(_, grants)| grants.cluster == Some(Role::Admin)) {
-        true => Ok(()),
-        false => Err(Refusal::LastAdmin.into()),
+    if clients.iter().any(|(_, grants)| grants.cluster == Some(Role::Admin)) {
+        Ok(())
+    } else {
+        Err(Refusal::LastAdmin.into())
     }
 }

@@ -50,10 +50,10 @@ pub(super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>, Catalogu
             Some(Act::SetUpkeep { scrub_paused: upkeep.scrub_paused, links: upkeep.links.len() as u32 })
         }
         Command::Grant { client, repo, role } => {
-            named(tx, *repo)?.map(|repo| Act::Grant { client: client.clone(), repo, role: *role })
+            resolve_repo_name(tx, *repo)?.map(|repo| Act::Grant { client: client.clone(), repo, role: *role })
         }
         Command::Revoke { client, repo } => {
-            named(tx, *repo)?.map(|repo| Act::Revoke { client: client.clone(), repo })
+            resolve_repo_name(tx, *repo)?.map(|repo| Act::Revoke { client: client.clone(), repo })
         }
         // The audit chain starts after bootstrap.
         Command::FormCluster { .. } => None,
@@ -78,7 +78,7 @@ pub(super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>, Catalogu
 
 /// Resolves an optional repository id to its name. The outer `None` means that the repository does
 /// not exist.
-fn named(tx: &Tx, repo: Option<RepoId>) -> Result<Option<Option<Name>>, CatalogueError> {
+fn resolve_repo_name(tx: &Tx, repo: Option<RepoId>) -> Result<Option<Option<Name>>, CatalogueError> {
     let Some(repo) = repo else { return Ok(Some(None)) };
     Ok(tx.get::<Repos>(&repo)?.map(|repo| Some(repo.name)))
 }

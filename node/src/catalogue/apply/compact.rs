@@ -25,7 +25,7 @@ pub(super) fn compact(tx: &mut Tx, repo: RepoId, pack: &PackCommit, from: &[Pack
         }
     })?;
     if recodes(tx, &known, from)? {
-        upkeep::moved(tx, Subject::Repository(repo), committed.no)?;
+        upkeep::queue_verification(tx, Subject::Repository(repo), committed.no)?;
     }
     Ok(Reply::PacksCommitted { packs: vec![committed] })
 }

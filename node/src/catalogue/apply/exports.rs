@@ -33,13 +33,13 @@ pub(super) fn record(tx: &mut Tx, export: &ExportRecord) -> Outcome {
     }
     tx.put::<Exports>(&key, export)?;
     if export.base {
-        drop_useless(tx)?;
+        drop_superseded(tx)?;
     }
     Ok(Reply::Done)
 }
 
 /// Removes the bases beyond the retained number, and their increments, and condemns their shards.
-fn drop_useless(tx: &mut Tx) -> Result<(), CatalogueError> {
+fn drop_superseded(tx: &mut Tx) -> Result<(), CatalogueError> {
     let known = tx.scan::<Exports>(&Span::all(), EXPORT_ROWS_MAX)?;
     let bases = known.iter().rev().filter(|(_, export)| export.base);
     let Some(oldest) = bases.map(|(key, _)| *key).nth(EXPORT_BASES_KEPT - 1) else { return Ok(()) };

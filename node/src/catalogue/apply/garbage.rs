@@ -90,7 +90,7 @@ pub(super) fn revive_pack(tx: &mut Tx, pack: &PackRecord) -> Result<bool, Catalo
 }
 
 /// Revives every condemned pack that holds a chunk of `live`.
-pub(super) fn revive_named(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), CatalogueError> {
+pub(super) fn revive_referenced(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), CatalogueError> {
     let mut span = Span::within(&repo);
     loop {
         let rows = tx.scan::<CondemnedPacks>(&span, GARBAGE_PACKS_MAX)?;
@@ -98,7 +98,7 @@ pub(super) fn revive_named(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<
         span = Span::within(&repo).beyond(last);
         for ((_, no), _) in rows {
             let pack = tx.get::<Packs>(&no)?;
-            let pack = pack.ok_or(CatalogueError::Torn("a condemned pack is not there"))?;
+            let pack = pack.ok_or(CatalogueError::Torn("a condemned pack has no record"))?;
             if live.needs_any(&ordinals::of_pack(tx, &pack)?) {
                 revive_pack(tx, &pack)?;
             }
@@ -166,7 +166,7 @@ pub(super) fn condemn_orphans(tx: &mut Tx, node: NodeId, copies: &[Orphan]) -> O
             None => opened.is_some_and(|opened| opened <= orphan.seen),
         };
         // No pack references the parts of an export, but disaster recovery depends on them.
-        if awaited || exported.contains(&orphan.shard.stripe) || is_named(tx, node, orphan)? {
+        if awaited || exported.contains(&orphan.shard.stripe) || is_referenced(tx, node, orphan)? {
             continue;
         }
         shards::condemn(tx, node, orphan.shard)?;
@@ -176,9 +176,9 @@ pub(super) fn condemn_orphans(tx: &mut Tx, node: NodeId, copies: &[Orphan]) -> O
 }
 
 /// Whether a committed stripe names this node for this shard.
-fn is_named(tx: &Tx, node: NodeId, orphan: &Orphan) -> Result<bool, CatalogueError> {
+fn is_referenced(tx: &Tx, node: NodeId, orphan: &Orphan) -> Result<bool, CatalogueError> {
     let Some(no) = tx.get::<Stripes>(&orphan.shard.stripe)? else { return Ok(false) };
-    let pack = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a stripe names no pack"))?;
+    let pack = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a stripe refers to a missing pack"))?;
     let shard = pack.stripe.shards.get(usize::from(orphan.shard.index));
     Ok(shard.is_some_and(|shard| shard.node == Some(node)))
 }

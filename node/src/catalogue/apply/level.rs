@@ -9,7 +9,7 @@ use farshore_core::level::LEVEL_FIRST;
 use farshore_core::limits::NODES_MAX;
 
 /// Refuses a command above the cluster's feature level, because older nodes would stop on it.
-pub(super) fn allows(cluster: u32, needed: u32) -> Result<(), Stop> {
+pub(super) fn require(cluster: u32, needed: u32) -> Result<(), Stop> {
     if needed <= cluster {
         return Ok(());
     }
@@ -45,8 +45,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_needs_a_higher_level_is_refused_with_both() {
-        assert!(allows(2, 1).is_ok() && allows(2, 2).is_ok());
-        assert!(matches!(allows(2, 3), Err(Stop::Refused(Refusal::LevelNeeded(3, 2)))));
+    fn a_command_above_the_cluster_level_is_refused() {
+        assert!(require(2, 1).is_ok() && require(2, 2).is_ok());
+        assert!(matches!(require(2, 3), Err(Stop::Refused(Refusal::LevelNeeded(3, 2)))));
     }
 }

@@ -98,7 +98,7 @@ impl Tx {
 }
 
 fn dispatch(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outcome {
-    level::allows(tx.state.level, command.level())?;
+    level::require(tx.state.level, command.level())?;
     if let Some(refusal) = grants::refused(tx, &tx.state, actor, command)? {
         return Err(refusal.into());
     }
@@ -116,9 +116,9 @@ fn dispatch(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outcom
         Command::PlaceShard { pack, generation, index, node } => {
             shards::place(tx, *pack, *generation, *index, *node)
         }
-        Command::ShardBad { pack, index, node } => shards::bad(tx, *pack, *index, *node),
+        Command::ShardBad { pack, index, node } => shards::mark_bad(tx, *pack, *index, *node),
         Command::Recheck { packs } => shards::recheck(tx, packs),
-        Command::Swept { copies } => shards::swept(tx, copies),
+        Command::Swept { copies } => shards::mark_swept(tx, copies),
         Command::CondemnPacks { packs } => garbage::condemn(tx, index, packs),
         Command::RevivePacks { packs } => garbage::revive(tx, packs),
         Command::DropPacks { packs, looked } => garbage::drop_dead(tx, packs, *looked),
@@ -139,7 +139,9 @@ fn dispatch(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outcom
         Command::EndMigration { request, epoch, from, keep } => {
             upkeep::end_migration(tx, *request, *epoch, from, *keep)
         }
-        Command::RecordVerified { subject, stripes, end } => upkeep::verified(tx, *subject, stripes, *end),
+        Command::RecordVerified { subject, stripes, end } => {
+            upkeep::record_verified(tx, *subject, stripes, *end)
+        }
         Command::SetUpkeep { upkeep } => upkeep::set(tx, upkeep),
         Command::Grant { client, repo, role } => access::grant(tx, actor, client, *repo, *role),
         Command::Revoke { client, repo } => access::revoke(tx, client, *repo),

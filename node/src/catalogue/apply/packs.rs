@@ -26,9 +26,9 @@ pub(super) fn commit(tx: &mut Tx, session: SessionId, packs: &[PackCommit]) -> O
         return Err(malformed(format!("more than {COMMIT_PACKS_MAX} packs at once")));
     }
     let session = tx.get::<Sessions>(&session)?.ok_or(Refusal::NoSession(session))?;
-    upkeep::check_thawed(tx)?;
+    upkeep::check_not_frozen(tx)?;
     let repo = tx.get::<Repos>(&session.repo)?.ok_or(Refusal::NoRepo)?;
-    let before = quota::counted(tx, repo.id)?;
+    let before = quota::usage(tx, repo.id)?;
     let mut committed = Vec::with_capacity(packs.len());
     for pack in packs {
         // Cache the answer per pack, since neighbouring chunks tend to share one.
@@ -56,7 +56,7 @@ fn is_gone(tx: &Tx, repo: RepoId, no: PackNo) -> Result<bool, CatalogueError> {
     if !tx.has::<UnderTargets>(&no)? {
         return Ok(false);
     }
-    let pack = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a chunk names no pack"))?;
+    let pack = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a chunk refers to a missing pack"))?;
     shards::is_lost(tx, &pack)
 }
 
@@ -69,7 +69,7 @@ pub(super) fn commit_one(
 ) -> Result<PackCommitted, Stop> {
     check_shape(pack)?;
     if let Some(no) = tx.get::<PackIds>(&(repo.id, pack.id))? {
-        return again(tx, repo.id, pack, no);
+        return recommit(tx, repo.id, pack, no);
     }
     let former = |recoding: Recoding| recoding.former.admits(pack.scheme);
     if !repo.policy.admits(pack.scheme) && !tx.get::<Recodings>(&repo.id)?.is_some_and(former) {
@@ -179,8 +179,8 @@ fn stripe_id(repo: RepoId, pack: &PackCommit) -> StripeId {
 
 /// Answers a repeated commit like the first one. The caller needs the pack, so it is revived if it
 /// was condemned.
-fn again(tx: &mut Tx, repo: RepoId, pack: &PackCommit, no: PackNo) -> Result<PackCommitted, Stop> {
-    let known = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a pack id names no pack"))?;
+fn recommit(tx: &mut Tx, repo: RepoId, pack: &PackCommit, no: PackNo) -> Result<PackCommitted, Stop> {
+    let known = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a pack id refers to a missing pack"))?;
     let other = || malformed(format!("pack {} is known with other contents", pack.id));
     if known.len != pack.len || known.kind != pack.kind || known.chunks as usize != pack.chunks.len() {
         return Err(other());
@@ -262,7 +262,7 @@ fn record_chunks(
         ordinals::set_of_pack(tx, pack, &own)?;
     }
     for (no, left) in moved {
-        let source = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a chunk names no pack"))?;
+        let source = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a chunk refers to a missing pack"))?;
         let rest = ordinals::of_pack(tx, &source)?.without(&left);
         ordinals::set_of_pack(tx, &source, &rest)?;
     }

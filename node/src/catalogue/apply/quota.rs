@@ -30,7 +30,7 @@ pub(super) fn set(tx: &mut Tx, repo: RepoId, quota: Quota) -> Outcome {
     }
     let of = match known {
         Some(known) => QuotaUse { quota, ..known },
-        None => QuotaUse { quota, bytes: bytes_of(tx, repo)?, ..QuotaUse::default() },
+        None => QuotaUse { quota, bytes: compute_usage(tx, repo)?, ..QuotaUse::default() },
     };
     tx.put::<Quotas>(&repo, &of)?;
     Ok(Reply::Done)
@@ -38,7 +38,7 @@ pub(super) fn set(tx: &mut Tx, repo: RepoId, quota: Quota) -> Outcome {
 
 /// Computes usage from scratch. The cost grows with the repository, but is paid only when a quota
 /// is first set.
-fn bytes_of(tx: &Tx, repo: RepoId) -> Result<u64, CatalogueError> {
+fn compute_usage(tx: &Tx, repo: RepoId) -> Result<u64, CatalogueError> {
     let (mut bytes, mut span) = (0, Span::within(&repo));
     loop {
         let rows = tx.scan::<OrdinalPacks>(&span, PAGE)?;
@@ -46,32 +46,34 @@ fn bytes_of(tx: &Tx, repo: RepoId) -> Result<u64, CatalogueError> {
         span = span.beyond(last);
         for (_, no) in &rows {
             if !tx.has::<CondemnedPacks>(&(repo, *no))? {
-                let pack = tx.get::<Packs>(no)?.ok_or(CatalogueError::Torn("an ordinal names no pack"))?;
-                bytes += taken(&pack);
+                let pack = tx
+                    .get::<Packs>(no)?
+                    .ok_or(CatalogueError::Torn("an ordinal refers to a missing pack"))?;
+                bytes += stored_bytes(&pack);
             }
         }
     }
 }
 
-fn taken(pack: &PackRecord) -> u64 {
+fn stored_bytes(pack: &PackRecord) -> u64 {
     pack.stripe.shard_len.saturating_mul(pack.stripe.scheme.n() as u64)
 }
 
 /// Charges a new or revived pack.
 pub(super) fn add(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let Some(of) = tx.get::<Quotas>(&pack.repo)? else { return Ok(()) };
-    tx.put::<Quotas>(&pack.repo, &QuotaUse { bytes: of.bytes.saturating_add(taken(pack)), ..of })
+    tx.put::<Quotas>(&pack.repo, &QuotaUse { bytes: of.bytes.saturating_add(stored_bytes(pack)), ..of })
 }
 
 /// Refunds a condemned pack, so that it does not count beside its re-encoded or compacted
 /// replacement.
 pub(super) fn remove(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let Some(of) = tx.get::<Quotas>(&pack.repo)? else { return Ok(()) };
-    tx.put::<Quotas>(&pack.repo, &QuotaUse { bytes: of.bytes.saturating_sub(taken(pack)), ..of })
+    tx.put::<Quotas>(&pack.repo, &QuotaUse { bytes: of.bytes.saturating_sub(stored_bytes(pack)), ..of })
 }
 
 /// Current usage in bytes, or `None` if the repository has no quota.
-pub(super) fn counted(tx: &Tx, repo: RepoId) -> Result<Option<u64>, CatalogueError> {
+pub(super) fn usage(tx: &Tx, repo: RepoId) -> Result<Option<u64>, CatalogueError> {
     Ok(tx.get::<Quotas>(&repo)?.map(|of| of.bytes))
 }
 

@@ -22,7 +22,7 @@ pub(super) fn open(tx: &mut Tx, index: u64, id: SessionId, repo: RepoId, seen: u
     if !tx.has::<Repos>(&repo)? {
         return Err(Refusal::NoRepo.into());
     }
-    upkeep::check_thawed(tx)?;
+    upkeep::check_not_frozen(tx)?;
     let has_ended = tx.has::<Ended>(&id)? || seen < tx.state.ended_forgotten;
     if has_ended && !mutant(Mutant::ReopenEnded) {
         return Err(Refusal::NoSession(id).into());
@@ -46,7 +46,7 @@ pub(super) fn end(tx: &mut Tx, index: u64, sessions: &[SessionId]) -> Outcome {
         }
     }
     if tx.state.rows_of(Ended::TABLE) > SESSIONS_ENDED_MAX {
-        forget_older_half(tx)?;
+        prune_older_half(tx)?;
     }
     Ok(Reply::Done)
 }
@@ -59,7 +59,7 @@ pub(super) fn begin_era(tx: &mut Tx, index: u64) -> Outcome {
     end(tx, index, &open)
 }
 
-fn forget_older_half(tx: &mut Tx) -> Result<(), CatalogueError> {
+fn prune_older_half(tx: &mut Tx) -> Result<(), CatalogueError> {
     let mut ended = tx.scan::<Ended>(&Span::all(), usize::MAX / 2)?;
     ended.sort_by_key(|(id, at)| (*at, *id));
     ended.truncate(ended.len() / 2);

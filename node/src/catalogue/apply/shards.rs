@@ -35,18 +35,18 @@ pub(super) fn place(tx: &mut Tx, no: PackNo, generation: u64, index: u8, node: N
         condemn(tx, holder, shard)?;
         let emptied = tx.get::<Nodes>(&holder)?.is_some_and(|node| node.state == NodeState::Draining);
         if emptied {
-            upkeep::moved(tx, Subject::Node(holder), no)?;
+            upkeep::queue_verification(tx, Subject::Node(holder), no)?;
         }
     }
-    hold(tx, old, index, Some(node))?;
+    set_holder(tx, old, index, Some(node))?;
     Ok(Reply::Done)
 }
 
-pub(super) fn bad(tx: &mut Tx, no: PackNo, index: u8, node: NodeId) -> Outcome {
+pub(super) fn mark_bad(tx: &mut Tx, no: PackNo, index: u8, node: NodeId) -> Outcome {
     let old = tx.get::<Packs>(&no)?.ok_or(Refusal::NoPack)?;
     if shard_of(&old, index)?.node == Some(node) {
         condemn(tx, node, ShardId { stripe: old.stripe.id, index })?;
-        hold(tx, old, index, None)?;
+        set_holder(tx, old, index, None)?;
     }
     Ok(Reply::Done)
 }
@@ -57,13 +57,13 @@ pub(super) fn recheck(tx: &mut Tx, packs: &[PackNo]) -> Outcome {
     }
     for no in packs {
         if let Some(pack) = tx.get::<Packs>(no)? {
-            list_by_strength(tx, &pack)?;
+            update_degraded_list(tx, &pack)?;
         }
     }
     Ok(Reply::Done)
 }
 
-pub(super) fn swept(tx: &mut Tx, copies: &[Condemned]) -> Outcome {
+pub(super) fn mark_swept(tx: &mut Tx, copies: &[Condemned]) -> Outcome {
     for copy in copies {
         tx.remove::<Condemneds>(&(copy.node, copy.shard))?;
     }
@@ -83,7 +83,7 @@ pub(super) fn condemn(tx: &mut Tx, node: NodeId, shard: ShardId) -> Result<(), C
     }
 }
 
-fn hold(tx: &mut Tx, old: PackRecord, index: u8, node: Option<NodeId>) -> Result<(), CatalogueError> {
+fn set_holder(tx: &mut Tx, old: PackRecord, index: u8, node: Option<NodeId>) -> Result<(), CatalogueError> {
     let mut new = old.clone();
     new.stripe.generation += 1;
     if let Some(shard) = new.stripe.shards.get_mut(usize::from(index)) {
@@ -125,7 +125,7 @@ pub(super) fn put_pack(
     for (node, held) in &after {
         tx.put::<Holders>(&(*node, new.no), held)?;
     }
-    list_by_strength(tx, new)
+    update_degraded_list(tx, new)
 }
 
 /// A bit for each shard index, by holder.
@@ -140,7 +140,7 @@ fn held_by_node(shards: &[ShardRecord]) -> BTreeMap<NodeId, u32> {
 }
 
 /// Adds the pack to the list of degraded packs, or removes it.
-fn list_by_strength(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
+fn update_degraded_list(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let nodes = holders(tx, &pack.stripe.shards)?;
     let region = |id| nodes.get(&id).filter(|node| node.state.counts()).map(|node| &node.region);
     if pack.stripe.at_target(region) {

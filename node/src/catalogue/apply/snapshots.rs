@@ -30,20 +30,20 @@ pub(super) fn commit(
     let known = tx.get::<Snapshots>(&key)?.map_or_else(|| tx.get::<Trash>(&key), |known| Ok(Some(known)))?;
     if let Some(known) = known {
         let bytes = tx.get::<LiveSets>(&key)?.ok_or(CatalogueError::Torn("a snapshot lacks its live set"))?;
-        if !same(&known, snapshot) || bytes != snapshot.live {
+        if !is_retry(&known, snapshot) || bytes != snapshot.live {
             return Err(Refusal::SnapshotExists(snapshot.id).into());
         }
-        return Ok(committed(tx, known.committed_ms, snapshot.repo, &live)?);
+        return Ok(committed_reply(tx, known.committed_ms, snapshot.repo, &live)?);
     }
     let open = tx.get::<Sessions>(&session)?.filter(|open| open.repo == snapshot.repo);
     if !mutant(Mutant::IgnoreExpiry) {
         open.ok_or(Refusal::NoSession(session))?;
     }
-    upkeep::check_thawed(tx)?;
+    upkeep::check_not_frozen(tx)?;
     // Revived packs count against the quota again, although they are not uploaded again.
     let repo = tx.get::<Repos>(&snapshot.repo)?.ok_or(Refusal::NoRepo)?;
-    let before = quota::counted(tx, repo.id)?;
-    require(tx, repo.id, &live)?;
+    let before = quota::usage(tx, repo.id)?;
+    require_chunks(tx, repo.id, &live)?;
     quota::check_revived(tx, &repo, before)?;
     if let Some(checkpoint) = replaces {
         retention::replace(tx, snapshot.repo, checkpoint)?;
@@ -56,11 +56,11 @@ pub(super) fn commit(
     let row = SnapshotRecord { committed_ms, live: Vec::new(), ..snapshot.clone() };
     tx.put::<Snapshots>(&key, &row)?;
     tx.put::<LiveSets>(&key, &snapshot.live)?;
-    Ok(committed(tx, row.committed_ms, snapshot.repo, &live)?)
+    Ok(committed_reply(tx, row.committed_ms, snapshot.repo, &live)?)
 }
 
 /// Checks that every chunk exists, and revives the condemned packs that hold any of them.
-fn require(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
+fn require_chunks(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
     let (mut gone, mut condemned) = (Vec::new(), false);
     let next = tx.get::<NextOrdinals>(&repo)?.unwrap_or_default();
     for no in live.segments().take_while(|no| no.0 * SEGMENT < next.0) {
@@ -75,14 +75,14 @@ fn require(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
         return Err(Refusal::ChunksGone(gone).into());
     }
     if condemned && !mutant(Mutant::OfferCondemned) {
-        garbage::revive_named(tx, repo, live)?;
+        garbage::revive_referenced(tx, repo, live)?;
     }
     Ok(())
 }
 
 /// Whether `offered` is a retry of `known`. Ignores the commit time and the separately stored live
 /// set. Also ignores the description and tags, which may have changed before the retry.
-fn same(known: &SnapshotRecord, offered: &SnapshotRecord) -> bool {
+fn is_retry(known: &SnapshotRecord, offered: &SnapshotRecord) -> bool {
     let fixed = |record: &SnapshotRecord| {
         let label = SnapshotLabel { tags: Vec::new(), ..record.label.clone() };
         SnapshotRecord { committed_ms: 0, live: Vec::new(), sealed: Vec::new(), label, ..record.clone() }
@@ -90,23 +90,28 @@ fn same(known: &SnapshotRecord, offered: &SnapshotRecord) -> bool {
     fixed(known) == fixed(offered)
 }
 
-fn committed(tx: &Tx, committed_ms: u64, repo: RepoId, live: &LiveSet) -> Result<Reply, CatalogueError> {
-    Ok(Reply::SnapshotCommitted { committed_ms, under_target: under_target(tx, repo, live)? })
+fn committed_reply(
+    tx: &Tx,
+    committed_ms: u64,
+    repo: RepoId,
+    live: &LiveSet,
+) -> Result<Reply, CatalogueError> {
+    Ok(Reply::SnapshotCommitted { committed_ms, under_target: count_degraded(tx, repo, live)? })
 }
 
 /// Counts the snapshot's degraded packs. The scan is bounded, so the result is a lower bound when
 /// very many packs are degraded.
-fn under_target(tx: &Tx, repo: RepoId, live: &LiveSet) -> Result<u32, CatalogueError> {
-    let (mut count, mut looks) = (0, 0);
+fn count_degraded(tx: &Tx, repo: RepoId, live: &LiveSet) -> Result<u32, CatalogueError> {
+    let (mut count, mut scanned) = (0, 0);
     let mut span = Span::all();
-    while !live.is_empty() && looks < UNDER_TARGET_LOOKS_MAX && count < PAGE_ROWS_MAX {
+    while !live.is_empty() && scanned < UNDER_TARGET_LOOKS_MAX && count < PAGE_ROWS_MAX {
         let rows = tx.scan::<UnderTargets>(&span, PAGE_ROWS_MAX)?;
         for (no, row) in rows.iter().filter(|(_, row)| row.repo == repo) {
             let moved = tx.get::<PackOrdinals>(no)?;
             let own = moved.unwrap_or_else(|| Ordinals::range(row.first_ordinal, row.chunks));
             count += usize::from(live.needs_any(&own));
         }
-        looks += rows.len();
+        scanned += rows.len();
         match rows.last() {
             Some((last, _)) if rows.len() == PAGE_ROWS_MAX => span = Span::after(Some(last)),
             _ => break,

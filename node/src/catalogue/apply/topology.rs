@@ -36,7 +36,7 @@ pub(super) fn stage(tx: &mut Tx, request: [u8; 16], epoch: u64, changes: &[Chang
     let Some(mut intent) = at_epoch(tx, request, epoch)? else { return Ok(Reply::Done) };
     check(tx, changes)?;
     intent.staged = changes.to_vec();
-    raise(tx, intent, request)
+    advance_epoch(tx, intent, request)
 }
 
 /// Applies all changes or none: the caller rolls back a refused command.
@@ -44,7 +44,7 @@ pub(super) fn change(tx: &mut Tx, request: [u8; 16], epoch: u64, changes: &[Chan
     let Some(mut intent) = at_epoch(tx, request, epoch)? else { return Ok(Reply::Done) };
     check(tx, changes)?;
     for change in changes {
-        enact(tx, *change, intent.leaving.contains(&change.node()))?;
+        apply_change(tx, *change, intent.leaving.contains(&change.node()))?;
         match change {
             Change::Drain(node) => intent.leaving.insert(*node),
             Change::Keep(node) | Change::Remove(node) => intent.leaving.remove(node),
@@ -52,7 +52,7 @@ pub(super) fn change(tx: &mut Tx, request: [u8; 16], epoch: u64, changes: &[Chan
     }
     // Discard the staged changes for these nodes.
     intent.staged.retain(|staged| changes.iter().all(|change| change.node() != staged.node()));
-    raise(tx, intent, request)
+    advance_epoch(tx, intent, request)
 }
 
 fn intent(tx: &Tx) -> Result<Intent, CatalogueError> {
@@ -65,13 +65,14 @@ pub(super) fn at_epoch(tx: &Tx, request: [u8; 16], epoch: u64) -> Result<Option<
     if intent.epoch == epoch {
         return Ok(Some(intent));
     }
-    match request != [0; 16] && intent.request == request && Some(intent.epoch) == epoch.checked_add(1) {
-        true => Ok(None),
-        false => Err(Refusal::StaleTopology(intent.epoch).into()),
+    if request != [0; 16] && intent.request == request && Some(intent.epoch) == epoch.checked_add(1) {
+        Ok(None)
+    } else {
+        Err(Refusal::StaleTopology(intent.epoch).into())
     }
 }
 
-pub(super) fn raise(tx: &mut Tx, mut intent: Intent, request: [u8; 16]) -> Outcome {
+pub(super) fn advance_epoch(tx: &mut Tx, mut intent: Intent, request: [u8; 16]) -> Outcome {
     intent.epoch += 1;
     intent.request = request;
     tx.put::<Intents>(&IntentKey, &intent)?;
@@ -94,7 +95,7 @@ fn check(tx: &Tx, changes: &[Change]) -> Result<(), Stop> {
     Ok(())
 }
 
-pub(super) fn enact(tx: &mut Tx, change: Change, leaving: bool) -> Result<(), Stop> {
+pub(super) fn apply_change(tx: &mut Tx, change: Change, leaving: bool) -> Result<(), Stop> {
     use NodeState::*;
     let id = change.node();
     let state = tx.get::<Nodes>(&id)?.ok_or(Refusal::NoNode(id))?.state;

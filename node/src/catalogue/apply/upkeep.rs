@@ -4,7 +4,7 @@ use super::super::error::CatalogueError;
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::topology::{at_epoch, enact, raise};
+use super::topology::{advance_epoch, apply_change, at_epoch};
 use super::{Outcome, Stop};
 use farshore_core::catalogue::{
     Migration, Refusal, Reply, StripeRead, Subject, Upkeep, Verification, VerifiedStripe,
@@ -58,13 +58,13 @@ pub(super) fn migrate(
         return Err(malformed(format!("region {from} has no node that could be emptied")));
     }
     for node in &leaving {
-        enact(tx, Change::Drain(*node), false)?;
+        apply_change(tx, Change::Drain(*node), false)?;
     }
     intent.staged.retain(|staged| !leaving.contains(&staged.node()));
     intent.leaving.extend(&leaving);
     let (from, to, since_ms) = (from.clone(), to.clone(), tx.state.time_ms);
     tx.put::<Migrations>(&key(&from), &Migration { from: from.clone(), to, cold, since_ms, nodes: leaving })?;
-    raise(tx, intent, request)
+    advance_epoch(tx, intent, request)
 }
 
 pub(super) fn end_migration(
@@ -83,14 +83,14 @@ pub(super) fn end_migration(
         let state = tx.get::<Nodes>(id)?.map(|node| node.state);
         match state {
             Some(NodeState::Retired) | None => {}
-            Some(NodeState::Draining) if keep => enact(tx, Change::Keep(*id), true)?,
+            Some(NodeState::Draining) if keep => apply_change(tx, Change::Keep(*id), true)?,
             Some(_) if keep => {}
             Some(_) => return Err(Refusal::NotEmpty(*id).into()),
         }
         intent.leaving.remove(id);
     }
     tx.remove::<Migrations>(&key(from))?;
-    raise(tx, intent, request)
+    advance_epoch(tx, intent, request)
 }
 
 fn migrations(tx: &Tx) -> Result<Vec<Migration>, CatalogueError> {
@@ -99,7 +99,7 @@ fn migrations(tx: &Tx) -> Result<Vec<Migration>, CatalogueError> {
 }
 
 /// Refuses a client's write while a cold migration is under way.
-pub(super) fn check_thawed(tx: &Tx) -> Result<(), Stop> {
+pub(super) fn check_not_frozen(tx: &Tx) -> Result<(), Stop> {
     if tx.state.rows_of(Migrations::TABLE) == 0 || mutant(Mutant::ColdWrites) {
         return Ok(());
     }
@@ -110,24 +110,21 @@ pub(super) fn check_thawed(tx: &Tx) -> Result<(), Stop> {
 }
 
 /// Queues a pack's stripe for verification.
-pub(super) fn moved(tx: &mut Tx, subject: Subject, pack: PackNo) -> Result<(), CatalogueError> {
-    match tx.state.level >= LEVEL_MIGRATE {
-        true => tx.put::<Moveds>(&(subject, pack), &()),
-        false => Ok(()),
-    }
+pub(super) fn queue_verification(tx: &mut Tx, subject: Subject, pack: PackNo) -> Result<(), CatalogueError> {
+    if tx.state.level >= LEVEL_MIGRATE { tx.put::<Moveds>(&(subject, pack), &()) } else { Ok(()) }
 }
 
-pub(super) fn verified(tx: &mut Tx, subject: Subject, stripes: &[StripeRead], end: bool) -> Outcome {
+pub(super) fn record_verified(tx: &mut Tx, subject: Subject, stripes: &[StripeRead], end: bool) -> Outcome {
     if stripes.len() > VERIFIED_STRIPES_MAX {
         return Err(malformed(format!("a command names at most {VERIFIED_STRIPES_MAX} stripes")));
     }
     let rows = tx.scan::<Verifications>(&Span::all(), usize::MAX / 2)?;
     let open = rows.iter().find(|(_, row)| row.subject == subject && row.ended_ms.is_none());
     let next = rows.last().map_or(1, |(VerificationKey(last), _)| last + 1);
-    let (number, mut row) = open.map_or((next, new(tx, subject)), |(key, row)| (key.0, *row));
+    let (number, mut row) = open.map_or((next, new_verification(tx, subject)), |(key, row)| (key.0, *row));
     let mut count = 0;
     for read in stripes {
-        count += u32::from(note(tx, number, &mut row, read)?);
+        count += u32::from(record_stripe(tx, number, &mut row, read)?);
     }
     let waits = !tx.scan::<Moveds>(&Span::within(&subject), 1)?.is_empty();
     let ends = end && !waits && (open.is_some() || row.stripes > 0);
@@ -135,18 +132,18 @@ pub(super) fn verified(tx: &mut Tx, subject: Subject, stripes: &[StripeRead], en
     if row.stripes > 0 {
         tx.put::<Verifications>(&VerificationKey(number), &row)?;
     }
-    forget_oldest(tx)?;
+    prune_oldest(tx)?;
     Ok(Reply::Changed { count: count + u32::from(ends) })
 }
 
-fn new(tx: &Tx, subject: Subject) -> Verification {
+fn new_verification(tx: &Tx, subject: Subject) -> Verification {
     let begun_ms = tx.state.time_ms;
     Verification { subject, begun_ms, ended_ms: None, stripes: 0, good: 0, short: 0, weakest: None }
 }
 
 /// Records the result for one stripe. Returns whether the stripe left the verification queue. A
 /// dropped pack leaves the queue without a result.
-fn note(tx: &mut Tx, number: u64, row: &mut Verification, read: &StripeRead) -> Result<bool, Stop> {
+fn record_stripe(tx: &mut Tx, number: u64, row: &mut Verification, read: &StripeRead) -> Result<bool, Stop> {
     let waiting = (row.subject, read.pack);
     if !tx.has::<Moveds>(&waiting)? {
         return Ok(false);
@@ -178,7 +175,7 @@ fn note(tx: &mut Tx, number: u64, row: &mut Verification, read: &StripeRead) -> 
 
 /// Prunes the oldest verification. It may have many stripes, so each command deletes one batch, and
 /// the last batch deletes the record.
-fn forget_oldest(tx: &mut Tx) -> Result<(), CatalogueError> {
+fn prune_oldest(tx: &mut Tx) -> Result<(), CatalogueError> {
     if tx.state.rows_of(Verifications::TABLE) <= VERIFICATIONS_MAX as u64 {
         return Ok(());
     }

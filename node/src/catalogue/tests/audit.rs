@@ -219,7 +219,7 @@ fn an_attempt_to_forget_what_is_locked_is_recorded_and_changes_nothing_else() {
 /// Only the description holds the tree's root, so a stolen credential must not be able to overwrite
 /// it under a lock.
 #[test]
-fn nobody_writes_over_the_description_of_a_locked_snapshot() {
+fn a_locked_snapshots_description_cannot_be_overwritten() {
     let mut acting = Acting::begin();
     let known = snapshot(1, 0, &[], 0);
     let (id, expected) = (known.id, known.sealed_hash());
@@ -239,7 +239,7 @@ fn nobody_writes_over_the_description_of_a_locked_snapshot() {
 }
 
 #[test]
-fn what_is_repeated_or_concerns_nobody_leaves_no_record() {
+fn retries_and_no_ops_leave_no_record() {
     let mut acting = Acting::begin();
     let id = SnapshotId([1; 32]);
     let state = Command::SetNodeState { node: NodeId(1), from: NodeState::Up, to: NodeState::Suspect };
@@ -254,7 +254,7 @@ fn what_is_repeated_or_concerns_nobody_leaves_no_record() {
     let words: Vec<&str> = acting.new_records().iter().map(|record| record.entry.act.word()).collect();
     assert_eq!(words, ["forget", "set-trash", "set-node-state"]);
     acting.act(Command::BeginEra { era: 3, node: NodeId(1) });
-    assert_eq!(acting.new_records().len(), 4, "an era that nobody had a session in is one");
+    assert_eq!(acting.new_records().len(), 4, "a new era is audited even if it ends no session");
 }
 
 /// The chain is part of the state: a tampered record changes the state hash, so no image can carry
@@ -319,7 +319,7 @@ fn the_longest_record_fits_its_bound() {
 }
 
 #[test]
-fn the_rise_is_the_first_record_and_nothing_was_recorded_before() {
+fn raising_the_level_writes_the_first_record() {
     let catalogue = new_catalogue();
     let mut tx = catalogue.begin();
     let mut apply = |index, command| {
@@ -353,7 +353,7 @@ fn the_rise_is_the_first_record_and_nothing_was_recorded_before() {
         let _ = apply(index, command);
     }
     let behind = Refusal::LevelBehind { node: NodeId(1), level: 1, cluster: FEATURE_LEVEL };
-    assert_eq!(apply(index + 1, admit(1)), Reply::Refused(behind), "nobody goes back");
+    assert_eq!(apply(index + 1, admit(1)), Reply::Refused(behind), "a node cannot rejoin at a lower level");
     assert_eq!(apply(index + 2, Command::RaiseLevel { to: 1 }), Reply::Done);
     tx.commit().unwrap();
     let view = catalogue.view().unwrap();

@@ -54,7 +54,7 @@ fn a_page_of_packs_is_found_without_reading_those_before() {
 }
 
 #[test]
-fn large_rows_travel_and_go_a_few_at_a_time() {
+fn large_rows_are_exported_and_deleted_in_small_batches() {
     let (catalogue, scanned) = watched();
     let holders = (1..=6).map(Some).collect::<Vec<_>>();
     let (session, repo) = (SessionId([0; 16]), RepoId([0; 16]));

@@ -113,7 +113,7 @@ pub(super) fn snapshot(which: u8, repo: u8, live: &[u64], how: u8) -> SnapshotRe
 
 /// A command template, resolved against the model's current state.
 #[derive(Clone, Debug)]
-enum Wish {
+enum Template {
     Fixed(Command),
     /// Generation is the current one, plus this.
     Place {
@@ -211,32 +211,32 @@ fn state() -> impl Strategy<Value = NodeState> {
     (0..6usize).prop_map(|i| NodeState::ALL[i])
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn template() -> impl Strategy<Value = Template> {
     let off = prop_oneof![6 => Just(0u64), 1 => Just(1u64)];
     let place = (0..7u64, off, 0..7u8, 1..=NODES + 1);
     prop_oneof![
-        4 => command().prop_map(Wish::Fixed),
-        2 => place.prop_map(|(pack, off, index, node)| Wish::Place { pack, off, index, node }),
-        1 => (0..5usize).prop_map(|copy| Wish::Return { copy }),
-        1 => (1..NODES, state()).prop_map(|(node, to)| Wish::State { node, to }),
-        1 => (0..7u64, 0..6u8).prop_map(|(pack, index)| Wish::Bad { pack, index }),
-        1 => (0..5usize).prop_map(|copies| Wish::Swept { copies }),
-        6 => (0..4usize, command()).prop_map(|(nth, command)| Wish::Under { nth, command }),
+        4 => command().prop_map(Template::Fixed),
+        2 => place.prop_map(|(pack, off, index, node)| Template::Place { pack, off, index, node }),
+        1 => (0..5usize).prop_map(|copy| Template::Return { copy }),
+        1 => (1..NODES, state()).prop_map(|(node, to)| Template::State { node, to }),
+        1 => (0..7u64, 0..6u8).prop_map(|(pack, index)| Template::Bad { pack, index }),
+        1 => (0..5usize).prop_map(|copies| Template::Swept { copies }),
+        6 => (0..4usize, command()).prop_map(|(nth, command)| Template::Under { nth, command }),
         3 => (0..4usize, 0..5u8, prop::collection::vec(0..40usize, 0..5), prop::option::weighted(0.2, 0..5u8))
-            .prop_map(|(nth, which, chunks, replaces)| Wish::Snap { nth, which, chunks, replaces }),
-        3 => (0..6usize, change()).prop_map(|(nth, change)| Wish::Change { nth, change }),
-        3 => packs().prop_map(|packs| Wish::Condemn { packs }),
-        1 => packs().prop_map(|packs| Wish::Revive { packs }),
+            .prop_map(|(nth, which, chunks, replaces)| Template::Snap { nth, which, chunks, replaces }),
+        3 => (0..6usize, change()).prop_map(|(nth, change)| Template::Change { nth, change }),
+        3 => packs().prop_map(|packs| Template::Condemn { packs }),
+        1 => packs().prop_map(|packs| Template::Revive { packs }),
         3 => (packs(), prop_oneof![6 => Just(0u64), 1 => Just(1u64)], prop::option::weighted(0.2, 0..40u64))
-            .prop_map(|(packs, off, looked)| Wish::Drop { packs, off, looked }),
+            .prop_map(|(packs, off, looked)| Template::Drop { packs, off, looked }),
         1 => (0..7usize, 0..6u8, 1..=NODES, prop::option::of(0..3usize), 0..60u64).prop_map(
-            |(pack, index, node, session, seen)| Wish::Orphan { pack, index, node, session, seen }
+            |(pack, index, node, session, seen)| Template::Orphan { pack, index, node, session, seen }
         ),
-        1 => (packs(), 0..4u8, 0..3usize).prop_map(|(packs, which, skip)| Wish::Compact { packs, which, skip }),
+        1 => (packs(), 0..4u8, 0..3usize).prop_map(|(packs, which, skip)| Template::Compact { packs, which, skip }),
         2 => topology(),
         1 => migration(),
         2 => (0..4usize, prop::collection::vec((0..6usize, 0..2u64, any::<u8>()), 0..4), any::<bool>())
-            .prop_map(|(subject, stripes, end)| Wish::Verified { subject, stripes, end }),
+            .prop_map(|(subject, stripes, end)| Template::Verified { subject, stripes, end }),
     ]
 }
 
@@ -296,20 +296,20 @@ fn slots() -> impl Strategy<Value = Vec<Vec<u8>>> {
     ]
 }
 
-fn topology() -> impl Strategy<Value = Wish> {
+fn topology() -> impl Strategy<Value = Template> {
     let change = (0..3usize, 1..=NODES)
         .prop_map(|(kind, node)| [Change::Drain, Change::Keep, Change::Remove][kind](NodeId(node)));
     // The previous epoch stands for a retry or a stale client.
     let off = prop_oneof![6 => Just(0u64), 2 => Just(u64::MAX), 1 => Just(1u64)];
     let changes = prop::collection::vec(change, 0..3);
     (0..3u8, off, changes, prop::bool::weighted(0.3))
-        .prop_map(|(request, off, changes, stage)| Wish::Topology { request, off, changes, stage })
+        .prop_map(|(request, off, changes, stage)| Template::Topology { request, off, changes, stage })
 }
 
-fn migration() -> impl Strategy<Value = Wish> {
+fn migration() -> impl Strategy<Value = Template> {
     let region = || (0..4u8).prop_map(|r| format!("test/r{r}").parse::<Region>().unwrap());
     let off = prop_oneof![6 => Just(0u64), 2 => Just(u64::MAX), 1 => Just(1u64)];
-    (0..3u8, off, region(), region(), 0..7u8).prop_map(|(request, off, from, to, how)| Wish::Migration {
+    (0..3u8, off, region(), region(), 0..7u8).prop_map(|(request, off, from, to, how)| Template::Migration {
         request,
         off,
         from,
@@ -424,15 +424,15 @@ fn export() -> impl Strategy<Value = ExportRecord> {
     })
 }
 
-fn resolve(wish: Wish, model: &Model) -> Command {
+fn resolve(template: Template, model: &Model) -> Command {
     let pack_at = |nth: u64| model.packs.values().nth(nth as usize);
     let some = |nth: &[usize]| {
         nth.iter().filter_map(|nth| model.packs.values().nth(*nth)).map(|pack| pack.no).collect::<Vec<_>>()
     };
     let nth_session = |nth: usize| model.sessions.values().nth(nth % model.sessions.len().max(1));
-    match wish {
-        Wish::Fixed(command) => command,
-        Wish::Under { nth, command } => {
+    match template {
+        Template::Fixed(command) => command,
+        Template::Under { nth, command } => {
             let Some(open) = nth_session(nth) else { return command };
             match command {
                 Command::CommitPacks { packs, .. } => Command::CommitPacks { session: open.id, packs },
@@ -443,7 +443,7 @@ fn resolve(wish: Wish, model: &Model) -> Command {
                 other => other,
             }
         }
-        Wish::Snap { nth, which, chunks, replaces } => {
+        Template::Snap { nth, which, chunks, replaces } => {
             let Some(open) = nth_session(nth) else { return Command::EndSessions { sessions: vec![] } };
             let present = model.present(open.repo);
             let live = chunks
@@ -454,7 +454,7 @@ fn resolve(wish: Wish, model: &Model) -> Command {
             let replaces = replaces.map(|s| SnapshotId([s; 32]));
             Command::CommitSnapshot { session: open.id, snapshot, replaces }
         }
-        Wish::Change { nth, mut change } => {
+        Template::Change { nth, mut change } => {
             let mut there = model.snapshots.keys().chain(model.trash.keys());
             let Some((repo, id)) = there.nth(nth).copied() else {
                 return Command::ChangeRepository { repo: RepoId([0; 16]), change };
@@ -470,9 +470,9 @@ fn resolve(wish: Wish, model: &Model) -> Command {
             }
             Command::ChangeRepository { repo, change }
         }
-        Wish::Condemn { packs } => Command::CondemnPacks { packs: some(&packs) },
-        Wish::Revive { packs } => Command::RevivePacks { packs: some(&packs) },
-        Wish::Drop { packs, off, looked } => {
+        Template::Condemn { packs } => Command::CondemnPacks { packs: some(&packs) },
+        Template::Revive { packs } => Command::RevivePacks { packs: some(&packs) },
+        Template::Drop { packs, off, looked } => {
             let at = |no: &PackNo| model.condemned_packs.get(&no.0).copied().unwrap_or(3) + off;
             // The planner never proposes a pack that its second scan finds live. Its own tests
             // cover that.
@@ -481,7 +481,7 @@ fn resolve(wish: Wish, model: &Model) -> Command {
             let packs: Vec<_> = dead.iter().map(|no| CondemnedPack { no: *no, at: at(no) }).collect();
             Command::DropPacks { packs, looked: looked.unwrap_or(u64::MAX) }
         }
-        Wish::Orphan { pack, index, node, session, seen } => {
+        Template::Orphan { pack, index, node, session, seen } => {
             let stripe = pack_at(pack as u64).map_or(StripeId([pack as u8; 16]), |pack| pack.stripe.id);
             // Some are of exports, kept or not.
             let part = model.exports.iter().flat_map(|export| &export.parts).nth(index.into());
@@ -490,7 +490,7 @@ fn resolve(wish: Wish, model: &Model) -> Command {
             let orphan = Orphan { shard: ShardId { stripe, index }, session, seen };
             Command::CondemnOrphans { node: NodeId(node), copies: vec![orphan] }
         }
-        Wish::Compact { packs, which, skip } => {
+        Template::Compact { packs, which, skip } => {
             let from = some(&packs);
             let Some(first) = from.first().and_then(|no| model.packs.get(&no.0)) else {
                 return Command::CondemnPacks { packs: vec![] };
@@ -506,12 +506,12 @@ fn resolve(wish: Wish, model: &Model) -> Command {
             new.chunks = ids.map(|(i, id)| ChunkSpan { id, offset: i as u32 * 300, len: 300 }).collect();
             Command::CompactPacks { repo: first.repo, pack: Box::new(new), from }
         }
-        Wish::Place { pack, off, index, node } => {
+        Template::Place { pack, off, index, node } => {
             let generation = pack_at(pack).map_or(0, |pack| pack.stripe.generation) + off;
             let pack = pack_at(pack).map_or(PackNo(pack), |pack| pack.no);
             Command::PlaceShard { pack, generation, index, node: NodeId(node) }
         }
-        Wish::Return { copy } => {
+        Template::Return { copy } => {
             let Some(copy) = model.condemned.iter().nth(copy).copied() else {
                 return Command::Swept { copies: vec![] };
             };
@@ -522,19 +522,19 @@ fn resolve(wish: Wish, model: &Model) -> Command {
             };
             Command::PlaceShard { pack, generation, index: copy.shard.index, node: copy.node }
         }
-        Wish::State { node, to } => {
+        Template::State { node, to } => {
             let from = model.nodes[&NodeId(node)].state;
             Command::SetNodeState { node: NodeId(node), from, to }
         }
-        Wish::Bad { pack, index } => {
+        Template::Bad { pack, index } => {
             let holder = pack_at(pack).and_then(|pack| pack.stripe.shards.get(usize::from(index))?.node);
             let pack = pack_at(pack).map_or(PackNo(pack), |pack| pack.no);
             Command::ShardBad { pack, index, node: holder.unwrap_or_default() }
         }
-        Wish::Swept { copies } => {
+        Template::Swept { copies } => {
             Command::Swept { copies: model.condemned.iter().take(copies).copied().collect() }
         }
-        Wish::Migration { request, off, from, to, how } => {
+        Template::Migration { request, off, from, to, how } => {
             let (request, epoch) = ([request; 16], model.intent.epoch.saturating_add_signed(off as i64));
             let nth = model.migrations.keys().next().cloned();
             match how {
@@ -543,12 +543,13 @@ fn resolve(wish: Wish, model: &Model) -> Command {
                 _ => Command::EndMigration { request, epoch, from: nth.unwrap_or(from), keep: how > 2 },
             }
         }
-        Wish::Verified { subject, stripes, end } => verified(model, subject, &stripes, end),
-        Wish::Topology { request, off, changes, stage } => {
+        Template::Verified { subject, stripes, end } => verified(model, subject, &stripes, end),
+        Template::Topology { request, off, changes, stage } => {
             let (request, epoch) = ([request; 16], model.intent.epoch.saturating_add_signed(off as i64));
-            match stage {
-                true => Command::StageTopology { request, epoch, changes },
-                false => Command::ChangeTopology { request, epoch, changes },
+            if stage {
+                Command::StageTopology { request, epoch, changes }
+            } else {
+                Command::ChangeTopology { request, epoch, changes }
             }
         }
     }
@@ -626,13 +627,13 @@ pub(super) fn install(from: &Catalogue, into: &Catalogue) {
 }
 
 /// Returns the resolved commands with the model's replies, and the final model.
-fn run_model(wishes: Vec<(u64, Wish)>, updated: bool) -> (Vec<(Proposal, Reply)>, Model) {
+fn run_model(templates: Vec<(u64, Template)>, updated: bool) -> (Vec<(Proposal, Reply)>, Model) {
     let mut model = Model::default();
     let mut log = Vec::new();
     let rise = rise().into_iter().filter(|_| updated);
-    let prologue = prologue().into_iter().chain(rise).map(|command| (5, Wish::Fixed(command)));
-    for (time_ms, wish) in prologue.chain(wishes) {
-        let proposal = Proposal { time_ms, actor: asker(time_ms), command: resolve(wish, &model) };
+    let prologue = prologue().into_iter().chain(rise).map(|command| (5, Template::Fixed(command)));
+    for (time_ms, template) in prologue.chain(templates) {
+        let proposal = Proposal { time_ms, actor: asker(time_ms), command: resolve(template, &model) };
         let reply = model.apply(log.len() as u64 + 1, &proposal);
         log.push((proposal, reply));
     }
@@ -657,11 +658,11 @@ proptest! {
 
     #[test]
     fn the_catalogue_is_the_model(
-        wishes in prop::collection::vec((0..50u64, wish()), 0..60),
+        templates in prop::collection::vec((0..50u64, template()), 0..60),
         batch in 2..20usize,
         updated: bool,
     ) {
-        let (log, model) = run_model(wishes, updated);
+        let (log, model) = run_model(templates, updated);
         let one = new_catalogue();
         run(&one, &log, 1);
         compare(&one.view().unwrap(), &model);
@@ -678,8 +679,8 @@ proptest! {
     }
 }
 
-/// Random commands in long histories, against the model: every reply equal, and the whole state every so often.
-/// `FARSHORE_COMMANDS` sets their number; `.ci/long slow` runs a million.
+/// Random commands in long histories, against the model: every reply equal, and the whole state
+/// every so often. `FARSHORE_COMMANDS` sets their number; `.ci/long slow` runs a million.
 #[test]
 fn random_commands_agree_with_the_model() {
     use proptest::strategy::ValueTree;
@@ -698,17 +699,17 @@ fn random_commands_agree_with_the_model() {
                     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
                     let (mut model, catalogue) = (Model::default(), new_catalogue());
                     let mut tx = catalogue.begin();
-                    let wish = (0..50u64, wish());
+                    let template = (0..50u64, template());
                     for index in 1..=EACH as u64 {
                         // Most histories use an upgraded cluster; some never upgrade.
                         let mut known = prologue();
                         known.extend(rise().into_iter().filter(|_| run % 3 > 0));
                         let known = known.into_iter().nth(index as usize - 1);
-                        let (time_ms, wish) = match known {
-                            Some(command) => (5, Wish::Fixed(command)),
-                            None => wish.new_tree(&mut runner).unwrap().current(),
+                        let (time_ms, template) = match known {
+                            Some(command) => (5, Template::Fixed(command)),
+                            None => template.new_tree(&mut runner).unwrap().current(),
                         };
-                        let command = resolve(wish, &model);
+                        let command = resolve(template, &model);
                         // Every second history spans days, so that daily quotas reset and the trash
                         // expires.
                         let days = if run.is_multiple_of(2) { index / 1_000 * 3 } else { 0 };
@@ -780,8 +781,9 @@ fn the_random_commands_reach_every_kind_of_reply() {
         if missing.is_empty() {
             return;
         }
-        let wishes = prop::collection::vec((0..50u64, wish()), 60).new_tree(&mut runner).unwrap().current();
-        for (_, reply) in run_model(wishes, round % 2 == 0).0 {
+        let templates =
+            prop::collection::vec((0..50u64, template()), 60).new_tree(&mut runner).unwrap().current();
+        for (_, reply) in run_model(templates, round % 2 == 0).0 {
             let word = format!("{:?}", kind(&reply));
             let word = word.trim_start_matches("Refused(");
             missing.remove(word.split(['(', ' ', ')']).next().unwrap_or(""));

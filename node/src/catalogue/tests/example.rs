@@ -10,7 +10,7 @@ use farshore_core::level::LEVEL_FOR_GOOD;
 use farshore_core::topology::{Name, NodeState};
 
 /// A catalogue with a few packs and snapshots.
-fn lived_in() -> Catalogue {
+fn populated() -> Catalogue {
     let catalogue = new_catalogue();
     let mut commands = prologue();
     let holders = (1..=6).map(Some).collect::<Vec<_>>();
@@ -33,7 +33,7 @@ fn lived_in() -> Catalogue {
 fn a_catalogue_survives_its_process() {
     let kv = Arc::new(MemoryKv::new());
     let first = Catalogue::open(kv.clone()).unwrap();
-    install(&lived_in(), &first);
+    install(&populated(), &first);
     while first.drop_old_generation(3).unwrap() > 0 {}
     let before = first.view().unwrap();
     let again = Catalogue::open(kv).unwrap();
@@ -45,7 +45,7 @@ fn a_catalogue_survives_its_process() {
 
 #[test]
 fn an_entry_is_never_applied_twice() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let applied = catalogue.applied();
     assert!(matches!(catalogue.begin().pass(applied), Err(CatalogueError::OutOfOrder { .. })));
     let mut tx = catalogue.begin();
@@ -56,7 +56,7 @@ fn an_entry_is_never_applied_twice() {
 
 #[test]
 fn a_commit_is_repeated_although_its_snapshot_was_tagged_and_forgotten_since() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     tx.state.level = FEATURE_LEVEL;
     let mut index = catalogue.applied();
@@ -92,8 +92,8 @@ fn a_commit_is_repeated_although_its_snapshot_was_tagged_and_forgotten_since() {
 /// The rule depends on the feature level. Otherwise replicas of two releases would reply
 /// differently and diverge.
 #[test]
-fn a_lock_for_good_is_the_administrators_from_its_level_on() {
-    let catalogue = lived_in();
+fn a_compliance_lock_needs_an_administrator_from_its_level_on() {
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     tx.state.level = LEVEL_FOR_GOOD - 1;
     let cleaner: Name = "cleaner".parse().unwrap();
@@ -115,7 +115,7 @@ fn a_lock_for_good_is_the_administrators_from_its_level_on() {
 /// hide missed backups.
 #[test]
 fn a_job_named_after_a_client_is_that_clients() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     tx.state.level = LEVEL_FOR_GOOD;
     let everywhere = |role| Grants { cluster: Some(role), ..Grants::default() };
@@ -143,15 +143,15 @@ fn a_job_named_after_a_client_is_that_clients() {
         assert!(!may("thief", job) && may("ops", job), "{job}");
     }
     assert!(may("web", "web.db") && may("web.17", "web.17.db") && !may("web", "web.17.db"));
-    assert!(may("thief", "website"), "nobody's");
+    assert!(may("thief", "website"), "a job without an owner");
     assert!(may("thief", "home"), "a tenant elsewhere takes no name from this repository");
 }
 
 /// A tenant must not exceed its quota by letting packs be condemned, refilling the quota and then
 /// reviving them.
 #[test]
-fn what_a_snapshot_needs_again_counts_against_the_quota() {
-    let catalogue = lived_in();
+fn revived_packs_count_against_the_quota() {
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     tx.state.level = FEATURE_LEVEL;
     let (repo, session, mut index) = (RepoId([0; 16]), SessionId([50; 16]), catalogue.applied());
@@ -184,19 +184,19 @@ fn what_a_snapshot_needs_again_counts_against_the_quota() {
 
 #[test]
 fn a_transaction_that_was_overtaken_does_not_commit() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let (mut first, second) = (catalogue.begin(), catalogue.begin());
     first.pass(100).unwrap();
     first.commit().unwrap();
     assert!(matches!(second.commit(), Err(CatalogueError::Conflict)));
     let overtaken = catalogue.begin();
-    install(&lived_in(), &catalogue);
+    install(&populated(), &catalogue);
     assert!(matches!(overtaken.commit(), Err(CatalogueError::Conflict)));
 }
 
 #[test]
 fn a_view_does_not_change() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let view = catalogue.view().unwrap();
     install(&new_catalogue(), &catalogue);
     while catalogue.drop_old_generation(9).unwrap() > 0 {}
@@ -206,7 +206,7 @@ fn a_view_does_not_change() {
 
 #[test]
 fn a_damaged_image_is_refused_and_the_old_state_stays() {
-    let (source, catalogue) = (lived_in(), lived_in());
+    let (source, catalogue) = (populated(), populated());
     let mut tx = catalogue.begin();
     tx.apply(
         200,
@@ -246,7 +246,7 @@ fn a_damaged_image_is_refused_and_the_old_state_stays() {
 
 #[test]
 fn an_interrupted_image_leaves_nothing_behind() {
-    let (source, catalogue) = (lived_in(), new_catalogue());
+    let (source, catalogue) = (populated(), new_catalogue());
     let (pages, rows, hash) = image_of(&source);
     let mut reader = ImageReader::begin(&catalogue).unwrap();
     reader.add_page(&pages[0]).unwrap();
@@ -274,7 +274,7 @@ fn a_row_of_a_newer_version_is_a_typed_error() {
 
 #[test]
 fn safety_names_what_must_not_be_lost() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let look = || {
         let view = catalogue.view().unwrap();
         let mut scan = SafetyScan::begin(&view).unwrap();
@@ -304,7 +304,7 @@ fn safety_names_what_must_not_be_lost() {
 
 #[test]
 fn rows_of_an_image_must_ascend() {
-    let pages = image_of(&lived_in()).0.concat();
+    let pages = image_of(&populated()).0.concat();
     let mut reader = ImageReader::begin(&new_catalogue()).unwrap();
     reader.add_page(&pages[3..5]).unwrap();
     for at in [4, 3, 0] {
@@ -314,7 +314,7 @@ fn rows_of_an_image_must_ascend() {
 
 #[test]
 fn a_scan_sees_what_its_transaction_removed_and_added() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     let numbers = |tx: &Tx, limit| -> Vec<u64> {
         tx.scan::<Packs>(&Span::from(&PackNo(0)), limit).unwrap().into_iter().map(|(no, _)| no.0).collect()
@@ -330,7 +330,7 @@ fn a_scan_sees_what_its_transaction_removed_and_added() {
 
 #[test]
 fn a_retired_node_is_asked_to_delete_nothing() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     let life = [NodeState::Up, NodeState::Suspect, NodeState::Down, NodeState::Lost, NodeState::Retired];
     let step = |step: &[NodeState]| Command::SetNodeState { node: NodeId(1), from: step[0], to: step[1] };
@@ -362,7 +362,7 @@ fn a_page_of_large_snapshots_ends_early() {
 /// redundant.
 #[test]
 fn a_scheme_weaker_than_the_policy_is_refused() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     let weak = |k, m, spread| {
         let scheme = farshore_core::erasure::Scheme::new(k, m, spread).unwrap();
@@ -397,13 +397,13 @@ fn sessions_are_not_opened_without_end() {
         assert!(matches!(open(id + 2, id), Reply::SessionOpen { .. }));
     }
     assert!(matches!(open(most + 2, most), Reply::Refused(Refusal::Malformed(_))));
-    assert!(matches!(open(most + 3, 7), Reply::SessionOpen { opened: 9 }), "repeating is harmless");
+    assert!(matches!(open(most + 3, 7), Reply::SessionOpen { opened: 9 }), "opening is idempotent");
 }
 
 /// One repository's clients must not take every session slot and block all other backups.
 #[test]
 fn no_repository_takes_the_places_of_all_others() {
-    let catalogue = lived_in();
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     let mut index = 1_000;
     let mut open = |repo: u8| {
@@ -430,8 +430,8 @@ fn no_repository_takes_the_places_of_all_others() {
 /// After a policy change, plain compaction must not queue verifications. Their records would evict
 /// the record of a region migration.
 #[test]
-fn only_what_a_change_of_policy_codes_anew_is_to_be_read_again() {
-    let catalogue = lived_in();
+fn only_re_encoded_packs_are_queued_for_verification() {
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     tx.state.level = FEATURE_LEVEL;
     let repo = RepoId([0; 16]);
@@ -450,15 +450,15 @@ fn only_what_a_change_of_policy_codes_anew_is_to_be_read_again() {
         }
         !tx.scan::<Moveds>(&Span::all(), 1).unwrap().is_empty()
     };
-    assert!(!waits(100, 2, (4, 2, 2)), "it was only emptied");
-    assert!(waits(102, 3, (2, 1, 1)), "it was in another code");
+    assert!(!waits(100, 2, (4, 2, 2)), "it was only compacted");
+    assert!(waits(102, 3, (2, 1, 1)), "it was re-encoded");
 }
 
 /// No pack references an export's shards. Deleting them as orphans would go unnoticed until
 /// disaster recovery needs them.
 #[test]
-fn what_a_recorded_export_names_is_no_orphan() {
-    let catalogue = lived_in();
+fn shards_of_a_recorded_export_are_not_orphans() {
+    let catalogue = populated();
     let mut tx = catalogue.begin();
     let mut index = 100;
     let mut apply = |command| {
@@ -484,9 +484,13 @@ fn what_a_recorded_export_names_is_no_orphan() {
     }
     for which in 1..=2 {
         assert_eq!(apply(orphan(which, 0)), Reply::Changed { count: 0 }, "export {which} is kept");
-        assert_eq!(apply(orphan(which, 1)), Reply::Changed { count: 0 }, "nor another's of its stripe");
+        assert_eq!(
+            apply(orphan(which, 1)),
+            Reply::Changed { count: 0 },
+            "nor is another copy of its stripe an orphan"
+        );
     }
-    assert_eq!(apply(orphan(4, 0)), Reply::Changed { count: 1 }, "nobody has recorded 4");
+    assert_eq!(apply(orphan(4, 0)), Reply::Changed { count: 1 }, "export 4 is not recorded");
     let late = apply(Command::RecordExport { export: export(4) });
     assert_eq!(late, Reply::Refused(Refusal::StillCondemned), "and it cannot be recorded any more");
     assert_eq!(apply(Command::RecordExport { export: export(3) }), Reply::Done);

@@ -513,7 +513,7 @@ fn every_reply_and_refusal_has_a_fixture() {
 }
 
 #[test]
-fn what_frames_rows_and_commands_has_fixtures() {
+fn framing_formats_have_fixtures() {
     let mut fixtures = Fixtures::of("frames-v1");
     let command = Command::SetNodeState { node: NODE, from: NodeState::Up, to: NodeState::Suspect };
     let by_client = Proposal { time_ms: 300, actor: client(), command: command.clone() };
@@ -593,7 +593,7 @@ fn the_kept_audit_chain_verifies() {
 /// Replicas of two releases apply the same log. Changing one of these limits changes a command's
 /// result, and needs a feature level.
 #[test]
-fn limits_that_commands_are_judged_by_stay() {
+fn command_limits_are_stable() {
     use farshore_core::limits::*;
     macro_rules! stay {
         ($($limit:ident = $value:expr),* $(,)?) => {
@@ -617,7 +617,7 @@ fn limits_that_commands_are_judged_by_stay() {
 
 /// Rows, commands and replies store these enums by variant index.
 #[test]
-fn variants_keep_their_places() {
+fn variant_indices_are_stable() {
     fn stay<T: Serialize + Debug>(all: impl IntoIterator<Item = T>) {
         for (value, place) in all.into_iter().zip(0u8..) {
             assert_eq!(postcard::to_stdvec(&value).unwrap()[0], place, "{value:?}");

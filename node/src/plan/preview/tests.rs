@@ -66,10 +66,10 @@ fn a_drained_node_gives_its_shards_to_its_region() {
     let seen = preview(&nodes, &[Change::Drain(NodeId(1))], &packs, &Routes::default());
     assert_eq!((seen.packs, seen.moves, seen.moved_bytes), (2, 1, 1_000));
     assert_eq!(seen.stored[&NodeId(1)], (1_000, 0));
-    assert_eq!(seen.stored[&NodeId(7)], (1_000, 2_000), "its region has one other node with room");
+    assert_eq!(seen.stored[&NodeId(7)], (1_000, 2_000), "its region has one other free node");
     assert!(seen.links.is_empty(), "{:?}", seen.links);
     assert_eq!(seen.before, seen.after);
-    assert_eq!(seen.before, Strength { at_target: 2, spare: Some(2), spare_after_region: Some(0) });
+    assert_eq!(seen.before, Redundancy { at_target: 2, spare: Some(2), spare_after_region: Some(0) });
     assert!(seen.stuck.is_empty());
 }
 
@@ -84,7 +84,7 @@ fn shards_that_no_other_node_can_take_are_named() {
         &Routes::default(),
     );
     assert_eq!((seen.moves, seen.stuck), (0, BTreeMap::from([(scheme.to_string(), 1)])));
-    assert_eq!(seen.after.at_target, 1, "it keeps what it cannot give away");
+    assert_eq!(seen.after.at_target, 1, "the node keeps the shards that cannot move");
 }
 
 /// Such a drain would never finish, because repair never concentrates shards further.
@@ -122,7 +122,7 @@ fn a_region_does_not_move_to_a_provider_that_holds_too_much() {
         let changes = [5, 6].map(|id| Change::Drain(NodeId(id)));
         let routes = Routes::default().with(Some(&("c/z".parse().unwrap(), to.parse().unwrap())));
         let scan = PreviewScan::begin(&nodes, &nodes_after(&nodes, &changes, &[]), routes);
-        let mut scan = scan.promising(BTreeMap::from([(RepoId([1; 16]), policy)]));
+        let mut scan = scan.with_policies(BTreeMap::from([(RepoId([1; 16]), policy)]));
         packs.iter().for_each(|pack| scan.feed(pack));
         scan.end().weakened
     };
@@ -210,7 +210,7 @@ proptest! {
 
     /// The preview matches what the repair planner does when run to completion.
     #[test]
-    fn it_foretells_what_repair_does(each in 2u64..5, gone in 1u64..7, seed in 0u8..200) {
+    fn the_preview_matches_what_repair_does(each in 2u64..5, gone in 1u64..7, seed in 0u8..200) {
         let mut nodes: Vec<_> = (1..=3 * each).map(|id| node(id, 3)).collect();
         let scheme = Scheme::new(4, 2, 2).unwrap();
         let at = |i: u64| 3 * ((u64::from(seed) + i) % each) + 1;

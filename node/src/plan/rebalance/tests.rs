@@ -68,25 +68,28 @@ fn fills(view: &PlanView) -> Fills {
 #[test]
 fn a_new_node_takes_its_share_of_its_region() {
     let (mut view, mut fills) = view(2, 60, &[]);
-    let slope = fills.slopes(view.nodes.values()).remove(0);
-    assert_eq!((slope.from.0 % 3, slope.from.0 <= 3, slope.to.0 > 3), (slope.to.0 % 3, true, true));
-    let tasks = plan_rebalance(&view, &slope, &mut fills, 999);
+    let imbalance = fills.imbalances(view.nodes.values()).remove(0);
+    assert_eq!(
+        (imbalance.from.0 % 3, imbalance.from.0 <= 3, imbalance.to.0 > 3),
+        (imbalance.to.0 % 3, true, true)
+    );
+    let tasks = plan_rebalance(&view, &imbalance, &mut fills, 999);
     assert_eq!(tasks.len(), 29, "59 of 100 against 1 down to 31 against 29");
-    assert!(tasks.iter().all(|task| task.from_holders.len() == 3 && task.to == slope.to));
+    assert!(tasks.iter().all(|task| task.from_holders.len() == 3 && task.to == imbalance.to));
     // Skip a degraded pack, and a pack of which the target has a condemned copy.
     view.listed.insert(PackNo(0));
     let shard = ShardId { stripe: StripeId([1; 16]), index: tasks[1].index };
-    view.condemned.insert(Condemned { node: slope.to, shard });
-    let tasks = plan_rebalance(&view, &slope, &mut super::tests::fills(&view), 5);
+    view.condemned.insert(Condemned { node: imbalance.to, shard });
+    let tasks = plan_rebalance(&view, &imbalance, &mut super::tests::fills(&view), 5);
     assert_eq!(tasks.iter().map(|task| task.pack.0).collect::<Vec<_>>(), [2, 3, 4, 5, 6]);
 }
 
 #[test]
-fn little_differences_and_nodes_that_say_nothing_move_nothing() {
+fn small_differences_and_unknown_usage_cause_no_moves() {
     let (view, mut fills) = view(2, 10, &[]);
-    assert_eq!(fills.slopes(view.nodes.values()), [], "10 of 100 is no slope to begin with");
+    assert_eq!(fills.imbalances(view.nodes.values()), [], "10 of 100 is below the threshold");
     fills.0.clear();
-    assert_eq!(fills.slopes(view.nodes.values()), []);
+    assert_eq!(fills.imbalances(view.nodes.values()), []);
 }
 
 /// A node that is emptiest by configured capacity must not be sent shards that its disk cannot
@@ -98,10 +101,10 @@ fn a_disk_that_is_full_of_other_things_takes_no_more_than_it_can() {
         fills.0.values_mut().filter(|fill| fill.used == 0).for_each(|fill| fill.most = most);
         fills.clone()
     };
-    assert_eq!(leave_room(0).slopes(view.nodes.values()), []);
+    assert_eq!(leave_room(0).imbalances(view.nodes.values()), []);
     let mut fills = leave_room(10 * SHARD);
-    let slope = fills.slopes(view.nodes.values()).remove(0);
-    assert_eq!(plan_rebalance(&view, &slope, &mut fills, 999).len(), 5, "55 of 100 against 5 of 10");
+    let imbalance = fills.imbalances(view.nodes.values()).remove(0);
+    assert_eq!(plan_rebalance(&view, &imbalance, &mut fills, 999).len(), 5, "55 of 100 against 5 of 10");
 }
 
 proptest! {
@@ -111,20 +114,20 @@ proptest! {
     fn moving_ends_and_no_stripe_is_weaker(each in 1u64..4, packs in 0u64..90, spread in prop::collection::vec(0u8..4, 0..6)) {
         let (mut view, mut known) = view(each, packs, &spread);
         let mut moves = 0;
-        while let Some(slope) = known.slopes(view.nodes.values()).first().cloned() {
-            let tasks = plan_rebalance(&view, &slope, &mut known, 7);
+        while let Some(imbalance) = known.imbalances(view.nodes.values()).first().cloned() {
+            let tasks = plan_rebalance(&view, &imbalance, &mut known, 7);
             if tasks.is_empty() {
                 break;
             }
             for task in tasks {
-                let (from, to) = (&view.nodes[&slope.from].region, &view.nodes[&slope.to].region);
+                let (from, to) = (&view.nodes[&imbalance.from].region, &view.nodes[&imbalance.to].region);
                 prop_assert_eq!(from, to);
                 let pack = view.packs.iter_mut().find(|pack| pack.no == task.pack).unwrap();
                 pack.stripe.shards[usize::from(task.index)].node = Some(task.to);
                 pack.stripe.generation += 1;
                 moves += 1;
             }
-            prop_assert_eq!(&known, &fills(&view), "the plan foretells how full nodes will be");
+            prop_assert_eq!(&known, &fills(&view), "the plan predicts the usage of each node");
             prop_assert!(moves <= 3 * packs, "a shard moves more than once");
         }
         for pack in &view.packs {

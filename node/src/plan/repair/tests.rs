@@ -152,7 +152,7 @@ proptest! {
         let full_possible = room.sum::<usize>() >= 6;
         for pack in view.packs.iter().filter(|pack| !unreadable.contains(&pack.no)) {
             let all = good(&view, pack) == 6;
-            prop_assert!(all || up.is_empty(), "a shard has no home though a node is up");
+            prop_assert!(all || up.is_empty(), "a shard has no holder although a node is up");
             if full_possible {
                 prop_assert!(pack.stripe.at_target(|id| view.nodes.get(&id).map(|node| &node.region)), "{:?}", pack);
                 let left = pack.stripe.shards.iter().filter_map(|shard| shard.node).map(|id| view.nodes[&id].state);
@@ -182,7 +182,7 @@ fn a_whole_stripe_gives_no_task_and_is_taken_off_the_list() {
 }
 
 #[test]
-fn a_silent_node_costs_nothing_and_a_lost_one_is_replaced() {
+fn an_unreachable_node_needs_no_repair_and_a_lost_one_does() {
     for (state, tasks) in [(NodeState::Suspect, 0), (NodeState::Down, 0), (NodeState::Lost, 1)] {
         let mut states = [NodeState::Up; 9];
         states[5] = state;
@@ -192,7 +192,7 @@ fn a_silent_node_costs_nothing_and_a_lost_one_is_replaced() {
         assert_eq!(plan.tasks.len(), tasks, "{state:?}");
         assert_eq!(plan.recheck.len(), tasks);
         if let Some(Task::Rebuild(task)) = plan.tasks.first() {
-            assert_eq!((task.index, task.to), (5, NodeId(8)), "the only region with room");
+            assert_eq!((task.index, task.to), (5, NodeId(8)), "the only region with a free node");
             assert_eq!(task.from_holders.len(), 5);
         }
     }
@@ -340,11 +340,11 @@ fn an_unreadable_stripe_is_reported_and_left_alone() {
 fn any_copy_that_is_left_is_tried_for_an_unreadable_stripe() {
     let mut states = UP;
     (states[0], states[1], states[5]) = (NodeState::Lost, NodeState::Lost, NodeState::Draining);
-    let mut spoilt = placed([0, 1, 2, 3, 4, 4]);
-    spoilt.stripe.shards[5].node = None;
+    let mut corrupt = placed([0, 1, 2, 3, 4, 4]);
+    corrupt.stripe.shards[5].node = None;
     for (index, node) in [(0, 3), (5, 4), (1, 5)] {
-        let mut view = view(3, &states, vec![spoilt.clone()]);
-        let shard = ShardId { stripe: spoilt.stripe.id, index };
+        let mut view = view(3, &states, vec![corrupt.clone()]);
+        let shard = ShardId { stripe: corrupt.stripe.id, index };
         view.condemned.insert(Condemned { node: NodeId(node), shard });
         let plan = plan_repair(&view, 9);
         assert_eq!(plan.unreadable, [PackNo(1)]);

@@ -148,7 +148,7 @@ fn lost_nodes_are_replaced_and_the_list_is_kept() {
 }
 
 #[test]
-fn a_node_that_comes_back_in_time_is_believed() {
+fn shards_count_again_when_their_node_returns_in_time() {
     let mut cluster = Cluster::new(12);
     cluster.become_state(4, &[Up, Suspect, Down, Lost]);
     let first = cluster.repair_round(4);

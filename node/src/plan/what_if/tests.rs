@@ -55,7 +55,7 @@ fn snapshot(which: u8, partial: bool) -> SnapshotRecord {
 }
 
 /// Scans one repository. Each snapshot is given as the packs that it references.
-fn look(
+fn predict(
     nodes: &[NodeRecord],
     gone: &BTreeSet<NodeId>,
     packs: &[PackRecord],
@@ -94,7 +94,7 @@ fn six() -> (Vec<NodeRecord>, Scheme, Vec<PackRecord>) {
 #[test]
 fn one_region_of_three_leaves_nothing_spare() {
     let (nodes, _, packs) = six();
-    let seen = look(&nodes, &in_region(&nodes, &[1]), &packs, &[vec![0, 1], vec![4]]);
+    let seen = predict(&nodes, &in_region(&nodes, &[1]), &packs, &[vec![0, 1], vec![4]]);
     assert_eq!((seen.packs.all.packs, seen.packs.unreadable.packs, seen.snapshots.incomplete), (5, 0, 0));
     assert_eq!(seen.packs.spare.keys().copied().collect::<Vec<_>>(), [0]);
     let rebuild = &seen.rebuild;
@@ -102,36 +102,36 @@ fn one_region_of_three_leaves_nothing_spare() {
     assert_eq!((rebuild.bytes, rebuild.moved_bytes), (10 * file_len(1_000), 10 * 4 * 1_000));
     assert!(rebuild.nodes.keys().all(|id| id.0 % 3 != 2), "nothing goes where nothing is left: {rebuild:?}");
     let [write] = seen.writes.as_slice() else { panic!("{:?}", seen.writes) };
-    assert_eq!((&write.away, write.repositories), (&Ok(false), 1), "below full strength");
-    assert_eq!(write.lost, Ok(true), "another code fits two regions");
+    assert_eq!((&write.away, write.repositories), (&Ok(false), 1), "degraded");
+    assert_eq!(write.lost, Ok(true), "another scheme fits two regions");
 }
 
 #[test]
 fn two_regions_of_three_take_everything_along() {
     let (nodes, _, packs) = six();
-    let seen = look(&nodes, &in_region(&nodes, &[0, 1]), &packs, &[vec![0, 1], vec![], vec![4]]);
+    let seen = predict(&nodes, &in_region(&nodes, &[0, 1]), &packs, &[vec![0, 1], vec![], vec![4]]);
     assert_eq!((seen.packs.unreadable.packs, seen.packs.gone.packs), (5, 5));
     assert_eq!((seen.snapshots.all, seen.snapshots.incomplete, seen.snapshots.for_good), (3, 2, 2));
     let named: Vec<_> = seen.lost.iter().map(|lost| lost.id).collect();
     assert_eq!(named, [SnapshotId([2; 32]), SnapshotId([0; 32])], "the newest first");
-    assert_eq!(seen.rebuild.shards, 0, "nothing to make them of");
+    assert_eq!(seen.rebuild.shards, 0, "too few shards remain to rebuild");
     assert!(seen.writes[0].away.as_ref().is_err_and(|why| why.contains("write floor")), "{:?}", seen.writes);
     assert!(seen.writes[0].lost.as_ref().is_err_and(|why| why.contains("2 regions")), "{:?}", seen.writes);
 }
 
 #[test]
-fn what_silent_nodes_hold_is_away_and_not_gone() {
+fn shards_on_unreachable_nodes_are_unavailable_but_not_lost() {
     let (mut nodes, _, packs) = six();
     nodes[0].state = NodeState::Down;
     nodes[3].state = NodeState::Lost;
-    let seen = look(&nodes, &BTreeSet::from([NodeId(2)]), &packs, &[vec![0]]);
+    let seen = predict(&nodes, &BTreeSet::from([NodeId(2)]), &packs, &[vec![0]]);
     assert_eq!((seen.packs.unreadable.packs, seen.packs.gone.packs), (5, 0));
     assert_eq!((seen.snapshots.incomplete, seen.snapshots.for_good), (1, 0));
     assert_eq!(seen.packs.spare.keys().copied().collect::<Vec<_>>(), [-1]);
 }
 
 #[test]
-fn room_is_what_was_offered_and_what_the_disk_has() {
+fn free_space_is_limited_by_capacity_and_by_the_disk() {
     let (mut nodes, _, packs) = six();
     nodes.iter_mut().for_each(|node| node.capacity = 5 * file_len(1_000) + 700);
     let gone = in_region(&nodes, &[1]);
@@ -209,7 +209,7 @@ proptest! {
         let packs: Vec<PackRecord> =
             (0u64..).zip(&holders).map(|(no, held)| pack(no, scheme, held, 1 + no as u32 % 4)).collect();
         let gone: BTreeSet<NodeId> = nodes.iter().zip(&gone).filter(|(_, gone)| **gone).map(|(n, _)| n.id).collect();
-        let seen = look(&nodes, &gone, &packs, &needs);
+        let seen = predict(&nodes, &gone, &packs, &needs);
 
         let left = |held: &[Option<u64>], may: &dyn Fn(NodeState) -> bool| {
             held.iter().flatten().filter(|id| !gone.contains(&NodeId(**id)) && may(states[**id as usize - 1])).count()
@@ -234,10 +234,7 @@ proptest! {
         prop_assert_eq!(seen.snapshots.for_good, snapshots(&|at| at_last(at) < 3));
 
         // No node drains during the repair, so it only rebuilds missing shards.
-        let settle = |node: &NodeRecord| match gone.contains(&node.id) && node.state != NodeState::Retired {
-            true => NodeRecord { state: NodeState::Lost, ..node.clone() },
-            false => node.clone(),
-        };
+        let settle = |node: &NodeRecord| if gone.contains(&node.id) && node.state != NodeState::Retired { NodeRecord { state: NodeState::Lost, ..node.clone() } } else { node.clone() };
         let after: BTreeMap<NodeId, NodeRecord> = nodes.iter().map(settle).map(|n| (n.id, n)).collect();
         let counts = |id: &NodeId| after.get(id).is_some_and(|n| n.state.counts());
         let missing = |pack: &PackRecord| pack.stripe.shards.iter().filter(|s| !s.node.is_some_and(|id| counts(&id))).count();

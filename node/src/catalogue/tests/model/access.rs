@@ -33,7 +33,7 @@ impl Model {
             Command::CommitPacks { session, .. } => under(session),
             Command::CommitSnapshot { snapshot, .. } => there(WHO_ADDS, &snapshot.repo),
             Command::ReportJob { repo, job, .. } => {
-                there(if self.is_anothers(repo, job, client) { WHO_GOVERNS } else { WHO_ADDS }, repo)
+                there(if self.is_owned_by_other(repo, job, client) { WHO_GOVERNS } else { WHO_ADDS }, repo)
             }
             // Only an operator sets quotas, as with all remaining commands.
             Command::ChangeRepository { change: RepoChange::SetQuota { .. }, .. } => {
@@ -47,7 +47,7 @@ impl Model {
         }
     }
 
-    fn is_anothers(&self, repo: &RepoId, job: &Name, client: &Name) -> bool {
+    fn is_owned_by_other(&self, repo: &RepoId, job: &Name, client: &Name) -> bool {
         let adds = |granted: &Grants| {
             granted.cluster.iter().chain(granted.repos.get(repo)).any(|role| WHO_ADDS.contains(role))
         };
@@ -77,11 +77,8 @@ impl Model {
                     WHO_ADDS
                 }
             }
-            RepoChange::Purge { snapshots, early } => match snapshots.iter().any(whole) {
-                true if *early => WHO_GOVERNS,
-                true => WHO_FORGETS,
-                false => WHO_ADDS,
-            },
+            RepoChange::Purge { snapshots, .. } if !snapshots.iter().any(whole) => WHO_ADDS,
+            RepoChange::Purge { early: false, .. } => WHO_FORGETS,
             _ => WHO_GOVERNS,
         }
     }
@@ -117,9 +114,10 @@ impl Model {
             }
             _ => return malformed(),
         };
-        match self.clients.values().any(|grants| grants.cluster == Some(Role::Admin)) {
-            true => reply,
-            false => no(Refusal::LastAdmin),
+        if self.clients.values().any(|grants| grants.cluster == Some(Role::Admin)) {
+            reply
+        } else {
+            no(Refusal::LastAdmin)
         }
     }
 }

@@ -611,9 +611,10 @@ impl Model {
             }
             RepoChange::SetTrash { trash_ms } => settings.trash_ms = trash_ms,
             RepoChange::SetQuota { quota } => {
-                match quota.is_none() {
-                    true => drop(self.quotas.remove(&repo)),
-                    false => self.quotas.entry(repo).or_default().0 = quota,
+                if quota.is_none() {
+                    self.quotas.remove(&repo);
+                } else {
+                    self.quotas.entry(repo).or_default().0 = quota;
                 }
                 return Reply::Done;
             }

@@ -15,11 +15,10 @@ impl Model {
     /// The reply if the epoch check alone decides it: a retry or a stale request.
     fn topology_answer(&self, request: [u8; 16], epoch: u64) -> Option<Reply> {
         let again = request != [0; 16] && request == self.intent.request && self.intent.epoch == epoch + 1;
-        match self.intent.epoch == epoch {
-            true => None,
-            false if again => Some(Reply::Done),
-            false => Some(no(Refusal::StaleTopology(self.intent.epoch))),
+        if self.intent.epoch == epoch {
+            return None;
         }
+        Some(if again { Reply::Done } else { no(Refusal::StaleTopology(self.intent.epoch)) })
     }
 
     pub(super) fn migrate(
