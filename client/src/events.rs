@@ -1,5 +1,5 @@
-//! Progress as a stream: for whoever would rather ask for news than be called. Sums are kept here until somebody asks, so a
-//! slow reader loses no count, and the work never waits for one.
+//! Progress as a stream, for callers that prefer polling to callbacks. Totals accumulate until they
+//! are read, so a slow reader loses no count and never blocks the operation.
 
 use crate::progress::{Event, Progress};
 use futures_util::stream::{BoxStream, unfold};
@@ -11,43 +11,43 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// Messages that wait to be read. Of those that find no room only the number is kept.
+/// Capacity of the message queue. Messages that overflow it are only counted.
 const MESSAGES_WAITING: usize = 1_024;
-/// Sums are told at least so far apart; nobody reads faster.
+/// Minimum interval between updates of the totals.
 const COUNTS_EVERY: Duration = Duration::from_millis(100);
 
-/// How far the work is: sums since it began.
+/// The progress of an operation, as totals since it began.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Files that there are to back up, as far as they have been found.
+    /// Files to back up that the scan has found so far.
     pub files_found: u64,
-    /// Their length in bytes.
+    /// Total size of those files in bytes.
     pub bytes_found: u64,
-    /// Everything has been found.
+    /// The scan is complete, so the totals found are final.
     pub scan_done: bool,
     /// Files backed up, or entries restored.
     pub files_done: u64,
-    /// Bytes read, taken over or written.
+    /// Bytes read, reused or written.
     pub bytes_done: u64,
-    /// Entries of a restore that stay as they are, because they are right or must not be replaced.
+    /// Existing entries that a restore kept, because they match or must not be replaced.
     pub kept: u64,
-    /// Entries taken away because the snapshot has none of that name, or one of another kind.
+    /// Entries deleted because the snapshot lacks them, or has them with another type.
     pub removed: u64,
-    /// Bytes that are new in the cluster, before coding.
+    /// New bytes stored in the cluster, before erasure coding.
     pub bytes_stored: u64,
-    /// Bytes sent for them, parity included.
+    /// Bytes uploaded, including parity.
     pub bytes_sent: u64,
-    /// Paths with a problem.
+    /// Number of paths with a problem.
     pub problems: u64,
-    /// Messages that were not told, because too many waited.
+    /// Messages dropped because the queue was full.
     pub untold: u64,
-    /// The path begun last, as the system has it; empty before the first.
+    /// The most recent path, as raw bytes. Empty before the first.
     pub path: Vec<u8>,
 }
 
 impl Counts {
-    /// Adds what has happened.
+    /// Adds an event to the totals.
     fn add(&mut self, event: &Event<'_>) {
         match event {
             Event::Found { bytes } => {
@@ -79,29 +79,29 @@ impl Counts {
     }
 }
 
-/// One piece of news.
+/// An item of the progress stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Update {
-    /// Where the work is. Takes the place of every one before it.
+    /// The current totals, which supersede all earlier ones.
     Counts(Counts),
-    /// A path could not be backed up or restored as it is. The work goes on.
+    /// A path could not be backed up or restored correctly. The operation continues.
     Problem {
-        /// As the system has it.
+        /// The path, as raw bytes.
         path: Vec<u8>,
-        /// One line.
+        /// The reason, in one line.
         why: String,
     },
-    /// Something worth knowing that concerns no path.
+    /// An informational message.
     Notice(String),
 }
 
-/// News of one piece of work, a [`Stream`] that ends with it. The last [`Counts`] are always told. Dropping it does not
-/// disturb the work.
+/// The progress of one operation, as a [`Stream`] that ends with it. The final [`Counts`] are
+/// always delivered. Dropping the stream does not affect the operation.
 pub struct Events(BoxStream<'static, Update>);
 
 impl Events {
-    /// The next piece of news; `None` once the work is over. Cancel-safe.
+    /// Waits for the next update. Returns `None` once the operation has ended. Cancel-safe.
     pub async fn next(&mut self) -> Option<Update> {
         self.0.next().await
     }
@@ -114,7 +114,8 @@ impl Stream for Events {
     }
 }
 
-/// A watcher for a piece of work, and what it hears. The stream ends when the watcher is dropped.
+/// Creates a [`Progress`] sink and the stream that it feeds. The stream ends when the sink is
+/// dropped.
 pub fn events() -> (Arc<dyn Progress>, Events) {
     let (counts, counted) = watch::channel(Counts::default());
     let (messages, said) = mpsc::channel(MESSAGES_WAITING);
@@ -123,7 +124,8 @@ pub fn events() -> (Arc<dyn Progress>, Events) {
     (Arc::new(Teller { counts, messages }), Events(stream.fuse().boxed()))
 }
 
-/// Dropped from the top: whoever sees no more messages to come sees the last counts.
+/// The sending half. Field order matters: `counts` is dropped first, so the totals are final when
+/// the message channel closes.
 struct Teller {
     counts: watch::Sender<Counts>,
     messages: mpsc::Sender<Update>,
@@ -147,7 +149,7 @@ impl Progress for Teller {
 struct Reader {
     said: mpsc::Receiver<Update>,
     counted: watch::Receiver<Counts>,
-    /// When counts may be told again.
+    /// The earliest time for the next update of the totals.
     due: Option<Instant>,
 }
 
@@ -159,7 +161,7 @@ impl Reader {
                 sleep_until(due).await;
             }
             if counted.changed().await.is_err() {
-                // The end is told by the messages, of which some may still wait.
+                // The message channel signals the end, because messages may still be queued.
                 std::future::pending::<()>().await;
             }
         };
@@ -203,7 +205,7 @@ mod tests {
         teller.event(Event::ScanDone);
         drop(teller);
         let last = counts(events.next().await);
-        assert_eq!((last.bytes_done, last.scan_done), (20_005, true), "the last sums are told");
+        assert_eq!((last.bytes_done, last.scan_done), (20_005, true), "the final totals are delivered");
         assert_eq!(events.next().await, None);
         assert_eq!(events.next().await, None);
     }

@@ -20,9 +20,9 @@ pub struct BadPattern {
 /// Whether a pattern is case-sensitive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Case {
-    /// Upper and lower case differ.
+    /// Case-sensitive.
     Kept,
-    /// Upper and lower case are the same, in every script.
+    /// Case-insensitive, for all of Unicode.
     Ignored,
 }
 
@@ -115,7 +115,8 @@ mod tests {
         path.split('/').filter(|part| !part.is_empty()).map(str::as_bytes).collect()
     }
 
-    /// Pattern, path, whether the path is covered: restic's documentation and what its filter does.
+    /// Each case is a pattern, a path and whether it is covered, from restic's documentation and
+    /// its filter's behaviour.
     #[test]
     fn patterns_mean_what_they_mean_to_restic() {
         for (text, path, covered) in [
@@ -175,7 +176,7 @@ mod tests {
         assert!(pattern("x").leads_to(&parts("/any/where")));
     }
 
-    /// It was once tried for each of them how many names it takes: hours for these.
+    /// Naive backtracking over each `**` would take hours for this pattern.
     #[test]
     fn many_stars_cost_no_more_than_one() {
         let (text, path) = ("a/**/".repeat(20) + "b", vec![b"a".as_slice(); 100]);

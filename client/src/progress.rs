@@ -1,21 +1,22 @@
-//! What long work tells whoever watches it. Events are facts, not text: printing and rates belong to the command.
+//! Progress events of long-running operations. Events are plain data; the caller formats them and
+//! computes rates.
 
-/// What was found about a file.
+/// How a file compares with the parent snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
     /// The parent snapshot has no such path.
     New,
-    /// It differs from the parent's.
+    /// The contents differ from the parent's.
     Changed,
-    /// It equals the parent's.
+    /// The contents equal the parent's.
     Unmodified,
 }
 
-/// One thing that happened. All counts are increments.
+/// A progress event. All counts are increments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event<'a> {
-    /// The scan met a file of this length; the sum of these is the total to come.
+    /// The scan found a file. The sum of these events is the total to back up.
     Found {
         /// Length in bytes.
         bytes: u64,
@@ -27,18 +28,18 @@ pub enum Event<'a> {
         /// Absolute path.
         path: &'a [u8],
     },
-    /// Bytes of a file were read or taken over.
+    /// Bytes of a file were read, reused or written.
     Bytes {
-        /// How many.
+        /// The number of bytes.
         bytes: u64,
     },
-    /// A file is done.
+    /// A file was backed up.
     FileDone {
         /// Absolute path.
         path: &'a [u8],
         /// Length in bytes.
         bytes: u64,
-        /// Compared with the parent.
+        /// How it compares with the parent snapshot.
         change: Change,
     },
     /// An entry was restored.
@@ -48,14 +49,14 @@ pub enum Event<'a> {
         /// Length in bytes; 0 if it is not a file.
         bytes: u64,
     },
-    /// What is in the target already stays as it is.
+    /// An existing entry in the target was kept.
     Kept {
         /// Path below the target.
         path: &'a [u8],
         /// Length in bytes; 0 if it is not a file.
         bytes: u64,
     },
-    /// Something that is not in the snapshot was taken away.
+    /// An entry that is not in the snapshot was deleted from the target.
     Removed {
         /// Path below the target.
         path: &'a [u8],
@@ -64,37 +65,37 @@ pub enum Event<'a> {
     Problem {
         /// Absolute path.
         path: &'a [u8],
-        /// One line.
+        /// The reason, in one line.
         why: &'a str,
     },
-    /// A file is no more, and nobody misses it.
+    /// A file was deleted between the scan and the read. This is not a problem.
     Gone {
         /// Absolute path.
         path: &'a [u8],
     },
     /// A pack is durable in the cluster.
     Stored {
-        /// Bytes before coding.
+        /// The pack's size before erasure coding.
         bytes: u64,
-        /// Bytes sent, parity included.
+        /// Bytes uploaded, including parity.
         sent: u64,
-        /// Not all of its shards could be placed as the policy wants.
+        /// Not all of its shards could be placed as the policy requires.
         degraded: bool,
     },
-    /// Something worth knowing that concerns no path.
+    /// An informational message.
     Notice {
-        /// One line.
+        /// The message, in one line.
         text: &'a str,
     },
 }
 
-/// Receives events. Called from the work itself, so it must return at once.
+/// Receives progress events. The operation calls it inline, so it must not block.
 pub trait Progress: Send + Sync {
-    /// Takes note.
+    /// Handles one event.
     fn event(&self, event: Event<'_>);
 }
 
-/// Ignores everything.
+/// A [`Progress`] that discards all events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Silent;
 

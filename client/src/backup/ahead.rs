@@ -1,5 +1,6 @@
-//! Files opened ahead of the one in hand, so that the disk works while processors hash. Small ones are opened in
-//! batches: handing a job to another thread and back costs more than reading one of them.
+//! Prefetching: opens upcoming files while the current one is hashed, so that disk and CPU work
+//! overlap. Small files are opened in batches, because a thread handoff costs more than reading
+//! one.
 
 use super::scan::{Reread, Step};
 use crate::crypto::RepoKeys;
@@ -14,76 +15,77 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
-/// Steps that wait in order behind the one in hand.
+/// Maximum number of steps queued behind the current one.
 const STEPS_AHEAD: usize = 256;
-/// Bytes of the beginnings of files that wait. Files that have grown since the scan saw them may bring more: up to
-/// [`SMALL_BYTES`] each.
+/// Maximum bytes of prefetched file heads. A file that has grown since the scan may add up to
+/// [`SMALL_BYTES`] beyond this.
 const BYTES_AHEAD: u64 = 8 << 20;
-/// Shorter files are opened in batches.
+/// Files shorter than this are opened in batches.
 const SMALL_BYTES: usize = 64 << 10;
-/// Files of a batch: enough that the handing over does not count, few enough to keep all processors busy.
+/// Files per batch: enough to amortize the thread handoff, few enough to keep all cores busy.
 const BATCH_FILES: usize = 32;
-/// Bytes of a batch.
+/// Maximum bytes per batch.
 const BATCH_BYTES: u64 = 512 << 10;
-/// Hashing less than this is quicker than handing it to another thread.
+/// Up to this size, hashing inline is faster than a handoff to another thread.
 const HASH_HERE_BYTES: usize = 16 << 10;
 
-/// The beginning of a file, and the name of its only chunk if that is all.
+/// An opened file with its first bytes, and its chunk id if the file is a single chunk.
 pub struct First {
-    /// The open file.
+    /// The open file and its first bytes.
     pub opened: Opened,
-    /// Set if the whole file is one chunk.
+    /// The chunk id, if the whole file is one chunk.
     pub only: Option<ChunkId>,
 }
 
-/// A value being made by a task that ends when nobody waits for any of its values.
+/// A value that a background task is computing. The task is aborted when all its handles are
+/// dropped.
 pub struct Ahead<T> {
     value: oneshot::Receiver<T>,
     _task: Arc<OnceLock<task::Owned>>,
 }
 
 impl<T: Send + 'static> Ahead<T> {
-    /// Starts a task for one value.
+    /// Spawns a task that computes one value.
     pub fn start(future: impl Future<Output = T> + Send + 'static) -> Self {
         let (send, value) = oneshot::channel();
         let task = task::Owned::spawn(async move {
-            // Nobody waits any more if the backup has been given up.
+            // The receiver is gone if the backup was cancelled.
             let _ = send.send(future.await);
         });
         Ahead { value, _task: Arc::new(OnceLock::from(task)) }
     }
-    /// Waits for it.
+    /// Waits for the value.
     pub async fn value(self) -> io::Result<T> {
         self.value.await.map_err(|_| io::Error::other("the task reading it was stopped"))
     }
 }
 
-/// A step in the order of the tree.
+/// An entry of the prefetch queue, in tree order.
 #[expect(clippy::large_enum_variant, reason = "there are at most STEPS_AHEAD of them")]
 pub enum Waiting {
-    /// Nothing to read.
+    /// A step that needs no reading.
     Step(Step),
-    /// A file being opened.
+    /// A file that is being opened.
     File(Vec<u8>, Box<Reread>, Ahead<io::Result<First>>),
-    /// A further name of a file that is in the window or was: most likely it need not be opened.
+    /// A hard link to a file that was queued earlier. It probably need not be opened.
     Twin(Vec<u8>, Box<Reread>),
 }
 
-/// Opens files and names the chunk of those that are only one.
+/// Opens files, and hashes those that are a single chunk.
 #[derive(Clone)]
 pub struct Opener {
-    /// The tree that is read.
+    /// The file tree being backed up.
     pub source: Arc<dyn Source>,
-    /// Processors.
+    /// Thread pool for hashing.
     pub compute: Arc<dyn Compute>,
-    /// Names chunks.
+    /// Keys that derive chunk ids.
     pub keys: RepoKeys,
-    /// Files shorter than this are one chunk.
+    /// Minimum chunk size. A shorter file is a single chunk.
     pub min: usize,
 }
 
 impl Opener {
-    /// Opens one file.
+    /// Starts opening one file.
     pub fn start(&self, path: Vec<u8>) -> Ahead<io::Result<First>> {
         let opener = self.clone();
         Ahead::start(async move {
@@ -92,7 +94,7 @@ impl Opener {
         })
     }
 
-    /// What is read of a file opened in a batch: one byte more than a small one can have, so that its end shows.
+    /// Bytes to read from a batched file: one more than a small file can have, to detect its end.
     fn small(&self) -> usize {
         self.min.min(SMALL_BYTES)
     }
@@ -118,42 +120,43 @@ struct Batch {
     task: Arc<OnceLock<task::Owned>>,
 }
 
-/// What waits, in order. Files in it are open or about to be, save those of a batch that is not full: [`Self::flush`].
+/// The prefetch queue. Its files are open or being opened, except those of an incomplete batch; see
+/// [`Self::flush`].
 pub struct Window {
     opener: Opener,
-    /// With the bytes each may hold.
+    /// Each entry with the number of bytes it may hold.
     waiting: VecDeque<(u64, Waiting)>,
     bytes: u64,
     batch: Option<Batch>,
 }
 
 impl Window {
-    /// An empty one.
+    /// Creates an empty queue.
     pub fn new(opener: Opener) -> Self {
         Window { opener, waiting: VecDeque::with_capacity(STEPS_AHEAD), bytes: 0, batch: None }
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Whether there is room for a good number of steps, so that batches come together.
+    /// Whether the queue is at most half full. Refilling only then lets batches fill up.
     pub fn is_low(&self) -> bool {
         self.waiting.len() <= STEPS_AHEAD / 2 && self.bytes <= BYTES_AHEAD / 2
     }
 
-    /// Whether there is room for another step.
+    /// Whether the queue can take another step.
     pub fn has_room(&self) -> bool {
         self.waiting.len() < STEPS_AHEAD && self.bytes < BYTES_AHEAD
     }
 
-    /// Adds what takes no memory worth counting.
+    /// Queues an entry that does not count against the byte limit.
     pub fn push(&mut self, waiting: Waiting) {
         self.waiting.push_back((0, waiting));
     }
 
-    /// Adds a file and sees to it that it is opened.
+    /// Queues a file and starts opening it, alone or in a batch.
     pub fn push_file(&mut self, path: Vec<u8>, file: Box<Reread>) {
         let size = file.stat.fingerprint().map_or(0, |seen| seen.size);
         let (weight, first) = if size < self.opener.small() as u64 {
@@ -165,7 +168,7 @@ impl Window {
         self.waiting.push_back((weight, Waiting::File(path, file, first)));
     }
 
-    /// The next in order. Call [`Self::flush`] before waiting for a file.
+    /// Takes the next entry. Call [`Self::flush`] before waiting for a file.
     pub fn pop(&mut self) -> Option<Waiting> {
         let (weight, waiting) = self.waiting.pop_front()?;
         self.bytes -= weight;
@@ -185,7 +188,7 @@ impl Window {
         ahead
     }
 
-    /// Starts opening the batch as it is.
+    /// Starts opening the current batch, even if it is incomplete.
     pub fn flush(&mut self) {
         let Some(Batch { files, task, .. }) = self.batch.take() else { return };
         let opener = self.opener.clone();
@@ -193,7 +196,7 @@ impl Window {
             let (paths, answers): (Vec<_>, Vec<_>) = files.into_iter().unzip();
             let opened = opener.source.open_all(&paths, opener.small()).await;
             for (answer, first) in answers.into_iter().zip(opener.name(opened).await) {
-                // Nobody waits any more if the backup has been given up.
+                // The receiver is gone if the backup was cancelled.
                 let _ = answer.send(first);
             }
         });

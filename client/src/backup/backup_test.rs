@@ -1,4 +1,4 @@
-//! The whole pipeline over a cluster in memory and a tree in memory.
+//! Tests of the whole pipeline, with an in-memory cluster and an in-memory source.
 
 use super::base::is_same;
 use super::rules::Exclude;
@@ -25,7 +25,7 @@ use std::time::Duration;
 #[path = "upload_test.rs"]
 mod upload_test;
 
-/// A tree in memory that counts what is read of it.
+/// An in-memory source that records which files are opened.
 #[derive(Default)]
 struct MemoryTree(Mutex<State>);
 
@@ -34,7 +34,7 @@ struct State {
     nodes: BTreeMap<Vec<u8>, Held>,
     next_ino: u64,
     opened: Vec<Vec<u8>>,
-    /// Changes to a file that happen right after it has been read the given number of times.
+    /// Files that change when they are opened, and how many more times each does.
     restless: BTreeMap<Vec<u8>, u32>,
 }
 
@@ -70,7 +70,7 @@ impl MemoryTree {
         let bytes = bytes.into();
         self.put(path, FileKind::File { size: bytes.len() as u64 }, bytes, mtime);
     }
-    /// Another name for a file.
+    /// Adds a hard link.
     fn link(&self, first: &str, second: &str) {
         let mut state = self.0.lock().unwrap();
         let held = state.nodes.get_mut(first.as_bytes()).unwrap();
@@ -81,7 +81,7 @@ impl MemoryTree {
         let names = state.nodes.values_mut().filter(|held| held.stat.meta.ino == ino);
         names.for_each(|held| held.stat.meta.nlink = twin.stat.meta.nlink);
     }
-    /// Another file system begins there.
+    /// Makes a path the root of another file system.
     fn mount(&self, path: &str) {
         let mut state = self.0.lock().unwrap();
         let below = state.nodes.iter_mut().filter(|(at, _)| at.starts_with(path.as_bytes()));
@@ -106,7 +106,7 @@ struct MemoryListing(Vec<Listed>);
 #[async_trait]
 impl Listing for MemoryListing {
     async fn next(&mut self) -> io::Result<Vec<Listed>> {
-        // Pages of three, so that most directories turn a page.
+        // Pages of three, so that most directories span several pages.
         let rest = self.0.split_off(self.0.len().min(3));
         Ok(std::mem::replace(&mut self.0, rest))
     }
@@ -127,7 +127,7 @@ impl SourceFile for MemoryFile {
     }
 }
 
-/// It grows faster than it is read.
+/// A file that grows faster than it is read.
 struct Growing(Fingerprint);
 
 #[async_trait]
@@ -179,7 +179,7 @@ impl Source for MemoryTree {
     }
 }
 
-/// Reads chunks straight from the data shards: nothing has failed and nothing is rebuilt.
+/// Reads chunks directly from the data shards, without failover or decoding.
 struct StraightChunks {
     cluster: Arc<MemoryCluster>,
     keys: RepoKeys,
@@ -220,7 +220,7 @@ fn bench() -> Bench {
     bench_of(2)
 }
 
-/// Three regions of so many nodes.
+/// A cluster of three regions with `per_region` nodes each.
 fn bench_of(per_region: usize) -> Bench {
     let (cluster, tree, host) = (MemoryCluster::new(3, per_region), MemoryTree::new(), host());
     let id = RepoId([7; 16]);
@@ -335,10 +335,10 @@ async fn a_tree_comes_back_and_the_second_run_reads_nothing() {
     let bench = bench();
     sample_tree(&bench.tree);
     let first = bench.backup().await;
-    assert_eq!(first.info.kind, SnapshotKind::Full, "there was nothing to build on");
+    assert_eq!(first.info.kind, SnapshotKind::Full, "there was no parent");
     assert_eq!((first.info.stats.files_new, first.info.stats.total_files), (306, 306));
     assert_eq!((first.degraded_packs, first.info.stats.unreadable), (0, 0));
-    // Twice the same big file is sent once.
+    // The two identical large files are deduplicated.
     assert!(first.info.stats.data_added < 1_800_000, "{:?}", first.info.stats);
     bench.holds_all(&first).await;
     let found = bench.contents(&first).await;
@@ -392,7 +392,7 @@ async fn a_replaced_file_of_same_size_and_time_is_read_again() {
     let bench = bench();
     sample_tree(&bench.tree);
     bench.backup().await;
-    // Same path, length and times; only the inode tells.
+    // Same path, length and timestamps; only the inode differs.
     bench.tree.file("/src/a", "HELLO");
     bench.tree.take_opened();
     let second = bench.backup().await;
@@ -460,7 +460,7 @@ async fn unreadable_paths_are_reported_and_the_rest_is_saved() {
     assert!(matches!(nothing, Err(Error::Local { .. })));
 }
 
-/// Regression: what was asked for below another path that was asked for fell under the rules for what is only found there.
+/// Exclusion rules must not apply to a requested path that lies below another requested path.
 #[tokio::test]
 async fn what_was_asked_for_is_taken_though_what_lies_around_it_is_not() {
     let bench = bench();
@@ -499,15 +499,19 @@ async fn a_file_that_changes_once_is_opened_twice_and_one_that_never_rests_is_ma
     let found = bench.contents(&summary).await;
     assert!(!found["/src/once"].0.inconsistent && found["/src/ever"].0.inconsistent);
     assert_eq!(summary.info.stats.inconsistent, 1);
-    assert_eq!(summary.info.stats.bytes_read, 50_002, "what has changed by then is not read as it was");
+    assert_eq!(
+        summary.info.stats.bytes_read, 50_002,
+        "a queued file that changed is reopened before it is read"
+    );
     assert_eq!(found["/src/once"].1, noise(50_000, 3));
     assert_eq!(bench.tree.take_opened().len(), 4);
     bench.tree.0.lock().unwrap().restless.clear();
     bench.backup().await;
-    assert_eq!(bench.tree.take_opened(), ["/src/ever"], "what is marked is read again");
+    assert_eq!(bench.tree.take_opened(), ["/src/ever"], "an inconsistent file is read again");
 }
 
-/// Whoever had a link to a program of root's take turns with his own got its privileges for that.
+/// A user who swaps a link to a privileged program with their own file must not gain its
+/// privileges.
 #[tokio::test]
 async fn a_file_that_is_replaced_while_it_is_read_has_no_privileges() {
     let bench = bench();
@@ -526,7 +530,7 @@ async fn a_file_that_is_replaced_while_it_is_read_has_no_privileges() {
     assert_eq!(kept, [(0o4755, 2), (0o755, 1)]);
 }
 
-/// Regression: a file that grew faster than it was sent was read for ever.
+/// A file that grows faster than it is uploaded must not be read forever.
 #[tokio::test(start_paused = true)]
 async fn a_file_that_grows_is_read_as_far_as_it_was() {
     let bench = bench();
@@ -534,7 +538,7 @@ async fn a_file_that_grows_is_read_as_far_as_it_was() {
     bench.tree.file("/src/growing", noise(50_000, 3));
     let summary = bench.backup().await;
     assert_eq!((summary.info.stats.total_bytes, summary.info.stats.inconsistent), (50_000, 1));
-    assert_eq!(summary.info.stats.bytes_read, 50_000, "what has taken an hour is not read again");
+    assert_eq!(summary.info.stats.bytes_read, 50_000, "a file that took an hour is not read again");
 }
 
 #[tokio::test]
@@ -584,7 +588,8 @@ async fn more_than_fits_the_memory_for_chunks_still_flows() {
     bench.tree.dir("/src");
     let noise = Bytes::from(noise(420 * 60_000, 4));
     assert!(noise.len() > ROOM_BYTES);
-    // Each directory ends in a tree chunk that must find room while data is waiting everywhere.
+    // Each directory ends in a tree chunk, which must get memory while data chunks fill every
+    // queue.
     for dir in 0..60 {
         bench.tree.dir(&format!("/src/{dir}"));
         for file in 0..7 {
@@ -593,7 +598,7 @@ async fn more_than_fits_the_memory_for_chunks_still_flows() {
         }
     }
     let done = tokio::time::timeout(Duration::from_secs(60), bench.backup()).await;
-    let summary = done.expect("no stage waits for another in a circle");
+    let summary = done.expect("the pipeline does not deadlock");
     assert_eq!(summary.info.stats.data_added, 420 * 60_000);
     bench.holds_all(&summary).await;
 }
@@ -628,7 +633,7 @@ async fn a_further_name_is_read_if_the_first_reading_was_no_good() {
     bench.tree.dir("/src");
     bench.tree.file("/src/a", noise(50_000, 7));
     bench.tree.link("/src/a", "/src/b");
-    // The scan saw both names as they were before, so the second does not look like what was read.
+    // The scan saw both links before the change, so the second does not match what was read.
     bench.tree.0.lock().unwrap().restless.insert(b"/src/a".to_vec(), 1);
     let summary = bench.backup().await;
     assert_eq!(bench.tree.take_opened(), ["/src/a", "/src/a", "/src/b"]);
@@ -658,7 +663,7 @@ async fn a_run_that_dies_leaves_one_checkpoint_and_the_next_run_removes_it() {
     let second = left().await;
     assert_eq!(second.checkpoints, Vec::from_iter(checkpoints.last()), "each replaces the one before");
     assert_ne!(second.checkpoints, first);
-    assert_eq!(second.base.map(|base| base.id), done.snapshot, "a checkpoint is nobody's parent");
+    assert_eq!(second.base.map(|base| base.id), done.snapshot, "a checkpoint is never a parent");
     bench.backup().await;
     assert!(left().await.checkpoints.is_empty());
 }
@@ -684,7 +689,7 @@ async fn a_refused_checkpoint_is_not_made_again_at_once() {
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
     let options = bench.options(SnapshotKind::Full, &["/src"]);
     let (ledger, report) = (Ledger::default(), Report::new(ctx.progress.clone(), &options));
-    // The catalogue knows of no such chunk.
+    // The catalogue has no such chunk, so it rejects the checkpoint.
     ledger.present(ChunkId([1; 32]), Ordinal(7));
     report.stored(1, 1, false);
     let checkpoints = Checkpoints::new(ctx, session, [0; 16], &options);
@@ -693,7 +698,7 @@ async fn a_refused_checkpoint_is_not_made_again_at_once() {
     assert_eq!(bench.cluster.state().refused_commits, 6);
 }
 
-/// It showed when everything had been read and sent, each night anew.
+/// The warning must come early, not after everything was read and uploaded.
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_too_scattered_for_its_record_is_announced_once() {
     let (mut bench, notices) = (bench(), Arc::new(Notices::default()));
@@ -709,7 +714,7 @@ async fn a_snapshot_too_scattered_for_its_record_is_announced_once() {
     assert!(said.len() == 1 && said[0].contains("too scattered"), "{said:?}");
 }
 
-/// Regression: what did not fit the description of a snapshot showed when all else was stored.
+/// An oversized snapshot description must not fail the backup after all data is stored.
 #[tokio::test]
 async fn too_many_paths_are_summarized_and_unreadable_ones_give_way() {
     let bench = bench();
@@ -725,7 +730,7 @@ async fn too_many_paths_are_summarized_and_unreadable_ones_give_way() {
     assert!(info.stats.unreadable == 1_000 && info.has_unlisted_gaps());
 }
 
-/// What somebody pipes into a backup, and what happens at its end.
+/// A stream source that calls `end` when it is exhausted.
 fn stream(path: &str, end: impl FnOnce() + Send + 'static) -> Arc<StreamSource> {
     let verdict = Box::pin(async {
         end();
@@ -749,7 +754,7 @@ async fn a_stream_that_nobody_would_read_is_refused() {
     }
 }
 
-/// Regression: the run began again, and said that a stream can be read only once.
+/// The backup must report the expired session, not restart and fail on the consumed stream.
 #[tokio::test]
 async fn a_stream_whose_session_has_ended_is_not_read_again() {
     let mut bench = bench();
@@ -759,8 +764,8 @@ async fn a_stream_whose_session_has_ended_is_not_read_again() {
     assert!(matches!(error, Error::SessionEnded(_)), "{error}");
 }
 
-/// Regression: a copy recorded when it was made, not when its files were seen, so that the next copy took a file for unchanged
-/// that may have changed in the very moment of the first backup.
+/// A copy must record the scan time of its original. Otherwise the next copy treats a file with a
+/// racy timestamp as unchanged.
 #[tokio::test]
 async fn what_changed_near_the_scan_of_the_original_is_read_by_the_next_copy() {
     let bench = bench();
@@ -776,7 +781,7 @@ async fn what_changed_near_the_scan_of_the_original_is_read_by_the_next_copy() {
     }
 }
 
-/// Regression: times of directories above what is backed up made every run a change.
+/// The timestamps of ancestor directories must not count as a change.
 #[tokio::test]
 async fn nothing_has_changed_if_only_what_lies_above_has() {
     let bench = bench();

@@ -1,5 +1,4 @@
-//! What a run builds on: the choice of the parent snapshot, and the proof, entry by entry, that what it says about a
-//! file still holds and that every chunk of it still exists.
+//! The parent snapshot: how it is chosen, and when a file counts as unchanged since then.
 
 use super::ledger::Ledger;
 use super::scan::{Reread, Step};
@@ -18,40 +17,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender};
 
-/// A file whose times lie this near to the parent's scan may have changed after it was read without its times showing
-/// it: file systems round, some to two seconds.
+/// Timestamps this close to the parent's scan are racy: the file may have changed after it was read
+/// without getting a new timestamp. Some file systems round to two seconds.
 const RACY_MS: i64 = 2_000;
-/// Steps looked at together, so that one lookup serves many small files.
+/// Steps per batch, so that one lookup serves many small files.
 const STEPS_AT_ONCE: usize = 512;
 
-/// The snapshot a run builds on.
+/// The parent snapshot of a backup.
 #[derive(Clone, Debug)]
 pub struct Base {
-    /// Which one.
+    /// The snapshot's id.
     pub id: SnapshotId,
-    /// Its description.
+    /// Its decrypted description.
     pub info: SnapshotInfo,
 }
 
 impl Base {
-    /// The full snapshot below, this one if it is full.
+    /// The full snapshot at the start of the chain: this one, if it is full.
     pub fn full(&self) -> Option<SnapshotId> {
         if self.info.kind == SnapshotKind::Full { Some(self.id) } else { self.info.base }
     }
 }
 
-/// What earlier runs of the group have left.
+/// What earlier backups have left in the repository.
 pub struct Chosen {
-    /// The parent, if there is one.
+    /// The parent snapshot, if there is one.
     pub base: Option<Base>,
-    /// Checkpoints of runs that died.
+    /// Checkpoints of interrupted backups.
     pub checkpoints: Vec<SnapshotId>,
 }
 
-/// Finds the parent: none for a full run, else the one that was named or the newest that belongs together with the run, for
-/// a differential run the newest full one. One whose description does not open is passed over for the one before it.
-/// Checkpoints are those of the group of this host and these paths. A key that can only add sees no snapshots, and knows
-/// its last run.
+/// Chooses the parent snapshot, and finds the checkpoints left for this host and these paths.
+///
+/// A full backup has no parent. Otherwise the parent is the named snapshot or the newest one in the
+/// same group; a differential backup takes the newest full one. A snapshot whose description cannot
+/// be decrypted is skipped. A put-only key cannot list snapshots, so it uses the last backup in its
+/// tree cache.
 pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<Chosen> {
     if let Some(own_list) = &ctx.own_list {
         let base = own_list.base().filter(|_| options.kind != SnapshotKind::Full);
@@ -63,7 +64,7 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
         (_, Parent::Snapshot(id)) => s.id == id,
         (SnapshotKind::Differential, _) if s.kind != SnapshotKind::Full => false,
         (_, Parent::Newest(by)) if by == GroupBy::default() => s.group == group,
-        // What else they have in common is sealed.
+        // Other groupings need fields of the encrypted description.
         (_, Parent::Newest(by)) => {
             SnapshotInfo::open(&ctx.keys, &s.id, &s.sealed).is_ok_and(|info| belongs(&info, options, by))
         }
@@ -96,7 +97,8 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
     }
     let since = newest.as_ref().map_or(0, |(at, _)| *at);
     if let Some((_, error)) = broken.as_ref().filter(|(at, _)| *at > since) {
-        ctx.progress.event(Event::Notice { text: &format!("passed over as a parent: {error}") });
+        ctx.progress
+            .event(Event::Notice { text: &format!("skipped an unreadable parent snapshot: {error}") });
     }
     match (newest, options.parent) {
         (None, Parent::Snapshot(id)) if options.kind != SnapshotKind::Full && broken.is_none() => {
@@ -115,13 +117,12 @@ fn belongs(info: &SnapshotInfo, options: &Options, by: GroupBy) -> bool {
         && (!by.tags || same(&info.tags, &options.tags))
 }
 
-/// What is taken to prove that a file has not changed, besides its size and when it was modified.
+/// Which metadata, besides size and mtime, must match for a file to count as unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Trust {
-    /// When its contents or attributes last changed. Without it a program that sets the time of modification back hides a
-    /// change.
+    /// Compare ctime. Without it, a program that resets mtime hides a change.
     pub ctime: bool,
-    /// Its inode number; some network file systems draw new ones at every mount.
+    /// Compare the inode number. Some network file systems assign new ones at every mount.
     pub inode: bool,
 }
 
@@ -131,8 +132,8 @@ impl Default for Trust {
     }
 }
 
-/// Whether what the parent says about a file must still hold: size, times and inode are the same, and its times are
-/// not so near to the parent's scan that a later change could hide behind them.
+/// Whether a file is unchanged since the parent snapshot: size, timestamps and inode match, and the
+/// timestamps are not racy.
 pub fn is_same(now: &Fingerprint, was: &Entry, scan_ms: (u64, u64), trust: Trust) -> bool {
     let Node::File { size, .. } = was.node else { return false };
     let (scan_start_ms, scan_end_ms) = scan_ms;
@@ -146,23 +147,23 @@ pub fn is_same(now: &Fingerprint, was: &Entry, scan_ms: (u64, u64), trust: Trust
         (scan_start_ms as i64).saturating_sub(RACY_MS)..=(scan_end_ms as i64).saturating_add(RACY_MS);
     let racy = |time: FileTime| window.contains(&time.as_ms());
     let racy = racy(now.mtime) || (trust.ctime && racy(now.ctime));
-    // Some FUSE servers and file system images have no times, and report zero for every file.
+    // Some FUSE servers and file system images have no timestamps and report zero for every file.
     let timeless = known.mtime == FileTime::default() && known.ctime == FileTime::default();
     now == known && !was.inconsistent && !racy && !timeless
 }
 
-/// The stage: turns every step that claims to be the same into a kept entry, if all its chunks exist, or into a file to
-/// read. Other steps pass through in order.
+/// The stage that confirms unchanged files. It turns each [`Step::Same`] into [`Step::Kept`] if all
+/// its chunks still exist, and into [`Step::Read`] otherwise. Other steps pass through in order.
 pub struct Keep<'a> {
-    /// For lookups.
+    /// The catalogue that answers lookups.
     pub catalogue: &'a dyn CatalogueApi,
-    /// Lease under which "present" holds.
+    /// The session that protects chunks found present from garbage collection.
     pub session: SessionId,
-    /// Whose chunks.
+    /// The repository to look in.
     pub repo: RepoId,
-    /// The parent's tree, for long lists of chunks.
+    /// Reads the parent's tree, for indirect chunk lists.
     pub chunks: Arc<dyn ChunkSource>,
-    /// Where ordinals go.
+    /// Records the ordinals of the chunks that are present.
     pub ledger: &'a Ledger,
 }
 
@@ -189,7 +190,7 @@ impl Keep<'_> {
         Ok(())
     }
 
-    /// Asks for the chunks of all short lists at once. Gives those that are absent.
+    /// Looks up the chunks of all inline lists together. Returns the missing ones.
     async fn ask_inline(&self, group: &[Step]) -> Result<BTreeMap<ChunkId, ()>> {
         let mut ids = BTreeMap::new();
         for step in group {
@@ -218,7 +219,8 @@ impl Keep<'_> {
             }
             Node::File { content, .. } => match self.list_present(content).await {
                 Ok(present) => Ok(present),
-                // The list cannot be read now, so the file is: that loses time, not data.
+                // The chunk list is unreadable, so read the file again. That costs time but no
+                // data.
                 Err(error) if error.exit_code() == 1 => Ok(false),
                 Err(error) => Err(error),
             },
@@ -226,7 +228,8 @@ impl Keep<'_> {
         }
     }
 
-    /// The same for a long list, a page of ids in memory at a time. The nodes of the list itself count as well.
+    /// Whether all chunks of an indirect list exist, including the list's own nodes. Holds one page
+    /// of ids in memory at a time.
     async fn list_present(&self, content: &Content) -> Result<bool> {
         let mut chunks = ContentIter::new(self.chunks.clone(), content);
         let mut page = Vec::with_capacity(LOOKUP_CHUNKS_MAX);
@@ -250,7 +253,7 @@ impl Keep<'_> {
     }
 }
 
-/// One lookup; what is present is entered in the ledger.
+/// Looks up chunks in the catalogue and records the present ones in the tracker.
 pub async fn lookup(
     catalogue: &dyn CatalogueApi,
     session: SessionId,
@@ -260,7 +263,11 @@ pub async fn lookup(
 ) -> Result<Vec<Option<Ordinal>>> {
     let found = catalogue.lookup(session, repo, ids).await?;
     if found.len() != ids.len() {
-        return Err(Error::Protocol(format!("{} chunks asked for, {} answers", ids.len(), found.len())));
+        return Err(Error::Protocol(format!(
+            "a lookup of {} chunks returned {} results",
+            ids.len(),
+            found.len()
+        )));
     }
     for (id, ordinal) in ids.iter().zip(&found) {
         if let Some(ordinal) = ordinal {
@@ -270,7 +277,7 @@ pub async fn lookup(
     Ok(found)
 }
 
-/// The entry a file keeps: today's name and attributes, yesterday's contents.
+/// The entry of an unchanged file: its current name and attributes with the parent's contents.
 pub fn kept_entry(now: &Reread, was: Entry) -> Entry {
     Entry { name: now.name.clone(), node: was.node, meta: now.stat.meta.clone(), inconsistent: false }
 }

@@ -4,7 +4,7 @@ use crate::files::{Fingerprint, SourceFile};
 use bytes::Bytes;
 use std::io;
 
-/// Bytes read at a time.
+/// Bytes per read.
 pub const BLOCK_BYTES: usize = 2 << 20;
 /// A longer file is damaged or endless.
 const FILE_BYTES_MAX: u64 = 1 << 50;
@@ -12,7 +12,7 @@ const FILE_BYTES_MAX: u64 = 1 << 50;
 /// The next part of a file.
 pub enum Block {
     Data(Bytes),
-    /// So many zeros, which were not read.
+    /// A run of zeros of this length, which was not read.
     Hole(u64),
 }
 
@@ -20,13 +20,13 @@ pub enum Block {
 pub struct Blocks {
     file: Box<dyn SourceFile>,
     offset: u64,
-    /// The length by `stat` when the file was opened; `None` if it gave none.
+    /// The length that `stat` reported when the file was opened, if any.
     stated: Option<u64>,
     ended: bool,
 }
 
 impl Blocks {
-    /// Continues in a file of which `offset` bytes were read.
+    /// Continues reading a file of which `offset` bytes were already read.
     pub fn new(file: Box<dyn SourceFile>, offset: u64, stated: Option<u64>) -> io::Result<Self> {
         check_length(stated.unwrap_or(0))?;
         Ok(Blocks { file, offset, stated, ended: false })
@@ -37,19 +37,19 @@ impl Blocks {
         self.ended
     }
 
-    /// The file's metadata now.
+    /// The file's current size, timestamps and inode.
     pub async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
         self.file.fingerprint().await
     }
 
-    /// The next block.
+    /// Reads the next block.
     pub async fn next(&mut self) -> io::Result<Block> {
         let left = self.stated.and_then(|stated| stated.checked_sub(self.offset));
         if let hole @ 1.. = self.file.skip_hole(left.unwrap_or(0)).await? {
             self.offset += hole;
             return Ok(Block::Hole(hole));
         }
-        // One byte more than is stated shows whether the file really ends there.
+        // Reading one byte past the stated length shows whether the file really ends there.
         let want = left.map_or(BLOCK_BYTES, |left| (left + 1).min(BLOCK_BYTES as u64) as usize);
         let mut bytes = self.file.read(want).await?;
         self.offset += bytes.len() as u64;

@@ -1,6 +1,8 @@
-//! Checkpoints: the chunks stored so far are named by a partial snapshot, so that a run that dies leaves next to nothing
-//! to garbage collection and the next one sends only what is missing. Each replaces the one before, and the snapshot
-//! replaces the last. Nobody lists them.
+//! Checkpoints: partial snapshots that reference the chunks stored so far.
+//!
+//! They protect the data of an interrupted backup from garbage collection, so that the next backup
+//! sends only what is missing. Each checkpoint replaces the previous one, and the final snapshot
+//! replaces the last. Snapshot listings do not show them.
 
 use super::ledger::Ledger;
 use super::report::Report;
@@ -15,33 +17,37 @@ use farshore_core::limits::CHECKPOINT_MS;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// How often a run looks whether enough has come for another one, in milliseconds.
+/// Interval at which a backup checks whether a checkpoint is due, in milliseconds.
 const LOOK_MS: u64 = 250;
-/// A checkpoint is worth its command once this share of what it would name is new: a twentieth.
+/// A checkpoint is due early once 1/`NEW_SHARE` of the stored bytes is new.
 const NEW_SHARE: u64 = 20;
-/// One that failed is not made again for so long, in milliseconds: each is a command with the whole live set.
+/// Backoff after a failed checkpoint, in milliseconds. Each attempt sends the whole live set.
 const FAILED_MS: u64 = 10_000;
 
-/// The checkpoints of one run.
+/// The checkpoints of one backup.
 pub struct Checkpoints<'a> {
     ctx: &'a Context,
     session: SessionId,
     group: [u8; 16],
     options: &'a super::Options,
-    /// Checkpoints of this run that may be there, the newest last.
+    /// This backup's checkpoints that may exist in the catalogue, newest last.
     own: Mutex<Vec<SnapshotId>>,
 }
 
 impl<'a> Checkpoints<'a> {
-    /// None so far.
+    /// Starts with no checkpoint.
     pub fn new(ctx: &'a Context, session: SessionId, group: [u8; 16], options: &'a super::Options) -> Self {
         Checkpoints { ctx, session, group, options, own: Mutex::default() }
     }
 
-    /// Makes one checkpoint after the other, for ever: at the start of a run often, since its packs are all there is of it once its
-    /// session has ended, later at the usual pace. Without new packs there is nothing to name that no other snapshot does. A failed
-    /// one is no reason to end a run: the next may succeed, and the packs are the session's own meanwhile.
-    /// Cancel-safe: what was under way may or may not be there.
+    /// Writes checkpoints until it is dropped.
+    ///
+    /// They are frequent at first, because nothing else protects the new packs once the session
+    /// ends. Later they follow the configured interval. None is written while there are no new
+    /// packs. A failure does not end the backup: the session still protects the packs, and the next
+    /// attempt may succeed.
+    ///
+    /// Cancel-safe: a checkpoint in flight may or may not be committed.
     pub async fn run(&self, ledger: &Ledger, report: &Report) {
         let pause_ms = self.options.checkpoint_ms.unwrap_or(CHECKPOINT_MS);
         let look_ms = pause_ms.min(LOOK_MS);
@@ -57,10 +63,11 @@ impl<'a> Checkpoints<'a> {
             match self.make(ledger).await {
                 Ok(()) => (named, since_ms) = (stored, 0),
                 Err(error) => {
-                    tracing::warn!(%error, "no checkpoint was made");
-                    // What does not fit one record now will hardly do so in the end, when everything has been sent.
+                    tracing::warn!(%error, "checkpoint failed");
+                    // A live set that is too large for one record now will hardly fit at the end.
+                    // Warn before everything is uploaded.
                     if matches!(error, Error::Invalid(_)) && !std::mem::replace(&mut is_told, true) {
-                        let text = format!("this may end without a snapshot: {error}");
+                        let text = format!("this backup may fail to save a snapshot: {error}");
                         self.ctx.progress.event(Event::Notice { text: &text });
                     }
                     tokio::time::sleep(Duration::from_millis(pause_ms.min(FAILED_MS))).await;
@@ -69,13 +76,13 @@ impl<'a> Checkpoints<'a> {
         }
     }
 
-    /// Makes one.
+    /// Commits one checkpoint.
     pub(super) async fn make(&self, ledger: &Ledger) -> Result<()> {
         let ctx = self.ctx;
         let live = ledger.live_so_far().encode()?;
         let id = SnapshotId(random(&*ctx.host.entropy));
         let before = self.last();
-        // Noted first: whoever gives up waiting must know of it.
+        // Record the id first: the commit may succeed even if this future is dropped.
         self.own().push(id);
         let now_ms = ctx.host.clock.now_ms();
         let record = SnapshotRecord {
@@ -101,14 +108,14 @@ impl<'a> Checkpoints<'a> {
         Ok(())
     }
 
-    /// What the next commit replaces.
+    /// The checkpoint that the next commit replaces.
     pub fn last(&self) -> Option<SnapshotId> {
         self.own().last().copied()
     }
 
-    /// Removes checkpoints that the snapshot just committed has made superfluous: of earlier runs of its group, and of this
-    /// one if an answer was lost. An error matters little: they go by themselves after a while. A key that can only add leaves
-    /// them to that.
+    /// Removes the checkpoints that the committed snapshot supersedes: those of earlier backups of
+    /// its group, and this backup's own if a response was lost. Errors are ignored because
+    /// checkpoints expire. A put-only key cannot remove them and relies on that expiry.
     pub async fn clear(&self, earlier: &[SnapshotId]) {
         let last = self.last();
         let own = std::mem::take(&mut *self.own());
@@ -128,18 +135,19 @@ impl<'a> Checkpoints<'a> {
         }
     }
 
-    /// Removes those of this run: no snapshot will replace them. What they name is there already.
+    /// Removes this backup's checkpoints when no snapshot will replace them. The parent snapshot
+    /// already references their data.
     pub async fn give_up(&self) {
         let own = std::mem::take(&mut *self.own());
         self.clear(&own).await;
     }
 
     fn own(&self) -> MutexGuard<'_, Vec<SnapshotId>> {
-        self.own.lock().expect("no holder of this lock panics")
+        self.own.lock().expect("lock poisoned")
     }
 }
 
-/// What is known of a snapshot before it is there.
+/// A snapshot description with only the fields that are known before the backup runs.
 pub(super) fn describe(options: &super::Options, now_ms: u64) -> SnapshotInfo {
     SnapshotInfo {
         time_ms: now_ms,

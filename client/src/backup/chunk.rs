@@ -1,33 +1,35 @@
-//! Cutting: FastCDC with normalised chunking of level 2 (Xia et al., "The Design of Fast Content-Defined Chunking for
-//! Data Deduplication Based Storage Systems", TPDS 2020) over a secret gear table. Where the bytes are the same the cuts
-//! are the same, however the bytes arrive; the chunker remembers where it stopped and never scans a byte twice.
+//! Content-defined chunking: FastCDC with normalised chunking of level 2 (Xia et al., "The Design
+//! of Fast Content-Defined Chunking for Data Deduplication Based Storage Systems", TPDS 2020) over
+//! a secret gear table. Cut points depend only on the bytes, not on how they are buffered. The
+//! chunker resumes where it stopped and never scans a byte twice.
 
 use crate::crypto::GearTable;
 use crate::format::config::ChunkSizes;
 use std::sync::Arc;
 
-/// Cuts one stream after another.
+/// Finds chunk boundaries in one stream after another.
 #[derive(Clone)]
 pub struct Chunker {
     table: Arc<GearTable>,
     sizes: ChunkSizes,
-    /// Before the mean size a cut needs two bits more than the mean asks for…
+    /// Used below the mean size: two bits stricter than the mean requires.
     mask_hard: u64,
-    /// …and after it two bits fewer, which draws sizes towards the mean.
+    /// Used above the mean size: two bits looser. The two masks pull chunk sizes towards the mean.
     mask_easy: u64,
     scanned: usize,
     hash: u64,
-    /// Every cut is made at the maximum.
+    /// Cut fixed-size chunks of the maximum size.
     even: bool,
 }
 
-/// The top bits: in a left-shifting gear hash they depend on the most bytes, 64 in the highest.
+/// A mask of the top bits. In a left-shifting gear hash they depend on the most bytes: 64 for the
+/// highest bit.
 fn mask(bits: u32) -> u64 {
     u64::MAX << (64 - bits)
 }
 
 impl Chunker {
-    /// A chunker at the start of a stream.
+    /// Creates a content-defined chunker.
     pub fn new(table: Arc<GearTable>, sizes: ChunkSizes) -> Self {
         let bits = sizes.mean.ilog2();
         Chunker {
@@ -41,13 +43,15 @@ impl Chunker {
         }
     }
 
-    /// A chunker that cuts at multiples of the largest size: for images of disks, whose blocks change where they are.
+    /// Creates a chunker that cuts fixed-size chunks of the maximum size. It suits disk images,
+    /// whose blocks change in place.
     pub fn even(table: Arc<GearTable>, sizes: ChunkSizes) -> Self {
         Chunker { even: true, ..Self::new(table, sizes) }
     }
 
-    /// Looks for the end of the current chunk. `bytes` is everything of it that has arrived, and grows from call to
-    /// call until this returns its length; the bytes behind are the start of the next chunk.
+    /// Returns the length of the current chunk once its end is found. `bytes` must start at the
+    /// chunk's first byte and grow from call to call. Bytes past the returned length start the next
+    /// chunk.
     pub fn cut(&mut self, bytes: &[u8]) -> Option<usize> {
         let (min, mean, max) = (self.sizes.min as usize, self.sizes.mean as usize, self.sizes.max as usize);
         if self.even {
@@ -67,7 +71,7 @@ impl Chunker {
         found
     }
 
-    /// Forgets the current chunk: the stream has ended.
+    /// Discards the state of the current chunk, as at the end of a stream.
     pub fn restart(&mut self) {
         (self.scanned, self.hash) = (0, 0);
     }
@@ -108,7 +112,8 @@ mod tests {
         (0..len as u64).map(|n| splitmix(seed, n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) as u8).collect()
     }
 
-    /// Cuts a stream that arrives in pieces of the given lengths, over and over.
+    /// Returns the cut points of a stream that arrives in pieces, cycling through the given
+    /// lengths.
     fn cuts(mut chunker: Chunker, bytes: &[u8], pieces: &[usize]) -> Vec<usize> {
         let (mut cuts, mut start, mut end) = (Vec::new(), 0, 0);
         for piece in pieces.iter().cycle() {

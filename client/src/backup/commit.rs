@@ -1,4 +1,5 @@
-//! Making uploaded packs known: in batches as they come, and each chunk's ordinal into the ledger.
+//! Commits uploaded packs to the catalogue in batches, and records each chunk's ordinal in the
+//! tracker.
 
 use super::ledger::Ledger;
 use super::report::Report;
@@ -11,23 +12,23 @@ use farshore_core::id::SessionId;
 use farshore_core::limits::COMMAND_BYTES_MAX;
 use tokio::sync::mpsc::Receiver;
 
-/// Packs of one commit.
+/// Maximum packs per commit.
 const PACKS_AT_ONCE: usize = 16;
-/// Chunks of one commit: their rows must fit a command twice over.
+/// Maximum chunks per commit. Their rows take at most half of a catalogue command.
 const CHUNKS_AT_ONCE: usize = COMMAND_BYTES_MAX / 2 / 48;
 
 const _: () = assert!(farshore_core::limits::PACK_CHUNKS_MAX <= CHUNKS_AT_ONCE);
 const _: () = assert!(PACKS_AT_ONCE <= farshore_core::limits::COMMIT_PACKS_MAX);
 
-/// The stage.
+/// The commit stage.
 pub struct Commit<'a> {
-    /// Whom to tell.
+    /// The catalogue to commit to.
     pub catalogue: &'a dyn CatalogueApi,
-    /// Lease under which packs are committed.
+    /// The session that owns the packs.
     pub session: SessionId,
-    /// Where ordinals go.
+    /// Records the ordinals of committed chunks.
     pub ledger: &'a Ledger,
-    /// Counts.
+    /// The backup's statistics.
     pub report: &'a Report,
 }
 
@@ -69,7 +70,7 @@ impl Commit<'_> {
     fn enter(&self, pack: &PackCommit, committed: &PackCommitted) -> Result<()> {
         if committed.id != pack.id || committed.ordinals.len() != pack.chunks.len() {
             return Err(Error::Protocol(format!(
-                "the commit of pack {} is answered for another",
+                "the commit response does not match pack {}",
                 pack.id.short()
             )));
         }

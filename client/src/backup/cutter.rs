@@ -12,11 +12,11 @@ use farshore_core::id::ChunkId;
 /// The next chunks of a file.
 pub enum Cut {
     Chunk(ChunkId, Bytes),
-    /// A chunk that came before, so many times.
+    /// An earlier chunk, repeated this many times.
     Repeat(ContentChunk, u64),
 }
 
-/// Moves into compute jobs and back.
+/// Chunking state of one file. It is moved into each compute job and returned with the result.
 pub struct Cutter {
     chunker: Chunker,
     keys: RepoKeys,
@@ -54,7 +54,8 @@ impl Cutter {
         let mut done = 0;
         while done < len {
             let pending = self.pending.len() as u64;
-            // Zeros from the start of the current chunk to the end of the hole, if it starts in the hole.
+            // Zeros from the start of the current chunk to the end of the hole, if it starts in the
+            // hole.
             let zeros = done.checked_sub(pending).map_or(0, |start| len - start);
             match self.zero_chunk {
                 Some(chunk) if zeros >= u64::from(chunk.len) => {

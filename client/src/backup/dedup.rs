@@ -1,5 +1,5 @@
-//! Known, on its way, or new: asks the catalogue in batches and hands on each new chunk once. Holds no index; what it
-//! remembers is bounded by the ledger.
+//! Deduplication: looks up chunks in the catalogue in batches and forwards each new chunk once. The
+//! client holds no index; its only memory of chunks is the bounded tracker.
 
 use super::base::lookup;
 use super::ledger::Ledger;
@@ -15,31 +15,31 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender};
 
-/// Most chunks of one question.
+/// Maximum chunks per lookup.
 const BATCH_MAX: usize = 512;
-/// Questions on their way at a time; hides the way to a distant leader.
+/// Maximum lookups in flight. Pipelining hides the latency of a distant leader.
 const ASKED_MAX: usize = 4;
-/// Another question goes out before the last is answered only with this many chunks, or with half the memory for
-/// chunks taken: a question of few costs both sides about as much as one of many.
+/// A concurrent lookup starts only when this many chunks wait, or when half of the memory budget is
+/// in use. A small lookup costs both sides about as much as a large one.
 const BATCH_WORTH: usize = 64;
 
-/// The stage.
+/// The deduplication stage.
 pub struct Dedup<'a> {
-    /// Whom to ask.
+    /// The catalogue that answers lookups.
     pub catalogue: &'a dyn CatalogueApi,
-    /// Lease under which "present" holds.
+    /// The session that protects chunks found present from garbage collection.
     pub session: SessionId,
-    /// Whose chunks.
+    /// The repository to look in.
     pub repo: RepoId,
-    /// What is known.
+    /// Tracks the chunks that are present or in flight.
     pub ledger: &'a Ledger,
-    /// Counts.
+    /// The backup's statistics.
     pub report: &'a Report,
-    /// Memory for chunks on their way.
+    /// The memory budget for chunks in flight, one permit per byte.
     pub room: Arc<Semaphore>,
-    /// All of that memory, in bytes.
+    /// The size of that budget in bytes.
     pub room_bytes: usize,
-    /// Where new chunks go.
+    /// Receives the new chunks.
     pub out: Sender<Held>,
 }
 
@@ -94,7 +94,7 @@ impl Dedup<'_> {
                     (stats.tree_blobs, stats.tree_added) = (stats.tree_blobs + 1, stats.tree_added + len)
                 }
             });
-            // Whoever stopped listening has an error to report, which ends this stage too.
+            // A closed channel means that a later stage failed. Its error ends this stage too.
             let _ = self.out.send(held).await;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! A session held open: renewed in the background, closed at the end.
+//! A catalogue session that is renewed in the background and closed when the backup ends.
 
 use crate::api::CatalogueApi;
 use crate::error::Result;
@@ -10,10 +10,11 @@ use farshore_core::mutant::{Mutant, mutant};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Closing is tried for this long: a run that failed because the cluster is gone says so now, not a retry budget later.
+/// Timeout for closing. If the cluster is unreachable, the backup reports its error at once instead
+/// of spending another retry budget.
 const CLOSE_MS: u64 = 3_000;
 
-/// An open session. Dropped without `close`, it expires by itself.
+/// An open session. If it is dropped without `close`, the session expires.
 pub struct Lease {
     catalogue: Arc<dyn CatalogueApi>,
     id: SessionId,
@@ -21,14 +22,15 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Opens a session and keeps it alive. `seen` is the applied index of a topology read just before.
+    /// Opens a session and keeps it alive. `seen` is the applied index of a topology read just
+    /// before.
     pub async fn open(
         catalogue: &Arc<dyn CatalogueApi>,
         entropy: &dyn Entropy,
         repo: RepoId,
         seen: u64,
     ) -> Result<Self> {
-        // Drawn once, so that a repeated attempt opens no second session.
+        // The id is generated once, so that retries are idempotent.
         let drawn = random(entropy);
         let id = SessionId(if mutant(Mutant::SessionReused) { [1; 16] } else { drawn });
         catalogue.open_session(id, repo, seen).await?;
@@ -37,18 +39,18 @@ impl Lease {
             loop {
                 tokio::time::sleep(Duration::from_millis(SESSION_RENEW_MS)).await;
                 if let Err(error) = renewed.renew_session(id).await {
-                    // The next commit says the same to someone who can act on it.
+                    // The next commit returns the error to the caller.
                     tracing::warn!(%error, "session not renewed");
                 }
             }
         });
         Ok(Lease { catalogue: catalogue.clone(), id, _renewal: renewal })
     }
-    /// Its id.
+    /// The session's id.
     pub fn id(&self) -> SessionId {
         self.id
     }
-    /// Ends it. An error matters little: it would expire anyway.
+    /// Closes the session. Errors are only logged, because the session expires anyway.
     pub async fn close(self) {
         let close = self.catalogue.close_session(self.id);
         match tokio::time::timeout(Duration::from_millis(CLOSE_MS), close).await {

@@ -1,15 +1,17 @@
-//! What this run knows about chunks: the ordinals its snapshot needs, the chunks it has asked about or is sending, and a
-//! bounded memory of those known to be there. Every chunk a snapshot references ends as an ordinal in here.
+//! Tracks the chunks of one backup: the ordinals that its snapshot needs, the chunks being looked
+//! up or uploaded, and a bounded cache of those known to be present. Every chunk that the snapshot
+//! references ends up here as an ordinal.
 
 use super::live::Live;
 use farshore_core::id::{ChunkId, Ordinal};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
-/// Ids remembered as present: two generations of this many. Forgetting one costs another lookup, nothing else.
+/// Ids per generation of the two-generation cache of present chunks. An eviction only costs another
+/// lookup.
 const KNOWN_MAX: usize = 65_536;
 
-/// Shared by the stages; no lock is held across an await.
+/// The chunk state that the stages share. No lock is held across an await.
 #[derive(Debug, Default)]
 pub struct Ledger(Mutex<Inner>);
 
@@ -23,18 +25,18 @@ struct Inner {
 
 impl Ledger {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
-    /// Whether nothing needs to be asked or sent: it is present, or on its way in this very run.
+    /// Whether a chunk needs no lookup or upload, because it is present or already in flight.
     pub fn is_covered(&self, id: &ChunkId) -> bool {
         let inner = self.lock();
         inner.known.contains(id) || inner.pending.contains(id) || inner.known_before.contains(id)
     }
-    /// Claims a chunk for asking and, if need be, sending. False if it is covered already.
+    /// Claims a chunk for lookup and, if it is new, upload. Returns false if it is already covered.
     pub fn claim(&self, id: ChunkId) -> bool {
         !self.is_covered(&id) && self.lock().pending.insert(id)
     }
-    /// The catalogue has it under this ordinal, which the snapshot now needs.
+    /// Records that the catalogue has the chunk, and adds its ordinal to the live set.
     pub fn present(&self, id: ChunkId, ordinal: Ordinal) {
         let mut inner = self.lock();
         inner.pending.remove(&id);
@@ -44,15 +46,15 @@ impl Ledger {
         }
         inner.known.insert(id);
     }
-    /// Chunks that were claimed and are neither present nor committed.
+    /// The number of claimed chunks that are not yet known to be present.
     pub fn pending(&self) -> usize {
         self.lock().pending.len()
     }
-    /// The bitmap of what is there by now, while more is on its way.
+    /// A copy of the live set so far, for a checkpoint.
     pub fn live_so_far(&self) -> Live {
         self.lock().live.clone()
     }
-    /// The bitmap, once nothing is pending.
+    /// Takes the final live set. Call it once nothing is pending.
     pub fn take_live(&self) -> Live {
         std::mem::take(&mut self.lock().live)
     }

@@ -1,29 +1,29 @@
-//! The set of ordinals a snapshot needs: the home of roaring. Ordinals of one run are mostly consecutive, so a
-//! terabyte's worth is a few KiB.
+//! The live set: the ordinals that a snapshot needs, as a Roaring bitmap. The ordinals of one
+//! backup are mostly consecutive, so a terabyte of data takes a few KiB.
 
 use crate::error::{Error, Result};
 use farshore_core::id::Ordinal;
 use farshore_core::limits::SNAPSHOT_BITMAP_BYTES_MAX;
 use roaring::RoaringTreemap;
 
-/// Ordinals collected so far.
+/// A set of chunk ordinals.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Live(RoaringTreemap);
 
 impl Live {
-    /// Adds one.
+    /// Adds an ordinal.
     pub fn insert(&mut self, ordinal: Ordinal) {
         self.0.insert(ordinal.0);
     }
-    /// How many.
+    /// The number of ordinals.
     pub fn len(&self) -> u64 {
         self.0.len()
     }
-    /// Whether there are none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-    /// The serialised form of the snapshot record; an error if it exceeds the record's limit.
+    /// Serializes the set for the snapshot record. Fails if it exceeds the record's size limit.
     pub fn encode(&mut self) -> Result<Vec<u8>> {
         self.0.optimize();
         let mut bytes = Vec::with_capacity(self.0.serialized_size());

@@ -1,9 +1,12 @@
-//! A backup, read this first: base → scan → keep → read → tree → dedup → seal → pack → stripe → upload → commit.
+//! The backup pipeline: parent → scan → unchanged → read → tree → dedup → seal → pack → upload →
+//! commit. Start reading at `Run::flow`.
 //!
-//! Every stage is one file and one future; bounded channels join them, and the first error ends them all. Stages wait
-//! only for the stage behind them or for memory that the stages behind them free, so they cannot block each other in a
-//! circle. CPU work goes through `Compute`. Memory does not grow with the source or the repository: it is the sum of
-//! the limits below and two packs on their way with three filling.
+//! Each stage is one file and one future. Bounded channels connect the stages and provide
+//! backpressure, and the first error cancels them all. A stage waits only for a later stage or for
+//! memory that later stages free, so the pipeline cannot deadlock. CPU work runs on `Compute`.
+//!
+//! Memory use does not grow with the source or the repository. It is the sum of the limits below,
+//! two packs in flight and three being filled.
 
 pub mod ahead;
 pub mod base;
@@ -71,94 +74,101 @@ use tree::Tree;
 use twins::Twins;
 use upload::Upload;
 
-/// Plaintext of chunks between reading and sealing, in bytes; several times the largest chunk.
+/// Memory budget for plaintext chunks between reading and sealing, in bytes. It is several times
+/// the largest chunk.
 const ROOM_BYTES: usize = 16 << 20;
-/// The same for tree chunks between the tree and sealing. They must not share the room above: data chunks that wait in
-/// front of the tree could hold all of it, while only the tree can move them on.
+/// Memory budget for tree chunks between the tree stage and sealing. A shared budget would
+/// deadlock: data chunks queued before the tree stage could hold all of it, and only that stage can
+/// drain them.
 const TREE_ROOM_BYTES: usize = 8 << 20;
-/// Packs being coded and sent. With 4+2 each takes about one and a half times its size.
+/// Packs being encoded and uploaded. With a 4+2 scheme each takes about 1.5 times its size.
 const PACKS_ON_THEIR_WAY: usize = 2;
-/// Steps and pieces waiting between two stages; they are small.
+/// Capacity of the channels for steps and pieces, which are small.
 const STEPS_WAITING: usize = 1_024;
-/// Chunks waiting between two stages; their bytes are bounded by the room.
+/// Capacity of the channels for chunks. The memory budget bounds their bytes.
 const CHUNKS_WAITING: usize = 2_048;
-/// Sealed jobs waiting for a pack.
+/// Capacity of the channel for sealed batches.
 const SEALED_WAITING: usize = 2;
-/// Runs made before giving up on chunks or sessions that vanish during a run.
+/// Attempts at a backup whose session expires or whose chunks are deleted while it runs.
 const ATTEMPTS: usize = 3;
 
 const _: () = assert!(ROOM_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
 const _: () = assert!(TREE_ROOM_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
 
-/// Everything a backup works with.
+/// The dependencies of a backup.
 #[derive(Clone)]
 pub struct Context {
-    /// Clock, randomness, processors.
+    /// Clock, randomness and thread pool.
     pub host: Host,
-    /// The catalogue.
+    /// The cluster's catalogue.
     pub catalogue: Arc<dyn CatalogueApi>,
-    /// The nodes' shards.
+    /// Shard I/O to the storage nodes.
     pub shards: Arc<dyn ShardIo>,
-    /// Which nodes failed lately.
+    /// Recent node failures.
     pub health: Arc<NodeHealth>,
-    /// The repository.
+    /// The repository to write to.
     pub repo: RepoRecord,
-    /// Its keys.
+    /// The repository's keys.
     pub keys: RepoKeys,
-    /// Its settings.
+    /// The repository's settings.
     pub config: RepoConfig,
-    /// Reads tree chunks, for the parent's tree.
+    /// Reads the tree chunks of the parent snapshot.
     pub chunks: Arc<dyn ChunkSource>,
-    /// Set for a key that can only add: what takes the place of all that it may not read.
+    /// The local tree cache. It is set only for a put-only (append-only) key, which cannot read
+    /// snapshots from the cluster.
     pub own_list: Option<Arc<OwnList>>,
-    /// The tree to back up.
+    /// The file tree to back up.
     pub source: Arc<dyn Source>,
-    /// Who watches.
+    /// Receives progress events.
     pub progress: Arc<dyn Progress>,
 }
 
-/// What to back up and what to say about it.
+/// What to back up, how, and with which snapshot metadata.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Absolute paths without `.`, `..` and doubled slashes (`files::real_source::absolute`).
+    /// Absolute paths without `.`, `..` or doubled slashes; see `files::real_source::absolute`.
     pub paths: Vec<Vec<u8>>,
-    /// How; a run that finds nothing to build on is full whatever is asked.
+    /// The kind of backup. Without a parent snapshot it is always full.
     pub kind: SnapshotKind,
-    /// Host name.
+    /// The host name to record.
     pub host_name: String,
-    /// Who runs it.
+    /// The user name to record.
     pub user: String,
-    /// Free labels.
+    /// The snapshot's tags.
     pub tags: Vec<String>,
     /// Offset of local time from UTC in minutes, if known.
     pub utc_offset_min: Option<i16>,
-    /// Compression, if not the repository's own.
+    /// Overrides the repository's compression setting.
     pub compression: Option<Compression>,
-    /// What is stored is named by a checkpoint at least this often; [`farshore_core::limits::CHECKPOINT_MS`] if not said.
+    /// Longest interval between checkpoints. The default is
+    /// [`farshore_core::limits::CHECKPOINT_MS`].
     pub checkpoint_ms: Option<u64>,
-    /// What is left out of what lies below the paths.
+    /// Exclusion rules for the contents of `paths`.
     pub rules: Rules,
-    /// What to build on.
+    /// How to choose the parent snapshot.
     pub parent: Parent,
-    /// What the times and the inode of a file are taken to prove.
+    /// Which metadata must match for a file to count as unchanged.
     pub trust: Trust,
-    /// Time to record for the snapshot, Unix milliseconds; the beginning of the scan if not said. A label.
+    /// The snapshot's time in Unix milliseconds, as a label only. The default is the start of the
+    /// scan.
     pub time_ms: Option<u64>,
-    /// When the files were looked at, from and to, Unix milliseconds, if that was not now: what is copied was seen by the
-    /// backup that is copied, and what was changed near that time must be read by the next copy as it was by the next backup.
+    /// Overrides the start and end of the scan, in Unix milliseconds. A copy passes those of the
+    /// original snapshot, so that the next copy treats the same timestamps as racy as the next
+    /// backup did.
     pub scanned_ms: Option<(u64, u64)>,
-    /// What is known to be missing: what is copied lacks it.
+    /// Paths known to be missing from the source. A copy passes those of the original snapshot.
     pub gaps: Gaps,
-    /// Save no snapshot if the parent has the same at every path. Not heeded with a key that can only add.
+    /// Save no snapshot if every path is unchanged since the parent. Ignored with a put-only key.
     pub skip_if_unchanged: bool,
-    /// The paths are images of disks, or disks: cut evenly, and read whatever their times say.
+    /// The paths are disks or disk images. They get fixed-size chunks and are read regardless of
+    /// their timestamps.
     pub image: bool,
-    /// Read, cut and count, and store nothing.
+    /// Read, chunk and count, but store nothing.
     pub dry_run: bool,
 }
 
 impl Default for Options {
-    /// An incremental run of nothing.
+    /// An incremental backup with no paths.
     fn default() -> Self {
         Options {
             paths: Vec::new(),
@@ -182,34 +192,36 @@ impl Default for Options {
     }
 }
 
-/// Which snapshot a run builds on, unless it is full.
+/// How a backup that is not full chooses its parent snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Parent {
-    /// The newest that has these things in common with the run; of a differential run the newest full one.
+    /// The newest snapshot that matches the backup in these fields. A differential backup takes the
+    /// newest full one.
     Newest(GroupBy),
-    /// This one.
+    /// A specific snapshot.
     Snapshot(SnapshotId),
 }
 
-/// What a run did.
+/// The result of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// The new snapshot; `None` if none was saved, because nothing has changed or because it was a dry run.
+    /// The new snapshot. `None` after a dry run, or if it was skipped as unchanged.
     pub snapshot: Option<SnapshotId>,
-    /// Its description, counts and unreadable paths included.
+    /// The snapshot's description, including statistics and unreadable paths.
     pub info: SnapshotInfo,
     /// Catalogue time of the commit, Unix milliseconds; 0 without a snapshot.
     pub committed_ms: u64,
-    /// Code of its new packs; of the last, if nodes ran full or the policy changed.
+    /// The erasure scheme of the new packs. If full nodes or a policy change altered it, the last
+    /// one.
     pub scheme: Scheme,
-    /// Packs of this run with shards that repair owes.
+    /// New packs that are degraded and await repair.
     pub degraded_packs: u64,
-    /// All packs of the snapshot below full strength, as the catalogue counts.
+    /// All degraded packs that the snapshot needs, as counted by the catalogue.
     pub under_target: u32,
 }
 
-/// Makes a snapshot. Unreadable paths do not end it: they are in the summary. A session that ends or chunks that vanish
-/// meanwhile begin it again; what is stored already is not sent twice.
+/// Runs a backup. Unreadable paths do not fail it; the summary lists them. If the session expires
+/// or chunks are deleted meanwhile, the backup restarts without uploading stored data again.
 pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
     let root = [b"/".to_vec()];
     let targets = if ctx.source.is_snapshot() { &root[..] } else { &options.paths };
@@ -217,12 +229,12 @@ pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
         summarize(&options.paths).map(|summary| Options { paths: vec![summary], ..options.clone() });
     let options = summarized.as_ref().unwrap_or(options);
     check(ctx, options)?;
-    // A stream is gone once it was read.
+    // A stream can be read only once.
     let attempts = if ctx.source.is_stream() { 1 } else { ATTEMPTS };
     for _ in 1..attempts {
         match attempt(ctx, options, targets).await {
             Err(error @ (Error::SessionEnded(_) | Error::ChunksGone(_))) => {
-                tracing::warn!(%error, "backup begins again");
+                tracing::warn!(%error, "restarting the backup");
             }
             done => return done,
         }
@@ -230,7 +242,7 @@ pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
     attempt(ctx, options, targets).await
 }
 
-/// What would show only after everything was sent, or never.
+/// Rejects options that would otherwise fail only after the upload, or silently save nothing.
 fn check(ctx: &Context, options: &Options) -> Result<()> {
     if options.paths.is_empty() {
         return Err(Error::Invalid("nothing to back up: name at least one path".into()));
@@ -241,7 +253,7 @@ fn check(ctx: &Context, options: &Options) -> Result<()> {
         ));
     }
     let mut info = checkpoint::describe(options, 0);
-    // Counts and parents come at the end.
+    // Reserve space for the statistics and parent ids that are added at the end.
     info.unreadable.push(UnreadablePath { path: vec![0; 1 << 10], why: String::new() });
     info.seal(&ctx.keys, &SnapshotId([0; 32]), &*ctx.host.entropy).map(drop)
 }
@@ -267,7 +279,7 @@ async fn attempt(ctx: &Context, options: &Options, targets: &[Vec<u8>]) -> Resul
     done
 }
 
-/// One attempt.
+/// One attempt at a backup.
 struct Run<'a> {
     ctx: &'a Context,
     /// Its paths are those that the snapshot records.
@@ -293,7 +305,8 @@ impl Run<'_> {
             root = self.flow(base.as_ref(), &ledger, list.as_mut()) => root?,
             () = checkpoints.run(&ledger, &self.report), if !self.options.dry_run => unreachable!("checkpoints are made until the flow ends"),
         };
-        // Files go all the time. If what they were in has gone as well, its snapshot is hollow.
+        // Files vanish all the time. If a requested path vanished with them, report it: the
+        // snapshot is incomplete.
         for path in self.report.thinned() {
             if let Err(error) = self.ctx.source.stat(&path).await {
                 self.report.unreadable(&path, &error);
@@ -301,11 +314,11 @@ impl Run<'_> {
         }
         if self.options.skip_if_unchanged && self.ctx.own_list.is_some() {
             self.report.event(Event::Notice {
-                text: "a snapshot is saved although nothing may have changed: this key cannot see whether the last one is there still",
+                text: "saving a snapshot even if nothing changed: a put-only key cannot check that the previous one still exists",
             });
         }
         let unchanged = match &base {
-            // Who only adds cannot see whether its last snapshot is there still.
+            // A put-only key cannot check that its last snapshot still exists.
             Some(base) if self.options.skip_if_unchanged && self.ctx.own_list.is_none() => {
                 let trees = match &mut list {
                     Some(list) => list.trees().await,
@@ -346,10 +359,10 @@ impl Run<'_> {
     }
 
     fn scheme(&self) -> Scheme {
-        self.coding.lock().expect("no holder of this lock panics").scheme
+        self.coding.lock().expect("lock poisoned").scheme
     }
 
-    /// The list for the next run, if this one cannot be read back.
+    /// Starts writing the tree cache for the next backup, if the key is put-only.
     async fn begin_list(&self) -> Option<NewList> {
         let own_list = self.ctx.own_list.as_ref().filter(|_| !self.options.dry_run)?;
         let begun = own_list.begin().await;
@@ -358,13 +371,15 @@ impl Run<'_> {
 
     fn tell_unlisted(&self, written: Result<()>) {
         if let Err(error) = written {
-            let text =
-                format!("the next run will read more than it has to, since this one is not listed: {error}");
+            let text = format!(
+                "the tree cache was not saved, so the next backup may read unchanged files again: {error}"
+            );
             self.report.event(Event::Notice { text: &text });
         }
     }
 
-    /// The stages, joined. Gives the top node of the root directory once every chunk of it has an ordinal.
+    /// Connects and runs the stages. Returns the root directory's top tree node once every chunk
+    /// has an ordinal.
     async fn flow(
         &self,
         base: Option<&Base>,
@@ -453,14 +468,15 @@ impl Run<'_> {
             seal.run(new),
             store,
         )?;
-        // What a dry run does not store stays on its way.
+        // In a dry run, new chunks are never committed and stay pending.
         let pending = if self.options.dry_run { 0 } else { ledger.pending() };
         assert_eq!(pending, 0, "every chunk that was claimed is present or was committed");
         Ok(root)
     }
 
-    /// Whether the parent has the same at every path that was asked for. What lies above them is not asked: their times
-    /// change with every neighbour. Only once everything of the new tree is stored; what cannot be read has changed.
+    /// Whether every requested path is unchanged since the parent. Ancestor directories are
+    /// ignored, because their timestamps change with every sibling. Call it only once the new tree
+    /// is stored. An unreadable entry counts as changed.
     async fn is_unchanged(&self, base: &Base, trees: Arc<dyn ChunkSource>, root: ChunkId) -> bool {
         let paths = |paths: &[Vec<u8>]| paths.iter().cloned().collect::<BTreeSet<_>>();
         if base.info.root == root {
@@ -474,7 +490,7 @@ impl Run<'_> {
             let was = entry_at(self.ctx.chunks.clone(), base.info.root, path).await;
             let now = entry_at(trees.clone(), root, path).await;
             match (was, now) {
-                // Of an image only the bytes count: the time of a device is that of the look.
+                // Only the contents of an image count: a device's mtime is the time of the backup.
                 (Ok(Some(was)), Ok(Some(now)))
                     if was == now || (self.options.image && was.node == now.node) => {}
                 _ => return false,
@@ -490,7 +506,7 @@ impl Run<'_> {
         let info = SnapshotInfo {
             time_ms: options.time_ms.unwrap_or(scan_start_ms),
             root,
-            // Without a parent every byte was read, which is what full means.
+            // Without a parent every byte was read, so the snapshot is full.
             kind: if base.is_some() { options.kind } else { SnapshotKind::Full },
             parent: base.map(|base| base.id),
             base: base.and_then(Base::full),
@@ -530,7 +546,8 @@ impl Run<'_> {
         };
         let catalogue = &self.ctx.catalogue;
         let committed = catalogue.commit_snapshot(self.session, record.clone(), replaces).await?;
-        // One node could say so and tell nobody. Where the snapshot is known already the answer is the same again.
+        // A single node could acknowledge the commit without replicating it, so confirm it through
+        // another node. The commit is idempotent.
         let Some(others) = catalogue.elsewhere() else { return Ok(committed) };
         match second_word(others.commit_snapshot(self.session, record, replaces)).await {
             Ok(again) => Ok(again.unwrap_or(committed)),
@@ -539,7 +556,7 @@ impl Run<'_> {
     }
 }
 
-/// The entry at a path below a directory; none for the directory itself.
+/// Looks up the entry at a path below a directory. Returns `None` for the directory itself.
 async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) -> Result<Option<Entry>> {
     let parts: Vec<Vec<u8>> =
         path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()).map(<[u8]>::to_vec).collect();
@@ -554,7 +571,7 @@ async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) 
     Ok(None)
 }
 
-/// The end of a dry run: takes the memory of what is new back, and counts.
+/// The last stage of a dry run: counts the sealed chunks and drops them.
 async fn count(mut sealed: mpsc::Receiver<Vec<SealedChunk>>, report: &Report) -> Result<()> {
     while let Some(job) = sealed.recv().await {
         let bytes: usize = job.iter().map(|chunk| chunk.sealed.len()).sum();
@@ -563,7 +580,7 @@ async fn count(mut sealed: mpsc::Receiver<Vec<SealedChunk>>, report: &Report) ->
     Ok(())
 }
 
-/// What nodes may know of tags: enough to tell equal ones.
+/// Keyed hashes of the tags. Nodes can compare them but not read them.
 pub(crate) fn tag_hashes(keys: &RepoKeys, tags: &[String]) -> Vec<[u8; 8]> {
     let hashes: BTreeSet<[u8; 8]> = tags.iter().map(|tag| keys.tag(tag)).collect();
     hashes.into_iter().take(SNAPSHOT_TAGS_MAX).collect()

@@ -1,9 +1,13 @@
-//! What a run with a put-only key keeps on its own machine: the trees of its snapshot, which it could not read back. The next
-//! run builds on them as others build on their parent. Only a hint: what is lost or damaged is read again, and deduplicated.
+//! The local tree cache of a put-only client, which cannot read its snapshots back from the
+//! cluster.
+//!
+//! It stores the tree chunks of the last snapshot, and the next backup uses them as its parent. The
+//! cache is only an optimization: if it is lost or damaged, files are read again and deduplicated.
 //!
 //! ```text
-//! `FarList` 1 | sealed tree chunks | rows: chunk id 32, offset 8, length 4 | snapshot id 32 | sealed description
-//! | number of rows 4 | length of the description 4 | checksum 16 of everything behind the chunks
+//! `FarList` 1 | sealed tree chunks | rows: chunk id 32, offset 8, length 4 | snapshot id 32
+//! | sealed description | number of rows 4 | length of the description 4
+//! | checksum 16 of everything after the chunks
 //! ```
 
 use super::base::Base;
@@ -22,28 +26,30 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a list begins with; the last byte is the version.
+/// The file's magic number. The last byte is the format version.
 const HEAD: [u8; 8] = *b"FarList\x01";
-/// Name of the directory with all lists of a machine, in that for what can be made anew.
+/// The subdirectory of the cache directory that holds all tree caches.
 const DIR: &str = "put-only";
 const ROW_BYTES: usize = 32 + 8 + 4;
 const TRAILER_BYTES: usize = 4 + 4 + 16;
-/// Most tree chunks of a list: about one a directory, each some 60 bytes of memory.
+/// Maximum tree chunks per cache. There is about one per directory, and each takes about 60 bytes
+/// of memory.
 const ROWS_MAX: usize = 4 << 20;
-/// Plaintext that is sealed and written at a time.
+/// Bytes of plaintext to seal and write at a time.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The list of one host and set of paths.
+/// The tree cache for one host and set of paths.
 pub struct OwnList {
     host: Host,
     keys: RepoKeys,
-    /// Directory and name; `None` if there is no place for it.
+    /// The cache file's directory and name. `None` if there is no usable cache directory.
     place: Option<(RealTarget, RelPath)>,
     last: Option<(Base, Shelf)>,
 }
 
 impl OwnList {
-    /// Reads what the last run has left in a directory for such things. Beside it, why that is of no use, if it is not.
+    /// Loads the last backup's tree cache from the cache directory. If there is no usable one, also
+    /// returns the reason.
     pub async fn open(
         host: Host,
         keys: &PutKeys,
@@ -53,7 +59,10 @@ impl OwnList {
     ) -> (Self, Option<String>) {
         let mut list = OwnList { host, keys: keys.local(repo), place: None, last: None };
         let Some(cache) = cache else {
-            return (list, Some("there is no directory for a list of unchanged files (--cache-dir)".into()));
+            return (
+                list,
+                Some("there is no cache directory for the list of unchanged files; set --cache-dir".into()),
+            );
         };
         let why = match list.enter(cache, repo, group).await {
             Ok(true) => None,
@@ -63,15 +72,15 @@ impl OwnList {
         (list, why)
     }
 
-    /// Where all lists lie.
+    /// The directory that holds all tree caches.
     pub fn dir(cache: &Path) -> PathBuf {
         cache.join(DIR)
     }
 
     async fn enter(&mut self, cache: &Path, repo: RepoId, group: &[u8; 16]) -> Result<bool> {
         let failed = |e| Error::local(format!("open directory {}", cache.display()), e);
-        // What a run that was killed leaves is then taken by the next one. Two at a time spoil each other's list, at the cost of
-        // reading more.
+        // Use the fixed temporary name, so that the next backup replaces the leftover of a killed
+        // one. Concurrent backups invalidate each other's cache, which only costs extra reading.
         let how = How { keep_begun: true, ..How::default() };
         let dir = RealTarget::open(&self.host, cache, how).await.map_err(failed)?;
         let mut path = RelPath::root();
@@ -81,13 +90,13 @@ impl OwnList {
         }
         let path = path.join(hex(group).as_bytes()).expect("it is a plain name");
         let last = self.read(&dir, &path).await;
-        // Also where a damaged one lies.
+        // Set the location even if the old cache is damaged, so that it gets replaced.
         self.place = Some((dir, path));
         self.last = last?;
         Ok(self.last.is_some())
     }
 
-    /// The last run, to build on.
+    /// The last backup's snapshot, to use as the parent.
     pub fn base(&self) -> Option<Base> {
         self.last.as_ref().map(|(base, _)| base.clone())
     }
@@ -107,7 +116,8 @@ impl OwnList {
         Ok(Some((Base { id: snapshot, info }, shelf)))
     }
 
-    /// Begins the list of a new run, if there is a place for it. It replaces the last one once it is finished.
+    /// Starts writing a new cache, if there is a cache directory. It replaces the old one when it
+    /// is finished.
     pub async fn begin(self: &Arc<Self>) -> io::Result<Option<NewList>> {
         let Some((dir, path)) = &self.place else { return Ok(None) };
         let mut file = dir.begin_file(path, 0).await?;
@@ -140,7 +150,7 @@ fn absent(id: &ChunkId) -> Error {
     Error::corrupt("the list of the last run", format!("it lacks tree chunk {}", id.short()))
 }
 
-/// Sealed tree chunks in a file, and where each is.
+/// A file of sealed tree chunks, with the offset and length of each.
 struct Shelf {
     host: Host,
     keys: RepoKeys,
@@ -163,7 +173,7 @@ impl ChunkSource for Shelf {
     }
 }
 
-/// What stands behind the chunks.
+/// The chunk index and snapshot description at the end of a cache file.
 #[doc(hidden)]
 pub struct Tail {
     places: BTreeMap<ChunkId, (u64, u32)>,
@@ -171,7 +181,7 @@ pub struct Tail {
     sealed: Vec<u8>,
 }
 
-/// `None` if it is damaged.
+/// Reads the end of a cache file. Returns `None` if it is damaged.
 #[doc(hidden)]
 pub fn read_tail(file: &dyn ReadAt, len: u64) -> io::Result<Option<Tail>> {
     let Some(end) = len.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
@@ -206,7 +216,7 @@ fn parse_tail(head: &[u8], bytes: &[u8], trailer: &[u8], rows: usize, chunks_end
     Some(Tail { places, snapshot: SnapshotId(*snapshot), sealed: sealed.to_vec() })
 }
 
-/// A list being written. Whatever goes wrong with it does not concern the backup, and is told in the end.
+/// A tree cache being written. Its errors do not fail the backup; [`Self::finish`] reports them.
 pub struct NewList {
     host: Host,
     keys: RepoKeys,
@@ -225,18 +235,19 @@ impl NewList {
         if self.failed.is_some() || self.places.contains_key(&chunk.id) {
             return;
         }
-        // Its place is known once it is written.
+        // A placeholder until the chunk is written.
         self.places.insert(chunk.id, (0, 0));
         self.waiting_bytes += chunk.plain.len();
         self.waiting.push(chunk.clone());
         if self.places.len() > ROWS_MAX {
-            self.failed = Some(io::Error::other("there are more directories than it can hold"));
+            self.failed = Some(io::Error::other("too many directories for the tree cache"));
         } else if self.waiting_bytes >= BATCH_BYTES {
             self.write_waiting().await;
         }
     }
 
-    /// Takes over the list of chunks of a file that was not read: nothing makes it anew.
+    /// Copies the chunk list of an unchanged file from the old cache, because the pipeline does not
+    /// rebuild it.
     pub async fn keep(&mut self, content: &Content) {
         if let Err(error) = self.copy(content).await {
             tracing::debug!(%error, "a file will be read again by the next run");
@@ -284,7 +295,7 @@ impl NewList {
         }
     }
 
-    /// Reads the trees that are in it so far. Give it back before [`Self::finish`].
+    /// Returns a reader for the trees written so far. Drop it before [`Self::finish`].
     pub async fn trees(&mut self) -> Option<Arc<dyn ChunkSource>> {
         self.write_waiting().await;
         let (host, keys) = (self.host.clone(), self.keys.clone());
@@ -292,7 +303,7 @@ impl NewList {
         Some(Arc::new(Shelf { host, keys, places: self.places.clone(), file }))
     }
 
-    /// Puts it in the place of the last one.
+    /// Writes the index and replaces the old cache.
     pub async fn finish(mut self, snapshot: &SnapshotId, info: &SnapshotInfo) -> Result<()> {
         self.write_waiting().await;
         let mut tail = Vec::with_capacity(self.places.len() * ROW_BYTES);

@@ -1,4 +1,4 @@
-//! The list on disk: read as it was written, and no flipped bit of it is believed.
+//! Tests of the tree cache file: round trip, and detection of every flipped bit.
 #![expect(clippy::disallowed_methods, reason = "this test damages files")]
 
 use super::*;
@@ -77,7 +77,7 @@ async fn it_is_read_as_it_was_written_and_every_flipped_bit_is_refused() {
         }
         assert!(refused > 0, "byte {at}");
     }
-    // Of another repository it says nothing.
+    // The keys of another repository cannot open the cache.
     std::fs::write(&path, &good).unwrap();
     let other = PutKeys::of(&MasterKey::new(&OsEntropy).keys(REPO), Vec::new());
     assert!(OwnList::open(host(), &other, REPO, &GROUP, Some(dir.path())).await.0.base().is_none());

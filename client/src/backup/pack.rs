@@ -1,7 +1,9 @@
-//! Filling packs, two for data and one for trees, and handing on the full ones when there is a slot to send them.
+//! Fills packs, two for data and one for trees, and forwards each full one when an upload slot is
+//! free.
 //!
-//! Each chunk of data goes to one of the two at random. Nodes see the sealed lengths of the chunks of a pack in a row; those of a
-//! file in a row could tell which known file it is, or where the secret table cuts.
+//! Each data chunk goes to one of the two data packs at random. Nodes see the sealed chunk lengths
+//! of a pack in order. The lengths of a file's consecutive chunks could identify a known file, or
+//! leak the cut points of the secret gear table.
 
 use super::seal::SealedChunk;
 use crate::error::Result;
@@ -13,30 +15,30 @@ use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A full pack with the slot that bounds how many are on their way.
+/// A full pack with its upload slot.
 pub struct FullPack {
-    /// Its contents.
+    /// The pack's contents.
     pub pack: PackBuilder,
-    /// Given back when its shards are durable.
+    /// Bounds the packs in flight. It is released when the shards are durable.
     pub slot: OwnedSemaphorePermit,
 }
 
-/// The stage.
+/// The packing stage.
 pub struct Fill<'a> {
     /// Size at which a pack is closed, in bytes.
     pub target: usize,
     /// Decides which of the open packs a chunk goes to.
     pub entropy: &'a dyn Entropy,
-    /// One permit for each pack on its way.
+    /// One permit per pack in flight.
     pub slots: Arc<Semaphore>,
-    /// Memory of packs that have been sent.
+    /// Pool of buffers from uploaded packs.
     pub memory: Arc<Spare<Vec<u8>>>,
-    /// Where full packs go.
+    /// Receives the full packs.
     pub out: Sender<FullPack>,
 }
 
 impl Fill<'_> {
-    /// Runs until sealing ends, then hands on what is there.
+    /// Runs until sealing ends, then forwards the partly filled packs.
     pub async fn run(self, mut sealed: Receiver<Vec<SealedChunk>>) -> Result<()> {
         let [mut one, mut other] = [(); 2].map(|()| PackBuilder::new(PackKind::Data, self.target));
         let mut tree = PackBuilder::new(PackKind::Tree, self.target);
@@ -61,7 +63,7 @@ impl Fill<'_> {
                 pack.add(id, &sealed);
             }
         }
-        // A small run makes one pack, not two half ones.
+        // Merge the data packs if they fit into one, so that a small backup writes a single one.
         if one.fits_all(&other) {
             one.add_all(&other);
             other = PackBuilder::new(PackKind::Data, self.target);
@@ -72,10 +74,11 @@ impl Fill<'_> {
         Ok(())
     }
 
-    /// The slot is taken before the next pack begins to fill: this is what bounds the memory of a run.
+    /// Waits for an upload slot before the next pack starts to fill. This backpressure bounds the
+    /// backup's memory.
     async fn hand_on(&self, pack: PackBuilder) {
         let slot = self.slots.clone().acquire_owned().await.expect("this semaphore is never closed");
-        // Whoever stopped listening has an error to report, which ends this stage too.
+        // A closed channel means that a later stage failed. Its error ends this stage too.
         let _ = self.out.send(FullPack { pack, slot }).await;
     }
 }
@@ -87,7 +90,7 @@ mod tests {
     use farshore_core::id::ChunkId;
     use tokio::sync::mpsc;
 
-    /// The numbers of the chunks in each pack that a run of `count` chunks of 100 bytes makes.
+    /// Packs `count` chunks of 100 bytes and returns the chunk numbers in each pack.
     async fn packs(kind: PackKind, target: usize, count: u32) -> Vec<Vec<u32>> {
         let (into, sealed) = mpsc::channel(1);
         let (out, mut full) = mpsc::channel(1_000);
@@ -98,7 +101,7 @@ mod tests {
             id[..4].copy_from_slice(&n.to_le_bytes());
             SealedChunk { id: ChunkId(id), kind, sealed: vec![0; 100] }
         };
-        into.send((0..count).map(chunk).collect()).await.expect("somebody listens");
+        into.send((0..count).map(chunk).collect()).await.expect("the receiver is open");
         drop(into);
         fill.run(sealed).await.unwrap();
         let mut packs = Vec::new();
@@ -116,7 +119,7 @@ mod tests {
         let mut all = packs.concat();
         let pairs = packs.iter().flat_map(|pack| pack.windows(2));
         let in_a_row = pairs.filter(|pair| pair[0] + 1 == pair[1]).count();
-        // About half, and all if one pack were filled after the other.
+        // About half are consecutive. All would be if the packs were filled one after the other.
         assert!((300..700).contains(&in_a_row), "{in_a_row}");
         all.sort_unstable();
         assert!(all.into_iter().eq(0..1_000));

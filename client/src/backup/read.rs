@@ -1,5 +1,6 @@
-//! Reading files and cutting them into named chunks, in the order of the tree. A few files are opened ahead, so that the
-//! disk works while processors hash; only one large file is in hand at a time. Watches for files that change meanwhile.
+//! Reads files in tree order, splits them into chunks and hashes those. Upcoming files are
+//! prefetched, but only one large file is read at a time. Detects files that change while they are
+//! read.
 
 use super::ahead::{Ahead, First, Opener, Waiting, Window};
 use super::blocks::{Block, Blocks};
@@ -24,24 +25,24 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Chunks of a hole that travel as one piece.
+/// Maximum repeated chunks of a hole per [`Piece`].
 const REPEATS_AT_ONCE: u64 = 256;
-/// Attempts at a file that changes while it is read.
+/// Attempts at reading a file that changes meanwhile.
 const ATTEMPTS: usize = 2;
-/// What takes longer is read once: it would most likely change the second time, too.
+/// A file that takes longer than this to read is not read again. It would probably change again.
 const AGAIN_WITHIN: Duration = Duration::from_secs(3_600);
 
-/// A chunk with its share of the memory that chunks on their way may take.
+/// A chunk with its share of the memory budget.
 pub struct Held {
-    /// The chunk.
+    /// The plaintext chunk.
     pub chunk: NewChunk,
-    /// Given back when the plaintext is no longer needed.
+    /// Released when the plaintext is no longer needed.
     pub room: OwnedSemaphorePermit,
 }
 
 impl Held {
-    /// Waits for room. Every share of it is held by a stage behind the caller, and none of those waits for more chunks
-    /// before it frees what it has, so room always comes.
+    /// Waits for memory for the chunk. This cannot deadlock: later stages hold all the permits, and
+    /// they release them without waiting for more chunks.
     pub async fn new(chunk: NewChunk, room: &Arc<Semaphore>) -> Self {
         let len = chunk.plain.len() as u32;
         let room = room.clone().acquire_many_owned(len).await.expect("this semaphore is never closed");
@@ -49,26 +50,26 @@ impl Held {
     }
 }
 
-/// What reading hands on, in the order of the tree.
+/// The output of the read stage, in tree order.
 pub enum Piece {
     /// A directory begins; see [`Step::Enter`].
     Enter {
-        /// Its name.
+        /// The directory's name.
         name: Vec<u8>,
-        /// Its attributes.
+        /// The directory's attributes.
         meta: Meta,
-        /// What the parent had there.
+        /// Its attributes and top tree node in the parent snapshot.
         was: Option<Box<(Meta, ChunkId)>>,
     },
-    /// The directory last begun ends.
+    /// The current directory ends.
     Leave,
-    /// A finished entry that needed no reading; with its path if it is a file.
+    /// A finished entry that needed no reading, with its path if it is a file.
     Done(Option<Vec<u8>>, Entry),
-    /// A file begins, or begins anew: its chunks so far do not count.
+    /// A file begins or restarts. Chunks sent for it so far are discarded.
     Begin,
     /// The next chunk of the file.
     Chunk(Held),
-    /// All chunks of a file that came before under another name.
+    /// Chunks that were already sent: those of another hard link, or the repeated zeros of a hole.
     Known(Vec<ContentChunk>),
     /// The file is complete.
     End {
@@ -76,28 +77,29 @@ pub enum Piece {
         path: Vec<u8>,
         /// Name, attributes and the parent's entry.
         file: Box<Reread>,
-        /// It changed at every attempt.
+        /// The file changed during every attempt to read it.
         inconsistent: bool,
     },
-    /// The file cannot be read: it does not appear in the tree.
+    /// The file cannot be read and is omitted from the tree.
     Gone,
 }
 
-/// The stage.
+/// The read stage.
 pub struct Read<'a> {
-    /// Opens files and names chunks.
+    /// Opens and hashes files.
     pub opener: Opener,
-    /// Cuts large files; at the start of a stream.
+    /// A chunker in its initial state, cloned for each large file.
     pub chunker: Chunker,
-    /// Memory for chunks on their way.
+    /// The memory budget for chunks in flight, one permit per byte.
     pub room: Arc<Semaphore>,
-    /// Counts and problems.
+    /// The backup's statistics and problems.
     pub report: &'a Report,
-    /// Where pieces go.
+    /// Receives the pieces.
     pub out: Sender<Piece>,
-    /// Files with several names.
+    /// Chunk lists of files with several hard links.
     pub twins: Twins,
-    /// Chunks of the file in hand so far, if it has twins and they are not too many to remember.
+    /// The current file's chunks so far, if it has several hard links and the list is short enough
+    /// to cache.
     pub chunks: Option<Vec<ContentChunk>>,
 }
 
@@ -121,7 +123,7 @@ impl Read<'_> {
         }
     }
 
-    /// Takes the steps that are there; waits only if there is nothing else to do.
+    /// Moves the available steps into the prefetch queue. Blocks only if the queue is empty.
     async fn refill(&mut self, window: &mut Window, steps: &mut Receiver<Step>) {
         while window.has_room() {
             let step = if window.is_empty() { steps.recv().await } else { steps.try_recv().ok() };
@@ -141,7 +143,7 @@ impl Read<'_> {
     }
 
     async fn send(&self, piece: Piece) {
-        // Whoever stopped listening has an error to report, which ends this stage too.
+        // A closed channel means that a later stage failed. Its error ends this stage too.
         let _ = self.out.send(piece).await;
     }
 
@@ -156,7 +158,8 @@ impl Read<'_> {
         self.send(piece).await;
     }
 
-    /// A further name of a file: takes over the chunks of the first if the file still looks the same.
+    /// Handles a hard link to an earlier file. Reuses that file's chunks if its metadata is
+    /// unchanged.
     async fn twin(&mut self, path: Vec<u8>, file: Box<Reread>) -> Result<()> {
         let Some(chunks) = self.twins.chunks_of(&file.stat) else {
             let first = self.opener.start(path.clone()).value().await.and_then(|first| first);
@@ -170,15 +173,16 @@ impl Read<'_> {
         Ok(())
     }
 
-    /// Reads one file. If it looks different afterwards from what its entry will say, it is read once more, unless that took
-    /// too long.
+    /// Reads one file. If its metadata changes meanwhile, reads it once more, unless the first
+    /// attempt took too long.
     async fn file(&mut self, path: Vec<u8>, mut file: Box<Reread>, first: io::Result<First>) -> Result<()> {
         self.report.event(Event::Reading { path: &path });
         let (mut first, is_stream) = (Some(first), self.opener.source.is_stream());
         if let Some(Ok(First { opened: Opened { rest: Some(rest), .. }, .. })) = &mut first
             && !is_stream
         {
-            // It may have waited for hours behind a larger one. If it has changed meanwhile, all of it would be read for nothing.
+            // The file may have been queued for hours behind a larger one. If it has changed since,
+            // reopen it instead of wasting a full read.
             let now = rest.fingerprint().await;
             if now.ok() != file.stat.fingerprint() {
                 first = None;
@@ -212,7 +216,8 @@ impl Read<'_> {
                 Ok(after) => {
                     self.twins.note(&file.stat.meta, None);
                     if after.ino != file.stat.meta.ino {
-                        // What was looked at was another file, which may have been anybody's.
+                        // The metadata belongs to another inode. Do not grant its privileges to
+                        // contents that any user may have written.
                         file.stat.meta.mode &= !0o6000;
                         file.stat.meta.xattrs.retain(|(name, _)| name != CAPABILITY);
                     }
@@ -241,7 +246,8 @@ impl Read<'_> {
         Ok(())
     }
 
-    /// Looks at a file anew and opens it: it may have changed only between the scan and the first byte.
+    /// Stats and opens a file again. It may have changed only once, between the scan and the first
+    /// read.
     async fn again(&self, path: &[u8], file: &mut Reread) -> io::Result<First> {
         let stat = self.opener.source.stat(path).await?;
         if stat.fingerprint().is_none() {
@@ -251,7 +257,7 @@ impl Read<'_> {
         self.opener.start(path.to_vec()).value().await?
     }
 
-    /// Sends the chunks of an opened file and tells what it looked like after the last byte.
+    /// Sends the chunks of an opened file. Returns its fingerprint after the last byte was read.
     async fn contents(&mut self, first: First) -> io::Result<Fingerprint> {
         self.send(Piece::Begin).await;
         let Opened { head, seen, rest } = first.opened;
@@ -298,7 +304,7 @@ impl Read<'_> {
         cutter
     }
 
-    /// Lists a chunk again that was sent earlier in this file.
+    /// Sends repetitions of a chunk that was sent earlier in this file.
     async fn repeat(&mut self, chunk: ContentChunk, mut count: u64) {
         self.chunks = None;
         while count > 0 {
@@ -329,7 +335,7 @@ fn read_ahead(mut reader: Blocks) -> Ahead<(Blocks, io::Result<Block>)> {
     })
 }
 
-/// What a finished file is, compared with the parent's entry of its name.
+/// Classifies a finished file against the parent snapshot's entry of the same name.
 pub fn change(was: Option<&Entry>, now: &Entry) -> Change {
     match was {
         None => Change::New,

@@ -1,4 +1,5 @@
-//! Counts and problems of one run, shared by its stages, and passed on as events.
+//! The statistics and problems of one backup. The stages record them here, and they are forwarded
+//! as progress events.
 
 use super::Options;
 use crate::files::Stat;
@@ -9,10 +10,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Shared by the stages; no lock is held across an await, nor while an event is passed on.
+/// Shared by the stages. No lock is held across an await or while an event is delivered.
 pub struct Report {
     progress: Arc<dyn Progress>,
-    /// Paths that were asked for.
+    /// The requested paths.
     asked: BTreeSet<Vec<u8>>,
     inner: Mutex<Inner>,
 }
@@ -21,9 +22,9 @@ pub struct Report {
 struct Inner {
     stats: SnapshotStats,
     unreadable: Vec<UnreadablePath>,
-    /// Listed before the run began.
+    /// Paths that were listed as unreadable before the backup began.
     known: BTreeSet<Vec<u8>>,
-    /// Bytes of the description that are taken.
+    /// Bytes of the snapshot description already in use.
     room: usize,
     degraded_packs: u64,
     thinned: BTreeSet<Vec<u8>>,
@@ -32,14 +33,14 @@ struct Inner {
 /// Paths that could not be read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Gaps {
-    /// How many.
+    /// The total number of such paths.
     pub count: u64,
-    /// Those that are listed.
+    /// The subset that the snapshot lists by name.
     pub listed: Vec<UnreadablePath>,
 }
 
 impl Report {
-    /// Nothing has happened yet, but some paths may be known to be missing.
+    /// Creates a report that starts with the gaps in `options`.
     pub fn new(progress: Arc<dyn Progress>, options: &Options) -> Self {
         let mut inner = Inner::default();
         inner.stats.unreadable = options.gaps.count;
@@ -47,38 +48,39 @@ impl Report {
             SnapshotInfo::note_unreadable(&mut inner.unreadable, &mut inner.room, path, why);
             inner.known.insert(path.clone());
         }
-        // They stand in the same description, and what was asked for comes first.
+        // The requested paths share the description's size limit, and take priority.
         inner.room += options.paths.iter().map(|path| path.len() + 8).sum::<usize>();
         Report { progress, asked: options.paths.iter().cloned().collect(), inner: Mutex::new(inner) }
     }
-    /// Sets the paths that are scanned, which a summary may stand for. A copy never meets the gaps
-    /// of its original, so each error of a copy is a further loss.
+    /// Sets the scanned paths, which the snapshot may record only as a summary. A copy never
+    /// encounters the gaps of its original, so each of its errors counts as a new loss.
     pub(super) fn for_targets(self, targets: &[Vec<u8>], is_copy: bool) -> Self {
         if is_copy {
             self.lock().known.clear();
         }
         Report { asked: targets.iter().cloned().collect(), ..self }
     }
-    /// Whether a path was asked for, or leads to one that was.
+    /// Whether a path was requested, or is an ancestor of a requested one.
     fn is_needed(&self, path: &[u8]) -> bool {
         let dir = join(path, b"");
         self.asked.contains(path)
             || self.asked.range(dir.clone()..).next().is_some_and(|next| next.starts_with(&dir))
     }
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("no holder of this lock panics")
+        self.inner.lock().expect("lock poisoned")
     }
-    /// Changes the counts.
+    /// Updates the statistics.
     pub fn count(&self, change: impl FnOnce(&mut SnapshotStats)) {
         change(&mut self.lock().stats);
     }
-    /// Passes an event on.
+    /// Forwards a progress event.
     pub fn event(&self, event: Event<'_>) {
         self.progress.event(event);
     }
-    /// A path cannot be read; the run goes on without it.
+    /// Records an unreadable path. The backup continues without it.
     pub fn unreadable(&self, path: &[u8], why: &io::Error) {
-        // What was found in a directory and is gone since was removed. Only what was asked for is missed.
+        // An entry that vanished after it was listed was simply deleted. That is an error only for
+        // a requested path.
         if why.kind() == io::ErrorKind::NotFound && !self.is_needed(path) {
             let above = (0..path.len()).filter(|end| path[*end] == b'/').map(|end| &path[..end.max(1)]);
             let of = above.filter_map(|dir| self.asked.get(dir));
@@ -96,11 +98,11 @@ impl Report {
         drop(inner);
         self.progress.event(Event::Problem { path, why: &why });
     }
-    /// What was asked for and has lost something since it was found.
+    /// Takes the requested paths below which an entry vanished during the backup.
     pub fn thinned(&self) -> BTreeSet<Vec<u8>> {
         std::mem::take(&mut self.lock().thinned)
     }
-    /// A file is in the tree.
+    /// Records a file that was added to the tree.
     pub fn file_done(&self, path: &[u8], bytes: u64, change: Change) {
         self.count(|stats| {
             stats.total_files += 1;
@@ -113,14 +115,14 @@ impl Report {
         });
         self.progress.event(Event::FileDone { path, bytes, change });
     }
-    /// The scan met something.
+    /// Records an entry that the scan found.
     pub fn found(&self, stat: &Stat) {
         match stat.fingerprint() {
             Some(file) => self.progress.event(Event::Found { bytes: file.size }),
             None => self.count(|stats| stats.others += 1),
         }
     }
-    /// A pack is durable and committed.
+    /// Records a pack that is durable and committed.
     pub fn stored(&self, bytes: u64, sent: u64, degraded: bool) {
         let mut inner = self.lock();
         inner.stats.bytes_packed += bytes;
@@ -133,7 +135,7 @@ impl Report {
     pub fn stored_bytes(&self) -> u64 {
         self.lock().stats.bytes_packed
     }
-    /// Everything at the end: counts, problems, degraded packs.
+    /// Returns the final statistics, the unreadable paths and the number of degraded packs.
     pub fn close(&self) -> (SnapshotStats, Vec<UnreadablePath>, u64) {
         let mut inner = self.lock();
         (inner.stats, std::mem::take(&mut inner.unreadable), inner.degraded_packs)
@@ -144,7 +146,8 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// Regression: mail that was read meanwhile had nearly every run end as one that could not read all.
+    /// Files that are deleted during a backup, as in a mail spool, must not make it count as
+    /// incomplete.
     #[test]
     fn what_is_gone_since_it_was_found_is_missed_by_nobody() {
         let options = Options { paths: vec![b"/srv/a".to_vec()], ..Options::default() };

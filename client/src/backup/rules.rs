@@ -1,5 +1,5 @@
-//! What a backup leaves out: by pattern, size, marker files, gitignore-style files, and where another file system begins.
-//! What is left out is not in the snapshot and is no problem to report. Paths that were asked for are never left out.
+//! Exclusion rules: patterns, file size, marker files, gitignore-style files and file system
+//! boundaries. Excluded paths are not reported as problems. Requested paths are never excluded.
 
 use crate::error::{Error, Result};
 use crate::files::source::join;
@@ -13,35 +13,37 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Most bytes read of a gitignore-style file; a longer one is an error, since half of its rules would save what the other
-/// half leaves out.
+/// Maximum size of a gitignore-style file. A longer one is an error, because applying only some of
+/// its rules would select the wrong files.
 const IGNORE_FILE_BYTES_MAX: usize = 1 << 20;
-/// Longest header of a marker file.
+/// Maximum length of a marker file's header.
 pub const MARKER_BYTES_MAX: usize = 4 << 10;
 
-/// One pattern of a list in which later ones win: with `!` in front it takes back in what an earlier one has left out.
+/// One exclude pattern. Later patterns win, and a leading `!` re-includes what an earlier one
+/// excluded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exclude {
     pattern: Pattern,
 }
 
 impl Exclude {
-    /// This very path and what is below it.
+    /// Excludes exactly this path and everything below it.
     pub fn exactly(path: &[u8]) -> Exclude {
         Exclude { pattern: Pattern::exactly(path) }
     }
-    /// Reads a pattern, with or without `!`.
+    /// Parses a pattern, with or without a leading `!`.
     pub fn parse(text: &[u8], case: Case) -> std::result::Result<Exclude, BadPattern> {
         Ok(Exclude { pattern: Pattern::parse_negatable(text, case)? })
     }
 }
 
-/// A file whose presence leaves out what lies beside it.
+/// A marker file, whose presence excludes the rest of its directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Marker {
-    /// Its name.
+    /// The file's name.
     pub name: Vec<u8>,
-    /// What it must begin with, at most [`MARKER_BYTES_MAX`]; anything if this is empty.
+    /// The bytes it must start with, at most [`MARKER_BYTES_MAX`]. An empty header matches any
+    /// entry.
     pub header: Vec<u8>,
 }
 
@@ -53,25 +55,26 @@ impl Marker {
     }
 }
 
-/// All of it. The default leaves nothing out.
+/// All exclusion rules of a backup. The default excludes nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rules {
-    /// In their order.
+    /// Exclude patterns, in order.
     pub exclude: Vec<Exclude>,
-    /// Files with more bytes than this.
+    /// Exclude files larger than this many bytes.
     pub larger_than: Option<u64>,
-    /// Everything beside one of these; the marker itself stays, so that a restore says why the rest is not there.
+    /// Exclude the siblings of these marker files. The marker itself is saved, so that a restore
+    /// shows why the rest is missing.
     pub markers: Vec<Marker>,
-    /// Names of files in directories that say what is left out there and below, as `.gitignore` does.
+    /// Names of gitignore-style files, whose rules apply to their directory and below.
     pub ignore_files: Vec<Vec<u8>>,
-    /// Stay in the file systems that the paths to back up lie in; where another is mounted stays an empty directory.
+    /// Do not cross file system boundaries. A mount point is saved as an empty directory.
     pub one_file_system: bool,
 }
 
-/// What holds in a directory and below it.
+/// The rules that a directory inherits and passes to its subdirectories.
 #[derive(Clone, Default)]
 pub struct Inherited {
-    /// Of gitignore-style files, the outermost first.
+    /// Parsed gitignore-style files, outermost first.
     ignores: Vec<Arc<Gitignore>>,
 }
 
@@ -81,12 +84,12 @@ impl Rules {
         PatternList::new(self.exclude.iter().map(|exclude| &exclude.pattern))
     }
 
-    /// Whether patterns leave a path out, whatever it is.
+    /// Whether the patterns exclude a path, regardless of its type.
     pub fn exclude(&self, path: &[u8]) -> bool {
         self.excludes().matches(&names(path).collect::<Vec<_>>())
     }
 
-    /// Whether an entry found in a directory is left out for what it is, or by the files of the directories above it.
+    /// Whether an entry is excluded by its size or by an inherited gitignore-style file.
     pub fn leave_out(&self, path: &[u8], stat: &Stat, inherited: &Inherited) -> bool {
         if let (Some(limit), FileKind::File { size }) = (self.larger_than, &stat.kind)
             && *size > limit
@@ -94,12 +97,12 @@ impl Rules {
             return true;
         }
         let (path, is_dir) = (Path::new(OsStr::from_bytes(path)), stat.kind == FileKind::Dir);
-        // The innermost file that says anything about a path has the last word.
+        // The innermost file with a matching rule wins.
         let said = inherited.ignores.iter().rev().map(|ignore| ignore.matched(path, is_dir));
         said.into_iter().find(|said| !said.is_none()).is_some_and(|said| said.is_ignore())
     }
 
-    /// The name of the marker of a directory, if it has one.
+    /// The name of a directory's marker file, if it has one.
     pub async fn marker(&self, source: &dyn Source, dir: &[u8]) -> Option<Vec<u8>> {
         self.find_marker(source, dir).await.ok().flatten()
     }
@@ -123,7 +126,7 @@ impl Rules {
         outcome
     }
 
-    /// What holds below a directory in which `outer` holds.
+    /// Adds the gitignore-style files of `dir` to the rules inherited from its parent.
     pub async fn inherit(&self, source: &dyn Source, dir: &[u8], outer: &Inherited) -> Result<Inherited> {
         let mut inherited = outer.clone();
         for name in &self.ignore_files {

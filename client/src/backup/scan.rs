@@ -1,5 +1,6 @@
-//! Walking the source: depth first, names ascending, one page of each open directory in memory, side by side with the
-//! parent's tree. Decides what looks the same; reads no contents.
+//! Walks the source depth first and in name order, alongside the parent snapshot's tree. It detects
+//! unchanged files from their metadata and reads no contents. One page of each open directory is
+//! held in memory.
 
 use super::base::{Base, Trust, is_same, kept_entry};
 use super::report::Report;
@@ -20,43 +21,43 @@ use std::sync::Arc;
 use std::vec::IntoIter;
 use tokio::sync::mpsc::Sender;
 
-/// A file as the scan met it, in case it has to be read.
+/// A file as the scan found it, with all that is needed to read it.
 #[derive(Clone, Debug)]
 pub struct Reread {
     /// Last component of its path.
     pub name: Vec<u8>,
-    /// What it looked like.
+    /// Its metadata at the time of the scan.
     pub stat: Stat,
-    /// The parent's entry of that name, if it has one.
+    /// The entry of the same name in the parent snapshot, if any.
     pub was: Option<Entry>,
 }
 
-/// What the scan hands on, in the order of the tree.
+/// The output of the scan, in tree order.
 #[derive(Debug)]
 pub enum Step {
     /// A directory begins.
     Enter {
-        /// Its name; empty for the root.
+        /// The directory's name, empty for the root.
         name: Vec<u8>,
-        /// Its attributes.
+        /// The directory's attributes.
         meta: Meta,
-        /// What the parent had there.
+        /// Its attributes and top tree node in the parent snapshot.
         was: Option<Box<(Meta, ChunkId)>>,
     },
-    /// The directory last begun ends.
+    /// The current directory ends.
     Leave,
-    /// A link, pipe, socket or device.
+    /// A symbolic link, pipe, socket or device.
     Other(Entry),
-    /// A file that looks the same as in the parent.
+    /// A file whose metadata is unchanged since the parent snapshot.
     Same {
         /// Absolute path.
         path: Vec<u8>,
-        /// The parent's contents under today's attributes.
+        /// The parent's contents with the current attributes.
         entry: Entry,
-        /// What to read if a chunk of it is gone.
+        /// Used to read the file if one of its chunks no longer exists.
         reread: Box<Reread>,
     },
-    /// A file whose contents are taken over.
+    /// An unchanged file whose chunks all exist.
     Kept {
         /// Absolute path.
         path: Vec<u8>,
@@ -67,17 +68,18 @@ pub enum Step {
     Read {
         /// Absolute path.
         path: Vec<u8>,
-        /// What the scan saw.
+        /// The file as the scan found it.
         reread: Box<Reread>,
     },
 }
 
-/// The paths asked for, as a tree: what lies on the way to a target is a directory of which only that is taken.
+/// The requested paths as a tree. In an ancestor of a requested path, only the names that lead to
+/// it are visited.
 #[derive(Default)]
 struct Wanted {
-    /// All of it, as far as no rule leaves something out.
+    /// Back up everything below this path, subject to the exclusion rules.
     whole: bool,
-    /// What is taken whatever becomes of the rest.
+    /// Children that are visited regardless of the rules.
     below: BTreeMap<Vec<u8>, Wanted>,
 }
 
@@ -95,14 +97,14 @@ impl Wanted {
     }
 }
 
-/// The parent's directory beside the one being walked.
+/// A cursor over the parent snapshot's version of the directory being walked.
 struct Beside {
     entries: DirIter,
     ahead: Option<Entry>,
 }
 
 impl Beside {
-    /// The parent's entry of this name. Names must be asked in ascending order.
+    /// Finds the parent's entry of this name. Names must be passed in ascending order.
     async fn find(&mut self, name: &[u8]) -> Result<Option<Entry>> {
         loop {
             match &self.ahead {
@@ -118,9 +120,9 @@ impl Beside {
 }
 
 enum Names {
-    /// On the way to targets.
+    /// In an ancestor of requested paths: only the names that lead to them.
     Wanted(btree_map::IntoIter<Vec<u8>, Wanted>),
-    /// Inside a target; with the names that were asked for besides.
+    /// Inside a requested path: the listing, its current page, and the explicitly requested names.
     Listing(Box<dyn Listing>, IntoIter<Listed>, BTreeMap<Vec<u8>, Wanted>),
 }
 
@@ -128,12 +130,12 @@ struct Open {
     path: Vec<u8>,
     names: Names,
     beside: Option<Beside>,
-    /// What holds for the entries of this directory.
+    /// The ignore rules for this directory's entries.
     inherited: Inherited,
-    /// The file system it lies in.
+    /// The device of this directory's file system.
     dev: u64,
-    /// Depth of the nearest path that was asked for. Patterns that match only there or above it
-    /// exclude nothing.
+    /// Depth of the nearest requested path. Patterns that match only there or above it exclude
+    /// nothing.
     target_depth: usize,
 }
 
@@ -142,37 +144,36 @@ struct Entered {
     name: Vec<u8>,
     path: Vec<u8>,
     meta: Meta,
-    /// The parent's directory of that path; without attributes for the root, which has no entry.
+    /// The same directory in the parent snapshot. The root has no entry, and so no attributes.
     was: Option<(Option<Meta>, ChunkId)>,
     wanted: Wanted,
-    /// What holds in the directory it lies in.
+    /// The ignore rules of the enclosing directory.
     outer: Inherited,
     target_depth: usize,
 }
 
-/// The stage.
+/// The scan stage.
 pub struct Scan<'a> {
-    /// The tree to walk.
+    /// The file tree to walk.
     pub source: &'a dyn Source,
-    /// Reads the parent's tree.
+    /// Reads the parent snapshot's tree.
     pub chunks: Arc<dyn ChunkSource>,
-    /// The parent.
+    /// The parent snapshot, if any.
     pub base: Option<&'a Base>,
-    /// What a file's times and inode are taken to prove.
+    /// Which metadata must match for a file to count as unchanged.
     pub trust: Trust,
-    /// What is left out.
+    /// The exclusion rules.
     pub rules: &'a Rules,
-    /// Of images no time says whether they have changed.
+    /// The files are disk images, whose timestamps do not show whether they changed.
     pub image: bool,
-    /// Counts and problems.
+    /// The backup's statistics and problems.
     pub report: &'a Report,
-    /// Where steps go.
+    /// Receives the steps.
     pub out: Sender<Step>,
 }
 
 impl Scan<'_> {
-    /// Walks the given absolute paths. Ends early without an error if nobody takes the steps any more. An error only if
-    /// none of the paths can be looked at.
+    /// Walks the given absolute paths. Fails only if `stat` fails for all of them.
     pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
         self.require_any(paths).await?;
         let excludes = self.rules.excludes();
@@ -196,13 +197,13 @@ impl Scan<'_> {
         let mut outcome = Ok(());
         for path in paths {
             let Err(error) = self.source.stat(path).await else { return Ok(()) };
-            outcome = Err(Error::local(format!("look at {}", String::from_utf8_lossy(path)), error));
+            outcome = Err(Error::local(format!("stat {}", String::from_utf8_lossy(path)), error));
         }
         outcome
     }
 
     async fn send(&self, step: Step) {
-        // Whoever stopped listening has an error to report, which ends this stage too.
+        // A closed channel means that a later stage failed. Its error ends this stage too.
         let _ = self.out.send(step).await;
     }
 
@@ -227,7 +228,7 @@ impl Scan<'_> {
         self.enter(entered, open).await;
     }
 
-    /// The next name of a directory, and what was asked for of it.
+    /// The next entry of a directory, with the requested paths at or below it.
     async fn next_name(&self, open: &mut Open) -> Option<(Listed, Wanted)> {
         match &mut open.names {
             Names::Wanted(names) => {
@@ -245,7 +246,8 @@ impl Scan<'_> {
                         for name in std::mem::take(asked).into_keys() {
                             let path = join(&open.path, &name);
                             let why = match self.source.stat(&path).await {
-                                // Names come in order, so it is too late for it here.
+                                // Entries must be emitted in name order, so it is too late to add
+                                // this one.
                                 Ok(_) => io::Error::other("its directory does not list it: name it alone"),
                                 Err(error) => error,
                             };
@@ -266,11 +268,12 @@ impl Scan<'_> {
     async fn visit(&self, listed: Listed, asked: Wanted, excludes: &PatternList, open: &mut Vec<Open>) {
         let Listed { name, stat } = listed;
         let Wanted { whole: is_target, below } = asked;
-        // Nothing could walk down there again.
+        // Readers refuse trees that are deeper than this.
         let (depth, too_deep) = (open.len(), open.len() >= TREE_DEPTH_MAX);
         let top = open.last_mut().expect("the caller has just read a name from it");
         let path = join(&top.path, &name);
-        // No rule leaves out what was asked for. What is left out is a directory on the way if something below it was.
+        // A requested path is never excluded. An excluded directory is still traversed if it leads
+        // to one.
         let in_target = matches!(top.names, Names::Listing(..));
         let whole = is_target || (in_target && !is_excluded(excludes, &path, top.target_depth));
         let attribute_error = self.source.take_attribute_error(&path);
@@ -301,14 +304,15 @@ impl Scan<'_> {
             }
         };
         let left_out = whole && !is_target && self.rules.leave_out(&path, &stat, &top.inherited);
-        // A path that was asked for lies where it lies; what is below it must not lead elsewhere.
+        // A requested path may be on any file system, but its contents must stay on that one.
         let elsewhere = !is_target && self.rules.one_file_system && stat.meta.dev != top.dev;
         let elsewhere = elsewhere && whole && !left_out && self.is_boundary(&path, &stat).await;
         let is_dir = stat.kind == FileKind::Dir;
         if (left_out && below.is_empty()) || ((left_out || elsewhere) && !is_dir) {
             return;
         }
-        // Directories that are only on the way to a target need no more than search permission.
+        // Ancestors of a requested path need only search permission, so their attribute errors are
+        // ignored.
         if let Some(error) = attribute_error.filter(|_| whole && !left_out && !elsewhere) {
             self.report.unreadable(&path, &error);
         }
@@ -345,13 +349,14 @@ impl Scan<'_> {
         is_dir || is_mounted
     }
 
-    /// What the parent had under this name. A parent that cannot be read costs time, not the backup.
+    /// The parent snapshot's entry of this name. An unreadable parent slows the backup but does not
+    /// fail it.
     async fn was(&self, top: &mut Open, name: &[u8]) -> Option<Entry> {
         match top.beside.as_mut()?.find(name).await {
             Ok(entry) => entry,
             Err(error) => {
                 let text = format!(
-                    "a directory of the parent snapshot cannot be read, so all its files are: {error}"
+                    "a directory of the parent snapshot is unreadable, so its files are read again: {error}"
                 );
                 self.report.event(Event::Notice { text: &text });
                 top.beside = None;
@@ -375,8 +380,8 @@ impl Scan<'_> {
         open.push(Open { path, names, beside, inherited, dev, target_depth });
     }
 
-    /// The names of a directory of which everything is wanted that no marker leaves out. What was asked for may be there even
-    /// if the others cannot be listed.
+    /// The names to visit in a directory that is backed up whole, unless a marker file excludes
+    /// them. Requested names are visited even if the directory cannot be listed.
     async fn names(&self, path: &[u8], mut asked: BTreeMap<Vec<u8>, Wanted>) -> Names {
         let marker = self.rules.find_marker(self.source, path).await;
         if let Some(marker) = marker.map_err(|error| self.rules_ignored(&error)).ok().flatten() {
@@ -392,14 +397,18 @@ impl Scan<'_> {
         }
     }
 
-    /// Rules that cannot be read leave nothing out.
+    /// Adds the directory's ignore files to the inherited rules. Unreadable ones exclude nothing.
     async fn inherit(&self, path: &[u8], outer: Inherited) -> Inherited {
         let inherited = self.rules.inherit(self.source, path, &outer).await;
         inherited.map_err(|error| self.rules_ignored(&error)).unwrap_or(outer)
     }
 
     fn rules_ignored(&self, error: &Error) {
-        self.report.event(Event::Notice { text: &format!("nothing is left out by it: {error}") });
+        self.report.event(Event::Notice {
+            text: &format!(
+                "ignoring an unusable marker or ignore file, so nothing is left out by it: {error}"
+            ),
+        });
     }
 
     async fn file(&self, path: Vec<u8>, name: Vec<u8>, stat: Stat, was: Option<Entry>) {

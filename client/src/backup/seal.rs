@@ -1,5 +1,6 @@
-//! Compressing and encrypting new chunks, several at a time, in order. Each sealed chunk is opened again and its contents
-//! checked against its id before it may leave: bad memory is caught here and not at the restore.
+//! Compresses and encrypts new chunks in parallel, preserving their order. Each sealed chunk is
+//! decrypted again and verified against its id, so that faulty memory is detected now and not at
+//! restore time.
 
 use super::read::Held;
 use crate::crypto::RepoKeys;
@@ -14,34 +15,36 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender};
 
-/// Plaintext of one job: enough that handing it over does not count, little enough to spread.
+/// Plaintext bytes per job: enough to amortize the thread handoff, few enough to spread across
+/// cores.
 const JOB_BYTES: usize = 2 << 20;
-/// Chunks of one job.
+/// Maximum chunks per job.
 const JOB_CHUNKS: usize = 256;
-/// Jobs at a time, however many processors there are: each takes memory, and this many keep any network busy.
+/// Maximum concurrent jobs, regardless of the core count. Each takes memory, and this many saturate
+/// any network.
 const JOBS_MAX: usize = 8;
 
 /// A chunk ready for a pack.
 pub struct SealedChunk {
-    /// Its name.
+    /// The chunk's id.
     pub id: ChunkId,
     /// Which kind of pack it goes to.
     pub kind: PackKind,
-    /// Its sealed bytes.
+    /// The compressed and encrypted bytes.
     pub sealed: Vec<u8>,
 }
 
-/// The stage.
+/// The seal stage.
 pub struct Seal<'a> {
-    /// Processors and randomness.
+    /// Thread pool and randomness.
     pub host: &'a Host,
-    /// Seal keys.
+    /// The encryption keys.
     pub keys: RepoKeys,
-    /// How to compress.
+    /// The compression setting.
     pub compression: Compression,
-    /// Whether lengths are padded.
+    /// Whether to pad chunks to obscure their lengths.
     pub padded: bool,
-    /// Where sealed chunks go, job by job.
+    /// Receives the sealed chunks, one batch per job.
     pub out: Sender<Vec<SealedChunk>>,
 }
 
@@ -64,7 +67,8 @@ impl Seal<'_> {
                 biased;
                 count = chunks.recv_many(&mut waiting, JOB_CHUNKS), if open && waiting.is_empty() => open = count > 0,
                 done = running.next(), if !running.is_empty() => {
-                    // Whoever stopped listening has an error to report, which ends this stage too.
+                    // A closed channel means that a later stage failed. Its error ends this stage
+                    // too.
                     if let Some(done) = done {
                         let _ = self.out.send(done?).await;
                     }
@@ -74,9 +78,9 @@ impl Seal<'_> {
         Ok(())
     }
 
-    /// Starts a job at once; the future only waits for it.
+    /// Submits a job immediately. The returned future only waits for its result.
     fn start(&self, job: Vec<Held>, tools: Arc<Spare<Tools>>) -> Running {
-        // Salts are drawn here, in order, so that a simulated run repeats.
+        // Generate the salts here, in order, to keep simulated runs deterministic.
         let salts: Vec<[u8; 16]> = job.iter().map(|_| random(&*self.host.entropy)).collect();
         let (keys, compression, padded) = (self.keys.clone(), self.compression, self.padded);
         let (send, receive) = tokio::sync::oneshot::channel();
@@ -90,7 +94,7 @@ impl Seal<'_> {
     }
 }
 
-/// Takes the first chunks, up to a job's worth.
+/// Takes one job's worth of chunks from the front of the queue.
 fn cut_job(waiting: &mut Vec<Held>) -> Vec<Held> {
     let mut bytes = 0;
     let count = waiting.iter().take_while(|held| {
@@ -102,7 +106,7 @@ fn cut_job(waiting: &mut Vec<Held>) -> Vec<Held> {
     waiting.drain(..count).collect()
 }
 
-/// What a job works with.
+/// Compression state that is reused across jobs.
 struct Tools {
     sealer: Sealer,
     opener: Opener,

@@ -1,5 +1,6 @@
-//! Directories from the leaves up: takes files' chunks and finished entries in order and builds each directory while it
-//! is being walked. Data chunks pass through to deduplication, tree chunks join them.
+//! Builds the snapshot's directory tree bottom-up, from the file chunks and finished entries that
+//! arrive in tree order. Data chunks pass through to deduplication, and the new tree chunks join
+//! them.
 
 use super::own_list::NewList;
 use super::read::{Held, Piece, change};
@@ -15,17 +16,18 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender};
 
-/// The stage.
+/// The tree stage.
 pub struct Tree<'a> {
-    /// Names tree chunks.
+    /// Keys that derive the ids of tree chunks.
     pub keys: RepoKeys,
-    /// Memory for tree chunks on their way; its own, because everything that takes of it lies behind this stage.
+    /// The memory budget for tree chunks in flight. It is separate, so that only later stages hold
+    /// its permits.
     pub room: Arc<Semaphore>,
-    /// Counts.
+    /// The backup's statistics.
     pub report: &'a Report,
-    /// Where trees are noted for the next run, if it could not read them back.
+    /// The new tree cache, if the key is put-only.
     pub list: Option<&'a mut NewList>,
-    /// Where chunks go.
+    /// Receives data and tree chunks.
     pub out: Sender<Held>,
 }
 
@@ -37,7 +39,7 @@ struct Dir {
 }
 
 impl Tree<'_> {
-    /// Runs until the root directory ends, and gives its top node.
+    /// Runs until the root directory ends, and returns its top tree node.
     pub async fn run(mut self, mut pieces: Receiver<Piece>) -> Result<ChunkId> {
         let mut dirs: Vec<Dir> = Vec::new();
         let mut content = ContentBuilder::new(self.keys.clone());
@@ -79,7 +81,7 @@ impl Tree<'_> {
     }
 
     async fn send(&self, held: Held) {
-        // Whoever stopped listening has an error to report, which ends this stage too.
+        // A closed channel means that a later stage failed. Its error ends this stage too.
         let _ = self.out.send(held).await;
     }
 
@@ -120,7 +122,7 @@ impl Tree<'_> {
     fn leave(&self, dir: Dir, new: &mut Vec<NewChunk>) -> (ChunkId, Entry) {
         let root = dir.entries.finish(new).id;
         self.report.count(|stats| match &dir.was {
-            // The root is in every snapshot and has no entry anywhere that could be compared.
+            // The root is not counted: every snapshot has it, and it has no entry to compare.
             None if dir.name.is_empty() => {}
             None => stats.dirs_new += 1,
             Some(was) if **was == (dir.meta.clone(), root) => stats.dirs_unmodified += 1,

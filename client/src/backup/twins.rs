@@ -1,16 +1,16 @@
-//! Files with several names: the chunks of the first serve the others, so that each is read once. What is remembered is
-//! bounded; a file that falls out of it is read once more.
+//! Hard links: caches the chunk list of a file so that its other links need not be read. The cache
+//! is bounded, and a file that does not fit is read again.
 
 use crate::files::{Fingerprint, Meta, Source, Stat};
 use crate::format::ContentChunk;
 use std::collections::BTreeMap;
 
-/// Chunks remembered in all; a few MiB.
+/// Maximum chunks in the cache, which take a few MiB.
 pub const CHUNKS_MAX: usize = 65_536;
-/// Files remembered, since empty ones have no chunks.
+/// Maximum files in the cache. Empty files have no chunks, so they need their own bound.
 const FILES_MAX: usize = 65_536;
 
-/// By device and inode.
+/// Files with several hard links, by device and inode.
 #[derive(Default)]
 pub struct Twins {
     files: BTreeMap<(u64, u64), Twin>,
@@ -20,12 +20,12 @@ pub struct Twins {
 }
 
 enum Twin {
-    /// Its first name is about to be read.
+    /// The first link is queued for reading.
     Coming,
     Read {
         seen: Fingerprint,
         chunks: Vec<ContentChunk>,
-        /// Names still to come; some may lie outside of what is backed up.
+        /// Links not yet seen. Some may be outside the backed-up paths.
         names_left: u64,
     },
 }
@@ -35,7 +35,7 @@ fn key(meta: &Meta) -> Option<(u64, u64)> {
 }
 
 impl Twins {
-    /// Whether a file has several names and its inode number can be trusted to find the others.
+    /// Whether a file has several hard links and its inode number reliably identifies it.
     pub(super) async fn is_hard_link(&mut self, source: &dyn Source, path: &[u8], meta: &Meta) -> bool {
         if meta.nlink > 1 && !self.unique_inodes.contains_key(&meta.dev) {
             self.unique_inodes.insert(meta.dev, source.has_unique_inodes(path).await);
@@ -43,7 +43,7 @@ impl Twins {
         meta.nlink > 1 && self.unique_inodes.get(&meta.dev) == Some(&true)
     }
 
-    /// Whether another name of this file came before. If not, this one is the first.
+    /// Whether another link to this file came earlier. If not, registers this one as the first.
     pub fn expect(&mut self, meta: &Meta) -> bool {
         let Some(key) = key(meta) else { return false };
         if self.files.contains_key(&key) {
@@ -55,7 +55,8 @@ impl Twins {
         false
     }
 
-    /// A name has been read: what the file looked like after its last byte, and its chunks. `None` if that is no use.
+    /// Records the result of reading a link: the file's fingerprint after the last byte, and its
+    /// chunks. `None` means that the result cannot be reused.
     pub fn note(&mut self, meta: &Meta, read: Option<(Fingerprint, Vec<ContentChunk>)>) {
         let Some(key) = key(meta) else { return };
         self.forget(key);
@@ -66,7 +67,7 @@ impl Twins {
         }
     }
 
-    /// The chunks of this file, if it looks as it did when they were read.
+    /// The cached chunks of this file, if it has not changed since they were read.
     pub fn chunks_of(&mut self, stat: &Stat) -> Option<Vec<ContentChunk>> {
         let key = key(&stat.meta)?;
         let Some(Twin::Read { seen, chunks, names_left }) = self.files.get_mut(&key) else { return None };
@@ -116,7 +117,7 @@ mod tests {
         assert_eq!(twins.chunks_of(&stat(1, 3, 11)), None, "it has changed");
         assert_eq!(twins.chunks_of(&file), Some(chunks(2)));
         assert!(twins.files.is_empty() && twins.chunks == 0);
-        assert!(!twins.expect(&stat(2, 1, 1).meta) && !twins.expect(&stat(2, 1, 1).meta), "one name only");
+        assert!(!twins.expect(&stat(2, 1, 1).meta) && !twins.expect(&stat(2, 1, 1).meta), "a single link");
     }
 
     #[test]
@@ -130,6 +131,6 @@ mod tests {
         assert_eq!(twins.chunks_of(&stat(1, 2, 5)), None);
         assert_eq!(twins.chunks_of(&stat(3, 2, 5)), None);
         assert_eq!(twins.chunks_of(&stat(2, 2, 5)).map(|c| c.len()), Some(CHUNKS_MAX - 1));
-        assert!(!twins.expect(&stat(3, 2, 5).meta), "the next name is a first one again");
+        assert!(!twins.expect(&stat(3, 2, 5).meta), "the next link counts as the first again");
     }
 }

@@ -1,5 +1,6 @@
-//! Shards out to the nodes, a bounded number of packs at a time. A node that is down costs spare shards; too many, and the
-//! run ends with an error that names them.
+//! Erasure-codes packs and uploads their shards, a bounded number of packs at a time. An
+//! unavailable node reduces a pack's redundancy. Below the write floor, the backup fails with an
+//! error that names the unavailable nodes.
 
 use super::Context;
 use super::pack::FullPack;
@@ -27,36 +28,37 @@ use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::time::Instant;
 
-/// The nodes are asked for again after this long: a run may take days, in which some come back and others are to be emptied.
+/// Interval between topology refreshes. A backup can last days, during which nodes recover or start
+/// draining.
 const NODES_AGE_MS: u64 = 60_000;
-const _: () = assert!(2 * NODES_AGE_MS < NODE_SLOW_TOLD_MS, "a slow node is spared until it is told again");
+const _: () = assert!(2 * NODES_AGE_MS < NODE_SLOW_TOLD_MS, "slow-node hints must outlast a refresh");
 
-/// A pack whose shards are durable, not yet known to the catalogue.
+/// A pack whose shards are durable but not yet committed to the catalogue.
 #[derive(Debug)]
 pub struct Uploaded {
-    /// What to commit.
+    /// The record to commit.
     pub pack: PackCommit,
     /// Bytes of shards sent.
     pub sent: u64,
-    /// Some shard could not be placed as the policy wants; repair owes it.
+    /// Some shard could not be placed as the policy requires, so the pack needs repair.
     pub degraded: bool,
 }
 
-/// The stage.
+/// The upload stage.
 pub struct Upload<'a> {
-    /// Nodes, processors, policy.
+    /// The backup's dependencies.
     pub ctx: &'a Context,
-    /// Who exists at the start.
+    /// The topology at the start of the backup.
     pub topology: &'a Topology,
-    /// How to code; once nodes are full, for the others, and after a change of policy, for that.
+    /// The current erasure coding. It is updated when nodes fill up or the policy changes.
     pub coding: &'a Mutex<Coding>,
-    /// Where the memory of packs goes that have been sent.
+    /// Pool that takes back the buffers of uploaded packs.
     pub memory: Arc<Spare<Vec<u8>>>,
-    /// Where uploaded packs go.
+    /// Receives the uploaded packs.
     pub out: Sender<Uploaded>,
 }
 
-/// Who exists, who of them takes shards, and what must be survived; shared by the packs that are sent with it.
+/// A view of the topology and the policy, shared by the uploads that start while it is current.
 struct Nodes {
     topology: Topology,
     candidates: Vec<Candidate>,
@@ -72,8 +74,10 @@ impl Nodes {
         floor_holds(&scattered.shards, scheme, self.policy.floor_nodes)
     }
 
-    /// For how long to wait for those that have failed to answer. One may only be starting again; if it is each of them, our own
-    /// line is away. For several others a run waits no longer than it has worked: who has only begun loses little.
+    /// How long to keep retrying unreachable nodes. A single node may be restarting, and if all are
+    /// unreachable our own network is probably down: both cases get the full retry budget.
+    /// Otherwise the backup waits no longer than it has run, because a young backup loses little by
+    /// failing.
     fn patience(&self, scattered: &Scattered, began: Instant) -> Duration {
         let failed = scattered.failed.iter();
         let silent = failed.filter(|(_, error)| matches!(error, ShardError::Unreachable(..)));
@@ -88,7 +92,7 @@ impl Nodes {
 }
 
 impl Upload<'_> {
-    /// Runs until the last pack is full. How many are on their way at once is bounded by their slots.
+    /// Runs until the last pack is uploaded. The packs' slots bound the concurrency.
     pub async fn run(self, mut packs: Receiver<FullPack>) -> Result<()> {
         let began = Instant::now();
         let mut nodes = Nodes::of(self.topology.clone(), self.ctx.repo.policy);
@@ -100,7 +104,8 @@ impl Upload<'_> {
                 biased;
                 done = flying.next(), if !flying.is_empty() => {
                     if let Some(done) = done {
-                        // Whoever stopped listening has an error to report, which ends this stage too.
+                        // A closed channel means that a later stage failed. Its error ends this
+                        // stage too.
                         let _ = self.out.send(done?).await;
                     }
                 }
@@ -117,14 +122,15 @@ impl Upload<'_> {
         Ok(())
     }
 
-    /// Who exists in a while, and what must be survived by then.
+    /// Waits for the refresh interval, then reloads the topology and the repository's policy.
     async fn nodes_later(&self, before: Policy) -> Arc<Nodes> {
         loop {
             tokio::time::sleep(Duration::from_millis(NODES_AGE_MS)).await;
             match self.ctx.catalogue.topology().await {
                 Ok(mut topology) => {
                     self.ctx.health.told_slow(topology.slow.iter().copied());
-                    // Who is silent now may answer in a moment, and this holds for a while. Whoever does not is passed over.
+                    // A suspect or down node may recover long before the next refresh, so keep it
+                    // as a candidate. The upload skips it if it does not respond.
                     for node in &mut topology.nodes {
                         if matches!(node.state, NodeState::Suspect | NodeState::Down) {
                             node.state = NodeState::Up;
@@ -133,18 +139,19 @@ impl Upload<'_> {
                     let policy = self.policy_now(before, &topology.nodes).await;
                     return Nodes::of(topology, policy);
                 }
-                Err(error) => tracing::debug!(%error, "shards go on to the nodes known before"),
+                Err(error) => tracing::debug!(%error, "topology refresh failed; using the previous one"),
             }
         }
     }
 
-    /// After a change of policy what follows is coded for the new one at once, and need not be coded anew when the run has ended.
+    /// Reloads the policy. If it changed, later packs use the new scheme at once and need no
+    /// re-encoding after the backup.
     async fn policy_now(&self, before: Policy, nodes: &[NodeRecord]) -> Policy {
         let repo = self.ctx.catalogue.get_repository(&self.ctx.repo.name).await;
         let policy = repo.map_or(before, |repo| repo.policy);
         match policy::compile_at(self.ctx.catalogue.feature_level(), &policy, nodes) {
             Ok(scheme) if policy != before => {
-                self.coding.lock().expect("no holder of this lock panics").scheme = scheme;
+                self.coding.lock().expect("lock poisoned").scheme = scheme;
                 policy
             }
             _ => before,
@@ -153,7 +160,7 @@ impl Upload<'_> {
 
     async fn upload(&self, full: FullPack, nodes: Arc<Nodes>, began: Instant) -> Result<Uploaded> {
         let FullPack { pack, slot } = full;
-        let mut coding = *self.coding.lock().expect("no holder of this lock panics");
+        let mut coding = *self.coding.lock().expect("lock poisoned");
         let stripe = compute(&*self.ctx.host.compute, move || encode(coding, pack)).await;
         let mut stripe = stripe.map_err(|e| Error::corrupt("stripe", e))?;
         let scattered = loop {
@@ -176,19 +183,20 @@ impl Upload<'_> {
         Ok(uploaded)
     }
 
-    /// Another code for a pack that has found too little room, if there is one.
+    /// Finds a narrower scheme for a pack that full nodes rejected, if there is one.
     fn narrower(&self, nodes: &Nodes, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
         let found = narrower(&nodes.policy, &nodes.topology.nodes, &scattered.full, tried)?;
-        // Those that follow shall not be sent twice. They may be coded for another policy by now.
-        let mut coding = self.coding.lock().expect("no holder of this lock panics");
+        // Switch later packs too, so that they are not uploaded twice, unless the scheme has
+        // changed meanwhile.
+        let mut coding = self.coding.lock().expect("lock poisoned");
         if coding.scheme == tried {
             coding.scheme = found;
         }
         Some(found)
     }
 
-    /// Puts shards on as many nodes as it takes. Who is silent is waited for, as in all talk with the cluster: what was read from a
-    /// stream cannot be read again.
+    /// Scatters the shards until the write floor is met. Unreachable nodes are retried like any
+    /// other cluster call, because data from a stream cannot be read again.
     async fn send(&self, nodes: &Nodes, scheme: Scheme, puts: &[ShardPut], began: Instant) -> Scattered {
         let per_node = nodes.policy.per_node(scheme);
         let mut budget = None;
@@ -208,7 +216,7 @@ impl Upload<'_> {
 
     fn below_floor(&self, nodes: &Nodes, scattered: &Scattered, scheme: Scheme) -> Error {
         let held = scattered.shards.iter().filter(|shard| shard.node.is_some()).count();
-        // Who lacks a right hears so from every node.
+        // If every node refused, the client lacks permission.
         if held == 0
             && scattered.failed.iter().all(|(_, error)| matches!(error, ShardError::Refused(..)))
             && let Some((_, ShardError::Refused(_, why))) = scattered.failed.first()
@@ -230,7 +238,7 @@ impl Upload<'_> {
     }
 }
 
-/// What is wrong with a node, beside its name.
+/// A node's failure in a few words, to show next to its name.
 fn reason(error: &ShardError) -> String {
     match error {
         ShardError::Unreachable(..) => "not reached".into(),

@@ -1,4 +1,4 @@
-//! Packs on their way to nodes that are away, full, or back again.
+//! Tests of uploads to nodes that are down, full or recovering.
 
 use super::*;
 use crate::backup::pack::FullPack;
@@ -29,7 +29,7 @@ async fn a_node_down_costs_spares_and_too_many_are_an_error_that_names_them() {
     bench.holds_all(&summary).await;
 }
 
-/// A node of three was started again, and the run ended.
+/// A brief network outage, or the restart of one node in three, must not fail the backup.
 #[tokio::test]
 async fn a_line_or_a_node_that_is_away_for_a_while_holds_a_run_up_and_does_not_end_it() {
     for (per_region, away) in [(2, 6), (1, 1)] {
@@ -48,7 +48,7 @@ async fn a_line_or_a_node_that_is_away_for_a_while_holds_a_run_up_and_does_not_e
     }
 }
 
-/// One full disk ended all backups where each region has one node, and with a region of them no pack survived another.
+/// Full nodes must not fail the backup or leave packs degraded while a narrower scheme fits.
 #[tokio::test]
 async fn what_full_nodes_cannot_take_is_coded_for_the_others() {
     for (per_region, code) in [(1, (1, 1, 1)), (2, (2, 2, 2))] {
@@ -61,7 +61,7 @@ async fn what_full_nodes_cannot_take_is_coded_for_the_others() {
     }
 }
 
-/// Nodes that take nothing in.
+/// Nodes that fail every call with the given error.
 struct Closed(fn(NodeId) -> ShardError);
 
 #[async_trait]
@@ -91,7 +91,7 @@ async fn whoever_finds_no_room_or_has_no_right_hears_so() {
     assert_eq!((refused.exit_code(), refused.to_string().as_str()), (16, "refused: no grant"));
 }
 
-/// The only pack of a run, which is full after a minute.
+/// Uploads a single pack that becomes ready after the first topology refresh.
 async fn sent_late(bench: &Bench, topology: &Topology) -> PackCommit {
     let scheme = Scheme::new(4, 2, 2).unwrap();
     let coding = Coding { cluster: topology.cluster, repo: bench.ctx.repo.id, session: None, scheme };
@@ -111,8 +111,7 @@ async fn sent_late(bench: &Bench, topology: &Topology) -> PackCommit {
     uploaded.recv().await.unwrap().pack
 }
 
-/// Regression: a run of days placed and coded its shards by the topology and the policy of its first second, and spared slow nodes
-/// for half a minute.
+/// A long backup must pick up changes to the topology, the policy and the list of slow nodes.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_come_back_and_a_new_policy_count_for_the_packs_that_follow() {
     let bench = bench();
@@ -128,7 +127,7 @@ async fn a_node_that_has_come_back_and_a_new_policy_count_for_the_packs_that_fol
     assert_eq!(bench.ctx.health.slow(), [slow].into());
 }
 
-/// Regression: nodes that were started again together ended runs of many hours.
+/// Several nodes restarting together must not fail a long backup.
 #[tokio::test(start_paused = true)]
 async fn a_run_that_has_worked_for_a_while_waits_for_several_nodes() {
     let bench = bench();

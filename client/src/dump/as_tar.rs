@@ -1,5 +1,6 @@
-//! A directory as a tape archive: a ustar header an entry, with a PAX header before it for whatever does not fit. That is
-//! what GNU tar, bsdtar and Python read, and what keeps nanoseconds, long names, large numbers and extended attributes.
+//! Writes a tar archive: a ustar header per entry, preceded by a PAX header for fields that do not
+//! fit. GNU tar, bsdtar and Python read this format. It preserves nanoseconds, long names, large
+//! numbers and extended attributes.
 
 use super::plan::Head;
 use super::{Format, Forms};
@@ -10,25 +11,25 @@ use rustix::fs::{major, minor};
 use std::io;
 use tar::{EntryType, Header};
 
-/// Headers and contents are filled up to whole blocks.
+/// Headers and contents are padded to whole blocks.
 const BLOCK_BYTES: u64 = 512;
-/// Largest number in a field of eight bytes, the last of which is zero.
+/// Largest number in an eight-byte octal field, whose last byte is NUL.
 const SHORT_MAX: u64 = 0o7_777_777;
-/// Largest number in a field of twelve bytes.
+/// Largest number in a twelve-byte octal field.
 const LONG_MAX: u64 = 0o77_777_777_777;
-/// Longest name of an owner in its field, which ends in a zero byte.
+/// Longest user or group name in its NUL-terminated field.
 const OWNER_BYTES_MAX: usize = 31;
-/// Longest name and longest target in their fields.
+/// Longest path or link target in its field.
 const NAME_BYTES_MAX: usize = 100;
 
-/// Writes a tape archive.
+/// A tar encoder.
 pub struct Tar {
-    /// Bytes that fill up the last block of the file that has begun.
+    /// Bytes needed to pad the current file to a whole block.
     padding: usize,
 }
 
 impl Tar {
-    /// Nothing written yet.
+    /// Starts an empty archive.
     pub fn new() -> Self {
         Tar { padding: 0 }
     }
@@ -65,7 +66,7 @@ impl Format for Tar {
     }
 }
 
-/// The headers of an entry, and how many bytes of contents follow.
+/// Returns an entry's headers and the length of the contents that follow.
 fn headers(head: &Head) -> (Vec<u8>, u64) {
     let meta = &head.entry.meta;
     let mut name = head.path.as_bytes().to_vec();
@@ -90,13 +91,14 @@ fn headers(head: &Head) -> (Vec<u8>, u64) {
     header.set_size(pax.number("size", size, LONG_MAX));
     header.set_mtime(pax.time("mtime", meta.mtime));
     if let Some(atime) = meta.atime {
-        // There is no field for it at all.
+        // The ustar header has no atime field.
         pax.add(b"atime", decimal(atime).as_bytes());
     }
     if let Node::CharDev { rdev } | Node::BlockDev { rdev } = head.entry.node {
-        // Linux gives them 12 and 20 bits, the fields have 21; what is no device of Linux keeps what fits.
+        // The fields hold 21 bits, and Linux uses 12 and 20. Larger numbers from other systems are
+        // truncated.
         let fits = |number: u32| number & SHORT_MAX as u32;
-        let ustar = header.as_ustar_mut().expect("it was made as one");
+        let ustar = header.as_ustar_mut().expect("the header is ustar");
         ustar.set_device_major(fits(major(rdev)));
         ustar.set_device_minor(fits(minor(rdev)));
     }
@@ -104,11 +106,11 @@ fn headers(head: &Head) -> (Vec<u8>, u64) {
     pax.text("linkpath", linked, NAME_BYTES_MAX);
     pax.text("uname", meta.user.as_bytes(), OWNER_BYTES_MAX);
     pax.text("gname", meta.group.as_bytes(), OWNER_BYTES_MAX);
-    // A further name has the attributes of the first.
+    // A hard link shares the attributes of its target.
     if head.link.is_none() {
         xattrs(meta, &mut pax);
     }
-    let ustar = header.as_ustar_mut().expect("it was made as one");
+    let ustar = header.as_ustar_mut().expect("the header is ustar");
     fill(&mut ustar.name, &name);
     fill(&mut ustar.linkname, linked);
     fill(&mut ustar.uname[..OWNER_BYTES_MAX], meta.user.as_bytes());
@@ -127,12 +129,12 @@ fn entry_type(head: &Head) -> EntryType {
         Node::Symlink { .. } => EntryType::Symlink,
         Node::CharDev { .. } => EntryType::Char,
         Node::BlockDev { .. } => EntryType::Block,
-        // The planner leaves sockets out.
+        // The planner skips sockets.
         Node::Fifo | Node::Socket => EntryType::Fifo,
     }
 }
 
-/// What fits of a text; a PAX header has all of it.
+/// Copies as much of the text as fits. The PAX header has all of it.
 fn fill(field: &mut [u8], text: &[u8]) {
     let len = text.len().min(field.len());
     field[..len].copy_from_slice(&text[..len]);
@@ -140,7 +142,7 @@ fn fill(field: &mut [u8], text: &[u8]) {
 
 fn xattrs(meta: &Meta, pax: &mut Pax) {
     for (name, value) in &meta.xattrs {
-        // A record's key ends at its first `=`; GNU tar writes and reads it this way.
+        // A record's key ends at its first `=`, so escape it as GNU tar does.
         let mut key = b"SCHILY.xattr.".to_vec();
         for byte in name {
             match byte {
@@ -150,7 +152,8 @@ fn xattrs(meta: &Meta, pax: &mut Pax) {
             }
         }
         pax.add(&key, value);
-        // GNU tar sets access lists from these; told to, and finding none, it takes away those that attributes gave.
+        // GNU tar restores ACLs from these records. If asked to restore ACLs and it finds none, it
+        // removes those that the extended attributes set.
         let list = match name.as_slice() {
             b"system.posix_acl_access" => "SCHILY.acl.access",
             b"system.posix_acl_default" => "SCHILY.acl.default",
@@ -162,7 +165,8 @@ fn xattrs(meta: &Meta, pax: &mut Pax) {
     }
 }
 
-/// An access list as Linux stores it, in the words of POSIX and with numbers for names; `None` if it is in no known form.
+/// Converts an ACL from the Linux binary format to POSIX text with numeric ids. Returns `None` for
+/// an unknown format.
 fn access_list(value: &[u8]) -> Option<String> {
     let (version, entries) = value.split_first_chunk::<4>()?;
     let (entries, []) = entries.as_chunks::<8>() else { return None };
@@ -188,7 +192,7 @@ fn access_list(value: &[u8]) -> Option<String> {
     lines.map(|lines| lines.join(","))
 }
 
-/// Seconds and nanoseconds as PAX writes them: a decimal number, before 1970 a negative one.
+/// Formats a time as PAX does: decimal seconds, negative before 1970.
 fn decimal(time: FileTime) -> String {
     let nanos = i128::from(time.secs) * 1_000_000_000 + i128::from(time.nanos);
     let sign = if nanos < 0 { "-" } else { "" };
@@ -203,12 +207,13 @@ fn decimal(time: FileTime) -> String {
 #[derive(Default)]
 struct Pax {
     records: Vec<u8>,
-    /// Some text is not UTF-8, which readers must be told.
+    /// Some value is not UTF-8, which the header must declare.
     binary: bool,
 }
 
 impl Pax {
-    /// A number for its field; one that is too large stands in a record, and its field is zero.
+    /// Returns the value for a numeric ustar field. A number that is too large goes into a record,
+    /// and the field is zero.
     fn number(&mut self, key: &str, number: u64, max: u64) -> u64 {
         if number <= max {
             return number;
@@ -217,7 +222,8 @@ impl Pax {
         0
     }
 
-    /// Seconds for their field. What they do not say stands in a record.
+    /// Returns the seconds for a ustar time field. Adds a record if the field cannot hold the exact
+    /// time.
     fn time(&mut self, key: &str, time: FileTime) -> u64 {
         let secs = u64::try_from(time.secs).ok().filter(|secs| *secs <= LONG_MAX);
         if secs.is_none() || time.nanos > 0 {
@@ -226,7 +232,7 @@ impl Pax {
         secs.unwrap_or(0)
     }
 
-    /// A text that may be too long for its field.
+    /// Adds a record if the text is too long for its ustar field.
     fn text(&mut self, key: &str, text: &[u8], max: usize) {
         if text.len() > max {
             self.binary |= std::str::from_utf8(text).is_err();
@@ -238,7 +244,7 @@ impl Pax {
         self.records.extend_from_slice(&record(key, value));
     }
 
-    /// The header with all records, or nothing if there are none.
+    /// Encodes the PAX header. It is empty if there are no records.
     fn entry(self, name: &[u8]) -> Vec<u8> {
         let mut records = if self.binary { record(b"hdrcharset", b"BINARY") } else { Vec::new() };
         records.extend_from_slice(&self.records);
@@ -249,10 +255,10 @@ impl Pax {
         header.set_entry_type(EntryType::XHeader);
         header.set_mode(0o644);
         header.set_size(records.len() as u64);
-        // Seen by readers that do not know such headers.
+        // Readers without PAX support extract the header under this name.
         let last = name.rsplit(|b| *b == b'/').find(|part| !part.is_empty()).unwrap_or_default();
         let shown = [b"PaxHeaders/", last].concat();
-        fill(&mut header.as_ustar_mut().expect("it was made as one").name, &shown);
+        fill(&mut header.as_ustar_mut().expect("the header is ustar").name, &shown);
         header.set_cksum();
         let mut bytes = header.as_bytes().to_vec();
         bytes.extend_from_slice(&records);
@@ -261,12 +267,12 @@ impl Pax {
     }
 }
 
-/// `LEN KEY=VALUE\n`, where the length counts itself.
+/// Encodes `LEN KEY=VALUE\n`, where the length includes its own digits.
 fn record(key: &[u8], value: &[u8]) -> Vec<u8> {
     let rest = key.len() + value.len() + 3;
     let digits = |number: usize| number.to_string().len();
     let mut len = rest + digits(rest);
-    // One digit more may make the length one digit longer.
+    // Adding the digits may itself add a digit.
     len = rest + digits(len);
     [len.to_string().as_bytes(), b" ", key, b"=", value, b"\n"].concat()
 }

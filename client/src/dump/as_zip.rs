@@ -1,5 +1,5 @@
-//! A directory as a zip archive, written as a stream: what is only known at the end of an entry stands behind it, and the
-//! table of contents at the end of all.
+//! Writes a zip archive as a stream. Sizes and checksums follow each entry in a data descriptor,
+//! and the central directory comes last.
 
 use super::plan::Head;
 use super::{Format, Forms};
@@ -12,24 +12,24 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use zip::write::{FullFileOptions, SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, System, ZipWriter};
 
-/// Kinds of files in a mode.
+/// File type bits of a Unix mode.
 const REGULAR: u32 = 0o100_000;
 const DIRECTORY: u32 = 0o040_000;
 const SYMLINK: u32 = 0o120_000;
-/// A directory, for readers that know no modes.
+/// The DOS directory attribute, for readers that ignore Unix modes.
 const DOS_DIRECTORY: u32 = 0x10;
-/// Longer files have lengths of eight bytes. Not 4 GiB: what does not compress becomes a little longer.
+/// Larger files use Zip64. The limit is below 4 GiB because incompressible data grows slightly.
 const SHORT_BYTES_MAX: u64 = 0xF000_0000;
 
-/// Writes a zip archive.
+/// A zip encoder.
 pub struct Zip {
-    /// Gone once the table of contents is written.
+    /// `None` once the central directory is written.
     writer: Option<ZipWriter<StreamWriter<Outbox>>>,
     outbox: Outbox,
 }
 
 impl Zip {
-    /// Nothing written yet.
+    /// Starts an empty archive.
     pub fn new() -> Self {
         let outbox = Outbox::default();
         Zip { writer: Some(ZipWriter::new_stream(outbox.clone())), outbox }
@@ -58,8 +58,8 @@ impl Format for Zip {
         let writer = self.writer()?;
         match (&head.entry.node, str::from_utf8(&name)) {
             (Node::Dir { .. }, Ok(name)) => writer.add_directory(name, options)?,
-            // Of directories the writer takes text only. Without the bits of a directory it takes one for an empty file; readers
-            // know it by its slash.
+            // The writer accepts only UTF-8 directory names. Write an empty file without the
+            // directory type bits instead; readers recognize a directory by its trailing slash.
             (Node::Dir { .. }, Err(_)) => {
                 let attributes = (head.entry.meta.mode & 0o7777) << 16 | DOS_DIRECTORY;
                 writer.start_file_with_options(options.external_attributes(attributes).name(&name))?;
@@ -80,7 +80,7 @@ impl Format for Zip {
     }
 
     fn end(&mut self, _: &mut Vec<Bytes>) -> io::Result<()> {
-        // What stands behind an entry is written with the next, or with the table of contents.
+        // The data descriptor is written with the next entry, or with the central directory.
         Ok(())
     }
 
@@ -100,7 +100,7 @@ fn options(head: &Head) -> io::Result<FullFileOptions<'static, 'static>> {
         Node::Dir { .. } => (mode(DIRECTORY) | DOS_DIRECTORY, CompressionMethod::Stored, 0),
         Node::Symlink { .. } => (mode(SYMLINK), CompressionMethod::Stored, 0),
         Node::File { size, .. } => (mode(REGULAR), CompressionMethod::Deflated, *size),
-        _ => return Err(io::Error::other("the planner leaves out what has no form")),
+        _ => return Err(io::Error::other("zip cannot store this type of entry")),
     };
     let options = SimpleFileOptions::default()
         .system(System::Unix)
@@ -108,14 +108,15 @@ fn options(head: &Head) -> io::Result<FullFileOptions<'static, 'static>> {
         .external_attributes(attributes)
         .large_file(size > SHORT_BYTES_MAX)
         .last_modified_time(dos_time(meta.mtime));
-    // The field has 32 bits, and the times of DOS have all that is left.
+    // The extended timestamp is a signed 32-bit field. Other times get only the DOS timestamp.
     match u32::try_from(meta.mtime.secs).ok().filter(|secs| i32::try_from(*secs).is_ok()) {
         Some(secs) => Ok(options.with_extended_timestamp(Some(secs), None, None)?),
         None => Ok(options.into_full_options()),
     }
 }
 
-/// The time in UTC, in steps of two seconds; what is outside of 1980 to 2107 becomes the nearest there is.
+/// Converts to a DOS timestamp in UTC, with two-second resolution, clamped to the years 1980
+/// to 2107.
 fn dos_time(time: FileTime) -> DateTime {
     let (year, month, day) = civil(time.secs.div_euclid(86_400));
     let second = time.secs.rem_euclid(86_400);
@@ -129,13 +130,13 @@ fn dos_time(time: FileTime) -> DateTime {
     DateTime::from_date_and_time(year, month, day, hour as u8, minute as u8, second as u8).unwrap_or_default()
 }
 
-/// What the writer has written and nobody has fetched yet.
+/// A shared buffer that collects the zip writer's output.
 #[derive(Clone, Default)]
 struct Outbox(Arc<Mutex<Vec<u8>>>);
 
 impl Outbox {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
 
     fn empty_into(&self, made: &mut Vec<Bytes>) {

@@ -1,4 +1,4 @@
-//! Dumps of trees planted by hand, read back by other readers' rules.
+//! Dumps hand-built snapshots and reads the output back with independent readers.
 
 use super::{Archive, Summary, WindowLimits};
 use crate::client::Repository;
@@ -37,7 +37,7 @@ async fn dump(
 
 const TINY: WindowLimits = WindowLimits { pieces: 3, bytes: 9_000 };
 
-/// Everything a snapshot can hold, below `/home/x`.
+/// Builds a snapshot with every kind of entry below `/home/x`.
 async fn plant() -> (Planter, Vec<u8>) {
     let mut p = Planter::new(200_000).await;
     let mut many = Vec::new();
@@ -89,7 +89,7 @@ async fn plant() -> (Planter, Vec<u8>) {
 /// Kind, mode, owner, mtime, contents or target, attributes.
 type Seen = (tar::EntryType, u32, u64, String, Vec<u8>, BTreeMap<String, Vec<u8>>);
 
-/// Records of a PAX header, whose values may hold anything.
+/// Parses the records of a PAX header, whose values may be binary.
 fn read_pax(mut bytes: &[u8]) -> BTreeMap<String, Vec<u8>> {
     let mut all = BTreeMap::new();
     while let Some(space) = bytes.iter().position(|b| *b == b' ') {

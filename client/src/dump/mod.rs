@@ -1,6 +1,9 @@
-//! Dump: resolve → plan → fetch → write, in the order of the tree. A file becomes its bytes, a directory an archive of what
-//! is in it. Nothing is kept but one window of the tree, and every chunk's id is checked before a byte of it leaves. What
-//! was written before an error is there, so the first error ends the dump, and whoever reads it must be told.
+//! Dump: resolve → plan → fetch → write, in tree order. A file is written as its bytes, a directory
+//! as an archive.
+//!
+//! Only one window of the tree is in memory, and every chunk is verified against its id before it
+//! is written. Output cannot be taken back, so the first error ends the dump. The caller must tell
+//! the consumer that the output is incomplete.
 
 mod as_tar;
 mod as_zip;
@@ -29,55 +32,57 @@ use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// What a directory becomes.
+/// The archive format for a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Archive {
-    /// A tape archive: everything but sockets, with owners, times in nanoseconds, hard links and extended attributes.
+    /// Tar: everything except sockets, with owners, nanosecond timestamps, hard links and extended
+    /// attributes.
     #[default]
     Tar,
-    /// Files, directories and symbolic links, with their modes and whole seconds. Its table of contents stands at its end, so
-    /// that memory grows with the number of entries.
+    /// Zip: files, directories and symbolic links, with modes and timestamps in whole seconds. The
+    /// central directory comes last, so memory use grows with the number of entries.
     Zip,
 }
 
-/// What was dumped.
+/// The result of a dump.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
-    /// Files, further names included.
+    /// Files, including hard links.
     pub files: u64,
     /// Directories.
     pub dirs: u64,
-    /// Links, devices, pipes.
+    /// Symbolic links, devices and pipes.
     pub others: u64,
-    /// Bytes of the files.
+    /// Total size of the files in bytes.
     pub bytes: u64,
-    /// Entries that the archive has no form for. Each was reported as a notice.
+    /// Entries that the archive format cannot represent. Each was reported as a notice.
     pub skipped: u64,
 }
 
-/// Where a dump reads, and who computes for it.
+/// The dependencies of a dump.
 #[derive(Clone)]
 pub struct Context {
-    /// Contents of files.
+    /// Reads file contents.
     pub reader: Arc<ChunkReader>,
-    /// The tree.
+    /// Reads tree chunks.
     pub trees: Arc<dyn ChunkSource>,
-    /// Compresses.
+    /// Thread pool for compression.
     pub compute: Arc<dyn Compute>,
 }
 
-/// What lies at a path of a snapshot, found and not read yet.
+/// A file or directory of a snapshot, resolved and ready to be dumped.
 pub struct Dump {
     context: Context,
     walk: Walk,
-    /// Names in the archive begin with this, as in restic: the path below `/`, or below the root of `SNAP:PATH`.
+    /// Prefix of the names in the archive, as in restic: the path below `/`, or below the root of
+    /// `SNAP:PATH`.
     base: RelPath,
     archive: bool,
     limits: WindowLimits,
 }
 
 impl Dump {
-    /// Finds `path` below `root`. Refuses what is neither a file nor a directory.
+    /// Resolves `path` below `root`. Fails unless it is a file or a directory.
     pub async fn open(
         context: Context,
         snapshot: &Snapshot,
@@ -103,18 +108,18 @@ impl Dump {
         Ok(Dump { context, walk, base, archive, limits: WindowLimits::default() })
     }
 
-    /// Whether it becomes an archive, and not the bytes of a file.
+    /// Whether the output is an archive, rather than the bytes of one file.
     pub fn is_archive(&self) -> bool {
         self.archive
     }
 
-    /// The same with other windows.
+    /// Sets the window limits.
     #[must_use]
     pub fn with_limits(self, limits: WindowLimits) -> Self {
         Dump { limits, ..self }
     }
 
-    /// Writes all of it, or up to the first error.
+    /// Writes the dump, stopping at the first error.
     pub async fn run(
         self,
         archive: Archive,
@@ -135,7 +140,7 @@ impl Dump {
             let chunks = window.chunks();
             let fetch = context.reader.plan(&chunks).await?;
             let mut ordered = Ordered::new(&chunks, context.reader.start(PackKind::Data, fetch));
-            // The walk goes on while this window is written.
+            // Plan the next window while this one is written.
             let (written, planned) =
                 tokio::join!(writer.window(window, &mut ordered, &mut summary), planner.next());
             written?;
@@ -147,34 +152,34 @@ impl Dump {
     }
 }
 
-/// How entries become bytes. What is made is appended to `made`, in order.
+/// An output format. Each method appends its encoded bytes to `made`.
 trait Format: Send {
-    /// What there is a form for.
+    /// The kinds of entries that the format supports.
     fn forms(&self) -> Forms;
-    /// An entry begins.
+    /// Starts an entry.
     fn begin(&mut self, head: &Head, made: &mut Vec<Bytes>) -> io::Result<()>;
-    /// The next bytes of its contents.
+    /// Adds the next bytes of the entry's contents.
     fn data(&mut self, bytes: Bytes, made: &mut Vec<Bytes>) -> io::Result<()>;
-    /// It ends.
+    /// Ends the entry.
     fn end(&mut self, made: &mut Vec<Bytes>) -> io::Result<()>;
-    /// Everything ends.
+    /// Ends the output.
     fn finish(&mut self, made: &mut Vec<Bytes>) -> io::Result<()>;
-    /// Whether `data` is work worth another thread.
+    /// Whether encoding is CPU-heavy enough to run on the thread pool.
     fn computes(&self) -> bool {
         false
     }
 }
 
-/// What an archive can say of a tree.
+/// The optional kinds of entries that a format supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Forms {
-    /// That a name is a further name of a file before it. Otherwise its contents are written again.
+    /// Hard links. Without them, the contents are written again for each link.
     links: bool,
     /// Pipes and devices.
     specials: bool,
 }
 
-/// The bytes of a file and nothing else.
+/// The format for a single file: its bytes only.
 struct Raw;
 
 impl Format for Raw {
@@ -197,7 +202,7 @@ impl Format for Raw {
 }
 
 struct Writer<'a> {
-    /// Away while another thread computes.
+    /// `None` while a step runs.
     format: Option<Box<dyn Format>>,
     compute: Arc<dyn Compute>,
     out: &'a mut (dyn AsyncWrite + Send + Unpin),
@@ -223,7 +228,7 @@ impl Writer<'_> {
                 Piece::End => self.step(|format, made| format.end(made)).await?,
                 Piece::Skipped { path, what } => {
                     summary.skipped += 1;
-                    let text = format!("{path}: skipped, the archive has no form for {what}");
+                    let text = format!("{path}: skipped, the archive format does not support {what}");
                     self.progress.event(Event::Notice { text: &text });
                 }
             }
@@ -231,7 +236,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// One step of the format, then its bytes go out.
+    /// Runs one step of the encoder and writes its output.
     async fn step(
         &mut self,
         step: impl FnOnce(&mut dyn Format, &mut Vec<Bytes>) -> io::Result<()> + Send + 'static,
@@ -263,12 +268,12 @@ fn count(entry: &Entry, summary: &mut Summary) {
     }
 }
 
-/// The chunks of one window in the order they are wanted. They come in any order; those that are early wait here, no more
-/// than the window has.
+/// A reorder buffer for the chunks of one window, which arrive in any order. The window's size
+/// bounds it.
 struct Ordered {
     reading: Reading,
     early: BTreeMap<ChunkId, std::result::Result<Bytes, Arc<Error>>>,
-    /// How often each is still wanted.
+    /// Remaining uses of each chunk.
     uses: BTreeMap<ChunkId, usize>,
 }
 
@@ -283,7 +288,7 @@ impl Ordered {
         while !self.early.contains_key(id) {
             match self.reading.next().await {
                 Some(fetched) => self.early.extend(fetched),
-                // The plan has left it out.
+                // The catalogue does not know the chunk, so the fetch plan omitted it.
                 None => return Err(Arc::new(unknown(id))),
             }
         }

@@ -1,5 +1,5 @@
-//! One window of a dump as data: entries and their chunks, in the order in which they are written. Nothing is fetched here
-//! but the tree.
+//! Splits a dump into windows: bounded lists of entries and their chunks, in output order. Planning
+//! reads only tree chunks.
 
 use super::Forms;
 use crate::error::{Error, Result};
@@ -12,12 +12,13 @@ use farshore_core::id::ChunkId;
 use farshore_core::limits::{DUMP_WINDOW_BYTES, WINDOW_USES_MAX};
 use std::sync::Arc;
 
-/// Bounds of a window. Tests make them tiny.
+/// Size limits of a window. Tests use tiny ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WindowLimits {
-    /// Entries and chunk uses together.
+    /// Maximum entries plus chunk references.
     pub pieces: usize,
-    /// Bytes of files, all of which may have to wait in memory for the first of them.
+    /// Maximum bytes of file contents. All of them may have to be buffered until the first chunk
+    /// arrives.
     pub bytes: u64,
 }
 
@@ -27,36 +28,36 @@ impl Default for WindowLimits {
     }
 }
 
-/// What an entry begins with.
+/// The header data of an archive entry.
 #[derive(Debug)]
 pub struct Head {
-    /// Its name in the archive.
+    /// The entry's path in the archive.
     pub path: RelPath,
-    /// What it is.
+    /// The snapshot entry.
     pub entry: Entry,
-    /// It is a further name of this one, and no contents follow.
+    /// If set, the entry is a hard link to this path and has no contents.
     pub link: Option<RelPath>,
 }
 
-/// A step of writing.
+/// One step of writing a dump.
 #[derive(Debug)]
 pub enum Piece {
     /// An entry begins.
     Begin(Box<Head>),
-    /// The next chunk of the file that has begun.
+    /// The next chunk of the current file.
     Chunk {
-        /// Which.
+        /// The chunk's id.
         id: ChunkId,
         /// Its plaintext length in bytes.
         len: u32,
     },
     /// The entry is complete.
     End,
-    /// There is an entry for which the archive has no form.
+    /// An entry that the archive format cannot represent.
     Skipped {
-        /// Its name.
+        /// The entry's path.
         path: RelPath,
-        /// What it is.
+        /// The kind of entry in the plural, for the notice.
         what: &'static str,
     },
 }
@@ -64,15 +65,15 @@ pub enum Piece {
 /// A bounded part of a dump.
 #[derive(Debug, Default)]
 pub struct Window {
-    /// The file that the window before has begun.
+    /// The file that the previous window left unfinished.
     pub continues: RelPath,
-    /// What to write, in this order.
+    /// The steps, in output order.
     pub pieces: Vec<Piece>,
     bytes: u64,
 }
 
 impl Window {
-    /// Every chunk the window needs, in the order of use, repetitions included.
+    /// The chunks that the window needs, in order of use and with repetitions.
     pub fn chunks(&self) -> Vec<ChunkId> {
         let chunk = |piece: &Piece| if let Piece::Chunk { id, .. } = piece { Some(*id) } else { None };
         self.pieces.iter().filter_map(chunk).collect()
@@ -87,7 +88,7 @@ pub struct Planner {
     forms: Forms,
     limits: WindowLimits,
     links: Links,
-    /// The file that the last window has begun and not ended.
+    /// The file that the previous window left unfinished.
     unfinished: Option<Unfinished>,
 }
 
@@ -98,7 +99,7 @@ struct Unfinished {
 }
 
 impl Planner {
-    /// Plans all of a walk; names begin with `base`.
+    /// Creates a planner for a whole walk. Archive paths start with `base`.
     pub fn new(
         source: Arc<dyn ChunkSource>,
         walk: Walk,
@@ -110,7 +111,7 @@ impl Planner {
         Planner { source, walk, base, forms, limits, links, unfinished: None }
     }
 
-    /// The next window, `None` at the end.
+    /// Plans the next window. Returns `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Window>> {
         let mut window = Window::default();
         if let Some(file) = self.unfinished.take() {

@@ -1,15 +1,15 @@
-//! Reading as if some nodes were gone: nothing is asked of them. What a restore drill reads through.
+//! Simulates lost nodes for a restore drill by never contacting them.
 
 use farshore_core::id::NodeId;
 use farshore_core::peer::{Lookout, ShardError, ShardIo};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A [`ShardIo`] that refuses to go to some nodes.
+/// A [`ShardIo`] that treats some nodes as unreachable.
 pub struct Avoid {
-    /// Everybody else.
+    /// Handles the calls to all other nodes.
     pub inner: Arc<dyn ShardIo>,
-    /// Who is not asked.
+    /// The nodes to avoid.
     pub nodes: BTreeSet<NodeId>,
 }
 
@@ -19,7 +19,7 @@ impl Lookout for Avoid {
     }
     fn before(&self, node: NodeId) -> Result<(), ShardError> {
         match self.nodes.contains(&node) {
-            true => Err(ShardError::Unreachable(node, "it counts as lost".into())),
+            true => Err(ShardError::Unreachable(node, "the drill treats it as lost".into())),
             false => Ok(()),
         }
     }

@@ -1,23 +1,25 @@
-//! What it costs to read from each node: nothing in the own region, elsewhere what traffic from there is said to cost
-//! (`farshore cluster budget`), and a trifle even where that is nothing, so that what is near comes first.
+//! The cost of reading from each node. Reads within the client's region are free. Other regions
+//! cost their configured egress price (`farshore cluster budget`) plus one, so that local nodes
+//! come first even if egress is free.
 
 use farshore_core::catalogue::Upkeep;
 use farshore_core::id::NodeId;
 use farshore_core::topology::{NodeRecord, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Costs by node, millionths of the currency unit a GiB and one more; none of them known, all cost the same.
+/// Read costs by node, in millionths of the currency unit per GiB. By default all nodes cost the
+/// same.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Costs {
     of: BTreeMap<NodeId, u64>,
-    /// Of nodes that have come since.
+    /// The cost of nodes that joined later.
     others: u64,
-    /// Who is not asked at all.
+    /// Nodes that must not be contacted.
     avoided: BTreeSet<NodeId>,
 }
 
 impl Costs {
-    /// As a reader in region `home` sees them.
+    /// Computes the costs for a reader in region `home`.
     pub fn seen_from(home: &Region, nodes: &[NodeRecord], upkeep: &Upkeep) -> Self {
         let cost = |node: &NodeRecord| match node.region == *home {
             true => 0,
@@ -28,18 +30,18 @@ impl Costs {
         Costs { of, others, avoided: BTreeSet::new() }
     }
 
-    /// The same, and these nodes are not asked.
+    /// Returns a copy that avoids these nodes.
     #[must_use]
     pub fn avoiding(&self, nodes: BTreeSet<NodeId>) -> Self {
         Costs { avoided: nodes, ..self.clone() }
     }
 
-    /// Whether a node is not asked at all.
+    /// Whether a node must not be contacted.
     pub fn avoids(&self, node: NodeId) -> bool {
         self.avoided.contains(&node)
     }
 
-    /// Of a GiB from this node.
+    /// The cost of reading one GiB from a node.
     pub fn of(&self, node: NodeId) -> u64 {
         self.of.get(&node).copied().unwrap_or(self.others)
     }

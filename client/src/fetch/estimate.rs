@@ -1,13 +1,14 @@
-//! Pure: how many bytes a plan will read from each node, as things stand. What is read in the end may differ: nodes fail,
-//! and who is slow is left for others.
+//! Estimates how many bytes a fetch plan reads from each node, without I/O. The actual traffic may
+//! differ, because reads fail over from failed and slow nodes.
 
 use super::plan::{FetchPlan, PackFetch};
 use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, PackNo};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Adds the bytes that a plan reads from each node. `cost` says what a byte from a node costs, `None` if it is not asked; of
-/// equals data shards come first, as in reading. The answer names packs of which fewer than k shards can be asked.
+/// Adds the bytes that a plan reads from each node to `sum`. `cost` gives a node's read cost, or
+/// `None` if it is unavailable. At equal cost, data shards are preferred, as in a real read.
+/// Returns the packs with fewer than k available shards.
 pub fn add(
     plan: &FetchPlan,
     cost: impl Fn(NodeId) -> Option<u64>,
@@ -44,7 +45,7 @@ fn add_fetch(
     }
     offers.truncate(k);
     let chosen: BTreeMap<usize, NodeId> = offers.into_iter().map(|(_, index, node)| (index, node)).collect();
-    // Rows of each data shard that are wanted, and those that have to be decoded.
+    // The wanted byte ranges of each data shard. Those of shards not chosen must be decoded.
     let mut wanted = vec![Vec::new(); k];
     for range in &fetch.ranges {
         let (mut at, end) = (range.offset, range.offset + range.len);
@@ -111,7 +112,8 @@ mod tests {
             (unreadable, sum.into_iter().map(|(node, bytes)| (node.0, bytes)).collect::<Vec<_>>())
         };
         assert_eq!(read(&|_| Some(0)), (0, vec![(1, 30), (2, 20)]));
-        // Rows 0 to 20 of the lost shard from both others, beside what is wanted of the one that is there.
+        // Rows 0 to 20 of the lost shard are read from both others, in addition to the wanted rows
+        // of the surviving data shard.
         assert_eq!(read(&|node| (node.0 != 2).then_some(0)), (0, vec![(1, 40), (3, 20)]));
         assert_eq!(read(&|node| Some(u64::from(node.0 == 1))), (0, vec![(2, 40), (3, 30)]));
         assert_eq!(read(&|node| (node.0 == 2).then_some(0)), (1, vec![]));

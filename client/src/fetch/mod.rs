@@ -1,5 +1,5 @@
-//! Reading chunks by their ids: locate → plan → gather → open. Backup (a parent's trees), listing, restore and check
-//! all read through here; nothing else in this crate asks a node for shard bytes, save the deep check.
+//! Reads chunks by id: locate → plan → gather → decrypt. Restore, listing, check and backup (for
+//! the parent's trees) all use it. Only the deep check reads shards any other way.
 
 pub mod avoid;
 pub mod cost;
@@ -37,10 +37,10 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
-/// A chunk that was asked for, or why it could not be had. Several chunks may share one reason.
+/// A requested chunk, or the error that prevented reading it. Several chunks may share one error.
 pub type Fetched = (ChunkId, Result<Bytes, Arc<Error>>);
 
-/// Places that are known so soon were not waited for at a disk.
+/// A locate call faster than this did not wait for the disk, so the next batch can be larger.
 const LOCATED_SOON: Duration = Duration::from_secs(1);
 
 /// Reads the chunks of one repository. Shared behind an `Arc`.
@@ -49,7 +49,7 @@ pub struct ChunkReader {
     api: Arc<dyn CatalogueApi>,
     shards: Arc<dyn ShardIo>,
     keys: RepoKeys,
-    /// Whom to ask for later keys.
+    /// Fetches newer keys after a key rotation.
     ring: Option<Arc<KeyRing>>,
     health: Arc<NodeHealth>,
     costs: Arc<Costs>,
@@ -58,8 +58,8 @@ pub struct ChunkReader {
 }
 
 impl ChunkReader {
-    /// A reader for the repository of `keys`. `health` remembers which nodes did not answer, so that a dead region
-    /// costs one timeout and not one per read.
+    /// Creates a reader for the repository of `keys`. `health` remembers unresponsive nodes, so
+    /// that a dead region costs one timeout instead of one per read.
     pub fn new(
         host: Host,
         api: Arc<dyn CatalogueApi>,
@@ -71,13 +71,13 @@ impl ChunkReader {
         ChunkReader { host, api, shards, keys, ring: None, health, costs, line: None, openers }
     }
 
-    /// The same, and learns later keys when it meets what is sealed with them.
+    /// Makes the reader fetch newer keys when it finds a chunk that is sealed with them.
     #[must_use]
     pub fn learning(self, ring: Arc<KeyRing>) -> Self {
         ChunkReader { ring: Some(ring), ..self }
     }
 
-    /// Whether what failed may succeed now, because its keys were learnt since.
+    /// Fetches the keys that `error` reports as missing. Returns whether a retry may now succeed.
     pub(crate) async fn learn_for(&self, error: &Error) -> bool {
         match &self.ring {
             Some(ring) => ring.learn_for(error).await,
@@ -85,29 +85,29 @@ impl ChunkReader {
         }
     }
 
-    /// The same, and reads where it costs least.
+    /// Makes the reader prefer the cheapest nodes.
     #[must_use]
     pub fn at(self, costs: Arc<Costs>) -> Self {
         ChunkReader { costs, ..self }
     }
 
-    /// The same, and reads through a line that carries only so much.
+    /// Sets the download rate limiter.
     #[must_use]
     pub fn through(self, line: Option<Arc<Line>>) -> Self {
         ChunkReader { line, ..self }
     }
 
-    /// The keys of the repository it reads.
+    /// The repository's keys.
     pub fn keys(&self) -> &RepoKeys {
         &self.keys
     }
 
-    /// Where its work is done that takes processors.
+    /// The thread pool for CPU-bound work.
     pub fn processors(&self) -> &dyn Compute {
         self.host.compute.as_ref()
     }
 
-    /// Plans how to read these chunks; each is read once however often it is named.
+    /// Locates chunks and plans the reads. Duplicate ids are read once.
     pub async fn plan(&self, ids: &[ChunkId]) -> Result<FetchPlan> {
         let mut distinct = ids.to_vec();
         let mut seen = BTreeSet::new();
@@ -126,7 +126,8 @@ impl ChunkReader {
         Ok(FetchPlan::new(&distinct, located))
     }
 
-    /// Adds what a plan would read from each node as things stand, and says which packs cannot be read.
+    /// Adds the bytes that a plan would read from each node to `sum`. Returns the packs that are
+    /// currently unreadable.
     pub fn estimate(&self, plan: &FetchPlan, sum: &mut BTreeMap<NodeId, u64>) -> BTreeSet<PackNo> {
         let cost = |node: NodeId| {
             let gone = self.costs.avoids(node) || self.health.doubt(node) == Doubt::Unreachable;
@@ -135,8 +136,8 @@ impl ChunkReader {
         estimate::add(plan, cost, sum)
     }
 
-    /// Reads everything a plan names, several packs at a time, in no certain order. Chunks the plan misses are not
-    /// mentioned. Dropping the receiver ends the reading.
+    /// Starts executing a plan, several packs at a time. Chunks arrive in any order, and the plan's
+    /// missing chunks are not reported. Dropping the result cancels the reads.
     pub fn start(self: &Arc<Self>, kind: PackKind, plan: FetchPlan) -> Reading {
         let (send, receive) = mpsc::channel(1);
         let reader = self.clone();
@@ -150,7 +151,7 @@ impl ChunkReader {
                     async move {
                         let kib = fetch.bytes().div_ceil(1 << 10).clamp(1, FETCHING_BYTES_MAX >> 10);
                         let _place =
-                            room.acquire_many(kib as u32).await.expect("nobody closes this semaphore");
+                            room.acquire_many(kib as u32).await.expect("this semaphore is never closed");
                         reader.fetch(kind, pack, fetch).await
                     }
                 })
@@ -175,8 +176,8 @@ impl ChunkReader {
         Ok(all)
     }
 
-    /// Reads one batch. If that fails the places are asked for again, once: repair may have moved a shard since, even to
-    /// a node that joined after we did, whose address comes with the topology.
+    /// Reads one batch. On failure, reloads the topology and the chunk locations and retries once:
+    /// repair may have moved a shard, possibly to a node that joined after this client connected.
     async fn fetch(&self, kind: PackKind, pack: Option<PackRecord>, fetch: PackFetch) -> Vec<Fetched> {
         let ids: Vec<ChunkId> = fetch.chunks().map(|c| c.id).collect();
         let first = match pack {
@@ -184,7 +185,7 @@ impl ChunkReader {
             None => Err(Error::Protocol("a chunk lies in a pack that is not described".into())),
         };
         let Err(error) = first else { return first.unwrap_or_default() };
-        tracing::debug!(%error, "read again with fresh places");
+        tracing::debug!(%error, "retrying with fresh chunk locations");
         let fresh = match self.api.topology().await {
             Ok(_) => self.plan(&ids).await,
             Err(error) => Err(error),
@@ -207,7 +208,7 @@ impl ChunkReader {
         all
     }
 
-    /// The `last` time what there is has to do.
+    /// Makes one attempt at a batch. The `last` attempt accepts partial data.
     async fn fetch_once(
         &self,
         kind: PackKind,
@@ -232,7 +233,7 @@ impl ChunkReader {
         }
     }
 
-    /// Opens the chunks of a batch; `short` is what is wrong with those that are not there as a whole.
+    /// Decrypts the chunks of a batch. Chunks that are not fully present get the error `short`.
     async fn open(
         &self,
         kind: PackKind,
@@ -247,8 +248,8 @@ impl ChunkReader {
         compute(self.host.compute.as_ref(), open_all).await
     }
 
-    /// Byte ranges of a pack, verified against the hashes in the catalogue. With an error comes what there is of each, from its
-    /// beginning on, if anything is known of that.
+    /// Reads byte ranges of a pack and verifies them against the hashes in the catalogue. An error
+    /// comes with the readable prefix of each range, if known.
     pub(crate) async fn gather(
         &self,
         pack: &PackRecord,
@@ -258,7 +259,7 @@ impl ChunkReader {
             line.carry(ranges.iter().map(|range| range.len).sum()).await;
         }
         let stripe = &pack.stripe;
-        // Among equals data shards come first: they need no decoding.
+        // At equal cost, data shards come first because they need no decoding.
         let prefer = |node: NodeId| self.costs.of(node);
         let io = self.shards.as_ref();
         let gathered = gather_ranges(io, stripe, pack.repo, pack.len, ranges, &prefer, &self.health).await;
@@ -270,14 +271,14 @@ impl ChunkReader {
     }
 }
 
-/// Reading under way; ends when dropped.
+/// A running fetch. Dropping it cancels the reads.
 pub struct Reading {
     receive: mpsc::Receiver<Vec<Fetched>>,
     _task: Owned,
 }
 
 impl Reading {
-    /// The next chunks that came in; `None` once all have. Cancel-safe.
+    /// Waits for the next batch of chunks. Returns `None` at the end. Cancel-safe.
     pub async fn next(&mut self) -> Option<Vec<Fetched>> {
         self.receive.recv().await
     }
@@ -309,7 +310,7 @@ fn failed(ids: Vec<ChunkId>, error: Error) -> Vec<Fetched> {
     ids.into_iter().map(|id| (id, Err(error.clone()))).collect()
 }
 
-/// What a chunk that the catalogue does not know means.
+/// The error for a chunk that the catalogue does not know.
 pub fn unknown(id: &ChunkId) -> Error {
     Error::corrupt(format!("chunk {}", id.short()), "the catalogue does not know it")
 }

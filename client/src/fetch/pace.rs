@@ -1,5 +1,5 @@
-//! Lines that carry only so much a second, so that a backup leaves room for other work. What waits is a whole shard, which is
-//! finer than it sounds: many go at the same time, and none is large.
+//! Upload and download rate limits, so that a backup leaves bandwidth for other work. The limiter
+//! delays whole shards. That is smooth enough, because shards are small and many are in flight.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,15 +15,15 @@ use tokio::time::{Instant, sleep_until};
 
 const DAY_MIN: u32 = 24 * 60;
 
-/// Most bytes a second, by the time of day. `2048` is that many KiB, as in restic; `10M` has a unit; `08:00=2M,18:00=off` begins anew
-/// at each time.
+/// A rate limit in bytes per second, optionally by time of day. A bare number such as `2048` is in
+/// KiB, as in restic. `10M` has a unit. `08:00=2M,18:00=off` changes the limit at each given time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Limits(Vec<(u32, Option<u64>)>);
 
-/// Text that limits nothing.
+/// Text that is not a valid rate limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no limit: write 2048 for so many KiB a second, 10M, or by the time of day 08:00=2M,18:00=off"
+    "{0:?} is not a rate limit: use 2048 (KiB per second), 10M, or a schedule such as 08:00=2M,18:00=off"
 )]
 pub struct BadLimits(String);
 
@@ -56,7 +56,7 @@ impl FromStr for Limits {
 }
 
 impl fmt::Display for Limits {
-    /// Writes what is read as the same.
+    /// Formats the limits so that they parse back to the same value.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (nth, (at, rate)) in self.0.iter().enumerate() {
             let comma = if nth > 0 { "," } else { "" };
@@ -68,39 +68,41 @@ impl fmt::Display for Limits {
 }
 
 impl Limits {
-    /// Bytes a second at this minute of the day; `None` for no limit. Before the first time what began last still holds.
+    /// The limit in bytes per second at a minute of the day, or `None` for unlimited. The last
+    /// entry wraps around midnight.
     fn at(&self, minute: u32) -> Option<u64> {
         let now = self.0.iter().rev().find(|(from, _)| *from <= minute).or(self.0.last());
         now.and_then(|(_, rate)| *rate)
     }
 }
 
-/// Says how many minutes local time is ahead of UTC at a moment.
+/// Returns the local UTC offset in minutes at a given Unix time in milliseconds.
 pub type Offset = fn(u64) -> Option<i16>;
 
-/// One direction of a line, which carries so much and no more.
+/// A rate limiter for one direction of traffic.
 pub struct Line {
     limits: Limits,
     clock: Arc<dyn WallClock>,
     offset: Offset,
-    /// When what is on it has gone through.
+    /// When the bytes admitted so far will have been sent at the limited rate.
     free: Mutex<Option<Instant>>,
 }
 
 impl Line {
-    /// A line that is free.
+    /// Creates an idle limiter.
     pub fn new(limits: Limits, clock: Arc<dyn WallClock>, offset: Offset) -> Self {
         Line { limits, clock, offset, free: Mutex::default() }
     }
 
-    /// Waits for the line, and has it for so many bytes from then on.
-    /// Cancel-safe: whoever gives up waiting has had nothing of it.
+    /// Waits until the limiter is idle, then charges it for `bytes`.
+    ///
+    /// Cancel-safe: a caller that stops waiting is not charged.
     pub async fn carry(&self, bytes: u64) {
         let came = Instant::now();
         while let Some(rate) = self.rate() {
             let from = {
-                let mut free = self.free.lock().expect("no holder of this lock panics");
-                // Not from the time of waking up, which is always a little late.
+                let mut free = self.free.lock().expect("lock poisoned");
+                // Do not start from the wake-up time, which is always slightly late.
                 let from = free.unwrap_or(came).max(came);
                 if from <= Instant::now() {
                     *free = Some(from + Duration::from_secs_f64(bytes as f64 / rate as f64));
@@ -108,12 +110,13 @@ impl Line {
                 }
                 from
             };
-            // All that wait wake up then, and one has its turn: a queue would stand still behind one that nobody polls.
+            // All waiters wake up and one wins. A fair queue would stall behind a future that is
+            // not being polled.
             sleep_until(from).await;
         }
     }
 
-    /// Bytes a second at this time of the day; `None` for no limit.
+    /// The current limit in bytes per second, or `None` for unlimited.
     fn rate(&self) -> Option<u64> {
         let now_ms = self.clock.now_ms();
         let local = (now_ms / 60_000).saturating_add_signed((self.offset)(now_ms).unwrap_or(0).into());
@@ -121,12 +124,12 @@ impl Line {
     }
 }
 
-/// A [`ShardIo`] that sends through a line. Reading waits before it asks anybody (`ChunkReader::through`): a read that waits here would
-/// look slow, and be asked of others too.
+/// A [`ShardIo`] that rate-limits uploads. Downloads are limited earlier, in `ChunkReader`: a read
+/// delayed here would seem slow and trigger hedged reads.
 pub struct Sending {
-    /// Where everything goes in the end.
+    /// The underlying shard I/O.
     pub inner: Arc<dyn ShardIo>,
-    /// Through which line.
+    /// The upload rate limiter.
     pub line: Arc<Line>,
 }
 
@@ -174,15 +177,15 @@ mod tests {
         for _ in 0..5 {
             line.carry(2_048).await;
         }
-        // The last one has the line from then on.
+        // The last call returns at the start of its two seconds.
         assert_eq!(began.elapsed().as_secs(), 8);
         tokio::time::sleep(Duration::from_secs(60)).await;
         let began = Instant::now();
         line.carry(1 << 30).await;
-        assert_eq!(began.elapsed().as_secs(), 0, "nothing is saved up, and nothing is owed");
+        assert_eq!(began.elapsed().as_secs(), 0, "an idle limiter admits the next call at once");
     }
 
-    /// Regression: whoever gave up waiting kept his place, and backups with a deadline sent nothing any more.
+    /// Cancelled waiters must not keep their reservations, or backups with a deadline stop sending.
     #[tokio::test(start_paused = true)]
     async fn whoever_gives_up_waiting_has_had_nothing_of_the_line() {
         let clock = Arc::new(farshore_core::host::real::SystemClock);

@@ -1,8 +1,9 @@
-//! Pure: which ranges of which packs give a set of chunks. A plan is data; it reads and asks nothing.
+//! Plans which ranges of which packs to read for a set of chunks. It does no I/O.
 //!
-//! A pack that is too large for one batch is cut across its data shards, the same rows of all of them together, and not one shard after the
-//! other: if a shard cannot be read, its rows are decoded from those very rows of the others, which are in the batch anyway.
-//! Cut the other way, each batch of a lost shard would read k others, and theirs would read the same bytes once more.
+//! A pack that is too large for one batch is split by rows, so that each batch covers the same
+//! offsets in all data shards. An unreadable shard is decoded from those same rows of the other
+//! shards, which the batch reads anyway. If the pack were split by shard, each batch of a lost
+//! shard would read k others, and their own batches would read the same bytes again.
 
 use crate::api::{ChunkPlace, Located};
 use farshore_core::catalogue::PackRecord;
@@ -13,59 +14,60 @@ use std::collections::{BTreeMap, BTreeSet};
 /// One sealed chunk inside a fetched range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlannedChunk {
-    /// Which chunk.
+    /// The chunk's id.
     pub id: ChunkId,
-    /// First byte of it in the pack.
+    /// The chunk's offset in the pack.
     pub offset: u64,
-    /// Bytes of it, sealed.
+    /// The chunk's sealed length in bytes.
     pub len: u64,
 }
 
-/// Consecutive bytes of a pack that are read in one go.
+/// A contiguous range of a pack that is read at once.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchRange {
-    /// First byte in the pack.
+    /// The range's offset in the pack.
     pub offset: u64,
-    /// How many.
+    /// The range's length in bytes.
     pub len: u64,
-    /// The chunks in it, by offset. Between them may lie bytes nobody wants: reading over a small gap is cheaper than
-    /// another range.
+    /// The chunks in the range, by offset. There may be unused bytes between them, because reading
+    /// across a small gap is cheaper than another range.
     pub chunks: Vec<PlannedChunk>,
 }
 
 /// Ranges of one pack, small enough to be held in memory together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PackFetch {
-    /// Which pack; look it up in [`FetchPlan::packs`].
+    /// The pack, as a key into [`FetchPlan::packs`].
     pub pack: PackNo,
-    /// By offset, not overlapping.
+    /// Sorted by offset, and not overlapping.
     pub ranges: Vec<FetchRange>,
 }
 
 impl PackFetch {
-    /// Bytes read.
+    /// Total bytes to read.
     pub fn bytes(&self) -> u64 {
         self.ranges.iter().map(|r| r.len).sum()
     }
-    /// Chunks gained.
+    /// The chunks in all ranges.
     pub fn chunks(&self) -> impl Iterator<Item = &PlannedChunk> {
         self.ranges.iter().flat_map(|r| &r.chunks)
     }
 }
 
-/// Everything to read, in the order of first use.
+/// The reads for a set of chunks, in order of first use.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FetchPlan {
-    /// The packs named below.
+    /// The records of the packs to read.
     pub packs: BTreeMap<PackNo, PackRecord>,
-    /// What to read, one gather each.
+    /// The batches to read, one gather each.
     pub fetches: Vec<PackFetch>,
-    /// Chunks the catalogue does not know, or places in a way that cannot be.
+    /// Chunks that the catalogue does not know, or whose location is invalid.
     pub missing: Vec<ChunkId>,
 }
 
 impl FetchPlan {
-    /// Plans the given chunks, each wanted once however often it is named. `located` must answer exactly `ids`.
+    /// Plans the reads for `ids`, reading duplicates once. `located` must be the catalogue's
+    /// response for exactly `ids`.
     pub fn new(ids: &[ChunkId], located: Located) -> Self {
         let mut plan = FetchPlan { packs: located.packs, ..FetchPlan::default() };
         let mut order = Vec::new();
@@ -96,7 +98,8 @@ impl FetchPlan {
         plan
     }
 
-    /// A node may lie: a place must be inside a pack we were told about, and no longer than any chunk can be.
+    /// Validates an untrusted location: it must lie inside a known pack and have a possible chunk
+    /// length.
     fn plausible(&self, place: &ChunkPlace) -> bool {
         let end = u64::from(place.offset) + u64::from(place.len);
         let len_max = CHUNK_BYTES_MAX as u64 * 2;
@@ -105,33 +108,34 @@ impl FetchPlan {
             && self.packs.get(&place.pack).is_some_and(|pack| end <= pack.len)
     }
 
-    /// Bytes read from packs.
+    /// Total bytes to read from packs.
     pub fn bytes(&self) -> u64 {
         self.fetches.iter().map(PackFetch::bytes).sum()
     }
 }
 
-/// How a pack's bytes lie in its data shards: one after the other, each as long.
+/// The layout of a pack: consecutive data shards of equal length. A row is an offset within a
+/// shard.
 #[derive(Clone, Copy)]
 struct Rows {
     shard_len: u64,
-    /// Rows that are read together: as many as come to two thirds of a batch if all shards are wanted.
+    /// Rows per window. Across all data shards, a window fills two thirds of a batch.
     window: u64,
 }
 
 impl Rows {
     fn of(pack: &PackRecord) -> Self {
         let k = pack.stripe.scheme.k() as u64;
-        // The last chunk of a window ends in the next one; there has to be room for that.
+        // Leave slack for a window's last chunk, which extends into the next window.
         Rows { shard_len: pack.stripe.shard_len.max(1), window: (FETCH_BATCH_BYTES * 2 / 3 / k).max(1) }
     }
 
-    /// Which shard a byte lies in, and in which window of its rows.
+    /// The shard and the window that contain a pack offset.
     fn place(self, offset: u64) -> (u64, u64) {
         (offset / self.shard_len, offset % self.shard_len / self.window)
     }
 
-    /// Joins neighbours of one window whose gap is smaller than what another range would cost.
+    /// Merges chunks of one window into ranges, where the gap is cheaper than another range.
     fn coalesce(self, chunks: Vec<PlannedChunk>) -> Vec<FetchRange> {
         let mut ranges = Vec::<FetchRange>::new();
         for chunk in chunks {
@@ -151,8 +155,8 @@ impl Rows {
         ranges
     }
 
-    /// Groups a pack's ranges so that each group fits into memory and into one call: all together if they do, else window
-    /// by window.
+    /// Groups a pack's ranges into batches that fit in memory and in one call: a single batch if
+    /// possible, otherwise by window.
     fn split(self, mut ranges: Vec<FetchRange>) -> impl Iterator<Item = Vec<FetchRange>> {
         ranges.sort_by_key(|range| (self.place(range.offset).1, range.offset));
         let all_fit = ranges.iter().map(|range| range.len).sum::<u64>() <= FETCH_BATCH_BYTES;
@@ -241,8 +245,8 @@ pub(super) mod tests {
         assert!(plan.fetches.is_empty());
     }
 
-    /// Bytes that a gather reads of each shard for one batch while some data shards are gone: what is wanted of those that are
-    /// there, and the rows that are wanted of the others from k shards.
+    /// Bytes that a gather reads for one batch when the data shards `gone` are lost: the wanted
+    /// rows of the surviving shards, plus the lost rows from k shards.
     fn read_without(rows: Rows, k: u64, fetch: &PackFetch, gone: &[u64]) -> u64 {
         const STEP: u64 = 4 << 10;
         let mut wanted = vec![BTreeSet::<u64>::new(); k as usize];
@@ -259,13 +263,12 @@ pub(super) mod tests {
         (read + gone.len() * lost.len()) as u64 * STEP
     }
 
-    /// Regression: a restore with a region cut off read each byte two to three times, and later, of 8 data shards, half of
-    /// the bytes twice.
+    /// A degraded read, as with one region cut off, must not fetch the same bytes several times.
     #[test]
     fn a_whole_pack_costs_little_more_while_shards_are_gone() {
         let gone = [(4, vec![1]), (4, vec![0, 3]), (8, vec![2, 5]), (8, vec![0, 1, 6])];
         let usual = gone.clone().map(|gone| (32 << 20, 102, gone));
-        // Of one that is cut the edges are read twice.
+        // In a pack that is split, the rows at the window edges are read twice.
         let large = gone.map(|gone| (60 << 20, 130, gone));
         for (len, percent, (k, gone)) in usual.into_iter().chain(large) {
             let (no, mut record) = pack(1);
@@ -298,7 +301,7 @@ pub(super) mod tests {
         fn every_chunk_once_inside_its_range_and_batches_are_bounded(
             uses in prop::collection::vec((0u32..60, 0u64..3), 0..200),
         ) {
-            // The chunk's number decides its place, so that equal ids agree.
+            // A chunk's number determines its location, so that equal ids agree.
             let spot = |n: u32, p: u64| place(p, n * 500_000, 1 + n * 7_919 % 480_000);
             let uses: Vec<_> = uses.into_iter().map(|(n, p)| (n + p as u32 * 60, place(p, 0, 0).pack, spot(n, p))).collect();
             let ids: Vec<_> = uses.iter().map(|u| id(u.0)).collect();

@@ -1,5 +1,5 @@
-//! Tree chunks one by one, as walks want them, at the cost of a few large reads: neighbours of a wanted chunk in its
-//! pack are wanted next, so a whole block of the pack is read and kept sealed.
+//! Reads tree chunks one at a time for walks, through a read-ahead cache. A walk usually needs a
+//! chunk's neighbours in the pack next, so a whole block is read and cached in sealed form.
 
 use super::{ChunkReader, unknown};
 use crate::error::{Error, Result};
@@ -15,7 +15,7 @@ use farshore_core::pack::{read_table, tail_len};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Chunk tables kept; walks stay in few packs at a time.
+/// Maximum cached chunk tables. A walk touches few packs at a time.
 const TABLES_MAX: usize = 8;
 
 /// The tree chunks of a repository, through a bounded cache. Cheap to share.
@@ -26,31 +26,32 @@ pub struct TreeReader {
 
 #[derive(Default)]
 struct Cache {
-    /// Sealed chunks; they share the memory of the block they came with.
+    /// Sealed chunks, as slices of the blocks they came from.
     sealed: BTreeMap<ChunkId, Bytes>,
-    /// What each block brought, oldest first.
+    /// The chunk ids and size of each cached block, oldest first.
     blocks: VecDeque<(Vec<ChunkId>, u64)>,
     bytes: u64,
-    /// By number, so that the newest stay, and by id: after a recovery numbers are given out again.
+    /// Keyed by pack number, so that the oldest is evicted first, and by id, because numbers are
+    /// reused after a recovery.
     tables: BTreeMap<(PackNo, PackId), Arc<Vec<ChunkSpan>>>,
 }
 
 impl TreeReader {
-    /// An empty cache over a reader.
+    /// Creates a reader with an empty cache.
     pub fn new(reader: Arc<ChunkReader>) -> Self {
         TreeReader { reader, cache: Mutex::default() }
     }
 
-    /// The sealed chunk, from the cache or with the block of its pack around it. If that fails its place is asked for again,
-    /// once, as it is for data: repair may have moved a shard, even to a node that joined after we did, whose address comes with
-    /// the topology.
+    /// Returns a sealed chunk from the cache, or loads the block around it. On failure, reloads the
+    /// topology and the location and retries once, as for data chunks: repair may have moved a
+    /// shard to a node that joined after this client connected.
     async fn sealed(&self, id: &ChunkId) -> Result<Bytes> {
         if let Some(sealed) = self.cache().sealed.get(id) {
             return Ok(sealed.clone());
         }
         match self.find_and_load(id).await {
             Err(error @ Error::Unreadable { .. }) => {
-                tracing::debug!(%error, "read again with fresh places");
+                tracing::debug!(%error, "retrying with fresh chunk locations");
                 self.reader.api.topology().await?;
                 self.find_and_load(id).await
             }
@@ -80,7 +81,7 @@ impl TreeReader {
         let bytes = parts.next().unwrap_or_default();
         let table = match (table, parts.next()) {
             (Some(table), _) => table,
-            // A table that does not read costs only its neighbours.
+            // An unreadable chunk table only disables read-ahead.
             (None, tail) => Arc::new(
                 tail.and_then(|tail| read_table(&tail, pack.len).ok()).map(|t| t.chunks).unwrap_or_default(),
             ),
@@ -91,7 +92,7 @@ impl TreeReader {
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().expect("no holder of this lock panics")
+        self.cache.lock().expect("lock poisoned")
     }
 }
 
@@ -148,7 +149,7 @@ impl Cache {
     }
 }
 
-/// The aligned block that holds the start of a chunk, made longer to hold all of it.
+/// The aligned block that contains the start of a chunk, extended to the chunk's end.
 fn block_around(place: PackRange, pack_len: u64) -> PackRange {
     let offset = place.offset - place.offset % TREE_BLOCK_BYTES;
     let end = (offset + TREE_BLOCK_BYTES).max(place.offset + place.len).min(pack_len);
@@ -167,7 +168,7 @@ mod tests {
     use super::*;
     use crate::testing::Planter;
 
-    /// Regression: data was read from nodes that had joined later, trees were not, and a long mount failed for good.
+    /// A long-lived reader, such as a mount, must refresh the topology for tree chunks too.
     #[tokio::test]
     async fn trees_are_read_from_nodes_that_joined_after_we_did() {
         let mut p = Planter::new(1 << 20).await;
@@ -179,7 +180,8 @@ mod tests {
         assert_eq!(trees.chunk(&id).await.unwrap(), "a node");
     }
 
-    /// Regression: after a recovery another pack had the number, and its bytes were kept as chunks of the first.
+    /// After a recovery, a pack number may belong to another pack. The cached chunk table must not
+    /// be applied to it.
     #[tokio::test]
     async fn a_number_that_is_given_out_again_spoils_nothing() {
         let mut p = Planter::new(1 << 20).await;

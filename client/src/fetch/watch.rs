@@ -1,38 +1,38 @@
-//! Counts what reading costs and meets on its way, without changing it: bytes, bad shards, silent nodes.
+//! Collects statistics on shard reads: bytes received, bad shards and unreachable nodes.
 
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::peer::{Lookout, ShardError, ShardIo};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// What was met since this was made.
+/// Statistics on the shard reads so far.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Met {
-    /// Payload bytes that arrived and were good.
+    /// Valid payload bytes received.
     pub bytes: u64,
-    /// Shards that were missing or corrupt, and where.
+    /// Missing or corrupt shards, with their nodes.
     pub bad: BTreeSet<(ShardId, NodeId)>,
-    /// Nodes that did not answer at least once.
+    /// Nodes that were unreachable at least once.
     pub silent: BTreeSet<NodeId>,
 }
 
-/// A [`ShardIo`] that keeps count.
+/// A [`ShardIo`] that records statistics.
 pub struct Watch {
     inner: Arc<dyn ShardIo>,
     met: Mutex<Met>,
 }
 
 impl Watch {
-    /// Counts from zero.
+    /// Wraps `inner`, starting from zero.
     pub fn new(inner: Arc<dyn ShardIo>) -> Self {
         Watch { inner, met: Mutex::default() }
     }
-    /// The counts so far.
+    /// The statistics so far.
     pub fn met(&self) -> Met {
         self.lock().clone()
     }
     fn lock(&self) -> MutexGuard<'_, Met> {
-        self.met.lock().expect("no holder of this lock panics")
+        self.met.lock().expect("lock poisoned")
     }
     fn note(&self, error: &ShardError) {
         match error {

@@ -1,8 +1,8 @@
-//! What a file system says about a path besides its contents. Names and values are bytes throughout.
+//! File metadata. Names and values are raw bytes throughout.
 
 use serde::{Deserialize, Serialize};
 
-/// A point in time as file systems keep it. Seconds may be before 1970.
+/// A file timestamp. It may be before 1970.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct FileTime {
     /// Whole seconds since 1970-01-01 UTC.
@@ -16,7 +16,7 @@ impl FileTime {
     pub fn as_ms(self) -> i64 {
         self.secs.saturating_mul(1_000).saturating_add(i64::from(self.nanos / 1_000_000))
     }
-    /// From milliseconds since 1970-01-01 UTC.
+    /// Converts from milliseconds since 1970-01-01 UTC.
     pub fn from_ms(ms: i64) -> Self {
         FileTime { secs: ms.div_euclid(1_000), nanos: (ms.rem_euclid(1_000) * 1_000_000) as u32 }
     }
@@ -25,14 +25,14 @@ impl FileTime {
 /// An extended attribute: name and value. ACLs and capabilities are attributes too.
 pub type Xattr = (Vec<u8>, Vec<u8>);
 
-/// Attributes kept for every entry of a snapshot.
+/// The attributes stored for every entry of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Meta {
-    /// Permission bits with set-id and sticky, `0o7777`; the kind is in the node.
+    /// Permission bits, including set-id and sticky (`0o7777`). The file type is in the node.
     pub mode: u32,
-    /// Owner.
+    /// Numeric user id of the owner.
     pub uid: u32,
-    /// Group.
+    /// Numeric group id.
     pub gid: u32,
     /// Owner's name, empty if unknown.
     pub user: String,
@@ -42,22 +42,22 @@ pub struct Meta {
     pub mtime: FileTime,
     /// Last change of contents or attributes.
     pub ctime: FileTime,
-    /// Last read; kept only on request, since it makes every directory new.
+    /// Last access. Stored only on request, because it changes every directory in every backup.
     pub atime: Option<FileTime>,
     /// Inode number.
     pub ino: u64,
-    /// Device the entry lies on.
+    /// Device of the entry's file system.
     pub dev: u64,
-    /// Hard links to the inode.
+    /// Number of hard links to the inode.
     pub nlink: u64,
     /// Extended attributes, sorted by name.
     pub xattrs: Vec<Xattr>,
 }
 
-/// What kind of thing a path is, with what its inode says about it.
+/// The type of a file, with its type-specific data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FileKind {
-    /// A regular file of this many bytes.
+    /// A regular file.
     File {
         /// Length in bytes.
         size: u64,
@@ -66,7 +66,7 @@ pub enum FileKind {
     Dir,
     /// A symbolic link.
     Symlink {
-        /// Where it points.
+        /// The link's target.
         target: Vec<u8>,
     },
     /// A named pipe.
@@ -85,16 +85,16 @@ pub enum FileKind {
     },
 }
 
-/// Kind and attributes of one path.
+/// The type and attributes of a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stat {
-    /// What it is.
+    /// The file type.
     pub kind: FileKind,
-    /// Its attributes.
+    /// The attributes.
     pub meta: Meta,
 }
 
-/// What tells two states of a file apart without reading it.
+/// The metadata that shows whether a file has changed, without reading it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fingerprint {
     /// Length in bytes.
@@ -103,7 +103,8 @@ pub struct Fingerprint {
     pub mtime: FileTime,
     /// Last change of contents or attributes.
     pub ctime: FileTime,
-    /// Inode number: a replaced file may keep size and time, never its inode while the old one exists.
+    /// Inode number. A replacement file may have the same size and timestamps, but not the same
+    /// inode while the old file exists.
     pub ino: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The seams to trees of files: what a path is, how a source is listed and read, how a target is written.
+//! File tree I/O: the [`Source`] that a backup reads, the [`Target`] that a restore writes, and
+//! their implementations.
 
 pub mod real_target;
 

@@ -1,4 +1,5 @@
-//! A target that keeps nothing: a restore into it reads, decodes and checks everything, and writes nothing.
+//! A target that discards everything. A restore into it fetches, decodes and verifies all data
+//! without writing any.
 
 use super::meta::{FileKind, Meta};
 use super::target::{Kept, ReadAt, RelPath, Standing, Target, TargetFile};
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 
-/// Takes everything and has nothing.
+/// An always empty [`Target`] that accepts and discards all writes.
 pub struct Nowhere;
 
 fn nothing() -> io::Error {

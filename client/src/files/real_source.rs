@@ -1,6 +1,6 @@
-//! The file system as a [`Source`]. Every blocking call runs through `Compute`; one small file is one job. Opens follow no
-//! symbolic link but those on the way to what was asked for, and never block on a pipe.
-#![expect(clippy::disallowed_methods, reason = "this file is the seam to the local file system")]
+//! The local file system as a [`Source`]. Every blocking call runs on `Compute`. Symbolic links are
+//! followed only in the ancestors of requested paths, and opening never blocks on a pipe.
+#![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
 mod attributes;
 mod file;
@@ -27,11 +27,11 @@ use std::time::Duration;
 use std::vec::IntoIter;
 use tokio::time::Instant;
 
-/// Names looked up in one job.
+/// Directory entries to stat per compute job.
 const LIST_PAGE: usize = 256;
-/// How often a file under a lease is tried.
+/// Retry interval for opening a file that is under a lease.
 const LEASE_POLL: Duration = Duration::from_millis(100);
-/// Longest path that Linux takes in one call, without the zero byte at its end.
+/// Longest path that Linux accepts in one call, excluding the trailing NUL.
 const PATH_BYTES_MAX: usize = 4_095;
 
 /// The local file system.
@@ -43,7 +43,8 @@ pub struct RealSource {
 }
 
 impl RealSource {
-    /// Reads the names of users and groups once, from `/etc/passwd` and `/etc/group`; there is no other name service.
+    /// Creates the source. User and group names are read once from `/etc/passwd` and `/etc/group`;
+    /// no other name service is used.
     pub fn new(compute: Arc<dyn Compute>) -> Self {
         let names = Names { users: id_names("/etc/passwd"), groups: id_names("/etc/group"), atime: false };
         RealSource {
@@ -54,21 +55,22 @@ impl RealSource {
         }
     }
 
-    /// Keeps when files were last read, too.
+    /// Also records access times.
     #[must_use]
     pub fn with_atime(mut self) -> Self {
         self.names = Arc::new(Names { atime: true, ..(*self.names).clone() });
         self
     }
 
-    /// Links on the way to these paths are followed, and nowhere else.
+    /// Follows symbolic links in the ancestors of these paths, and nowhere else.
     #[must_use]
     pub fn leading_to(mut self, paths: &[Vec<u8>]) -> Self {
         self.asked = Arc::new(Asked { paths: paths.to_vec(), ..Asked::default() });
         self
     }
 
-    /// These paths are images: what each leads to is taken for a file of bytes, a block device too.
+    /// Treats these paths as disk images. Symbolic links are followed, and a block device is read
+    /// like a regular file.
     #[must_use]
     pub fn with_images(mut self, paths: &[Vec<u8>]) -> Self {
         let now = clock_gettime(ClockId::Realtime);
@@ -77,7 +79,7 @@ impl RealSource {
         self
     }
 
-    /// Runs a blocking call with the path that links on the way to a target lead to.
+    /// Runs a blocking call on a path, after resolving the permitted links in it.
     async fn at<T: Send + 'static>(
         &self,
         path: &[u8],
@@ -87,8 +89,8 @@ impl RealSource {
         compute(&*self.compute, move || call(&asked.led(&path)?)).await
     }
 
-    /// Opens a file. A file server that holds a lease on it is asked to release it by the first
-    /// attempt, and has until the deadline.
+    /// Opens a file. If a file server holds a lease on it, the first attempt breaks the lease, and
+    /// the server has until `deadline` to release it.
     async fn open_by(&self, path: &[u8], want: usize, deadline: Instant) -> io::Result<Opened> {
         loop {
             let (path, on, asked) = (path.to_vec(), self.compute.clone(), self.asked.clone());
@@ -109,19 +111,19 @@ fn lease_deadline() -> Instant {
     Instant::now() + Duration::from_millis(FILE_LEASE_WAIT_MS)
 }
 
-/// Paths that were asked for, and where the links on the way to them lead.
+/// The requested paths, and the resolved symbolic links among their ancestors.
 #[derive(Default)]
 struct Asked {
     paths: Vec<Vec<u8>>,
-    /// They lead on to what is taken for files of bytes.
+    /// The paths are disk images, so a link in the last component is followed too.
     images: bool,
-    /// Taken for the time at which a device was written. Its node does not know that, and what was restored of one snapshot would
-    /// pass for what the next one has.
+    /// The mtime to report for block devices. A device node's own mtime does not track writes, so a
+    /// restored image of one snapshot would seem to match the next.
     looked: FileTime,
     links: OnceLock<Links>,
 }
 
-/// Where links lead, or why they are not followed.
+/// Each link's resolved target, or the reason why it is not followed.
 type Links = BTreeMap<Vec<u8>, Result<Vec<u8>, String>>;
 
 impl Asked {
@@ -129,7 +131,7 @@ impl Asked {
         self.images && self.paths.iter().any(|asked| asked == path)
     }
 
-    /// The path without a link on the way, as far as that may be.
+    /// Resolves the permitted links in a path.
     fn led(&self, path: &[u8]) -> io::Result<Vec<u8>> {
         let links = self.links.get_or_init(|| self.follow());
         let mut above = Path::new(OsStr::from_bytes(path)).ancestors();
@@ -144,7 +146,7 @@ impl Asked {
         let (mut links, mut known) = (Links::new(), BTreeSet::new());
         for path in &self.paths {
             let above = Path::new(OsStr::from_bytes(path)).ancestors().skip(usize::from(!self.images));
-            // Above a directory that is known all are: a list may name a million files of one tree.
+            // Stop at the first known ancestor: a list may name a million files of one tree.
             for link in above.take_while(|path| known.insert(*path)).filter(|path| path.is_symlink()) {
                 let to = without_links(link).map(|to| to.into_os_string().into_vec());
                 links.insert(link.as_os_str().as_bytes().to_vec(), to.map_err(|error| error.to_string()));
@@ -154,10 +156,11 @@ impl Asked {
     }
 }
 
-/// Links that one path may lead through, as in Linux.
+/// Maximum symbolic links in one path, as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// Follows the links of root and of whoever asks: root would read for others what they may not read.
+/// Resolves a path, following only links owned by root or the current user. Otherwise another user
+/// could make a backup by root read files that they may not read.
 fn without_links(path: &Path) -> io::Result<PathBuf> {
     let (mut whole, mut links) = (PathBuf::from("/"), 0);
     let mut left: Vec<OsString> = path.iter().rev().map(OsStr::to_owned).collect();
@@ -166,9 +169,10 @@ fn without_links(path: &Path) -> io::Result<PathBuf> {
             whole.pop();
             continue;
         }
-        // A root leads back to the beginning.
+        // An absolute link target restarts at the root.
         let next = whole.join(name);
-        // Held, so that whoever may rename it cannot have his own link read after root's was judged.
+        // Hold the link open, so that it cannot be swapped between the owner check and
+        // `readlinkat`.
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let found = rustix::fs::open(&next, flags, Mode::empty())?;
         let stat = rustix::fs::fstat(&found)?;
@@ -190,7 +194,7 @@ fn without_links(path: &Path) -> io::Result<PathBuf> {
     Ok(whole)
 }
 
-/// What descriptions of entries are made with.
+/// User and group names and other settings for building a [`Meta`].
 #[derive(Clone)]
 struct Names {
     users: BTreeMap<u32, String>,
@@ -198,19 +202,19 @@ struct Names {
     atime: bool,
 }
 
-/// Names and numbers in `/etc/passwd` or `/etc/group`: first field and third, line by line.
+/// Parses the names and ids (first and third field) of `/etc/passwd` or `/etc/group`.
 pub(super) fn accounts(file: &str) -> Vec<(String, u32)> {
     let account = |line: &str| {
         let mut fields = line.split(':');
         let (name, id) = (fields.next()?, fields.nth(1)?);
         Some((name.to_owned(), id.parse().ok()?))
     };
-    // A full name in Latin-1 must not cost the other lines.
+    // Decode lossily, so that one full name in Latin-1 does not invalidate the other lines.
     String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).lines().filter_map(account).collect()
 }
 
 fn id_names(file: &str) -> BTreeMap<u32, String> {
-    // Backwards, so that the first line of a number wins.
+    // Reverse, so that the first line for an id wins.
     accounts(file).into_iter().rev().map(|(name, id)| (id, name)).collect()
 }
 
@@ -225,7 +229,7 @@ impl Source for RealSource {
     }
 
     async fn is_mount_point(&self, path: &[u8]) -> bool {
-        // Kernels before 5.8 do not tell, and then a file is saved rather than left out.
+        // Kernels before 5.8 do not report mount roots. A file is then saved rather than excluded.
         let is_mounted = |path: &[u8]| {
             let seen =
                 rustix::fs::statx(open(path, OFlags::PATH)?, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
@@ -241,7 +245,7 @@ impl Source for RealSource {
         let describe = move |path: &[u8]| {
             let slash = path.iter().rposition(|byte| *byte == b'/');
             let (dir, name) = path.split_at(slash.map_or(0, |at| at + 1));
-            // The root lies in itself.
+            // The root is its own parent.
             let name: &[u8] = if name.is_empty() { b"." } else { name };
             let (described, lost) = look_at(&OpenDir::new(dir)?, name, &names)?;
             if let (true, FileKind::BlockDev { .. }) = (is_image, &described.kind) {
@@ -297,14 +301,15 @@ impl Source for RealSource {
     }
 }
 
-/// Opens a directory and reads all its names, sorted. Names are all it holds, so a million of them is tens of MiB.
+/// Opens a directory and reads all its names, sorted. Only the names are held, so a million entries
+/// take tens of MiB.
 fn read_names(path: &[u8]) -> io::Result<(OpenDir, Vec<Vec<u8>>)> {
     let dir = OpenDir::new(path)?;
     let names = retry(|| syscalls::names(&dir.fd))?;
     Ok((dir, names))
 }
 
-/// The sorted names in a directory, through any links. Its access time stays as it is.
+/// Lists a directory in sorted order, following symbolic links. Its access time is not updated.
 pub fn list_names(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     Ok(retry(|| syscalls::names(rustix::fs::open(dir, flags, Mode::empty())?))?)
@@ -328,10 +333,10 @@ impl Listing for RealListing {
     }
 }
 
-/// Describes the entries of one directory.
+/// Stats the entries of one directory.
 struct Lister {
     dir: OpenDir,
-    /// The path by which the directory was asked for.
+    /// The path under which the directory was requested.
     path: Vec<u8>,
     names: Arc<Names>,
     attribute_errors: Arc<AttributeErrors>,
@@ -372,11 +377,12 @@ fn is_not_found(stat: &io::Result<Stat>) -> bool {
     stat.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-/// An open directory, whatever its path leads to by now.
+/// An open directory. It stays valid if its path is later renamed or replaced.
 struct OpenDir {
     fd: OwnedFd,
     path: Vec<u8>,
-    /// Leads here for certain, but takes longer. It is the path again in a bare environment, which has no `/proc`.
+    /// A slower path through `/proc` that always leads to this directory. Without `/proc`, it
+    /// equals `path`.
     front: Vec<u8>,
 }
 
@@ -394,20 +400,21 @@ impl OpenDir {
 
 static HAS_PROC: LazyLock<bool> = LazyLock::new(|| Path::new("/proc/self/fd").exists());
 
-/// Kernels before 5.6 do not have it, and some sandboxes forbid what they do not know.
+/// Kernels before 5.6 lack `openat2`, and some sandboxes block unknown system calls.
 static HAS_OPENAT2: LazyLock<bool> = LazyLock::new(|| {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     rustix::fs::openat2(CWD, "/", flags, Mode::empty(), ResolveFlags::NO_SYMLINKS).is_ok()
 });
 
-/// Opens an absolute path and follows no link, on the way to it either: whoever may rename a directory could have put one in its
-/// place since it was listed, and root would save what he may not read, or give his program the owner and mode of another.
+/// Opens an absolute path without following any symbolic link, in any component. A user could
+/// replace a directory with a link after it was listed. A backup by root would then save files that
+/// the user may not read, or give the user's program the owner and mode of another.
 fn open(path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     if *HAS_OPENAT2 && path.len() <= PATH_BYTES_MAX {
         return rustix::fs::openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
     }
-    // Name by name, also since a tree may be deeper than one call takes.
+    // Open one component at a time. This also handles paths that are too long for one call.
     let on_the_way = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
     let last = names.next_back().unwrap_or(b".");
@@ -418,7 +425,7 @@ fn open(path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
     rustix::fs::openat(&dir, last, flags, Mode::empty())
 }
 
-/// What an entry of a directory is, and why it lacks extended attributes if it does.
+/// Stats a directory entry. Also returns the reason if extended attributes are missing.
 #[allow(clippy::useless_conversion, reason = "some processors count links in fewer bits")]
 fn look_at(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<(Stat, Option<String>)> {
     let stat = retry(|| rustix::fs::statat(&dir.fd, entry, AtFlags::SYMLINK_NOFOLLOW))?;
@@ -453,14 +460,15 @@ fn look_at(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<(Stat, Opti
     Ok((Stat { kind, meta }, lost))
 }
 
-/// A block device as a file. What its node says of times and owners is about the node.
+/// Presents a block device as a regular file, dropping the metadata that describes only the device
+/// node.
 fn image(device: Stat, seen: &Fingerprint) -> Stat {
     let meta = Meta { mtime: seen.mtime, ctime: seen.ctime, nlink: 1, xattrs: Vec::new(), ..device.meta };
     Stat { kind: FileKind::File { size: seen.size }, meta }
 }
 
-/// Makes a path absolute and removes `.`, `..` and doubled slashes by text, as restic does: symbolic links on the way
-/// stay as they are written.
+/// Makes a path absolute and removes `.`, `..` and doubled slashes lexically, as restic does.
+/// Symbolic links are not resolved.
 pub fn absolute(path: &OsStr) -> io::Result<Vec<u8>> {
     let mut whole = Vec::new();
     if !path.as_bytes().starts_with(b"/") {
@@ -468,7 +476,7 @@ pub fn absolute(path: &OsStr) -> io::Result<Vec<u8>> {
         whole.push(b'/');
     }
     whole.extend_from_slice(path.as_bytes());
-    // A NUL can reach us from a file of paths and would be an error in every later call.
+    // A file of paths may contain a NUL, which would fail every later call.
     CString::new(whole.as_slice()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in whole.split(|byte| *byte == b'/') {
@@ -530,7 +538,7 @@ mod tests {
         }
     }
 
-    /// Whoever may rename a directory had root save what he may not read, and give his program the privileges of another.
+    /// A user who replaces a directory with a link must not make root back up files from elsewhere.
     #[tokio::test]
     async fn a_link_in_the_place_of_a_directory_leads_nowhere() {
         let dir = tempfile::tempdir().unwrap();
@@ -540,11 +548,11 @@ mod tests {
             std::os::unix::fs::symlink(leads, at(tree).join("link")).unwrap();
             let file = at(tree).join("file");
             std::fs::write(&file, tree).unwrap();
-            // Not every file system has them.
+            // Not every file system supports extended attributes.
             let _ = rustix::fs::setxattr(&file, "user.of", tree.as_bytes(), XattrFlags::empty());
         }
         let short = dir.path().as_os_str().as_bytes().to_vec();
-        // Longer than one call takes: the way of old kernels, too.
+        // A path too long for one call also exercises the fallback for old kernels.
         let long = [&short[..], "/.".repeat(PATH_BYTES_MAX / 2).as_bytes()].concat();
         let source = source();
         let mut listing = source.list(&join(&short, b"own")).await.unwrap();
@@ -565,13 +573,13 @@ mod tests {
         }
     }
 
-    /// Whoever had a program of root's and his own take turns at a name got its privileges for his own.
+    /// A user who swaps a privileged program with their own file must not gain its capabilities.
     #[test]
     fn a_capability_is_that_of_the_file_that_was_looked_at() {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("program");
         std::fs::write(&program, "").unwrap();
-        // Revision 2, with the right to give files away.
+        // A revision 2 capability set with `CAP_CHOWN`.
         let value = [&[0, 0, 0, 2, 1][..], &[0; 15]].concat();
         if rustix::fs::setxattr(&program, CAPABILITY, &value, XattrFlags::empty()).is_err() {
             return eprintln!("SKIPPED: only root can give capabilities");
@@ -582,7 +590,8 @@ mod tests {
         assert!(capable(ino) && !capable(ino + 1));
     }
 
-    /// `/data` is often a link to another disk, and `/data/shop` a directory like any other.
+    /// `/data` is often a link to another disk, and `/data/shop` must still be backed up as a
+    /// directory.
     #[tokio::test]
     async fn links_are_followed_on_the_way_to_what_was_asked_for() {
         let dir = tempfile::tempdir().unwrap();
@@ -601,13 +610,17 @@ mod tests {
         assert_eq!(source.stat(&at("data/shop/link")).await.unwrap().kind, link, "it is what was asked for");
         assert!(source.open(&at("data/shop/link"), 10).await.is_err());
         let inner = FileKind::Symlink { target: b"../disk/data".to_vec() };
-        assert_eq!(source.stat(&at("disk/inner")).await.unwrap().kind, inner, "on no way");
+        assert_eq!(
+            source.stat(&at("disk/inner")).await.unwrap().kind,
+            inner,
+            "not an ancestor of a requested path"
+        );
 
         std::os::unix::fs::symlink("link", dir.path().join("disk/data/shop/volume")).unwrap();
         let images = || self::source().with_images(&[at("data/shop/volume")]);
         assert_eq!(images().open(&at("data/shop/volume"), 10).await.unwrap().head, "sold");
         if std::os::unix::fs::lchown(dir.path().join("disk/inner"), Some(1), None).is_err() {
-            return eprintln!("SKIPPED: only root can give links away");
+            return eprintln!("SKIPPED: only root can change link owners");
         }
         let refused = images().stat(&at("data/shop/volume")).await.unwrap_err();
         assert!(refused.to_string().contains("another user's"), "{refused}");

@@ -1,6 +1,7 @@
-//! The real target: a directory, written with `*at` calls only, each part of a path opened with `O_NOFOLLOW`, so that
-//! no link inside the target, old or just restored, ever leads a write elsewhere. Blocking calls run through Compute.
-#![expect(clippy::disallowed_methods, reason = "this file is the seam to the file system a restore writes")]
+//! A local directory as a [`Target`]. It uses only `*at` calls and opens each path component with
+//! `O_NOFOLLOW`, so that no symbolic link in the target, existing or just restored, can redirect a
+//! write. Blocking calls run on `Compute`.
+#![expect(clippy::disallowed_methods, reason = "this module wraps the local file system")]
 
 mod file;
 
@@ -27,7 +28,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-/// Directories kept open, so that the files of one directory do not each walk down from the root.
+/// Maximum cached directory handles. They save walking down from the root for each file.
 const DIRS_OPEN_MAX: usize = 64;
 
 /// A directory to restore into. Cheap to clone.
@@ -41,42 +42,45 @@ struct Root {
     fd: Arc<OwnedFd>,
     /// Open directories by path.
     dirs: Mutex<BTreeMap<RelPath, Arc<OwnedFd>>>,
-    /// Part of temporary names, so that two restores into one directory do not meet.
+    /// A random part of temporary names, so that concurrent restores into one directory do not
+    /// collide.
     run: String,
     next: AtomicU64,
-    /// When this machine was started, by its present clock.
+    /// The machine's boot time in Unix seconds, by its current clock.
     booted_secs: i64,
-    /// Whether we may give files to others.
+    /// Whether the process may change file owners.
     privileged: bool,
     how: How,
     options: TargetOptions,
-    /// What the operator has not been told yet.
+    /// Notices that have not been delivered yet.
     notices: Mutex<Vec<String>>,
-    /// Numbers of users and groups here, if names count.
+    /// Local user and group ids, if owners are restored by name.
     ids: Option<Ids>,
-    /// Where upper and lower case are the same, the paths of this restore. Found out with the first of them, since who only looks
-    /// must not write.
+    /// On a case-insensitive file system, the paths used by this restore. Case sensitivity is
+    /// probed at the first write, because read-only users such as a dry run must not create files.
     claimed: OnceLock<Option<Claimed>>,
 }
 
-/// A hash of each path, by that of the path in lower case.
+/// Maps the hash of a lowercased path to the hash of the spelling that claimed it.
 type Claimed = Mutex<BTreeMap<[u8; 8], [u8; 8]>>;
 
-/// How a directory is restored into.
+/// How files are written into the target directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct How {
     /// Leave runs of zeros as holes.
     pub sparse: bool,
-    /// Files that are not finished stay for the next restore. Those of a process that was killed stay anyhow.
+    /// Keep unfinished files for the next restore to resume. Those of a killed process remain in
+    /// any case.
     pub keep_begun: bool,
-    /// Give files to the users and groups of the recorded names, if there are such here; otherwise to the recorded numbers.
+    /// Restore owners by their recorded names where those exist locally, and by their numeric ids
+    /// otherwise.
     pub owners_by_name: bool,
 }
 
-/// Chooses extended attributes by name.
+/// Selects extended attributes by name.
 pub type XattrFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// Further choices beside [`How`].
+/// Options in addition to [`How`].
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct TargetOptions {
@@ -94,13 +98,13 @@ struct Ids {
 }
 
 fn ids(file: &str) -> BTreeMap<String, u32> {
-    // Backwards, so that the first line of a name wins.
+    // Reverse, so that the first line for a name wins.
     accounts(file).into_iter().rev().collect()
 }
 
 impl RealTarget {
-    /// Opens the directory, making it and its parents if needed. The path itself may go through links: it is the
-    /// operator's own.
+    /// Opens the directory, creating it and its parents if needed. Symbolic links in `path` itself
+    /// are followed, because the operator chose it.
     pub async fn open(host: &Host, path: &Path, how: How) -> io::Result<Self> {
         Self::open_with(host, path, how, TargetOptions::default()).await
     }
@@ -130,10 +134,10 @@ impl RealTarget {
         Ok(RealTarget { root: Arc::new(root), compute: host.compute.clone() })
     }
 
-    /// As if the machine had been started after all that was written so far.
+    /// Simulates a reboot after everything written so far.
     #[cfg(test)]
     pub fn after_a_start(mut self) -> Self {
-        Arc::get_mut(&mut self.root).expect("nobody uses it yet").booted_secs = i64::MAX - 1;
+        Arc::get_mut(&mut self.root).expect("the target is not shared yet").booted_secs = i64::MAX - 1;
         self
     }
 
@@ -197,7 +201,7 @@ impl Target for RealTarget {
             };
             match root.may_set_meta(&file, &meta)? {
                 true => Ok(root.file_meta(&file, &meta)),
-                false => Err(io::Error::other("it has other names, which would get them too")),
+                false => Err(io::Error::other("it has other hard links, whose attributes would change too")),
             }
         })
         .await
@@ -218,8 +222,8 @@ impl Target for RealTarget {
         let path = path.clone();
         self.run(move |root| {
             let (dir, name) = root.place(&path)?;
-            // Directories of it may be open.
-            root.dirs.lock().expect("no holder of this lock panics").clear();
+            // Cached handles may refer to directories that are being removed.
+            root.dirs.lock().expect("lock poisoned").clear();
             remove(&*dir, &name, mount(&*dir)?, 0)
         })
         .await
@@ -272,7 +276,8 @@ impl Target for RealTarget {
         let (path, mut meta) = (path.clone(), meta.clone());
         self.run(move |root| {
             let dir = root.dir(&path)?;
-            // The next restore could not write into it: `make_dir` opens only what is below.
+            // Keep the root writable for the next restore: `make_dir` unlocks only the directories
+            // below it.
             if path == RelPath::root() && !root.privileged {
                 meta.mode |= 0o700;
             }
@@ -287,7 +292,7 @@ impl Target for RealTarget {
         .await
     }
     fn take_notices(&self) -> Vec<String> {
-        std::mem::take(&mut self.root.notices.lock().expect("no holder of this lock panics"))
+        std::mem::take(&mut self.root.notices.lock().expect("lock poisoned"))
     }
     async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<Kept>> {
         let root = self.root.clone();
@@ -301,17 +306,18 @@ impl Target for RealTarget {
 }
 
 impl Root {
-    /// The open directory at a path. Fails if any part is not a directory, above all if it is a link.
+    /// Opens the directory at a path. Fails if any component is not a directory, in particular if
+    /// it is a symbolic link.
     fn dir(&self, path: &RelPath) -> io::Result<Arc<OwnedFd>> {
         let Some((parent, name)) = path.split() else { return Ok(self.fd.clone()) };
         self.is_own(path)?;
-        if let Some(fd) = self.dirs.lock().expect("no holder of this lock panics").get(path) {
+        if let Some(fd) = self.dirs.lock().expect("lock poisoned").get(path) {
             return Ok(fd.clone());
         }
         let parent = self.dir(&parent)?;
         let fd =
             Arc::new(open_dir(|flags| fs::openat(&*parent, name, flags | OFlags::NOFOLLOW, Mode::empty()))?);
-        let mut dirs = self.dirs.lock().expect("no holder of this lock panics");
+        let mut dirs = self.dirs.lock().expect("lock poisoned");
         if dirs.len() >= DIRS_OPEN_MAX {
             dirs.clear();
         }
@@ -319,14 +325,15 @@ impl Root {
         Ok(fd)
     }
 
-    /// The open parent of a path, and its name there.
+    /// Returns the open parent directory of a path, and its last component.
     fn place(&self, path: &RelPath) -> io::Result<(Arc<OwnedFd>, Vec<u8>)> {
         let (parent, name) = path.split().ok_or_else(|| io::Error::from(io::ErrorKind::IsADirectory))?;
         Ok((self.dir(&parent)?, name.to_vec()))
     }
 
     fn look(&self, path: &RelPath) -> io::Result<Option<Standing>> {
-        // What stands there under the name of another entry is not for this one to replace.
+        // On a case-insensitive file system, the existing file may belong to another entry and must
+        // not be replaced.
         self.is_own(path)?;
         let stat = self.place(path).and_then(|(dir, name)| {
             Ok(fs::statat(&*dir, OsStr::from_bytes(&name), AtFlags::SYMLINK_NOFOLLOW)?)
@@ -342,14 +349,14 @@ impl Root {
                     is_dir: kind == FileType::Directory,
                     shared: is_file && stat.st_nlink > 1,
                     mtime: FileTime { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 },
-                    // A second either way, since both clocks were cut to seconds.
+                    // Allow a second of slack, because both clocks were truncated to seconds.
                     this_boot: stat.st_ctime > self.booted_secs + 1,
                 }))
             }
         }
     }
 
-    /// The regular file at a path. Not blocking on a pipe that has taken its place.
+    /// Opens the regular file at a path. Does not block if a pipe has replaced it.
     fn open_file(&self, path: &RelPath) -> io::Result<OwnedFd> {
         let (dir, name) = self.place(path)?;
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
@@ -357,11 +364,12 @@ impl Root {
             without_atime(flags, |flags| fs::openat(&*dir, OsStr::from_bytes(&name), flags, Mode::empty()))?;
         match FileType::from_raw_mode(fs::fstat(&fd)?.st_mode) {
             FileType::RegularFile => Ok(fd),
-            _ => Err(io::Error::other("it is no regular file")),
+            _ => Err(io::Error::other("it is not a regular file")),
         }
     }
 
-    /// The same if its owner may not read it, as `/etc/shadow` on some systems. Only for who gives it its mode next.
+    /// Opens a file that its owner may not read, like `/etc/shadow` on some systems, by adding read
+    /// permission. The caller must set the file's mode afterwards.
     fn open_closed(&self, path: &RelPath) -> io::Result<OwnedFd> {
         let (dir, name) = self.place(path)?;
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -374,15 +382,17 @@ impl Root {
         self.open_file(path)
     }
 
-    /// Called before a path is written at. The first time, finds out whether upper and lower case are the same here.
+    /// Claims a path before writing to it. The first call probes whether the file system is
+    /// case-insensitive.
     fn claim(&self, path: &RelPath) -> io::Result<()> {
         let upper = |_: &OwnedFd, name: &str| fs::statat(&*self.fd, name.to_uppercase(), AtFlags::empty());
         self.claimed.get_or_init(|| self.try_out(&self.fd, upper).map(|_| Claimed::default()));
         self.is_own(path)
     }
 
-    /// Refuses a path that the file system takes for another one of this restore: a file would take the other's place, and what
-    /// is in one directory would be removed from the other. Of two such paths the first asked about counts, written or not.
+    /// On a case-insensitive file system, rejects a path that collides with another path of this
+    /// restore. Otherwise one file would replace the other, or `--delete` would empty the other
+    /// directory. The first spelling seen wins, whether or not it was written.
     fn is_own(&self, path: &RelPath) -> io::Result<()> {
         let Some(Some(claimed)) = self.claimed.get() else { return Ok(()) };
         let path = path.as_bytes();
@@ -391,17 +401,17 @@ impl Root {
             Err(_) => path.to_ascii_lowercase(),
         };
         let (own, low) = (sum_parts(&[path]), sum_parts(&[&low]));
-        let first = *claimed.lock().expect("no holder of this lock panics").entry(low).or_insert(own);
+        let first = *claimed.lock().expect("lock poisoned").entry(low).or_insert(own);
         match first == own {
             true => Ok(()),
             false => Err(io::Error::other(
-                "upper and lower case are the same in this file system, and another entry has its name",
+                "the file system is case-insensitive, and another entry has the same name",
             )),
         }
     }
 
-    /// Makes a file in a directory only to ask something about it; `None` if there is no answer. The directory keeps its time: it
-    /// may get nothing else.
+    /// Creates a temporary file in a directory to probe the file system. Returns `None` if the
+    /// probe fails. The directory's mtime is preserved, because the restore may not set it later.
     fn try_out<T>(
         &self,
         dir: &OwnedFd,
@@ -426,7 +436,8 @@ impl Root {
             Err(rustix::io::Errno::EXIST) => {}
             other => other?,
         }
-        // Opening it proves that what is there is a directory and no link. An earlier restore may have left it as it was saved.
+        // Opening it proves that it is a directory and not a link. An earlier restore may have
+        // given it a restrictive mode.
         let_owner_in(&*self.dir(path)?)
     }
 
@@ -434,7 +445,8 @@ impl Root {
         format!(".farshore-{}-{}.tmp", self.run, self.next.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Makes something under a temporary name and gives it its own, replacing what had it.
+    /// Creates an entry under a temporary name and renames it into place, replacing any existing
+    /// one.
     fn replace(
         &self,
         path: &RelPath,
@@ -447,14 +459,16 @@ impl Root {
             fs::renameat(&*dir, temp.as_str(), &*dir, OsStr::from_bytes(&name))?;
             Ok(kept)
         });
-        // Also after success: renaming one name of a file onto another of the same file does nothing and keeps both.
+        // Unlink after success too: renaming one hard link onto another link to the same file does
+        // nothing and keeps both.
         let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
         result
     }
 
-    /// Whether these attributes concern no file but the snapshot's. One with several names may be anybody's: some programs link
-    /// files with equal bytes, and whoever may write into a directory can link there what he would like to be given. So only
-    /// what the snapshot has with several names stays as it is, and only if it has owner and mode already.
+    /// Whether setting these attributes affects no other file. An existing hard link may belong to
+    /// an unrelated file: deduplication tools link identical files, and a user with write access
+    /// can link a file that they want to own. A file with several links therefore qualifies only if
+    /// the snapshot has it hard-linked too, and its owner and mode already match.
     fn may_set_meta(&self, file: &OwnedFd, meta: &Meta) -> io::Result<bool> {
         let (stat, owner) = (fs::fstat(file)?, self.numbers(meta));
         let mode = Kept::default().mode(owner, meta.mode, Ok(stat));
@@ -463,9 +477,11 @@ impl Root {
         Ok(stat.st_nlink == 1 || (meta.nlink > 1 && same))
     }
 
-    /// Attributes of an open file or directory. The order matters: a change of owner clears set-id bits and
-    /// capabilities; user attributes need write permission, which the mode may take; the mode rewrites the mask of an
-    /// access list; everything moves ctime but only times move mtime back.
+    /// Sets the attributes of an open file or directory. The order matters:
+    /// - Changing the owner clears set-id bits and capabilities.
+    /// - User attributes need write permission, which the mode may remove.
+    /// - Setting the mode rewrites the mask of an ACL.
+    /// - Timestamps come last, so that no later step changes mtime.
     fn file_meta(&self, fd: &OwnedFd, meta: &Meta) -> Kept {
         let mut kept = Kept::default();
         if self.privileged {
@@ -487,7 +503,8 @@ impl Root {
         kept
     }
 
-    /// Attributes of a link or special file by name; opening a device or pipe could block or do something.
+    /// Sets the attributes of a symbolic link or special file by name. Opening a device or pipe
+    /// could block or have side effects.
     fn link_meta(&self, dir: BorrowedFd<'_>, name: &str, meta: &Meta, special: bool) -> Kept {
         let mut kept = Kept::default();
         let nofollow = AtFlags::SYMLINK_NOFOLLOW;
@@ -496,7 +513,8 @@ impl Root {
             kept.note("owner", set);
         }
         let path = format!("/proc/self/fd/{}/{name}", dir.as_raw_fd());
-        // It was just made, so there is nothing to remove where there is no /proc to ask.
+        // Listing fails without /proc. The entry was just created, so assume there is nothing to
+        // remove.
         let had = xattr::list(|buffer| fs::llistxattr(&path, buffer)).unwrap_or_default();
         for name in unwanted(&had, meta).filter(|name| self.restores_xattr(name)) {
             kept.note_xattr(name, fs::lremovexattr(&path, OsStr::from_bytes(name)));
@@ -524,7 +542,7 @@ impl Root {
         meta.xattrs.iter().filter(|(name, _)| self.restores_xattr(name))
     }
 
-    /// User and group that an entry belongs to here.
+    /// The local user and group ids for an entry.
     fn numbers(&self, meta: &Meta) -> (u32, u32) {
         let of =
             |ids: &BTreeMap<String, u32>, name: &String, number| ids.get(name).copied().unwrap_or(number);
@@ -533,7 +551,8 @@ impl Root {
         })
     }
 
-    /// Whom a file is given to. `chown` takes the id -1 for "leave it as it is", so that nothing can be given to it.
+    /// The owner to pass to `chown`. The id -1 is rejected, because `chown` treats it as
+    /// "unchanged".
     fn owner(&self, meta: &Meta) -> rustix::io::Result<(Option<Uid>, Option<Gid>)> {
         let (uid, gid) = self.numbers(meta);
         if uid == u32::MAX || gid == u32::MAX {
@@ -543,19 +562,21 @@ impl Root {
     }
 }
 
-/// Where an open directory lies: its device, and its mount, since a part of the same device may be mounted elsewhere.
+/// Identifies a mounted file system by device and mount id. The mount id distinguishes bind mounts
+/// of the same device.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Mount(u64, Option<u64>);
 
 fn mount(dir: impl AsFd) -> io::Result<Mount> {
     let seen = fs::statx(&dir, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID);
-    // Kernels before 5.8 do not tell.
+    // Kernels before 5.8 do not report the mount id.
     let told =
         seen.ok().filter(|seen| StatxFlags::from_bits_retain(seen.stx_mask).contains(StatxFlags::MNT_ID));
     Ok(Mount(fs::fstat(dir)?.st_dev, told.map(|seen| seen.stx_mnt_id)))
 }
 
-/// Removes an entry of a directory on this mount, deepest first. Opens one directory a level, never through a link.
+/// Removes a directory entry recursively, staying on the mount `on`. Holds one directory open per
+/// level and follows no links.
 fn remove(dir: impl AsFd, name: &[u8], on: Mount, depth: usize) -> io::Result<()> {
     let shown = OsStr::from_bytes(name);
     match fs::unlinkat(&dir, shown, AtFlags::empty()) {
@@ -577,36 +598,40 @@ fn remove(dir: impl AsFd, name: &[u8], on: Mount, depth: usize) -> io::Result<()
     Ok(fs::unlinkat(&dir, shown, AtFlags::REMOVEDIR)?)
 }
 
-/// Into a directory that is closed to its owner, he could put nothing, and take nothing away.
+/// Gives the owner full access to a directory, which is needed to create or remove entries in it.
 fn let_owner_in(dir: &OwnedFd) -> io::Result<()> {
     let mode = Mode::from_raw_mode(fs::fstat(dir)?.st_mode);
     if !mode.contains(Mode::RWXU) {
-        // If it is another's, what is to be done there fails and says so.
+        // This fails for another user's directory. The operation that follows then reports the
+        // error.
         let by_path = |_| fs::chmod(format!("/proc/self/fd/{}", dir.as_raw_fd()), mode | Mode::RWXU);
         let _ = fs::fchmod(dir, mode | Mode::RWXU).or_else(by_path);
     }
     Ok(())
 }
 
-/// Whether a file can have no further name there, or none at all: other file systems, those without links, and too many names.
+/// Whether the error means that a hard link is impossible: across file systems, unsupported, or too
+/// many links.
 fn no_link_leads(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let errno = Errno::from_io_error(error);
     matches!(errno, Some(Errno::XDEV | Errno::MLINK | Errno::PERM | Errno::OPNOTSUPP))
 }
 
-/// Makes another file of a finished one, since it cannot have a further name. Of what is no file there is no copy.
+/// Copies a finished file where a hard link is impossible. Returns the error `why` if the source is
+/// not a readable regular file.
 fn copy(root: &Arc<Root>, first: &RelPath, path: &RelPath, meta: &Meta, why: io::Error) -> io::Result<Kept> {
     let Ok(from) = root.open_file(first) else { return Err(why) };
     let size = fs::fstat(&from)?.st_size as u64;
     let copy = OpenFile::begin(root.clone(), path, size)?;
     copy.copy_from(&from, size)?;
     let mut kept = copy.finish(meta)?;
-    kept.lost.push(format!("it is a copy and no second name of {first}: {why}"));
+    kept.lost.push(format!("it is a copy of {first}, not a hard link: {why}"));
     Ok(kept)
 }
 
-/// Sets the mode by a handle on the thing itself, since changing a mode by name follows a link that took its place.
+/// Sets the mode through a handle, because `chmod` by name would follow a link that has replaced
+/// the file.
 fn special_mode(
     kept: &mut Kept,
     dir: BorrowedFd<'_>,
@@ -629,8 +654,9 @@ fn times(meta: &Meta) -> Timestamps {
 }
 
 impl Kept {
-    /// Permission bits for what now looks like `stat`. A set-id bit is left out if the recorded user or group is not
-    /// the one it has: whatever became of its owner, a program of one user must not run as another.
+    /// The permission bits to set on the file described by `stat`. A set-id bit is dropped unless
+    /// the file has the recorded user or group, so that one user's program never runs as another
+    /// user.
     fn mode(&mut self, owner: (u32, u32), mode: u32, stat: rustix::io::Result<fs::Stat>) -> Mode {
         let (uid, gid) = stat.map_or((None, None), |stat| (Some(stat.st_uid), Some(stat.st_gid)));
         let user = if uid == Some(owner.0) { 0 } else { 0o4000 };

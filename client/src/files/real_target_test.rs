@@ -1,11 +1,11 @@
-//! The real target on directories of this machine.
+//! Tests of `RealTarget` on the local file system.
 
 use super::file::begun_name;
 use super::*;
 use bytes::Bytes;
 use std::os::unix::fs::PermissionsExt;
 
-/// Whoever may write into a directory that was there before can put a link where a special file was just made.
+/// A user with write access to an existing directory can replace a new special file with a link.
 #[tokio::test]
 async fn attributes_of_special_files_do_not_follow_a_link() {
     let dir = tempfile::tempdir().unwrap();
@@ -20,7 +20,7 @@ async fn attributes_of_special_files_do_not_follow_a_link() {
     assert!(!kept.lost.is_empty());
 }
 
-/// Regression: only root could remove a tree in which some directory was not to be written into.
+/// Removing a tree with read-only directories must not require root.
 #[tokio::test]
 async fn a_tree_that_nobody_may_write_into_is_removed_by_its_owner() {
     let dir = tempfile::tempdir().unwrap();
@@ -35,7 +35,7 @@ async fn a_tree_that_nobody_may_write_into_is_removed_by_its_owner() {
     assert!(names_in(dir.path()).is_empty());
 }
 
-/// Regression: the first restore left it so, and in the second one everybody but root failed there.
+/// A restore may leave a read-only directory. Restoring into it again must not require root.
 #[tokio::test]
 async fn a_directory_that_is_closed_to_its_owner_is_restored_into_again() {
     let dir = tempfile::tempdir().unwrap();
@@ -50,7 +50,8 @@ async fn a_directory_that_is_closed_to_its_owner_is_restored_into_again() {
     assert_eq!(names_in(&inner), [b"file"]);
 }
 
-/// Whoever may write into a directory can link there what he would like to be given.
+/// A user with write access to a directory can hard-link a file there in order to gain access to
+/// it.
 #[tokio::test]
 async fn what_has_names_elsewhere_keeps_its_attributes() {
     let dir = tempfile::tempdir().unwrap();
@@ -66,7 +67,7 @@ async fn what_has_names_elsewhere_keeps_its_attributes() {
     assert_eq!(std::fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
 }
 
-/// Regression: the name was missing.
+/// A hard link across file systems must not leave the path missing.
 #[tokio::test]
 async fn where_no_link_leads_a_further_name_becomes_a_copy() {
     let here = tempfile::tempdir().unwrap();
@@ -96,7 +97,8 @@ fn readable() -> Meta {
     Meta { mode: 0o600, ..Meta::default() }
 }
 
-/// Regression: zeros became holes also in a file that a restore of another snapshot had begun, and its bytes stayed.
+/// A sparse restore must write zeros over the stale bytes of an unfinished file from another
+/// snapshot.
 #[tokio::test]
 async fn nothing_stays_of_what_another_snapshot_had_there() {
     let dir = tempfile::tempdir().unwrap();
@@ -118,7 +120,7 @@ async fn two_restores_of_one_file_do_not_meet_and_what_was_left_is_cleared() {
     let dir = tempfile::tempdir().unwrap();
     let (one, other) = (target(dir.path(), How::default()).await, target(dir.path(), How::default()).await);
     let path = RelPath::root().join(b"file").unwrap();
-    // A process that was killed has left this.
+    // The leftover of a killed process.
     std::fs::write(dir.path().join(begun_name(b"file")), b"half").unwrap();
     let mut first = one.begin_file(&path, 3).await.unwrap();
     assert!(other.begun_file(&path, 3).await.unwrap().is_none(), "it is being written");
@@ -132,7 +134,8 @@ async fn two_restores_of_one_file_do_not_meet_and_what_was_left_is_cleared() {
     assert_eq!(names_in(dir.path()), [b"file"]);
 }
 
-/// Regression: where upper and lower case are the same, the second of two files silently took the place of the first.
+/// On a case-insensitive file system, a file must not silently replace one that differs only in
+/// case.
 #[tokio::test]
 async fn nothing_takes_the_place_of_what_differs_in_case_only() {
     let dir = tempfile::tempdir().unwrap();
@@ -140,7 +143,7 @@ async fn nothing_takes_the_place_of_what_differs_in_case_only() {
     for folds in [false, true] {
         let target = target(dir.path(), How::default()).await;
         if folds {
-            assert!(target.root.claimed.set(Some(Mutex::default())).is_ok(), "as if it were so here");
+            assert!(target.root.claimed.set(Some(Mutex::default())).is_ok(), "simulate case insensitivity");
         }
         for (name, first) in [("File", true), ("file", false), ("File", true)] {
             assert_eq!(target.begin_file(&at(name), 0).await.is_ok(), first || !folds, "{name}");
@@ -148,7 +151,8 @@ async fn nothing_takes_the_place_of_what_differs_in_case_only() {
         for (name, first) in [("Docs", true), ("docs", false)] {
             assert_eq!(target.make_dir(&at(name)).await.is_ok(), first || !folds, "{name}");
             assert_eq!(target.names(&at(name)).await.is_ok(), first || !folds, "{name}");
-            // Whoever restores with `--delete` takes away what he is shown in the place of a file.
+            // `--delete` removes an entry of the wrong type, so the colliding entry must not be
+            // visible.
             assert_eq!(target.look(&[at(name)]).await[0].is_ok(), first || !folds, "{name}");
         }
     }
@@ -161,7 +165,7 @@ async fn what_somebody_else_has_begun_is_not_gone_on_with() {
     let planted = dir.path().join(begun_name(b"file"));
     std::fs::write(&planted, b"half").unwrap();
     if std::os::unix::fs::chown(&planted, Some(1), None).is_err() {
-        return eprintln!("SKIPPED: only root can give files away");
+        return eprintln!("SKIPPED: only root can change file owners");
     }
     let target = target(dir.path(), How::default()).await;
     assert!(target.begun_file(&RelPath::root().join(b"file").unwrap(), 4).await.unwrap().is_none());
@@ -170,10 +174,10 @@ async fn what_somebody_else_has_begun_is_not_gone_on_with() {
 #[tokio::test]
 async fn owners_are_found_by_their_names_if_there_are_such() {
     if !rustix::process::geteuid().is_root() {
-        return eprintln!("SKIPPED: only root can give files away");
+        return eprintln!("SKIPPED: only root can change file owners");
     }
     let (dir, path) = (tempfile::tempdir().unwrap(), RelPath::root().join(b"file").unwrap());
-    for (name, owners_by_name, owner) in [("root", false, 1), ("root", true, 0), ("nobody here", true, 1)] {
+    for (name, owners_by_name, owner) in [("root", false, 1), ("root", true, 0), ("no such user", true, 1)] {
         let target = target(dir.path(), How { owners_by_name, ..How::default() }).await;
         let meta = Meta { uid: 1, gid: 1, user: name.into(), group: name.into(), ..Meta::default() };
         target.begin_file(&path, 0).await.unwrap().finish(&meta).await.unwrap();
@@ -182,14 +186,14 @@ async fn owners_are_found_by_their_names_if_there_are_such() {
     }
 }
 
-/// Regression: everybody but root failed to go on where the backup had such a file.
+/// Resuming a restore over a file with mode 000 must not require root.
 #[tokio::test]
 async fn a_file_that_its_owner_may_not_read_is_opened_for_its_attributes() {
     let dir = tempfile::tempdir().unwrap();
     let (file, path) = (dir.path().join("shadow"), RelPath::root().join(b"shadow").unwrap());
     std::fs::write(&file, b"").unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o000)).unwrap();
-    // Root, who may run this, is never refused.
+    // Call the fallback directly, because root is never refused.
     target(dir.path(), How::default()).await.root.open_closed(&path).unwrap();
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o400);
 }

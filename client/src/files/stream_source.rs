@@ -1,5 +1,6 @@
-//! Standard input, or what a command prints, as a source of one file. It can be read once, and whoever ends it badly
-//! fails the whole backup: half a database dump under a good name is worse than none.
+//! Standard input or a command's output as a source with a single file. It can be read only once.
+//! If the producer fails, the whole backup fails: a truncated database dump that looks complete is
+//! worse than none.
 
 use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
 use super::source::{Listed, Listing, Opened, Source, SourceFile};
@@ -10,12 +11,13 @@ use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-/// What is read.
+/// The bytes to back up.
 pub type Stream = Pin<Box<dyn AsyncRead + Send>>;
-/// Waited for at the end of the stream: whether what it gave was all, such as the exit of the command that wrote it.
+/// Awaited at the end of the stream to confirm that it is complete, for example by the producer's
+/// exit status.
 pub type Verdict = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
-/// One file that is a stream, in directories of its own.
+/// A source with one streamed file and its synthetic parent directories.
 pub struct StreamSource {
     path: Vec<u8>,
     meta: Meta,
@@ -23,8 +25,8 @@ pub struct StreamSource {
 }
 
 impl StreamSource {
-    /// The stream appears as the file `path` (absolute, without `.`, `..` and doubled slashes), changed at `now_ms`, Unix
-    /// milliseconds.
+    /// Presents the stream as the file `path`, modified at `now_ms` (Unix milliseconds). The path
+    /// must be absolute, without `.`, `..` or doubled slashes.
     pub fn new(path: Vec<u8>, now_ms: u64, stream: Stream, verdict: Verdict) -> Self {
         let time = FileTime::from_ms(now_ms as i64);
         let meta = Meta { mode: 0o644, mtime: time, ctime: time, nlink: 1, ..Meta::default() };
@@ -39,7 +41,7 @@ impl Source for StreamSource {
     }
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {
         if path == self.path {
-            // Nobody knows its length yet.
+            // The length is not known yet.
             return Ok(Stat { kind: FileKind::File { size: 0 }, meta: self.meta.clone() });
         }
         let below = self.path.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/"));

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 /// Magic numbers of network file systems: NFS, three of SMB, 9p and Ceph.
 const NETWORK: [u32; 6] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x0102_1997, 0x00c3_6400];
-/// Those of other file systems that may make up inode numbers: FUSE, aufs and VirtualBox shares.
+/// Magic numbers of other file systems that may synthesize inode numbers: FUSE, aufs and VirtualBox
+/// shares.
 const VIRTUAL: [u32; 3] = [0x6573_5546, 0x6175_6673, 0x786f_4256];
 
-/// Whether an open file lies on another machine.
+/// Whether an open file is on a network file system.
 pub fn is_on_network(fd: impl AsFd) -> bool {
     rustix::fs::fstatfs(fd).is_ok_and(|on| NETWORK.contains(&(on.f_type as u32)))
 }
@@ -22,7 +23,7 @@ pub fn is_native(fd: impl AsFd) -> bool {
         .is_ok_and(|on| !NETWORK.iter().chain(&VIRTUAL).any(|magic| *magic == on.f_type as u32))
 }
 
-/// Repeats a call a few times while it fails with an error that may pass.
+/// Retries a call a few times while it fails with a transient error.
 #[expect(clippy::disallowed_methods, reason = "it runs on a thread for blocking calls")]
 pub fn retry<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
     for pause_ms in SOURCE_RETRY_MS {
@@ -50,7 +51,7 @@ pub fn reopen_dir(dir: impl AsFd) -> Result<OwnedFd> {
     without_atime(flags, |flags| rustix::fs::openat(&dir, ".", flags, Mode::empty()))
 }
 
-/// All names in a directory, sorted. Its access time stays as it is.
+/// Lists a directory in sorted order, without updating its access time.
 pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
     let mut names = Vec::new();
     for entry in Dir::new(reopen_dir(dir)?)? {

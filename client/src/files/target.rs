@@ -1,5 +1,6 @@
-//! `Target`: where a restore writes. Real directories in `real_target`, memory in the simulator. Names come from a
-//! snapshot and count as hostile until they have become a [`RelPath`].
+//! The [`Target`] trait: the file tree that a restore writes. `real_target` implements it for local
+//! directories, and the simulator in memory. Names from a snapshot are untrusted until they are
+//! validated as a [`RelPath`].
 
 use super::meta::{FileKind, FileTime, Meta};
 use async_trait::async_trait;
@@ -9,17 +10,17 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-/// A name that must not reach a file system.
+/// A file name that is unsafe to pass to a file system.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{:?} is not a usable file name: {why}", String::from_utf8_lossy(.name))]
 pub struct BadEntryName {
-    /// The name as the snapshot has it.
+    /// The name as stored in the snapshot.
     pub name: Vec<u8>,
-    /// What is wrong with it.
+    /// Why it was rejected.
     pub why: &'static str,
 }
 
-/// A path below the target's root: every part has been checked, so it can name nothing outside.
+/// A path below the target's root. Every component is validated, so it cannot escape the root.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct RelPath(Vec<u8>);
 
@@ -28,7 +29,7 @@ impl RelPath {
     pub fn root() -> Self {
         RelPath::default()
     }
-    /// The entry `name` of this directory. Refuses names that could lead anywhere else.
+    /// Appends one component. Rejects names that could escape this directory.
     pub fn join(&self, name: &[u8]) -> Result<RelPath, BadEntryName> {
         if let Some(why) = flaw(name) {
             return Err(BadEntryName { name: name.to_vec(), why });
@@ -36,16 +37,16 @@ impl RelPath {
         let slash: &[u8] = if self.0.is_empty() { b"" } else { b"/" };
         Ok(RelPath([&self.0, slash, name].concat()))
     }
-    /// A path a person gave, absolute or not; `.` and doubled slashes are passed over.
+    /// Parses a user-supplied path, absolute or relative. Ignores `.` and doubled slashes.
     pub fn from_path(path: &[u8]) -> Result<RelPath, BadEntryName> {
         let mut parts = path.split(|b| *b == b'/').filter(|part| !part.is_empty() && *part != b".");
         parts.try_fold(RelPath::root(), |dir, part| dir.join(part))
     }
-    /// The parts, outermost first; none for the root.
+    /// The components, outermost first. The root has none.
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         self.0.split(|b| *b == b'/').filter(|part| !part.is_empty())
     }
-    /// Directory and name; `None` for the root.
+    /// Splits into parent directory and name. Returns `None` for the root.
     pub fn split(&self) -> Option<(RelPath, &[u8])> {
         if self.0.is_empty() {
             return None;
@@ -55,7 +56,7 @@ impl RelPath {
             None => (RelPath::root(), &self.0),
         })
     }
-    /// The parts joined by slashes, without one in front.
+    /// The components joined by slashes, without a leading one.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -71,7 +72,7 @@ impl fmt::Debug for RelPath {
     }
 }
 
-/// What keeps a name from standing in a directory, if anything does.
+/// Returns the reason if a name is not valid for a directory entry.
 pub(crate) fn flaw(name: &[u8]) -> Option<&'static str> {
     Some(match name {
         b"" => "it is empty",
@@ -83,44 +84,45 @@ pub(crate) fn flaw(name: &[u8]) -> Option<&'static str> {
     })
 }
 
-/// What became of an entry's attributes: the entry is there, but these could not be set.
+/// The result of restoring an entry: it exists, but some attributes may be missing.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Kept {
-    /// Each as one phrase, such as `xattr user.x: not supported`.
+    /// The attributes that could not be set, each as a phrase such as `xattr user.x: not
+    /// supported`.
     pub lost: Vec<String>,
 }
 
-/// A small file, all of it in memory.
+/// A small file that is complete in memory.
 #[derive(Clone, Debug)]
 pub struct WholeFile {
-    /// Where it goes.
+    /// Path below the target.
     pub path: RelPath,
     /// Length in bytes.
     pub size: u64,
-    /// Its contents: offset and bytes. What no piece covers is zero.
+    /// The contents as offsets and bytes. Gaps are zero.
     pub pieces: Vec<(u64, Bytes)>,
-    /// Its attributes.
+    /// The attributes to set.
     pub meta: Meta,
 }
 
-/// What stands at a path of a target.
+/// An entry that already exists in the target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Standing {
-    /// Its length in bytes if it is a regular file.
+    /// The length in bytes, if it is a regular file.
     pub file: Option<u64>,
-    /// It is a directory.
+    /// Whether it is a directory.
     pub is_dir: bool,
-    /// It is a file with several names, which have their attributes in common.
+    /// Whether it is a file with several hard links, which share their attributes.
     pub shared: bool,
-    /// When it was modified.
+    /// The modification time.
     pub mtime: FileTime,
-    /// It was written since this machine was started, so that no power cut can have taken bytes of it.
+    /// Whether it was written since the last boot, so that no power loss can have dropped its data.
     pub this_boot: bool,
 }
 
-/// A regular file that can be read. Blocks, so it is used within `Compute` only.
+/// Random access to a regular file. The calls block, so use them only on `Compute`.
 pub trait ReadAt: Send + Sync {
-    /// The bytes from an offset on, fewer at the end of the file only.
+    /// Reads `len` bytes at an offset. Returns fewer only at the end of the file.
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>>;
     /// Whether a range is known to be a hole, so that it need not be read.
     fn is_hole(&self, _offset: u64, _len: usize) -> bool {
@@ -128,45 +130,49 @@ pub trait ReadAt: Send + Sync {
     }
 }
 
-/// A tree being written. Nothing here follows a symbolic link below the root. Entries that exist are replaced whole,
-/// except that a directory stays and is never replaced by something else.
+/// A file tree to restore into. No method follows a symbolic link below the root. Existing entries
+/// are replaced whole, except that a directory is never replaced.
 #[async_trait]
 pub trait Target: Send + Sync {
-    /// Makes a directory, readable by its owner only until `set_dir_meta`; not an error if it exists. Its parent must.
+    /// Creates a directory that only its owner can access until `set_dir_meta`. It may already
+    /// exist, and its parent must.
     async fn make_dir(&self, path: &RelPath) -> io::Result<()>;
-    /// Begins a file of `size` zero bytes. It has its name only after `finish`.
+    /// Creates a file of `size` zero bytes. It gets its final name in `finish`.
     async fn begin_file(&self, path: &RelPath, size: u64) -> io::Result<Box<dyn TargetFile>>;
-    /// A file of `size` bytes that a restore began and did not finish, if the target keeps such; bytes of it may be right.
+    /// Reopens the unfinished file of an earlier restore with `size` bytes, if the target kept one.
+    /// Parts of it may be reusable.
     async fn begun_file(&self, path: &RelPath, size: u64) -> io::Result<Option<Box<dyn TargetFile>>>;
-    /// What stands at these paths, one answer for each; `None` for nothing.
+    /// Stats these paths, with one result each. `None` means that the path does not exist.
     async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<Standing>>>;
-    /// Opens the regular file that stands at a path.
+    /// Opens an existing regular file for reading.
     async fn open_file(&self, path: &RelPath) -> io::Result<Arc<dyn ReadAt>>;
-    /// Sets the attributes of the regular file that stands at a path. Refused unless `may_set_meta`.
+    /// Sets the attributes of an existing regular file. Fails unless `may_set_meta` allows it.
     async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept>;
-    /// Whether the regular file that stands at a path can be given these attributes and no other file gets them with it.
+    /// Whether an existing regular file can get these attributes without affecting an unrelated
+    /// hard link.
     async fn may_set_meta(&self, _: &RelPath, _: &Meta) -> io::Result<bool> {
         Ok(true)
     }
-    /// All names in a directory, ascending as bytes.
+    /// Lists a directory in ascending byte order.
     async fn names(&self, dir: &RelPath) -> io::Result<Vec<Vec<u8>>>;
-    /// Whether nothing stands in it. A file system may have one directory at its top from the beginning.
+    /// Whether the target is empty, ignoring the `lost+found` of a new file system.
     async fn is_empty(&self) -> io::Result<bool> {
         Ok(self.names(&RelPath::root()).await?.iter().all(|name| name == b"lost+found"))
     }
-    /// Whether a directory is on another file system than the root.
+    /// Whether a directory is on a different file system from the root.
     async fn is_elsewhere(&self, dir: &RelPath) -> io::Result<bool>;
-    /// Removes what stands at a path, with everything below it. Follows no link and leaves other file systems alone.
+    /// Removes an entry recursively. Follows no link and does not enter other file systems.
     async fn remove(&self, path: &RelPath) -> io::Result<()>;
-    /// Makes a symbolic link.
+    /// Creates a symbolic link.
     async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<Kept>;
-    /// Gives the finished file `first` a second name; where no link leads, a copy with these attributes.
+    /// Creates a hard link to the finished file `first`. If that is impossible, creates a copy with
+    /// these attributes.
     async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<Kept>;
-    /// Makes a pipe, socket or device.
+    /// Creates a pipe, socket or device.
     async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<Kept>;
-    /// Sets a directory's attributes, once nothing is written into it any more.
+    /// Sets a directory's attributes. Call it after the directory's contents are written.
     async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept>;
-    /// What the operator should hear about how files were written since the last call.
+    /// Takes the notices for the operator that have accumulated since the last call.
     fn take_notices(&self) -> Vec<String> {
         Vec::new()
     }
@@ -191,17 +197,17 @@ async fn write_whole<T: Target + ?Sized>(target: &T, file: WholeFile) -> io::Res
 pub trait TargetFile: Send + Sync {
     /// Writes bytes at their offsets, in any order.
     async fn write(&mut self, pieces: Vec<(u64, Bytes)>) -> io::Result<()>;
-    /// To read what an earlier restore has left in it; `None` if it is new.
+    /// Reads the existing contents of a resumed or in-place file. `None` if the file is new.
     fn read_back(&self) -> Option<Arc<dyn ReadAt>>;
-    /// To read whatever is in it, if the target can.
+    /// Reads the file's current contents, if the target supports that.
     fn written(&self) -> Option<Arc<dyn ReadAt>> {
         self.read_back()
     }
-    /// Whether it is the file that stands at its path, rather than a new one.
+    /// Whether this is the existing file being written in place, rather than a new one.
     fn is_in_place(&self) -> bool {
         false
     }
-    /// Sets the attributes, then gives the file its name.
+    /// Sets the attributes, then renames the file into place.
     async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<Kept>;
 }
 

@@ -29,7 +29,7 @@ impl Glob {
                 b'*' => Token::Star,
                 b'?' => Token::AnyChar,
                 b'[' => parse_class(&mut rest)?,
-                b'\\' => Token::Byte(*rest.split_off_first().ok_or("nothing follows its last backslash")?),
+                b'\\' => Token::Byte(*rest.split_off_first().ok_or("it ends with a backslash")?),
                 byte => Token::Byte(*byte),
             });
         }
@@ -60,7 +60,7 @@ impl Glob {
 }
 
 impl Token {
-    /// Takes one byte or character from the name and says whether it fits.
+    /// Consumes one byte or character of the name and returns whether it matches.
     fn consume(&self, name: &mut &[u8]) -> bool {
         match self {
             Token::Byte(byte) => name.split_off_first() == Some(byte),
@@ -99,7 +99,7 @@ fn parse_class(rest: &mut &[u8]) -> Result<Token, &'static str> {
 
 fn class_member(rest: &mut &[u8]) -> Result<u32, &'static str> {
     if rest.starts_with(b"]") {
-        return Err("a [ is followed by nothing to choose from");
+        return Err("a [ ] class is empty or has an incomplete range");
     }
     take_byte(rest, b'\\');
     take_char(rest).ok_or("a [ has no ]")

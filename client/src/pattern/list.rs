@@ -1,8 +1,8 @@
 //! The matcher of every command that filters: a list of patterns, compiled into a trie of names.
 //!
-//! As in restic, the last pattern that matches a path or a directory above it decides, and
-//! case-insensitive patterns form a list of their own. Matching a path costs its depth and the
-//! wildcards on its way, not the length of the list.
+//! As in restic, the last pattern that matches a path or one of its ancestors decides, and
+//! case-insensitive patterns form a separate list. The cost of a match depends on the path's depth
+//! and the wildcards along it, not on the length of the list.
 
 use super::glob::{self, Glob};
 use super::{Case, Pattern, names};

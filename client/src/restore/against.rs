@@ -1,5 +1,5 @@
-//! Comparing a tree as it stands with a snapshot of it: does the backup hold what is there? Nothing is written, and of
-//! the cluster only trees are read.
+//! Compares a local file tree with a snapshot of it. It writes nothing and reads only tree chunks
+//! from the cluster.
 
 use super::plan::{After, Before, PlannedFile};
 use super::prune::{Prune, saved_paths};
@@ -11,24 +11,26 @@ use crate::list::Snapshot;
 use crate::progress::{Event, Progress};
 use std::io;
 
-/// What was found.
+/// The result of a comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Compared {
-    /// Files whose bytes are those of the snapshot.
+    /// Files whose contents match the snapshot.
     pub files: u64,
-    /// Their bytes.
+    /// Total size of those files in bytes.
     pub bytes: u64,
-    /// Files that were changed since, by their length or their time of modification.
+    /// Files whose size or mtime has changed.
     pub changed: u64,
-    /// Paths that are gone.
+    /// Paths that no longer exist locally.
     pub gone: u64,
-    /// Paths that the snapshot does not have: new ones, or left out. What is in a directory counts with it.
+    /// Local paths that are not in the snapshot, because they are new or were excluded. A directory
+    /// counts once.
     pub new: u64,
-    /// Files of the same length and time whose bytes differ: the disk has changed them, or somebody who set the time back.
+    /// Files whose contents differ although size and mtime match: disk corruption, or a reset
+    /// mtime. Paths that could not be compared count too.
     pub wrong: u64,
 }
 
-/// What became of a file.
+/// The result for one file.
 enum Found {
     Same,
     Changed,
@@ -36,7 +38,8 @@ enum Found {
     Wrong(String),
 }
 
-/// Compares what the options choose of a snapshot with what stands in `target`. Each path that is wrong is reported.
+/// Compares the selected part of a snapshot with `target`. Each path counted as `wrong` is reported
+/// as a problem.
 pub async fn run(
     context: &Context,
     snapshot: &Snapshot,
@@ -50,7 +53,7 @@ pub async fn run(
     let prune = Prune { target, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
     let mut compared = Compared::default();
     let wrong = |path: &RelPath, why: &str| progress.event(Event::Problem { path: path.as_bytes(), why });
-    // A file that does not fit into one window is judged once.
+    // A file that spans several windows is counted once.
     let mut judged = None;
     while let Some(plan) = planner.next().await {
         for (path, error) in &plan.problems {
@@ -109,7 +112,7 @@ async fn look(
     let standing = match standing {
         Ok(Some(standing)) => standing,
         Ok(None) => return Found::Gone,
-        Err(error) => return Found::Wrong(format!("it cannot be looked at: {error}")),
+        Err(error) => return Found::Wrong(format!("cannot stat it: {error}")),
     };
     if standing.file != Some(file.size) || standing.mtime != file.meta.mtime {
         return Found::Changed;
@@ -125,7 +128,7 @@ async fn look(
     match right.iter().position(Option::is_none).and_then(|at| file.uses.get(at)) {
         None => Found::Same,
         Some(used) => Found::Wrong(format!(
-            "its bytes differ from byte {} on, though its length and time are those of the snapshot",
+            "its bytes differ from byte {} on, although its size and mtime match the snapshot",
             used.offset
         )),
     }

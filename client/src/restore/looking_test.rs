@@ -1,4 +1,5 @@
-//! Repositories planted by hand, looked at without a restore: listings, checks, snapshots and passwords that do not open.
+//! Tests of listing and checking hand-built repositories, including corrupt snapshots and wrong
+//! passphrases.
 
 use super::restore_test::{assert_files, plant, restore};
 use crate::check::{self, Share, Subset};
@@ -67,7 +68,7 @@ async fn a_snapshot_that_does_not_open_leaves_the_others_within_reach() {
     let report = repo.check(check::Options::default(), &Silent).await.unwrap();
     assert_eq!((report.snapshots, report.broken.len(), report.broken[0].id), (2, 1, rotten));
 
-    // No rule counts it, and none forgets it. Whoever names it can.
+    // Retention neither counts nor forgets the corrupt snapshot. It can be forgotten by id.
     let keep = Keep { policy: "last=1".parse().unwrap(), ..Keep::default() };
     let plan = repo.plan_forget(&keep, &all).await.unwrap();
     assert_eq!((plan.groups[0].rows.len(), plan.removed()), (1, vec![]));
@@ -110,7 +111,7 @@ async fn a_check_of_parts_reads_everything_in_turn_and_names_the_files_of_a_lost
     assert_eq!(
         run(Subset::From(PackNo(3), Share::Bytes(u64::MAX))).await.packs_read,
         all.packs,
-        "round once"
+        "wraps around only once"
     );
     assert_eq!(run(Subset::Nothing).await.packs_read, 0);
     for bad in ["0/3", "4/3", "x", "0%", "101%", "-1%", "3/"] {
@@ -118,7 +119,7 @@ async fn a_check_of_parts_reads_everything_in_turn_and_names_the_files_of_a_lost
     }
     assert_eq!("2.5%".parse(), Ok(Subset::Sample(Share::Percent(2.5))));
 
-    // Two shards can be lost; of three, every file in the pack is named.
+    // A pack survives two lost shards. With three lost, the check names every file in it.
     let lost = p.cluster.lose_a_pack();
     let report = run(Subset::Nothing).await;
     assert_eq!((report.unreadable, report.verdict().unwrap_err().exit_code()), (1, 15));

@@ -1,6 +1,9 @@
-//! Restore: resolve → plan → fetch → open → write, window by window, so that memory stays the same whatever the size.
-//! A file is written whole or not at all, every chunk's id is checked, and names are checked before any file system
-//! sees them. It never touches the cluster's state.
+//! Restore: resolve → plan → fetch → decrypt → write. It works window by window, so memory use does
+//! not depend on the snapshot's size.
+//!
+//! Each file is replaced atomically unless it is written in place. Every chunk is verified against
+//! its id, and every name is validated before it reaches the file system. A restore never modifies
+//! the cluster.
 
 pub mod against;
 pub mod plan;
@@ -40,67 +43,69 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use write::Writer;
 
-/// What to restore.
+/// What to restore, and how.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Options {
-    /// Directory or file in the snapshot that becomes the root; `None` for the whole, with absolute paths.
+    /// The directory or file of the snapshot to restore. `None` restores everything, with absolute
+    /// paths recreated below the target.
     pub root: Option<Vec<u8>>,
-    /// Which paths below it.
+    /// Which paths below `root` to restore.
     pub select: Select,
-    /// What becomes of what stands in the target already.
+    /// How to treat files that already exist in the target.
     pub overwrite: Overwrite,
-    /// Take away what stands in restored directories and is not in the snapshot, or is of another kind there.
+    /// Delete entries of restored directories that the snapshot lacks, or has with another type.
     pub delete: bool,
-    /// Plan and count, read nothing of the cluster's but trees, and write nothing.
+    /// Plan and count only. Reads only tree chunks from the cluster and writes nothing.
     pub dry_run: bool,
-    /// Size of the windows.
+    /// Size limits of the windows.
     pub limits: WindowLimits,
 }
 
-/// What a restore did, or would do.
+/// The result of a restore or its dry run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
-    /// Files, further names included.
+    /// Files, including hard links.
     pub files: u64,
     /// Directories.
     pub dirs: u64,
-    /// Links, devices, pipes, sockets.
+    /// Symbolic links, devices, pipes and sockets.
     pub others: u64,
-    /// Bytes of the files.
+    /// Total size of the files in bytes.
     pub bytes: u64,
-    /// Sealed bytes the plans asked packs for; what crossed the wire may be more when shards were missing.
+    /// Sealed bytes requested from packs. Network traffic may be higher if shards were missing.
     pub bytes_planned: u64,
-    /// Packs that were needed.
+    /// Number of distinct packs needed.
     pub packs: u64,
-    /// Windows it took.
+    /// Number of windows.
     pub windows: u64,
-    /// Entries that were left alone because they were there already.
+    /// Existing entries that were not rewritten.
     pub kept: u64,
-    /// Bytes of the files among them.
+    /// Total size of the files among them, in bytes.
     pub bytes_kept: u64,
-    /// Entries that were taken away because the snapshot has none of that name, or one of another kind.
+    /// Entries deleted because the snapshot lacks them, or has them with another type.
     pub removed: u64,
-    /// Of a dry run: sealed bytes that would be read from each node.
+    /// Dry run only: sealed bytes that would be read from each node.
     pub by_node: BTreeMap<NodeId, u64>,
-    /// Of a dry run: packs of which too few shards can be asked for.
+    /// Dry run only: packs with too few available shards.
     pub unreadable_packs: u64,
     /// Paths that could not be restored.
     pub problems: u64,
-    /// Attributes that the target would not take.
+    /// Attributes that could not be set in the target.
     pub attributes_lost: u64,
 }
 
-/// Where a restore reads.
+/// The dependencies of a restore.
 #[derive(Clone)]
 pub struct Context {
-    /// Contents of files.
+    /// Reads file contents.
     pub reader: Arc<ChunkReader>,
-    /// The tree.
+    /// Reads tree chunks.
     pub trees: Arc<dyn ChunkSource>,
 }
 
-/// Restores a snapshot into a target. Problems with single paths are reported and counted; an error means that it could
-/// not begin or not go on at all. Cancelling it leaves whole files and no others.
+/// Restores a snapshot into a target. Problems with single paths are reported and counted. An error
+/// means that the restore could not start or continue. Cancelling it leaves only complete files,
+/// except those written in place.
 pub async fn run(
     context: &Context,
     snapshot: &Snapshot,
@@ -131,8 +136,8 @@ pub async fn run(
     }
     let own = if dry_run { None } else { own_attributes(context, snapshot, root, target).await? };
     if let Some(meta) = &own {
-        // From the first file on: it may have been closed to others, and whoever goes on after a crash finds something in it.
-        // What the target does not take is told at the end.
+        // Set the attributes before the first file. The directory may be private, and a restore
+        // resumed after a crash no longer finds it empty. Failures are reported at the end.
         let _ = target.set_dir_meta(&RelPath::root(), meta).await;
     }
     while let Some(mut plan) = planner.next().await {
@@ -161,9 +166,9 @@ pub async fn run(
         }
         writer.after(plan.after, options.overwrite, options.delete.then_some(&prune)).await;
         target.take_notices().iter().for_each(|text| writer.notice(text));
-        // What is taken away may make room.
+        // With --delete, later deletions may free space.
         if writer.is_full() && !options.delete {
-            let why = "the target is full: free some space or use --in-place, and restore again; what is there is not fetched twice";
+            let why = "the target is full: free some space or use --in-place, and restore again; restored data is not fetched again";
             return Err(Error::local(why, std::io::ErrorKind::StorageFull.into()));
         }
     }
@@ -176,8 +181,8 @@ pub async fn run(
     Ok(writer.summary)
 }
 
-/// What the target itself gets if nothing stands in it: the attributes of the directory that it becomes. The root of a
-/// snapshot has none.
+/// The attributes for the target directory itself: those of the restored directory, if the target
+/// is empty. The root of a snapshot has none.
 async fn own_attributes(
     context: &Context,
     snapshot: &Snapshot,
@@ -195,7 +200,8 @@ async fn own_attributes(
     Ok(entry.filter(|entry| matches!(entry.node, Node::Dir { .. })).map(|entry| entry.meta))
 }
 
-/// Windows of what the options choose of a snapshot, and the top node of the directory that is walked if it is one.
+/// Creates the planner for the selected part of a snapshot. Also returns the top tree node of the
+/// restore root, if that is a directory.
 async fn begin(
     context: &Context,
     snapshot: &Snapshot,

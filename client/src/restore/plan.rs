@@ -1,5 +1,5 @@
-//! One window of a restore as data: what to make, which chunks go where, what to finish. Building it walks the tree and
-//! writes nothing, so a dry run is the same planning without the writing.
+//! Splits a restore into windows: bounded lists of entries to create, chunks to write and
+//! attributes to set. Planning only walks the tree, so a dry run shares it.
 
 use crate::error::Error;
 use crate::files::{FileKind, Meta, RelPath};
@@ -14,16 +14,16 @@ use farshore_core::limits::{
 };
 use std::sync::Arc;
 
-/// Bounds of a window. Tests make them tiny.
+/// Size limits of a window. Tests use tiny ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WindowLimits {
-    /// Chunk uses and entries together.
+    /// Maximum chunk references plus entries.
     pub uses: usize,
-    /// Bytes of files.
+    /// Maximum bytes of file contents.
     pub bytes: u64,
-    /// Bytes of small files, which may all have to wait in memory.
+    /// Maximum bytes of small files, which may all have to be buffered in memory.
     pub small_bytes: u64,
-    /// Up to here a file is small.
+    /// Files up to this size count as small.
     pub small_file: u64,
 }
 
@@ -38,39 +38,40 @@ impl Default for WindowLimits {
     }
 }
 
-/// How a window leaves a file.
+/// The state of a file at the end of a window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileEnd {
-    /// With its last chunk: it can be finished.
+    /// The window has the file's last chunk.
     Done,
-    /// The next window goes on with it.
+    /// The file continues in the next window.
     GoesOn,
-    /// The rest cannot be planned: it must not be finished.
+    /// The rest of the chunk list is unreadable, so the file must not be finished.
     Broken,
 }
 
 /// A file, or the part of it that falls into this window.
 #[derive(Clone, Debug)]
 pub struct PlannedFile {
-    /// Where it goes.
+    /// Path below the target.
     pub path: RelPath,
     /// Length in bytes.
     pub size: u64,
-    /// Its attributes.
+    /// The attributes to set.
     pub meta: Meta,
-    /// Put together in memory and written with others.
+    /// The file is assembled in memory and written in a batch.
     pub small: bool,
-    /// The file was begun in the window before.
+    /// The file started in an earlier window.
     pub continues: bool,
-    /// What follows after this window's chunks.
+    /// The file's state after this window.
     pub end: FileEnd,
-    /// Its chunks in this window.
+    /// The file's chunks in this window.
     pub uses: Vec<Placed>,
-    /// All of its chunks.
+    /// The file's complete chunk list.
     pub content: Content,
 }
 
-/// Something made before the files: in the order of the walk, so a directory comes before what is in it.
+/// An entry to create before the files. They are in tree order, so a directory precedes its
+/// contents.
 #[derive(Clone, Debug)]
 pub enum Before {
     /// A directory.
@@ -81,32 +82,34 @@ pub enum Before {
     Special(RelPath, FileKind, Meta),
 }
 
-/// Something done after the files, in this order: what is in a directory comes before its attributes.
+/// A step to run after the files. A directory's contents precede its attributes.
 #[derive(Clone, Debug)]
 pub enum After {
-    /// A further name: the first one, the new one, the attributes of both, and their length if they are a regular file.
+    /// Creates a hard link: the existing path, the new path, their attributes, and the size if it
+    /// is a regular file.
     Link(RelPath, RelPath, Meta, Option<u64>),
-    /// Attributes of a directory that gets nothing more.
+    /// Sets the attributes of a finished directory.
     DirMeta(RelPath, Meta),
-    /// A directory that gets nothing more, and its top tree node: what else stands in it may go.
+    /// Marks a finished directory, with its top tree node. `--delete` removes its extra entries
+    /// here.
     Prune(RelPath, ChunkId),
 }
 
-/// A bounded part of a restore. Done in this order: `before`, `files`, `after`.
+/// A bounded part of a restore. It runs in the order `before`, `files`, `after`.
 #[derive(Debug, Default)]
 pub struct Window {
-    /// Made first.
+    /// Directories, symbolic links and special files.
     pub before: Vec<Before>,
-    /// Files and where their chunks go.
+    /// Files and the positions of their chunks.
     pub files: Vec<PlannedFile>,
-    /// Done last.
+    /// Hard links, deletions and directory attributes.
     pub after: Vec<After>,
-    /// What could not be planned: snapshot paths and why.
+    /// Paths that could not be planned, with the errors.
     pub problems: Vec<(RelPath, Error)>,
 }
 
 impl Window {
-    /// Every chunk the window needs, in the order of use, repetitions included.
+    /// The chunks that the window needs, in order of use and with repetitions.
     pub fn chunks(&self) -> Vec<ChunkId> {
         self.files.iter().flat_map(|file| &file.uses).map(|used| used.id).collect()
     }
@@ -121,9 +124,10 @@ pub struct Planner {
     walk: Walk,
     select: Arc<Selector>,
     limits: WindowLimits,
-    /// Directories we are in, with what the walk said about them.
+    /// The stack of open directories, with their attributes and top tree nodes.
     open: Vec<(RelPath, Meta, ChunkId)>,
-    /// How many of the open directories have been made. A directory above something selected is made only when needed.
+    /// How many of the open directories are already planned. An unselected directory is created
+    /// only when a selected entry needs it.
     made: usize,
     /// The file that did not fit into the last window.
     unfinished: Option<Unfinished>,
@@ -136,7 +140,7 @@ struct Unfinished {
     held: Option<Placed>,
 }
 
-/// What one file adds to a window.
+/// How full the current window is.
 struct Filled {
     uses: usize,
     bytes: u64,
@@ -144,7 +148,7 @@ struct Filled {
 }
 
 impl Planner {
-    /// Plans what `select` admits of a walk.
+    /// Creates a planner for the entries of `walk` that `select` admits.
     pub fn new(source: Arc<dyn ChunkSource>, walk: Walk, select: Select, limits: WindowLimits) -> Self {
         let (open, links) = (Vec::new(), Links::default());
         Planner {
@@ -164,7 +168,7 @@ impl Planner {
         self.select.clone()
     }
 
-    /// The next window, `None` at the end.
+    /// Plans the next window. Returns `None` at the end.
     pub async fn next(&mut self) -> Option<Window> {
         let mut plan = Window::default();
         let mut filled = Filled { uses: 0, bytes: 0, small_bytes: 0 };
@@ -201,7 +205,7 @@ impl Planner {
         }
     }
 
-    /// `whole` if every entry of the innermost directory was met.
+    /// Closes the innermost directory. `whole` means that all its entries could be read.
     fn leave(&mut self, plan: &mut Window, whole: bool) {
         if let Some((path, meta, root)) = self.open.pop()
             && self.made > self.open.len()
@@ -266,7 +270,7 @@ impl Planner {
         }
     }
 
-    /// Makes the open directories that are not made yet.
+    /// Plans the creation of the open directories that are not planned yet.
     fn make_parents(&mut self, plan: &mut Window) {
         for (path, ..) in &self.open[self.made..] {
             plan.before.push(Before::Dir(path.clone()));
@@ -307,7 +311,7 @@ impl Planner {
 
 fn add(file: &mut PlannedFile, placed: Placed, filled: &mut Filled) {
     filled.uses += 1;
-    // Each window fetches and checks the chunk of zeros again, so a long hole gets longer windows.
+    // Each window fetches and verifies the zero chunk again, so a long hole gets larger windows.
     let repeats =
         placed.offset >= WINDOW_BYTES_MAX && file.uses.last().is_some_and(|last| last.id == placed.id);
     filled.bytes += u64::from(placed.len) / if repeats { WINDOW_REPEAT_DISCOUNT } else { 1 };

@@ -1,4 +1,5 @@
-//! Taking away what stands in a restored directory and is not in the snapshot, or is of another kind there.
+//! `restore --delete`: removes entries of restored directories that the snapshot lacks, or has with
+//! another type.
 
 use super::plan::{After, Before, Window};
 use super::write::Writer;
@@ -13,27 +14,27 @@ use farshore_core::limits::{PAGE_ROWS_MAX, TREE_DEPTH_MAX};
 use std::io;
 use std::sync::Arc;
 
-/// Takes away.
+/// Finds and removes the extra entries of a target.
 pub struct Prune<'a> {
-    /// Where things stand.
+    /// The tree being restored into.
     pub target: &'a dyn Target,
-    /// The tree.
+    /// Reads the snapshot's tree chunks.
     pub trees: &'a Arc<dyn ChunkSource>,
-    /// What the restore is about; nothing else is taken away.
+    /// The paths selected for the restore. Nothing else is deleted.
     pub select: &'a Selector,
-    /// Matches what the snapshot has whole; see [`saved_paths`].
+    /// Matches the paths that were backed up whole; see [`saved_paths`].
     pub saved: PatternList,
-    /// Whose tree it is.
+    /// The snapshot being restored.
     pub snapshot: &'a Snapshot,
-    /// Where the restored tree begins in it.
+    /// The restore root within the snapshot.
     pub root: &'a [u8],
-    /// Count only.
+    /// Count without deleting.
     pub dry_run: bool,
 }
 
 impl Prune<'_> {
-    /// Takes away what is not in the directory `dir` of the snapshot. A directory that was only on the way to what was backed
-    /// up is left alone: the snapshot does not know what else is in it.
+    /// Deletes the entries of `dir` that the snapshot lacks. Skips a directory that is only an
+    /// ancestor of backed-up paths, because the snapshot does not record its other entries.
     pub async fn dir(&self, dir: &RelPath, node: ChunkId, writer: &mut Writer<'_>) {
         if !self.is_known(dir) || self.snapshot.info.has_unlisted_gaps() {
             return;
@@ -48,7 +49,7 @@ impl Prune<'_> {
                 }
                 return;
             }
-            // It is still to be made.
+            // A real restore would have created the directory.
             Err(error) if self.dry_run && is_no_dir(&error) => return,
             Err(error) => return writer.problem(dir, &format!("nothing was removed from it: {error}")),
         }
@@ -59,7 +60,7 @@ impl Prune<'_> {
         while let Some(path) = extra.pop() {
             let removed = match self.holds_excluded(&path).await {
                 Ok(false) => self.remove(&path, writer).await,
-                // The rest of it goes.
+                // Keep the excluded entries and delete the rest.
                 Ok(true) => self.inside(&path).await.map(|inside| {
                     extra.extend(inside.into_iter().filter(|path| self.select.admits(path)));
                 }),
@@ -71,8 +72,8 @@ impl Prune<'_> {
         }
     }
 
-    /// Takes away what stands where a window has something of another kind: a directory in the place of anything else, or the
-    /// other way round. What has to stay is reported when its place is needed.
+    /// Deletes directories where the window has a non-directory, and vice versa. An entry that must
+    /// stay is reported later, when the restore fails to replace it.
     pub async fn make_way(&self, window: &Window, writer: &mut Writer<'_>) {
         let others = window.before.iter().map(|step| match step {
             Before::Dir(path) => (path.clone(), true),
@@ -91,12 +92,13 @@ impl Prune<'_> {
                 && self.may_replace(path).await
                 && let Err(error) = self.remove(path, writer).await
             {
-                writer.notice(&format!("{path}: not removed, or not all of it: {error}"));
+                writer.notice(&format!("{path}: not removed, or only partly: {error}"));
             }
         }
     }
 
-    /// Whether what stands at a path that the snapshot has may go: by the same rules as if it had none, and with all that is in it.
+    /// Whether an entry of the wrong type may be deleted with all its contents. The same rules
+    /// apply as for an extra entry.
     async fn may_replace(&self, path: &RelPath) -> bool {
         let Some((dir, _)) = path.split() else { return false };
         self.is_known(&dir)
@@ -114,7 +116,7 @@ impl Prune<'_> {
         Ok(())
     }
 
-    /// Whether anything that stands below a path is excluded.
+    /// Whether any existing entry below a path is excluded from the restore.
     async fn holds_excluded(&self, path: &RelPath) -> io::Result<bool> {
         let mut open = vec![path.clone()];
         while let Some(path) = open.pop() {
@@ -131,7 +133,8 @@ impl Prune<'_> {
         Ok(false)
     }
 
-    /// What stands in a directory. Nothing if it is none, or if another file system is mounted there, which stays anyway.
+    /// Lists a directory of the target. Returns nothing for a non-directory, or for a mount point,
+    /// which is never deleted.
     async fn inside(&self, dir: &RelPath) -> io::Result<Vec<RelPath>> {
         if dir.parts().count() >= TREE_DEPTH_MAX {
             return Err(io::Error::other("directories are nested too deeply"));
@@ -146,17 +149,18 @@ impl Prune<'_> {
         }
     }
 
-    /// How much stands in a directory that the snapshot knows whole and that is not in it.
+    /// Counts the entries of `dir` that the snapshot lacks, if the directory was backed up whole.
     pub async fn more_than(&self, dir: &RelPath, node: ChunkId) -> u64 {
         match self.is_known(dir) {
-            // A directory that is gone has nothing more.
+            // A missing directory has no extra entries.
             true => self.extra(dir, node).await.map_or(0, |extra| extra.len() as u64),
             false => 0,
         }
     }
 
-    /// Whether another file system is mounted over a directory, and if so, whether at this very place. The backup may have been made
-    /// without it: then the snapshot says that nothing is there.
+    /// Returns `Some` if a directory is on another file system, with `true` if it is the mount
+    /// point. The backup may have run without that mount, in which case the snapshot shows the
+    /// directory as empty.
     async fn is_elsewhere(&self, dir: &RelPath) -> io::Result<Option<bool>> {
         if !self.target.is_elsewhere(dir).await? {
             return Ok(None);
@@ -167,12 +171,12 @@ impl Prune<'_> {
         }
     }
 
-    /// Where the snapshot has a path of the target.
+    /// Maps a path in the target to its path in the snapshot.
     fn saved_at(&self, path: &RelPath) -> Option<RelPath> {
         RelPath::from_path(&[self.root, b"/", path.as_bytes()].concat()).ok()
     }
 
-    /// Whether the snapshot knows all that was in a directory.
+    /// Whether a directory was backed up whole.
     fn is_known(&self, dir: &RelPath) -> bool {
         self.saved_at(dir).is_some_and(|path| self.saved.matches(&path.parts().collect::<Vec<_>>()))
     }
@@ -183,7 +187,7 @@ impl Prune<'_> {
         let mut entries = DirIter::new(self.trees.clone(), node);
         let mut saved = entries.next().await?;
         let (mut extra, mut unknown) = (Vec::new(), 0);
-        // Both are in the order of their names.
+        // Both lists are sorted by name.
         for name in &standing {
             while saved.as_ref().is_some_and(|entry| entry.name < *name) {
                 saved = entries.next().await?;
@@ -203,13 +207,14 @@ impl Prune<'_> {
             0 => Ok(extra),
             _ if renamed >= unknown => Ok(Vec::new()),
             _ => Err(Error::Invalid(
-                "this file system has changed names of the snapshot, and does not tell which".into(),
+                "this file system altered some restored names, so extra entries cannot be identified".into(),
             )),
         }
     }
 
-    /// How many entries of the snapshot stand in a directory under names that it does not list: exFAT makes "R.E.M" of "R.E.M.",
-    /// and where upper and lower case are the same "Photos" may be called "photos".
+    /// Counts the snapshot's entries that exist in a directory but are listed under another name.
+    /// exFAT turns "R.E.M." into "R.E.M", and a case-insensitive file system may list "Photos" as
+    /// "photos".
     async fn renamed(&self, dir: &RelPath, node: ChunkId, standing: &[Vec<u8>]) -> Result<usize> {
         let mut entries = DirIter::new(self.trees.clone(), node);
         let (mut unlisted, mut renamed) = (Vec::new(), 0);
@@ -217,7 +222,7 @@ impl Prune<'_> {
             if standing.binary_search(&entry.name).is_err() {
                 unlisted.extend(dir.join(&entry.name));
             }
-            // Of a large directory, all of them might not fit into memory.
+            // Check in pages, because a large directory might not fit in memory.
             if unlisted.len() >= PAGE_ROWS_MAX {
                 renamed += self.count(&unlisted).await;
                 unlisted.clear();
@@ -226,25 +231,25 @@ impl Prune<'_> {
         Ok(renamed + self.count(&unlisted).await)
     }
 
-    /// How many of these paths lead to something.
+    /// Counts the paths that exist in the target.
     async fn count(&self, paths: &[RelPath]) -> usize {
         self.target.look(paths).await.into_iter().flatten().flatten().count()
     }
 
-    /// Whether the restore is about a path, and the snapshot has all that was there.
+    /// Whether a path may be deleted: it is selected, and the backup did not fail to read it.
     fn may_go(&self, path: &RelPath) -> bool {
         self.select.admits(path)
-            // What could not be read may be here only.
+            // The target may hold the only copy of a path that was unreadable.
             && self.saved_at(path).is_some_and(|path| !self.snapshot.info.lacks(&path))
     }
 }
 
-/// The paths that were backed up. The summary of a long list matches nothing.
+/// Patterns for the paths that were backed up. The summary of an overlong list matches nothing.
 pub fn saved_paths(snapshot: &Snapshot) -> PatternList {
     PatternList::new(&snapshot.info.paths.iter().map(|path| Pattern::exactly(path)).collect::<Vec<_>>())
 }
 
-/// Whether nothing stands there, or something else than a directory.
+/// Whether the error means that the path is missing or is not a directory.
 fn is_no_dir(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }

@@ -1,4 +1,4 @@
-//! Restores of trees planted by hand, onto a real directory.
+//! Restores hand-built snapshots into a real directory.
 #![expect(clippy::disallowed_methods, reason = "tests look at what was restored")]
 
 use crate::check::{self, Subset};
@@ -19,7 +19,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Bytes that do not compress and differ by seed.
+/// Incompressible bytes that depend on the seed.
 fn noise(seed: u64, len: usize) -> Vec<u8> {
     (0..len as u64).map(|n| farshore_core::host::task::splitmix(seed, n * 0x9e37_79b9) as u8).collect()
 }
@@ -27,7 +27,7 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
 /// Kind letter, mode, seconds and nanoseconds of mtime, contents or link.
 type Seen = (char, u32, i64, i64, Vec<u8>);
 
-/// What a directory holds, by path.
+/// The entries below a directory, by path.
 fn picture(root: &Path) -> BTreeMap<Vec<u8>, Seen> {
     let mut all = BTreeMap::new();
     let mut todo = vec![root.to_path_buf()];
@@ -52,7 +52,7 @@ fn picture(root: &Path) -> BTreeMap<Vec<u8>, Seen> {
     all
 }
 
-/// A tree with a bit of everything, a snapshot of it, and its picture.
+/// Builds a snapshot with a variety of entries. Also returns the contents of its files by path.
 pub async fn plant(pack_bytes: usize) -> (Planter, BTreeMap<Vec<u8>, Vec<u8>>) {
     let mut p = Planter::new(pack_bytes).await;
     let mut files = BTreeMap::new();
@@ -171,7 +171,8 @@ async fn any_m_nodes_may_be_down_or_rotten() {
     assert!(summary.problems > 0, "three of six are too many");
 }
 
-/// Regression: what lay whole on nodes that answered was given up with the rest of its pack.
+/// Chunks that lie entirely in surviving data shards must be restored even if their pack cannot be
+/// decoded.
 #[tokio::test]
 async fn of_a_pack_that_is_lost_what_is_there_comes_back() {
     let (p, _) = plant(200_000).await;
@@ -224,7 +225,7 @@ async fn a_dry_run_counts_the_same_and_writes_nothing() {
     let repo = p.repository().await;
     let dir = tempfile::tempdir().unwrap();
     let limits = tiny();
-    // With nothing there, there is nothing to remove.
+    // The target is empty, so there is nothing to delete.
     let options = Options { dry_run: true, delete: true, limits, ..Options::default() };
     let mut dry = restore(&repo, b"latest", options.clone(), dir.path()).await;
     assert!(picture(dir.path()).is_empty());
@@ -232,7 +233,8 @@ async fn a_dry_run_counts_the_same_and_writes_nothing() {
     assert_eq!(from_nodes, dry.bytes_planned, "with every node there nothing is read twice");
     assert_eq!(dry, restore(&repo, b"latest", Options { limits, ..Options::default() }, dir.path()).await);
 
-    // What cannot be restored is foretold: each pack once, however many windows need it, and each file that lacks a chunk.
+    // A dry run predicts failures. It counts each unreadable pack once across windows, and each
+    // file with a missing chunk.
     {
         let mut state = p.cluster.state();
         state.chunks.remove(&(p.keys.repo(), p.keys.chunk_id(PackKind::Data, b"odd")));
@@ -250,7 +252,8 @@ async fn hostile_trees_cost_only_themselves() {
     let good = p.content(b"good", 100).await;
     let file =
         |name: &[u8], content: &Content, size| entry(name, Node::File { size, content: content.clone() });
-    // A chunk shorter than the entry says, one that does not exist, and a length the chunks do not add up to.
+    // A chunk shorter than the entry says, one that does not exist, and a length the chunks do not
+    // add up to.
     let id = p.chunk(PackKind::Data, b"four").await;
     let cut = Content::Inline(vec![ContentChunk { id, len: 9 }]);
     let gone = Content::Inline(vec![ContentChunk { id: ChunkId([3; 32]), len: 4 }]);
@@ -258,7 +261,7 @@ async fn hostile_trees_cost_only_themselves() {
     let kind = Content::Inline(vec![ContentChunk { id: tree, len: 4 }]);
     p.chunk_as(PackKind::Data, ChunkId([4; 32]), b"liar").await;
     let liar = Content::Inline(vec![ContentChunk { id: ChunkId([4; 32]), len: 4 }]);
-    // A directory whose node names an entry that leads out.
+    // A directory with an entry name that escapes the target.
     let mut bad_node = vec![1u8, 1, 0];
     bad_node.extend(crate::format::nodes::encode(&file(b"../../evil", &good, 4)));
     let evil = p.chunk(PackKind::Tree, &bad_node).await;
@@ -307,11 +310,11 @@ async fn set_id_bits_and_modes_survive() {
     let mut value = [0u8; 16];
     match rustix::fs::getxattr(&path, "user.farshore", &mut value) {
         Ok(len) => assert_eq!(&value[..len], b"v\0w"),
-        Err(_) => assert_eq!(summary.attributes_lost, 1, "this file system has none, and that is said"),
+        Err(_) => assert_eq!(summary.attributes_lost, 1, "unsupported xattrs are reported"),
     }
 }
 
-/// `chown` takes the id -1 for "leave it": the file stays with whoever restores it, here root.
+/// `chown` treats the id -1 as "unchanged", so the file stays owned by the restoring user.
 #[tokio::test]
 async fn set_id_bits_are_not_given_to_another_owner() {
     let mut p = Planter::new(200_000).await;
@@ -325,7 +328,7 @@ async fn set_id_bits_are_not_given_to_another_owner() {
     let mode = std::fs::metadata(dir.path().join("tool")).unwrap().permissions().mode();
     assert_eq!(mode & 0o7777, 0o755);
     assert_eq!(summary.problems, 0);
-    assert!(summary.attributes_lost > 0, "and that is said");
+    assert!(summary.attributes_lost > 0, "the loss is reported");
 }
 
 fn named(name: &[u8], ino: u64, content: &Content) -> Entry {
@@ -334,7 +337,7 @@ fn named(name: &[u8], ino: u64, content: &Content) -> Entry {
     file
 }
 
-/// An inode number may be given to another file while a backup runs.
+/// An inode number may be reused for another file while a backup runs.
 #[tokio::test]
 async fn names_of_one_inode_with_other_contents_are_other_files() {
     let mut p = Planter::new(200_000).await;
@@ -371,7 +374,7 @@ async fn no_name_is_linked_to_what_a_failed_file_left_in_its_place() {
     }
 }
 
-/// From a real directory through the whole backup and back, compared entry by entry.
+/// Backs up a real directory, restores it and compares every entry.
 #[tokio::test]
 async fn a_backup_of_a_real_tree_restores_the_same() {
     use crate::backup;

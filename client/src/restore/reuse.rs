@@ -1,5 +1,5 @@
-//! What stands in the target already: left alone if the operator wants that, and read chunk by chunk otherwise, so that
-//! only what is not right is fetched.
+//! Reuses files that already exist in the target. The overwrite mode may keep a file as it is.
+//! Otherwise it is compared chunk by chunk, and only the chunks that differ are fetched.
 
 use super::plan::{FileEnd, PlannedFile};
 use crate::fetch::ChunkReader;
@@ -13,32 +13,32 @@ use farshore_core::host::compute;
 use futures_util::StreamExt as _;
 use std::sync::Arc;
 
-/// Bytes that one job reads and hashes.
+/// Bytes that one compute job reads and hashes.
 const JOB_BYTES: u64 = 4 << 20;
-/// Jobs at a time.
+/// Maximum concurrent jobs.
 const JOBS: usize = 4;
-/// Chunks of later windows that are looked at before the next are asked for.
+/// Batch size for comparing the chunks of later windows.
 const LOOKED_AT_ONCE: usize = 64;
 
-/// What becomes of a file that stands in the target already.
+/// How to treat a file that already exists in the target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Overwrite {
-    /// It is made what the snapshot says.
+    /// Compare the contents and make the file match the snapshot.
     #[default]
     Always,
-    /// The same, but length and time of modification prove that it is right.
+    /// Like `Always`, but trust the contents if size and mtime match.
     IfChanged,
-    /// The same, if this machine was not started since the file was written: after a power cut a file may have its length and
-    /// time and not yet its bytes.
+    /// Like `IfChanged`, but only trust files written since the last boot. After a power loss, a
+    /// file may have the right size and mtime without its contents.
     Resume,
-    /// The same, if the snapshot's was modified later.
+    /// Like `Always`, but only if the snapshot's version has a later mtime.
     IfNewer,
-    /// It stays.
+    /// Never replace an existing entry.
     Never,
 }
 
 impl Overwrite {
-    /// Whether what stands there stays, whatever the snapshot has there.
+    /// Whether an existing entry is kept regardless of its contents. `mtime` is the snapshot's.
     pub fn leaves(self, standing: &Standing, mtime: crate::files::FileTime) -> bool {
         match self {
             Overwrite::Always | Overwrite::IfChanged | Overwrite::Resume => false,
@@ -48,42 +48,43 @@ impl Overwrite {
     }
 }
 
-/// A file to be written, and what of it is there.
+/// A file to write, with the parts that were reused.
 pub struct Prepared {
-    /// The file; its uses are those that are missing.
+    /// The file. Its `uses` lists only the chunks still to fetch.
     pub file: PlannedFile,
-    /// Of a small file, what was taken over.
+    /// The reused pieces of a small file.
     pub pieces: Vec<(u64, Bytes)>,
-    /// A large file under way.
+    /// The open handle of a large file that is partly written.
     pub open: Option<Box<dyn TargetFile>>,
 }
 
-/// What is to be done about a file.
+/// What to do with a file.
 pub enum Ready {
-    /// It is written.
+    /// Write it.
     Write(Prepared),
-    /// Its contents are right: its attributes are set.
+    /// Its contents already match, so only set its attributes.
     Right(PlannedFile),
-    /// It stays as it is; whether it seems to be what the snapshot says.
+    /// Keep it untouched. The flag says whether its size and mtime match the snapshot.
     Stays(PlannedFile, bool),
 }
 
-/// Compares.
+/// Compares planned files with the existing ones.
 pub struct Reuse<'a> {
-    /// Where things stand.
+    /// The tree being restored into.
     pub target: &'a dyn Target,
-    /// Names chunks.
+    /// Provides the keys and the thread pool for hashing.
     pub reader: &'a Arc<ChunkReader>,
-    /// The tree.
+    /// Reads the snapshot's tree chunks.
     pub trees: &'a Arc<dyn ChunkSource>,
-    /// What may be replaced.
+    /// The overwrite mode.
     pub overwrite: Overwrite,
-    /// Look only.
+    /// Compare without writing.
     pub dry_run: bool,
 }
 
 impl Reuse<'_> {
-    /// What to do about a file of which `standing` stands in its place; `open` if a window before this one has begun it.
+    /// Decides what to do with a file, given the existing entry at its path. `open` is its handle
+    /// if an earlier window started it.
     pub async fn ready(
         &self,
         file: PlannedFile,
@@ -96,7 +97,8 @@ impl Reuse<'_> {
             if self.overwrite.leaves(standing, file.meta.mtime) {
                 return Ready::Stays(file, same);
             }
-            // Of what it shares with others a new file is made, from the bytes that are right.
+            // If new attributes would affect other hard links, write a new file from the matching
+            // bytes.
             alone =
                 !standing.shared || self.target.may_set_meta(&file.path, &file.meta).await.unwrap_or(false);
             let proven = match self.overwrite {
@@ -122,9 +124,10 @@ impl Reuse<'_> {
         Ready::Write(ready)
     }
 
-    /// Takes over what is right of the file that stands there. Whether all of it is, if that is to be said.
+    /// Reuses the matching chunks of the existing file. Returns true if `may_be_right` is set and
+    /// the whole file matches.
     async fn take_over(&self, ready: &mut Prepared, may_be_right: bool) -> bool {
-        // What cannot be read is fetched.
+        // If the file is unreadable, everything is fetched.
         let Ok(old) = self.target.open_file(&ready.file.path).await else { return false };
         let right = self.right(&old, &ready.file.uses, ready.file.small).await;
         if may_be_right && right.iter().all(Option::is_some) && self.rest_is_right(&old, &ready.file).await {
@@ -145,7 +148,8 @@ impl Reuse<'_> {
         false
     }
 
-    /// Whether what later windows have of a file is right, too: otherwise a new one is made, which needs room beside it.
+    /// Whether the parts of a file in later windows match too. If not, a new file is written, which
+    /// needs space for a second copy.
     async fn rest_is_right(&self, old: &Arc<dyn ReadAt>, file: &PlannedFile) -> bool {
         if file.end == FileEnd::Done {
             return true;
@@ -172,7 +176,7 @@ impl Reuse<'_> {
         }
     }
 
-    /// Copies pieces that were right into the new file. They are looked at once more on the way.
+    /// Copies the matching chunks into the new file, verifying each again as it is read.
     async fn copy(&self, ready: &mut Prepared, old: &Arc<dyn ReadAt>, right: &[Option<Bytes>]) {
         if !self.dry_run && ready.open.is_none() {
             let (path, size) = (&ready.file.path, ready.file.size);
@@ -202,7 +206,7 @@ impl Reuse<'_> {
         ready.file.uses = missing;
     }
 
-    /// Leaves out what an interrupted restore has written already.
+    /// Skips the chunks that an interrupted restore already wrote.
     async fn go_on(&self, ready: &mut Prepared) {
         if ready.open.is_none() {
             ready.open = self.target.begun_file(&ready.file.path, ready.file.size).await.ok().flatten();
@@ -213,13 +217,14 @@ impl Reuse<'_> {
         ready.file.uses.retain(|_| right.next().is_none_or(Option::is_none));
     }
 
-    /// For each use its bytes if they are what they should be; empty ones unless they are `kept`.
+    /// Compares a file with the expected chunks; see [`right`].
     pub async fn right(&self, old: &Arc<dyn ReadAt>, uses: &[Placed], kept: bool) -> Vec<Option<Bytes>> {
         right(self.reader, old, uses, kept).await
     }
 }
 
-/// For each use its bytes as they stand in a file, if they are what they should be; empty ones unless they are `kept`.
+/// Compares a file with the expected chunks. Returns `Some` for each chunk that matches, with its
+/// bytes if `kept` is set and empty otherwise.
 pub async fn right(
     reader: &Arc<ChunkReader>,
     old: &Arc<dyn ReadAt>,
@@ -258,13 +263,14 @@ pub async fn right(
     looked.into_iter().flatten().flat_map(|(bytes, count)| std::iter::repeat_n(bytes, count)).collect()
 }
 
-/// Consecutive uses of one chunk that lie in holes, so that the first decides for all; or one use.
+/// Either one use of a chunk, or consecutive uses of the same chunk that all lie in holes. Checking
+/// the first suffices.
 struct Run {
     first: Placed,
     count: usize,
 }
 
-/// Touches the file only where a chunk repeats.
+/// Groups uses into runs. It queries the file only where a chunk repeats.
 fn runs(file: &dyn ReadAt, uses: &[Placed]) -> Vec<Run> {
     let is_hole = |used: &Placed| file.is_hole(used.offset, used.len as usize);
     let alike = |a: &Placed, b: &Placed| (a.id, a.len) == (b.id, b.len) && is_hole(a) && is_hole(b);

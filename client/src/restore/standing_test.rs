@@ -1,4 +1,4 @@
-//! Restores into targets in which something stands that is not as the snapshot has it, or nothing at all.
+//! Restores into targets that already contain files, and into empty ones.
 #![expect(clippy::disallowed_methods, reason = "tests look at what was restored")]
 
 use super::restore_test::{assert_files, plant, restore, tiny};
@@ -30,14 +30,14 @@ async fn existing_files_are_replaced_and_links_in_the_target_are_not_followed() 
     std::os::unix::fs::symlink(elsewhere.path().join("victim"), dir.path().join("home/x/big")).unwrap();
     std::os::unix::fs::symlink(elsewhere.path(), dir.path().join("home/x/deep")).unwrap();
     let summary = restore(&repo, b"latest", Options::default(), dir.path()).await;
-    // The directory, everything in it, and its attributes.
+    // The directory, everything in it, and its attributes all fail.
     assert_eq!(summary.problems, 302);
     assert_eq!(std::fs::read(elsewhere.path().join("victim")).unwrap(), b"old");
     assert_eq!(std::fs::read_dir(elsewhere.path()).unwrap().count(), 1);
     assert!(std::fs::read(dir.path().join("home/x/big")).unwrap() == files[&b"home/x/big"[..]]);
     assert!(std::fs::symlink_metadata(dir.path().join("home/x/big")).unwrap().is_file());
     assert!(std::fs::read(dir.path().join("home/x/empty")).unwrap().is_empty());
-    // Once the link is gone a second run puts everything right.
+    // Once the link is gone, a second restore succeeds.
     std::fs::remove_file(dir.path().join("home/x/deep")).unwrap();
     assert_eq!(restore(&repo, b"latest", Options::default(), dir.path()).await.problems, 0);
     assert_files(dir.path(), &files);
@@ -54,14 +54,15 @@ async fn what_is_there_already_is_left_alone() {
         std::fs::remove_file(dir.path().join("home/x/deep/f011")).unwrap();
         let again = Options { overwrite: Overwrite::IfChanged, limits, ..Options::default() };
         let summary = restore(&repo, b"latest", again, dir.path()).await;
-        // The second name of the big file is made anew.
+        // The big file's second hard link is recreated.
         assert_eq!((summary.files, summary.kept, summary.problems), (3, files.len() as u64 - 3, 0));
         assert!(summary.bytes_planned < 10_000);
         assert_files(dir.path(), &files);
     }
 }
 
-/// After a power cut a file may have its length and time and not yet its bytes; `--resume` took it for right.
+/// After a power loss, a file may have the right size and mtime without its contents. `--resume`
+/// must not trust it.
 #[tokio::test]
 async fn what_was_written_before_the_machine_was_started_is_read_by_the_next_restore() {
     let (p, files) = plant(200_000).await;
@@ -86,7 +87,7 @@ async fn what_was_written_before_the_machine_was_started_is_read_by_the_next_res
     assert_files(dir.path(), &files);
 }
 
-/// Each mode left large files with whatever attributes they had.
+/// A matching file that spans several windows must still get its attributes.
 #[tokio::test]
 async fn a_file_of_several_windows_that_is_right_gets_its_attributes() {
     let (p, _) = plant(200_000).await;
@@ -95,7 +96,7 @@ async fn a_file_of_several_windows_that_is_right_gets_its_attributes() {
     let big = dir.path().join("home/x/big");
     let before = std::fs::metadata(&big).unwrap().ino();
     for overwrite in [Overwrite::IfChanged, Overwrite::Always] {
-        // With two names it would be written anew.
+        // With two hard links, the file would be rewritten.
         std::fs::remove_file(dir.path().join("home/x/zz-link")).unwrap();
         std::fs::set_permissions(&big, std::fs::Permissions::from_mode(0o777)).unwrap();
         let options = Options { overwrite, limits: tiny(), ..Options::default() };
@@ -105,7 +106,8 @@ async fn a_file_of_several_windows_that_is_right_gets_its_attributes() {
     }
 }
 
-/// A newer file was replaced by a link to an older one, because the backup had them as one.
+/// A newer file must not be replaced by a link to an older one just because the snapshot has them
+/// hard-linked.
 #[tokio::test]
 async fn further_names_stay_if_newer_and_are_not_linked_to_what_stayed() {
     let (p, files) = plant(200_000).await;
@@ -126,9 +128,9 @@ async fn further_names_stay_if_newer_and_are_not_linked_to_what_stayed() {
     assert_eq!(std::fs::read(&second).unwrap(), b"newer");
     newer(&first);
     std::fs::remove_file(&second).unwrap();
-    assert_eq!(run().await.problems, 1, "it is missed, and said so");
+    assert_eq!(run().await.problems, 1, "the missing link is reported");
     assert!(!second.exists());
-    // What stayed and is what the snapshot says gives its name on.
+    // A kept file that matches the snapshot can still be linked to.
     std::fs::remove_file(&first).unwrap();
     run().await;
     std::fs::remove_file(&second).unwrap();
@@ -166,7 +168,7 @@ async fn what_stands_in_the_target_gives_way_or_stays_as_was_asked() {
             assert_eq!(found != *wanted, stays.contains(&name), "{overwrite:?} {name}");
         }
     }
-    // Whatever the times say, bytes that are right are not fetched, and those that are not are.
+    // Regardless of timestamps, exactly the chunks that differ are fetched.
     spoil();
     let big = files.iter().max_by_key(|(_, bytes)| bytes.len()).unwrap().0;
     let big = dir.path().join(std::ffi::OsStr::from_bytes(big));
@@ -201,7 +203,7 @@ async fn deleting_spares_what_the_snapshot_does_not_know_about_and_what_was_not_
     let hidden = extra("home/x/more/and/deep/extra");
     let link = dir.path().join("home/x/link to outside");
     std::os::unix::fs::symlink(dir.path().join("home/y"), &link).unwrap();
-    // The snapshot is of /home/x: what else is in /home is none of its business.
+    // The snapshot covers only /home/x, so the rest of /home must not be deleted.
     let (mut snapshot, _) = repo.resolve(b"latest", &Filter::default()).await.unwrap();
     snapshot.info.paths = vec![b"/home/x".to_vec()];
     let run = async |options: Options| {
@@ -217,7 +219,7 @@ async fn deleting_spares_what_the_snapshot_does_not_know_about_and_what_was_not_
     assert_eq!(run(Options { select: spared, ..delete.clone() }).await.removed, 2);
     assert!(inside.exists() && !below.exists() && link.symlink_metadata().is_err() && outside.exists());
     assert!(hidden.exists(), "also where the snapshot has no such directory");
-    // What the backup could not read may be here only.
+    // The target may hold the only copy of a path that the backup could not read.
     let unread = extra("home/x/deep/closed/only here");
     let gap = UnreadablePath { path: b"/home/x/deep/closed".to_vec(), why: "no".into() };
     let spared = |count| {
@@ -253,7 +255,7 @@ async fn an_interrupted_restore_goes_on_within_a_large_file() {
     let options = Options { limits: tiny(), ..Options::default() };
     let whole: u64 = files.values().map(|bytes| bytes.len() as u64).sum();
     let mut fetched = 0;
-    // Cut off after ever more of it; the last run is not.
+    // Each attempt is cancelled later than the one before, and the last one completes.
     for events in [40, 80, 120, 100_000] {
         let stop = Arc::new(tokio::sync::Notify::new());
         let progress = StopAfter { left: AtomicU64::new(events), stop: stop.clone() };
@@ -276,7 +278,7 @@ async fn an_interrupted_restore_goes_on_within_a_large_file() {
     assert_eq!(repo.verify(&snapshot, &options, &target, &Silent).await.unwrap().wrong, 2);
 }
 
-/// Notifies after so many events.
+/// Notifies `stop` after a given number of events.
 struct StopAfter {
     left: AtomicU64,
     stop: Arc<tokio::sync::Notify>,
@@ -290,7 +292,8 @@ impl Progress for StopAfter {
     }
 }
 
-/// Regression: all that a program had linked because their bytes were equal got the attributes of the last of them.
+/// Files that a deduplication tool has hard-linked since the backup must each get their own
+/// attributes back.
 #[tokio::test]
 async fn equal_files_that_were_linked_since_become_several_again() {
     let mut p = Planter::new(200_000).await;
@@ -316,7 +319,7 @@ async fn equal_files_that_were_linked_since_become_several_again() {
     }
 }
 
-/// Regression: where a directory stood in the place of a file, or the other way round, nothing was restored.
+/// With `--delete`, a directory in place of a file, or vice versa, must not block the restore.
 #[tokio::test]
 async fn what_has_changed_its_kind_gives_way_with_delete() {
     let (p, files) = plant(200_000).await;
@@ -343,7 +346,8 @@ async fn what_has_changed_its_kind_gives_way_with_delete() {
     assert_files(dir.path(), &files);
 }
 
-/// Regression: what a closed directory had protected lay open, and a database did not start in a directory that was not its own.
+/// The target must get the directory's owner and mode. Otherwise private files are exposed, and
+/// databases refuse to start.
 #[tokio::test]
 async fn an_empty_target_becomes_the_directory_that_is_restored() {
     let mut p = Planter::new(200_000).await;
@@ -369,7 +373,7 @@ async fn an_empty_target_becomes_the_directory_that_is_restored() {
     }
 }
 
-/// Makes small letters of capital ones in all names, as a file system may that takes them for the same.
+/// A target that lowercases all names, as a case-insensitive file system may.
 struct Folding(RealTarget);
 
 fn low(path: &RelPath) -> RelPath {
@@ -388,7 +392,7 @@ impl Target for Folding {
         self.0.begun_file(&low(path), size).await
     }
     async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<Standing>>> {
-        assert!(paths.len() <= PAGE_ROWS_MAX, "a large directory is looked at piece by piece");
+        assert!(paths.len() <= PAGE_ROWS_MAX, "a large directory is checked in pages");
         self.0.look(&paths.iter().map(low).collect::<Vec<_>>()).await
     }
     async fn open_file(&self, path: &RelPath) -> io::Result<Arc<dyn ReadAt>> {
@@ -420,7 +424,7 @@ impl Target for Folding {
     }
 }
 
-/// Regression: what had just been restored was taken away again, since it stood there under another name.
+/// `--delete` must not remove a restored entry that the file system lists under another name.
 #[tokio::test]
 async fn what_stands_there_under_another_name_is_not_taken_away() {
     let mut p = Planter::new(200_000).await;

@@ -1,4 +1,5 @@
-//! Reading a restored tree back: every chunk of every file is compared with the name it has in the snapshot.
+//! Verifies a restored tree by reading it back and checking every chunk against its id in the
+//! snapshot.
 
 use super::plan::PlannedFile;
 use super::{Context, Options, begin, reuse};
@@ -7,18 +8,18 @@ use crate::files::{RelPath, Target};
 use crate::list::Snapshot;
 use crate::progress::{Event, Progress};
 
-/// What was found.
+/// The result of a verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Verified {
-    /// Files that were read.
+    /// Files that match the snapshot.
     pub files: u64,
-    /// Bytes that were read.
+    /// Total size of those files in bytes.
     pub bytes: u64,
-    /// Paths that are not what the snapshot says.
+    /// Paths that differ from the snapshot or could not be checked.
     pub wrong: u64,
 }
 
-/// Reads back what a restore with these options has written. Each path that is wrong is reported.
+/// Verifies what a restore with these options has written. Each mismatch is reported as a problem.
 pub async fn run(
     context: &Context,
     snapshot: &Snapshot,
@@ -55,7 +56,7 @@ pub async fn run(
     Ok(verified)
 }
 
-/// What is wrong with a file, if anything is.
+/// Describes how a file differs from the snapshot, if it does.
 async fn wrong(
     context: &Context,
     file: &PlannedFile,
@@ -63,7 +64,7 @@ async fn wrong(
     target: &dyn Target,
 ) -> Option<String> {
     match size {
-        None => return Some("it is not there as a file".into()),
+        None => return Some("it is missing or not a regular file".into()),
         Some(size) if size != file.size => return Some(format!("it has {size} bytes, not {}", file.size)),
         Some(_) if file.uses.is_empty() => return None,
         Some(_) => {}

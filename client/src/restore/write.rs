@@ -1,5 +1,5 @@
-//! Writes one window: what comes in is put where the plan wants it; a file gets its name only when all of it is there.
-//! A problem with one file costs that file and is reported; the restore goes on.
+//! Writes the windows of a restore to the target. A file gets its final name only when it is
+//! complete. A failed file is reported, and the restore continues with the others.
 
 use super::Summary;
 use super::plan::{After, Before, FileEnd, PlannedFile, Window};
@@ -17,41 +17,41 @@ use farshore_core::limits::SMALL_FILES_BATCH;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// Batches of small files written at a time, one a processor up to this many.
+/// Small files are flushed once this many batches are ready. The batches are written in parallel.
 const BATCHES_MAX: usize = 4;
-/// Why a file cannot be had though its entry can.
+/// The problem reported for a file with a missing chunk.
 const UNKNOWN: &str = "a chunk is unknown to the catalogue";
-/// So many failures for want of room, and no file written in between: the disk is full.
+/// The disk counts as full after this many out-of-space errors with no file written in between.
 const NO_ROOM_MAX: u32 = 64;
 
 /// Writes windows into a target, one after another.
 pub struct Writer<'a> {
     target: &'a dyn Target,
     progress: &'a dyn Progress,
-    /// The large file that the window before left unfinished.
+    /// The large file that the previous window left unfinished.
     carried: Carried,
-    /// Files with several names that could not be restored, or that were left alone and are not what the snapshot says: their
-    /// further names must not be linked to whatever else stands there.
+    /// Hard-linked files that failed, or that were kept and differ from the snapshot. Their other
+    /// links must not point to the wrong contents.
     failed: BTreeSet<RelPath>,
-    /// Failures for want of room since the last file.
+    /// Out-of-space errors since the last file was written.
     no_room: u32,
-    /// What has been done so far.
+    /// The totals so far.
     pub summary: Summary,
 }
 
 enum Carried {
-    /// The window was full before the first chunk of the file, or there is no such file.
+    /// There is no such file, or none of its chunks fit into the previous window.
     Nothing,
     Open(Box<dyn TargetFile>),
-    /// And reported.
+    /// The file failed, and that was reported.
     Failed,
-    /// It was there already, and stays as it is.
+    /// The existing file is kept untouched.
     Kept,
-    /// It was there already, and gets its attributes at its end.
+    /// The existing file matches. Its attributes are set in its last window.
     Right,
 }
 
-/// A file of the window at work.
+/// A file of the current window and its write state.
 struct Slot {
     file: PlannedFile,
     missing: usize,
@@ -59,15 +59,15 @@ struct Slot {
 }
 
 enum State {
-    /// Put together in memory.
+    /// Assembled in memory.
     Small(Vec<(u64, Bytes)>),
-    /// Written piece by piece; opened with the first piece.
+    /// Written piece by piece. It is opened when the first piece arrives.
     Large(Option<Box<dyn TargetFile>>),
-    /// Nothing more to do: done, or failed and reported.
+    /// Finished, or failed and reported.
     Over,
 }
 
-/// Where one use of a chunk goes.
+/// The destination of one use of a chunk.
 #[derive(Clone, Copy)]
 struct Use {
     slot: usize,
@@ -76,7 +76,7 @@ struct Use {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer that has done nothing yet.
+    /// Creates a writer with empty totals.
     pub fn new(target: &'a dyn Target, progress: &'a dyn Progress) -> Self {
         Writer {
             target,
@@ -88,13 +88,13 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Notes a path that could not be restored.
+    /// Reports a path that could not be restored.
     pub fn problem(&mut self, path: &RelPath, why: &str) {
         self.summary.problems += 1;
         self.progress.event(Event::Problem { path: path.as_bytes(), why });
     }
 
-    /// What is left to do for these files, once what is there already is left out.
+    /// Compares files with the target and returns those that still need writing.
     pub async fn prepare(&mut self, files: Vec<PlannedFile>, reuse: &Reuse<'_>) -> Vec<Prepared> {
         let mut prepared = Vec::with_capacity(files.len());
         let paths: Vec<RelPath> = files.iter().map(|file| file.path.clone()).collect();
@@ -115,7 +115,7 @@ impl<'a> Writer<'a> {
                     }
                 }
             }
-            // What cannot be looked at is written, and fails then if it must.
+            // If `stat` failed, try to write the file anyway. A real problem is reported then.
             match reuse.ready(file, standing.ok().flatten(), open).await {
                 Ready::Write(file) => prepared.push(file),
                 Ready::Right(file) => self.right(file, reuse.dry_run).await,
@@ -150,14 +150,14 @@ impl<'a> Writer<'a> {
         self.left(&file.path, file.size);
     }
 
-    /// Something that is there stays as it is.
+    /// Counts an existing entry that is not rewritten.
     fn left(&mut self, path: &RelPath, bytes: u64) {
         self.summary.kept += 1;
         self.summary.bytes_kept += bytes;
         self.progress.event(Event::Kept { path: path.as_bytes(), bytes });
     }
 
-    /// Whether something else than a file stays where it stands.
+    /// Whether the overwrite mode keeps the existing entry at the path of a link or special file.
     async fn leaves(&self, overwrite: Overwrite, path: &RelPath, mtime: FileTime) -> bool {
         if matches!(overwrite, Overwrite::Always | Overwrite::IfChanged | Overwrite::Resume) {
             return false;
@@ -167,18 +167,19 @@ impl<'a> Writer<'a> {
         standing.is_some_and(|standing| overwrite.leaves(&standing, mtime))
     }
 
-    /// Says something that is neither a loss nor a mistake.
+    /// Reports a notice, which does not count as a problem.
     pub fn notice(&self, text: &str) {
         self.progress.event(Event::Notice { text });
     }
 
-    /// Something was taken away.
+    /// Counts a deleted entry.
     pub fn removed(&mut self, path: &RelPath) {
         self.summary.removed += 1;
         self.progress.event(Event::Removed { path: path.as_bytes() });
     }
 
-    /// Counts what a window would restore. Nobody knows the chunks that are `missing`.
+    /// Counts what a window would restore, for a dry run. `missing` lists the chunks that the
+    /// catalogue does not know.
     pub fn pretend(&mut self, window: &Window, files: &[Prepared], missing: &[ChunkId]) {
         for step in &window.before {
             match step {
@@ -212,12 +213,12 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Whether what is still to come would be fetched for nothing.
+    /// Whether the target is out of space, so that further fetching is pointless.
     pub fn is_full(&self) -> bool {
         self.no_room >= NO_ROOM_MAX
     }
 
-    /// Directories, links and special files.
+    /// Creates directories, symbolic links and special files.
     pub async fn before(&mut self, steps: Vec<Before>, overwrite: Overwrite) {
         for step in steps {
             match step {
@@ -252,7 +253,7 @@ impl<'a> Writer<'a> {
         self.kept(path, 0, Counted::Other, verb, made);
     }
 
-    /// Further names, then attributes of directories.
+    /// Creates hard links and sets directory attributes. The caller handles [`After::Prune`].
     pub async fn after(&mut self, steps: Vec<After>, overwrite: Overwrite, prune: Option<&Prune<'_>>) {
         for step in steps {
             match step {
@@ -281,10 +282,10 @@ impl<'a> Writer<'a> {
     }
 
     fn not_linked(&mut self, first: &RelPath, path: &RelPath) {
-        self.problem(path, &format!("link to {first}: that is not what the snapshot has there"));
+        self.problem(path, &format!("link to {first}: that file does not match the snapshot"));
     }
 
-    /// Files, from the chunks that come in.
+    /// Writes files as their chunks arrive.
     pub async fn files(&mut self, files: Vec<Prepared>, reading: &mut Reading) {
         let mut slots: Vec<Slot> = files.into_iter().map(slot).collect();
         let mut uses = index(&slots);
@@ -325,7 +326,7 @@ impl<'a> Writer<'a> {
         self.carry(slots);
     }
 
-    /// Writes pieces of a large file; finishes it with its last.
+    /// Writes pieces of a large file, and completes it after the last one.
     async fn write_large(&mut self, slot: &mut Slot, pieces: Vec<(u64, Bytes)>, ready: &mut Vec<WholeFile>) {
         let State::Large(open) = &mut slot.state else { return };
         let count = pieces.len();
@@ -352,11 +353,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// All chunks of this window are there.
+    /// Handles a file whose chunks in this window have all arrived.
     async fn complete(&mut self, slot: &mut Slot, ready: &mut Vec<WholeFile>) {
         match slot.file.end {
             FileEnd::GoesOn => return,
-            // Reported by the planner.
+            // The planner has already reported it.
             FileEnd::Broken => {
                 self.note_failed(&slot.file.path, slot.file.meta.nlink);
                 return slot.state = State::Over;
@@ -373,7 +374,7 @@ impl<'a> Writer<'a> {
                 }
                 self.kept(&path, size, Counted::File, "finish", finished);
             }
-            // A file above the limit for small ones has chunks, so it was opened by the first of them.
+            // A large file has chunks, so the first of them should have opened it.
             State::Large(None) => self.problem(&path, "it has no chunks"),
             State::Over => {}
         }
@@ -395,7 +396,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Keeps the file that goes on in the next window; it is the last one if there is any.
+    /// Carries an unfinished file over to the next window. Only the last file can be unfinished.
     fn carry(&mut self, mut slots: Vec<Slot>) {
         let Some(last) = slots.pop() else { return };
         if last.file.end == FileEnd::GoesOn {
@@ -456,14 +457,14 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// What the system said, or what to do about an entry of another kind that is in the way.
+/// The error's text, with advice if an entry of another type is in the way or the disk is full.
 fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::IsADirectory => {
-            "a directory stands there: remove it; --delete does, unless something in it has to stay".into()
+            "a directory is in the way: remove it, or use --delete, which keeps excluded contents".into()
         }
         io::ErrorKind::NotADirectory => {
-            "a file or a link stands in the place of a directory: remove it; --delete does, unless it has to stay"
+            "a file or link is in the way of a directory: remove it, or use --delete, which keeps excluded paths"
                 .into()
         }
         _ if DiskFull::is(error) => format!("{error}; --in-place needs no space for a second copy of a file"),
@@ -477,7 +478,7 @@ fn slot(prepared: Prepared) -> Slot {
     Slot { missing: file.uses.len(), file, state }
 }
 
-/// What a finished step counts as.
+/// The counter that a finished step adds to.
 #[derive(Clone, Copy)]
 enum Counted {
     File,
@@ -488,7 +489,7 @@ enum Counted {
 }
 
 impl Counted {
-    /// A further name of something, with its length if that is a file.
+    /// The counter for a hard link. `size` is set if it links to a regular file.
     fn name(size: Option<u64>) -> Self {
         if size.is_some() { Counted::Link } else { Counted::Other }
     }
@@ -504,7 +505,7 @@ fn index(slots: &[Slot]) -> BTreeMap<ChunkId, Vec<Use>> {
     uses
 }
 
-/// Puts a piece where it belongs; pieces of large files are gathered for one write per file.
+/// Stores a piece of a small file, or queues a piece of a large one for a single write per file.
 fn take(slot: &mut Slot, place: Use, bytes: Bytes, large: &mut BTreeMap<usize, Vec<(u64, Bytes)>>) {
     match &mut slot.state {
         State::Small(pieces) => {
@@ -516,7 +517,7 @@ fn take(slot: &mut Slot, place: Use, bytes: Bytes, large: &mut BTreeMap<usize, V
     }
 }
 
-/// Cuts a list into shorter ones, each with no more memory than it needs.
+/// Splits a list into batches without excess capacity.
 fn batches<T>(all: Vec<T>, size: usize) -> Vec<Vec<T>> {
     let mut all = all.into_iter();
     std::iter::from_fn(|| Some(all.by_ref().take(size).collect::<Vec<T>>()).filter(|batch| !batch.is_empty()))
@@ -527,7 +528,8 @@ fn batches<T>(all: Vec<T>, size: usize) -> Vec<Vec<T>> {
 mod tests {
     use super::*;
 
-    /// Each had the memory of all that came after it: a gigabyte for a directory of empty files.
+    /// If each batch kept the capacity of the remaining list, a directory of empty files could take
+    /// a gigabyte.
     #[test]
     fn batches_have_no_memory_but_their_own() {
         let cut = batches((0..10_000u64).collect(), 64);

@@ -1,4 +1,5 @@
-//! Reading extended attributes. One that cannot be read or kept is reported, never dropped silently.
+//! Reading extended attributes. One that cannot be read or kept is reported, never dropped
+//! silently.
 
 use super::{HAS_PROC, OpenDir};
 use crate::files::Xattr;
@@ -11,10 +12,11 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Most bytes of attributes kept for one path. An entry must fit into a tree chunk.
+/// Maximum bytes of extended attributes per path. An entry must fit into a tree chunk.
 const XATTR_BYTES_MAX: usize = 1 << 20;
 
-/// Why paths lack attributes, until the scan asks. It reports only those that it saves.
+/// Attribute errors by path, held until the scan takes them. The scan reports only those of paths
+/// that it saves.
 #[derive(Default)]
 pub(super) struct AttributeErrors(Mutex<BTreeMap<Vec<u8>, String>>);
 
@@ -35,7 +37,7 @@ impl AttributeErrors {
     }
 }
 
-/// The attributes of an entry, sorted, and why some are missing.
+/// Reads an entry's extended attributes, sorted. Also returns the reason if some are missing.
 pub(super) fn xattrs(dir: &OpenDir, entry: &[u8], ino: u64) -> (Vec<Xattr>, Option<String>) {
     let list = match list(dir, entry) {
         Ok(list) => list,
@@ -54,7 +56,7 @@ pub(super) fn xattrs(dir: &OpenDir, entry: &[u8], ino: u64) -> (Vec<Xattr>, Opti
                 space -= name.len() + value.len();
                 found.push((name.to_vec(), value));
             }
-            // It was removed meanwhile.
+            // The attribute or the file was removed meanwhile.
             Err(Errno::NODATA | Errno::NOENT) => {}
             Err(error) => lost.push((name, error.to_string())),
         }
@@ -83,8 +85,8 @@ fn value(dir: &OpenDir, entry: &[u8], ino: u64, name: &[u8]) -> Result<Vec<u8>> 
     }
 }
 
-/// Read from the very inode that was described: it is a privilege, and another file may have the
-/// name by now.
+/// Reads file capabilities from the exact inode that was stat'ed. They grant privileges, and the
+/// name may refer to another file by now.
 fn capability(dir: &OpenDir, entry: &[u8], ino: u64) -> Result<Vec<u8>> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let file = rustix::fs::openat(&dir.fd, entry, flags, Mode::empty())?;

@@ -30,13 +30,13 @@ pub(super) fn open_file(
         FileType::BlockDevice if is_image => device_size(&fd)?,
         _ => return Err(io::Error::other("it is no longer a regular file")),
     };
-    // One byte more than the file is long, so that its end shows without another buffer.
+    // Read one byte more than the file's size, to detect the end without another buffer.
     let room = want.min(usize::try_from(size).unwrap_or(usize::MAX).saturating_add(1));
     let (head, ended) = fill(&fd, room)?;
     let (head, ended) = if ended || head.len() >= want {
         (head, ended)
     } else {
-        // It grew since we asked for its length.
+        // The file has grown since `fstat`.
         let (more, ended) = fill(&fd, want - head.len())?;
         ([head, more].concat(), ended)
     };
@@ -48,8 +48,9 @@ pub(super) fn open_file(
     Ok(Opened { head: head.into(), seen, rest })
 }
 
-/// Without `NONBLOCK`, opening a pipe that has taken the file's place would wait for a writer
-/// forever. With it, a file under a lease fails with `WouldBlock`, which the caller waits out.
+/// Opens a file for reading without blocking or updating its access time. Without `NONBLOCK`,
+/// opening a pipe that has replaced the file would wait for a writer forever. With it, a file under
+/// a lease fails with `WouldBlock`, which the caller retries.
 pub(super) fn open_quietly(path: &[u8]) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
     let opened = retry(|| match without_atime(flags, |flags| open(path, flags)) {
@@ -59,14 +60,15 @@ pub(super) fn open_quietly(path: &[u8]) -> io::Result<OwnedFd> {
     Ok(opened?.ok_or(Errno::AGAIN)?)
 }
 
-/// Reads until `want` bytes are there or the file ends; tells which.
+/// Reads up to `want` bytes. Also returns whether the end of the file was reached.
 fn fill(fd: impl AsFd, want: usize) -> io::Result<(Vec<u8>, bool)> {
     let mut buffer = Vec::with_capacity(want);
     while buffer.len() < want {
         match retry(|| rustix::io::read(&fd, spare_capacity(&mut buffer))) {
             Ok(0) => return Ok((buffer, true)),
             Ok(_) | Err(Errno::INTR) => {}
-            // Not `WouldBlock`, which stands for a lease: a file such as /proc/kmsg never has more.
+            // Not `WouldBlock`, which signals a lease and is retried: a file such as /proc/kmsg may
+            // never have more data.
             Err(Errno::AGAIN) => return Err(io::Error::other("reading it would block")),
             Err(error) => return Err(error.into()),
         }
@@ -74,7 +76,7 @@ fn fill(fd: impl AsFd, want: usize) -> io::Result<(Vec<u8>, bool)> {
     Ok((buffer, false))
 }
 
-/// What an open file looks like; `looked` as for [`Asked`].
+/// The fingerprint of an open file. A block device gets `looked` as its mtime; see [`Asked`].
 pub(super) fn fingerprint(fd: impl AsFd, looked: FileTime) -> io::Result<Fingerprint> {
     let stat = retry(|| rustix::fs::fstat(&fd))?;
     let (size, mtime) = match FileType::from_raw_mode(stat.st_mode) {
@@ -89,7 +91,7 @@ pub(super) fn fingerprint(fd: impl AsFd, looked: FileTime) -> io::Result<Fingerp
     })
 }
 
-/// A device tells its length only by where it ends; where reading goes on stays as it was.
+/// Finds a device's size by seeking to its end, then restores the file position.
 fn device_size(fd: impl AsFd) -> io::Result<u64> {
     let at = rustix::fs::tell(&fd)?;
     let size = rustix::fs::seek(&fd, SeekFrom::End(0))?;
@@ -108,7 +110,7 @@ fn skip_hole(fd: &OwnedFd, max: u64) -> io::Result<u64> {
 struct RealFile {
     fd: Arc<OwnedFd>,
     looked: FileTime,
-    /// It takes less space than its length.
+    /// The file occupies fewer blocks than its length needs.
     is_sparse: bool,
     compute: Arc<dyn Compute>,
 }

@@ -18,13 +18,13 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
-/// Zeros and differences are looked for in blocks of this size, the usual one of file systems.
+/// Granularity for detecting zeros and differences: the usual file system block size.
 const BLOCK_BYTES: usize = 4_096;
-/// Bytes that are copied at a time.
+/// Bytes to copy at a time.
 const COPY_BYTES: usize = 1 << 20;
-/// File systems that allocate space at once and keep it: ext4 and XFS.
+/// Magic numbers of the file systems on which preallocation reliably reserves space: ext4 and XFS.
 const KEEP_ROOM: [u32; 2] = [0xef53, 0x5846_5342];
-/// A shorter file soon shows whether there is space for it.
+/// Smaller files are not preallocated, because they run out of space soon enough.
 const SET_ASIDE_BYTES: u64 = 1 << 30;
 
 /// A file being written. One under a temporary name is removed unless it is finished.
@@ -33,25 +33,26 @@ pub(super) struct OpenFile {
     dir: Arc<OwnedFd>,
     path: RelPath,
     name: Vec<u8>,
-    /// `None` if the file is written in place, or has its name already.
+    /// The temporary name. `None` if the file is written in place or was already renamed.
     temp: Option<String>,
     fd: OwnedFd,
     /// It has earlier contents, of which only the blocks that differ are overwritten.
     begun: bool,
 }
 
-/// The name of a file that is not finished, by which the next restore finds it if this one is killed. The name of the file
-/// itself could be too long with anything added to it.
+/// The fixed temporary name of an unfinished file, by which the next restore finds it. It is a
+/// hash, because the file's own name plus a suffix could be too long.
 pub(super) fn begun_name(name: &[u8]) -> String {
     format!(".farshore-begun-{}.tmp", hex(&hash_parts(&[name])[..12]))
 }
 
-/// Whether nobody else has it: another restore may be at work in the same directory. File systems without locks do not tell.
+/// Tries to lock a file against a concurrent restore into the same directory. Always succeeds on
+/// file systems without locks.
 fn lock(fd: &OwnedFd) -> bool {
     fs::flock(fd, FlockOperation::NonBlockingLockExclusive) != Err(rustix::io::Errno::WOULDBLOCK)
 }
 
-/// Fails if there is no room for a large file, which would show only after hours of writing.
+/// Preallocates a large file, so that a lack of space shows now and not after hours of writing.
 fn set_aside(fd: &OwnedFd, size: u64) -> io::Result<()> {
     let keeps_room = || fs::fstatfs(fd).is_ok_and(|on| KEEP_ROOM.contains(&(on.f_type as u32)));
     if size < SET_ASIDE_BYTES || !keeps_room() {
@@ -59,20 +60,20 @@ fn set_aside(fd: &OwnedFd, size: u64) -> io::Result<()> {
     }
     match fs::fallocate(fd, FallocateFlags::empty(), 0, size).map_err(io::Error::from) {
         Err(error) if DiskFull::is(&error) => Err(error),
-        // Some cannot set anything aside, such as ext3.
+        // Some file systems, such as ext3, do not support preallocation.
         _ => Ok(()),
     }
 }
 
 impl OpenFile {
-    /// Begins a file of `size` bytes.
+    /// Creates a file of `size` bytes.
     pub(super) fn begin(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Self> {
         root.claim(path)?;
         if let Some(file) = Self::in_place_if_asked(&root, path, size) {
             return Ok(file);
         }
         match Self::temporary(root.clone(), path, size) {
-            // The directory is closed or read-only, and the file may be writable all the same.
+            // The directory is not writable, but the file itself may be.
             Err(error)
                 if matches!(
                     Errno::from_io_error(&error),
@@ -85,7 +86,8 @@ impl OpenFile {
         }
     }
 
-    /// What cannot be written in place, such as a running program, is replaced as usual.
+    /// Opens the file in place if that was requested and is possible. Other files, such as a
+    /// running program, are replaced as usual.
     fn in_place_if_asked(root: &Arc<Root>, path: &RelPath, size: u64) -> Option<Self> {
         root.options.in_place.then(|| Self::in_place(root, path, size, OFlags::empty()).ok())?
     }
@@ -100,11 +102,12 @@ impl OpenFile {
     ) -> io::Result<Self> {
         let Ok(file) = Self::in_place(root, path, size, create) else { return Err(why) };
         let notice = format!("{path}: written in place, because it cannot be replaced: {why}");
-        root.notices.lock().expect("no holder of this lock panics").push(notice);
+        root.notices.lock().expect("lock poisoned").push(notice);
         Ok(file)
     }
 
-    /// Opens the file that stands at a path. Refuses one with other names, which would change too.
+    /// Opens the existing file for writing. Refuses a file with other hard links, which would
+    /// change too.
     fn in_place(root: &Arc<Root>, path: &RelPath, size: u64, create: OFlags) -> io::Result<Self> {
         let (dir, name) = root.place(path)?;
         let flags = create | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -112,7 +115,7 @@ impl OpenFile {
         let handle = fs::openat(&*dir, &name[..], flags | access, Mode::from_raw_mode(0o600))?;
         let stat = fs::fstat(&handle)?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile || stat.st_nlink > 1 {
-            return Err(io::Error::other("it is not a regular file with one name"));
+            return Err(io::Error::other("it is not a regular file with a single hard link"));
         }
         let fd = reopen_for_writing(&handle, Mode::from_raw_mode(stat.st_mode))?;
         if stat.st_size as u64 != size {
@@ -132,9 +135,10 @@ impl OpenFile {
                 let flags = access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
                 fs::openat(&*dir, temp.as_str(), flags, Mode::empty())
             };
-            // NFS locks only what is open for writing.
+            // NFS can lock only files that are open for writing.
             let left = look(OFlags::RDWR).or_else(|_| look(OFlags::RDONLY));
-            // Whoever looks for what was left meanwhile finds it locked.
+            // Hold the lock while replacing the leftover, so that a concurrent restore does not
+            // resume it.
             if left.as_ref().map_or(true, lock) {
                 let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
                 made = make(&temp);
@@ -150,7 +154,7 @@ impl OpenFile {
         if !root.how.sparse
             && let Err(error) = set_aside(&fd, size)
         {
-            // Also where unfinished files stay: nothing is in it, and it has all the room that there is.
+            // Remove it even with `keep_begun`: it has no data, and it holds all the free space.
             let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
             return Err(error);
         }
@@ -161,8 +165,8 @@ impl OpenFile {
         Ok(file)
     }
 
-    /// The file that an earlier restore has begun, cut or lengthened to `size`. Only one that is ours alone: others may write
-    /// into the directory.
+    /// Reopens the unfinished file of an earlier restore and resizes it to `size`. It must be ours
+    /// and have one link, because other users may be able to write to the directory.
     pub(super) fn begun(root: Arc<Root>, path: &RelPath, size: u64) -> io::Result<Option<Self>> {
         root.claim(path)?;
         let (dir, name) = root.place(path)?;
@@ -178,13 +182,13 @@ impl OpenFile {
             other => other?,
         };
         let stat = fs::fstat(&fd)?;
-        // NFS gives what root makes to nobody, and exFAT all files to one user.
+        // NFS root squashing and exFAT assign another owner to the files that we create.
         let is_given_away =
             || root.try_out(&dir, |made, _| fs::fstat(made)).is_some_and(|made| made.st_uid == stat.st_uid);
         let ours = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
             && stat.st_nlink == 1
             && (stat.st_uid == rustix::process::geteuid().as_raw() || is_given_away());
-        // Whoever had the lock may have given it its own name meanwhile.
+        // The previous lock holder may have renamed the file meanwhile.
         let named = || fs::statat(&*dir, temp.as_str(), AtFlags::SYMLINK_NOFOLLOW).map(|now| now.st_ino);
         if !ours || !lock(&fd) || named() != Ok(stat.st_ino) {
             return Ok(None);
@@ -205,7 +209,7 @@ impl OpenFile {
         }
     }
 
-    /// Writes the blocks that are not there yet. Neighbouring ones go in one call.
+    /// Writes the blocks for which `is_there` is false, merging adjacent ones into one call.
     fn write_blocks(
         &self,
         offset: u64,
@@ -225,7 +229,8 @@ impl OpenFile {
         write_all_at(&self.fd, offset + start as u64, &bytes[start..])
     }
 
-    /// A hole comes as many pieces that share one buffer of zeros, which is scanned once.
+    /// Writes pieces. A hole arrives as many pieces that share one buffer of zeros, which is
+    /// scanned once.
     fn write_pieces(&self, pieces: &[(u64, Bytes)]) -> io::Result<()> {
         let keeps_holes = self.root.how.sparse || self.begun;
         for same in pieces.chunk_by(|(_, a), (_, b)| std::ptr::eq(&a[..], &b[..])) {
@@ -255,13 +260,14 @@ impl OpenFile {
 
     pub(super) fn finish(mut self, meta: &Meta) -> io::Result<Kept> {
         let kept = self.root.file_meta(&self.fd, meta);
-        // A file server reports that it is out of space here and nowhere else.
+        // A network file system may report a lack of space only at `fsync`.
         if is_on_network(&self.fd) {
             fs::fsync(&self.fd)?;
         }
         let Some(temp) = &self.temp else { return Ok(kept) };
         match fs::renameat(&*self.dir, temp.as_str(), &*self.dir, OsStr::from_bytes(&self.name)) {
-            // A bind mount, another user's file in a sticky directory, or a file system without renames.
+            // A bind mount, another user's file in a sticky directory, or a file system without
+            // renames.
             Err(
                 why @ (Errno::BUSY
                 | Errno::XDEV
@@ -283,7 +289,7 @@ impl OpenFile {
         let owners = [rustix::process::geteuid().as_raw(), self.root.numbers(meta).0];
         let is_sticky = Mode::from_raw_mode(fs::fstat(&*self.dir)?.st_mode).contains(Mode::SVTX);
         let create = match fs::statat(&*self.dir, &self.name[..], AtFlags::SYMLINK_NOFOLLOW) {
-            // Anybody could have put it there to read what is restored.
+            // Another user could have planted the file to read the restored contents.
             Ok(standing) if is_sticky && !owners.contains(&standing.st_uid) => return Err(why),
             Ok(_) => OFlags::empty(),
             Err(_) => OFlags::CREATE | OFlags::EXCL,
@@ -303,7 +309,8 @@ impl OpenFile {
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        // The next restore finds it by one name only.
+        // Keep only a file with the fixed temporary name; the next restore would not find any
+        // other.
         if !(self.root.how.keep_begun && self.temp == Some(begun_name(&self.name))) {
             self.remove_temp();
         }
@@ -339,7 +346,7 @@ fn write_all_at(fd: &OwnedFd, mut offset: u64, mut bytes: &[u8]) -> io::Result<(
     Ok(())
 }
 
-/// A file that stands in the target, or is being written.
+/// An existing file of the target, open for reading.
 pub(super) struct OpenForReading(pub OwnedFd);
 
 impl ReadAt for OpenForReading {
@@ -400,7 +407,7 @@ impl TargetFile for RealFile {
         let RealFile { file, compute: on } = *self;
         compute(on.as_ref(), move || match Arc::into_inner(file) {
             Some(file) => file.finish(&meta),
-            // A write was cancelled and its job may still run: the file is not whole.
+            // A cancelled write may still be running, so the file is incomplete.
             None => Err(io::ErrorKind::Interrupted.into()),
         })
         .await
