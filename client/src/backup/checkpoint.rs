@@ -4,8 +4,8 @@
 //! sends only what is missing. Each checkpoint replaces the previous one, and the final snapshot
 //! replaces the last. Snapshot listings do not show them.
 
-use super::ledger::Ledger;
 use super::report::Report;
+use super::tracker::Ledger;
 use super::{Context, tag_hashes};
 use crate::error::{Error, Result};
 use crate::format::{SnapshotInfo, SnapshotStats};

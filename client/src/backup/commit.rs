@@ -1,8 +1,8 @@
 //! Commits uploaded packs to the catalogue in batches, and records each chunk's ordinal in the
 //! tracker.
 
-use super::ledger::Ledger;
 use super::report::Report;
+use super::tracker::Ledger;
 use super::upload::Uploaded;
 use crate::api::CatalogueApi;
 use crate::error::{Error, Result};

@@ -2,7 +2,7 @@
 //! zeros would, but only the first all-zero chunk is hashed.
 
 use super::blocks::{BLOCK_BYTES, Block};
-use super::chunk::Chunker;
+use super::chunker::Chunker;
 use crate::crypto::RepoKeys;
 use crate::format::ContentChunk;
 use bytes::{Bytes, BytesMut};

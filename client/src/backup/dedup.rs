@@ -1,10 +1,9 @@
 //! Deduplication: looks up chunks in the catalogue in batches and forwards each new chunk once. The
 //! client holds no index; its only memory of chunks is the bounded tracker.
 
-use super::base::lookup;
-use super::ledger::Ledger;
 use super::read::Held;
 use super::report::Report;
+use super::tracker::{Ledger, lookup};
 use crate::api::CatalogueApi;
 use crate::error::Result;
 use farshore_core::catalogue::PackKind;

@@ -8,31 +8,34 @@
 //! Memory use does not grow with the source or the repository. It is the sum of the limits below,
 //! two packs in flight and three being filled.
 
-pub mod ahead;
-pub mod base;
 mod blocks;
 pub mod checkpoint;
-pub mod chunk;
+pub mod chunker;
 pub mod commit;
 mod cutter;
 pub mod dedup;
+pub mod hardlinks;
 pub mod lease;
-pub mod ledger;
 pub mod live;
-pub mod own_list;
 pub mod pack;
+pub mod parent;
+pub mod prefetch;
 pub mod read;
 pub mod report;
 pub mod rules;
 pub mod scan;
 pub mod seal;
+pub mod tracker;
 pub mod tree;
-pub mod twins;
+pub mod tree_cache;
+pub mod unchanged;
 pub mod upload;
 
 #[cfg(test)]
-mod backup_test;
+mod tests;
 
+#[doc(hidden)]
+pub use crate::aliases::pipeline::backup::*;
 use crate::api::{CatalogueApi, SnapshotCommitted, Topology, second_word};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
@@ -42,10 +45,8 @@ use crate::format::tree::lookup;
 use crate::format::{ChunkSource, Compression, Entry, Node, RepoConfig, SnapshotInfo, Spare, UnreadablePath};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
-use ahead::Opener;
-use base::{Base, Keep, Trust};
 use checkpoint::Checkpoints;
-use chunk::Chunker;
+use chunker::Chunker;
 use commit::Commit;
 use dedup::Dedup;
 use farshore_core::catalogue::{RepoRecord, SnapshotKind, SnapshotLabel, SnapshotRecord};
@@ -57,10 +58,11 @@ use farshore_core::limits::SNAPSHOT_TAGS_MAX;
 use farshore_core::peer::ShardIo;
 use farshore_core::policy::compile_at;
 use farshore_core::stripe::Coding;
+use hardlinks::Twins;
 use lease::Lease;
-use ledger::Ledger;
-use own_list::{NewList, OwnList};
 use pack::Fill;
+use parent::{Base, Trust};
+use prefetch::Opener;
 use read::Read;
 pub use report::Gaps;
 use report::Report;
@@ -70,8 +72,10 @@ use seal::{Seal, SealedChunk};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, mpsc};
+use tracker::Ledger;
 use tree::Tree;
-use twins::Twins;
+use tree_cache::{NewList, OwnList};
+use unchanged::Keep;
 use upload::Upload;
 
 /// Memory budget for plaintext chunks between reading and sealing, in bytes. It is several times
@@ -296,7 +300,8 @@ impl Run<'_> {
     async fn snapshot(&self) -> Result<Summary> {
         let Options { host_name, paths, .. } = self.options;
         let group = self.ctx.keys.group(host_name, paths);
-        let base::Chosen { base, checkpoints: earlier } = base::choose(self.ctx, self.options, group).await?;
+        let parent::Chosen { base, checkpoints: earlier } =
+            parent::choose(self.ctx, self.options, group).await?;
         let ledger = Ledger::default();
         let scan_start_ms = self.ctx.host.clock.now_ms();
         let checkpoints = Checkpoints::new(self.ctx, self.session, group, self.options);

@@ -2,13 +2,13 @@
 //! prefetched, but only one large file is read at a time. Detects files that change while they are
 //! read.
 
-use super::ahead::{Ahead, First, Opener, Waiting, Window};
 use super::blocks::{Block, Blocks};
-use super::chunk::Chunker;
+use super::chunker::Chunker;
 use super::cutter::{Cut, Cutter};
+use super::hardlinks::{CHUNKS_MAX, Twins};
+use super::prefetch::{Ahead, First, Opener, Waiting, Window};
 use super::report::Report;
 use super::scan::{Reread, Step};
-use super::twins::{CHUNKS_MAX, Twins};
 use crate::error::{Error, Result};
 use crate::files::xattr::CAPABILITY;
 use crate::files::{Fingerprint, Meta, Opened, SourceFile};

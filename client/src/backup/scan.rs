@@ -2,7 +2,7 @@
 //! unchanged files from their metadata and reads no contents. One page of each open directory is
 //! held in memory.
 
-use super::base::{Base, Trust, is_same, kept_entry};
+use super::parent::{Base, Trust, is_same};
 use super::report::Report;
 use super::rules::{Inherited, Rules};
 use crate::error::{Error, Result};
@@ -425,6 +425,11 @@ impl Scan<'_> {
         };
         self.send(step).await;
     }
+}
+
+/// The entry of an unchanged file: its current name and attributes with the parent's contents.
+pub fn kept_entry(now: &Reread, was: Entry) -> Entry {
+    Entry { name: now.name.clone(), node: was.node, meta: now.stat.meta.clone(), inconsistent: false }
 }
 
 fn is_excluded(excludes: &PatternList, path: &[u8], target_depth: usize) -> bool {

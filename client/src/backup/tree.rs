@@ -2,10 +2,10 @@
 //! arrive in tree order. Data chunks pass through to deduplication, and the new tree chunks join
 //! them.
 
-use super::own_list::NewList;
 use super::read::{Held, Piece, change};
 use super::report::Report;
 use super::scan::Reread;
+use super::tree_cache::NewList;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::Meta;

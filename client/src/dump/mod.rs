@@ -10,7 +10,7 @@ mod as_zip;
 mod plan;
 
 #[cfg(test)]
-mod dump_test;
+mod tests;
 
 pub use plan::WindowLimits;
 

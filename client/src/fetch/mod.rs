@@ -4,15 +4,17 @@
 pub mod avoid;
 pub mod cost;
 pub mod estimate;
-pub mod pace;
 pub mod plan;
+pub mod rate_limit;
 pub mod trees;
 pub mod watch;
 
+#[doc(hidden)]
+pub use crate::aliases::pipeline::fetch::*;
 pub use avoid::Avoid;
 pub use cost::Costs;
-pub use pace::Line;
 pub use plan::{FetchPlan, PackFetch};
+pub use rate_limit::Line;
 pub use trees::TreeReader;
 pub use watch::{Met, Watch};
 

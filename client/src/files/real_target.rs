@@ -685,5 +685,4 @@ impl Kept {
 }
 
 #[cfg(test)]
-#[path = "real_target_test.rs"]
 mod tests;

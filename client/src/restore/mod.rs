@@ -5,22 +5,20 @@
 //! its id, and every name is validated before it reaches the file system. A restore never modifies
 //! the cluster.
 
-pub mod against;
+pub mod compare;
+mod delete;
 pub mod plan;
-mod prune;
 pub mod reuse;
 pub mod verify;
 mod write;
 
 #[cfg(test)]
-mod looking_test;
-#[cfg(test)]
-mod restore_test;
-#[cfg(test)]
-mod standing_test;
+mod tests;
 
+#[doc(hidden)]
+pub use crate::aliases::pipeline::restore::*;
 pub use crate::select::Select;
-pub use against::Compared;
+pub use compare::Compared;
 pub use plan::{Window, WindowLimits};
 pub use reuse::Overwrite;
 pub use verify::Verified;
@@ -34,10 +32,10 @@ use crate::format::{ChunkSource, Node};
 use crate::list::{Snapshot, Spot, find};
 use crate::progress::Progress;
 use crate::walk::Walk;
+use delete::{Prune, saved_paths};
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, NodeId, PackNo};
 use plan::{After, Planner};
-use prune::{Prune, saved_paths};
 use reuse::Reuse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -164,7 +162,12 @@ pub async fn run(
             let mut reading = context.reader.start(PackKind::Data, fetch);
             writer.files(files, &mut reading).await;
         }
-        writer.after(plan.after, options.overwrite, options.delete.then_some(&prune)).await;
+        for step in plan.after {
+            match step {
+                After::Prune(dir, node) if options.delete => prune.dir(&dir, node, &mut writer).await,
+                step => writer.after(step, overwrite).await,
+            }
+        }
         target.take_notices().iter().for_each(|text| writer.notice(text));
         // With --delete, later deletions may free space.
         if writer.is_full() && !options.delete {
@@ -176,7 +179,7 @@ pub async fn run(
         prune.dir(&RelPath::root(), top, &mut writer).await;
     }
     if let Some(meta) = own {
-        writer.after(vec![After::DirMeta(RelPath::root(), meta)], overwrite, None).await;
+        writer.after(After::DirMeta(RelPath::root(), meta), overwrite).await;
     }
     Ok(writer.summary)
 }

@@ -3,7 +3,6 @@
 
 use super::Summary;
 use super::plan::{After, Before, FileEnd, PlannedFile, Window};
-use super::prune::Prune;
 use super::reuse::{Overwrite, Prepared, Ready, Reuse};
 use crate::fetch::Reading;
 use crate::files::target::{Kept, WholeFile};
@@ -253,30 +252,24 @@ impl<'a> Writer<'a> {
         self.kept(path, 0, Counted::Other, verb, made);
     }
 
-    /// Creates hard links and sets directory attributes. The caller handles [`After::Prune`].
-    pub async fn after(&mut self, steps: Vec<After>, overwrite: Overwrite, prune: Option<&Prune<'_>>) {
-        for step in steps {
-            match step {
-                After::Prune(dir, node) => {
-                    if let Some(prune) = prune {
-                        prune.dir(&dir, node, self).await;
-                    }
-                }
-                After::Link(_, path, meta, _) if self.leaves(overwrite, &path, meta.mtime).await => {
-                    self.left(&path, 0);
-                }
-                After::Link(first, path, ..) if self.failed.contains(&first) => {
-                    self.not_linked(&first, &path);
-                }
-                After::Link(first, path, meta, size) => {
-                    let linked = self.target.hard_link(&first, &path, &meta).await;
-                    let verb = format!("link to {first}");
-                    self.kept(&path, size.unwrap_or(0), Counted::name(size), &verb, linked);
-                }
-                After::DirMeta(path, meta) => {
-                    let set = self.target.set_dir_meta(&path, &meta).await;
-                    self.kept(&path, 0, Counted::Nothing, "set attributes", set);
-                }
+    /// Creates a hard link or sets directory attributes. The caller handles [`After::Prune`].
+    pub async fn after(&mut self, step: After, overwrite: Overwrite) {
+        match step {
+            After::Prune(..) => {}
+            After::Link(_, path, meta, _) if self.leaves(overwrite, &path, meta.mtime).await => {
+                self.left(&path, 0);
+            }
+            After::Link(first, path, ..) if self.failed.contains(&first) => {
+                self.not_linked(&first, &path);
+            }
+            After::Link(first, path, meta, size) => {
+                let linked = self.target.hard_link(&first, &path, &meta).await;
+                let verb = format!("link to {first}");
+                self.kept(&path, size.unwrap_or(0), Counted::name(size), &verb, linked);
+            }
+            After::DirMeta(path, meta) => {
+                let set = self.target.set_dir_meta(&path, &meta).await;
+                self.kept(&path, 0, Counted::Nothing, "set attributes", set);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Tests of the whole pipeline, with an in-memory cluster and an in-memory source.
 
-use super::base::is_same;
+use super::parent::is_same;
 use super::rules::Exclude;
 use super::*;
 use crate::crypto::MasterKey;
@@ -22,8 +22,7 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
-#[path = "upload_test.rs"]
-mod upload_test;
+mod upload;
 
 /// An in-memory source that records which files are opened.
 #[derive(Default)]
@@ -649,7 +648,7 @@ async fn a_run_that_dies_leaves_one_checkpoint_and_the_next_run_removes_it() {
     let done = bench.backup().await;
     let options = bench.options(SnapshotKind::Incremental, &["/src"]);
     let (ctx, group) = (&bench.ctx, bench.ctx.keys.group("here", &options.paths));
-    let left = || async { base::choose(ctx, &options, group).await.unwrap() };
+    let left = || async { parent::choose(ctx, &options, group).await.unwrap() };
     let session = SessionId([9; 16]);
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
     let (ledger, checkpoints) = (Ledger::default(), Checkpoints::new(ctx, session, group, &options));
@@ -678,7 +677,7 @@ async fn a_long_run_makes_checkpoints_and_its_snapshot_replaces_the_last() {
     assert!(bench.cluster.state().partial_commits > 0);
     let group = bench.ctx.keys.group("here", &options.paths);
     let options = bench.options(SnapshotKind::Incremental, &["/src"]);
-    let left = base::choose(&bench.ctx, &options, group).await.unwrap();
+    let left = parent::choose(&bench.ctx, &options, group).await.unwrap();
     assert!(left.checkpoints.is_empty() && left.base.is_some());
 }
 

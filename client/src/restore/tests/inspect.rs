@@ -1,7 +1,7 @@
 //! Tests of listing and checking hand-built repositories, including corrupt snapshots and wrong
 //! passphrases.
 
-use super::restore_test::{assert_files, plant, restore};
+use super::{assert_files, plant, restore};
 use crate::check::{self, Share, Subset};
 use crate::error::Error;
 use crate::list::Filter;

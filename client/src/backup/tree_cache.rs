@@ -10,7 +10,7 @@
 //! | checksum 16 of everything after the chunks
 //! ```
 
-use super::base::Base;
+use super::parent::Base;
 use crate::crypto::{PutKeys, RepoKeys, checksum};
 use crate::error::{Error, Result};
 use crate::files::{FileTime, How, Meta, ReadAt, RealTarget, RelPath, Target, TargetFile};
@@ -331,5 +331,4 @@ impl NewList {
 }
 
 #[cfg(test)]
-#[path = "own_list_test.rs"]
 mod tests;

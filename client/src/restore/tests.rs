@@ -1,6 +1,9 @@
 //! Restores hand-built snapshots into a real directory.
 #![expect(clippy::disallowed_methods, reason = "tests look at what was restored")]
 
+mod existing;
+mod inspect;
+
 use crate::check::{self, Subset};
 use crate::client::Repository;
 use crate::error::Error;

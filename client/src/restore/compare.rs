@@ -1,8 +1,8 @@
 //! Compares a local file tree with a snapshot of it. It writes nothing and reads only tree chunks
 //! from the cluster.
 
+use super::delete::{Prune, saved_paths};
 use super::plan::{After, Before, PlannedFile};
-use super::prune::{Prune, saved_paths};
 use super::{Context, Options, begin, reuse};
 use crate::error::Result;
 use crate::files::target::Standing;

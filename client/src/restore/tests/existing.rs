@@ -1,7 +1,7 @@
 //! Restores into targets that already contain files, and into empty ones.
 #![expect(clippy::disallowed_methods, reason = "tests look at what was restored")]
 
-use super::restore_test::{assert_files, plant, restore, tiny};
+use super::{assert_files, plant, restore, tiny};
 use crate::files::target::Kept;
 use crate::files::{FileKind, How, Meta, ReadAt, RealTarget, RelPath, Standing, Target, TargetFile};
 use crate::format::{Node, UnreadablePath};

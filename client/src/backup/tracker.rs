@@ -3,7 +3,9 @@
 //! references ends up here as an ordinal.
 
 use super::live::Live;
-use farshore_core::id::{ChunkId, Ordinal};
+use crate::api::CatalogueApi;
+use crate::error::{Error, Result};
+use farshore_core::id::{ChunkId, Ordinal, RepoId, SessionId};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
@@ -58,4 +60,28 @@ impl Ledger {
     pub fn take_live(&self) -> Live {
         std::mem::take(&mut self.lock().live)
     }
+}
+
+/// Looks up chunks in the catalogue and records the present ones in the tracker.
+pub async fn lookup(
+    catalogue: &dyn CatalogueApi,
+    session: SessionId,
+    repo: RepoId,
+    ledger: &Ledger,
+    ids: &[ChunkId],
+) -> Result<Vec<Option<Ordinal>>> {
+    let found = catalogue.lookup(session, repo, ids).await?;
+    if found.len() != ids.len() {
+        return Err(Error::Protocol(format!(
+            "a lookup of {} chunks returned {} results",
+            ids.len(),
+            found.len()
+        )));
+    }
+    for (id, ordinal) in ids.iter().zip(&found) {
+        if let Some(ordinal) = ordinal {
+            ledger.present(*id, *ordinal);
+        }
+    }
+    Ok(found)
 }
