@@ -118,20 +118,20 @@ impl Stream for Events {
 /// dropped.
 pub fn events() -> (Arc<dyn Progress>, Events) {
     let (counts, counted) = watch::channel(Counts::default());
-    let (messages, said) = mpsc::channel(MESSAGES_WAITING);
-    let reader = Reader { said, counted, due: None };
+    let (messages, inbox) = mpsc::channel(MESSAGES_WAITING);
+    let reader = Reader { inbox, counted, due: None };
     let stream = unfold(reader, |mut reader| async move { Some((reader.next().await?, reader)) });
-    (Arc::new(Teller { counts, messages }), Events(stream.fuse().boxed()))
+    (Arc::new(EventSender { counts, messages }), Events(stream.fuse().boxed()))
 }
 
 /// The sending half. Field order matters: `counts` is dropped first, so the totals are final when
 /// the message channel closes.
-struct Teller {
+struct EventSender {
     counts: watch::Sender<Counts>,
     messages: mpsc::Sender<Update>,
 }
 
-impl Progress for Teller {
+impl Progress for EventSender {
     fn event(&self, event: Event<'_>) {
         let message = match event {
             Event::Problem { path, why } => Some(Update::Problem { path: path.into(), why: why.into() }),
@@ -147,7 +147,7 @@ impl Progress for Teller {
 }
 
 struct Reader {
-    said: mpsc::Receiver<Update>,
+    inbox: mpsc::Receiver<Update>,
     counted: watch::Receiver<Counts>,
     /// The earliest time for the next update of the totals.
     due: Option<Instant>,
@@ -155,7 +155,7 @@ struct Reader {
 
 impl Reader {
     async fn next(&mut self) -> Option<Update> {
-        let Reader { said, counted, due } = self;
+        let Reader { inbox, counted, due } = self;
         let changed = async {
             if let Some(due) = *due {
                 sleep_until(due).await;
@@ -167,8 +167,8 @@ impl Reader {
         };
         let over = tokio::select! {
             biased;
-            said = said.recv() => match said {
-                Some(said) => return Some(said),
+            message = inbox.recv() => match message {
+                Some(message) => return Some(message),
                 None => true,
             },
             () = changed => false,
@@ -192,18 +192,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reader_that_comes_late_has_lost_no_count() {
-        let (teller, mut events) = events();
+        let (sender, mut events) = events();
         for n in 0..10_000 {
-            teller.event(Event::Found { bytes: 3 });
-            teller.event(Event::Reading { path: format!("/{n}").as_bytes() });
-            teller.event(Event::Bytes { bytes: 2 });
+            sender.event(Event::Found { bytes: 3 });
+            sender.event(Event::Reading { path: format!("/{n}").as_bytes() });
+            sender.event(Event::Bytes { bytes: 2 });
         }
         let seen = counts(events.next().await);
         assert_eq!((seen.files_found, seen.bytes_found, seen.bytes_done), (10_000, 30_000, 20_000));
         assert_eq!(seen.path, b"/9999");
-        teller.event(Event::Bytes { bytes: 5 });
-        teller.event(Event::ScanDone);
-        drop(teller);
+        sender.event(Event::Bytes { bytes: 5 });
+        sender.event(Event::ScanDone);
+        drop(sender);
         let last = counts(events.next().await);
         assert_eq!((last.bytes_done, last.scan_done), (20_005, true), "the final totals are delivered");
         assert_eq!(events.next().await, None);
@@ -211,16 +211,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn problems_are_told_at_once_and_those_without_room_are_counted() {
-        let (teller, mut events) = events();
+    async fn problems_are_delivered_at_once_and_overflow_is_counted() {
+        let (sender, mut events) = events();
         let more = MESSAGES_WAITING as u64 + 7;
         for n in 0..more {
-            teller.event(Event::Problem { path: b"/x", why: &n.to_string() });
+            sender.event(Event::Problem { path: b"/x", why: &n.to_string() });
         }
-        drop(teller);
+        drop(sender);
         for n in 0..MESSAGES_WAITING {
-            let told = Update::Problem { path: b"/x".into(), why: n.to_string() };
-            assert_eq!(events.next().await, Some(told));
+            let expected = Update::Problem { path: b"/x".into(), why: n.to_string() };
+            assert_eq!(events.next().await, Some(expected));
         }
         let last = counts(events.next().await);
         assert_eq!((last.problems, last.untold), (more, 7));
@@ -228,17 +228,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn sums_are_told_a_few_times_a_second_and_the_end_does_not_wait() {
-        let (teller, mut events) = events();
+    async fn totals_are_throttled_but_the_end_is_not_delayed() {
+        let (sender, mut events) = events();
         let began = Instant::now();
         for n in 1..=3 {
-            teller.event(Event::Bytes { bytes: 1 });
+            sender.event(Event::Bytes { bytes: 1 });
             assert_eq!(counts(events.next().await).bytes_done, n);
         }
         assert_eq!(began.elapsed(), COUNTS_EVERY * 2);
-        teller.event(Event::Notice { text: "now" });
+        sender.event(Event::Notice { text: "now" });
         assert_eq!(events.next().await, Some(Update::Notice("now".into())));
-        drop(teller);
+        drop(sender);
         while events.next().await.is_some() {}
         assert_eq!(began.elapsed(), COUNTS_EVERY * 2);
     }

@@ -59,7 +59,7 @@ impl Pattern {
         }
     }
 
-    /// A pattern that matches exactly this path, whatever characters it has.
+    /// A pattern that matches exactly this path, even if it contains wildcards.
     pub fn exactly(path: &[u8]) -> Pattern {
         Pattern { text: glob::escape(path).into(), case: Case::Kept, negated: false }
     }

@@ -5,7 +5,7 @@
 //! replaces the last. Snapshot listings do not show them.
 
 use super::report::Report;
-use super::tracker::Ledger;
+use super::tracker::ChunkTracker;
 use super::{Context, tag_hashes};
 use crate::error::{Error, Result};
 use crate::format::{SnapshotInfo, SnapshotStats};
@@ -18,11 +18,11 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// Interval at which a backup checks whether a checkpoint is due, in milliseconds.
-const LOOK_MS: u64 = 250;
+const POLL_MS: u64 = 250;
 /// A checkpoint is due early once 1/`NEW_SHARE` of the stored bytes is new.
 const NEW_SHARE: u64 = 20;
 /// Backoff after a failed checkpoint, in milliseconds. Each attempt sends the whole live set.
-const FAILED_MS: u64 = 10_000;
+const BACKOFF_MS: u64 = 10_000;
 
 /// The checkpoints of one backup.
 pub struct Checkpoints<'a> {
@@ -48,38 +48,38 @@ impl<'a> Checkpoints<'a> {
     /// attempt may succeed.
     ///
     /// Cancel-safe: a checkpoint in flight may or may not be committed.
-    pub async fn run(&self, ledger: &Ledger, report: &Report) {
+    pub async fn run(&self, tracker: &ChunkTracker, report: &Report) {
         let pause_ms = self.options.checkpoint_ms.unwrap_or(CHECKPOINT_MS);
-        let look_ms = pause_ms.min(LOOK_MS);
-        let (mut named, mut since_ms, mut is_told) = (0, 0, false);
+        let poll_ms = pause_ms.min(POLL_MS);
+        let (mut checkpointed, mut since_ms, mut warned) = (0, 0, false);
         loop {
-            tokio::time::sleep(Duration::from_millis(look_ms)).await;
-            since_ms += look_ms;
+            tokio::time::sleep(Duration::from_millis(poll_ms)).await;
+            since_ms += poll_ms;
             let stored = report.stored_bytes();
-            let new = stored - named;
+            let new = stored - checkpointed;
             if new == 0 || (new * NEW_SHARE < stored && since_ms < pause_ms) {
                 continue;
             }
-            match self.make(ledger).await {
-                Ok(()) => (named, since_ms) = (stored, 0),
+            match self.make(tracker).await {
+                Ok(()) => (checkpointed, since_ms) = (stored, 0),
                 Err(error) => {
                     tracing::warn!(%error, "checkpoint failed");
                     // A live set that is too large for one record now will hardly fit at the end.
                     // Warn before everything is uploaded.
-                    if matches!(error, Error::Invalid(_)) && !std::mem::replace(&mut is_told, true) {
+                    if matches!(error, Error::Invalid(_)) && !std::mem::replace(&mut warned, true) {
                         let text = format!("this backup may fail to save a snapshot: {error}");
                         self.ctx.progress.event(Event::Notice { text: &text });
                     }
-                    tokio::time::sleep(Duration::from_millis(pause_ms.min(FAILED_MS))).await;
+                    tokio::time::sleep(Duration::from_millis(pause_ms.min(BACKOFF_MS))).await;
                 }
             }
         }
     }
 
     /// Commits one checkpoint.
-    pub(super) async fn make(&self, ledger: &Ledger) -> Result<()> {
+    pub(super) async fn make(&self, tracker: &ChunkTracker) -> Result<()> {
         let ctx = self.ctx;
-        let live = ledger.live_so_far().encode()?;
+        let live = tracker.live_so_far().encode()?;
         let id = SnapshotId(random(&*ctx.host.entropy));
         let before = self.last();
         // Record the id first: the commit may succeed even if this future is dropped.

@@ -2,7 +2,7 @@
 //! tracker.
 
 use super::report::Report;
-use super::tracker::Ledger;
+use super::tracker::ChunkTracker;
 use super::upload::Uploaded;
 use crate::api::CatalogueApi;
 use crate::error::{Error, Result};
@@ -27,7 +27,7 @@ pub struct Commit<'a> {
     /// The session that owns the packs.
     pub session: SessionId,
     /// Records the ordinals of committed chunks.
-    pub ledger: &'a Ledger,
+    pub ledger: &'a ChunkTracker,
     /// The backup's statistics.
     pub report: &'a Report,
 }
@@ -61,13 +61,13 @@ impl Commit<'_> {
             )));
         }
         for (upload, committed) in batch.iter().zip(committed) {
-            self.enter(&upload.pack, &committed)?;
+            self.record_ordinals(&upload.pack, &committed)?;
             self.report.stored(upload.pack.len, upload.sent, upload.degraded);
         }
         Ok(())
     }
 
-    fn enter(&self, pack: &PackCommit, committed: &PackCommitted) -> Result<()> {
+    fn record_ordinals(&self, pack: &PackCommit, committed: &PackCommitted) -> Result<()> {
         if committed.id != pack.id || committed.ordinals.len() != pack.chunks.len() {
             return Err(Error::Protocol(format!(
                 "the commit response does not match pack {}",

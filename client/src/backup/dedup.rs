@@ -1,9 +1,9 @@
 //! Deduplication: looks up chunks in the catalogue in batches and forwards each new chunk once. The
 //! client holds no index; its only memory of chunks is the bounded tracker.
 
-use super::read::Held;
+use super::read::BudgetedChunk;
 use super::report::Report;
-use super::tracker::{Ledger, lookup};
+use super::tracker::{ChunkTracker, lookup};
 use crate::api::CatalogueApi;
 use crate::error::Result;
 use farshore_core::catalogue::PackKind;
@@ -17,10 +17,10 @@ use tokio::sync::mpsc::{Receiver, Sender};
 /// Maximum chunks per lookup.
 const BATCH_MAX: usize = 512;
 /// Maximum lookups in flight. Pipelining hides the latency of a distant leader.
-const ASKED_MAX: usize = 4;
+const LOOKUPS_IN_FLIGHT: usize = 4;
 /// A concurrent lookup starts only when this many chunks wait, or when half of the memory budget is
 /// in use. A small lookup costs both sides about as much as a large one.
-const BATCH_WORTH: usize = 64;
+const BATCH_MIN: usize = 64;
 
 /// The deduplication stage.
 pub struct Dedup<'a> {
@@ -31,7 +31,7 @@ pub struct Dedup<'a> {
     /// The repository to look in.
     pub repo: RepoId,
     /// Tracks the chunks that are present or in flight.
-    pub ledger: &'a Ledger,
+    pub ledger: &'a ChunkTracker,
     /// The backup's statistics.
     pub report: &'a Report,
     /// The memory budget for chunks in flight, one permit per byte.
@@ -39,32 +39,33 @@ pub struct Dedup<'a> {
     /// The size of that budget in bytes.
     pub room_bytes: usize,
     /// Receives the new chunks.
-    pub out: Sender<Held>,
+    pub out: Sender<BudgetedChunk>,
 }
 
-type Answer = Result<(Vec<Held>, Vec<Option<Ordinal>>)>;
+type LookupResult = Result<(Vec<BudgetedChunk>, Vec<Option<Ordinal>>)>;
 
 impl Dedup<'_> {
     /// Runs until the tree is built.
-    pub async fn run(self, mut chunks: Receiver<Held>) -> Result<()> {
-        let mut asked = FuturesOrdered::new();
+    pub async fn run(self, mut chunks: Receiver<BudgetedChunk>) -> Result<()> {
+        let mut lookups = FuturesOrdered::new();
         let mut batch = Vec::with_capacity(BATCH_MAX);
         let mut open = true;
-        while open || !asked.is_empty() {
-            let crowded = self.room.available_permits() < self.room_bytes / 2;
-            let worth = asked.is_empty() || chunks.len() >= BATCH_WORTH || (crowded && !chunks.is_empty());
+        while open || !lookups.is_empty() {
+            let low_memory = self.room.available_permits() < self.room_bytes / 2;
+            let should_send =
+                lookups.is_empty() || chunks.len() >= BATCH_MIN || (low_memory && !chunks.is_empty());
             tokio::select! {
                 biased;
-                count = chunks.recv_many(&mut batch, BATCH_MAX), if open && worth && asked.len() < ASKED_MAX => {
+                count = chunks.recv_many(&mut batch, BATCH_MAX), if open && should_send && lookups.len() < LOOKUPS_IN_FLIGHT => {
                     open = count > 0;
-                    batch.retain(|held: &Held| self.ledger.claim(held.chunk.id));
+                    batch.retain(|held: &BudgetedChunk| self.ledger.claim(held.chunk.id));
                     if !batch.is_empty() {
-                        asked.push_back(self.ask(std::mem::take(&mut batch)));
+                        lookups.push_back(self.look_up(std::mem::take(&mut batch)));
                     }
                 }
-                answer = asked.next(), if !asked.is_empty() => {
+                answer = lookups.next(), if !lookups.is_empty() => {
                     if let Some(answer) = answer {
-                        self.hand_on(answer).await?;
+                        self.forward(answer).await?;
                     }
                 }
             }
@@ -72,13 +73,13 @@ impl Dedup<'_> {
         Ok(())
     }
 
-    async fn ask(&self, batch: Vec<Held>) -> Answer {
+    async fn look_up(&self, batch: Vec<BudgetedChunk>) -> LookupResult {
         let ids: Vec<ChunkId> = batch.iter().map(|held| held.chunk.id).collect();
         let found = lookup(self.catalogue, self.session, self.repo, self.ledger, &ids).await?;
         Ok((batch, found))
     }
 
-    async fn hand_on(&self, answer: Answer) -> Result<()> {
+    async fn forward(&self, answer: LookupResult) -> Result<()> {
         let (batch, found) = answer?;
         for (held, found) in batch.into_iter().zip(found) {
             if found.is_some() {

@@ -12,16 +12,16 @@ const FILES_MAX: usize = 65_536;
 
 /// Files with several hard links, by device and inode.
 #[derive(Default)]
-pub struct Twins {
-    files: BTreeMap<(u64, u64), Twin>,
+pub struct HardLinks {
+    files: BTreeMap<(u64, u64), CachedFile>,
     chunks: usize,
     /// For each device seen, whether its inode numbers identify files.
     unique_inodes: BTreeMap<u64, bool>,
 }
 
-enum Twin {
+enum CachedFile {
     /// The first link is queued for reading.
-    Coming,
+    Queued,
     Read {
         seen: Fingerprint,
         chunks: Vec<ContentChunk>,
@@ -34,7 +34,7 @@ fn key(meta: &Meta) -> Option<(u64, u64)> {
     (meta.nlink > 1).then_some((meta.dev, meta.ino))
 }
 
-impl Twins {
+impl HardLinks {
     /// Whether a file has several hard links and its inode number reliably identifies it.
     pub(super) async fn is_hard_link(&mut self, source: &dyn Source, path: &[u8], meta: &Meta) -> bool {
         if meta.nlink > 1 && !self.unique_inodes.contains_key(&meta.dev) {
@@ -50,7 +50,7 @@ impl Twins {
             return true;
         }
         if self.files.len() < FILES_MAX {
-            self.files.insert(key, Twin::Coming);
+            self.files.insert(key, CachedFile::Queued);
         }
         false
     }
@@ -63,14 +63,16 @@ impl Twins {
         let Some((seen, chunks)) = read else { return };
         if self.files.len() < FILES_MAX && self.chunks + chunks.len() <= CHUNKS_MAX {
             self.chunks += chunks.len();
-            self.files.insert(key, Twin::Read { seen, chunks, names_left: meta.nlink - 1 });
+            self.files.insert(key, CachedFile::Read { seen, chunks, names_left: meta.nlink - 1 });
         }
     }
 
     /// The cached chunks of this file, if it has not changed since they were read.
     pub fn chunks_of(&mut self, stat: &Stat) -> Option<Vec<ContentChunk>> {
         let key = key(&stat.meta)?;
-        let Some(Twin::Read { seen, chunks, names_left }) = self.files.get_mut(&key) else { return None };
+        let Some(CachedFile::Read { seen, chunks, names_left }) = self.files.get_mut(&key) else {
+            return None;
+        };
         if stat.fingerprint() != Some(*seen) {
             return None;
         }
@@ -85,7 +87,7 @@ impl Twins {
     }
 
     fn forget(&mut self, key: (u64, u64)) {
-        if let Some(Twin::Read { chunks, .. }) = self.files.remove(&key) {
+        if let Some(CachedFile::Read { chunks, .. }) = self.files.remove(&key) {
             self.chunks -= chunks.len();
         }
     }
@@ -103,34 +105,34 @@ mod tests {
     fn chunks(count: usize) -> Vec<ContentChunk> {
         vec![ContentChunk { id: ChunkId([1; 32]), len: 1 }; count]
     }
-    fn read(twins: &mut Twins, stat: &Stat, count: usize) {
-        twins.note(&stat.meta, Some((stat.fingerprint().unwrap(), chunks(count))));
+    fn read(links: &mut HardLinks, stat: &Stat, count: usize) {
+        links.note(&stat.meta, Some((stat.fingerprint().unwrap(), chunks(count))));
     }
 
     #[test]
-    fn each_further_name_is_served_once_and_then_nothing_is_left() {
-        let (mut twins, file) = (Twins::default(), stat(1, 3, 10));
-        assert!(!twins.expect(&file.meta) && twins.expect(&file.meta));
-        assert_eq!(twins.chunks_of(&file), None, "it is not read yet");
-        read(&mut twins, &file, 2);
-        assert_eq!(twins.chunks_of(&file), Some(chunks(2)));
-        assert_eq!(twins.chunks_of(&stat(1, 3, 11)), None, "it has changed");
-        assert_eq!(twins.chunks_of(&file), Some(chunks(2)));
-        assert!(twins.files.is_empty() && twins.chunks == 0);
-        assert!(!twins.expect(&stat(2, 1, 1).meta) && !twins.expect(&stat(2, 1, 1).meta), "a single link");
+    fn an_entry_is_evicted_after_its_last_link() {
+        let (mut links, file) = (HardLinks::default(), stat(1, 3, 10));
+        assert!(!links.expect(&file.meta) && links.expect(&file.meta));
+        assert_eq!(links.chunks_of(&file), None, "it is not read yet");
+        read(&mut links, &file, 2);
+        assert_eq!(links.chunks_of(&file), Some(chunks(2)));
+        assert_eq!(links.chunks_of(&stat(1, 3, 11)), None, "it has changed");
+        assert_eq!(links.chunks_of(&file), Some(chunks(2)));
+        assert!(links.files.is_empty() && links.chunks == 0);
+        assert!(!links.expect(&stat(2, 1, 1).meta) && !links.expect(&stat(2, 1, 1).meta), "a single link");
     }
 
     #[test]
     fn what_failed_or_is_too_long_is_not_remembered() {
-        let mut twins = Twins::default();
+        let mut links = HardLinks::default();
         for (ino, count) in [(1, None), (2, Some(CHUNKS_MAX - 1)), (3, Some(2))] {
             let file = stat(ino, 2, 5);
-            assert!(!twins.expect(&file.meta));
-            twins.note(&file.meta, count.map(|count| (file.fingerprint().unwrap(), chunks(count))));
+            assert!(!links.expect(&file.meta));
+            links.note(&file.meta, count.map(|count| (file.fingerprint().unwrap(), chunks(count))));
         }
-        assert_eq!(twins.chunks_of(&stat(1, 2, 5)), None);
-        assert_eq!(twins.chunks_of(&stat(3, 2, 5)), None);
-        assert_eq!(twins.chunks_of(&stat(2, 2, 5)).map(|c| c.len()), Some(CHUNKS_MAX - 1));
-        assert!(!twins.expect(&stat(3, 2, 5).meta), "the next link counts as the first again");
+        assert_eq!(links.chunks_of(&stat(1, 2, 5)), None);
+        assert_eq!(links.chunks_of(&stat(3, 2, 5)), None);
+        assert_eq!(links.chunks_of(&stat(2, 2, 5)).map(|c| c.len()), Some(CHUNKS_MAX - 1));
+        assert!(!links.expect(&stat(3, 2, 5).meta), "the next link counts as the first again");
     }
 }

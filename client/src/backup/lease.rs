@@ -31,8 +31,8 @@ impl Lease {
         seen: u64,
     ) -> Result<Self> {
         // The id is generated once, so that retries are idempotent.
-        let drawn = random(entropy);
-        let id = SessionId(if mutant(Mutant::SessionReused) { [1; 16] } else { drawn });
+        let generated = random(entropy);
+        let id = SessionId(if mutant(Mutant::SessionReused) { [1; 16] } else { generated });
         catalogue.open_session(id, repo, seen).await?;
         let renewed = catalogue.clone();
         let renewal = Owned::spawn(async move {
@@ -68,7 +68,7 @@ mod tests {
     use farshore_core::host::real;
 
     #[tokio::test]
-    async fn a_cluster_that_is_gone_does_not_hold_up_the_end() {
+    async fn closing_times_out_if_the_cluster_is_unreachable() {
         let cluster = MemoryCluster::new(3, 2);
         let catalogue: Arc<dyn CatalogueApi> = cluster.clone();
         let lease = Lease::open(&catalogue, &real::OsEntropy, RepoId([1; 16]), 1).await.unwrap();

@@ -1,6 +1,8 @@
 //! The live set: the ordinals that a snapshot needs, as a Roaring bitmap. The ordinals of one
 //! backup are mostly consecutive, so a terabyte of data takes a few KiB.
 
+#[doc(hidden)]
+pub use crate::aliases::pipeline::live::*;
 use crate::error::{Error, Result};
 use farshore_core::id::Ordinal;
 use farshore_core::limits::SNAPSHOT_BITMAP_BYTES_MAX;
@@ -8,9 +10,9 @@ use roaring::RoaringTreemap;
 
 /// A set of chunk ordinals.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Live(RoaringTreemap);
+pub struct LiveSet(RoaringTreemap);
 
-impl Live {
+impl LiveSet {
     /// Adds an ordinal.
     pub fn insert(&mut self, ordinal: Ordinal) {
         self.0.insert(ordinal.0);

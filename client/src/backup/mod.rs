@@ -58,10 +58,10 @@ use farshore_core::limits::SNAPSHOT_TAGS_MAX;
 use farshore_core::peer::ShardIo;
 use farshore_core::policy::compile_at;
 use farshore_core::stripe::Coding;
-use hardlinks::Twins;
+use hardlinks::HardLinks;
 use lease::Lease;
 use pack::Fill;
-use parent::{Base, Trust};
+use parent::{ParentSnapshot, Trust};
 use prefetch::Opener;
 use read::Read;
 pub use report::Gaps;
@@ -72,21 +72,21 @@ use seal::{Seal, SealedChunk};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, mpsc};
-use tracker::Ledger;
+use tracker::ChunkTracker;
 use tree::Tree;
-use tree_cache::{NewList, OwnList};
-use unchanged::Keep;
+use tree_cache::{TreeCache, TreeCacheWriter};
+use unchanged::KeepUnchanged;
 use upload::Upload;
 
 /// Memory budget for plaintext chunks between reading and sealing, in bytes. It is several times
 /// the largest chunk.
-const ROOM_BYTES: usize = 16 << 20;
+const DATA_BUDGET_BYTES: usize = 16 << 20;
 /// Memory budget for tree chunks between the tree stage and sealing. A shared budget would
 /// deadlock: data chunks queued before the tree stage could hold all of it, and only that stage can
 /// drain them.
-const TREE_ROOM_BYTES: usize = 8 << 20;
+const TREE_BUDGET_BYTES: usize = 8 << 20;
 /// Packs being encoded and uploaded. With a 4+2 scheme each takes about 1.5 times its size.
-const PACKS_ON_THEIR_WAY: usize = 2;
+const PACKS_IN_FLIGHT: usize = 2;
 /// Capacity of the channels for steps and pieces, which are small.
 const STEPS_WAITING: usize = 1_024;
 /// Capacity of the channels for chunks. The memory budget bounds their bytes.
@@ -96,8 +96,8 @@ const SEALED_WAITING: usize = 2;
 /// Attempts at a backup whose session expires or whose chunks are deleted while it runs.
 const ATTEMPTS: usize = 3;
 
-const _: () = assert!(ROOM_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
-const _: () = assert!(TREE_ROOM_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
+const _: () = assert!(DATA_BUDGET_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
+const _: () = assert!(TREE_BUDGET_BYTES >= farshore_core::limits::CHUNK_BYTES_MAX);
 
 /// The dependencies of a backup.
 #[derive(Clone)]
@@ -120,7 +120,7 @@ pub struct Context {
     pub chunks: Arc<dyn ChunkSource>,
     /// The local tree cache. It is set only for a put-only (append-only) key, which cannot read
     /// snapshots from the cluster.
-    pub own_list: Option<Arc<OwnList>>,
+    pub own_list: Option<Arc<TreeCache>>,
     /// The file tree to back up.
     pub source: Arc<dyn Source>,
     /// Receives progress events.
@@ -300,19 +300,19 @@ impl Run<'_> {
     async fn snapshot(&self) -> Result<Summary> {
         let Options { host_name, paths, .. } = self.options;
         let group = self.ctx.keys.group(host_name, paths);
-        let parent::Chosen { base, checkpoints: earlier } =
+        let parent::ParentChoice { base, checkpoints: earlier } =
             parent::choose(self.ctx, self.options, group).await?;
-        let ledger = Ledger::default();
+        let tracker = ChunkTracker::default();
         let scan_start_ms = self.ctx.host.clock.now_ms();
         let checkpoints = Checkpoints::new(self.ctx, self.session, group, self.options);
-        let mut list = self.begin_list().await;
+        let mut list = self.begin_tree_cache().await;
         let root = tokio::select! {
-            root = self.flow(base.as_ref(), &ledger, list.as_mut()) => root?,
-            () = checkpoints.run(&ledger, &self.report), if !self.options.dry_run => unreachable!("checkpoints are made until the flow ends"),
+            root = self.flow(base.as_ref(), &tracker, list.as_mut()) => root?,
+            () = checkpoints.run(&tracker, &self.report), if !self.options.dry_run => unreachable!("checkpoints are made until the flow ends"),
         };
         // Files vanish all the time. If a requested path vanished with them, report it: the
         // snapshot is incomplete.
-        for path in self.report.thinned() {
+        for path in self.report.take_shrunk_paths() {
             if let Err(error) = self.ctx.source.stat(&path).await {
                 self.report.unreadable(&path, &error);
             }
@@ -347,10 +347,10 @@ impl Run<'_> {
         }
         let id = SnapshotId(random(&*self.ctx.host.entropy));
         let (info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
-        let committed = self.commit(id, &info, group, &ledger, checkpoints.last()).await?;
+        let committed = self.commit(id, &info, group, &tracker, checkpoints.last()).await?;
         checkpoints.clear(&earlier).await;
         if let Some(list) = list {
-            self.tell_unlisted(list.finish(&id, &info).await);
+            self.report_cache_error(list.finish(&id, &info).await);
         }
         let SnapshotCommitted { committed_ms, under_target } = committed;
         Ok(Summary {
@@ -368,13 +368,13 @@ impl Run<'_> {
     }
 
     /// Starts writing the tree cache for the next backup, if the key is put-only.
-    async fn begin_list(&self) -> Option<NewList> {
+    async fn begin_tree_cache(&self) -> Option<TreeCacheWriter> {
         let own_list = self.ctx.own_list.as_ref().filter(|_| !self.options.dry_run)?;
         let begun = own_list.begin().await;
-        begun.map_err(|e| self.tell_unlisted(Err(Error::local("write it", e)))).ok().flatten()
+        begun.map_err(|e| self.report_cache_error(Err(Error::local("write it", e)))).ok().flatten()
     }
 
-    fn tell_unlisted(&self, written: Result<()>) {
+    fn report_cache_error(&self, written: Result<()>) {
         if let Err(error) = written {
             let text = format!(
                 "the tree cache was not saved, so the next backup may read unchanged files again: {error}"
@@ -387,23 +387,23 @@ impl Run<'_> {
     /// has an ordinal.
     async fn flow(
         &self,
-        base: Option<&Base>,
-        ledger: &Ledger,
-        list: Option<&mut NewList>,
+        base: Option<&ParentSnapshot>,
+        tracker: &ChunkTracker,
+        list: Option<&mut TreeCacheWriter>,
     ) -> Result<ChunkId> {
         let Run { ctx, report, session, .. } = self;
         let (repo, keys, catalogue) = (ctx.repo.id, &ctx.keys, &*ctx.catalogue);
-        let room = Arc::new(Semaphore::new(ROOM_BYTES));
-        let tree_room = Arc::new(Semaphore::new(TREE_ROOM_BYTES));
-        let slots = Arc::new(Semaphore::new(PACKS_ON_THEIR_WAY));
+        let room = Arc::new(Semaphore::new(DATA_BUDGET_BYTES));
+        let tree_budget = Arc::new(Semaphore::new(TREE_BUDGET_BYTES));
+        let slots = Arc::new(Semaphore::new(PACKS_IN_FLIGHT));
         let (scanned_in, scanned) = mpsc::channel(STEPS_WAITING);
         let (kept_in, kept) = mpsc::channel(STEPS_WAITING);
         let (pieces_in, pieces) = mpsc::channel(STEPS_WAITING);
         let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
         let (new_in, new) = mpsc::channel(CHUNKS_WAITING);
         let (sealed_in, sealed) = mpsc::channel(SEALED_WAITING);
-        let (full_in, full) = mpsc::channel(PACKS_ON_THEIR_WAY);
-        let (uploaded_in, uploaded) = mpsc::channel(PACKS_ON_THEIR_WAY);
+        let (full_in, full) = mpsc::channel(PACKS_IN_FLIGHT);
+        let (uploaded_in, uploaded) = mpsc::channel(PACKS_IN_FLIGHT);
 
         let scan = Scan {
             source: &*ctx.source,
@@ -415,7 +415,8 @@ impl Run<'_> {
             report,
             out: scanned_in,
         };
-        let keep = Keep { catalogue, session: *session, repo, chunks: ctx.chunks.clone(), ledger };
+        let keep =
+            KeepUnchanged { catalogue, session: *session, repo, chunks: ctx.chunks.clone(), ledger: tracker };
         let read = Read {
             opener: Opener {
                 source: ctx.source.clone(),
@@ -423,25 +424,26 @@ impl Run<'_> {
                 keys: keys.clone(),
                 min: ctx.config.chunks.min as usize,
             },
-            chunker: match self.options.image {
-                true => Chunker::even(keys.gear_table().into(), ctx.config.chunks),
-                false => Chunker::new(keys.gear_table().into(), ctx.config.chunks),
+            chunker: if self.options.image {
+                Chunker::even(keys.gear_table().into(), ctx.config.chunks)
+            } else {
+                Chunker::new(keys.gear_table().into(), ctx.config.chunks)
             },
             room: room.clone(),
             report,
             out: pieces_in,
-            twins: Twins::default(),
+            twins: HardLinks::default(),
             chunks: None,
         };
-        let tree = Tree { keys: keys.clone(), room: tree_room, report, list, out: chunks_in };
+        let tree = Tree { keys: keys.clone(), room: tree_budget, report, list, out: chunks_in };
         let dedup = Dedup {
             catalogue,
             session: *session,
             repo,
-            ledger,
+            ledger: tracker,
             report,
             room,
-            room_bytes: ROOM_BYTES,
+            room_bytes: DATA_BUDGET_BYTES,
             out: new_in,
         };
         let compression = self.options.compression.unwrap_or(ctx.config.compression());
@@ -456,7 +458,7 @@ impl Run<'_> {
             out: full_in,
         };
         let upload = Upload { ctx, topology: &self.topology, coding: &self.coding, memory, out: uploaded_in };
-        let commit = Commit { catalogue, session: *session, ledger, report };
+        let commit = Commit { catalogue, session: *session, ledger: tracker, report };
 
         let store = async {
             if self.options.dry_run {
@@ -474,7 +476,7 @@ impl Run<'_> {
             store,
         )?;
         // In a dry run, new chunks are never committed and stay pending.
-        let pending = if self.options.dry_run { 0 } else { ledger.pending() };
+        let pending = if self.options.dry_run { 0 } else { tracker.pending() };
         assert_eq!(pending, 0, "every chunk that was claimed is present or was committed");
         Ok(root)
     }
@@ -482,7 +484,7 @@ impl Run<'_> {
     /// Whether every requested path is unchanged since the parent. Ancestor directories are
     /// ignored, because their timestamps change with every sibling. Call it only once the new tree
     /// is stored. An unreadable entry counts as changed.
-    async fn is_unchanged(&self, base: &Base, trees: Arc<dyn ChunkSource>, root: ChunkId) -> bool {
+    async fn is_unchanged(&self, base: &ParentSnapshot, trees: Arc<dyn ChunkSource>, root: ChunkId) -> bool {
         let paths = |paths: &[Vec<u8>]| paths.iter().cloned().collect::<BTreeSet<_>>();
         if base.info.root == root {
             return true;
@@ -504,7 +506,12 @@ impl Run<'_> {
         true
     }
 
-    fn describe(&self, root: ChunkId, base: Option<&Base>, scan_start_ms: u64) -> (SnapshotInfo, u64) {
+    fn describe(
+        &self,
+        root: ChunkId,
+        base: Option<&ParentSnapshot>,
+        scan_start_ms: u64,
+    ) -> (SnapshotInfo, u64) {
         let (stats, unreadable, degraded) = self.report.close();
         let options = self.options;
         let scanned_ms = options.scanned_ms.unwrap_or((scan_start_ms, self.ctx.host.clock.now_ms()));
@@ -514,7 +521,7 @@ impl Run<'_> {
             // Without a parent every byte was read, so the snapshot is full.
             kind: if base.is_some() { options.kind } else { SnapshotKind::Full },
             parent: base.map(|base| base.id),
-            base: base.and_then(Base::full),
+            base: base.and_then(ParentSnapshot::full),
             scan_start_ms: scanned_ms.0,
             scan_end_ms: scanned_ms.1,
             stats,
@@ -529,7 +536,7 @@ impl Run<'_> {
         id: SnapshotId,
         info: &SnapshotInfo,
         group: [u8; 16],
-        ledger: &Ledger,
+        tracker: &ChunkTracker,
         replaces: Option<SnapshotId>,
     ) -> Result<SnapshotCommitted> {
         let record = SnapshotRecord {
@@ -547,7 +554,7 @@ impl Run<'_> {
                 partial: false,
             },
             sealed: info.seal(&self.ctx.keys, &id, &*self.ctx.host.entropy)?,
-            live: ledger.take_live().encode()?,
+            live: tracker.take_live().encode()?,
         };
         let catalogue = &self.ctx.catalogue;
         let committed = catalogue.commit_snapshot(self.session, record.clone(), replaces).await?;

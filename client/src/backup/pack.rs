@@ -56,7 +56,7 @@ impl Fill<'_> {
                 };
                 if !pack.fits(sealed.len()) {
                     let full = std::mem::replace(pack, PackBuilder::new(kind, self.target));
-                    self.hand_on(full).await;
+                    self.forward(full).await;
                     let memory = self.memory.take().unwrap_or_default();
                     *pack = PackBuilder::within(kind, self.target, memory);
                 }
@@ -69,14 +69,14 @@ impl Fill<'_> {
             other = PackBuilder::new(PackKind::Data, self.target);
         }
         for pack in [one, other, tree].into_iter().filter(|pack| !pack.is_empty()) {
-            self.hand_on(pack).await;
+            self.forward(pack).await;
         }
         Ok(())
     }
 
     /// Waits for an upload slot before the next pack starts to fill. This backpressure bounds the
     /// backup's memory.
-    async fn hand_on(&self, pack: PackBuilder) {
+    async fn forward(&self, pack: PackBuilder) {
         let slot = self.slots.clone().acquire_owned().await.expect("this semaphore is never closed");
         // A closed channel means that a later stage failed. Its error ends this stage too.
         let _ = self.out.send(FullPack { pack, slot }).await;

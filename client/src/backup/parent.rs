@@ -15,14 +15,14 @@ use std::collections::BTreeSet;
 const RACY_MS: i64 = 2_000;
 /// The parent snapshot of a backup.
 #[derive(Clone, Debug)]
-pub struct Base {
+pub struct ParentSnapshot {
     /// The snapshot's id.
     pub id: SnapshotId,
     /// Its decrypted description.
     pub info: SnapshotInfo,
 }
 
-impl Base {
+impl ParentSnapshot {
     /// The full snapshot at the start of the chain: this one, if it is full.
     pub fn full(&self) -> Option<SnapshotId> {
         if self.info.kind == SnapshotKind::Full { Some(self.id) } else { self.info.base }
@@ -30,9 +30,9 @@ impl Base {
 }
 
 /// What earlier backups have left in the repository.
-pub struct Chosen {
+pub struct ParentChoice {
     /// The parent snapshot, if there is one.
-    pub base: Option<Base>,
+    pub base: Option<ParentSnapshot>,
     /// Checkpoints of interrupted backups.
     pub checkpoints: Vec<SnapshotId>,
 }
@@ -43,10 +43,10 @@ pub struct Chosen {
 /// same group; a differential backup takes the newest full one. A snapshot whose description cannot
 /// be decrypted is skipped. A put-only key cannot list snapshots, so it uses the last backup in its
 /// tree cache.
-pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<Chosen> {
+pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<ParentChoice> {
     if let Some(own_list) = &ctx.own_list {
         let base = own_list.base().filter(|_| options.kind != SnapshotKind::Full);
-        return Ok(Chosen { base, checkpoints: Vec::new() });
+        return Ok(ParentChoice { base, checkpoints: Vec::new() });
     }
     let fits = |s: &SnapshotRecord| match (options.kind, options.parent) {
         _ if s.label.partial => false,
@@ -60,7 +60,7 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
         }
     };
     let mut checkpoints = Vec::new();
-    let (mut newest, mut broken) = (None::<(u64, Base)>, None::<(u64, Error)>);
+    let (mut newest, mut broken) = (None::<(u64, ParentSnapshot)>, None::<(u64, Error)>);
     let mut after = None;
     loop {
         let page = ctx.catalogue.list_snapshots(ctx.repo.id, after, false).await?;
@@ -74,7 +74,7 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
                 continue;
             }
             match SnapshotInfo::open(&ctx.keys, &id, &snapshot.sealed) {
-                Ok(info) => newest = Some((at, Base { id, info })),
+                Ok(info) => newest = Some((at, ParentSnapshot { id, info })),
                 Err(error) if broken.as_ref().is_none_or(|(last, _)| *last < at) => {
                     broken = Some((at, error));
                 }
@@ -94,7 +94,7 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
         (None, Parent::Snapshot(id)) if options.kind != SnapshotKind::Full && broken.is_none() => {
             Err(Error::SnapshotMissing(id.to_string()))
         }
-        (newest, _) => Ok(Chosen { base: newest.map(|(_, base)| base), checkpoints }),
+        (newest, _) => Ok(ParentChoice { base: newest.map(|(_, base)| base), checkpoints }),
     }
 }
 

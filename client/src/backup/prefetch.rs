@@ -27,10 +27,10 @@ const BATCH_FILES: usize = 32;
 /// Maximum bytes per batch.
 const BATCH_BYTES: u64 = 512 << 10;
 /// Up to this size, hashing inline is faster than a handoff to another thread.
-const HASH_HERE_BYTES: usize = 16 << 10;
+const HASH_INLINE_BYTES: usize = 16 << 10;
 
 /// An opened file with its first bytes, and its chunk id if the file is a single chunk.
-pub struct First {
+pub struct FileHead {
     /// The open file and its first bytes.
     pub opened: Opened,
     /// The chunk id, if the whole file is one chunk.
@@ -39,12 +39,12 @@ pub struct First {
 
 /// A value that a background task is computing. The task is aborted when all its handles are
 /// dropped.
-pub struct Ahead<T> {
+pub struct Prefetch<T> {
     value: oneshot::Receiver<T>,
     _task: Arc<OnceLock<task::Owned>>,
 }
 
-impl<T: Send + 'static> Ahead<T> {
+impl<T: Send + 'static> Prefetch<T> {
     /// Spawns a task that computes one value.
     pub fn start(future: impl Future<Output = T> + Send + 'static) -> Self {
         let (send, value) = oneshot::channel();
@@ -52,7 +52,7 @@ impl<T: Send + 'static> Ahead<T> {
             // The receiver is gone if the backup was cancelled.
             let _ = send.send(future.await);
         });
-        Ahead { value, _task: Arc::new(OnceLock::from(task)) }
+        Prefetch { value, _task: Arc::new(OnceLock::from(task)) }
     }
     /// Waits for the value.
     pub async fn value(self) -> io::Result<T> {
@@ -62,11 +62,11 @@ impl<T: Send + 'static> Ahead<T> {
 
 /// An entry of the prefetch queue, in tree order.
 #[expect(clippy::large_enum_variant, reason = "there are at most STEPS_AHEAD of them")]
-pub enum Waiting {
+pub enum Queued {
     /// A step that needs no reading.
     Step(Step),
     /// A file that is being opened.
-    File(Vec<u8>, Box<Reread>, Ahead<io::Result<First>>),
+    File(Vec<u8>, Box<Reread>, Prefetch<io::Result<FileHead>>),
     /// A hard link to a file that was queued earlier. It probably need not be opened.
     Twin(Vec<u8>, Box<Reread>),
 }
@@ -86,20 +86,20 @@ pub struct Opener {
 
 impl Opener {
     /// Starts opening one file.
-    pub fn start(&self, path: Vec<u8>) -> Ahead<io::Result<First>> {
+    pub fn start(&self, path: Vec<u8>) -> Prefetch<io::Result<FileHead>> {
         let opener = self.clone();
-        Ahead::start(async move {
+        Prefetch::start(async move {
             let opened = opener.source.open(&path, opener.min).await;
-            opener.name(vec![opened]).await.pop().expect("one file in, one file out")
+            opener.hash(vec![opened]).await.pop().expect("one file in, one file out")
         })
     }
 
     /// Bytes to read from a batched file: one more than a small file can have, to detect its end.
-    fn small(&self) -> usize {
+    fn small_bytes(&self) -> usize {
         self.min.min(SMALL_BYTES)
     }
 
-    async fn name(&self, opened: Vec<io::Result<Opened>>) -> Vec<io::Result<First>> {
+    async fn hash(&self, opened: Vec<io::Result<Opened>>) -> Vec<io::Result<FileHead>> {
         let is_whole = |opened: &Opened| opened.rest.is_none() && !opened.head.is_empty();
         let whole = opened.iter().map(|o| o.as_ref().ok().filter(|o| is_whole(o)).map(|o| o.head.clone()));
         let whole: Vec<Option<Bytes>> = whole.collect();
@@ -108,32 +108,32 @@ impl Opener {
         let name =
             move || whole.iter().map(|head| Some(keys.chunk_id(PackKind::Data, head.as_ref()?))).collect();
         let names: Vec<Option<ChunkId>> =
-            if bytes <= HASH_HERE_BYTES { name() } else { compute(&*self.compute, name).await };
-        opened.into_iter().zip(names).map(|(opened, only)| Ok(First { opened: opened?, only })).collect()
+            if bytes <= HASH_INLINE_BYTES { name() } else { compute(&*self.compute, name).await };
+        opened.into_iter().zip(names).map(|(opened, only)| Ok(FileHead { opened: opened?, only })).collect()
     }
 }
 
 /// Small files that will be opened together.
 struct Batch {
-    files: Vec<(Vec<u8>, oneshot::Sender<io::Result<First>>)>,
+    files: Vec<(Vec<u8>, oneshot::Sender<io::Result<FileHead>>)>,
     bytes: u64,
     task: Arc<OnceLock<task::Owned>>,
 }
 
 /// The prefetch queue. Its files are open or being opened, except those of an incomplete batch; see
 /// [`Self::flush`].
-pub struct Window {
+pub struct PrefetchQueue {
     opener: Opener,
     /// Each entry with the number of bytes it may hold.
-    waiting: VecDeque<(u64, Waiting)>,
+    waiting: VecDeque<(u64, Queued)>,
     bytes: u64,
     batch: Option<Batch>,
 }
 
-impl Window {
+impl PrefetchQueue {
     /// Creates an empty queue.
     pub fn new(opener: Opener) -> Self {
-        Window { opener, waiting: VecDeque::with_capacity(STEPS_AHEAD), bytes: 0, batch: None }
+        PrefetchQueue { opener, waiting: VecDeque::with_capacity(STEPS_AHEAD), bytes: 0, batch: None }
     }
 
     /// Whether the queue is empty.
@@ -147,41 +147,41 @@ impl Window {
     }
 
     /// Whether the queue can take another step.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.waiting.len() < STEPS_AHEAD && self.bytes < BYTES_AHEAD
     }
 
     /// Queues an entry that does not count against the byte limit.
-    pub fn push(&mut self, waiting: Waiting) {
+    pub fn push(&mut self, waiting: Queued) {
         self.waiting.push_back((0, waiting));
     }
 
     /// Queues a file and starts opening it, alone or in a batch.
     pub fn push_file(&mut self, path: Vec<u8>, file: Box<Reread>) {
         let size = file.stat.fingerprint().map_or(0, |seen| seen.size);
-        let (weight, first) = if size < self.opener.small() as u64 {
+        let (weight, first) = if size < self.opener.small_bytes() as u64 {
             (size, self.join_batch(path.clone(), size))
         } else {
             (self.opener.min as u64, self.opener.start(path.clone()))
         };
         self.bytes += weight;
-        self.waiting.push_back((weight, Waiting::File(path, file, first)));
+        self.waiting.push_back((weight, Queued::File(path, file, first)));
     }
 
     /// Takes the next entry. Call [`Self::flush`] before waiting for a file.
-    pub fn pop(&mut self) -> Option<Waiting> {
+    pub fn pop(&mut self) -> Option<Queued> {
         let (weight, waiting) = self.waiting.pop_front()?;
         self.bytes -= weight;
         Some(waiting)
     }
 
-    fn join_batch(&mut self, path: Vec<u8>, size: u64) -> Ahead<io::Result<First>> {
+    fn join_batch(&mut self, path: Vec<u8>, size: u64) -> Prefetch<io::Result<FileHead>> {
         let (send, value) = oneshot::channel();
         let batch =
             self.batch.get_or_insert_with(|| Batch { files: Vec::new(), bytes: 0, task: Arc::default() });
         batch.files.push((path, send));
         batch.bytes += size;
-        let ahead = Ahead { value, _task: batch.task.clone() };
+        let ahead = Prefetch { value, _task: batch.task.clone() };
         if batch.files.len() >= BATCH_FILES || batch.bytes >= BATCH_BYTES {
             self.flush();
         }
@@ -194,8 +194,8 @@ impl Window {
         let opener = self.opener.clone();
         let running = task::Owned::spawn(async move {
             let (paths, answers): (Vec<_>, Vec<_>) = files.into_iter().unzip();
-            let opened = opener.source.open_all(&paths, opener.small()).await;
-            for (answer, first) in answers.into_iter().zip(opener.name(opened).await) {
+            let opened = opener.source.open_all(&paths, opener.small_bytes()).await;
+            for (answer, first) in answers.into_iter().zip(opener.hash(opened).await) {
                 // The receiver is gone if the backup was cancelled.
                 let _ = answer.send(first);
             }

@@ -5,10 +5,12 @@
 use super::blocks::{Block, Blocks};
 use super::chunker::Chunker;
 use super::cutter::{Cut, Cutter};
-use super::hardlinks::{CHUNKS_MAX, Twins};
-use super::prefetch::{Ahead, First, Opener, Waiting, Window};
+use super::hardlinks::{CHUNKS_MAX, HardLinks};
+use super::prefetch::{FileHead, Opener, Prefetch, PrefetchQueue, Queued};
 use super::report::Report;
 use super::scan::{Reread, Step};
+#[doc(hidden)]
+pub use crate::aliases::pipeline::read::*;
 use crate::error::{Error, Result};
 use crate::files::xattr::CAPABILITY;
 use crate::files::{Fingerprint, Meta, Opened, SourceFile};
@@ -30,23 +32,23 @@ const REPEATS_AT_ONCE: u64 = 256;
 /// Attempts at reading a file that changes meanwhile.
 const ATTEMPTS: usize = 2;
 /// A file that takes longer than this to read is not read again. It would probably change again.
-const AGAIN_WITHIN: Duration = Duration::from_secs(3_600);
+const RETRY_WITHIN: Duration = Duration::from_secs(3_600);
 
 /// A chunk with its share of the memory budget.
-pub struct Held {
+pub struct BudgetedChunk {
     /// The plaintext chunk.
     pub chunk: NewChunk,
     /// Released when the plaintext is no longer needed.
     pub room: OwnedSemaphorePermit,
 }
 
-impl Held {
+impl BudgetedChunk {
     /// Waits for memory for the chunk. This cannot deadlock: later stages hold all the permits, and
     /// they release them without waiting for more chunks.
     pub async fn new(chunk: NewChunk, room: &Arc<Semaphore>) -> Self {
         let len = chunk.plain.len() as u32;
         let room = room.clone().acquire_many_owned(len).await.expect("this semaphore is never closed");
-        Held { chunk, room }
+        BudgetedChunk { chunk, room }
     }
 }
 
@@ -68,7 +70,7 @@ pub enum Piece {
     /// A file begins or restarts. Chunks sent for it so far are discarded.
     Begin,
     /// The next chunk of the file.
-    Chunk(Held),
+    Chunk(BudgetedChunk),
     /// Chunks that were already sent: those of another hard link, or the repeated zeros of a hole.
     Known(Vec<ContentChunk>),
     /// The file is complete.
@@ -97,7 +99,7 @@ pub struct Read<'a> {
     /// Receives the pieces.
     pub out: Sender<Piece>,
     /// Chunk lists of files with several hard links.
-    pub twins: Twins,
+    pub twins: HardLinks,
     /// The current file's chunks so far, if it has several hard links and the list is short enough
     /// to cache.
     pub chunks: Option<Vec<ContentChunk>>,
@@ -106,40 +108,41 @@ pub struct Read<'a> {
 impl Read<'_> {
     /// Runs until the scan ends.
     pub async fn run(mut self, mut steps: Receiver<Step>) -> Result<()> {
-        let mut window = Window::new(self.opener.clone());
+        let mut queue = PrefetchQueue::new(self.opener.clone());
         loop {
-            if window.is_low() {
-                self.refill(&mut window, &mut steps).await;
+            if queue.is_low() {
+                self.refill(&mut queue, &mut steps).await;
             }
-            match window.pop() {
-                Some(Waiting::Step(step)) => self.pass(step).await,
-                Some(Waiting::File(path, file, first)) => {
+            match queue.pop() {
+                Some(Queued::Step(step)) => self.pass(step).await,
+                Some(Queued::File(path, file, first)) => {
                     let first = first.value().await.and_then(|first| first);
                     self.file(path, file, first).await?;
                 }
-                Some(Waiting::Twin(path, file)) => self.twin(path, file).await?,
+                Some(Queued::Twin(path, file)) => self.hard_link(path, file).await?,
                 None => return Ok(()),
             }
         }
     }
 
     /// Moves the available steps into the prefetch queue. Blocks only if the queue is empty.
-    async fn refill(&mut self, window: &mut Window, steps: &mut Receiver<Step>) {
-        while window.has_room() {
-            let step = if window.is_empty() { steps.recv().await } else { steps.try_recv().ok() };
+    async fn refill(&mut self, queue: &mut PrefetchQueue, steps: &mut Receiver<Step>) {
+        while queue.has_capacity() {
+            let step = if queue.is_empty() { steps.recv().await } else { steps.try_recv().ok() };
             match step {
                 Some(Step::Read { path, reread }) => {
                     let (source, meta) = (&*self.opener.source, &reread.stat.meta);
-                    match self.twins.is_hard_link(source, &path, meta).await && self.twins.expect(meta) {
-                        true => window.push(Waiting::Twin(path, reread)),
-                        false => window.push_file(path, reread),
+                    if self.twins.is_hard_link(source, &path, meta).await && self.twins.expect(meta) {
+                        queue.push(Queued::Twin(path, reread))
+                    } else {
+                        queue.push_file(path, reread)
                     }
                 }
-                Some(step) => window.push(Waiting::Step(step)),
+                Some(step) => queue.push(Queued::Step(step)),
                 None => break,
             }
         }
-        window.flush();
+        queue.flush();
     }
 
     async fn send(&self, piece: Piece) {
@@ -160,7 +163,7 @@ impl Read<'_> {
 
     /// Handles a hard link to an earlier file. Reuses that file's chunks if its metadata is
     /// unchanged.
-    async fn twin(&mut self, path: Vec<u8>, file: Box<Reread>) -> Result<()> {
+    async fn hard_link(&mut self, path: Vec<u8>, file: Box<Reread>) -> Result<()> {
         let Some(chunks) = self.twins.chunks_of(&file.stat) else {
             let first = self.opener.start(path.clone()).value().await.and_then(|first| first);
             return self.file(path, file, first).await;
@@ -175,10 +178,15 @@ impl Read<'_> {
 
     /// Reads one file. If its metadata changes meanwhile, reads it once more, unless the first
     /// attempt took too long.
-    async fn file(&mut self, path: Vec<u8>, mut file: Box<Reread>, first: io::Result<First>) -> Result<()> {
+    async fn file(
+        &mut self,
+        path: Vec<u8>,
+        mut file: Box<Reread>,
+        first: io::Result<FileHead>,
+    ) -> Result<()> {
         self.report.event(Event::Reading { path: &path });
         let (mut first, is_stream) = (Some(first), self.opener.source.is_stream());
-        if let Some(Ok(First { opened: Opened { rest: Some(rest), .. }, .. })) = &mut first
+        if let Some(Ok(FileHead { opened: Opened { rest: Some(rest), .. }, .. })) = &mut first
             && !is_stream
         {
             // The file may have been queued for hours behind a larger one. If it has changed since,
@@ -192,7 +200,7 @@ impl Read<'_> {
         for attempt in 1..=ATTEMPTS {
             let first = match first.take() {
                 Some(first) => first,
-                None => self.again(&path, &mut file).await,
+                None => self.reopen(&path, &mut file).await,
             };
             self.chunks = (file.stat.meta.nlink > 1).then(Vec::new);
             let after = match first {
@@ -212,7 +220,7 @@ impl Read<'_> {
                 Err(error) if is_stream => {
                     return Err(Error::local(format!("read {}", String::from_utf8_lossy(&path)), error));
                 }
-                Ok(_) if attempt < ATTEMPTS && began.elapsed() < AGAIN_WITHIN => continue,
+                Ok(_) if attempt < ATTEMPTS && began.elapsed() < RETRY_WITHIN => continue,
                 Ok(after) => {
                     self.twins.note(&file.stat.meta, None);
                     if after.ino != file.stat.meta.ino {
@@ -248,7 +256,7 @@ impl Read<'_> {
 
     /// Stats and opens a file again. It may have changed only once, between the scan and the first
     /// read.
-    async fn again(&self, path: &[u8], file: &mut Reread) -> io::Result<First> {
+    async fn reopen(&self, path: &[u8], file: &mut Reread) -> io::Result<FileHead> {
         let stat = self.opener.source.stat(path).await?;
         if stat.fingerprint().is_none() {
             return Err(io::Error::other("it is no longer a regular file"));
@@ -258,7 +266,7 @@ impl Read<'_> {
     }
 
     /// Sends the chunks of an opened file. Returns its fingerprint after the last byte was read.
-    async fn contents(&mut self, first: First) -> io::Result<Fingerprint> {
+    async fn contents(&mut self, first: FileHead) -> io::Result<Fingerprint> {
         self.send(Piece::Begin).await;
         let Opened { head, seen, rest } = first.opened;
         if let Some(rest) = rest {
@@ -323,13 +331,13 @@ impl Read<'_> {
         self.chunks.iter_mut().for_each(|chunks| chunks.push(ContentChunk { id, len: plain.len() as u32 }));
         self.report.count(|stats| stats.bytes_read += bytes);
         self.report.event(Event::Bytes { bytes });
-        let held = Held::new(NewChunk { id, kind: PackKind::Data, plain }, &self.room).await;
+        let held = BudgetedChunk::new(NewChunk { id, kind: PackKind::Data, plain }, &self.room).await;
         self.send(Piece::Chunk(held)).await;
     }
 }
 
-fn read_ahead(mut reader: Blocks) -> Ahead<(Blocks, io::Result<Block>)> {
-    Ahead::start(async move {
+fn read_ahead(mut reader: Blocks) -> Prefetch<(Blocks, io::Result<Block>)> {
+    Prefetch::start(async move {
         let block = reader.next().await;
         (reader, block)
     })

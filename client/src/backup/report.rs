@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub struct Report {
     progress: Arc<dyn Progress>,
     /// The requested paths.
-    asked: BTreeSet<Vec<u8>>,
+    requested: BTreeSet<Vec<u8>>,
     inner: Mutex<Inner>,
 }
 
@@ -25,9 +25,9 @@ struct Inner {
     /// Paths that were listed as unreadable before the backup began.
     known: BTreeSet<Vec<u8>>,
     /// Bytes of the snapshot description already in use.
-    room: usize,
+    used_bytes: usize,
     degraded_packs: u64,
-    thinned: BTreeSet<Vec<u8>>,
+    shrunk: BTreeSet<Vec<u8>>,
 }
 
 /// Paths that could not be read.
@@ -45,12 +45,12 @@ impl Report {
         let mut inner = Inner::default();
         inner.stats.unreadable = options.gaps.count;
         for UnreadablePath { path, why } in &options.gaps.listed {
-            SnapshotInfo::note_unreadable(&mut inner.unreadable, &mut inner.room, path, why);
+            SnapshotInfo::note_unreadable(&mut inner.unreadable, &mut inner.used_bytes, path, why);
             inner.known.insert(path.clone());
         }
         // The requested paths share the description's size limit, and take priority.
-        inner.room += options.paths.iter().map(|path| path.len() + 8).sum::<usize>();
-        Report { progress, asked: options.paths.iter().cloned().collect(), inner: Mutex::new(inner) }
+        inner.used_bytes += options.paths.iter().map(|path| path.len() + 8).sum::<usize>();
+        Report { progress, requested: options.paths.iter().cloned().collect(), inner: Mutex::new(inner) }
     }
     /// Sets the scanned paths, which the snapshot may record only as a summary. A copy never
     /// encounters the gaps of its original, so each of its errors counts as a new loss.
@@ -58,13 +58,13 @@ impl Report {
         if is_copy {
             self.lock().known.clear();
         }
-        Report { asked: targets.iter().cloned().collect(), ..self }
+        Report { requested: targets.iter().cloned().collect(), ..self }
     }
     /// Whether a path was requested, or is an ancestor of a requested one.
     fn is_needed(&self, path: &[u8]) -> bool {
         let dir = join(path, b"");
-        self.asked.contains(path)
-            || self.asked.range(dir.clone()..).next().is_some_and(|next| next.starts_with(&dir))
+        self.requested.contains(path)
+            || self.requested.range(dir.clone()..).next().is_some_and(|next| next.starts_with(&dir))
     }
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().expect("lock poisoned")
@@ -83,24 +83,24 @@ impl Report {
         // a requested path.
         if why.kind() == io::ErrorKind::NotFound && !self.is_needed(path) {
             let above = (0..path.len()).filter(|end| path[*end] == b'/').map(|end| &path[..end.max(1)]);
-            let of = above.filter_map(|dir| self.asked.get(dir));
-            self.lock().thinned.extend(of.cloned());
+            let of = above.filter_map(|dir| self.requested.get(dir));
+            self.lock().shrunk.extend(of.cloned());
             return self.progress.event(Event::Gone { path });
         }
         let why = why.to_string();
         let mut inner = self.lock();
-        let Inner { stats, unreadable, room, known, .. } = &mut *inner;
+        let Inner { stats, unreadable, used_bytes, known, .. } = &mut *inner;
         if known.contains(path) {
             return;
         }
         stats.unreadable = stats.unreadable.saturating_add(1);
-        SnapshotInfo::note_unreadable(unreadable, room, path, &why);
+        SnapshotInfo::note_unreadable(unreadable, used_bytes, path, &why);
         drop(inner);
         self.progress.event(Event::Problem { path, why: &why });
     }
     /// Takes the requested paths below which an entry vanished during the backup.
-    pub fn thinned(&self) -> BTreeSet<Vec<u8>> {
-        std::mem::take(&mut self.lock().thinned)
+    pub fn take_shrunk_paths(&self) -> BTreeSet<Vec<u8>> {
+        std::mem::take(&mut self.lock().shrunk)
     }
     /// Records a file that was added to the tree.
     pub fn file_done(&self, path: &[u8], bytes: u64, change: Change) {
@@ -149,7 +149,7 @@ mod tests {
     /// Files that are deleted during a backup, as in a mail spool, must not make it count as
     /// incomplete.
     #[test]
-    fn what_is_gone_since_it_was_found_is_missed_by_nobody() {
+    fn a_vanished_path_is_an_error_only_if_it_was_requested() {
         let options = Options { paths: vec![b"/srv/a".to_vec()], ..Options::default() };
         let report = Report::new(Arc::new(crate::progress::Silent), &options);
         for path in [&b"/srv/a/tmp"[..], b"/sr", b"/srv/a", b"/srv"] {

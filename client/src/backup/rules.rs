@@ -98,8 +98,8 @@ impl Rules {
         }
         let (path, is_dir) = (Path::new(OsStr::from_bytes(path)), stat.kind == FileKind::Dir);
         // The innermost file with a matching rule wins.
-        let said = inherited.ignores.iter().rev().map(|ignore| ignore.matched(path, is_dir));
-        said.into_iter().find(|said| !said.is_none()).is_some_and(|said| said.is_ignore())
+        let verdicts = inherited.ignores.iter().rev().map(|ignore| ignore.matched(path, is_dir));
+        verdicts.into_iter().find(|verdict| !verdict.is_none()).is_some_and(|verdict| verdict.is_ignore())
     }
 
     /// The name of a directory's marker file, if it has one.

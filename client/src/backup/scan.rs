@@ -2,7 +2,7 @@
 //! unchanged files from their metadata and reads no contents. One page of each open directory is
 //! held in memory.
 
-use super::parent::{Base, Trust, is_same};
+use super::parent::{ParentSnapshot, Trust, is_same};
 use super::report::Report;
 use super::rules::{Inherited, Rules};
 use crate::error::{Error, Result};
@@ -98,12 +98,12 @@ impl Wanted {
 }
 
 /// A cursor over the parent snapshot's version of the directory being walked.
-struct Beside {
+struct ParentCursor {
     entries: DirIter,
     ahead: Option<Entry>,
 }
 
-impl Beside {
+impl ParentCursor {
     /// Finds the parent's entry of this name. Names must be passed in ascending order.
     async fn find(&mut self, name: &[u8]) -> Result<Option<Entry>> {
         loop {
@@ -126,10 +126,10 @@ enum Names {
     Listing(Box<dyn Listing>, IntoIter<Listed>, BTreeMap<Vec<u8>, Wanted>),
 }
 
-struct Open {
+struct OpenDir {
     path: Vec<u8>,
     names: Names,
-    beside: Option<Beside>,
+    parent: Option<ParentCursor>,
     /// The ignore rules for this directory's entries.
     inherited: Inherited,
     /// The device of this directory's file system.
@@ -140,7 +140,7 @@ struct Open {
 }
 
 /// A directory about to be entered.
-struct Entered {
+struct PendingDir {
     name: Vec<u8>,
     path: Vec<u8>,
     meta: Meta,
@@ -159,7 +159,7 @@ pub struct Scan<'a> {
     /// Reads the parent snapshot's tree.
     pub chunks: Arc<dyn ChunkSource>,
     /// The parent snapshot, if any.
-    pub base: Option<&'a Base>,
+    pub base: Option<&'a ParentSnapshot>,
     /// Which metadata must match for a file to count as unchanged.
     pub trust: Trust,
     /// The exclusion rules.
@@ -177,7 +177,7 @@ impl Scan<'_> {
     pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
         self.require_any(paths).await?;
         let excludes = self.rules.excludes();
-        let mut open: Vec<Open> = Vec::new();
+        let mut open: Vec<OpenDir> = Vec::new();
         self.enter_root(Wanted::of(paths), &mut open).await;
         while let Some(top) = open.last_mut() {
             match self.next_name(top).await {
@@ -207,7 +207,7 @@ impl Scan<'_> {
         let _ = self.out.send(step).await;
     }
 
-    async fn enter_root(&self, wanted: Wanted, open: &mut Vec<Open>) {
+    async fn enter_root(&self, wanted: Wanted, open: &mut Vec<OpenDir>) {
         let meta = match self.source.stat(b"/").await {
             Ok(stat) => stat.meta,
             Err(error) => {
@@ -216,7 +216,7 @@ impl Scan<'_> {
             }
         };
         let root = self.base.map(|base| base.info.root);
-        let entered = Entered {
+        let entered = PendingDir {
             name: Vec::new(),
             path: b"/".to_vec(),
             meta,
@@ -229,7 +229,7 @@ impl Scan<'_> {
     }
 
     /// The next entry of a directory, with the requested paths at or below it.
-    async fn next_name(&self, open: &mut Open) -> Option<(Listed, Wanted)> {
+    async fn next_name(&self, open: &mut OpenDir) -> Option<(Listed, Wanted)> {
         match &mut open.names {
             Names::Wanted(names) => {
                 let (name, asked) = names.next()?;
@@ -265,7 +265,7 @@ impl Scan<'_> {
         }
     }
 
-    async fn visit(&self, listed: Listed, asked: Wanted, excludes: &PatternList, open: &mut Vec<Open>) {
+    async fn visit(&self, listed: Listed, asked: Wanted, excludes: &PatternList, open: &mut Vec<OpenDir>) {
         let Listed { name, stat } = listed;
         let Wanted { whole: is_target, below } = asked;
         // Readers refuse trees that are deeper than this.
@@ -326,8 +326,11 @@ impl Scan<'_> {
                 let wanted = Wanted { whole: whole && !left_out && !elsewhere, below };
                 let outer = if is_target { Inherited::default() } else { top.inherited.clone() };
                 let target_depth = if is_target { depth } else { top.target_depth };
-                self.enter(Entered { name, path, meta: stat.meta, was, wanted, outer, target_depth }, open)
-                    .await;
+                self.enter(
+                    PendingDir { name, path, meta: stat.meta, was, wanted, outer, target_depth },
+                    open,
+                )
+                .await;
             }
             FileKind::File { .. } => self.file(path, name, stat, was).await,
             _ => {
@@ -351,40 +354,41 @@ impl Scan<'_> {
 
     /// The parent snapshot's entry of this name. An unreadable parent slows the backup but does not
     /// fail it.
-    async fn was(&self, top: &mut Open, name: &[u8]) -> Option<Entry> {
-        match top.beside.as_mut()?.find(name).await {
+    async fn was(&self, top: &mut OpenDir, name: &[u8]) -> Option<Entry> {
+        match top.parent.as_mut()?.find(name).await {
             Ok(entry) => entry,
             Err(error) => {
                 let text = format!(
                     "a directory of the parent snapshot is unreadable, so its files are read again: {error}"
                 );
                 self.report.event(Event::Notice { text: &text });
-                top.beside = None;
+                top.parent = None;
                 None
             }
         }
     }
 
-    async fn enter(&self, entered: Entered, open: &mut Vec<Open>) {
-        let Entered { name, path, meta, was, wanted, outer, target_depth } = entered;
-        let beside = was
+    async fn enter(&self, entered: PendingDir, open: &mut Vec<OpenDir>) {
+        let PendingDir { name, path, meta, was, wanted, outer, target_depth } = entered;
+        let parent = was
             .as_ref()
-            .map(|(_, root)| Beside { entries: DirIter::new(self.chunks.clone(), *root), ahead: None });
+            .map(|(_, root)| ParentCursor { entries: DirIter::new(self.chunks.clone(), *root), ahead: None });
         let was = was.and_then(|(meta, root)| Some(Box::new((meta?, root))));
         let dev = meta.dev;
         self.send(Step::Enter { name, meta, was }).await;
-        let (names, inherited) = match wanted.whole {
-            true => (self.names(&path, wanted.below).await, self.inherit(&path, outer).await),
-            false => (Names::Wanted(wanted.below.into_iter()), outer),
+        let (names, inherited) = if wanted.whole {
+            (self.names(&path, wanted.below).await, self.inherit(&path, outer).await)
+        } else {
+            (Names::Wanted(wanted.below.into_iter()), outer)
         };
-        open.push(Open { path, names, beside, inherited, dev, target_depth });
+        open.push(OpenDir { path, names, parent, inherited, dev, target_depth });
     }
 
     /// The names to visit in a directory that is backed up whole, unless a marker file excludes
     /// them. Requested names are visited even if the directory cannot be listed.
     async fn names(&self, path: &[u8], mut asked: BTreeMap<Vec<u8>, Wanted>) -> Names {
         let marker = self.rules.find_marker(self.source, path).await;
-        if let Some(marker) = marker.map_err(|error| self.rules_ignored(&error)).ok().flatten() {
+        if let Some(marker) = marker.map_err(|error| self.report_unusable_rules(&error)).ok().flatten() {
             asked.entry(marker).or_default().whole = true;
             return Names::Wanted(asked.into_iter());
         }
@@ -400,10 +404,10 @@ impl Scan<'_> {
     /// Adds the directory's ignore files to the inherited rules. Unreadable ones exclude nothing.
     async fn inherit(&self, path: &[u8], outer: Inherited) -> Inherited {
         let inherited = self.rules.inherit(self.source, path, &outer).await;
-        inherited.map_err(|error| self.rules_ignored(&error)).unwrap_or(outer)
+        inherited.map_err(|error| self.report_unusable_rules(&error)).unwrap_or(outer)
     }
 
-    fn rules_ignored(&self, error: &Error) {
+    fn report_unusable_rules(&self, error: &Error) {
         self.report.event(Event::Notice {
             text: &format!(
                 "ignoring an unusable marker or ignore file, so nothing is left out by it: {error}"

@@ -2,7 +2,7 @@
 //! decrypted again and verified against its id, so that faulty memory is detected now and not at
 //! restore time.
 
-use super::read::Held;
+use super::read::BudgetedChunk;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::format::{Compression, Opener, Sealer, Spare};
@@ -52,16 +52,16 @@ type Running = Pin<Box<dyn Future<Output = Result<Vec<SealedChunk>>> + Send>>;
 
 impl Seal<'_> {
     /// Runs until deduplication ends.
-    pub async fn run(self, mut chunks: Receiver<Held>) -> Result<()> {
+    pub async fn run(self, mut chunks: Receiver<BudgetedChunk>) -> Result<()> {
         let jobs_max = JOBS_MAX.min(self.host.compute.width() + 1);
-        let tools = Arc::new(Spare::default());
+        let codecs = Arc::new(Spare::default());
         let mut running: FuturesOrdered<Running> = FuturesOrdered::new();
-        let mut waiting: Vec<Held> = Vec::with_capacity(JOB_CHUNKS);
+        let mut waiting: Vec<BudgetedChunk> = Vec::with_capacity(JOB_CHUNKS);
         let mut open = true;
         while open || !waiting.is_empty() || !running.is_empty() {
             while !waiting.is_empty() && running.len() < jobs_max {
                 let job = cut_job(&mut waiting);
-                running.push_back(self.start(job, tools.clone()));
+                running.push_back(self.start(job, codecs.clone()));
             }
             tokio::select! {
                 biased;
@@ -79,14 +79,14 @@ impl Seal<'_> {
     }
 
     /// Submits a job immediately. The returned future only waits for its result.
-    fn start(&self, job: Vec<Held>, tools: Arc<Spare<Tools>>) -> Running {
+    fn start(&self, job: Vec<BudgetedChunk>, codecs: Arc<Spare<Codecs>>) -> Running {
         // Generate the salts here, in order, to keep simulated runs deterministic.
         let salts: Vec<[u8; 16]> = job.iter().map(|_| random(&*self.host.entropy)).collect();
         let (keys, compression, padded) = (self.keys.clone(), self.compression, self.padded);
         let (send, receive) = tokio::sync::oneshot::channel();
         self.host.compute.submit(Box::new(move || {
-            let make = || Tools { sealer: Sealer::new(compression).padding(padded), opener: Opener::new() };
-            let _ = send.send(tools.lend(make, |tools| seal_all(tools, &keys, job, salts)));
+            let make = || Codecs { sealer: Sealer::new(compression).padding(padded), opener: Opener::new() };
+            let _ = send.send(codecs.lend(make, |codecs| seal_all(codecs, &keys, job, salts)));
         }));
         Box::pin(
             async move { receive.await.expect("a compute job ends by sending its value unless it panicked") },
@@ -95,7 +95,7 @@ impl Seal<'_> {
 }
 
 /// Takes one job's worth of chunks from the front of the queue.
-fn cut_job(waiting: &mut Vec<Held>) -> Vec<Held> {
+fn cut_job(waiting: &mut Vec<BudgetedChunk>) -> Vec<BudgetedChunk> {
     let mut bytes = 0;
     let count = waiting.iter().take_while(|held| {
         let fits = bytes < JOB_BYTES;
@@ -107,18 +107,18 @@ fn cut_job(waiting: &mut Vec<Held>) -> Vec<Held> {
 }
 
 /// Compression state that is reused across jobs.
-struct Tools {
+struct Codecs {
     sealer: Sealer,
     opener: Opener,
 }
 
 fn seal_all(
-    tools: &mut Tools,
+    codecs: &mut Codecs,
     keys: &RepoKeys,
-    job: Vec<Held>,
+    job: Vec<BudgetedChunk>,
     salts: Vec<[u8; 16]>,
 ) -> Result<Vec<SealedChunk>> {
-    let Tools { sealer, opener } = tools;
+    let Codecs { sealer, opener } = codecs;
     let mut done = Vec::with_capacity(job.len());
     for (held, salt) in job.into_iter().zip(salts) {
         let (id, kind) = (held.chunk.id, held.chunk.kind);

@@ -30,15 +30,15 @@ struct MemoryTree(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    nodes: BTreeMap<Vec<u8>, Held>,
+    nodes: BTreeMap<Vec<u8>, MemoryNode>,
     next_ino: u64,
     opened: Vec<Vec<u8>>,
     /// Files that change when they are opened, and how many more times each does.
-    restless: BTreeMap<Vec<u8>, u32>,
+    changing: BTreeMap<Vec<u8>, u32>,
 }
 
 #[derive(Clone)]
-struct Held {
+struct MemoryNode {
     stat: Stat,
     bytes: Bytes,
     readable: bool,
@@ -57,7 +57,7 @@ impl MemoryTree {
         state.next_ino += 1;
         let meta =
             Meta { mode: 0o644, mtime, ctime: mtime, ino: state.next_ino, nlink: 1, ..Meta::default() };
-        state.nodes.insert(path.into(), Held { stat: Stat { kind, meta }, bytes, readable: true });
+        state.nodes.insert(path.into(), MemoryNode { stat: Stat { kind, meta }, bytes, readable: true });
     }
     fn dir(&self, path: &str) {
         self.put(path, FileKind::Dir, Bytes::new(), OLD);
@@ -75,10 +75,10 @@ impl MemoryTree {
         let held = state.nodes.get_mut(first.as_bytes()).unwrap();
         held.stat.meta.nlink += 1;
         let ino = held.stat.meta.ino;
-        let twin = held.clone();
-        state.nodes.insert(second.into(), twin.clone());
+        let link = held.clone();
+        state.nodes.insert(second.into(), link.clone());
         let names = state.nodes.values_mut().filter(|held| held.stat.meta.ino == ino);
-        names.for_each(|held| held.stat.meta.nlink = twin.stat.meta.nlink);
+        names.for_each(|held| held.stat.meta.nlink = link.stat.meta.nlink);
     }
     /// Makes a path the root of another file system.
     fn mount(&self, path: &str) {
@@ -93,7 +93,7 @@ impl MemoryTree {
         let opened = std::mem::take(&mut self.0.lock().unwrap().opened);
         opened.into_iter().map(|p| String::from_utf8(p).unwrap()).collect()
     }
-    fn held(&self, path: &[u8]) -> io::Result<Held> {
+    fn held(&self, path: &[u8]) -> io::Result<MemoryNode> {
         let held = self.0.lock().unwrap().nodes.get(path).cloned();
         let held = held.ok_or(io::Error::from(io::ErrorKind::NotFound))?;
         if held.readable { Ok(held) } else { Err(io::ErrorKind::PermissionDenied.into()) }
@@ -161,7 +161,7 @@ impl Source for MemoryTree {
         let held = self.held(path)?;
         let mut state = self.0.lock().unwrap();
         let mut stat = held.stat.clone();
-        if let Some(times) = state.restless.get_mut(path).filter(|times| **times > 0) {
+        if let Some(times) = state.changing.get_mut(path).filter(|times| **times > 0) {
             *times -= 1;
             stat.meta.mtime.secs += 1;
             stat.meta.ino += u64::from(path.ends_with(b"replaced"));
@@ -170,21 +170,24 @@ impl Source for MemoryTree {
         let (mut bytes, seen) = (held.bytes, stat.fingerprint().unwrap());
         let head = bytes.split_to(want.min(bytes.len()));
         let whole = bytes.is_empty() && head.len() < want;
-        let rest = (!whole).then(|| match path.ends_with(b"growing") {
-            true => Box::new(Growing(seen)) as Box<dyn SourceFile>,
-            false => Box::new(MemoryFile { bytes, seen }),
+        let rest = (!whole).then(|| {
+            if path.ends_with(b"growing") {
+                Box::new(Growing(seen)) as Box<dyn SourceFile>
+            } else {
+                Box::new(MemoryFile { bytes, seen })
+            }
         });
         Ok(Opened { head, seen, rest })
     }
 }
 
 /// Reads chunks directly from the data shards, without failover or decoding.
-struct StraightChunks {
+struct DirectChunks {
     cluster: Arc<MemoryCluster>,
     keys: RepoKeys,
 }
 
-impl StraightChunks {
+impl DirectChunks {
     fn open(&self, kind: PackKind, id: &ChunkId) -> Result<Bytes> {
         let state = self.cluster.state();
         let missing = || Error::corrupt("chunk", "it is nowhere");
@@ -200,7 +203,7 @@ impl StraightChunks {
 }
 
 #[async_trait]
-impl ChunkSource for StraightChunks {
+impl ChunkSource for DirectChunks {
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes> {
         self.open(PackKind::Tree, id)
     }
@@ -210,7 +213,7 @@ struct Bench {
     ctx: Context,
     cluster: Arc<MemoryCluster>,
     tree: Arc<MemoryTree>,
-    chunks: Arc<StraightChunks>,
+    chunks: Arc<DirectChunks>,
 }
 
 const SIZES: ChunkSizes = ChunkSizes { min: 1 << 10, mean: 4 << 10, max: 16 << 10 };
@@ -232,7 +235,7 @@ fn bench_of(per_region: usize) -> Bench {
         sealed_config: Vec::new(),
         key_slots: Vec::new(),
     };
-    let chunks = Arc::new(StraightChunks { cluster: cluster.clone(), keys: keys.clone() });
+    let chunks = Arc::new(DirectChunks { cluster: cluster.clone(), keys: keys.clone() });
     let ctx = Context {
         host,
         catalogue: cluster.clone(),
@@ -293,7 +296,7 @@ impl Bench {
         }
         found
     }
-    async fn holds_all(&self, summary: &Summary) {
+    async fn assert_matches_source(&self, summary: &Summary) {
         let found = self.contents(summary).await;
         let nodes = self.tree.0.lock().unwrap().nodes.clone();
         let wanted = nodes.iter().filter(|(path, held)| path.starts_with(b"/src") && held.readable);
@@ -339,7 +342,7 @@ async fn a_tree_comes_back_and_the_second_run_reads_nothing() {
     assert_eq!((first.degraded_packs, first.info.stats.unreadable), (0, 0));
     // The two identical large files are deduplicated.
     assert!(first.info.stats.data_added < 1_800_000, "{:?}", first.info.stats);
-    bench.holds_all(&first).await;
+    bench.assert_matches_source(&first).await;
     let found = bench.contents(&first).await;
     assert!(!found.contains_key("/elsewhere") && found.contains_key("/src/empty"));
     assert_eq!(found["/src/link"].0.node, Node::Symlink { target: b"../\xff".to_vec() });
@@ -383,7 +386,7 @@ async fn an_edit_in_a_big_file_sends_few_chunks() {
     assert!(stats.data_blobs <= 16 && stats.data_added < 64 << 10, "{stats:?}");
     assert!(stats.tree_added < 100 << 10, "{stats:?}");
     assert_eq!((stats.files_changed, stats.files_unmodified), (1, 305));
-    bench.holds_all(&second).await;
+    bench.assert_matches_source(&second).await;
 }
 
 #[tokio::test]
@@ -396,7 +399,7 @@ async fn a_replaced_file_of_same_size_and_time_is_read_again() {
     bench.tree.take_opened();
     let second = bench.backup().await;
     assert_eq!(bench.tree.take_opened(), ["/src/a"]);
-    bench.holds_all(&second).await;
+    bench.assert_matches_source(&second).await;
 }
 
 #[tokio::test]
@@ -453,7 +456,7 @@ async fn unreadable_paths_are_reported_and_the_rest_is_saved() {
     assert_eq!(summary.info.stats.unreadable, 5);
     let missed = ["/gone", "/src/a", "/src/empty", "/src/gone", "/src/link"];
     assert!(missed.iter().all(|path| named.contains(&(*path).into())), "{named:?}");
-    bench.holds_all(&summary).await;
+    bench.assert_matches_source(&summary).await;
     assert!(!bench.contents(&summary).await.contains_key("/src/a"));
     let nothing = bench.backup_paths(SnapshotKind::Incremental, &["/gone"]).await;
     assert!(matches!(nothing, Err(Error::Local { .. })));
@@ -487,13 +490,13 @@ async fn what_was_asked_for_is_taken_though_what_lies_around_it_is_not() {
 }
 
 #[tokio::test]
-async fn a_file_that_changes_once_is_opened_twice_and_one_that_never_rests_is_marked() {
+async fn a_changed_file_is_reread_and_one_that_keeps_changing_is_marked() {
     let bench = bench();
     bench.tree.dir("/src");
     bench.tree.file("/src/once", noise(50_000, 3));
     bench.tree.file("/src/ever", "x");
-    let restless = [(b"/src/once".to_vec(), 1), (b"/src/ever".to_vec(), 99)];
-    bench.tree.0.lock().unwrap().restless.extend(restless);
+    let changing = [(b"/src/once".to_vec(), 1), (b"/src/ever".to_vec(), 99)];
+    bench.tree.0.lock().unwrap().changing.extend(changing);
     let summary = bench.backup().await;
     let found = bench.contents(&summary).await;
     assert!(!found["/src/once"].0.inconsistent && found["/src/ever"].0.inconsistent);
@@ -504,7 +507,7 @@ async fn a_file_that_changes_once_is_opened_twice_and_one_that_never_rests_is_ma
     );
     assert_eq!(found["/src/once"].1, noise(50_000, 3));
     assert_eq!(bench.tree.take_opened().len(), 4);
-    bench.tree.0.lock().unwrap().restless.clear();
+    bench.tree.0.lock().unwrap().changing.clear();
     bench.backup().await;
     assert_eq!(bench.tree.take_opened(), ["/src/ever"], "an inconsistent file is read again");
 }
@@ -519,7 +522,7 @@ async fn a_file_that_is_replaced_while_it_is_read_has_no_privileges() {
     for path in paths {
         bench.tree.file(path, "x");
         let mut state = bench.tree.0.lock().unwrap();
-        state.restless.insert(path.into(), 99);
+        state.changing.insert(path.into(), 99);
         let meta = &mut state.nodes.get_mut(path.as_bytes()).unwrap().stat.meta;
         meta.mode = 0o4755;
         meta.xattrs = vec![(b"security.capability".to_vec(), vec![1]), (b"user.x".to_vec(), vec![2])];
@@ -554,7 +557,7 @@ async fn chunks_gone_from_the_catalogue_are_read_and_sent_again() {
     let second = bench.backup().await;
     assert_eq!(bench.tree.take_opened(), ["/src/sub/text"]);
     assert_eq!(second.info.stats.data_blobs, 1);
-    bench.holds_all(&second).await;
+    bench.assert_matches_source(&second).await;
 }
 
 #[tokio::test]
@@ -575,10 +578,10 @@ async fn kinds_choose_their_parents() {
     bench.tree.take_opened();
     bench.backup_paths(SnapshotKind::Full, &paths).await.unwrap();
     assert_eq!(bench.tree.take_opened(), ["/src/a"], "a full run reads every byte");
-    let spoilt = bench.backup().await;
-    let key = (bench.ctx.repo.id, spoilt.snapshot.unwrap());
+    let corrupt = bench.backup().await;
+    let key = (bench.ctx.repo.id, corrupt.snapshot.unwrap());
     bench.cluster.state().snapshots.get_mut(&key).unwrap().sealed = vec![1];
-    assert_eq!(bench.backup().await.info.parent, spoilt.info.parent, "the newest that can be read");
+    assert_eq!(bench.backup().await.info.parent, corrupt.info.parent, "the newest that can be read");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -586,7 +589,7 @@ async fn more_than_fits_the_memory_for_chunks_still_flows() {
     let bench = bench();
     bench.tree.dir("/src");
     let noise = Bytes::from(noise(420 * 60_000, 4));
-    assert!(noise.len() > ROOM_BYTES);
+    assert!(noise.len() > DATA_BUDGET_BYTES);
     // Each directory ends in a tree chunk, which must get memory while data chunks fill every
     // queue.
     for dir in 0..60 {
@@ -599,7 +602,7 @@ async fn more_than_fits_the_memory_for_chunks_still_flows() {
     let done = tokio::time::timeout(Duration::from_secs(60), bench.backup()).await;
     let summary = done.expect("the pipeline does not deadlock");
     assert_eq!(summary.info.stats.data_added, 420 * 60_000);
-    bench.holds_all(&summary).await;
+    bench.assert_matches_source(&summary).await;
 }
 
 #[test]
@@ -610,7 +613,7 @@ fn a_backup_can_run_in_a_task() {
 }
 
 #[tokio::test]
-async fn a_file_with_several_names_is_read_once() {
+async fn a_hard_linked_file_is_read_once() {
     let bench = bench();
     bench.tree.dir("/src");
     bench.tree.dir("/src/z");
@@ -623,17 +626,17 @@ async fn a_file_with_several_names_is_read_once() {
     assert_eq!(bench.tree.take_opened().len(), 3, "one name of each");
     assert_eq!(summary.info.stats.bytes_read, 300_900);
     assert_eq!((summary.info.stats.total_files, summary.info.stats.total_bytes), (9, 3 * 300_900));
-    bench.holds_all(&summary).await;
+    bench.assert_matches_source(&summary).await;
 }
 
 #[tokio::test]
-async fn a_further_name_is_read_if_the_first_reading_was_no_good() {
+async fn a_hard_link_is_read_if_the_file_changed_during_the_first_read() {
     let bench = bench();
     bench.tree.dir("/src");
     bench.tree.file("/src/a", noise(50_000, 7));
     bench.tree.link("/src/a", "/src/b");
     // The scan saw both links before the change, so the second does not match what was read.
-    bench.tree.0.lock().unwrap().restless.insert(b"/src/a".to_vec(), 1);
+    bench.tree.0.lock().unwrap().changing.insert(b"/src/a".to_vec(), 1);
     let summary = bench.backup().await;
     assert_eq!(bench.tree.take_opened(), ["/src/a", "/src/a", "/src/b"]);
     let found = bench.contents(&summary).await;
@@ -651,14 +654,14 @@ async fn a_run_that_dies_leaves_one_checkpoint_and_the_next_run_removes_it() {
     let left = || async { parent::choose(ctx, &options, group).await.unwrap() };
     let session = SessionId([9; 16]);
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
-    let (ledger, checkpoints) = (Ledger::default(), Checkpoints::new(ctx, session, group, &options));
-    ledger.claim(ChunkId([1; 32]));
-    ledger.present(ChunkId([1; 32]), Ordinal(0));
-    checkpoints.make(&ledger).await.unwrap();
+    let (tracker, checkpoints) = (ChunkTracker::default(), Checkpoints::new(ctx, session, group, &options));
+    tracker.claim(ChunkId([1; 32]));
+    tracker.present(ChunkId([1; 32]), Ordinal(0));
+    checkpoints.make(&tracker).await.unwrap();
     let first = left().await.checkpoints;
     assert_eq!(first, Vec::from_iter(checkpoints.last()));
-    ledger.present(ChunkId([2; 32]), Ordinal(1));
-    checkpoints.make(&ledger).await.unwrap();
+    tracker.present(ChunkId([2; 32]), Ordinal(1));
+    checkpoints.make(&tracker).await.unwrap();
     let second = left().await;
     assert_eq!(second.checkpoints, Vec::from_iter(checkpoints.last()), "each replaces the one before");
     assert_ne!(second.checkpoints, first);
@@ -687,12 +690,12 @@ async fn a_refused_checkpoint_is_not_made_again_at_once() {
     let (ctx, session) = (&bench.ctx, SessionId([9; 16]));
     ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
     let options = bench.options(SnapshotKind::Full, &["/src"]);
-    let (ledger, report) = (Ledger::default(), Report::new(ctx.progress.clone(), &options));
+    let (tracker, report) = (ChunkTracker::default(), Report::new(ctx.progress.clone(), &options));
     // The catalogue has no such chunk, so it rejects the checkpoint.
-    ledger.present(ChunkId([1; 32]), Ordinal(7));
+    tracker.present(ChunkId([1; 32]), Ordinal(7));
     report.stored(1, 1, false);
     let checkpoints = Checkpoints::new(ctx, session, [0; 16], &options);
-    let minute = tokio::time::timeout(Duration::from_secs(60), checkpoints.run(&ledger, &report));
+    let minute = tokio::time::timeout(Duration::from_secs(60), checkpoints.run(&tracker, &report));
     assert!(minute.await.is_err(), "it goes on for ever");
     assert_eq!(bench.cluster.state().refused_commits, 6);
 }
@@ -703,11 +706,11 @@ async fn a_snapshot_too_scattered_for_its_record_is_announced_once() {
     let (mut bench, notices) = (bench(), Arc::new(Notices::default()));
     bench.ctx.progress = notices.clone();
     let options = bench.options(SnapshotKind::Full, &["/src"]);
-    let (ledger, report) = (Ledger::default(), Report::new(notices.clone(), &options));
-    (0..430_000).for_each(|no| ledger.present(ChunkId([1; 32]), Ordinal(no << 16)));
+    let (tracker, report) = (ChunkTracker::default(), Report::new(notices.clone(), &options));
+    (0..430_000).for_each(|no| tracker.present(ChunkId([1; 32]), Ordinal(no << 16)));
     report.stored(1, 1, false);
     let checkpoints = Checkpoints::new(&bench.ctx, SessionId([9; 16]), [0; 16], &options);
-    let run = checkpoints.run(&ledger, &report);
+    let run = checkpoints.run(&tracker, &report);
     assert!(tokio::time::timeout(Duration::from_secs(12), run).await.is_err());
     let said = notices.0.lock().unwrap();
     assert!(said.len() == 1 && said[0].contains("too scattered"), "{said:?}");
@@ -739,7 +742,7 @@ fn stream(path: &str, end: impl FnOnce() + Send + 'static) -> Arc<StreamSource> 
 }
 
 #[tokio::test]
-async fn a_stream_that_nobody_would_read_is_refused() {
+async fn a_stream_named_like_the_root_is_refused() {
     let mut bench = bench();
     let exclude = vec![Exclude::parse(b"*.sql", Case::Kept).unwrap()];
     for (path, is_saved) in [("/", false), ("/db.sql", true)] {

@@ -2,7 +2,7 @@
 //! up or uploaded, and a bounded cache of those known to be present. Every chunk that the snapshot
 //! references ends up here as an ordinal.
 
-use super::live::Live;
+use super::live::LiveSet;
 use crate::api::CatalogueApi;
 use crate::error::{Error, Result};
 use farshore_core::id::{ChunkId, Ordinal, RepoId, SessionId};
@@ -15,17 +15,17 @@ const KNOWN_MAX: usize = 65_536;
 
 /// The chunk state that the stages share. No lock is held across an await.
 #[derive(Debug, Default)]
-pub struct Ledger(Mutex<Inner>);
+pub struct ChunkTracker(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    live: Live,
+    live: LiveSet,
     known: BTreeSet<ChunkId>,
     known_before: BTreeSet<ChunkId>,
     pending: BTreeSet<ChunkId>,
 }
 
-impl Ledger {
+impl ChunkTracker {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().expect("lock poisoned")
     }
@@ -53,11 +53,11 @@ impl Ledger {
         self.lock().pending.len()
     }
     /// A copy of the live set so far, for a checkpoint.
-    pub fn live_so_far(&self) -> Live {
+    pub fn live_so_far(&self) -> LiveSet {
         self.lock().live.clone()
     }
     /// Takes the final live set. Call it once nothing is pending.
-    pub fn take_live(&self) -> Live {
+    pub fn take_live(&self) -> LiveSet {
         std::mem::take(&mut self.lock().live)
     }
 }
@@ -67,7 +67,7 @@ pub async fn lookup(
     catalogue: &dyn CatalogueApi,
     session: SessionId,
     repo: RepoId,
-    ledger: &Ledger,
+    tracker: &ChunkTracker,
     ids: &[ChunkId],
 ) -> Result<Vec<Option<Ordinal>>> {
     let found = catalogue.lookup(session, repo, ids).await?;
@@ -80,7 +80,7 @@ pub async fn lookup(
     }
     for (id, ordinal) in ids.iter().zip(&found) {
         if let Some(ordinal) = ordinal {
-            ledger.present(*id, *ordinal);
+            tracker.present(*id, *ordinal);
         }
     }
     Ok(found)

@@ -2,10 +2,10 @@
 //! arrive in tree order. Data chunks pass through to deduplication, and the new tree chunks join
 //! them.
 
-use super::read::{Held, Piece, change};
+use super::read::{BudgetedChunk, Piece, change};
 use super::report::Report;
 use super::scan::Reread;
-use super::tree_cache::NewList;
+use super::tree_cache::TreeCacheWriter;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::Meta;
@@ -26,9 +26,9 @@ pub struct Tree<'a> {
     /// The backup's statistics.
     pub report: &'a Report,
     /// The new tree cache, if the key is put-only.
-    pub list: Option<&'a mut NewList>,
+    pub list: Option<&'a mut TreeCacheWriter>,
     /// Receives data and tree chunks.
-    pub out: Sender<Held>,
+    pub out: Sender<BudgetedChunk>,
 }
 
 struct Dir {
@@ -80,7 +80,7 @@ impl Tree<'_> {
         Err(Error::Invalid("the scan ended before its root directory did".into()))
     }
 
-    async fn send(&self, held: Held) {
+    async fn send(&self, held: BudgetedChunk) {
         // A closed channel means that a later stage failed. Its error ends this stage too.
         let _ = self.out.send(held).await;
     }
@@ -90,7 +90,7 @@ impl Tree<'_> {
             if let Some(list) = &mut self.list {
                 list.add(&chunk).await;
             }
-            self.send(Held::new(chunk, &self.room).await).await;
+            self.send(BudgetedChunk::new(chunk, &self.room).await).await;
         }
     }
 

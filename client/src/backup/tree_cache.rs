@@ -10,10 +10,10 @@
 //! | checksum 16 of everything after the chunks
 //! ```
 
-use super::parent::Base;
+use super::parent::ParentSnapshot;
 use crate::crypto::{PutKeys, RepoKeys, checksum};
 use crate::error::{Error, Result};
-use crate::files::{FileTime, How, Meta, ReadAt, RealTarget, RelPath, Target, TargetFile};
+use crate::files::{FileTime, Meta, ReadAt, RealTarget, RelPath, Target, TargetFile, WriteMode};
 use crate::format::{ChunkSource, Compression, Content, ContentIter, NewChunk, Sealer, SnapshotInfo, unseal};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -39,15 +39,15 @@ const ROWS_MAX: usize = 4 << 20;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The tree cache for one host and set of paths.
-pub struct OwnList {
+pub struct TreeCache {
     host: Host,
     keys: RepoKeys,
     /// The cache file's directory and name. `None` if there is no usable cache directory.
-    place: Option<(RealTarget, RelPath)>,
-    last: Option<(Base, Shelf)>,
+    location: Option<(RealTarget, RelPath)>,
+    last: Option<(ParentSnapshot, ChunkFile)>,
 }
 
-impl OwnList {
+impl TreeCache {
     /// Loads the last backup's tree cache from the cache directory. If there is no usable one, also
     /// returns the reason.
     pub async fn open(
@@ -57,14 +57,14 @@ impl OwnList {
         group: &[u8; 16],
         cache: Option<&Path>,
     ) -> (Self, Option<String>) {
-        let mut list = OwnList { host, keys: keys.local(repo), place: None, last: None };
+        let mut list = TreeCache { host, keys: keys.local(repo), location: None, last: None };
         let Some(cache) = cache else {
             return (
                 list,
                 Some("there is no cache directory for the list of unchanged files; set --cache-dir".into()),
             );
         };
-        let why = match list.enter(cache, repo, group).await {
+        let why = match list.load(cache, repo, group).await {
             Ok(true) => None,
             Ok(false) => Some("there is no list of an earlier run on this machine".into()),
             Err(error) => Some(format!("the list of the last run cannot be used: {error}")),
@@ -77,11 +77,11 @@ impl OwnList {
         cache.join(DIR)
     }
 
-    async fn enter(&mut self, cache: &Path, repo: RepoId, group: &[u8; 16]) -> Result<bool> {
+    async fn load(&mut self, cache: &Path, repo: RepoId, group: &[u8; 16]) -> Result<bool> {
         let failed = |e| Error::local(format!("open directory {}", cache.display()), e);
         // Use the fixed temporary name, so that the next backup replaces the leftover of a killed
         // one. Concurrent backups invalidate each other's cache, which only costs extra reading.
-        let how = How { keep_begun: true, ..How::default() };
+        let how = WriteMode { keep_begun: true, ..WriteMode::default() };
         let dir = RealTarget::open(&self.host, cache, how).await.map_err(failed)?;
         let mut path = RelPath::root();
         for part in [DIR, &repo.to_string()] {
@@ -91,38 +91,38 @@ impl OwnList {
         let path = path.join(hex(group).as_bytes()).expect("it is a plain name");
         let last = self.read(&dir, &path).await;
         // Set the location even if the old cache is damaged, so that it gets replaced.
-        self.place = Some((dir, path));
+        self.location = Some((dir, path));
         self.last = last?;
         Ok(self.last.is_some())
     }
 
     /// The last backup's snapshot, to use as the parent.
-    pub fn base(&self) -> Option<Base> {
+    pub fn base(&self) -> Option<ParentSnapshot> {
         self.last.as_ref().map(|(base, _)| base.clone())
     }
 
-    async fn read(&self, dir: &RealTarget, path: &RelPath) -> Result<Option<(Base, Shelf)>> {
+    async fn read(&self, dir: &RealTarget, path: &RelPath) -> Result<Option<(ParentSnapshot, ChunkFile)>> {
         let failed = |e| Error::local("read it", e);
-        let standing = dir.look(std::slice::from_ref(path)).await.pop();
-        let standing = standing.unwrap_or(Ok(None)).map_err(failed)?;
-        let Some(len) = standing.and_then(|standing| standing.file) else { return Ok(None) };
+        let existing = dir.look(std::slice::from_ref(path)).await.pop();
+        let existing = existing.unwrap_or(Ok(None)).map_err(failed)?;
+        let Some(len) = existing.and_then(|existing| existing.file) else { return Ok(None) };
         let file = dir.open_file(path).await.map_err(failed)?;
         let reader = file.clone();
         let tail = compute(&*self.host.compute, move || read_tail(&*reader, len)).await.map_err(failed)?;
         let Tail { places, snapshot, sealed } =
             tail.ok_or_else(|| Error::corrupt("it", "its end is damaged"))?;
         let info = SnapshotInfo::open(&self.keys, &snapshot, &sealed)?;
-        let shelf = Shelf { host: self.host.clone(), keys: self.keys.clone(), places, file };
-        Ok(Some((Base { id: snapshot, info }, shelf)))
+        let chunk_file = ChunkFile { host: self.host.clone(), keys: self.keys.clone(), places, file };
+        Ok(Some((ParentSnapshot { id: snapshot, info }, chunk_file)))
     }
 
     /// Starts writing a new cache, if there is a cache directory. It replaces the old one when it
     /// is finished.
-    pub async fn begin(self: &Arc<Self>) -> io::Result<Option<NewList>> {
-        let Some((dir, path)) = &self.place else { return Ok(None) };
+    pub async fn begin(self: &Arc<Self>) -> io::Result<Option<TreeCacheWriter>> {
+        let Some((dir, path)) = &self.location else { return Ok(None) };
         let mut file = dir.begin_file(path, 0).await?;
         file.write(vec![(0, Bytes::from_static(&HEAD))]).await?;
-        Ok(Some(NewList {
+        Ok(Some(TreeCacheWriter {
             host: self.host.clone(),
             keys: self.keys.clone(),
             last: self.clone(),
@@ -137,10 +137,10 @@ impl OwnList {
 }
 
 #[async_trait]
-impl ChunkSource for OwnList {
+impl ChunkSource for TreeCache {
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes> {
         match &self.last {
-            Some((_, shelf)) => shelf.chunk(id).await,
+            Some((_, chunk_file)) => chunk_file.chunk(id).await,
             None => Err(absent(id)),
         }
     }
@@ -151,7 +151,7 @@ fn absent(id: &ChunkId) -> Error {
 }
 
 /// A file of sealed tree chunks, with the offset and length of each.
-struct Shelf {
+struct ChunkFile {
     host: Host,
     keys: RepoKeys,
     places: BTreeMap<ChunkId, (u64, u32)>,
@@ -159,7 +159,7 @@ struct Shelf {
 }
 
 #[async_trait]
-impl ChunkSource for Shelf {
+impl ChunkSource for ChunkFile {
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes> {
         let (offset, len) = *self.places.get(id).ok_or_else(|| absent(id))?;
         let (id, file, keys) = (*id, self.file.clone(), self.keys.clone());
@@ -217,10 +217,10 @@ fn parse_tail(head: &[u8], bytes: &[u8], trailer: &[u8], rows: usize, chunks_end
 }
 
 /// A tree cache being written. Its errors do not fail the backup; [`Self::finish`] reports them.
-pub struct NewList {
+pub struct TreeCacheWriter {
     host: Host,
     keys: RepoKeys,
-    last: Arc<OwnList>,
+    last: Arc<TreeCache>,
     file: Box<dyn TargetFile>,
     len: u64,
     places: BTreeMap<ChunkId, (u64, u32)>,
@@ -229,7 +229,7 @@ pub struct NewList {
     failed: Option<io::Error>,
 }
 
-impl NewList {
+impl TreeCacheWriter {
     /// Adds a tree chunk of the new snapshot.
     pub async fn add(&mut self, chunk: &NewChunk) {
         if self.failed.is_some() || self.places.contains_key(&chunk.id) {
@@ -300,7 +300,7 @@ impl NewList {
         self.write_waiting().await;
         let (host, keys) = (self.host.clone(), self.keys.clone());
         let file = self.file.written().filter(|_| self.failed.is_none())?;
-        Some(Arc::new(Shelf { host, keys, places: self.places.clone(), file }))
+        Some(Arc::new(ChunkFile { host, keys, places: self.places.clone(), file }))
     }
 
     /// Writes the index and replaces the old cache.

@@ -1,7 +1,7 @@
 //! Confirms that the chunks of unchanged files still exist, so that those files need not be read.
 
 use super::scan::Step;
-use super::tracker::{Ledger, lookup};
+use super::tracker::{ChunkTracker, lookup};
 use crate::api::CatalogueApi;
 use crate::error::Result;
 use crate::format::{ChunkSource, Content, ContentIter, Entry, Node};
@@ -17,7 +17,7 @@ const STEPS_AT_ONCE: usize = 512;
 
 /// The stage that confirms unchanged files. It turns each [`Step::Same`] into [`Step::Kept`] if all
 /// its chunks still exist, and into [`Step::Read`] otherwise. Other steps pass through in order.
-pub struct Keep<'a> {
+pub struct KeepUnchanged<'a> {
     /// The catalogue that answers lookups.
     pub catalogue: &'a dyn CatalogueApi,
     /// The session that protects chunks found present from garbage collection.
@@ -27,16 +27,16 @@ pub struct Keep<'a> {
     /// Reads the parent's tree, for indirect chunk lists.
     pub chunks: Arc<dyn ChunkSource>,
     /// Records the ordinals of the chunks that are present.
-    pub ledger: &'a Ledger,
+    pub ledger: &'a ChunkTracker,
 }
 
-impl Keep<'_> {
+impl KeepUnchanged<'_> {
     /// Runs until the scan ends.
     pub async fn run(&self, mut steps: Receiver<Step>, out: Sender<Step>) -> Result<()> {
         let mut group = Vec::with_capacity(STEPS_AT_ONCE);
         while steps.recv_many(&mut group, STEPS_AT_ONCE).await > 0 {
             let asked = if mutant(Mutant::KeepUnproven) { &[] } else { &group[..] };
-            let absent = self.ask_inline(asked).await?;
+            let absent = self.find_missing_inline(asked).await?;
             for step in group.drain(..) {
                 let step = match step {
                     Step::Same { path, entry, reread } => {
@@ -54,7 +54,7 @@ impl Keep<'_> {
     }
 
     /// Looks up the chunks of all inline lists together. Returns the missing ones.
-    async fn ask_inline(&self, group: &[Step]) -> Result<BTreeMap<ChunkId, ()>> {
+    async fn find_missing_inline(&self, group: &[Step]) -> Result<BTreeMap<ChunkId, ()>> {
         let mut ids = BTreeMap::new();
         for step in group {
             if let Step::Same {

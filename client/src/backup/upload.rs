@@ -30,8 +30,8 @@ use tokio::time::Instant;
 
 /// Interval between topology refreshes. A backup can last days, during which nodes recover or start
 /// draining.
-const NODES_AGE_MS: u64 = 60_000;
-const _: () = assert!(2 * NODES_AGE_MS < NODE_SLOW_TOLD_MS, "slow-node hints must outlast a refresh");
+const TOPOLOGY_REFRESH_MS: u64 = 60_000;
+const _: () = assert!(2 * TOPOLOGY_REFRESH_MS < NODE_SLOW_TOLD_MS, "slow-node hints must outlast a refresh");
 
 /// A pack whose shards are durable but not yet committed to the catalogue.
 #[derive(Debug)]
@@ -59,18 +59,18 @@ pub struct Upload<'a> {
 }
 
 /// A view of the topology and the policy, shared by the uploads that start while it is current.
-struct Nodes {
+struct ClusterView {
     topology: Topology,
     candidates: Vec<Candidate>,
     policy: Policy,
 }
 
-impl Nodes {
+impl ClusterView {
     fn of(topology: Topology, policy: Policy) -> Arc<Self> {
-        Arc::new(Nodes { candidates: candidates(&topology.nodes), topology, policy })
+        Arc::new(ClusterView { candidates: candidates(&topology.nodes), topology, policy })
     }
 
-    fn is_enough(&self, scattered: &Scattered, scheme: Scheme) -> bool {
+    fn meets_floor(&self, scattered: &Scattered, scheme: Scheme) -> bool {
         floor_holds(&scattered.shards, scheme, self.policy.floor_nodes)
     }
 
@@ -78,12 +78,12 @@ impl Nodes {
     /// unreachable our own network is probably down: both cases get the full retry budget.
     /// Otherwise the backup waits no longer than it has run, because a young backup loses little by
     /// failing.
-    fn patience(&self, scattered: &Scattered, began: Instant) -> Duration {
+    fn retry_timeout(&self, scattered: &Scattered, began: Instant) -> Duration {
         let failed = scattered.failed.iter();
-        let silent = failed.filter(|(_, error)| matches!(error, ShardError::Unreachable(..)));
-        let silent: BTreeSet<NodeId> = silent.map(|(node, _)| *node).collect();
+        let unreachable = failed.filter(|(_, error)| matches!(error, ShardError::Unreachable(..)));
+        let unreachable: BTreeSet<NodeId> = unreachable.map(|(node, _)| *node).collect();
         let most = Duration::from_millis(RETRY_BUDGET_MS);
-        match silent.len() {
+        match unreachable.len() {
             0 => Duration::ZERO,
             count if count == 1 || count == self.candidates.len() => most,
             _ => most.min(began.elapsed()),
@@ -95,26 +95,26 @@ impl Upload<'_> {
     /// Runs until the last pack is uploaded. The packs' slots bound the concurrency.
     pub async fn run(self, mut packs: Receiver<FullPack>) -> Result<()> {
         let began = Instant::now();
-        let mut nodes = Nodes::of(self.topology.clone(), self.ctx.repo.policy);
-        let mut later = pin!(self.nodes_later(nodes.policy));
-        let mut flying = FuturesUnordered::new();
+        let mut nodes = ClusterView::of(self.topology.clone(), self.ctx.repo.policy);
+        let mut refresh = pin!(self.refresh_topology(nodes.policy));
+        let mut in_flight = FuturesUnordered::new();
         let mut open = true;
-        while open || !flying.is_empty() {
+        while open || !in_flight.is_empty() {
             tokio::select! {
                 biased;
-                done = flying.next(), if !flying.is_empty() => {
+                done = in_flight.next(), if !in_flight.is_empty() => {
                     if let Some(done) = done {
                         // A closed channel means that a later stage failed. Its error ends this
                         // stage too.
                         let _ = self.out.send(done?).await;
                     }
                 }
-                fresh = &mut later => {
+                fresh = &mut refresh => {
                     nodes = fresh;
-                    later.set(self.nodes_later(nodes.policy));
+                    refresh.set(self.refresh_topology(nodes.policy));
                 }
                 pack = packs.recv(), if open => match pack {
-                    Some(pack) => flying.push(self.upload(pack, nodes.clone(), began)),
+                    Some(pack) => in_flight.push(self.upload(pack, nodes.clone(), began)),
                     None => open = false,
                 },
             }
@@ -123,9 +123,9 @@ impl Upload<'_> {
     }
 
     /// Waits for the refresh interval, then reloads the topology and the repository's policy.
-    async fn nodes_later(&self, before: Policy) -> Arc<Nodes> {
+    async fn refresh_topology(&self, current: Policy) -> Arc<ClusterView> {
         loop {
-            tokio::time::sleep(Duration::from_millis(NODES_AGE_MS)).await;
+            tokio::time::sleep(Duration::from_millis(TOPOLOGY_REFRESH_MS)).await;
             match self.ctx.catalogue.topology().await {
                 Ok(mut topology) => {
                     self.ctx.health.told_slow(topology.slow.iter().copied());
@@ -136,8 +136,8 @@ impl Upload<'_> {
                             node.state = NodeState::Up;
                         }
                     }
-                    let policy = self.policy_now(before, &topology.nodes).await;
-                    return Nodes::of(topology, policy);
+                    let policy = self.refresh_policy(current, &topology.nodes).await;
+                    return ClusterView::of(topology, policy);
                 }
                 Err(error) => tracing::debug!(%error, "topology refresh failed; using the previous one"),
             }
@@ -146,19 +146,19 @@ impl Upload<'_> {
 
     /// Reloads the policy. If it changed, later packs use the new scheme at once and need no
     /// re-encoding after the backup.
-    async fn policy_now(&self, before: Policy, nodes: &[NodeRecord]) -> Policy {
+    async fn refresh_policy(&self, current: Policy, nodes: &[NodeRecord]) -> Policy {
         let repo = self.ctx.catalogue.get_repository(&self.ctx.repo.name).await;
-        let policy = repo.map_or(before, |repo| repo.policy);
+        let policy = repo.map_or(current, |repo| repo.policy);
         match policy::compile_at(self.ctx.catalogue.feature_level(), &policy, nodes) {
-            Ok(scheme) if policy != before => {
+            Ok(scheme) if policy != current => {
                 self.coding.lock().expect("lock poisoned").scheme = scheme;
                 policy
             }
-            _ => before,
+            _ => current,
         }
     }
 
-    async fn upload(&self, full: FullPack, nodes: Arc<Nodes>, began: Instant) -> Result<Uploaded> {
+    async fn upload(&self, full: FullPack, nodes: Arc<ClusterView>, began: Instant) -> Result<Uploaded> {
         let FullPack { pack, slot } = full;
         let mut coding = *self.coding.lock().expect("lock poisoned");
         let stripe = compute(&*self.ctx.host.compute, move || encode(coding, pack)).await;
@@ -167,7 +167,7 @@ impl Upload<'_> {
             let scattered = self.send(&nodes, coding.scheme, &stripe.puts, began).await;
             match self.narrower(&nodes, &scattered, coding.scheme) {
                 Some(scheme) => coding.scheme = scheme,
-                None if nodes.is_enough(&scattered, coding.scheme) => break scattered,
+                None if nodes.meets_floor(&scattered, coding.scheme) => break scattered,
                 None => return Err(self.below_floor(&nodes, &scattered, coding.scheme)),
             }
             stripe.puts.clear();
@@ -184,7 +184,7 @@ impl Upload<'_> {
     }
 
     /// Finds a narrower scheme for a pack that full nodes rejected, if there is one.
-    fn narrower(&self, nodes: &Nodes, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
+    fn narrower(&self, nodes: &ClusterView, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
         let found = narrower(&nodes.policy, &nodes.topology.nodes, &scattered.full, tried)?;
         // Switch later packs too, so that they are not uploaded twice, unless the scheme has
         // changed meanwhile.
@@ -197,24 +197,30 @@ impl Upload<'_> {
 
     /// Scatters the shards until the write floor is met. Unreachable nodes are retried like any
     /// other cluster call, because data from a stream cannot be read again.
-    async fn send(&self, nodes: &Nodes, scheme: Scheme, puts: &[ShardPut], began: Instant) -> Scattered {
+    async fn send(
+        &self,
+        nodes: &ClusterView,
+        scheme: Scheme,
+        puts: &[ShardPut],
+        began: Instant,
+    ) -> Scattered {
         let per_node = nodes.policy.per_node(scheme);
         let mut budget = None;
         loop {
             let scattered =
                 scatter(&*self.ctx.shards, &self.ctx.health, per_node, &nodes.candidates, puts).await;
-            if nodes.is_enough(&scattered, scheme) {
+            if nodes.meets_floor(&scattered, scheme) {
                 return scattered;
             }
-            let patience = nodes.patience(&scattered, began);
-            let budget = budget.get_or_insert_with(|| Budget::new(patience));
-            if patience.is_zero() || !budget.pause(&*self.ctx.host.entropy).await {
+            let retry_timeout = nodes.retry_timeout(&scattered, began);
+            let budget = budget.get_or_insert_with(|| Budget::new(retry_timeout));
+            if retry_timeout.is_zero() || !budget.pause(&*self.ctx.host.entropy).await {
                 return scattered;
             }
         }
     }
 
-    fn below_floor(&self, nodes: &Nodes, scattered: &Scattered, scheme: Scheme) -> Error {
+    fn below_floor(&self, nodes: &ClusterView, scattered: &Scattered, scheme: Scheme) -> Error {
         let held = scattered.shards.iter().filter(|shard| shard.node.is_some()).count();
         // If every node refused, the client lacks permission.
         if held == 0

@@ -3,7 +3,7 @@
 //! numbers and extended attributes.
 
 use super::plan::Head;
-use super::{Format, Forms};
+use super::{Capabilities, Format};
 use crate::files::{FileTime, Meta};
 use crate::format::Node;
 use bytes::Bytes;
@@ -36,32 +36,32 @@ impl Tar {
 }
 
 impl Format for Tar {
-    fn forms(&self) -> Forms {
-        Forms { links: true, specials: true }
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { links: true, specials: true }
     }
 
-    fn begin(&mut self, head: &Head, made: &mut Vec<Bytes>) -> io::Result<()> {
+    fn begin(&mut self, head: &Head, output: &mut Vec<Bytes>) -> io::Result<()> {
         let (bytes, size) = headers(head);
         self.padding = ((BLOCK_BYTES - size % BLOCK_BYTES) % BLOCK_BYTES) as usize;
-        made.push(bytes.into());
+        output.push(bytes.into());
         Ok(())
     }
 
-    fn data(&mut self, bytes: Bytes, made: &mut Vec<Bytes>) -> io::Result<()> {
-        made.push(bytes);
+    fn data(&mut self, bytes: Bytes, output: &mut Vec<Bytes>) -> io::Result<()> {
+        output.push(bytes);
         Ok(())
     }
 
-    fn end(&mut self, made: &mut Vec<Bytes>) -> io::Result<()> {
+    fn end(&mut self, output: &mut Vec<Bytes>) -> io::Result<()> {
         let padding = std::mem::take(&mut self.padding);
         if padding > 0 {
-            made.push(vec![0; padding].into());
+            output.push(vec![0; padding].into());
         }
         Ok(())
     }
 
-    fn finish(&mut self, made: &mut Vec<Bytes>) -> io::Result<()> {
-        made.push(vec![0; 2 * BLOCK_BYTES as usize].into());
+    fn finish(&mut self, output: &mut Vec<Bytes>) -> io::Result<()> {
+        output.push(vec![0; 2 * BLOCK_BYTES as usize].into());
         Ok(())
     }
 }
@@ -284,14 +284,15 @@ mod tests {
     #[test]
     fn a_record_counts_its_own_length() {
         for len in 0..1_200 {
-            let made = record(b"path", &vec![b'x'; len]);
-            let said: usize = std::str::from_utf8(&made).unwrap().split(' ').next().unwrap().parse().unwrap();
-            assert_eq!(said, made.len());
+            let output = record(b"path", &vec![b'x'; len]);
+            let said: usize =
+                std::str::from_utf8(&output).unwrap().split(' ').next().unwrap().parse().unwrap();
+            assert_eq!(said, output.len());
         }
     }
 
     #[test]
-    fn access_lists_are_told_in_words() {
+    fn acls_are_converted_to_posix_text() {
         let entry = |tag: u8, rights: u8, id: u32| {
             let mut bytes = vec![tag, 0, rights, 0];
             bytes.extend(id.to_le_bytes());
@@ -299,8 +300,8 @@ mod tests {
         };
         let all = [entry(1, 7, u32::MAX), entry(2, 6, 1_000), entry(4, 5, u32::MAX), entry(16, 4, u32::MAX)];
         let list = [&[2, 0, 0, 0][..], &all.concat()].concat();
-        let told = "user::rwx,user:1000:rw-,group::r-x,mask::r--";
-        assert_eq!(access_list(&list).as_deref(), Some(told));
+        let text = "user::rwx,user:1000:rw-,group::r-x,mask::r--";
+        assert_eq!(access_list(&list).as_deref(), Some(text));
         for bad in [&list[..3], &list[..9], &[3, 0, 0, 0], &[&list[..4], &entry(3, 7, 0)].concat()] {
             assert_eq!(access_list(bad), None);
         }

@@ -2,7 +2,7 @@
 //! and the central directory comes last.
 
 use super::plan::Head;
-use super::{Format, Forms};
+use super::{Capabilities, Format};
 use crate::files::FileTime;
 use crate::format::Node;
 use bytes::Bytes;
@@ -24,32 +24,32 @@ const SHORT_BYTES_MAX: u64 = 0xF000_0000;
 /// A zip encoder.
 pub struct Zip {
     /// `None` once the central directory is written.
-    writer: Option<ZipWriter<StreamWriter<Outbox>>>,
-    outbox: Outbox,
+    writer: Option<ZipWriter<StreamWriter<OutputBuffer>>>,
+    buffer: OutputBuffer,
 }
 
 impl Zip {
     /// Starts an empty archive.
     pub fn new() -> Self {
-        let outbox = Outbox::default();
-        Zip { writer: Some(ZipWriter::new_stream(outbox.clone())), outbox }
+        let buffer = OutputBuffer::default();
+        Zip { writer: Some(ZipWriter::new_stream(buffer.clone())), buffer }
     }
 
-    fn writer(&mut self) -> io::Result<&mut ZipWriter<StreamWriter<Outbox>>> {
+    fn writer(&mut self) -> io::Result<&mut ZipWriter<StreamWriter<OutputBuffer>>> {
         self.writer.as_mut().ok_or_else(|| io::Error::other("the archive has ended"))
     }
 }
 
 impl Format for Zip {
-    fn forms(&self) -> Forms {
-        Forms { links: false, specials: false }
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { links: false, specials: false }
     }
 
-    fn computes(&self) -> bool {
+    fn is_cpu_heavy(&self) -> bool {
         true
     }
 
-    fn begin(&mut self, head: &Head, made: &mut Vec<Bytes>) -> io::Result<()> {
+    fn begin(&mut self, head: &Head, output: &mut Vec<Bytes>) -> io::Result<()> {
         let mut name = head.path.as_bytes().to_vec();
         if matches!(head.entry.node, Node::Dir { .. }) {
             name.push(b'/');
@@ -69,13 +69,13 @@ impl Format for Zip {
         if let Node::Symlink { target } = &head.entry.node {
             writer.write_all(target)?;
         }
-        self.outbox.empty_into(made);
+        self.buffer.empty_into(output);
         Ok(())
     }
 
-    fn data(&mut self, bytes: Bytes, made: &mut Vec<Bytes>) -> io::Result<()> {
+    fn data(&mut self, bytes: Bytes, output: &mut Vec<Bytes>) -> io::Result<()> {
         self.writer()?.write_all(&bytes)?;
-        self.outbox.empty_into(made);
+        self.buffer.empty_into(output);
         Ok(())
     }
 
@@ -84,11 +84,11 @@ impl Format for Zip {
         Ok(())
     }
 
-    fn finish(&mut self, made: &mut Vec<Bytes>) -> io::Result<()> {
+    fn finish(&mut self, output: &mut Vec<Bytes>) -> io::Result<()> {
         if let Some(writer) = self.writer.take() {
             writer.finish()?;
         }
-        self.outbox.empty_into(made);
+        self.buffer.empty_into(output);
         Ok(())
     }
 }
@@ -132,22 +132,22 @@ fn dos_time(time: FileTime) -> DateTime {
 
 /// A shared buffer that collects the zip writer's output.
 #[derive(Clone, Default)]
-struct Outbox(Arc<Mutex<Vec<u8>>>);
+struct OutputBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Outbox {
+impl OutputBuffer {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
         self.0.lock().expect("lock poisoned")
     }
 
-    fn empty_into(&self, made: &mut Vec<Bytes>) {
+    fn empty_into(&self, output: &mut Vec<Bytes>) {
         let bytes = std::mem::take(&mut *self.bytes());
         if !bytes.is_empty() {
-            made.push(bytes.into());
+            output.push(bytes.into());
         }
     }
 }
 
-impl Write for Outbox {
+impl Write for OutputBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes().extend_from_slice(bytes);
         Ok(bytes.len())

@@ -132,47 +132,47 @@ impl Dump {
             (true, Archive::Tar) => Box::new(as_tar::Tar::new()),
             (true, Archive::Zip) => Box::new(as_zip::Zip::new()),
         };
-        let mut planner = Planner::new(context.trees.clone(), walk, base, format.forms(), limits);
+        let mut planner = Planner::new(context.trees.clone(), walk, base, format.capabilities(), limits);
         let mut writer = Writer { format: Some(format), compute: context.compute.clone(), out, progress };
         let mut summary = Summary::default();
         let mut next = planner.next().await?;
         while let Some(window) = next {
             let chunks = window.chunks();
             let fetch = context.reader.plan(&chunks).await?;
-            let mut ordered = Ordered::new(&chunks, context.reader.start(PackKind::Data, fetch));
+            let mut ordered = ReorderBuffer::new(&chunks, context.reader.start(PackKind::Data, fetch));
             // Plan the next window while this one is written.
             let (written, planned) =
                 tokio::join!(writer.window(window, &mut ordered, &mut summary), planner.next());
             written?;
             next = planned?;
         }
-        writer.step(|format, made| format.finish(made)).await?;
+        writer.step(|format, output| format.finish(output)).await?;
         writer.out.flush().await.map_err(|e| Error::local("write", e))?;
         Ok(summary)
     }
 }
 
-/// An output format. Each method appends its encoded bytes to `made`.
+/// An output format. Each method appends its encoded bytes to `output`.
 trait Format: Send {
     /// The kinds of entries that the format supports.
-    fn forms(&self) -> Forms;
+    fn capabilities(&self) -> Capabilities;
     /// Starts an entry.
-    fn begin(&mut self, head: &Head, made: &mut Vec<Bytes>) -> io::Result<()>;
+    fn begin(&mut self, head: &Head, output: &mut Vec<Bytes>) -> io::Result<()>;
     /// Adds the next bytes of the entry's contents.
-    fn data(&mut self, bytes: Bytes, made: &mut Vec<Bytes>) -> io::Result<()>;
+    fn data(&mut self, bytes: Bytes, output: &mut Vec<Bytes>) -> io::Result<()>;
     /// Ends the entry.
-    fn end(&mut self, made: &mut Vec<Bytes>) -> io::Result<()>;
+    fn end(&mut self, output: &mut Vec<Bytes>) -> io::Result<()>;
     /// Ends the output.
-    fn finish(&mut self, made: &mut Vec<Bytes>) -> io::Result<()>;
+    fn finish(&mut self, output: &mut Vec<Bytes>) -> io::Result<()>;
     /// Whether encoding is CPU-heavy enough to run on the thread pool.
-    fn computes(&self) -> bool {
+    fn is_cpu_heavy(&self) -> bool {
         false
     }
 }
 
 /// The optional kinds of entries that a format supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Forms {
+struct Capabilities {
     /// Hard links. Without them, the contents are written again for each link.
     links: bool,
     /// Pipes and devices.
@@ -183,14 +183,14 @@ struct Forms {
 struct Raw;
 
 impl Format for Raw {
-    fn forms(&self) -> Forms {
-        Forms { links: false, specials: false }
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { links: false, specials: false }
     }
     fn begin(&mut self, _: &Head, _: &mut Vec<Bytes>) -> io::Result<()> {
         Ok(())
     }
-    fn data(&mut self, bytes: Bytes, made: &mut Vec<Bytes>) -> io::Result<()> {
-        made.push(bytes);
+    fn data(&mut self, bytes: Bytes, output: &mut Vec<Bytes>) -> io::Result<()> {
+        output.push(bytes);
         Ok(())
     }
     fn end(&mut self, _: &mut Vec<Bytes>) -> io::Result<()> {
@@ -210,22 +210,27 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    async fn window(&mut self, window: Window, chunks: &mut Ordered, summary: &mut Summary) -> Result<()> {
+    async fn window(
+        &mut self,
+        window: Window,
+        chunks: &mut ReorderBuffer,
+        summary: &mut Summary,
+    ) -> Result<()> {
         let mut path = window.continues;
         for piece in window.pieces {
             match piece {
                 Piece::Begin(head) => {
                     count(&head.entry, summary);
                     path = head.path.clone();
-                    self.step(move |format, made| format.begin(&head, made)).await?;
+                    self.step(move |format, output| format.begin(&head, output)).await?;
                 }
                 Piece::Chunk { id, len } => {
                     let bytes = chunks.take(&id).await.map_err(|e| Error::at(&path, e))?;
                     check_chunk_len(len, bytes.len()).map_err(|e| Error::at(&path, Arc::new(e)))?;
                     self.progress.event(Event::Bytes { bytes: len.into() });
-                    self.step(move |format, made| format.data(bytes, made)).await?;
+                    self.step(move |format, output| format.data(bytes, output)).await?;
                 }
-                Piece::End => self.step(|format, made| format.end(made)).await?,
+                Piece::End => self.step(|format, output| format.end(output)).await?,
                 Piece::Skipped { path, what } => {
                     summary.skipped += 1;
                     let text = format!("{path}: skipped, the archive format does not support {what}");
@@ -242,15 +247,15 @@ impl Writer<'_> {
         step: impl FnOnce(&mut dyn Format, &mut Vec<Bytes>) -> io::Result<()> + Send + 'static,
     ) -> Result<()> {
         let mut format = self.format.take().expect("it is put back below");
-        let away = format.computes();
+        let offload = format.is_cpu_heavy();
         let job = move || {
-            let mut made = Vec::new();
-            let done = step(format.as_mut(), &mut made);
-            (format, done.map(|()| made))
+            let mut output = Vec::new();
+            let done = step(format.as_mut(), &mut output);
+            (format, done.map(|()| output))
         };
-        let (format, made) = if away { compute(self.compute.as_ref(), job).await } else { job() };
+        let (format, output) = if offload { compute(self.compute.as_ref(), job).await } else { job() };
         self.format = Some(format);
-        for bytes in made.map_err(|e| Error::local("make archive", e))? {
+        for bytes in output.map_err(|e| Error::local("make archive", e))? {
             self.out.write_all(&bytes).await.map_err(|e| Error::local("write", e))?;
         }
         Ok(())
@@ -270,18 +275,18 @@ fn count(entry: &Entry, summary: &mut Summary) {
 
 /// A reorder buffer for the chunks of one window, which arrive in any order. The window's size
 /// bounds it.
-struct Ordered {
+struct ReorderBuffer {
     reading: Reading,
     early: BTreeMap<ChunkId, std::result::Result<Bytes, Arc<Error>>>,
     /// Remaining uses of each chunk.
     uses: BTreeMap<ChunkId, usize>,
 }
 
-impl Ordered {
+impl ReorderBuffer {
     fn new(chunks: &[ChunkId], reading: Reading) -> Self {
         let mut uses = BTreeMap::new();
         chunks.iter().for_each(|id| *uses.entry(*id).or_default() += 1);
-        Ordered { reading, early: BTreeMap::new(), uses }
+        ReorderBuffer { reading, early: BTreeMap::new(), uses }
     }
 
     async fn take(&mut self, id: &ChunkId) -> std::result::Result<Bytes, Arc<Error>> {

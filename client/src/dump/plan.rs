@@ -1,7 +1,7 @@
 //! Splits a dump into windows: bounded lists of entries and their chunks, in output order. Planning
 //! reads only tree chunks.
 
-use super::Forms;
+use super::Capabilities;
 use crate::error::{Error, Result};
 use crate::files::RelPath;
 use crate::format::content::ContentIter;
@@ -85,7 +85,7 @@ pub struct Planner {
     source: Arc<dyn ChunkSource>,
     walk: Walk,
     base: RelPath,
-    forms: Forms,
+    capabilities: Capabilities,
     limits: WindowLimits,
     links: Links,
     /// The file that the previous window left unfinished.
@@ -104,11 +104,11 @@ impl Planner {
         source: Arc<dyn ChunkSource>,
         walk: Walk,
         base: RelPath,
-        forms: Forms,
+        capabilities: Capabilities,
         limits: WindowLimits,
     ) -> Self {
         let links = Links::default();
-        Planner { source, walk, base, forms, limits, links, unfinished: None }
+        Planner { source, walk, base, capabilities, limits, links, unfinished: None }
     }
 
     /// Plans the next window. Returns `None` at the end.
@@ -118,7 +118,7 @@ impl Planner {
             window.continues = file.path.clone();
             self.fill(file, &mut window).await?;
         }
-        while self.unfinished.is_none() && self.has_room(&window) {
+        while self.unfinished.is_none() && self.has_capacity(&window) {
             match self.walk.next().await {
                 Some(Step::Entry(path, entry)) => self.entry(path, entry, &mut window).await?,
                 Some(Step::Leave(_)) => {}
@@ -130,7 +130,7 @@ impl Planner {
         Ok(Some(window))
     }
 
-    fn has_room(&self, window: &Window) -> bool {
+    fn has_capacity(&self, window: &Window) -> bool {
         window.pieces.len() < self.limits.pieces && window.bytes < self.limits.bytes
     }
 
@@ -141,13 +141,14 @@ impl Planner {
 
     async fn entry(&mut self, path: RelPath, entry: Entry, window: &mut Window) -> Result<()> {
         let path = self.named(&path)?;
-        if let Some(what) = self.no_form(&entry.node) {
+        if let Some(what) = self.unsupported(&entry.node) {
             window.pieces.push(Piece::Skipped { path, what });
             return Ok(());
         }
-        let link = match self.forms.links {
-            true => self.links.first_name(&path, &entry.meta, &entry.node),
-            false => None,
+        let link = if self.capabilities.links {
+            self.links.first_name(&path, &entry.meta, &entry.node)
+        } else {
+            None
         };
         let file = match (&link, &entry.node) {
             (None, Node::File { size, content }) => {
@@ -166,11 +167,11 @@ impl Planner {
         }
     }
 
-    fn no_form(&self, node: &Node) -> Option<&'static str> {
+    fn unsupported(&self, node: &Node) -> Option<&'static str> {
         match node {
             Node::Socket => Some("sockets"),
-            Node::Fifo if !self.forms.specials => Some("pipes"),
-            Node::CharDev { .. } | Node::BlockDev { .. } if !self.forms.specials => Some("devices"),
+            Node::Fifo if !self.capabilities.specials => Some("pipes"),
+            Node::CharDev { .. } | Node::BlockDev { .. } if !self.capabilities.specials => Some("devices"),
             _ => None,
         }
     }
@@ -178,7 +179,7 @@ impl Planner {
     /// Adds a file's chunks until it is done or the window is full.
     async fn fill(&mut self, mut file: Unfinished, window: &mut Window) -> Result<()> {
         loop {
-            if !self.has_room(window) {
+            if !self.has_capacity(window) {
                 self.unfinished = Some(file);
                 return Ok(());
             }

@@ -18,9 +18,10 @@ impl Lookout for Avoid {
         self.inner.as_ref()
     }
     fn before(&self, node: NodeId) -> Result<(), ShardError> {
-        match self.nodes.contains(&node) {
-            true => Err(ShardError::Unreachable(node, "the drill treats it as lost".into())),
-            false => Ok(()),
+        if self.nodes.contains(&node) {
+            Err(ShardError::Unreachable(node, "the drill treats it as lost".into()))
+        } else {
+            Ok(())
         }
     }
 }

@@ -21,9 +21,12 @@ pub struct Costs {
 impl Costs {
     /// Computes the costs for a reader in region `home`.
     pub fn seen_from(home: &Region, nodes: &[NodeRecord], upkeep: &Upkeep) -> Self {
-        let cost = |node: &NodeRecord| match node.region == *home {
-            true => 0,
-            false => upkeep.price_micros(&node.region, home, 1 << 30).saturating_add(1),
+        let cost = |node: &NodeRecord| {
+            if node.region == *home {
+                0
+            } else {
+                upkeep.price_micros(&node.region, home, 1 << 30).saturating_add(1)
+            }
         };
         let of: BTreeMap<NodeId, u64> = nodes.iter().map(|node| (node.id, cost(node))).collect();
         let others = of.values().max().copied().unwrap_or(0);

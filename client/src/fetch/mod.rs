@@ -14,9 +14,9 @@ pub use crate::aliases::pipeline::fetch::*;
 pub use avoid::Avoid;
 pub use cost::Costs;
 pub use plan::{FetchPlan, PackFetch};
-pub use rate_limit::Line;
+pub use rate_limit::RateLimiter;
 pub use trees::TreeReader;
-pub use watch::{Met, Watch};
+pub use watch::{ReadStats, Watch};
 
 use crate::api::{CatalogueApi, Located};
 use crate::crypto::RepoKeys;
@@ -43,7 +43,7 @@ use tokio::time::Instant;
 pub type Fetched = (ChunkId, Result<Bytes, Arc<Error>>);
 
 /// A locate call faster than this did not wait for the disk, so the next batch can be larger.
-const LOCATED_SOON: Duration = Duration::from_secs(1);
+const FAST_LOCATE: Duration = Duration::from_secs(1);
 
 /// Reads the chunks of one repository. Shared behind an `Arc`.
 pub struct ChunkReader {
@@ -55,7 +55,7 @@ pub struct ChunkReader {
     ring: Option<Arc<KeyRing>>,
     health: Arc<NodeHealth>,
     costs: Arc<Costs>,
-    line: Option<Arc<Line>>,
+    limiter: Option<Arc<RateLimiter>>,
     openers: Arc<Spare<Opener>>,
 }
 
@@ -70,12 +70,12 @@ impl ChunkReader {
         health: Arc<NodeHealth>,
     ) -> Self {
         let (costs, openers) = (Arc::default(), Arc::default());
-        ChunkReader { host, api, shards, keys, ring: None, health, costs, line: None, openers }
+        ChunkReader { host, api, shards, keys, ring: None, health, costs, limiter: None, openers }
     }
 
     /// Makes the reader fetch newer keys when it finds a chunk that is sealed with them.
     #[must_use]
-    pub fn learning(self, ring: Arc<KeyRing>) -> Self {
+    pub fn with_key_ring(self, ring: Arc<KeyRing>) -> Self {
         ChunkReader { ring: Some(ring), ..self }
     }
 
@@ -89,14 +89,14 @@ impl ChunkReader {
 
     /// Makes the reader prefer the cheapest nodes.
     #[must_use]
-    pub fn at(self, costs: Arc<Costs>) -> Self {
+    pub fn with_costs(self, costs: Arc<Costs>) -> Self {
         ChunkReader { costs, ..self }
     }
 
     /// Sets the download rate limiter.
     #[must_use]
-    pub fn through(self, line: Option<Arc<Line>>) -> Self {
-        ChunkReader { line, ..self }
+    pub fn with_rate_limiter(self, limiter: Option<Arc<RateLimiter>>) -> Self {
+        ChunkReader { limiter, ..self }
     }
 
     /// The repository's keys.
@@ -122,7 +122,7 @@ impl ChunkReader {
             let mut page = self.api.locate(self.keys.repo(), batch).await?;
             located.places.append(&mut page.places);
             located.packs.append(&mut page.packs);
-            most = if asked.elapsed() < LOCATED_SOON { LOOKUP_CHUNKS_MAX } else { LOCATED_FIRST };
+            most = if asked.elapsed() < FAST_LOCATE { LOOKUP_CHUNKS_MAX } else { LOCATED_FIRST };
             rest = later;
         }
         Ok(FetchPlan::new(&distinct, located))
@@ -145,15 +145,15 @@ impl ChunkReader {
         let reader = self.clone();
         let task = Owned::spawn(async move {
             let FetchPlan { packs, fetches, .. } = plan;
-            let room = Arc::new(Semaphore::new((FETCHING_BYTES_MAX >> 10) as usize));
+            let budget = Arc::new(Semaphore::new((FETCHING_BYTES_MAX >> 10) as usize));
             let mut reads = futures_util::stream::iter(fetches)
                 .map(|fetch| {
                     let pack = packs.get(&fetch.pack).cloned();
-                    let (reader, room) = (reader.clone(), room.clone());
+                    let (reader, budget) = (reader.clone(), budget.clone());
                     async move {
                         let kib = fetch.bytes().div_ceil(1 << 10).clamp(1, FETCHING_BYTES_MAX >> 10);
                         let _place =
-                            room.acquire_many(kib as u32).await.expect("this semaphore is never closed");
+                            budget.acquire_many(kib as u32).await.expect("this semaphore is never closed");
                         reader.fetch(kind, pack, fetch).await
                     }
                 })
@@ -257,8 +257,8 @@ impl ChunkReader {
         pack: &PackRecord,
         ranges: &[PackRange],
     ) -> Result<Vec<Bytes>, (Error, Vec<Bytes>)> {
-        if let Some(line) = &self.line {
-            line.carry(ranges.iter().map(|range| range.len).sum()).await;
+        if let Some(limiter) = &self.limiter {
+            limiter.acquire(ranges.iter().map(|range| range.len).sum()).await;
         }
         let stripe = &pack.stripe;
         // At equal cost, data shards come first because they need no decoding.

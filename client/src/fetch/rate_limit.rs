@@ -80,32 +80,32 @@ impl Limits {
 pub type Offset = fn(u64) -> Option<i16>;
 
 /// A rate limiter for one direction of traffic.
-pub struct Line {
+pub struct RateLimiter {
     limits: Limits,
     clock: Arc<dyn WallClock>,
     offset: Offset,
     /// When the bytes admitted so far will have been sent at the limited rate.
-    free: Mutex<Option<Instant>>,
+    idle_at: Mutex<Option<Instant>>,
 }
 
-impl Line {
+impl RateLimiter {
     /// Creates an idle limiter.
     pub fn new(limits: Limits, clock: Arc<dyn WallClock>, offset: Offset) -> Self {
-        Line { limits, clock, offset, free: Mutex::default() }
+        RateLimiter { limits, clock, offset, idle_at: Mutex::default() }
     }
 
     /// Waits until the limiter is idle, then charges it for `bytes`.
     ///
     /// Cancel-safe: a caller that stops waiting is not charged.
-    pub async fn carry(&self, bytes: u64) {
-        let came = Instant::now();
+    pub async fn acquire(&self, bytes: u64) {
+        let arrived = Instant::now();
         while let Some(rate) = self.rate() {
             let from = {
-                let mut free = self.free.lock().expect("lock poisoned");
+                let mut idle_at = self.idle_at.lock().expect("lock poisoned");
                 // Do not start from the wake-up time, which is always slightly late.
-                let from = free.unwrap_or(came).max(came);
+                let from = idle_at.unwrap_or(arrived).max(arrived);
                 if from <= Instant::now() {
-                    *free = Some(from + Duration::from_secs_f64(bytes as f64 / rate as f64));
+                    *idle_at = Some(from + Duration::from_secs_f64(bytes as f64 / rate as f64));
                     return;
                 }
                 from
@@ -126,17 +126,17 @@ impl Line {
 
 /// A [`ShardIo`] that rate-limits uploads. Downloads are limited earlier, in `ChunkReader`: a read
 /// delayed here would seem slow and trigger hedged reads.
-pub struct Sending {
+pub struct RateLimitedUploads {
     /// The underlying shard I/O.
     pub inner: Arc<dyn ShardIo>,
     /// The upload rate limiter.
-    pub line: Arc<Line>,
+    pub line: Arc<RateLimiter>,
 }
 
 #[async_trait]
-impl ShardIo for Sending {
+impl ShardIo for RateLimitedUploads {
     async fn put(&self, node: NodeId, shard: ShardPut) -> Result<Receipt, ShardError> {
-        self.line.carry(shard.payload.len() as u64).await;
+        self.line.acquire(shard.payload.len() as u64).await;
         self.inner.put(node, shard).await
     }
     async fn get(
@@ -170,33 +170,33 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_line_carries_what_it_may() {
+    async fn the_limiter_enforces_its_rate() {
         let clock = Arc::new(farshore_core::host::real::SystemClock);
-        let line = Line::new("1K".parse().unwrap(), clock, |_| None);
+        let limiter = RateLimiter::new("1K".parse().unwrap(), clock, |_| None);
         let began = Instant::now();
         for _ in 0..5 {
-            line.carry(2_048).await;
+            limiter.acquire(2_048).await;
         }
         // The last call returns at the start of its two seconds.
         assert_eq!(began.elapsed().as_secs(), 8);
         tokio::time::sleep(Duration::from_secs(60)).await;
         let began = Instant::now();
-        line.carry(1 << 30).await;
+        limiter.acquire(1 << 30).await;
         assert_eq!(began.elapsed().as_secs(), 0, "an idle limiter admits the next call at once");
     }
 
     /// Cancelled waiters must not keep their reservations, or backups with a deadline stop sending.
     #[tokio::test(start_paused = true)]
-    async fn whoever_gives_up_waiting_has_had_nothing_of_the_line() {
+    async fn a_cancelled_waiter_is_not_charged() {
         let clock = Arc::new(farshore_core::host::real::SystemClock);
-        let line = Line::new("1K".parse().unwrap(), clock, |_| None);
+        let limiter = RateLimiter::new("1K".parse().unwrap(), clock, |_| None);
         let began = Instant::now();
-        line.carry(2_048).await;
+        limiter.acquire(2_048).await;
         for _ in 0..5 {
-            let waited = tokio::time::timeout(Duration::from_millis(100), line.carry(1 << 20)).await;
+            let waited = tokio::time::timeout(Duration::from_millis(100), limiter.acquire(1 << 20)).await;
             assert!(waited.is_err());
         }
-        line.carry(1).await;
+        limiter.acquire(1).await;
         assert_eq!(began.elapsed().as_secs(), 2);
     }
 }

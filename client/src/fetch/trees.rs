@@ -183,7 +183,7 @@ mod tests {
     /// After a recovery, a pack number may belong to another pack. The cached chunk table must not
     /// be applied to it.
     #[tokio::test]
-    async fn a_number_that_is_given_out_again_spoils_nothing() {
+    async fn a_reused_pack_number_does_not_corrupt_the_cache() {
         let mut p = Planter::new(1 << 20).await;
         let first = p.chunk(PackKind::Tree, b"first").await;
         p.flush_all().await;

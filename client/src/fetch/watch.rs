@@ -1,5 +1,7 @@
 //! Collects statistics on shard reads: bytes received, bad shards and unreachable nodes.
 
+#[doc(hidden)]
+pub use crate::aliases::pipeline::watch::*;
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::peer::{Lookout, ShardError, ShardIo};
 use std::collections::BTreeSet;
@@ -7,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Statistics on the shard reads so far.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Met {
+pub struct ReadStats {
     /// Valid payload bytes received.
     pub bytes: u64,
     /// Missing or corrupt shards, with their nodes.
@@ -19,20 +21,20 @@ pub struct Met {
 /// A [`ShardIo`] that records statistics.
 pub struct Watch {
     inner: Arc<dyn ShardIo>,
-    met: Mutex<Met>,
+    stats: Mutex<ReadStats>,
 }
 
 impl Watch {
     /// Wraps `inner`, starting from zero.
     pub fn new(inner: Arc<dyn ShardIo>) -> Self {
-        Watch { inner, met: Mutex::default() }
+        Watch { inner, stats: Mutex::default() }
     }
     /// The statistics so far.
-    pub fn met(&self) -> Met {
+    pub fn stats(&self) -> ReadStats {
         self.lock().clone()
     }
-    fn lock(&self) -> MutexGuard<'_, Met> {
-        self.met.lock().expect("lock poisoned")
+    fn lock(&self) -> MutexGuard<'_, ReadStats> {
+        self.stats.lock().expect("lock poisoned")
     }
     fn note(&self, error: &ShardError) {
         match error {

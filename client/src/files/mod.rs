@@ -19,12 +19,14 @@ pub mod nowhere;
 
 pub mod meta;
 
+#[doc(hidden)]
+pub use crate::aliases::pipeline::files::*;
 pub use meta::{FileKind, FileTime, Fingerprint, Meta, Stat, Xattr};
 pub use real_source::RealSource;
-pub use real_target::{How, RealTarget, TargetOptions};
+pub use real_target::{RealTarget, TargetOptions, WriteMode};
 pub use source::{Listed, Listing, Opened, Source, SourceFile};
 pub use stream_source::StreamSource;
-pub use target::{ReadAt, RelPath, Standing, Target, TargetFile};
+pub use target::{ExistingEntry, ReadAt, RelPath, Target, TargetFile};
 
 /// Whether all bytes are zero. Compares by blocks, which is fast at every optimization level.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {

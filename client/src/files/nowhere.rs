@@ -2,7 +2,7 @@
 //! without writing any.
 
 use super::meta::{FileKind, Meta};
-use super::target::{Kept, ReadAt, RelPath, Standing, Target, TargetFile};
+use super::target::{ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::io;
@@ -26,13 +26,13 @@ impl Target for Nowhere {
     async fn begun_file(&self, _: &RelPath, _: u64) -> io::Result<Option<Box<dyn TargetFile>>> {
         Ok(None)
     }
-    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<Standing>>> {
+    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<ExistingEntry>>> {
         paths.iter().map(|_| Ok(None)).collect()
     }
     async fn open_file(&self, _: &RelPath) -> io::Result<Arc<dyn ReadAt>> {
         Err(nothing())
     }
-    async fn set_file_meta(&self, _: &RelPath, _: &Meta) -> io::Result<Kept> {
+    async fn set_file_meta(&self, _: &RelPath, _: &Meta) -> io::Result<MetaOutcome> {
         Err(nothing())
     }
     async fn names(&self, _: &RelPath) -> io::Result<Vec<Vec<u8>>> {
@@ -44,17 +44,17 @@ impl Target for Nowhere {
     async fn remove(&self, _: &RelPath) -> io::Result<()> {
         Err(nothing())
     }
-    async fn symlink(&self, _: &RelPath, _: &[u8], _: &Meta) -> io::Result<Kept> {
-        Ok(Kept::default())
+    async fn symlink(&self, _: &RelPath, _: &[u8], _: &Meta) -> io::Result<MetaOutcome> {
+        Ok(MetaOutcome::default())
     }
-    async fn hard_link(&self, _: &RelPath, _: &RelPath, _: &Meta) -> io::Result<Kept> {
-        Ok(Kept::default())
+    async fn hard_link(&self, _: &RelPath, _: &RelPath, _: &Meta) -> io::Result<MetaOutcome> {
+        Ok(MetaOutcome::default())
     }
-    async fn special(&self, _: &RelPath, _: &FileKind, _: &Meta) -> io::Result<Kept> {
-        Ok(Kept::default())
+    async fn special(&self, _: &RelPath, _: &FileKind, _: &Meta) -> io::Result<MetaOutcome> {
+        Ok(MetaOutcome::default())
     }
-    async fn set_dir_meta(&self, _: &RelPath, _: &Meta) -> io::Result<Kept> {
-        Ok(Kept::default())
+    async fn set_dir_meta(&self, _: &RelPath, _: &Meta) -> io::Result<MetaOutcome> {
+        Ok(MetaOutcome::default())
     }
 }
 
@@ -66,7 +66,7 @@ impl TargetFile for Nowhere {
     fn read_back(&self) -> Option<Arc<dyn ReadAt>> {
         None
     }
-    async fn finish(self: Box<Self>, _: &Meta) -> io::Result<Kept> {
-        Ok(Kept::default())
+    async fn finish(self: Box<Self>, _: &Meta) -> io::Result<MetaOutcome> {
+        Ok(MetaOutcome::default())
     }
 }

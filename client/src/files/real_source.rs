@@ -38,7 +38,7 @@ const PATH_BYTES_MAX: usize = 4_095;
 pub struct RealSource {
     compute: Arc<dyn Compute>,
     names: Arc<Names>,
-    asked: Arc<Asked>,
+    requested: Arc<Requested>,
     attribute_errors: Arc<AttributeErrors>,
 }
 
@@ -50,7 +50,7 @@ impl RealSource {
         RealSource {
             compute,
             names: Arc::new(names),
-            asked: Arc::default(),
+            requested: Arc::default(),
             attribute_errors: Arc::default(),
         }
     }
@@ -65,7 +65,7 @@ impl RealSource {
     /// Follows symbolic links in the ancestors of these paths, and nowhere else.
     #[must_use]
     pub fn leading_to(mut self, paths: &[Vec<u8>]) -> Self {
-        self.asked = Arc::new(Asked { paths: paths.to_vec(), ..Asked::default() });
+        self.requested = Arc::new(Requested { paths: paths.to_vec(), ..Requested::default() });
         self
     }
 
@@ -74,8 +74,9 @@ impl RealSource {
     #[must_use]
     pub fn with_images(mut self, paths: &[Vec<u8>]) -> Self {
         let now = clock_gettime(ClockId::Realtime);
-        let looked = FileTime { secs: now.tv_sec, nanos: now.tv_nsec as u32 };
-        self.asked = Arc::new(Asked { paths: paths.to_vec(), images: true, looked, ..Asked::default() });
+        let device_mtime = FileTime { secs: now.tv_sec, nanos: now.tv_nsec as u32 };
+        self.requested =
+            Arc::new(Requested { paths: paths.to_vec(), images: true, device_mtime, ..Requested::default() });
         self
     }
 
@@ -85,16 +86,16 @@ impl RealSource {
         path: &[u8],
         call: impl FnOnce(&[u8]) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (path, asked) = (path.to_vec(), self.asked.clone());
-        compute(&*self.compute, move || call(&asked.led(&path)?)).await
+        let (path, requested) = (path.to_vec(), self.requested.clone());
+        compute(&*self.compute, move || call(&requested.resolve(&path)?)).await
     }
 
     /// Opens a file. If a file server holds a lease on it, the first attempt breaks the lease, and
     /// the server has until `deadline` to release it.
     async fn open_by(&self, path: &[u8], want: usize, deadline: Instant) -> io::Result<Opened> {
         loop {
-            let (path, on, asked) = (path.to_vec(), self.compute.clone(), self.asked.clone());
-            let opened = compute(&*self.compute, move || open_file(&path, want, on, &asked)).await;
+            let (path, on, requested) = (path.to_vec(), self.compute.clone(), self.requested.clone());
+            let opened = compute(&*self.compute, move || open_file(&path, want, on, &requested)).await;
             if !is_leased(&opened) || Instant::now() >= deadline {
                 return opened;
             }
@@ -113,26 +114,26 @@ fn lease_deadline() -> Instant {
 
 /// The requested paths, and the resolved symbolic links among their ancestors.
 #[derive(Default)]
-struct Asked {
+struct Requested {
     paths: Vec<Vec<u8>>,
     /// The paths are disk images, so a link in the last component is followed too.
     images: bool,
     /// The mtime to report for block devices. A device node's own mtime does not track writes, so a
     /// restored image of one snapshot would seem to match the next.
-    looked: FileTime,
+    device_mtime: FileTime,
     links: OnceLock<Links>,
 }
 
 /// Each link's resolved target, or the reason why it is not followed.
 type Links = BTreeMap<Vec<u8>, Result<Vec<u8>, String>>;
 
-impl Asked {
+impl Requested {
     fn is_image(&self, path: &[u8]) -> bool {
-        self.images && self.paths.iter().any(|asked| asked == path)
+        self.images && self.paths.iter().any(|requested| requested == path)
     }
 
     /// Resolves the permitted links in a path.
-    fn led(&self, path: &[u8]) -> io::Result<Vec<u8>> {
+    fn resolve(&self, path: &[u8]) -> io::Result<Vec<u8>> {
         let links = self.links.get_or_init(|| self.follow());
         let mut above = Path::new(OsStr::from_bytes(path)).ancestors();
         match above.find_map(|above| links.get_key_value(above.as_os_str().as_bytes())) {
@@ -241,15 +242,16 @@ impl Source for RealSource {
     }
 
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {
-        let (names, is_image, looked) = (self.names.clone(), self.asked.is_image(path), self.asked.looked);
+        let (names, is_image, device_mtime) =
+            (self.names.clone(), self.requested.is_image(path), self.requested.device_mtime);
         let describe = move |path: &[u8]| {
             let slash = path.iter().rposition(|byte| *byte == b'/');
             let (dir, name) = path.split_at(slash.map_or(0, |at| at + 1));
             // The root is its own parent.
             let name: &[u8] = if name.is_empty() { b"." } else { name };
-            let (described, lost) = look_at(&OpenDir::new(dir)?, name, &names)?;
+            let (described, lost) = stat_entry(&OpenDir::new(dir)?, name, &names)?;
             if let (true, FileKind::BlockDev { .. }) = (is_image, &described.kind) {
-                return Ok((image(described, &fingerprint(open_quietly(path)?, looked)?), None));
+                return Ok((image(described, &fingerprint(open_quietly(path)?, device_mtime)?), None));
             }
             Ok((described, lost))
         };
@@ -288,8 +290,8 @@ impl Source for RealSource {
     }
 
     async fn open_all(&self, paths: &[Vec<u8>], want: usize) -> Vec<io::Result<Opened>> {
-        let (batch, on, asked) = (paths.to_vec(), self.compute.clone(), self.asked.clone());
-        let open = move |path: &Vec<u8>| open_file(path, want, on.clone(), &asked);
+        let (batch, on, requested) = (paths.to_vec(), self.compute.clone(), self.requested.clone());
+        let open = move |path: &Vec<u8>| open_file(path, want, on.clone(), &requested);
         let mut all: Vec<_> = compute(&*self.compute, move || batch.iter().map(open).collect()).await;
         let deadline = lease_deadline();
         for (opened, path) in all.iter_mut().zip(paths) {
@@ -353,7 +355,7 @@ impl Lister {
     }
 
     fn stat(&self, name: &[u8]) -> io::Result<Stat> {
-        let (stat, lost) = look_at(&self.dir, name, &self.names)?;
+        let (stat, lost) = stat_entry(&self.dir, name, &self.names)?;
         if lost.is_some() {
             self.attribute_errors.set(&join(&self.path, name), lost);
         }
@@ -383,7 +385,7 @@ struct OpenDir {
     path: Vec<u8>,
     /// A slower path through `/proc` that always leads to this directory. Without `/proc`, it
     /// equals `path`.
-    front: Vec<u8>,
+    proc_path: Vec<u8>,
 }
 
 impl OpenDir {
@@ -392,9 +394,9 @@ impl OpenDir {
             rustix::io::Errno::LOOP => io::Error::other("the way to it leads through a link"),
             other => other.into(),
         })?;
-        let front = format!("/proc/self/fd/{}", fd.as_raw_fd());
-        let front = if *HAS_PROC { front.into_bytes() } else { path.to_vec() };
-        Ok(OpenDir { fd, path: path.to_vec(), front })
+        let proc_path = format!("/proc/self/fd/{}", fd.as_raw_fd());
+        let proc_path = if *HAS_PROC { proc_path.into_bytes() } else { path.to_vec() };
+        Ok(OpenDir { fd, path: path.to_vec(), proc_path })
     }
 }
 
@@ -427,7 +429,7 @@ fn open(path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
 
 /// Stats a directory entry. Also returns the reason if extended attributes are missing.
 #[allow(clippy::useless_conversion, reason = "some processors count links in fewer bits")]
-fn look_at(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<(Stat, Option<String>)> {
+fn stat_entry(dir: &OpenDir, entry: &[u8], names: &Names) -> io::Result<(Stat, Option<String>)> {
     let stat = retry(|| rustix::fs::statat(&dir.fd, entry, AtFlags::SYMLINK_NOFOLLOW))?;
     let kind = match FileType::from_raw_mode(stat.st_mode) {
         FileType::RegularFile => FileKind::File { size: stat.st_size as u64 },
@@ -556,9 +558,9 @@ mod tests {
         let long = [&short[..], "/.".repeat(PATH_BYTES_MAX / 2).as_bytes()].concat();
         let source = source();
         let mut listing = source.list(&join(&short, b"own")).await.unwrap();
-        for front in [&short, &long] {
-            assert_eq!(source.open(&join(front, b"own/file"), 10).await.unwrap().head, "own");
-            assert_eq!(source.stat(&join(front, b"own/inner")).await.unwrap().kind, FileKind::Dir);
+        for prefix in [&short, &long] {
+            assert_eq!(source.open(&join(prefix, b"own/file"), 10).await.unwrap().head, "own");
+            assert_eq!(source.stat(&join(prefix, b"own/inner")).await.unwrap().kind, FileKind::Dir);
         }
         std::fs::rename(at("own"), at("away")).unwrap();
         std::os::unix::fs::symlink("secret", at("own")).unwrap();
@@ -566,10 +568,10 @@ mod tests {
         let found = |name: &[u8]| page.iter().find(|l| l.name == name).unwrap().stat.as_ref().unwrap();
         assert_eq!(found(b"link").kind, FileKind::Symlink { target: b"mine".to_vec() });
         assert!(found(b"file").meta.xattrs.iter().all(|(_, value)| value != b"secret"));
-        for front in [&short, &long] {
-            assert!(source.open(&join(front, b"own/file"), 10).await.is_err());
-            assert!(source.stat(&join(front, b"own/file")).await.is_err());
-            assert!(source.list(&join(front, b"own/inner")).await.is_err());
+        for prefix in [&short, &long] {
+            assert!(source.open(&join(prefix, b"own/file"), 10).await.is_err());
+            assert!(source.stat(&join(prefix, b"own/file")).await.is_err());
+            assert!(source.list(&join(prefix, b"own/inner")).await.is_err());
         }
     }
 

@@ -8,8 +8,10 @@ mod file;
 use super::meta::{FileKind, FileTime, Meta, Xattr};
 use super::real_source::accounts;
 use super::syscalls::{names, reopen_dir, without_atime};
-use super::target::{Kept, ReadAt, RelPath, Standing, Target, TargetFile, WholeFile};
+use super::target::{ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile, WholeFile};
 use super::xattr::{self, unwanted};
+#[doc(hidden)]
+pub use crate::aliases::pipeline::real_target::*;
 use async_trait::async_trait;
 use farshore_core::host::{Compute, Entropy, Host, compute, random};
 use farshore_core::id::{hex, sum_parts};
@@ -50,7 +52,7 @@ struct Root {
     booted_secs: i64,
     /// Whether the process may change file owners.
     privileged: bool,
-    how: How,
+    how: WriteMode,
     options: TargetOptions,
     /// Notices that have not been delivered yet.
     notices: Mutex<Vec<String>>,
@@ -66,7 +68,7 @@ type Claimed = Mutex<BTreeMap<[u8; 8], [u8; 8]>>;
 
 /// How files are written into the target directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct How {
+pub struct WriteMode {
     /// Leave runs of zeros as holes.
     pub sparse: bool,
     /// Keep unfinished files for the next restore to resume. Those of a killed process remain in
@@ -80,7 +82,7 @@ pub struct How {
 /// Selects extended attributes by name.
 pub type XattrFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// Options in addition to [`How`].
+/// Options in addition to [`WriteMode`].
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct TargetOptions {
@@ -105,12 +107,17 @@ fn ids(file: &str) -> BTreeMap<String, u32> {
 impl RealTarget {
     /// Opens the directory, creating it and its parents if needed. Symbolic links in `path` itself
     /// are followed, because the operator chose it.
-    pub async fn open(host: &Host, path: &Path, how: How) -> io::Result<Self> {
+    pub async fn open(host: &Host, path: &Path, how: WriteMode) -> io::Result<Self> {
         Self::open_with(host, path, how, TargetOptions::default()).await
     }
 
     /// Like [`Self::open`], with further options.
-    pub async fn open_with(host: &Host, path: &Path, how: How, options: TargetOptions) -> io::Result<Self> {
+    pub async fn open_with(
+        host: &Host,
+        path: &Path,
+        how: WriteMode,
+        options: TargetOptions,
+    ) -> io::Result<Self> {
         let (path, run) = (path.to_path_buf(), run_name(host.entropy.as_ref()));
         let root = compute(host.compute.as_ref(), move || {
             std::fs::create_dir_all(&path)?;
@@ -136,7 +143,7 @@ impl RealTarget {
 
     /// Simulates a reboot after everything written so far.
     #[cfg(test)]
-    pub fn after_a_start(mut self) -> Self {
+    pub fn after_reboot(mut self) -> Self {
         Arc::get_mut(&mut self.root).expect("the target is not shared yet").booted_secs = i64::MAX - 1;
         self
     }
@@ -183,7 +190,7 @@ impl Target for RealTarget {
         };
         Ok(file.map(real))
     }
-    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<Standing>>> {
+    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<ExistingEntry>>> {
         let (root, paths) = (self.root.clone(), paths.to_vec());
         compute(self.compute.as_ref(), move || paths.iter().map(|path| root.look(path)).collect()).await
     }
@@ -191,17 +198,20 @@ impl Target for RealTarget {
         let path = path.clone();
         self.run(move |root| Ok(Arc::new(OpenForReading(root.open_file(&path)?)) as Arc<dyn ReadAt>)).await
     }
-    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         let (path, meta) = (path.clone(), meta.clone());
         self.run(move |root| {
             root.claim(&path)?;
             let file = match root.open_file(&path) {
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => root.open_closed(&path)?,
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    root.open_unreadable(&path)?
+                }
                 opened => opened?,
             };
-            match root.may_set_meta(&file, &meta)? {
-                true => Ok(root.file_meta(&file, &meta)),
-                false => Err(io::Error::other("it has other hard links, whose attributes would change too")),
+            if root.may_set_meta(&file, &meta)? {
+                Ok(root.file_meta(&file, &meta))
+            } else {
+                Err(io::Error::other("it has other hard links, whose attributes would change too"))
             }
         })
         .await
@@ -228,7 +238,7 @@ impl Target for RealTarget {
         })
         .await
     }
-    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<Kept> {
+    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome> {
         let (path, to, meta) = (path.clone(), to.to_vec(), meta.clone());
         self.run(move |root| {
             root.replace(&path, |dir, temp| {
@@ -238,22 +248,22 @@ impl Target for RealTarget {
         })
         .await
     }
-    async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         let (first, path, meta) = (first.clone(), path.clone(), meta.clone());
         self.run(move |root| {
             let (from, name) = root.place(&first)?;
             let linked = root.replace(&path, |dir, temp| {
                 fs::linkat(&*from, OsStr::from_bytes(&name), dir, temp, AtFlags::empty())?;
-                Ok(Kept::default())
+                Ok(MetaOutcome::default())
             });
             match linked {
-                Err(error) if no_link_leads(&error) => copy(root, &first, &path, &meta, error),
+                Err(error) if is_link_impossible(&error) => copy(root, &first, &path, &meta, error),
                 linked => linked,
             }
         })
         .await
     }
-    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<Kept> {
+    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<MetaOutcome> {
         let (file_type, rdev) = match kind {
             FileKind::Fifo => (FileType::Fifo, 0),
             FileKind::Socket => (FileType::Socket, 0),
@@ -272,7 +282,7 @@ impl Target for RealTarget {
         })
         .await
     }
-    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         let (path, mut meta) = (path.clone(), meta.clone());
         self.run(move |root| {
             let dir = root.dir(&path)?;
@@ -284,7 +294,7 @@ impl Target for RealTarget {
             if !fs::fcntl_getfl(&*dir)?.contains(OFlags::PATH) {
                 return Ok(root.file_meta(&dir, &meta));
             }
-            let mut kept = Kept::default();
+            let mut kept = MetaOutcome::default();
             let set = reopen_dir(&*dir).map(|dir| kept = root.file_meta(&dir, &meta));
             kept.note("mode and times", set);
             Ok(kept)
@@ -294,7 +304,7 @@ impl Target for RealTarget {
     fn take_notices(&self) -> Vec<String> {
         std::mem::take(&mut self.root.notices.lock().expect("lock poisoned"))
     }
-    async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<Kept>> {
+    async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<MetaOutcome>> {
         let root = self.root.clone();
         let write = move |file: &WholeFile| {
             let open = OpenFile::begin(root.clone(), &file.path, file.size)?;
@@ -310,7 +320,7 @@ impl Root {
     /// it is a symbolic link.
     fn dir(&self, path: &RelPath) -> io::Result<Arc<OwnedFd>> {
         let Some((parent, name)) = path.split() else { return Ok(self.fd.clone()) };
-        self.is_own(path)?;
+        self.check_case_collision(path)?;
         if let Some(fd) = self.dirs.lock().expect("lock poisoned").get(path) {
             return Ok(fd.clone());
         }
@@ -331,10 +341,10 @@ impl Root {
         Ok((self.dir(&parent)?, name.to_vec()))
     }
 
-    fn look(&self, path: &RelPath) -> io::Result<Option<Standing>> {
+    fn look(&self, path: &RelPath) -> io::Result<Option<ExistingEntry>> {
         // On a case-insensitive file system, the existing file may belong to another entry and must
         // not be replaced.
-        self.is_own(path)?;
+        self.check_case_collision(path)?;
         let stat = self.place(path).and_then(|(dir, name)| {
             Ok(fs::statat(&*dir, OsStr::from_bytes(&name), AtFlags::SYMLINK_NOFOLLOW)?)
         });
@@ -344,7 +354,7 @@ impl Root {
             Ok(stat) => {
                 let kind = FileType::from_raw_mode(stat.st_mode);
                 let is_file = kind == FileType::RegularFile;
-                Ok(Some(Standing {
+                Ok(Some(ExistingEntry {
                     file: is_file.then_some(stat.st_size as u64),
                     is_dir: kind == FileType::Directory,
                     shared: is_file && stat.st_nlink > 1,
@@ -370,7 +380,7 @@ impl Root {
 
     /// Opens a file that its owner may not read, like `/etc/shadow` on some systems, by adding read
     /// permission. The caller must set the file's mode afterwards.
-    fn open_closed(&self, path: &RelPath) -> io::Result<OwnedFd> {
+    fn open_unreadable(&self, path: &RelPath) -> io::Result<OwnedFd> {
         let (dir, name) = self.place(path)?;
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = fs::openat(&*dir, OsStr::from_bytes(&name), flags, Mode::empty())?;
@@ -386,14 +396,14 @@ impl Root {
     /// case-insensitive.
     fn claim(&self, path: &RelPath) -> io::Result<()> {
         let upper = |_: &OwnedFd, name: &str| fs::statat(&*self.fd, name.to_uppercase(), AtFlags::empty());
-        self.claimed.get_or_init(|| self.try_out(&self.fd, upper).map(|_| Claimed::default()));
-        self.is_own(path)
+        self.claimed.get_or_init(|| self.probe(&self.fd, upper).map(|_| Claimed::default()));
+        self.check_case_collision(path)
     }
 
     /// On a case-insensitive file system, rejects a path that collides with another path of this
     /// restore. Otherwise one file would replace the other, or `--delete` would empty the other
     /// directory. The first spelling seen wins, whether or not it was written.
-    fn is_own(&self, path: &RelPath) -> io::Result<()> {
+    fn check_case_collision(&self, path: &RelPath) -> io::Result<()> {
         let Some(Some(claimed)) = self.claimed.get() else { return Ok(()) };
         let path = path.as_bytes();
         let low = match std::str::from_utf8(path) {
@@ -402,17 +412,16 @@ impl Root {
         };
         let (own, low) = (sum_parts(&[path]), sum_parts(&[&low]));
         let first = *claimed.lock().expect("lock poisoned").entry(low).or_insert(own);
-        match first == own {
-            true => Ok(()),
-            false => Err(io::Error::other(
-                "the file system is case-insensitive, and another entry has the same name",
-            )),
+        if first == own {
+            Ok(())
+        } else {
+            Err(io::Error::other("the file system is case-insensitive, and another entry has the same name"))
         }
     }
 
     /// Creates a temporary file in a directory to probe the file system. Returns `None` if the
     /// probe fails. The directory's mtime is preserved, because the restore may not set it later.
-    fn try_out<T>(
+    fn probe<T>(
         &self,
         dir: &OwnedFd,
         ask: impl FnOnce(&OwnedFd, &str) -> rustix::io::Result<T>,
@@ -438,7 +447,7 @@ impl Root {
         }
         // Opening it proves that it is a directory and not a link. An earlier restore may have
         // given it a restrictive mode.
-        let_owner_in(&*self.dir(path)?)
+        grant_owner_access(&*self.dir(path)?)
     }
 
     fn temp_name(&self) -> String {
@@ -450,8 +459,8 @@ impl Root {
     fn replace(
         &self,
         path: &RelPath,
-        make: impl FnOnce(BorrowedFd<'_>, &str) -> io::Result<Kept>,
-    ) -> io::Result<Kept> {
+        make: impl FnOnce(BorrowedFd<'_>, &str) -> io::Result<MetaOutcome>,
+    ) -> io::Result<MetaOutcome> {
         self.claim(path)?;
         let (dir, name) = self.place(path)?;
         let temp = self.temp_name();
@@ -471,7 +480,7 @@ impl Root {
     /// the snapshot has it hard-linked too, and its owner and mode already match.
     fn may_set_meta(&self, file: &OwnedFd, meta: &Meta) -> io::Result<bool> {
         let (stat, owner) = (fs::fstat(file)?, self.numbers(meta));
-        let mode = Kept::default().mode(owner, meta.mode, Ok(stat));
+        let mode = MetaOutcome::default().mode(owner, meta.mode, Ok(stat));
         let same = Mode::from_raw_mode(stat.st_mode) == mode
             && (!self.privileged || (stat.st_uid, stat.st_gid) == owner);
         Ok(stat.st_nlink == 1 || (meta.nlink > 1 && same))
@@ -482,8 +491,8 @@ impl Root {
     /// - User attributes need write permission, which the mode may remove.
     /// - Setting the mode rewrites the mask of an ACL.
     /// - Timestamps come last, so that no later step changes mtime.
-    fn file_meta(&self, fd: &OwnedFd, meta: &Meta) -> Kept {
-        let mut kept = Kept::default();
+    fn file_meta(&self, fd: &OwnedFd, meta: &Meta) -> MetaOutcome {
+        let mut kept = MetaOutcome::default();
         if self.privileged {
             kept.note("owner", self.owner(meta).and_then(|(uid, gid)| fs::fchown(fd, uid, gid)));
         }
@@ -505,8 +514,8 @@ impl Root {
 
     /// Sets the attributes of a symbolic link or special file by name. Opening a device or pipe
     /// could block or have side effects.
-    fn link_meta(&self, dir: BorrowedFd<'_>, name: &str, meta: &Meta, special: bool) -> Kept {
-        let mut kept = Kept::default();
+    fn link_meta(&self, dir: BorrowedFd<'_>, name: &str, meta: &Meta, special: bool) -> MetaOutcome {
+        let mut kept = MetaOutcome::default();
         let nofollow = AtFlags::SYMLINK_NOFOLLOW;
         if self.privileged {
             let set = self.owner(meta).and_then(|(uid, gid)| fs::chownat(dir, name, uid, gid, nofollow));
@@ -570,9 +579,9 @@ struct Mount(u64, Option<u64>);
 fn mount(dir: impl AsFd) -> io::Result<Mount> {
     let seen = fs::statx(&dir, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID);
     // Kernels before 5.8 do not report the mount id.
-    let told =
+    let known =
         seen.ok().filter(|seen| StatxFlags::from_bits_retain(seen.stx_mask).contains(StatxFlags::MNT_ID));
-    Ok(Mount(fs::fstat(dir)?.st_dev, told.map(|seen| seen.stx_mnt_id)))
+    Ok(Mount(fs::fstat(dir)?.st_dev, known.map(|seen| seen.stx_mnt_id)))
 }
 
 /// Removes a directory entry recursively, staying on the mount `on`. Holds one directory open per
@@ -591,7 +600,7 @@ fn remove(dir: impl AsFd, name: &[u8], on: Mount, depth: usize) -> io::Result<()
     if mount(&inner)? != on {
         return Err(io::Error::other("another file system is mounted there"));
     }
-    let_owner_in(&inner)?;
+    grant_owner_access(&inner)?;
     for name in names(&inner)? {
         remove(&inner, &name, on, depth + 1)?;
     }
@@ -599,7 +608,7 @@ fn remove(dir: impl AsFd, name: &[u8], on: Mount, depth: usize) -> io::Result<()
 }
 
 /// Gives the owner full access to a directory, which is needed to create or remove entries in it.
-fn let_owner_in(dir: &OwnedFd) -> io::Result<()> {
+fn grant_owner_access(dir: &OwnedFd) -> io::Result<()> {
     let mode = Mode::from_raw_mode(fs::fstat(dir)?.st_mode);
     if !mode.contains(Mode::RWXU) {
         // This fails for another user's directory. The operation that follows then reports the
@@ -612,7 +621,7 @@ fn let_owner_in(dir: &OwnedFd) -> io::Result<()> {
 
 /// Whether the error means that a hard link is impossible: across file systems, unsupported, or too
 /// many links.
-fn no_link_leads(error: &io::Error) -> bool {
+fn is_link_impossible(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let errno = Errno::from_io_error(error);
     matches!(errno, Some(Errno::XDEV | Errno::MLINK | Errno::PERM | Errno::OPNOTSUPP))
@@ -620,7 +629,13 @@ fn no_link_leads(error: &io::Error) -> bool {
 
 /// Copies a finished file where a hard link is impossible. Returns the error `why` if the source is
 /// not a readable regular file.
-fn copy(root: &Arc<Root>, first: &RelPath, path: &RelPath, meta: &Meta, why: io::Error) -> io::Result<Kept> {
+fn copy(
+    root: &Arc<Root>,
+    first: &RelPath,
+    path: &RelPath,
+    meta: &Meta,
+    why: io::Error,
+) -> io::Result<MetaOutcome> {
     let Ok(from) = root.open_file(first) else { return Err(why) };
     let size = fs::fstat(&from)?.st_size as u64;
     let copy = OpenFile::begin(root.clone(), path, size)?;
@@ -633,7 +648,7 @@ fn copy(root: &Arc<Root>, first: &RelPath, path: &RelPath, meta: &Meta, why: io:
 /// Sets the mode through a handle, because `chmod` by name would follow a link that has replaced
 /// the file.
 fn special_mode(
-    kept: &mut Kept,
+    kept: &mut MetaOutcome,
     dir: BorrowedFd<'_>,
     name: &str,
     owner: (u32, u32),
@@ -653,7 +668,7 @@ fn times(meta: &Meta) -> Timestamps {
     Timestamps { last_access: spec(meta.atime.unwrap_or(meta.mtime)), last_modification: spec(meta.mtime) }
 }
 
-impl Kept {
+impl MetaOutcome {
     /// The permission bits to set on the file described by `stat`. A set-id bit is dropped unless
     /// the file has the recorded user or group, so that one user's program never runs as another
     /// user.

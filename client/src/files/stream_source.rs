@@ -88,8 +88,8 @@ impl SourceFile for StreamFile {
     async fn read(&mut self, want: usize) -> io::Result<Bytes> {
         let mut bytes = BytesMut::with_capacity(want);
         while bytes.len() < want {
-            let room = want - bytes.len();
-            if (&mut self.stream).take(room as u64).read_buf(&mut bytes).await? == 0 {
+            let remaining = want - bytes.len();
+            if (&mut self.stream).take(remaining as u64).read_buf(&mut bytes).await? == 0 {
                 if let Some(verdict) = self.verdict.take() {
                     verdict.await?;
                 }

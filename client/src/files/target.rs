@@ -3,6 +3,8 @@
 //! validated as a [`RelPath`].
 
 use super::meta::{FileKind, FileTime, Meta};
+#[doc(hidden)]
+pub use crate::aliases::pipeline::target::*;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::limits::ENTRY_NAME_BYTES_MAX;
@@ -86,7 +88,7 @@ pub(crate) fn flaw(name: &[u8]) -> Option<&'static str> {
 
 /// The result of restoring an entry: it exists, but some attributes may be missing.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Kept {
+pub struct MetaOutcome {
     /// The attributes that could not be set, each as a phrase such as `xattr user.x: not
     /// supported`.
     pub lost: Vec<String>,
@@ -107,7 +109,7 @@ pub struct WholeFile {
 
 /// An entry that already exists in the target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct ExistingEntry {
     /// The length in bytes, if it is a regular file.
     pub file: Option<u64>,
     /// Whether it is a directory.
@@ -143,11 +145,11 @@ pub trait Target: Send + Sync {
     /// Parts of it may be reusable.
     async fn begun_file(&self, path: &RelPath, size: u64) -> io::Result<Option<Box<dyn TargetFile>>>;
     /// Stats these paths, with one result each. `None` means that the path does not exist.
-    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<Standing>>>;
+    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<ExistingEntry>>>;
     /// Opens an existing regular file for reading.
     async fn open_file(&self, path: &RelPath) -> io::Result<Arc<dyn ReadAt>>;
     /// Sets the attributes of an existing regular file. Fails unless `may_set_meta` allows it.
-    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept>;
+    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome>;
     /// Whether an existing regular file can get these attributes without affecting an unrelated
     /// hard link.
     async fn may_set_meta(&self, _: &RelPath, _: &Meta) -> io::Result<bool> {
@@ -164,20 +166,20 @@ pub trait Target: Send + Sync {
     /// Removes an entry recursively. Follows no link and does not enter other file systems.
     async fn remove(&self, path: &RelPath) -> io::Result<()>;
     /// Creates a symbolic link.
-    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<Kept>;
+    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome>;
     /// Creates a hard link to the finished file `first`. If that is impossible, creates a copy with
     /// these attributes.
-    async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<Kept>;
+    async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome>;
     /// Creates a pipe, socket or device.
-    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<Kept>;
+    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<MetaOutcome>;
     /// Sets a directory's attributes. Call it after the directory's contents are written.
-    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept>;
+    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome>;
     /// Takes the notices for the operator that have accumulated since the last call.
     fn take_notices(&self) -> Vec<String> {
         Vec::new()
     }
     /// Writes many small files, each whole or not at all; one result per file, in order.
-    async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<Kept>> {
+    async fn write_files(&self, files: Vec<WholeFile>) -> Vec<io::Result<MetaOutcome>> {
         let mut results = Vec::with_capacity(files.len());
         for file in files {
             results.push(write_whole(self, file).await);
@@ -186,7 +188,7 @@ pub trait Target: Send + Sync {
     }
 }
 
-async fn write_whole<T: Target + ?Sized>(target: &T, file: WholeFile) -> io::Result<Kept> {
+async fn write_whole<T: Target + ?Sized>(target: &T, file: WholeFile) -> io::Result<MetaOutcome> {
     let mut open = target.begin_file(&file.path, file.size).await?;
     open.write(file.pieces).await?;
     open.finish(&file.meta).await
@@ -208,7 +210,7 @@ pub trait TargetFile: Send + Sync {
         false
     }
     /// Sets the attributes, then renames the file into place.
-    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<Kept>;
+    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<MetaOutcome>;
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Compares a local file tree with a snapshot of it. It writes nothing and reads only tree chunks
 //! from the cluster.
 
-use super::delete::{Prune, saved_paths};
+use super::delete::{Deleter, saved_paths};
 use super::plan::{After, Before, PlannedFile};
 use super::{Context, Options, begin, reuse};
 use crate::error::Result;
-use crate::files::target::Standing;
+use crate::files::target::ExistingEntry;
 use crate::files::{RelPath, Target};
 use crate::list::Snapshot;
 use crate::progress::{Event, Progress};
@@ -50,11 +50,12 @@ pub async fn run(
     let (mut planner, top) = begin(context, snapshot, options).await?;
     let root = options.root.as_deref().unwrap_or_default();
     let (trees, select) = (&context.trees, &*planner.selector());
-    let prune = Prune { target, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
+    let deleter =
+        Deleter { target, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
     let mut compared = Compared::default();
     let wrong = |path: &RelPath, why: &str| progress.event(Event::Problem { path: path.as_bytes(), why });
     // A file that spans several windows is counted once.
-    let mut judged = None;
+    let mut counted = None;
     while let Some(plan) = planner.next().await {
         for (path, error) in &plan.problems {
             compared.wrong += 1;
@@ -64,14 +65,14 @@ pub async fn run(
             Before::Dir(path) | Before::Symlink(path, ..) | Before::Special(path, ..) => path.clone(),
         });
         let others: Vec<RelPath> = others.collect();
-        let standing = target.look(&others).await;
-        compared.gone += standing.iter().filter(|standing| is_gone(standing)).count() as u64;
+        let existing = target.look(&others).await;
+        compared.gone += existing.iter().filter(|existing| is_gone(existing)).count() as u64;
         let paths: Vec<RelPath> = plan.files.iter().map(|file| file.path.clone()).collect();
-        for (file, standing) in plan.files.iter().zip(target.look(&paths).await) {
-            if file.continues && judged.as_ref() == Some(&file.path) {
+        for (file, existing) in plan.files.iter().zip(target.look(&paths).await) {
+            if file.continues && counted.as_ref() == Some(&file.path) {
                 continue;
             }
-            match look(context, file, standing, target).await {
+            match compare_file(context, file, existing, target).await {
                 Found::Same => {
                     compared.files += u64::from(!file.continues);
                     compared.bytes += file.uses.iter().map(|used| u64::from(used.len)).sum::<u64>();
@@ -85,36 +86,36 @@ pub async fn run(
                 }
             }
             compared.files -= u64::from(file.continues);
-            judged = Some(file.path.clone());
+            counted = Some(file.path.clone());
         }
         for step in &plan.after {
             if let After::Prune(dir, node) = step {
-                compared.new += prune.more_than(dir, *node).await;
+                compared.new += deleter.count_extra(dir, *node).await;
             }
         }
     }
     if let Some(top) = top {
-        compared.new += prune.more_than(&RelPath::root(), top).await;
+        compared.new += deleter.count_extra(&RelPath::root(), top).await;
     }
     Ok(compared)
 }
 
-fn is_gone(standing: &io::Result<Option<Standing>>) -> bool {
-    matches!(standing, Ok(None))
+fn is_gone(existing: &io::Result<Option<ExistingEntry>>) -> bool {
+    matches!(existing, Ok(None))
 }
 
-async fn look(
+async fn compare_file(
     context: &Context,
     file: &PlannedFile,
-    standing: io::Result<Option<Standing>>,
+    existing: io::Result<Option<ExistingEntry>>,
     target: &dyn Target,
 ) -> Found {
-    let standing = match standing {
-        Ok(Some(standing)) => standing,
+    let existing = match existing {
+        Ok(Some(existing)) => existing,
         Ok(None) => return Found::Gone,
         Err(error) => return Found::Wrong(format!("cannot stat it: {error}")),
     };
-    if standing.file != Some(file.size) || standing.mtime != file.meta.mtime {
+    if existing.file != Some(file.size) || existing.mtime != file.meta.mtime {
         return Found::Changed;
     }
     if file.uses.is_empty() {
@@ -124,7 +125,7 @@ async fn look(
         Ok(open) => open,
         Err(error) => return Found::Wrong(format!("it cannot be read: {error}")),
     };
-    let right = reuse::right(&context.reader, &open, &file.uses, false).await;
+    let right = reuse::match_chunks(&context.reader, &open, &file.uses, false).await;
     match right.iter().position(Option::is_none).and_then(|at| file.uses.get(at)) {
         None => Found::Same,
         Some(used) => Found::Wrong(format!(

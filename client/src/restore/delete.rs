@@ -15,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Finds and removes the extra entries of a target.
-pub struct Prune<'a> {
+pub struct Deleter<'a> {
     /// The tree being restored into.
     pub target: &'a dyn Target,
     /// Reads the snapshot's tree chunks.
@@ -32,7 +32,7 @@ pub struct Prune<'a> {
     pub dry_run: bool,
 }
 
-impl Prune<'_> {
+impl Deleter<'_> {
     /// Deletes the entries of `dir` that the snapshot lacks. Skips a directory that is only an
     /// ancestor of backed-up paths, because the snapshot does not record its other entries.
     pub async fn dir(&self, dir: &RelPath, node: ChunkId, writer: &mut Writer<'_>) {
@@ -74,7 +74,7 @@ impl Prune<'_> {
 
     /// Deletes directories where the window has a non-directory, and vice versa. An entry that must
     /// stay is reported later, when the restore fails to replace it.
-    pub async fn make_way(&self, window: &Window, writer: &mut Writer<'_>) {
+    pub async fn remove_conflicts(&self, window: &Window, writer: &mut Writer<'_>) {
         let others = window.before.iter().map(|step| match step {
             Before::Dir(path) => (path.clone(), true),
             Before::Symlink(path, ..) | Before::Special(path, ..) => (path.clone(), false),
@@ -85,9 +85,9 @@ impl Prune<'_> {
             After::DirMeta(..) | After::Prune(..) => None,
         });
         let (paths, dirs): (Vec<RelPath>, Vec<bool>) = others.chain(files).chain(links).unzip();
-        let standing = self.target.look(&paths).await;
-        for ((path, is_dir), standing) in paths.iter().zip(dirs).zip(standing) {
-            let differs = standing.ok().flatten().is_some_and(|standing| standing.is_dir != is_dir);
+        let existing = self.target.look(&paths).await;
+        for ((path, is_dir), existing) in paths.iter().zip(dirs).zip(existing) {
+            let differs = existing.ok().flatten().is_some_and(|existing| existing.is_dir != is_dir);
             if differs
                 && self.may_replace(path).await
                 && let Err(error) = self.remove(path, writer).await
@@ -103,7 +103,7 @@ impl Prune<'_> {
         let Some((dir, _)) = path.split() else { return false };
         self.is_known(&dir)
             && !self.snapshot.info.has_unlisted_gaps()
-            && self.may_go(path)
+            && self.may_delete(path)
             && matches!(self.target.is_elsewhere(&dir).await, Ok(false))
             && matches!(self.holds_excluded(path).await, Ok(false))
     }
@@ -150,12 +150,12 @@ impl Prune<'_> {
     }
 
     /// Counts the entries of `dir` that the snapshot lacks, if the directory was backed up whole.
-    pub async fn more_than(&self, dir: &RelPath, node: ChunkId) -> u64 {
-        match self.is_known(dir) {
-            // A missing directory has no extra entries.
-            true => self.extra(dir, node).await.map_or(0, |extra| extra.len() as u64),
-            false => 0,
+    pub async fn count_extra(&self, dir: &RelPath, node: ChunkId) -> u64 {
+        if !self.is_known(dir) {
+            return 0;
         }
+        // A missing directory has no extra entries.
+        self.extra(dir, node).await.map_or(0, |extra| extra.len() as u64)
     }
 
     /// Returns `Some` if a directory is on another file system, with `true` if it is the mount
@@ -182,13 +182,13 @@ impl Prune<'_> {
     }
 
     async fn extra(&self, dir: &RelPath, node: ChunkId) -> Result<Vec<RelPath>> {
-        let standing = self.target.names(dir).await;
-        let standing = standing.map_err(|e| Error::local(format!("list {dir} in the target"), e))?;
+        let existing = self.target.names(dir).await;
+        let existing = existing.map_err(|e| Error::local(format!("list {dir} in the target"), e))?;
         let mut entries = DirIter::new(self.trees.clone(), node);
         let mut saved = entries.next().await?;
         let (mut extra, mut unknown) = (Vec::new(), 0);
         // Both lists are sorted by name.
-        for name in &standing {
+        for name in &existing {
             while saved.as_ref().is_some_and(|entry| entry.name < *name) {
                 saved = entries.next().await?;
             }
@@ -197,12 +197,12 @@ impl Prune<'_> {
             }
             unknown += 1;
             if let Ok(path) = dir.join(name)
-                && self.may_go(&path)
+                && self.may_delete(&path)
             {
                 extra.push(path);
             }
         }
-        let renamed = if extra.is_empty() { 0 } else { self.renamed(dir, node, &standing).await? };
+        let renamed = if extra.is_empty() { 0 } else { self.renamed(dir, node, &existing).await? };
         match renamed {
             0 => Ok(extra),
             _ if renamed >= unknown => Ok(Vec::new()),
@@ -215,11 +215,11 @@ impl Prune<'_> {
     /// Counts the snapshot's entries that exist in a directory but are listed under another name.
     /// exFAT turns "R.E.M." into "R.E.M", and a case-insensitive file system may list "Photos" as
     /// "photos".
-    async fn renamed(&self, dir: &RelPath, node: ChunkId, standing: &[Vec<u8>]) -> Result<usize> {
+    async fn renamed(&self, dir: &RelPath, node: ChunkId, existing: &[Vec<u8>]) -> Result<usize> {
         let mut entries = DirIter::new(self.trees.clone(), node);
         let (mut unlisted, mut renamed) = (Vec::new(), 0);
         while let Some(entry) = entries.next().await? {
-            if standing.binary_search(&entry.name).is_err() {
+            if existing.binary_search(&entry.name).is_err() {
                 unlisted.extend(dir.join(&entry.name));
             }
             // Check in pages, because a large directory might not fit in memory.
@@ -237,7 +237,7 @@ impl Prune<'_> {
     }
 
     /// Whether a path may be deleted: it is selected, and the backup did not fail to read it.
-    fn may_go(&self, path: &RelPath) -> bool {
+    fn may_delete(&self, path: &RelPath) -> bool {
         self.select.admits(path)
             // The target may hold the only copy of a path that was unreadable.
             && self.saved_at(path).is_some_and(|path| !self.snapshot.info.lacks(&path))

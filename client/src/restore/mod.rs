@@ -32,7 +32,7 @@ use crate::format::{ChunkSource, Node};
 use crate::list::{Snapshot, Spot, find};
 use crate::progress::Progress;
 use crate::walk::Walk;
-use delete::{Prune, saved_paths};
+use delete::{Deleter, saved_paths};
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, NodeId, PackNo};
 use plan::{After, Planner};
@@ -118,7 +118,7 @@ pub async fn run(
     let reuse = Reuse { target, reader: &context.reader, trees: &context.trees, overwrite, dry_run };
     let root = options.root.as_deref().unwrap_or_default();
     let (select, saved) = (&*planner.selector(), saved_paths(snapshot));
-    let prune = Prune { target, trees: &context.trees, select, saved, snapshot, root, dry_run };
+    let deleter = Deleter { target, trees: &context.trees, select, saved, snapshot, root, dry_run };
     if options.delete && snapshot.info.paths.iter().any(|path| summary_root(path).is_some()) {
         writer.notice("nothing is removed: the snapshot's list of paths was too long to record");
     }
@@ -143,7 +143,7 @@ pub async fn run(
             writer.problem(&path, &error.to_string());
         }
         if options.delete && !matches!(overwrite, Overwrite::IfNewer | Overwrite::Never) {
-            prune.make_way(&plan, &mut writer).await;
+            deleter.remove_conflicts(&plan, &mut writer).await;
         }
         let files = std::mem::take(&mut plan.files);
         if !options.dry_run {
@@ -156,7 +156,7 @@ pub async fn run(
         if options.dry_run {
             unreadable.extend(context.reader.estimate(&fetch, &mut writer.summary.by_node));
             writer.summary.unreadable_packs = unreadable.len() as u64;
-            writer.pretend(&plan, &files, &fetch.missing);
+            writer.count_dry_run(&plan, &files, &fetch.missing);
             plan.after.retain(|step| matches!(step, After::Prune(..)));
         } else {
             let mut reading = context.reader.start(PackKind::Data, fetch);
@@ -164,7 +164,7 @@ pub async fn run(
         }
         for step in plan.after {
             match step {
-                After::Prune(dir, node) if options.delete => prune.dir(&dir, node, &mut writer).await,
+                After::Prune(dir, node) if options.delete => deleter.dir(&dir, node, &mut writer).await,
                 step => writer.after(step, overwrite).await,
             }
         }
@@ -176,7 +176,7 @@ pub async fn run(
         }
     }
     if let (true, Some(top)) = (options.delete, top) {
-        prune.dir(&RelPath::root(), top, &mut writer).await;
+        deleter.dir(&RelPath::root(), top, &mut writer).await;
     }
     if let Some(meta) = own {
         writer.after(After::DirMeta(RelPath::root(), meta), overwrite).await;

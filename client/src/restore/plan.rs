@@ -175,7 +175,7 @@ impl Planner {
         if let Some(unfinished) = self.unfinished.take() {
             self.fill(unfinished, &mut plan, &mut filled).await;
         }
-        while self.unfinished.is_none() && self.has_room(&plan, &filled) {
+        while self.unfinished.is_none() && self.has_capacity(&plan, &filled) {
             let Some(step) = self.walk.next().await else {
                 let empty = plan.uses() == 0 && plan.problems.is_empty();
                 return (!empty).then_some(plan);
@@ -185,7 +185,7 @@ impl Planner {
         Some(plan)
     }
 
-    fn has_room(&self, plan: &Window, filled: &Filled) -> bool {
+    fn has_capacity(&self, plan: &Window, filled: &Filled) -> bool {
         filled.uses + plan.before.len() + plan.after.len() + plan.problems.len() < self.limits.uses
             && filled.bytes < self.limits.bytes
             && filled.small_bytes < self.limits.small_bytes

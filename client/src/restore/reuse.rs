@@ -2,8 +2,10 @@
 //! Otherwise it is compared chunk by chunk, and only the chunks that differ are fetched.
 
 use super::plan::{FileEnd, PlannedFile};
+#[doc(hidden)]
+pub use crate::aliases::pipeline::reuse::*;
 use crate::fetch::ChunkReader;
-use crate::files::target::{ReadAt, Standing};
+use crate::files::target::{ExistingEntry, ReadAt};
 use crate::files::{Target, TargetFile};
 use crate::format::content::{ContentIter, check_chunk_len};
 use crate::format::{ChunkSource, Placed};
@@ -18,7 +20,7 @@ const JOB_BYTES: u64 = 4 << 20;
 /// Maximum concurrent jobs.
 const JOBS: usize = 4;
 /// Batch size for comparing the chunks of later windows.
-const LOOKED_AT_ONCE: usize = 64;
+const COMPARE_BATCH: usize = 64;
 
 /// How to treat a file that already exists in the target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -39,10 +41,10 @@ pub enum Overwrite {
 
 impl Overwrite {
     /// Whether an existing entry is kept regardless of its contents. `mtime` is the snapshot's.
-    pub fn leaves(self, standing: &Standing, mtime: crate::files::FileTime) -> bool {
+    pub fn keeps(self, existing: &ExistingEntry, mtime: crate::files::FileTime) -> bool {
         match self {
             Overwrite::Always | Overwrite::IfChanged | Overwrite::Resume => false,
-            Overwrite::IfNewer => standing.mtime >= mtime,
+            Overwrite::IfNewer => existing.mtime >= mtime,
             Overwrite::Never => true,
         }
     }
@@ -85,25 +87,25 @@ pub struct Reuse<'a> {
 impl Reuse<'_> {
     /// Decides what to do with a file, given the existing entry at its path. `open` is its handle
     /// if an earlier window started it.
-    pub async fn ready(
+    pub async fn decide(
         &self,
         file: PlannedFile,
-        standing: Option<Standing>,
+        existing: Option<ExistingEntry>,
         open: Option<Box<dyn TargetFile>>,
     ) -> Ready {
         let mut alone = true;
-        if let (Some(standing), false) = (&standing, file.continues) {
-            let same = standing.file == Some(file.size) && standing.mtime == file.meta.mtime;
-            if self.overwrite.leaves(standing, file.meta.mtime) {
+        if let (Some(existing), false) = (&existing, file.continues) {
+            let same = existing.file == Some(file.size) && existing.mtime == file.meta.mtime;
+            if self.overwrite.keeps(existing, file.meta.mtime) {
                 return Ready::Stays(file, same);
             }
             // If new attributes would affect other hard links, write a new file from the matching
             // bytes.
             alone =
-                !standing.shared || self.target.may_set_meta(&file.path, &file.meta).await.unwrap_or(false);
+                !existing.shared || self.target.may_set_meta(&file.path, &file.meta).await.unwrap_or(false);
             let proven = match self.overwrite {
                 Overwrite::IfChanged => same,
-                Overwrite::Resume => same && standing.this_boot,
+                Overwrite::Resume => same && existing.this_boot,
                 _ => false,
             };
             if proven && alone {
@@ -111,26 +113,26 @@ impl Reuse<'_> {
             }
         }
         let mut ready = Prepared { file, pieces: Vec::new(), open };
-        if standing.as_ref().is_some_and(|standing| standing.file.is_some_and(|size| size > 0)) {
+        if existing.as_ref().is_some_and(|existing| existing.file.is_some_and(|size| size > 0)) {
             let whole = alone && !ready.file.continues && ready.file.end != FileEnd::Broken;
-            let same = standing.and_then(|standing| standing.file) == Some(ready.file.size);
-            if self.take_over(&mut ready, whole && same).await {
+            let same = existing.and_then(|existing| existing.file) == Some(ready.file.size);
+            if self.reuse_chunks(&mut ready, whole && same).await {
                 return Ready::Right(ready.file);
             }
         }
         if !ready.file.small && !self.dry_run {
-            self.go_on(&mut ready).await;
+            self.resume(&mut ready).await;
         }
         Ready::Write(ready)
     }
 
     /// Reuses the matching chunks of the existing file. Returns true if `may_be_right` is set and
     /// the whole file matches.
-    async fn take_over(&self, ready: &mut Prepared, may_be_right: bool) -> bool {
+    async fn reuse_chunks(&self, ready: &mut Prepared, may_be_right: bool) -> bool {
         // If the file is unreadable, everything is fetched.
         let Ok(old) = self.target.open_file(&ready.file.path).await else { return false };
-        let right = self.right(&old, &ready.file.uses, ready.file.small).await;
-        if may_be_right && right.iter().all(Option::is_some) && self.rest_is_right(&old, &ready.file).await {
+        let right = self.match_chunks(&old, &ready.file.uses, ready.file.small).await;
+        if may_be_right && right.iter().all(Option::is_some) && self.rest_matches(&old, &ready.file).await {
             return true;
         }
         if ready.file.small {
@@ -150,7 +152,7 @@ impl Reuse<'_> {
 
     /// Whether the parts of a file in later windows match too. If not, a new file is written, which
     /// needs space for a second copy.
-    async fn rest_is_right(&self, old: &Arc<dyn ReadAt>, file: &PlannedFile) -> bool {
+    async fn rest_matches(&self, old: &Arc<dyn ReadAt>, file: &PlannedFile) -> bool {
         if file.end == FileEnd::Done {
             return true;
         }
@@ -160,7 +162,7 @@ impl Reuse<'_> {
         };
         loop {
             let mut some = Vec::new();
-            while some.len() < LOOKED_AT_ONCE {
+            while some.len() < COMPARE_BATCH {
                 match chunks.next().await {
                     Ok(Some(placed)) => some.push(placed),
                     Ok(None) => break,
@@ -170,7 +172,7 @@ impl Reuse<'_> {
             if some.is_empty() {
                 return chunks.offset() == file.size;
             }
-            if self.right(old, &some, false).await.iter().any(Option::is_none) {
+            if self.match_chunks(old, &some, false).await.iter().any(Option::is_none) {
                 return false;
             }
         }
@@ -192,7 +194,7 @@ impl Reuse<'_> {
                 (None, Some(_)) => self.dry_run,
                 (Some(open), Some(_)) if open.is_in_place() => true,
                 (Some(open), Some(_)) => {
-                    let again = self.right(old, std::slice::from_ref(used), true).await;
+                    let again = self.match_chunks(old, std::slice::from_ref(used), true).await;
                     match again.into_iter().flatten().next() {
                         Some(bytes) => open.write(vec![(used.offset, bytes)]).await.is_ok(),
                         None => false,
@@ -207,34 +209,40 @@ impl Reuse<'_> {
     }
 
     /// Skips the chunks that an interrupted restore already wrote.
-    async fn go_on(&self, ready: &mut Prepared) {
+    async fn resume(&self, ready: &mut Prepared) {
         if ready.open.is_none() {
             ready.open = self.target.begun_file(&ready.file.path, ready.file.size).await.ok().flatten();
         }
         let Some(begun) = ready.open.as_ref().and_then(|open| open.read_back()) else { return };
-        let right = self.right(&begun, &ready.file.uses, false).await;
+        let right = self.match_chunks(&begun, &ready.file.uses, false).await;
         let mut right = right.iter();
         ready.file.uses.retain(|_| right.next().is_none_or(Option::is_none));
     }
 
-    /// Compares a file with the expected chunks; see [`right`].
-    pub async fn right(&self, old: &Arc<dyn ReadAt>, uses: &[Placed], kept: bool) -> Vec<Option<Bytes>> {
-        right(self.reader, old, uses, kept).await
+    /// Compares a file with the expected chunks; see [`match_chunks`].
+    pub async fn match_chunks(
+        &self,
+        old: &Arc<dyn ReadAt>,
+        uses: &[Placed],
+        kept: bool,
+    ) -> Vec<Option<Bytes>> {
+        match_chunks(self.reader, old, uses, kept).await
     }
 }
 
 /// Compares a file with the expected chunks. Returns `Some` for each chunk that matches, with its
 /// bytes if `kept` is set and empty otherwise.
-pub async fn right(
+pub async fn match_chunks(
     reader: &Arc<ChunkReader>,
     old: &Arc<dyn ReadAt>,
     uses: &[Placed],
     kept: bool,
 ) -> Vec<Option<Bytes>> {
     let (file, uses) = (old.clone(), uses.to_vec());
-    let runs = match uses.windows(2).any(|pair| pair[0].id == pair[1].id) {
-        true => compute(reader.processors(), move || runs(&*file, &uses)).await,
-        false => runs(&*file, &uses),
+    let runs = if uses.windows(2).any(|pair| pair[0].id == pair[1].id) {
+        compute(reader.processors(), move || runs(&*file, &uses)).await
+    } else {
+        runs(&*file, &uses)
     };
     let mut jobs: Vec<Vec<Run>> = Vec::new();
     let mut bytes = JOB_BYTES;
@@ -248,19 +256,19 @@ pub async fn right(
             job.push(run);
         }
     }
-    let look = |job: Vec<Run>| {
+    let compare = |job: Vec<Run>| {
         let (keys, old) = (reader.keys().clone(), old.clone());
-        let look = move |used: &Placed| {
+        let compare = move |used: &Placed| {
             let bytes = old.read_at(used.offset, used.len as usize).ok()?;
             let right = check_chunk_len(used.len, bytes.len()).is_ok()
                 && keys.chunk_id(PackKind::Data, &bytes) == used.id;
             right.then(|| if kept { Bytes::from(bytes) } else { Bytes::new() })
         };
-        let job = move || job.into_iter().map(|run| (look(&run.first), run.count)).collect::<Vec<_>>();
+        let job = move || job.into_iter().map(|run| (compare(&run.first), run.count)).collect::<Vec<_>>();
         compute(reader.processors(), job)
     };
-    let looked: Vec<Vec<_>> = futures_util::stream::iter(jobs).map(look).buffered(JOBS).collect().await;
-    looked.into_iter().flatten().flat_map(|(bytes, count)| std::iter::repeat_n(bytes, count)).collect()
+    let compared: Vec<Vec<_>> = futures_util::stream::iter(jobs).map(compare).buffered(JOBS).collect().await;
+    compared.into_iter().flatten().flat_map(|(bytes, count)| std::iter::repeat_n(bytes, count)).collect()
 }
 
 /// Either one use of a chunk, or consecutive uses of the same chunk that all lie in holes. Checking

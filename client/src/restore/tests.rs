@@ -7,7 +7,7 @@ mod inspect;
 use crate::check::{self, Subset};
 use crate::client::Repository;
 use crate::error::Error;
-use crate::files::{How, RealTarget};
+use crate::files::{RealTarget, WriteMode};
 use crate::format::{Content, ContentChunk, Entry, Node};
 use crate::list::Filter;
 use crate::pattern::{Case, Pattern};
@@ -31,7 +31,7 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
 type Seen = (char, u32, i64, i64, Vec<u8>);
 
 /// The entries below a directory, by path.
-fn picture(root: &Path) -> BTreeMap<Vec<u8>, Seen> {
+fn read_tree(root: &Path) -> BTreeMap<Vec<u8>, Seen> {
     let mut all = BTreeMap::new();
     let mut todo = vec![root.to_path_buf()];
     while let Some(dir) = todo.pop() {
@@ -106,12 +106,12 @@ pub fn tiny() -> WindowLimits {
 pub async fn restore(repo: &Repository, spec: &[u8], options: Options, to: &Path) -> Summary {
     let (snapshot, root) = repo.resolve(spec, &Filter::default()).await.unwrap();
     let options = Options { root, ..options };
-    let target = RealTarget::open(&host(), to, How::default()).await.unwrap();
+    let target = RealTarget::open(&host(), to, WriteMode::default()).await.unwrap();
     repo.restore(&snapshot, &options, &target, &Silent).await.unwrap()
 }
 
 pub fn assert_files(to: &Path, files: &BTreeMap<Vec<u8>, Vec<u8>>) {
-    let got = picture(to);
+    let got = read_tree(to);
     let got_files: BTreeMap<_, _> =
         got.iter().filter(|(_, v)| v.0 == 'f').map(|(k, v)| (k.clone(), v.4.clone())).collect();
     assert!(got_files.keys().eq(files.keys()), "{:?}", got_files.keys().collect::<Vec<_>>());
@@ -125,7 +125,7 @@ pub fn assert_files(to: &Path, files: &BTreeMap<Vec<u8>, Vec<u8>>) {
 async fn everything_comes_back_in_windows_of_any_size() {
     let (p, files) = plant(200_000).await;
     let repo = p.repository().await;
-    let mut pictures = Vec::new();
+    let mut trees = Vec::new();
     for limits in [WindowLimits::default(), tiny()] {
         let dir = tempfile::tempdir().unwrap();
         let summary = restore(&repo, b"latest", Options { limits, ..Options::default() }, dir.path()).await;
@@ -134,20 +134,20 @@ async fn everything_comes_back_in_windows_of_any_size() {
         assert_eq!(summary.bytes, files.values().map(|b| b.len() as u64).sum::<u64>());
         assert_eq!(summary.windows > 1, limits == tiny());
         assert_files(dir.path(), &files);
-        let all = picture(dir.path());
+        let all = read_tree(dir.path());
         assert_eq!(all[&b"home/closed"[..]].1, 0o500);
         assert_eq!(all[&b"home/x/big"[..]].1, 0o640);
         assert_eq!(all[&b"home/x/link"[..]].4, b"../nowhere/\xff");
         assert_eq!(all[&b"home/x/pipe"[..]].0, 'p');
         let inode = |name: &str| std::fs::metadata(dir.path().join(name)).unwrap().ino();
         assert_eq!(inode("home/x/big"), inode("home/x/zz-link"));
-        pictures.push(all);
+        trees.push(all);
     }
-    assert!(pictures[0] == pictures[1]);
+    assert!(trees[0] == trees[1]);
 }
 
 #[tokio::test]
-async fn any_m_nodes_may_be_down_or_rotten() {
+async fn any_m_nodes_may_be_down_or_corrupt() {
     let (p, files) = plant(200_000).await;
     let nodes = p.cluster.node_ids();
     for (a, b) in [(0, 1), (0, 3), (2, 5)] {
@@ -169,7 +169,7 @@ async fn any_m_nodes_may_be_down_or_rotten() {
     p.cluster.set_down([nodes[4], nodes[3]]);
     let repo = p.repository().await;
     let (snapshot, _) = repo.resolve(b"latest", &Filter::default()).await.unwrap();
-    let target = RealTarget::open(&host(), dir.path(), How::default()).await.unwrap();
+    let target = RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
     let summary = repo.restore(&snapshot, &Options::default(), &target, &Silent).await.unwrap();
     assert!(summary.problems > 0, "three of six are too many");
 }
@@ -216,7 +216,7 @@ async fn a_subtree_a_single_file_and_a_selection() {
     assert!(!dir.path().join("home/closed").exists());
 
     let (snapshot, _) = repo.resolve(b"latest", &Filter::default()).await.unwrap();
-    let target = RealTarget::open(&host(), dir.path(), How::default()).await.unwrap();
+    let target = RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
     let options = Options { root: Some(b"/home/nobody".to_vec()), ..Options::default() };
     let missing = repo.restore(&snapshot, &options, &target, &Silent).await;
     assert!(matches!(missing, Err(Error::PathMissing { .. })));
@@ -231,7 +231,7 @@ async fn a_dry_run_counts_the_same_and_writes_nothing() {
     // The target is empty, so there is nothing to delete.
     let options = Options { dry_run: true, delete: true, limits, ..Options::default() };
     let mut dry = restore(&repo, b"latest", options.clone(), dir.path()).await;
-    assert!(picture(dir.path()).is_empty());
+    assert!(read_tree(dir.path()).is_empty());
     let from_nodes: u64 = std::mem::take(&mut dry.by_node).values().sum();
     assert_eq!(from_nodes, dry.bytes_planned, "with every node there nothing is read twice");
     assert_eq!(dry, restore(&repo, b"latest", Options { limits, ..Options::default() }, dir.path()).await);
@@ -262,8 +262,8 @@ async fn hostile_trees_cost_only_themselves() {
     let gone = Content::Inline(vec![ContentChunk { id: ChunkId([3; 32]), len: 4 }]);
     let tree = p.chunk(PackKind::Tree, b"tree").await;
     let kind = Content::Inline(vec![ContentChunk { id: tree, len: 4 }]);
-    p.chunk_as(PackKind::Data, ChunkId([4; 32]), b"liar").await;
-    let liar = Content::Inline(vec![ContentChunk { id: ChunkId([4; 32]), len: 4 }]);
+    p.chunk_as(PackKind::Data, ChunkId([4; 32]), b"swap").await;
+    let mismatched = Content::Inline(vec![ContentChunk { id: ChunkId([4; 32]), len: 4 }]);
     // A directory with an entry name that escapes the target.
     let mut bad_node = vec![1u8, 1, 0];
     bad_node.extend(crate::format::nodes::encode(&file(b"../../evil", &good, 4)));
@@ -274,7 +274,7 @@ async fn hostile_trees_cost_only_themselves() {
             file(b"cut", &cut, 9),
             file(b"gone", &gone, 4),
             file(b"kind", &kind, 4),
-            file(b"liar", &liar, 4),
+            file(b"swap", &mismatched, 4),
             file(b"short", &good, 5),
             file(b"long", &good, 3),
             file(b"well", &good, 4),
@@ -288,7 +288,7 @@ async fn hostile_trees_cost_only_themselves() {
     for limits in [WindowLimits::default(), WindowLimits { small_file: 0, ..tiny() }] {
         let summary = restore(&repo, b"latest", Options { limits, ..Options::default() }, &dir).await;
         assert_eq!(summary.problems, 8);
-        let names: Vec<_> = picture(&dir).into_keys().collect();
+        let names: Vec<_> = read_tree(&dir).into_keys().collect();
         assert_eq!(names, [b"a-evil".to_vec(), b"lost".to_vec(), b"well".to_vec()]);
         assert!(!outer.path().join("evil").exists());
     }
@@ -435,7 +435,7 @@ async fn a_backup_of_a_real_tree_restores_the_same() {
     let whole = restore(&repo, b"latest", Options::default(), out.path()).await;
     assert_eq!((whole.problems, whole.attributes_lost), (0, 0));
     let inside = out.path().join(dir.path().strip_prefix("/").unwrap());
-    assert!(picture(dir.path()) == picture(&inside), "absolute paths below the target");
+    assert!(read_tree(dir.path()) == read_tree(&inside), "absolute paths below the target");
     let inode = |name: &str| std::fs::metadata(inside.join(name)).unwrap().ino();
     assert_eq!(inode("a/f9"), inode("a/b/second"));
     if has_xattrs {
@@ -446,11 +446,12 @@ async fn a_backup_of_a_real_tree_restores_the_same() {
     let flat = tempfile::tempdir().unwrap();
     let spec = [saved.snapshot.unwrap().short().as_bytes(), b":", dir.path().as_os_str().as_bytes()].concat();
     let (snapshot, root) = repo.resolve(&spec, &Filter::default()).await.unwrap();
-    let target =
-        RealTarget::open(&host(), flat.path(), How { sparse: true, ..How::default() }).await.unwrap();
+    let target = RealTarget::open(&host(), flat.path(), WriteMode { sparse: true, ..WriteMode::default() })
+        .await
+        .unwrap();
     let options = Options { root, ..Options::default() };
     repo.restore(&snapshot, &options, &target, &Silent).await.unwrap();
-    assert!(picture(dir.path()) == picture(flat.path()), "the path as the root, zeros as holes");
+    assert!(read_tree(dir.path()) == read_tree(flat.path()), "the path as the root, zeros as holes");
     assert!(std::fs::metadata(flat.path().join("zeros")).unwrap().blocks() < 100);
     p.cluster.set_down([]);
     repo.check(check::Options { read: Subset::All }, &Silent).await.unwrap().verdict().unwrap();

@@ -38,10 +38,10 @@ pub async fn run(
             problem(path, &error.to_string());
         }
         let paths: Vec<RelPath> = plan.files.iter().map(|file| file.path.clone()).collect();
-        let standing = target.look(&paths).await;
-        for (file, standing) in plan.files.iter().zip(standing) {
-            let size = standing.ok().flatten().and_then(|standing| standing.file);
-            match wrong(context, file, size, target).await {
+        let existing = target.look(&paths).await;
+        for (file, existing) in plan.files.iter().zip(existing) {
+            let size = existing.ok().flatten().and_then(|existing| existing.file);
+            match find_mismatch(context, file, size, target).await {
                 Some(why) => {
                     verified.wrong += 1;
                     problem(&file.path, &why);
@@ -57,7 +57,7 @@ pub async fn run(
 }
 
 /// Describes how a file differs from the snapshot, if it does.
-async fn wrong(
+async fn find_mismatch(
     context: &Context,
     file: &PlannedFile,
     size: Option<u64>,
@@ -73,7 +73,7 @@ async fn wrong(
         Ok(old) => old,
         Err(error) => return Some(format!("it cannot be read back: {error}")),
     };
-    let right = reuse::right(&context.reader, &old, &file.uses, false).await;
+    let right = reuse::match_chunks(&context.reader, &old, &file.uses, false).await;
     let at = right.iter().position(Option::is_none)?;
     Some(format!("its bytes differ from byte {} on", file.uses.get(at)?.offset))
 }

@@ -5,8 +5,8 @@ use super::Summary;
 use super::plan::{After, Before, FileEnd, PlannedFile, Window};
 use super::reuse::{Overwrite, Prepared, Ready, Reuse};
 use crate::fetch::Reading;
-use crate::files::target::{Kept, WholeFile};
-use crate::files::{FileTime, RelPath, Standing, Target, TargetFile};
+use crate::files::target::{MetaOutcome, WholeFile};
+use crate::files::{ExistingEntry, FileTime, RelPath, Target, TargetFile};
 use crate::format::content::check_chunk_len;
 use crate::progress::{Event, Progress};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ const BATCHES_MAX: usize = 4;
 /// The problem reported for a file with a missing chunk.
 const UNKNOWN: &str = "a chunk is unknown to the catalogue";
 /// The disk counts as full after this many out-of-space errors with no file written in between.
-const NO_ROOM_MAX: u32 = 64;
+const FULL_ERRORS_MAX: u32 = 64;
 
 /// Writes windows into a target, one after another.
 pub struct Writer<'a> {
@@ -33,7 +33,7 @@ pub struct Writer<'a> {
     /// links must not point to the wrong contents.
     failed: BTreeSet<RelPath>,
     /// Out-of-space errors since the last file was written.
-    no_room: u32,
+    full_errors: u32,
     /// The totals so far.
     pub summary: Summary,
 }
@@ -82,7 +82,7 @@ impl<'a> Writer<'a> {
             progress,
             carried: Carried::Nothing,
             failed: BTreeSet::new(),
-            no_room: 0,
+            full_errors: 0,
             summary: Summary::default(),
         }
     }
@@ -97,8 +97,8 @@ impl<'a> Writer<'a> {
     pub async fn prepare(&mut self, files: Vec<PlannedFile>, reuse: &Reuse<'_>) -> Vec<Prepared> {
         let mut prepared = Vec::with_capacity(files.len());
         let paths: Vec<RelPath> = files.iter().map(|file| file.path.clone()).collect();
-        let standing = self.target.look(&paths).await;
-        for (file, standing) in files.into_iter().zip(standing) {
+        let existing = self.target.look(&paths).await;
+        for (file, existing) in files.into_iter().zip(existing) {
             let mut open = None;
             if file.continues {
                 match std::mem::replace(&mut self.carried, Carried::Nothing) {
@@ -115,22 +115,22 @@ impl<'a> Writer<'a> {
                 }
             }
             // If `stat` failed, try to write the file anyway. A real problem is reported then.
-            match reuse.ready(file, standing.ok().flatten(), open).await {
+            match reuse.decide(file, existing.ok().flatten(), open).await {
                 Ready::Write(file) => prepared.push(file),
-                Ready::Right(file) => self.right(file, reuse.dry_run).await,
+                Ready::Right(file) => self.keep_matching(file, reuse.dry_run).await,
                 Ready::Stays(file, same) => {
                     if !same {
                         self.note_failed(&file.path, file.meta.nlink);
                     }
-                    self.stays(&file, Carried::Kept);
+                    self.keep_file(&file, Carried::Kept);
                 }
             }
         }
         prepared
     }
 
-    async fn right(&mut self, file: PlannedFile, dry_run: bool) {
-        self.stays(&file, Carried::Right);
+    async fn keep_matching(&mut self, file: PlannedFile, dry_run: bool) {
+        self.keep_file(&file, Carried::Right);
         if !dry_run && file.end == FileEnd::Done {
             self.attributes(&file).await;
         }
@@ -138,32 +138,32 @@ impl<'a> Writer<'a> {
 
     async fn attributes(&mut self, file: &PlannedFile) {
         let set = self.target.set_file_meta(&file.path, &file.meta).await;
-        self.kept(&file.path, 0, Counted::Nothing, "set attributes", set);
+        self.record(&file.path, 0, Counted::Nothing, "set attributes", set);
     }
 
-    fn stays(&mut self, file: &PlannedFile, carried: Carried) {
+    fn keep_file(&mut self, file: &PlannedFile, carried: Carried) {
         match file.end {
             FileEnd::GoesOn => self.carried = carried,
             FileEnd::Done | FileEnd::Broken => {}
         }
-        self.left(&file.path, file.size);
+        self.count_kept(&file.path, file.size);
     }
 
     /// Counts an existing entry that is not rewritten.
-    fn left(&mut self, path: &RelPath, bytes: u64) {
+    fn count_kept(&mut self, path: &RelPath, bytes: u64) {
         self.summary.kept += 1;
         self.summary.bytes_kept += bytes;
         self.progress.event(Event::Kept { path: path.as_bytes(), bytes });
     }
 
     /// Whether the overwrite mode keeps the existing entry at the path of a link or special file.
-    async fn leaves(&self, overwrite: Overwrite, path: &RelPath, mtime: FileTime) -> bool {
+    async fn keeps(&self, overwrite: Overwrite, path: &RelPath, mtime: FileTime) -> bool {
         if matches!(overwrite, Overwrite::Always | Overwrite::IfChanged | Overwrite::Resume) {
             return false;
         }
-        let standing: Option<Standing> =
+        let existing: Option<ExistingEntry> =
             self.target.look(std::slice::from_ref(path)).await.pop().and_then(|found| found.ok().flatten());
-        standing.is_some_and(|standing| overwrite.leaves(&standing, mtime))
+        existing.is_some_and(|existing| overwrite.keeps(&existing, mtime))
     }
 
     /// Reports a notice, which does not count as a problem.
@@ -179,7 +179,7 @@ impl<'a> Writer<'a> {
 
     /// Counts what a window would restore, for a dry run. `missing` lists the chunks that the
     /// catalogue does not know.
-    pub fn pretend(&mut self, window: &Window, files: &[Prepared], missing: &[ChunkId]) {
+    pub fn count_dry_run(&mut self, window: &Window, files: &[Prepared], missing: &[ChunkId]) {
         for step in &window.before {
             match step {
                 Before::Dir(path) => self.done(path, 0, Counted::Dir),
@@ -214,7 +214,7 @@ impl<'a> Writer<'a> {
 
     /// Whether the target is out of space, so that further fetching is pointless.
     pub fn is_full(&self) -> bool {
-        self.no_room >= NO_ROOM_MAX
+        self.full_errors >= FULL_ERRORS_MAX
     }
 
     /// Creates directories, symbolic links and special files.
@@ -222,14 +222,14 @@ impl<'a> Writer<'a> {
         for step in steps {
             match step {
                 Before::Symlink(path, _, meta) | Before::Special(path, _, meta)
-                    if self.leaves(overwrite, &path, meta.mtime).await =>
+                    if self.keeps(overwrite, &path, meta.mtime).await =>
                 {
-                    self.left(&path, 0);
+                    self.count_kept(&path, 0);
                 }
                 Before::Dir(path) => match self.target.make_dir(&path).await {
                     Ok(()) => self.done(&path, 0, Counted::Dir),
                     Err(error) => {
-                        self.no_room += u32::from(DiskFull::is(&error));
+                        self.full_errors += u32::from(DiskFull::is(&error));
                         self.problem(&path, &format!("make directory: {}", why(&error)));
                     }
                 },
@@ -245,19 +245,19 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn other(&mut self, path: &RelPath, nlink: u64, verb: &str, made: io::Result<Kept>) {
+    fn other(&mut self, path: &RelPath, nlink: u64, verb: &str, made: io::Result<MetaOutcome>) {
         if made.is_err() {
             self.note_failed(path, nlink);
         }
-        self.kept(path, 0, Counted::Other, verb, made);
+        self.record(path, 0, Counted::Other, verb, made);
     }
 
     /// Creates a hard link or sets directory attributes. The caller handles [`After::Prune`].
     pub async fn after(&mut self, step: After, overwrite: Overwrite) {
         match step {
             After::Prune(..) => {}
-            After::Link(_, path, meta, _) if self.leaves(overwrite, &path, meta.mtime).await => {
-                self.left(&path, 0);
+            After::Link(_, path, meta, _) if self.keeps(overwrite, &path, meta.mtime).await => {
+                self.count_kept(&path, 0);
             }
             After::Link(first, path, ..) if self.failed.contains(&first) => {
                 self.not_linked(&first, &path);
@@ -265,11 +265,11 @@ impl<'a> Writer<'a> {
             After::Link(first, path, meta, size) => {
                 let linked = self.target.hard_link(&first, &path, &meta).await;
                 let verb = format!("link to {first}");
-                self.kept(&path, size.unwrap_or(0), Counted::name(size), &verb, linked);
+                self.record(&path, size.unwrap_or(0), Counted::name(size), &verb, linked);
             }
             After::DirMeta(path, meta) => {
                 let set = self.target.set_dir_meta(&path, &meta).await;
-                self.kept(&path, 0, Counted::Nothing, "set attributes", set);
+                self.record(&path, 0, Counted::Nothing, "set attributes", set);
             }
         }
     }
@@ -340,7 +340,7 @@ impl<'a> Writer<'a> {
                 }
             }
             Err(error) => {
-                self.no_room += u32::from(DiskFull::is(&error));
+                self.full_errors += u32::from(DiskFull::is(&error));
                 self.fail(slot, &format!("write: {}", why(&error)));
             }
         }
@@ -365,7 +365,7 @@ impl<'a> Writer<'a> {
                 if finished.is_err() {
                     self.note_failed(&path, meta.nlink);
                 }
-                self.kept(&path, size, Counted::File, "finish", finished);
+                self.record(&path, size, Counted::File, "finish", finished);
             }
             // A large file has chunks, so the first of them should have opened it.
             State::Large(None) => self.problem(&path, "it has no chunks"),
@@ -385,7 +385,7 @@ impl<'a> Writer<'a> {
                 Ok(_) => self.progress.event(Event::Bytes { bytes: size }),
                 Err(_) => self.note_failed(&path, nlink),
             }
-            self.kept(&path, size, Counted::File, "write", result);
+            self.record(&path, size, Counted::File, "write", result);
         }
     }
 
@@ -415,22 +415,29 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn kept(&mut self, path: &RelPath, bytes: u64, what: Counted, verb: &str, result: io::Result<Kept>) {
+    fn record(
+        &mut self,
+        path: &RelPath,
+        bytes: u64,
+        what: Counted,
+        verb: &str,
+        result: io::Result<MetaOutcome>,
+    ) {
         match result {
-            Ok(kept) => {
+            Ok(outcome) => {
                 if matches!(what, Counted::File) && bytes > 0 {
-                    self.no_room = 0;
+                    self.full_errors = 0;
                 }
                 let name =
                     if *path == RelPath::root() { "the target itself".into() } else { path.to_string() };
-                for lost in kept.lost {
+                for lost in outcome.lost {
                     self.summary.attributes_lost += 1;
                     self.progress.event(Event::Notice { text: &format!("{name}: {lost}") });
                 }
                 self.done(path, bytes, what);
             }
             Err(error) => {
-                self.no_room += u32::from(DiskFull::is(&error));
+                self.full_errors += u32::from(DiskFull::is(&error));
                 self.problem(path, &format!("{verb}: {}", why(&error)));
             }
         }

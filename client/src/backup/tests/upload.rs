@@ -26,12 +26,12 @@ async fn a_node_down_costs_spares_and_too_many_are_an_error_that_names_them() {
     assert!(bench.cluster.state().sessions.is_empty(), "the session is closed after an error too");
     bench.cluster.set_down([]);
     let summary = bench.backup().await;
-    bench.holds_all(&summary).await;
+    bench.assert_matches_source(&summary).await;
 }
 
 /// A brief network outage, or the restart of one node in three, must not fail the backup.
 #[tokio::test]
-async fn a_line_or_a_node_that_is_away_for_a_while_holds_a_run_up_and_does_not_end_it() {
+async fn a_brief_outage_delays_a_backup_without_failing_it() {
     for (per_region, away) in [(2, 6), (1, 1)] {
         let bench = bench_of(per_region);
         sample_tree(&bench.tree);
@@ -44,7 +44,7 @@ async fn a_line_or_a_node_that_is_away_for_a_while_holds_a_run_up_and_does_not_e
             bench.cluster.set_down([]);
         };
         let (summary, ()) = tokio::join!(bench.backup(), back);
-        bench.holds_all(&summary).await;
+        bench.assert_matches_source(&summary).await;
     }
 }
 
@@ -57,7 +57,7 @@ async fn what_full_nodes_cannot_take_is_coded_for_the_others() {
         bench.cluster.state().full = bench.cluster.region(0).into_iter().collect();
         let summary = bench.backup().await;
         assert_eq!((<(u8, u8, u8)>::from(summary.scheme), summary.degraded_packs), (code, 0));
-        bench.holds_all(&summary).await;
+        bench.assert_matches_source(&summary).await;
     }
 }
 
@@ -78,7 +78,7 @@ impl ShardIo for Closed {
 }
 
 #[tokio::test]
-async fn whoever_finds_no_room_or_has_no_right_hears_so() {
+async fn full_nodes_and_denied_access_give_distinct_errors() {
     let error_of = async |nodes: Closed| {
         let mut bench = bench();
         sample_tree(&bench.tree);

@@ -36,7 +36,7 @@ fn info() -> SnapshotInfo {
 async fn it_is_read_as_it_was_written_and_every_flipped_bit_is_refused() {
     let (dir, keys) = (tempfile::tempdir().unwrap(), MasterKey::new(&OsEntropy).keys(REPO));
     let put = PutKeys::of(&keys, Vec::new());
-    let open = || OwnList::open(host(), &put, REPO, &GROUP, Some(dir.path()));
+    let open = || TreeCache::open(host(), &put, REPO, &GROUP, Some(dir.path()));
     let (list, why) = open().await;
     assert!(list.base().is_none() && why.is_some());
     let plains = [b"one".to_vec(), vec![7; 9_000], Vec::new()];
@@ -61,7 +61,7 @@ async fn it_is_read_as_it_was_written_and_every_flipped_bit_is_refused() {
     }
     assert!(list.chunk(&ChunkId([0; 32])).await.is_err());
 
-    let path = OwnList::dir(dir.path()).join(REPO.to_string()).join(hex(&GROUP));
+    let path = TreeCache::dir(dir.path()).join(REPO.to_string()).join(hex(&GROUP));
     let good = std::fs::read(&path).unwrap();
     for at in 0..good.len() {
         let mut bad = good.clone();
@@ -80,5 +80,5 @@ async fn it_is_read_as_it_was_written_and_every_flipped_bit_is_refused() {
     // The keys of another repository cannot open the cache.
     std::fs::write(&path, &good).unwrap();
     let other = PutKeys::of(&MasterKey::new(&OsEntropy).keys(REPO), Vec::new());
-    assert!(OwnList::open(host(), &other, REPO, &GROUP, Some(dir.path())).await.0.base().is_none());
+    assert!(TreeCache::open(host(), &other, REPO, &GROUP, Some(dir.path())).await.0.base().is_none());
 }

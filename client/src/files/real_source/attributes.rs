@@ -75,13 +75,13 @@ fn describe_loss(lost: &[(&[u8], String)]) -> Option<String> {
 /// through the open directory, so they never come from another one.
 fn list(dir: &OpenDir, entry: &[u8]) -> Result<Vec<u8>> {
     let list = |path: Vec<u8>| xattr::list(|buffer| rustix::fs::llistxattr(&path, buffer));
-    list(join(&dir.path, entry)).or_else(|_| list(join(&dir.front, entry)))
+    list(join(&dir.path, entry)).or_else(|_| list(join(&dir.proc_path, entry)))
 }
 
 fn value(dir: &OpenDir, entry: &[u8], ino: u64, name: &[u8]) -> Result<Vec<u8>> {
     match name {
         CAPABILITY if *HAS_PROC => capability(dir, entry, ino),
-        _ => xattr::read(|buffer| rustix::fs::lgetxattr(join(&dir.front, entry), name, buffer)),
+        _ => xattr::read(|buffer| rustix::fs::lgetxattr(join(&dir.proc_path, entry), name, buffer)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Opening and reading one regular file or block device.
 
-use super::{Asked, open};
+use super::{Requested, open};
 use crate::files::syscalls::{hole_at, retry, without_atime};
 use crate::files::{FileTime, Fingerprint, Opened, SourceFile};
 use async_trait::async_trait;
@@ -20,10 +20,10 @@ pub(super) fn open_file(
     path: &[u8],
     want: usize,
     compute: Arc<dyn Compute>,
-    asked: &Asked,
+    requested: &Requested,
 ) -> io::Result<Opened> {
-    let is_image = asked.is_image(path);
-    let fd = open_quietly(&asked.led(path)?)?;
+    let is_image = requested.is_image(path);
+    let fd = open_quietly(&requested.resolve(path)?)?;
     let stat = retry(|| rustix::fs::fstat(&fd))?;
     let size = match FileType::from_raw_mode(stat.st_mode) {
         FileType::RegularFile => stat.st_size as u64,
@@ -31,8 +31,8 @@ pub(super) fn open_file(
         _ => return Err(io::Error::other("it is no longer a regular file")),
     };
     // Read one byte more than the file's size, to detect the end without another buffer.
-    let room = want.min(usize::try_from(size).unwrap_or(usize::MAX).saturating_add(1));
-    let (head, ended) = fill(&fd, room)?;
+    let capacity = want.min(usize::try_from(size).unwrap_or(usize::MAX).saturating_add(1));
+    let (head, ended) = fill(&fd, capacity)?;
     let (head, ended) = if ended || head.len() >= want {
         (head, ended)
     } else {
@@ -40,11 +40,12 @@ pub(super) fn open_file(
         let (more, ended) = fill(&fd, want - head.len())?;
         ([head, more].concat(), ended)
     };
-    let looked = asked.looked;
-    let seen = fingerprint(&fd, looked)?;
+    let device_mtime = requested.device_mtime;
+    let seen = fingerprint(&fd, device_mtime)?;
     let is_sparse = (stat.st_blocks as u64).saturating_mul(512) < stat.st_size as u64;
-    let rest = (!ended)
-        .then(|| Box::new(RealFile { fd: Arc::new(fd), looked, is_sparse, compute }) as Box<dyn SourceFile>);
+    let rest = (!ended).then(|| {
+        Box::new(RealFile { fd: Arc::new(fd), device_mtime, is_sparse, compute }) as Box<dyn SourceFile>
+    });
     Ok(Opened { head: head.into(), seen, rest })
 }
 
@@ -76,11 +77,12 @@ fn fill(fd: impl AsFd, want: usize) -> io::Result<(Vec<u8>, bool)> {
     Ok((buffer, false))
 }
 
-/// The fingerprint of an open file. A block device gets `looked` as its mtime; see [`Asked`].
-pub(super) fn fingerprint(fd: impl AsFd, looked: FileTime) -> io::Result<Fingerprint> {
+/// The fingerprint of an open file. A block device gets `device_mtime` as its mtime; see
+/// [`Requested`].
+pub(super) fn fingerprint(fd: impl AsFd, device_mtime: FileTime) -> io::Result<Fingerprint> {
     let stat = retry(|| rustix::fs::fstat(&fd))?;
     let (size, mtime) = match FileType::from_raw_mode(stat.st_mode) {
-        FileType::BlockDevice => (device_size(&fd)?, looked),
+        FileType::BlockDevice => (device_size(&fd)?, device_mtime),
         _ => (stat.st_size as u64, FileTime { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 }),
     };
     Ok(Fingerprint {
@@ -109,7 +111,7 @@ fn skip_hole(fd: &OwnedFd, max: u64) -> io::Result<u64> {
 
 struct RealFile {
     fd: Arc<OwnedFd>,
-    looked: FileTime,
+    device_mtime: FileTime,
     /// The file occupies fewer blocks than its length needs.
     is_sparse: bool,
     compute: Arc<dyn Compute>,
@@ -129,7 +131,7 @@ impl SourceFile for RealFile {
         compute(&*self.compute, move || skip_hole(&fd, max)).await
     }
     async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
-        let (fd, looked) = (self.fd.clone(), self.looked);
-        compute(&*self.compute, move || fingerprint(&fd, looked)).await
+        let (fd, device_mtime) = (self.fd.clone(), self.device_mtime);
+        compute(&*self.compute, move || fingerprint(&fd, device_mtime)).await
     }
 }

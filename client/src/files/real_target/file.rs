@@ -2,7 +2,7 @@
 
 use super::Root;
 use crate::files::syscalls::{hole_at, is_on_network};
-use crate::files::target::{Kept, ReadAt, RelPath, TargetFile};
+use crate::files::target::{MetaOutcome, ReadAt, RelPath, TargetFile};
 use crate::files::{Meta, is_zero};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -23,9 +23,9 @@ const BLOCK_BYTES: usize = 4_096;
 /// Bytes to copy at a time.
 const COPY_BYTES: usize = 1 << 20;
 /// Magic numbers of the file systems on which preallocation reliably reserves space: ext4 and XFS.
-const KEEP_ROOM: [u32; 2] = [0xef53, 0x5846_5342];
+const PREALLOCATING: [u32; 2] = [0xef53, 0x5846_5342];
 /// Smaller files are not preallocated, because they run out of space soon enough.
-const SET_ASIDE_BYTES: u64 = 1 << 30;
+const PREALLOCATE_BYTES_MIN: u64 = 1 << 30;
 
 /// A file being written. One under a temporary name is removed unless it is finished.
 pub(super) struct OpenFile {
@@ -53,9 +53,9 @@ fn lock(fd: &OwnedFd) -> bool {
 }
 
 /// Preallocates a large file, so that a lack of space shows now and not after hours of writing.
-fn set_aside(fd: &OwnedFd, size: u64) -> io::Result<()> {
-    let keeps_room = || fs::fstatfs(fd).is_ok_and(|on| KEEP_ROOM.contains(&(on.f_type as u32)));
-    if size < SET_ASIDE_BYTES || !keeps_room() {
+fn preallocate(fd: &OwnedFd, size: u64) -> io::Result<()> {
+    let can_preallocate = || fs::fstatfs(fd).is_ok_and(|on| PREALLOCATING.contains(&(on.f_type as u32)));
+    if size < PREALLOCATE_BYTES_MIN || !can_preallocate() {
         return Ok(());
     }
     match fs::fallocate(fd, FallocateFlags::empty(), 0, size).map_err(io::Error::from) {
@@ -152,7 +152,7 @@ impl OpenFile {
             }
         };
         if !root.how.sparse
-            && let Err(error) = set_aside(&fd, size)
+            && let Err(error) = preallocate(&fd, size)
         {
             // Remove it even with `keep_begun`: it has no data, and it holds all the free space.
             let _ = fs::unlinkat(&*dir, temp.as_str(), AtFlags::empty());
@@ -183,11 +183,11 @@ impl OpenFile {
         };
         let stat = fs::fstat(&fd)?;
         // NFS root squashing and exFAT assign another owner to the files that we create.
-        let is_given_away =
-            || root.try_out(&dir, |made, _| fs::fstat(made)).is_some_and(|made| made.st_uid == stat.st_uid);
+        let is_remapped =
+            || root.probe(&dir, |made, _| fs::fstat(made)).is_some_and(|made| made.st_uid == stat.st_uid);
         let ours = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
             && stat.st_nlink == 1
-            && (stat.st_uid == rustix::process::geteuid().as_raw() || is_given_away());
+            && (stat.st_uid == rustix::process::geteuid().as_raw() || is_remapped());
         // The previous lock holder may have renamed the file meanwhile.
         let named = || fs::statat(&*dir, temp.as_str(), AtFlags::SYMLINK_NOFOLLOW).map(|now| now.st_ino);
         if !ours || !lock(&fd) || named() != Ok(stat.st_ino) {
@@ -258,7 +258,7 @@ impl OpenFile {
         Ok(())
     }
 
-    pub(super) fn finish(mut self, meta: &Meta) -> io::Result<Kept> {
+    pub(super) fn finish(mut self, meta: &Meta) -> io::Result<MetaOutcome> {
         let kept = self.root.file_meta(&self.fd, meta);
         // A network file system may report a lack of space only at `fsync`.
         if is_on_network(&self.fd) {
@@ -284,13 +284,13 @@ impl OpenFile {
         }
     }
 
-    fn finish_in_place(mut self, meta: &Meta, why: io::Error) -> io::Result<Kept> {
+    fn finish_in_place(mut self, meta: &Meta, why: io::Error) -> io::Result<MetaOutcome> {
         let size = fs::fstat(&self.fd)?.st_size as u64;
         let owners = [rustix::process::geteuid().as_raw(), self.root.numbers(meta).0];
         let is_sticky = Mode::from_raw_mode(fs::fstat(&*self.dir)?.st_mode).contains(Mode::SVTX);
         let create = match fs::statat(&*self.dir, &self.name[..], AtFlags::SYMLINK_NOFOLLOW) {
             // Another user could have planted the file to read the restored contents.
-            Ok(standing) if is_sticky && !owners.contains(&standing.st_uid) => return Err(why),
+            Ok(existing) if is_sticky && !owners.contains(&existing.st_uid) => return Err(why),
             Ok(_) => OFlags::empty(),
             Err(_) => OFlags::CREATE | OFlags::EXCL,
         };
@@ -402,7 +402,7 @@ impl TargetFile for RealFile {
     fn written(&self) -> Option<Arc<dyn ReadAt>> {
         Some(self.file.clone())
     }
-    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<Kept> {
+    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<MetaOutcome> {
         let meta = meta.clone();
         let RealFile { file, compute: on } = *self;
         compute(on.as_ref(), move || match Arc::into_inner(file) {

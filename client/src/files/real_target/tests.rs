@@ -13,7 +13,7 @@ async fn attributes_of_special_files_do_not_follow_a_link() {
     std::fs::write(&victim, b"").unwrap();
     std::fs::set_permissions(&victim, std::fs::Permissions::from_mode(0o600)).unwrap();
     std::os::unix::fs::symlink("victim", dir.path().join("pipe")).unwrap();
-    let target = RealTarget::open(&crate::testing::host(), dir.path(), How::default()).await.unwrap();
+    let target = RealTarget::open(&crate::testing::host(), dir.path(), WriteMode::default()).await.unwrap();
     let meta = Meta { mode: 0o666, ..Meta::default() };
     let kept = target.root.link_meta(target.root.fd.as_fd(), "pipe", &meta, true);
     assert_eq!(std::fs::metadata(&victim).unwrap().permissions().mode() & 0o777, 0o600);
@@ -22,7 +22,7 @@ async fn attributes_of_special_files_do_not_follow_a_link() {
 
 /// Removing a tree with read-only directories must not require root.
 #[tokio::test]
-async fn a_tree_that_nobody_may_write_into_is_removed_by_its_owner() {
+async fn a_read_only_tree_is_removed_by_its_owner() {
     let dir = tempfile::tempdir().unwrap();
     let inner = dir.path().join("tree/inner");
     std::fs::create_dir_all(&inner).unwrap();
@@ -30,7 +30,7 @@ async fn a_tree_that_nobody_may_write_into_is_removed_by_its_owner() {
     for path in [inner, dir.path().join("tree")] {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o500)).unwrap();
     }
-    let target = target(dir.path(), How::default()).await;
+    let target = target(dir.path(), WriteMode::default()).await;
     target.remove(&RelPath::root().join(b"tree").unwrap()).await.unwrap();
     assert!(names_in(dir.path()).is_empty());
 }
@@ -42,7 +42,8 @@ async fn a_directory_that_is_closed_to_its_owner_is_restored_into_again() {
     let inner = dir.path().join("closed");
     std::fs::create_dir(&inner).unwrap();
     std::fs::set_permissions(&inner, std::fs::Permissions::from_mode(0o500)).unwrap();
-    let (target, path) = (target(dir.path(), How::default()).await, RelPath::root().join(b"closed").unwrap());
+    let (target, path) =
+        (target(dir.path(), WriteMode::default()).await, RelPath::root().join(b"closed").unwrap());
     target.make_dir(&path).await.unwrap();
     assert_eq!(std::fs::metadata(&inner).unwrap().permissions().mode() & 0o777, 0o700);
     let file = target.begin_file(&path.join(b"file").unwrap(), 0).await.unwrap();
@@ -59,7 +60,8 @@ async fn what_has_names_elsewhere_keeps_its_attributes() {
     std::fs::write(&secret, b"").unwrap();
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600)).unwrap();
     std::fs::hard_link(&secret, &file).unwrap();
-    let (target, path) = (target(dir.path(), How::default()).await, RelPath::root().join(b"file").unwrap());
+    let (target, path) =
+        (target(dir.path(), WriteMode::default()).await, RelPath::root().join(b"file").unwrap());
     for nlink in [1, 2] {
         let meta = Meta { mode: 0o644, nlink, ..Meta::default() };
         assert!(target.set_file_meta(&path, &meta).await.is_err());
@@ -69,7 +71,7 @@ async fn what_has_names_elsewhere_keeps_its_attributes() {
 
 /// A hard link across file systems must not leave the path missing.
 #[tokio::test]
-async fn where_no_link_leads_a_further_name_becomes_a_copy() {
+async fn a_hard_link_across_file_systems_becomes_a_copy() {
     let here = tempfile::tempdir().unwrap();
     let device = |dir: &tempfile::TempDir| fs::stat(dir.path()).unwrap().st_dev;
     let there = tempfile::tempdir_in("/dev/shm").ok().filter(|there| device(there) != device(&here));
@@ -77,14 +79,14 @@ async fn where_no_link_leads_a_further_name_becomes_a_copy() {
     std::fs::write(here.path().join("first"), b"its bytes").unwrap();
     let at = |path: &Path| RelPath::from_path(path.as_os_str().as_bytes()).unwrap();
     let (first, second) = (here.path().join("first"), there.path().join("second"));
-    let target = target(Path::new("/"), How::default()).await;
+    let target = target(Path::new("/"), WriteMode::default()).await;
     let meta = Meta { mode: 0o600, ..Meta::default() };
     let kept = target.hard_link(&at(&first), &at(&second), &meta).await.unwrap();
     assert!(kept.lost.iter().any(|lost| lost.contains("it is a copy")), "{:?}", kept.lost);
     assert_eq!(std::fs::read(second).unwrap(), b"its bytes");
 }
 
-async fn target(dir: &Path, how: How) -> RealTarget {
+async fn target(dir: &Path, how: WriteMode) -> RealTarget {
     RealTarget::open(&crate::testing::host(), dir, how).await.unwrap()
 }
 
@@ -102,7 +104,8 @@ fn readable() -> Meta {
 #[tokio::test]
 async fn nothing_stays_of_what_another_snapshot_had_there() {
     let dir = tempfile::tempdir().unwrap();
-    let target = target(dir.path(), How { sparse: true, keep_begun: true, ..How::default() }).await;
+    let target =
+        target(dir.path(), WriteMode { sparse: true, keep_begun: true, ..WriteMode::default() }).await;
     let path = RelPath::root().join(b"file").unwrap();
     let mut first = target.begin_file(&path, 100_000).await.unwrap();
     first.write(vec![(0, vec![7; 100_000].into())]).await.unwrap();
@@ -118,7 +121,8 @@ async fn nothing_stays_of_what_another_snapshot_had_there() {
 #[tokio::test]
 async fn two_restores_of_one_file_do_not_meet_and_what_was_left_is_cleared() {
     let dir = tempfile::tempdir().unwrap();
-    let (one, other) = (target(dir.path(), How::default()).await, target(dir.path(), How::default()).await);
+    let (one, other) =
+        (target(dir.path(), WriteMode::default()).await, target(dir.path(), WriteMode::default()).await);
     let path = RelPath::root().join(b"file").unwrap();
     // The leftover of a killed process.
     std::fs::write(dir.path().join(begun_name(b"file")), b"half").unwrap();
@@ -141,7 +145,7 @@ async fn nothing_takes_the_place_of_what_differs_in_case_only() {
     let dir = tempfile::tempdir().unwrap();
     let at = |path: &str| RelPath::from_path(path.as_bytes()).unwrap();
     for folds in [false, true] {
-        let target = target(dir.path(), How::default()).await;
+        let target = target(dir.path(), WriteMode::default()).await;
         if folds {
             assert!(target.root.claimed.set(Some(Mutex::default())).is_ok(), "simulate case insensitivity");
         }
@@ -160,14 +164,14 @@ async fn nothing_takes_the_place_of_what_differs_in_case_only() {
 }
 
 #[tokio::test]
-async fn what_somebody_else_has_begun_is_not_gone_on_with() {
+async fn another_users_unfinished_file_is_not_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let planted = dir.path().join(begun_name(b"file"));
     std::fs::write(&planted, b"half").unwrap();
     if std::os::unix::fs::chown(&planted, Some(1), None).is_err() {
         return eprintln!("SKIPPED: only root can change file owners");
     }
-    let target = target(dir.path(), How::default()).await;
+    let target = target(dir.path(), WriteMode::default()).await;
     assert!(target.begun_file(&RelPath::root().join(b"file").unwrap(), 4).await.unwrap().is_none());
 }
 
@@ -178,7 +182,7 @@ async fn owners_are_found_by_their_names_if_there_are_such() {
     }
     let (dir, path) = (tempfile::tempdir().unwrap(), RelPath::root().join(b"file").unwrap());
     for (name, owners_by_name, owner) in [("root", false, 1), ("root", true, 0), ("no such user", true, 1)] {
-        let target = target(dir.path(), How { owners_by_name, ..How::default() }).await;
+        let target = target(dir.path(), WriteMode { owners_by_name, ..WriteMode::default() }).await;
         let meta = Meta { uid: 1, gid: 1, user: name.into(), group: name.into(), ..Meta::default() };
         target.begin_file(&path, 0).await.unwrap().finish(&meta).await.unwrap();
         let found = fs::stat(dir.path().join("file")).unwrap();
@@ -194,6 +198,6 @@ async fn a_file_that_its_owner_may_not_read_is_opened_for_its_attributes() {
     std::fs::write(&file, b"").unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o000)).unwrap();
     // Call the fallback directly, because root is never refused.
-    target(dir.path(), How::default()).await.root.open_closed(&path).unwrap();
+    target(dir.path(), WriteMode::default()).await.root.open_unreadable(&path).unwrap();
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o400);
 }

@@ -2,8 +2,10 @@
 #![expect(clippy::disallowed_methods, reason = "tests look at what was restored")]
 
 use super::{assert_files, plant, restore, tiny};
-use crate::files::target::Kept;
-use crate::files::{FileKind, How, Meta, ReadAt, RealTarget, RelPath, Standing, Target, TargetFile};
+use crate::files::target::MetaOutcome;
+use crate::files::{
+    ExistingEntry, FileKind, Meta, ReadAt, RealTarget, RelPath, Target, TargetFile, WriteMode,
+};
 use crate::format::{Node, UnreadablePath};
 use crate::list::Filter;
 use crate::pattern::{Case, Pattern};
@@ -64,7 +66,7 @@ async fn what_is_there_already_is_left_alone() {
 /// After a power loss, a file may have the right size and mtime without its contents. `--resume`
 /// must not trust it.
 #[tokio::test]
-async fn what_was_written_before_the_machine_was_started_is_read_by_the_next_restore() {
+async fn resume_verifies_files_written_before_the_last_boot() {
     let (p, files) = plant(200_000).await;
     let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
     restore(&repo, b"latest", Options::default(), dir.path()).await;
@@ -79,10 +81,10 @@ async fn what_was_written_before_the_machine_was_started_is_read_by_the_next_res
         let options = Options { overwrite: Overwrite::Resume, ..Options::default() };
         repo.restore(&snapshot, &options, &target, &Silent).await.unwrap()
     };
-    let open = async || RealTarget::open(&host(), dir.path(), How::default()).await.unwrap();
+    let open = async || RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
     resume(open().await).await;
     assert!(std::fs::read(&lost).unwrap().iter().all(|b| *b == 0), "length and time prove it right");
-    let summary = resume(open().await.after_a_start()).await;
+    let summary = resume(open().await.after_reboot()).await;
     assert!(summary.bytes_planned < 10_000, "what is right is not fetched: {summary:?}");
     assert_files(dir.path(), &files);
 }
@@ -109,7 +111,7 @@ async fn a_file_of_several_windows_that_is_right_gets_its_attributes() {
 /// A newer file must not be replaced by a link to an older one just because the snapshot has them
 /// hard-linked.
 #[tokio::test]
-async fn further_names_stay_if_newer_and_are_not_linked_to_what_stayed() {
+async fn newer_hard_links_are_kept_and_kept_files_are_not_linked_to() {
     let (p, files) = plant(200_000).await;
     let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
     restore(&repo, b"latest", Options::default(), dir.path()).await;
@@ -145,20 +147,20 @@ fn touch(path: &Path, secs: i64) {
 }
 
 #[tokio::test]
-async fn what_stands_in_the_target_gives_way_or_stays_as_was_asked() {
+async fn existing_files_follow_the_overwrite_mode() {
     let (p, files) = plant(200_000).await;
     let repo = p.repository().await;
     let dir = tempfile::tempdir().unwrap();
     restore(&repo, b"latest", Options::default(), dir.path()).await;
     let at = |name: &str| dir.path().join("home/x/deep").join(name);
-    let spoil = || {
+    let modify = || {
         std::fs::write(at("f010"), b"newer").unwrap();
         std::fs::write(at("f011"), b"older").unwrap();
         touch(&at("f010"), 1_800_000_000);
         touch(&at("f011"), 1_600_000_000);
     };
     for (overwrite, stays) in [(Overwrite::Never, vec!["f010", "f011"]), (Overwrite::IfNewer, vec!["f010"])] {
-        spoil();
+        modify();
         let options = Options { overwrite, ..Options::default() };
         let summary = restore(&repo, b"latest", options, dir.path()).await;
         assert_eq!(summary.problems, 0);
@@ -169,7 +171,7 @@ async fn what_stands_in_the_target_gives_way_or_stays_as_was_asked() {
         }
     }
     // Regardless of timestamps, exactly the chunks that differ are fetched.
-    spoil();
+    modify();
     let big = files.iter().max_by_key(|(_, bytes)| bytes.len()).unwrap().0;
     let big = dir.path().join(std::ffi::OsStr::from_bytes(big));
     let mut bytes = std::fs::read(&big).unwrap();
@@ -207,7 +209,7 @@ async fn deleting_spares_what_the_snapshot_does_not_know_about_and_what_was_not_
     let (mut snapshot, _) = repo.resolve(b"latest", &Filter::default()).await.unwrap();
     snapshot.info.paths = vec![b"/home/x".to_vec()];
     let run = async |options: Options| {
-        let target = RealTarget::open(&host(), dir.path(), How::default()).await.unwrap();
+        let target = RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
         repo.restore(&snapshot, &options, &target, &Silent).await.unwrap()
     };
     let delete = Options { delete: true, ..Options::default() };
@@ -228,7 +230,7 @@ async fn deleting_spares_what_the_snapshot_does_not_know_about_and_what_was_not_
         snapshot
     };
     for (count, removed) in [(2, 0), (1, 2)] {
-        let target = RealTarget::open(&host(), dir.path(), How::default()).await.unwrap();
+        let target = RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap();
         let done = repo.restore(&spared(count), &delete, &target, &Silent).await.unwrap();
         assert_eq!(
             (done.removed, done.problems),
@@ -250,7 +252,7 @@ async fn an_interrupted_restore_goes_on_within_a_large_file() {
     let repo = p.repository().await;
     let dir = tempfile::tempdir().unwrap();
     let (snapshot, _) = repo.resolve(b"latest", &Filter::default()).await.unwrap();
-    let how = How { keep_begun: true, ..How::default() };
+    let how = WriteMode { keep_begun: true, ..WriteMode::default() };
     let target = RealTarget::open(&host(), dir.path(), how).await.unwrap();
     let options = Options { limits: tiny(), ..Options::default() };
     let whole: u64 = files.values().map(|bytes| bytes.len() as u64).sum();
@@ -270,10 +272,10 @@ async fn an_interrupted_restore_goes_on_within_a_large_file() {
     assert!(fetched < whole * 2, "{fetched} fetched of {whole}");
     let verified = repo.verify(&snapshot, &options, &target, &Silent).await.unwrap();
     assert_eq!((verified.files, verified.wrong), (files.len() as u64 - 1, 0), "one has two names");
-    let spoilt = dir.path().join("home/x/deep/f010");
-    let mut bytes = std::fs::read(&spoilt).unwrap();
+    let corrupt = dir.path().join("home/x/deep/f010");
+    let mut bytes = std::fs::read(&corrupt).unwrap();
     bytes[0] ^= 1;
-    std::fs::write(&spoilt, bytes).unwrap();
+    std::fs::write(&corrupt, bytes).unwrap();
     std::fs::remove_file(dir.path().join("home/x/deep/f011")).unwrap();
     assert_eq!(repo.verify(&snapshot, &options, &target, &Silent).await.unwrap().wrong, 2);
 }
@@ -391,14 +393,14 @@ impl Target for Folding {
     async fn begun_file(&self, path: &RelPath, size: u64) -> io::Result<Option<Box<dyn TargetFile>>> {
         self.0.begun_file(&low(path), size).await
     }
-    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<Standing>>> {
+    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<ExistingEntry>>> {
         assert!(paths.len() <= PAGE_ROWS_MAX, "a large directory is checked in pages");
         self.0.look(&paths.iter().map(low).collect::<Vec<_>>()).await
     }
     async fn open_file(&self, path: &RelPath) -> io::Result<Arc<dyn ReadAt>> {
         self.0.open_file(&low(path)).await
     }
-    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         self.0.set_file_meta(&low(path), meta).await
     }
     async fn names(&self, dir: &RelPath) -> io::Result<Vec<Vec<u8>>> {
@@ -410,23 +412,23 @@ impl Target for Folding {
     async fn remove(&self, path: &RelPath) -> io::Result<()> {
         self.0.remove(&low(path)).await
     }
-    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<Kept> {
+    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome> {
         self.0.symlink(&low(path), to, meta).await
     }
-    async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn hard_link(&self, first: &RelPath, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         self.0.hard_link(&low(first), &low(path), meta).await
     }
-    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<Kept> {
+    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<MetaOutcome> {
         self.0.special(&low(path), kind, meta).await
     }
-    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         self.0.set_dir_meta(&low(path), meta).await
     }
 }
 
 /// `--delete` must not remove a restored entry that the file system lists under another name.
 #[tokio::test]
-async fn what_stands_there_under_another_name_is_not_taken_away() {
+async fn an_entry_listed_under_another_name_is_not_deleted() {
     let mut p = Planter::new(200_000).await;
     let content = p.content(b"same", 100).await;
     let photos = p.dir(vec![entry(b"a", Node::File { size: 4, content })]).await;
@@ -438,7 +440,7 @@ async fn what_stands_there_under_another_name_is_not_taken_away() {
     let exclude = vec![Pattern::parse(b"No-*", Case::Kept).unwrap()];
     let select = Select { exclude, ..Select::default() };
     let options = Options { delete: true, select, ..Options::default() };
-    let target = Folding(RealTarget::open(&host(), dir.path(), How::default()).await.unwrap());
+    let target = Folding(RealTarget::open(&host(), dir.path(), WriteMode::default()).await.unwrap());
     for problems in [0, 1] {
         let summary = repo.restore(&snapshot, &options, &target, &Silent).await.unwrap();
         assert_eq!((summary.removed, summary.problems), (0, problems));
