@@ -1,6 +1,8 @@
-//! The one duration syntax: a sum of terms such as `90s`, `1h30m`, `2 weeks` or `1y 6mo`.
+//! The duration syntax: a sum of terms such as `90s`, `1h30m`, `2 weeks` or `1y 6mo`.
 //!
 //! A bare `m` means minutes in a length of time and months in a retention span, as in restic.
+//! `jiff`'s parser cannot replace this one: it always reads `m` as minutes, needs units in
+//! descending order, and refuses fractions of days or years.
 
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 /// Most decimal places of a number.
 const DECIMALS_MAX: usize = 9;
 
-/// What a number counts.
+/// The unit of a term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unit {
     Millis,
@@ -41,7 +43,7 @@ impl Unit {
         })
     }
 
-    /// Its length where no calendar applies.
+    /// The unit's fixed length, for use without a calendar.
     pub(crate) fn millis(self) -> u64 {
         match self {
             Unit::Millis => 1,

@@ -1,6 +1,7 @@
-//! A short memory of which nodes failed and how fast the others were, shared by everything that talks to shards in one
-//! process: a dead node costs one timeout, not one per pack, and a slow one no more than a wait. It only advises; a shunned
-//! node is still asked when nothing better is left.
+//! Recent node failures and read throughput, shared by all shard I/O in one process.
+//!
+//! With it, a dead node costs one timeout instead of one per pack. The data is advisory: an avoided
+//! node is still used when there is no alternative.
 
 use crate::id::NodeId;
 use crate::limits::{
@@ -13,56 +14,56 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Which nodes failed a moment ago, and what reads took.
+/// Tracks recent node failures and read throughput.
 #[derive(Default)]
 pub struct NodeHealth {
     nodes: Mutex<BTreeMap<NodeId, Shunned>>,
-    /// Bytes a millisecond of the last reads, from whichever nodes: our own line is common to all.
+    /// Bytes per millisecond of recent reads, over all nodes, because they share the local link.
     paces: Mutex<VecDeque<u64>>,
 }
 
-/// What speaks against reading from a node: the more, the later it is asked.
+/// How far a node is deprioritised for reads. Greater values are tried later.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Doubt {
-    /// Nothing.
+    /// The node is healthy.
     None,
-    /// It takes long.
+    /// The node is slow.
     Slow,
-    /// It did not answer.
+    /// The node did not respond.
     Unreachable,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Shunned {
     unreachable_until: Option<Instant>,
-    /// How often in a row it was asked again and had not come back.
+    /// Consecutive failed retries, the exponent of the backoff.
     relapses: u32,
     full_until: Option<Instant>,
     slow_until: Option<Instant>,
-    /// The cluster says so, and not only one wait.
+    /// Set when the cluster reports the node as slow.
     told_slow_until: Option<Instant>,
-    /// When it answered last, or was first missed since.
+    /// Time of the last reply, or of the first failure after it.
     answered: Option<Instant>,
 }
 
 impl NodeHealth {
-    /// Everybody is well.
+    /// Creates a tracker in which all nodes are healthy.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Remembers a failed call, if it says something about the node and not only about one shard.
+    /// Records a failed call, unless the error concerns only one shard.
     pub fn note(&self, node: NodeId, error: &ShardError) {
         let until = |times| Some(Instant::now() + Duration::from_millis(NODE_SHUN_MS * times));
         match error {
             ShardError::Unreachable(..) => {
                 let mut nodes = self.nodes();
                 let node = nodes.entry(node).or_default();
-                // It may have been asked for nothing for hours.
+                // The node may have been idle for hours, so count from its first failure.
                 if node.unreachable_until.is_none() {
                     node.answered = node.answered.map(|_| Instant::now());
                 }
-                // Calls that were under way together fail together: that is one failure.
+                // Concurrent calls fail together and count as one failure.
                 if over(node.unreachable_until) {
                     node.relapses += u32::from(node.unreachable_until.is_some());
                     node.unreachable_until = until(1 << node.relapses.min(NODE_SHUN_DOUBLINGS));
@@ -73,22 +74,21 @@ impl NodeHealth {
         }
     }
 
-    /// The node has answered a call: it is reachable again. Room is another matter and forgotten only with time.
+    /// Records a reply, which marks the node as reachable. A "full" mark only expires with time.
     pub fn answered(&self, node: NodeId) {
         let mut nodes = self.nodes();
         let node = nodes.entry(node).or_default();
         (node.unreachable_until, node.relapses, node.answered) = (None, 0, Some(Instant::now()));
     }
 
-    /// Whether the node has answered of late, or whenever it was asked until then. If it does not now, it may only be busy, or
-    /// starting again.
+    /// Whether the node was reachable until recently. If so, it may only be busy or restarting.
     pub fn answered_lately(&self, node: NodeId) -> bool {
         let answered = self.nodes().get(&node).and_then(|node| node.answered);
         answered.is_some_and(|at| at.elapsed() < Duration::from_millis(RETRY_BUDGET_MS))
     }
 
-    /// The node has kept a reader waiting for longer than it is worth. It is not asked first for a while; unless half of
-    /// `among` so many are as slow, since then it is not the node.
+    /// Deprioritises a node whose read was hedged. At most half of `among` nodes are marked,
+    /// because beyond that the local link is the likely cause.
     pub fn lags(&self, node: NodeId, among: usize) {
         let mut nodes = self.nodes();
         let slow = nodes.values().filter(|shunned| !over(shunned.slow_until)).count();
@@ -98,7 +98,8 @@ impl NodeHealth {
         }
     }
 
-    /// The cluster finds these nodes slow, and no others: they are read from last, and written to if it takes them to place a stripe well.
+    /// Replaces the set of nodes that the cluster reports as slow. They are read last, and written
+    /// to only when placement needs them.
     pub fn told_slow(&self, slow: impl IntoIterator<Item = NodeId>) {
         let until = Some(Instant::now() + Duration::from_millis(NODE_SLOW_TOLD_MS));
         let mut nodes = self.nodes();
@@ -106,13 +107,13 @@ impl NodeHealth {
         slow.into_iter().for_each(|node| nodes.entry(node).or_default().told_slow_until = until);
     }
 
-    /// The nodes that the cluster found slow a moment ago.
+    /// The nodes that the cluster recently reported as slow.
     pub fn slow(&self) -> BTreeSet<NodeId> {
         let nodes = self.nodes();
         nodes.iter().filter(|(_, s)| !over(s.told_slow_until)).map(|(id, _)| *id).collect()
     }
 
-    /// What speaks against reading from the node.
+    /// How far the node is deprioritised for reads.
     pub fn doubt(&self, node: NodeId) -> Doubt {
         match self.nodes().get(&node) {
             Some(s) if !over(s.unreachable_until) => Doubt::Unreachable,
@@ -121,17 +122,17 @@ impl NodeHealth {
         }
     }
 
-    /// Nothing speaks against reading from the node.
+    /// Whether the node is neither slow nor unreachable.
     pub fn readable(&self, node: NodeId) -> bool {
         self.doubt(node) == Doubt::None
     }
 
-    /// Nothing speaks against storing on the node.
+    /// Whether the node is neither unreachable nor full.
     pub fn writable(&self, node: NodeId) -> bool {
         self.nodes().get(&node).is_none_or(|s| over(s.unreachable_until) && over(s.full_until))
     }
 
-    /// Remembers how long a read took that came to its end.
+    /// Records the size and duration of a completed read.
     pub fn took(&self, bytes: u64, time: Duration) {
         if bytes < PACE_BYTES_MIN {
             return;
@@ -143,8 +144,8 @@ impl NodeHealth {
         paces.push_back(bytes / (time.as_millis() as u64).max(1));
     }
 
-    /// How long to wait for a read before reading so many bytes in its stead: as long as that would take. Reads that share
-    /// a thin line are all slow, and asking for more makes them slower.
+    /// How long to wait before hedging a read with `hedge_bytes` of other reads: the time those
+    /// would take. On a slow link all reads are slow, and hedging makes them slower.
     pub fn patience(&self, instead: u64) -> Duration {
         let mut paces: Vec<u64> = self.paces().iter().copied().collect();
         paces.sort_unstable();
@@ -152,17 +153,17 @@ impl NodeHealth {
         Duration::from_millis(HEDGE_MS + instead / usual.clamp(1, HEDGE_BYTES_PER_MS))
     }
 
-    /// The node had no room a moment ago.
+    /// Whether the node recently reported that it is full.
     pub fn is_full(&self, node: NodeId) -> bool {
         self.nodes().get(&node).is_some_and(|s| !over(s.full_until))
     }
 
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Shunned>> {
-        self.nodes.lock().expect("no holder of this lock panics")
+        self.nodes.lock().expect("lock poisoned")
     }
 
     fn paces(&self) -> MutexGuard<'_, VecDeque<u64>> {
-        self.paces.lock().expect("no holder of this lock panics")
+        self.paces.lock().expect("lock poisoned")
     }
 }
 
@@ -224,13 +225,13 @@ mod tests {
         assert!(!health.readable(nodes[0]) && health.writable(nodes[0]));
         assert!(health.readable(nodes[1]));
         health.answered(nodes[0]);
-        assert!(!health.readable(nodes[0]), "that it answers is not news");
+        assert!(!health.readable(nodes[0]), "a reply does not clear the report");
         assert_eq!(health.slow(), [nodes[0]].into());
         tokio::time::sleep(Duration::from_millis(NODE_SLOW_TOLD_MS)).await;
         assert!(health.readable(nodes[0]) && health.slow().is_empty());
         health.told_slow(nodes);
         health.told_slow([nodes[1]]);
-        assert_eq!(health.slow(), [nodes[1]].into(), "the last word counts");
+        assert_eq!(health.slow(), [nodes[1]].into(), "the latest report wins");
     }
 
     #[test]
@@ -242,7 +243,7 @@ mod tests {
         assert_eq!(ms(), bytes / HEDGE_BYTES_PER_MS_FIRST, "a small read says nothing");
         (0..PACES_KEPT).for_each(|_| health.took(bytes, Duration::from_millis(1_000)));
         assert!((1_000..1_010).contains(&ms()), "{}", ms());
-        // One slow node among others changes nothing; a line that has become faster is noticed.
+        // One slow sample does not move the median, but a faster link does.
         health.took(bytes, Duration::from_secs(9));
         assert!((1_000..1_010).contains(&ms()), "{}", ms());
         (0..PACES_KEPT).for_each(|_| health.took(bytes, Duration::ZERO));

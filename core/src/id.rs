@@ -1,16 +1,17 @@
-//! Identifiers as types, so that a stripe is never passed where a pack is meant. The only file that hashes for ids.
+//! Typed identifiers, so that a stripe id cannot be passed as a pack id, and the hashes that derive
+//! them.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Text that is not the identifier it should be.
+/// Text that is not a valid identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a valid {kind}: expected {digits} hexadecimal digits")]
 pub struct BadId {
-    /// What was expected.
+    /// The expected kind of identifier.
     pub kind: &'static str,
-    /// How many digits it has.
+    /// The expected number of digits.
     pub digits: usize,
 }
 
@@ -37,8 +38,8 @@ pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(bytes)
 }
 
-/// BLAKE3 over a sequence of parts. Each part goes in behind its length, so that bytes moved from one part to the next
-/// give another hash. The first part names what is hashed, so that a hash made for one thing never passes for another.
+/// BLAKE3 over length-prefixed parts, so that moving bytes between parts changes the hash. Callers
+/// pass a label as the first part, for domain separation.
 pub fn hash_parts(parts: &[&[u8]]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
@@ -70,7 +71,7 @@ macro_rules! byte_id {
             pub fn from_slice(bytes: &[u8]) -> Result<Self, BadId> {
                 bytes.try_into().map(Self).map_err(|_| BadId { kind: $kind, digits: $len * 2 })
             }
-            /// First eight digits, enough to tell a person which one is meant.
+            /// The first eight hex digits, for display.
             pub fn short(&self) -> String {
                 hex(&self.0[..4])
             }
@@ -116,7 +117,7 @@ byte_id!(
     /// A snapshot.
     SnapshotId, 32, "snapshot id");
 byte_id!(
-    /// A cluster, drawn once when it is formed.
+    /// A cluster, generated at random during bootstrap.
     ClusterId, 16, "cluster id");
 
 byte_id!(
@@ -126,7 +127,8 @@ byte_id!(
     /// An export of the catalogue.
     ExportId, 16, "export id");
 
-/// A node: the first eight bytes of the BLAKE3 hash of its public key, so that a new key is a new node.
+/// A node: the first eight bytes of the BLAKE3 hash of its public key, so that a new key is a new
+/// node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -159,9 +161,9 @@ impl FromStr for NodeId {
 /// One shard of one stripe. `index < k` is a data shard, the rest is parity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ShardId {
-    /// Which coding of which pack.
+    /// The stripe that the shard belongs to.
     pub stripe: StripeId,
-    /// Which of its n shards.
+    /// Position in the stripe, below n.
     pub index: u8,
 }
 impl fmt::Display for ShardId {
@@ -170,7 +172,7 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// Number of a pack, dense over the cluster, given by the catalogue when the pack is committed; never reused.
+/// Dense, cluster-wide pack number that the catalogue assigns at commit. Never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct PackNo(pub u64);
 
@@ -186,8 +188,9 @@ impl PackId {
 }
 
 impl StripeId {
-    /// The stripe that codes `pack` of `repo` as k + m with the given codec. Deterministic, so that a repeated upload
-    /// meets its own shards; another scheme gives another stripe, so that both can exist during a change of scheme.
+    /// The id of the stripe that encodes `pack` as k + m with `codec`. It is deterministic, so
+    /// uploads are idempotent. Each k + m has its own id, so two stripes can coexist during
+    /// re-encoding.
     pub fn of(repo: RepoId, pack: PackId, k: u8, m: u8, codec: u8) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("farshore 2026 stripe id");
         hasher.update(repo.as_bytes()).update(pack.as_bytes()).update(&[k, m, codec]);

@@ -1,28 +1,30 @@
-//! Feature levels: what a cluster uses whose nodes run several releases. A program can do every level up to
-//! [`FEATURE_LEVEL`]; a cluster is at the highest level that all its nodes can do, and its catalogue says which. Whatever
-//! a release adds to what is replicated (a command, a row, another meaning) names the level it needs and is not used
-//! below it. A level once reached is never left: what was written in it has to be read.
+//! Feature levels, which let nodes of different releases share a cluster.
 //!
-//! To add something: a constant with the next level here, `FEATURE_LEVEL` up to it, and the level in
-//! `Command::level`, in the table of rows, or where the meaning changes.
+//! A binary supports every level up to [`FEATURE_LEVEL`]. The catalogue records the cluster's
+//! level: the highest that all its nodes support. Each addition to the replicated state (a command,
+//! a row, a changed meaning) requires a level and is not used below it. The level never decreases,
+//! because data written at it must stay readable.
+//!
+//! To add a feature, define the next level here and raise `FEATURE_LEVEL`. Then require the level
+//! in `Command::level`, in the table of rows, or where the meaning changes.
 
-/// The first level. Clusters are founded in it.
+/// The level at which clusters are bootstrapped.
 pub const LEVEL_FIRST: u32 = 1;
-/// Acts are recorded (`catalogue/audit.rs`); the rise to this level is the first record.
+/// The audit log (`catalogue/audit.rs`). The rise to this level is its first record.
 pub const LEVEL_AUDIT: u32 = 2;
-/// A repository's policy can be changed, and what it holds is coded anew.
+/// A repository's policy can be changed, and its packs re-encoded.
 pub const LEVEL_RECODE: u32 = 3;
-/// Regions are migrated, what was moved is read again and recorded, and the cluster's own work has budgets.
+/// Region migration, verification of moved shards, and maintenance budgets.
 pub const LEVEL_MIGRATE: u32 = 4;
-/// A repository's key slots can be changed, and the tags of its snapshots.
+/// Key slots and snapshot tags can be changed.
 pub const LEVEL_KEYS: u32 = 5;
-/// Clients have grants, and what they ask for is measured by them. Agents report their jobs.
+/// Access control by grants, and job reports from agents.
 pub const LEVEL_ACCESS: u32 = 6;
-/// Only administrators set locks that nobody can lift. A job named after a client is that client's.
+/// Only administrators can set compliance locks. A job named after a client belongs to that client.
 pub const LEVEL_FOR_GOOD: u32 = 7;
 /// A scheme can limit the shards with one provider.
 pub const LEVEL_PROVIDERS: u32 = 8;
-/// What this program can do.
+/// The highest level that this binary supports.
 pub const FEATURE_LEVEL: u32 = LEVEL_PROVIDERS;
 
 const _: () = assert!(LEVEL_FIRST < LEVEL_AUDIT && LEVEL_AUDIT < LEVEL_RECODE);

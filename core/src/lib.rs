@@ -1,7 +1,8 @@
-//! Farshore's data model and the pure algorithms that client, node and simulator must agree on, plus the seams.
+//! Farshore's data model, the pure algorithms that client, node and simulator share, and the host
+//! interfaces.
 //!
-//! Read downwards: a module uses only those below it, and nothing here opens a file or a socket except
-//! `host/real.rs`. Chunking, compression and encryption are not here: nodes never see plaintext and do not even
+//! Modules are listed top-down: each uses only those below it. Only `host/real.rs` performs I/O.
+//! Chunking, compression and encryption live in the client, so nodes never see plaintext and do not
 //! link that code.
 
 pub mod scatter;

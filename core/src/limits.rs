@@ -1,6 +1,7 @@
-//! Every bound in the system as a named constant, with compile-time checks between them.
+//! Every limit in the system as a named constant, with compile-time checks between them.
 //!
-//! A number that protects memory, time or a peer belongs here, with its unit in its name and its reason beside it.
+//! A number that protects memory, time or a peer belongs here. Its name carries the unit, and its
+//! comment gives the reason.
 
 /// Most shards one stripe may have. Wider stripes make repair read more and gain little overhead.
 pub const STRIPE_SHARDS_MAX: usize = 32;
@@ -27,8 +28,8 @@ pub const SHARD_RANGES_MAX: usize = 4_096;
 pub const CHUNK_BYTES_MAX: usize = 8 << 20;
 /// Most chunk ids in one lookup or locate call.
 pub const LOOKUP_CHUNKS_MAX: usize = 4_096;
-/// A reader asks first for the places of so many, and for more at a time as long as the answers come soon: each place may be an
-/// access to a busy disk.
+/// Chunks in a reader's first locate call. Batches grow while replies are fast, because each chunk
+/// may cost a seek on a busy disk.
 pub const LOCATED_FIRST: usize = 512;
 /// Most packs in one commit call.
 pub const COMMIT_PACKS_MAX: usize = 64;
@@ -46,7 +47,8 @@ pub const NODES_LISTED_MAX: usize = 10_000;
 
 /// Longest name of a repository, node, region or zone, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
-/// Longest name of a file in a directory, in bytes; file systems allow 255, some network ones a little more.
+/// Longest name of a file in a directory, in bytes; file systems allow 255, some network ones a
+/// little more.
 pub const ENTRY_NAME_BYTES_MAX: usize = 4_096;
 /// Largest sealed snapshot description, in bytes.
 pub const SNAPSHOT_SEALED_BYTES_MAX: usize = 1 << 20;
@@ -56,34 +58,34 @@ pub const SNAPSHOT_BITMAP_BYTES_MAX: usize = 4 << 20;
 pub const REPO_CONFIG_BYTES_MAX: usize = 64 << 10;
 /// Largest key slot.
 pub const KEY_SLOT_BYTES_MAX: usize = 4 << 10;
-/// Largest row of the catalogue, key and value: a snapshot with its bitmap is the greatest.
+/// Largest catalogue row, key and value together. A snapshot with its bitmap is the largest.
 pub const ROW_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// Most HTTP connections to a node at a time; monitors and scripts need few.
 pub const WEB_CONNECTIONS_MAX: usize = 64;
-/// Of them those of one caller, with those that wait.
+/// Most HTTP connections per caller, queued ones included.
 pub const WEB_CONNECTIONS_PER_CALLER_MAX: usize = 32;
-/// Whoever has not sent the head of a request by then is cut off.
+/// Timeout for receiving the headers of an HTTP request.
 pub const WEB_HEADER_MS: u64 = 10_000;
 /// Longest life of an HTTP connection.
 pub const WEB_REQUEST_MS: u64 = 120_000;
 /// Most jobs that a cluster knows.
 pub const JOBS_MAX: usize = 10_000;
-/// Of them those of one repository.
+/// Most jobs per repository.
 pub const JOBS_PER_REPO_MAX: usize = 1_000;
-/// Longest time for which an agent can keep a job to itself without a further word.
+/// Longest lease that an agent can hold on a job without renewing it.
 pub const JOB_RUN_MS_MAX: u64 = 3_600_000;
 /// Most clients that have grants.
 pub const CLIENTS_MAX: usize = 1_000;
-/// Most repositories for which one client has a grant of its own; one for the cluster covers all.
+/// Most per-repository grants of one client. A cluster-wide grant covers all repositories.
 pub const CLIENT_REPOS_MAX: usize = 1_000;
-/// Refused calls of one client that a node records within [`REFUSALS_MS`]; of more it only counts how many there were, so
-/// that nobody fills log or audit chain by asking again.
+/// Denied calls that a node records per client within [`DENIALS_WINDOW_MS`]. Further ones are only
+/// counted, so retries cannot flood the log or the audit chain.
 pub const REFUSALS_RECORDED_MAX: u32 = 20;
-/// See [`REFUSALS_RECORDED_MAX`].
+/// Window for [`DENIALS_RECORDED_MAX`].
 pub const REFUSALS_MS: u64 = 60_000;
-/// Whoever takes back a grant waits this long for every node to know...
+/// How long a revocation waits for every node to apply it.
 pub const REVOKE_WAIT_MS: u64 = 3_000;
-/// ...and asks those that do not this often.
+/// Interval at which a revocation polls the nodes that have not applied it.
 pub const REVOKE_ASK_MS: u64 = 50;
 /// Most key slots of a repository.
 pub const KEY_SLOTS_MAX: usize = 32;
@@ -91,18 +93,20 @@ pub const KEY_SLOTS_MAX: usize = 32;
 pub const NODE_ADDR_BYTES_MAX: usize = 280;
 /// A page of rows that may be large, such as snapshots, ends after this many bytes.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
-/// Rows of packs under target that one snapshot commit looks at; beyond it the reply is a lower bound.
+/// Degraded packs that one snapshot commit scans. Beyond this, the reported count is a lower bound.
 pub const UNDER_TARGET_LOOKS_MAX: usize = 16_384;
-/// Forgotten snapshots stay in the trash this long unless the repository says otherwise: a week is enough to come back
-/// from a holiday weekend and notice.
+/// Default time that forgotten snapshots stay in the trash. A week is enough to notice a mistake
+/// after a holiday weekend.
 pub const TRASH_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
 /// Most packs in one command of garbage collection.
 pub const GARBAGE_PACKS_MAX: usize = 256;
-/// Chunks of the packs dropped by one command; each is a row to be removed while nothing else is applied.
+/// Most chunks in the packs that one command drops. Each is a row to delete, which blocks other
+/// commands.
 pub const GARBAGE_CHUNKS_MAX: usize = 2_048;
-/// Packs that a round of garbage collection makes of others at most, unless looking takes long.
+/// Compacted packs that one garbage collection round writes. A round whose scan was slow may write
+/// more.
 pub const COMPACTIONS_PER_ROUND: usize = 4;
-/// Packs of which less than this is needed are worth copying, in percent of their chunks.
+/// A pack is worth compacting when less than this percentage of its chunks is live.
 pub const SPARSE_PERCENT_DEFAULT: u64 = 60;
 /// Largest configuration, key or passphrase file, in bytes.
 pub const TEXT_FILE_BYTES_MAX: u64 = 16 << 20;
@@ -112,18 +116,19 @@ pub const LIST_FILE_BYTES_MAX: u64 = 1 << 30;
 pub const SOURCE_RETRY_MS: [u64; 3] = [5, 25, 125];
 /// How long a backup waits for a file lease to be released. Linux breaks one after 45 seconds.
 pub const FILE_LEASE_WAIT_MS: u64 = 50_000;
-/// A long backup names what it has stored so far this often, so that it need not be sent again after a crash.
+/// Interval between the checkpoints of a long backup. Checkpointed data is not uploaded again after
+/// a crash.
 pub const CHECKPOINT_MS: u64 = 180_000;
-/// A checkpoint that no later run has replaced goes after this long, milliseconds of catalogue time.
+/// A checkpoint that no later run replaces expires after this much catalogue time.
 pub const CHECKPOINT_KEEP_MS: u64 = 30 * 24 * 3_600_000;
 /// Most snapshots in one command.
 pub const SNAPSHOTS_PER_COMMAND_MAX: usize = 1_024;
-/// Snapshots that one audit record names; of more it tells number and hash.
+/// Snapshots that one audit record lists. The rest are covered by a count and a hash.
 pub const AUDIT_SNAPSHOTS_MAX: usize = 16;
 /// Longest audit record: a retention policy, or the changes of a topology, and some names.
 pub const AUDIT_RECORD_BYTES_MAX: usize = 4 << 10;
-/// A call that collects garbage begins nothing new after this long, well within the deadline of a call; its client calls
-/// again if there is more.
+/// A garbage collection call starts no new work after this long, well within the call's deadline.
+/// The client calls again if work remains.
 pub const COLLECT_CALL_MS: u64 = CATALOGUE_CALL_MS / 3;
 /// Most orphans in one command.
 pub const ORPHANS_MAX: usize = 256;
@@ -133,41 +138,44 @@ pub const RETENTION_BYTES_MAX: usize = 1_024;
 pub const SNAPSHOT_TAGS_MAX: usize = 64;
 /// Most packs in one recheck.
 pub const RECHECK_PACKS_MAX: usize = 1_024;
-/// A page of a catalogue image ends after this many bytes.
+/// Page size of a Raft snapshot of the catalogue.
 pub const IMAGE_PAGE_BYTES: usize = 512 << 10;
-/// Rows read at a time for an image, and removed at a time from a dead catalogue.
+/// Rows read per batch for a Raft snapshot, and deleted per batch from a replaced catalogue.
 pub const IMAGE_ROWS_READ: usize = 256;
 
-/// Most bytes of a pack that a reader asks for and holds at a time. A usual pack fits: where it is cut in two, what is decoded
-/// at the edge is read twice.
+/// Most bytes of a pack that a reader fetches in one batch. A typical pack fits, because splitting
+/// one reads decoded ranges at the boundary twice.
 pub const FETCH_BATCH_BYTES: u64 = 40 << 20;
-/// Bytes nobody wants between two chunks are read along when there are no more than this.
+/// Reads of two chunks are coalesced when the gap between them is at most this large.
 pub const FETCH_GAP_BYTES: u64 = SHARD_BLOCK_BYTES as u64;
-/// Batches a reader has under way at a time, if they are small.
+/// Most concurrent fetch batches per reader, when they are small.
 pub const FETCHES_IN_FLIGHT: usize = 8;
-/// Bytes of batches that a reader has under way at a time: most of the memory of a restore.
+/// Most bytes of concurrent fetch batches per reader. This dominates the memory use of a restore.
 pub const FETCHING_BYTES_MAX: u64 = 80 << 20;
 /// Most chunk uses a restore plans at a time.
 pub const WINDOW_USES_MAX: usize = 32_768;
 /// Most bytes of files a restore plans at a time.
 pub const WINDOW_BYTES_MAX: u64 = 256 << 20;
-/// A chunk that repeats the one before it counts this many times less towards that.
+/// A chunk that repeats its predecessor counts towards [`WINDOW_BYTES_MAX`] at its size divided by
+/// this.
 pub const WINDOW_REPEAT_DISCOUNT: u64 = 16;
-/// Files up to this size are put together in memory and written in batches; larger ones go straight to disk.
+/// Files up to this size are put together in memory and written in batches; larger ones go straight
+/// to disk.
 pub const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
-/// Most bytes of small files a restore plans at a time, since they may all wait in memory for their last chunk.
+/// Most bytes of small files a restore plans at a time, since they may all wait in memory for their
+/// last chunk.
 pub const WINDOW_SMALL_BYTES_MAX: u64 = 48 << 20;
 /// Small files written in one go.
 pub const SMALL_FILES_BATCH: usize = 128;
-/// Bytes of files in one window of a dump: what comes early waits in memory for what was to come before it.
+/// File bytes in one window of a dump. Data that arrives out of order is buffered in memory.
 pub const DUMP_WINDOW_BYTES: u64 = 64 << 20;
-/// Plaintext of chunks, of files and of directories, that a view of a repository keeps.
+/// Plaintext of file and directory chunks that a mounted view caches.
 pub const VIEW_CACHE_BYTES: usize = 64 << 20;
-/// Bytes that a view fetches ahead of whoever reads a file from front to back.
+/// Read-ahead of a view for sequential reads.
 pub const VIEW_AHEAD_BYTES: u64 = 8 << 20;
-/// A view asks which snapshots there are no more often than this, and only when somebody looks.
+/// Minimum interval between a view's refreshes of the snapshot list. It refreshes only on access.
 pub const VIEW_RELIST_MS: u64 = 3_000;
-/// A pack of tree chunks is read in blocks of this size, since neighbours are wanted next.
+/// Tree packs are read in blocks of this size, because neighbouring chunks are usually needed next.
 pub const TREE_BLOCK_BYTES: u64 = 2 << 20;
 /// Sealed tree chunks a reader keeps.
 pub const TREE_CACHE_BYTES: u64 = 32 << 20;
@@ -178,79 +186,90 @@ pub const TREE_DEPTH_MAX: usize = 2_048;
 
 /// Deadline of a catalogue call, leader search included, per attempt.
 pub const CATALOGUE_CALL_MS: u64 = 10_000;
-/// The same of a call for which a node looks through the whole catalogue. A hundred million packs take an hour; that the node
-/// is gone is noticed by its silence.
+/// Deadline of a call that scans the whole catalogue. A hundred million packs take an hour. A dead
+/// node is detected earlier, because it stops responding.
 pub const LOOK_CALL_MS: u64 = 6 * 3_600_000;
-/// The same of a call for which a node looks up hundreds of rows. On a hard disk that hundreds of others read from it takes
-/// minutes.
+/// Deadline of a call that looks up hundreds of rows. That takes minutes on a heavily shared hard
+/// disk.
 pub const ROWS_CALL_MS: u64 = 600_000;
 /// Deadline to open a connection, handshake included.
 pub const CONNECT_MS: u64 = 3_000;
-/// Piece of a sum of shards: read from each of them, added up and sent in one go. Whole blocks.
+/// Size of the pieces in which a partial parity sum is read, computed and sent. A whole number of
+/// blocks.
 pub const SUM_PIECE_BYTES: usize = 1 << 20;
-/// Pieces of a sum that are made ahead of the one that is sent.
+/// Pieces of a partial sum that are computed ahead of the one being sent.
 pub const SUM_PIECES_AHEAD: usize = 2;
-/// Shards that a node rebuilds, and sums that it makes for others, at a time; more wait.
+/// Concurrent shard rebuilds, and concurrent partial sums, per node. Further ones queue.
 pub const BUILDS_IN_FLIGHT_MAX: usize = 8;
 /// Deadline for a shard stream to make progress.
 pub const SHARD_STALL_MS: u64 = 10_000;
-/// An upload slower than this many bytes a millisecond gives its place to another, so that none holds it for ever.
+/// Minimum upload rate in bytes per millisecond. A slower upload yields its slot, so that none
+/// holds one indefinitely.
 pub const PUT_BYTES_PER_MS_MIN: u64 = 2;
-/// Bytes of an upload that HTTP/2 and the system may still hold on our side when its last frame has been taken.
+/// Bytes of an upload that may still sit in local HTTP/2 and socket buffers after its last frame
+/// was accepted.
 pub const PUT_BUFFERED_BYTES: usize = 7 << 18;
-/// They are waited for at this pace, bytes a millisecond: the shards of two packs share a thin line.
+/// Rate at which those buffers are assumed to drain on a slow link that two packs share, in bytes
+/// per millisecond.
 pub const PUT_BYTES_PER_MS_THIN: u64 = 8;
-/// Or at this one, where the line has shown that it carries several times as much.
+/// The assumed drain rate once the link has proved several times faster than this.
 pub const PUT_BYTES_PER_MS_FAIR: u64 = 32;
-/// Deadline for one frame of a shard stream. Nothing is seen of it before its end, however thin the line.
+/// Deadline for one frame of a shard stream. A frame shows no progress until it is complete, so
+/// this allows for a slow link.
 pub const FRAME_MS: u64 = SHARD_STALL_MS + FRAME_BYTES as u64 / PUT_BYTES_PER_MS_THIN;
 /// Deadline for a node to re-read one whole shard.
 pub const SHARD_VERIFY_MS: u64 = 60_000;
-/// A node that was unreachable or full is left alone for this long, so that it costs one timeout and not one per pack.
+/// How long an unreachable or full node is avoided, so that it costs one timeout and not one per
+/// pack.
 pub const NODE_SHUN_MS: u64 = 20_000;
-/// Each time that it is asked again and is still away this doubles, so often.
+/// How many times that backoff doubles while the node stays unreachable.
 pub const NODE_SHUN_DOUBLINGS: u32 = 3;
 /// Pause before a put is tried a second time on an unreachable node.
 pub const PUT_RETRY_MS: u64 = 200;
-/// A shard read that takes longer than this plus its transfer time is hedged by decoding from other shards.
+/// A shard read that takes longer than this plus its transfer time is hedged by decoding from other
+/// shards.
 pub const HEDGE_MS: u64 = 500;
-/// Bytes a healthy link is expected to carry in a millisecond at most, for the hedge.
+/// Highest throughput that the hedge delay assumes, in bytes per millisecond.
 pub const HEDGE_BYTES_PER_MS: u64 = 16 << 10;
-/// The same of a link nobody has read over yet. A hedge too many is felt most on a thin line.
+/// Throughput assumed before any read was measured. It is low because needless hedges hurt slow
+/// links most.
 pub const HEDGE_BYTES_PER_MS_FIRST: u64 = 2 << 10;
-/// A read of less than this tells how far away a node is and not what the line carries.
+/// Smallest read that counts as a throughput sample. Smaller reads measure latency.
 pub const PACE_BYTES_MIN: u64 = 1 << 20;
-/// Reads of which the pace is remembered.
+/// Throughput samples kept.
 pub const PACES_KEPT: usize = 16;
-/// A node that kept a reader waiting is not asked first for this long.
+/// How long a node whose read was hedged is deprioritised.
 pub const NODE_SLOW_MS: u64 = 5_000;
-/// A node that the cluster calls slow is not asked first for this long, or until it says otherwise.
+/// How long a node that the cluster reports as slow is deprioritised, unless a newer report clears
+/// it.
 pub const NODE_SLOW_TOLD_MS: u64 = 150_000;
-/// Heartbeats of which the quickest counts, in judging how fast a node is.
+/// Heartbeat round-trip samples kept per node. The minimum is taken as its latency.
 pub const RTTS_KEPT: usize = 10;
-/// Calls to a disk of which the one in the middle counts.
+/// Disk latency samples kept. The median is used.
 pub const DISK_PACES_KEPT: usize = 16;
-/// Fewer say nothing.
+/// Fewest disk latency samples that give a result.
 pub const DISK_PACES_MIN: usize = 8;
-/// Older ones are forgotten.
+/// Age at which a disk latency sample expires.
 pub const DISK_PACE_MS: u64 = 60_000;
-/// A node is slow if it takes so many times as long as others of its region...
+/// A node is slow if its latency is this many times that of others in its region, and also reaches
+/// [`RTT_SLOW_MS`] or [`DISK_SLOW_MS`].
 pub const SLOW_TIMES: u32 = 10;
-/// ...and at least this long for a heartbeat, there and back...
+/// Lowest heartbeat round-trip time that can count as slow.
 pub const RTT_SLOW_MS: u64 = 50;
-/// ...or this long for a call to its disk, for a MiB or less;
+/// Lowest latency of a disk call of up to 1 MiB that can count as slow.
 pub const DISK_SLOW_MS: u64 = 250;
-/// or if either takes this long, whatever others take.
+/// Round-trip or disk latency that counts as slow regardless of other nodes.
 pub const SLOW_ALWAYS_MS: u64 = 1_000;
-/// A node that fell silent and came back more often than this, within [`FLAP_WINDOW_MS`], is not trusted at once.
+/// Flaps tolerated within [`FLAP_WINDOW_MS`]. A node that flaps more often is held down when it
+/// returns.
 pub const FLAPS_FREE: usize = 2;
-/// Of how long silences are counted.
+/// Window in which flaps are counted.
 pub const FLAP_WINDOW_MS: u64 = 600_000;
-/// How many of them are.
+/// Most flaps remembered per node.
 pub const FLAPS_KEPT: usize = 16;
-/// Nobody is mistrusted for longer than this.
+/// Longest hold-down of a flapping node.
 pub const FLAP_HOLD_MAX_MS: u64 = 300_000;
-/// How long a bucket may be silent during a request. An upload gets more time for its bytes.
+/// Idle timeout of a bucket request. An upload gets extra time for its size.
 pub const BUCKET_REQUEST_MS: u64 = 20_000;
 /// The slowest upload to a bucket that its sender waits for, in bytes a millisecond (1 Mbit/s).
 pub const BUCKET_BYTES_PER_MS_MIN: u64 = 125;
@@ -258,42 +277,47 @@ pub const BUCKET_BYTES_PER_MS_MIN: u64 = 125;
 pub const BUCKET_PROFILE_MS: u64 = 300_000;
 /// Most versions of one object that one removal deletes.
 pub const BUCKET_VERSIONS_MAX: usize = 16;
-/// Longest pause between claiming a prefix and checking that no other node has overwritten the claim.
+/// Longest pause between claiming a prefix and checking that no other node has overwritten the
+/// claim.
 pub const BUCKET_CLAIM_MS_MAX: u64 = 5_000;
 /// Deadline to open a connection to a bucket's server.
 pub const BUCKET_CONNECT_MS: u64 = 3_000;
-/// A request to a bucket is not made again once this much time has passed: whoever waits for a shard has turned elsewhere.
+/// A bucket request is not retried after this long, because the shard's reader has failed over by
+/// then.
 pub const BUCKET_RETRY_MS: u64 = SHARD_STALL_MS;
-/// Times a request to a bucket is made again at most.
+/// Most retries of a bucket request.
 pub const BUCKET_RETRIES_MAX: usize = 5;
-/// Longest pause between two of them.
+/// Longest backoff between those retries.
 pub const BUCKET_BACKOFF_MS_MAX: u64 = 2_000;
-/// Objects of at least this size are uploaded in parts of this size; an ordinary shard is smaller and takes one request.
+/// Objects of at least this size are uploaded in parts of this size; an ordinary shard is smaller
+/// and takes one request.
 pub const BUCKET_PART_BYTES: usize = 16 << 20;
-/// Parts of one object on their way at a time.
+/// Concurrent part uploads per object.
 pub const BUCKET_PARTS_IN_FLIGHT: usize = 2;
-/// Objects being uploaded at a time; with the two above, the memory that uploads take.
+/// Concurrent object uploads. Together with part size and parts in flight, this bounds upload
+/// memory.
 pub const BUCKET_UPLOADS_MAX: usize = 8;
-/// A shard in a bucket is read this much at a time where more of it is wanted, since each request costs money and a round
-/// trip.
+/// Read-ahead for a shard in a bucket, because each request costs money and a round trip.
 pub const BUCKET_READ_BYTES: usize = 4 << 20;
 /// Largest slot in a bucket, which is read and written whole.
 pub const BUCKET_SLOT_BYTES_MAX: u64 = 4 << 10;
-/// What a bucket says it has room for; a sum over all nodes still fits.
+/// Capacity that a bucket reports. The sum over all nodes must not overflow.
 pub const BUCKET_SPACE_BYTES: u64 = 1 << 52;
-/// Free bytes of the local disk from which on it can never run full of shards on their way into a bucket.
+/// Free local disk space that is always enough to spool the shards on their way to a bucket.
 pub const SPOOL_BYTES: u64 = DISK_RESERVE_BYTES + (PUTS_IN_FLIGHT_MAX * SHARD_BYTES_MAX) as u64;
-/// A client that has never had an answer gives up after this long: the addresses are wrong, or nobody is there.
+/// A client that has never had a reply gives up after this long: the addresses are wrong or the
+/// cluster is down.
 pub const FIRST_CONTACT_MS: u64 = 10_000;
-/// A client that has never had an answer asks the next address too after this long.
+/// A client that has never had a reply also tries the next address after this long.
 pub const CONTACT_STEP_MS: u64 = 500;
-/// A client gives up on the whole cluster after retrying this long without one success, if it has worked with it for as long:
-/// who has only begun loses little, and a person waits for the answer. A read waits as long for a node that was there a moment
-/// ago.
+/// Longest time that a client retries without any success before it gives up on the cluster. A
+/// client that has only just started gives up sooner, because it loses little and a person is
+/// waiting. A read waits this long for a recently reachable node.
 pub const RETRY_BUDGET_MS: u64 = 60_000;
-/// Least of that: an election takes less.
+/// Lower bound of the retry budget. It is longer than a leader election.
 pub const RETRY_LEAST_MS: u64 = 30_000;
-/// Where one node is not believed alone, a second one is waited for so long; then the word of the first has to do.
+/// How long a client waits for a second node to confirm an answer before it accepts the first
+/// node's.
 pub const SECOND_WORD_MS: u64 = CATALOGUE_CALL_MS;
 /// A node that scrubs itself reports at least this often.
 pub const SCRUB_SILENCE_MS: u64 = 120_000;
@@ -304,29 +328,30 @@ pub const SESSION_RENEW_MS: u64 = 20_000;
 
 /// Longest key in a Kv store.
 pub const KV_KEY_BYTES_MAX: usize = 512;
-/// Least cache of an engine: below it every read goes to the disk.
+/// Smallest cache of a storage engine. With less, every read goes to disk.
 pub const KV_CACHE_BYTES_MIN: u64 = 1 << 20;
-/// Cache of the engine that holds Raft log and catalogue, unless the node's configuration says otherwise.
+/// Cache of the engine that holds Raft log and catalogue, unless the node's configuration says
+/// otherwise.
 pub const KV_CATALOGUE_CACHE_BYTES: u64 = 64 << 20;
 /// Torn journal ends of that engine that are kept for the operator.
 pub const KV_JOURNAL_TAILS_KEPT: usize = 4;
 /// Cache of the engine that holds the shard index, unless the node's configuration says otherwise.
 pub const KV_INDEX_CACHE_BYTES: u64 = 8 << 20;
 
-/// Open connections one node accepts, once it is known whose they are.
+/// Most authenticated connections per node.
 pub const CONNECTIONS_MAX: usize = 1_536;
-/// Of them those of one caller. Whoever restores a fleet copies one profile to all of it, and each restore has two to the node
-/// that the profile names first: this is enough for 320 machines.
+/// Most connections per caller. A fleet restore shares one profile, and each restore opens two
+/// connections to its first node, so this allows 320 machines.
 pub const CONNECTIONS_PER_CALLER_MAX: usize = 640;
-/// So many are left to nodes, whatever clients do.
+/// Connections reserved for other nodes.
 pub const CONNECTIONS_OF_NODES: usize = 256;
-/// Callers who may be showing who they are at a time; one more pushes out the one who has taken longest.
+/// Most concurrent TLS handshakes. One more evicts the oldest.
 pub const HANDSHAKES_MAX: usize = 512;
-/// Wrong certificates from one host after which, while half of these places are taken, nobody from there is listened to ...
+/// Failed handshakes after which a host is blocked, while half of the handshake slots are in use.
 pub const STRANGER_TRIES_MAX: u32 = 20;
-/// ... until this long after the first of them.
+/// How long that block lasts, counted from the first failure.
 pub const STRANGER_PAUSE_MS: u64 = 10_000;
-/// Hosts of which wrong certificates are counted.
+/// Most hosts whose failed handshakes are tracked.
 pub const STRANGER_HOSTS_MAX: usize = 4_096;
 /// Streams one connection may have open at a time.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
@@ -334,21 +359,24 @@ pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 pub const ENDPOINTS_MAX: usize = 64;
 /// Longest profile, in bytes.
 pub const PROFILE_BYTES_MAX: usize = 256 << 10;
-/// HTTP/2 flow control of one stream: a shard keeps a long fat line full.
+/// HTTP/2 flow control window of one stream. One shard can fill a link with a high bandwidth-delay
+/// product.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// HTTP/2 flow control of one connection, over all its streams.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// The same of all connections of clients to a node: a new one gets an equal part, but no more than the above. Whoever came
-/// earlier keeps his, so what nobody has read can come to 530 MiB with 200 of them, and to 770 MiB when all places are taken.
+/// Flow control budget for all client connections of a node. A new connection gets an equal share,
+/// up to [`CONNECTION_WINDOW_BYTES`]. Earlier connections keep their windows, so unread data can
+/// reach 530 MiB with 200 connections and 770 MiB at the connection limit.
 pub const CLIENT_WINDOWS_BYTES: u32 = 128 << 20;
-/// A connection is asked for a sign of life this often, in both directions.
+/// Interval between keepalive pings, in both directions.
 pub const KEEPALIVE_INTERVAL_MS: u64 = 5_000;
-/// A connection that gives none for this long is closed. The question waits behind all that the line was given before it.
+/// A connection is closed when a ping is unanswered for this long. Pings queue behind all data sent
+/// before them.
 pub const KEEPALIVE_TIMEOUT_MS: u64 = 60_000;
-/// So is one on which nothing arrives of what is sent for this long. Of a dozen that begin at once on a thin line one or the
-/// other has nothing through for ten seconds.
+/// A connection is closed when sent data stays unacknowledged for this long (`TCP_USER_TIMEOUT`).
+/// When a dozen connections start together on a slow link, one can stall for ten seconds.
 pub const LINE_DEAD_MS: u64 = 20_000;
-/// A stopping node lets running calls end for this long.
+/// Grace period for running calls when a node stops.
 pub const SERVE_STOP_MS: u64 = 2_000;
 /// Most ordinals in an error's trailer; with the text it must fit into a header list of 16 KiB.
 pub const ERROR_ORDINALS_MAX: usize = 512;
@@ -356,16 +384,16 @@ pub const ERROR_ORDINALS_MAX: usize = 512;
 pub const ERROR_TEXT_BYTES_MAX: usize = 1_024;
 /// Shard uploads of clients that a node works on at a time; more wait.
 pub const PUTS_IN_FLIGHT_MAX: usize = 64;
-/// The same of one client alone, or of another node.
+/// Concurrent shard uploads from one client or node.
 pub const PUTS_PER_CALLER_MAX: usize = 32;
-/// Pieces of shards that a node reads from its disk at a time; more wait. The disk has one queue, and votes and commits stand
-/// in it, too.
+/// Concurrent disk reads of shard data per node. Raft votes and commits share the same disk queue.
 pub const READS_IN_FLIGHT_MAX: usize = 32;
-/// Jobs that wait for a disk at a time, such as lookups of many rows. They take threads that the log needs as well.
+/// Concurrent disk-bound jobs, such as lookups of many rows. They use threads that the Raft log
+/// also needs.
 pub const JOBS_WAITING_MAX: usize = 64;
-/// Bytes of shards that one client may have on a node without their packs being committed. A machine has at most eight packs
-/// between upload and commit, each with a shard or two of 8 MiB for a node: this is enough for a hundred machines that share a
-/// credential and all wait for a leader, and for many more that do not.
+/// Most uncommitted shard bytes per client and node. A machine has at most eight packs between
+/// upload and commit, each with one or two 8 MiB shards per node. This allows a hundred machines
+/// that share a credential to wait for a leader at once.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 16 << 30;
 /// Most nodes of one cluster; bounds the address book, the health table and the topology answer.
 pub const NODES_MAX: usize = 1_024;
@@ -373,77 +401,84 @@ pub const NODES_MAX: usize = 1_024;
 pub const TOPOLOGY_CHANGES_MAX: usize = 64;
 /// Bad and missing shards that one node's scrub names.
 pub const SCRUB_NAMED_MAX: usize = 1_000;
-/// A shard that is to be read again whole is given up after this.
+/// Timeout for re-reading a whole shard after it was moved.
 pub const READ_AGAIN_MS: u64 = 300_000;
 /// Regions that may be moved at the same time.
 pub const MIGRATIONS_MAX: usize = 8;
-/// Verification records kept; the stripes of older ones are forgotten.
+/// Verification records kept. The stripe lists of older ones are deleted.
 pub const VERIFICATIONS_MAX: usize = 64;
-/// Stripes recorded as read again in one command, and stripes of old records forgotten with it.
+/// Most stripes that one command records as verified, and most stripes of old records that it
+/// deletes.
 pub const VERIFIED_STRIPES_MAX: usize = 256;
 /// Links between regions that a budget can name.
 pub const LINK_BUDGETS_MAX: usize = 1_024;
-/// Packs looked at in one go for an operator who waits.
+/// Packs scanned per batch for an interactive query.
 pub const ASKED_PACKS_AT_ONCE: usize = 256;
 /// Repositories that the answer to a what-if names.
 pub const WHAT_IF_REPOS_MAX: usize = 64;
-/// Snapshots that it names.
+/// Snapshots that the answer to a what-if names.
 pub const WHAT_IF_SNAPSHOTS_MAX: usize = 64;
-/// A look at all packs for an operator reports that it is still at work at least this often.
+/// An interactive scan of all packs sends a keepalive at least this often.
 pub const ASKED_SILENCE_MS: u64 = 60_000;
-/// Tasks of repair that a status names.
+/// Repair tasks that a status lists.
 pub const REPAIRS_SHOWN_MAX: usize = 8;
-/// Stripes that an ambiguous beginning of an id names.
+/// Stripes listed for an ambiguous id prefix.
 pub const STRIPES_NAMED_MAX: usize = 8;
-/// Audit records looked through for the last change of a node's state.
+/// Audit records scanned for a node's last state change.
 pub const AUDIT_LOOKED_MAX: u64 = 20_000;
-/// Bad shards waiting to be reported to the catalogue; more are looked for again once these are.
+/// Bad shards queued for reporting to the catalogue. Further ones are picked up once the queue has
+/// drained.
 pub const REPORTS_QUEUED_MAX: usize = 4_096;
-/// Shards rebuilt at a time by the leader...
+/// Concurrent shard rebuilds that the leader runs in a small cluster.
 pub const REBUILDS_IN_FLIGHT_MAX: usize = 4;
-/// ...or one for so many nodes that take shards, if that is more, up to [`BUILDS_IN_FLIGHT_MAX`]: then none has to wait on any
-/// node, where it could be taken for stuck.
+/// A larger cluster runs one rebuild per this many storage nodes, up to [`BUILDS_IN_FLIGHT_MAX`].
+/// With that cap no rebuild queues on a node, where it could be mistaken for stuck.
 pub const NODES_PER_REBUILD: usize = 4;
-/// Rebuild tasks the leader plans ahead. For more it has to look through all packs again.
+/// Rebuild tasks that the leader queues. Finding more takes another scan of all packs.
 pub const REBUILDS_QUEUED_MAX: usize = 8_192;
-/// Queued rebuilds are weighed anew this often: thousands of them can take hours.
+/// Interval at which queued rebuilds are reprioritised, because a long queue takes hours.
 pub const REPAIR_REPLAN_MS: u64 = 15_000;
-/// Copies one sweep deletes before it tells the catalogue.
+/// Copies that one sweep deletes before it reports to the catalogue.
 pub const SWEEP_COPIES_MAX: usize = 256;
 
-/// Most states of a reliability model: reducing so many takes seconds.
+/// Most states of a reliability model. Solving a model of this size takes seconds.
 pub const CHAIN_STATES_MAX: usize = 2_048;
-/// Most steps of time a reliability model is followed for.
+/// Most time steps of a transient solution.
 pub const CHAIN_STEPS_MAX: f64 = 1e7;
 
-/// A client's clock ahead of catalogue time by more than this makes its snapshot suspect. A clock that runs on local time
-/// is up to 14 hours off, which is a nuisance and no sign of anything.
+/// A snapshot is suspect if its client's clock is further ahead of catalogue time than this. A
+/// clock set to local time is up to 14 hours off, which is harmless.
 pub const SUSPECT_AHEAD_MS: u64 = 24 * 3_600_000;
-/// The same for a clock that is behind. The label is from the beginning of a run, and the first backup of a large tree
-/// over a slow line takes weeks.
+/// A snapshot is suspect if its client's clock is further behind than this. The timestamp is from
+/// the start of the run, and a first backup over a slow link can take weeks.
 pub const SUSPECT_BEHIND_MS: u64 = 30 * 86_400_000;
-/// A snapshot smaller than this part of the usual size is suspect: half of the tree is gone.
+/// A snapshot is suspect if it is smaller than the baseline size divided by this.
 pub const SUSPECT_SHRUNK: u64 = 2;
-/// A snapshot larger than this multiple of the usual size is suspect. A tree copied beside itself is not.
+/// A snapshot is suspect if it is larger than this multiple of the baseline size. Duplicating a
+/// tree stays below it.
 pub const SUSPECT_GROWN: u64 = 4;
-/// Changes smaller than this are never suspect, unless nothing is left at all.
+/// Smaller size changes are never suspect, unless the snapshot is empty.
 pub const SUSPECT_BYTES_MIN: u64 = 1 << 20;
-/// The usual size is the median of so many trusted snapshots before.
+/// The baseline size is the median of this many preceding trusted snapshots.
 pub const SUSPECT_LEVEL_SNAPSHOTS: usize = 5;
-/// The usual size is forgotten when no snapshot has had it for this long: so long an operator has to notice.
+/// The baseline expires after this long without a trusted snapshot. An operator has this long to
+/// notice.
 pub const SUSPECT_LEVEL_MS: u64 = 30 * 86_400_000;
 
-/// A repository's own retention policy is looked at again after this long, news or not: locks end by time alone.
+/// A stored retention policy is re-evaluated this often even without new snapshots, because locks
+/// expire.
 pub const RETAIN_AGAIN_MS: u64 = 3_600_000;
 
-/// Readers of shards in a bucket that may each keep some megabytes for what comes next; others ask for less at a time.
+/// Readers of bucket shards that may each hold a read-ahead buffer. Further readers use smaller
+/// requests.
 pub const READERS_AHEAD_MAX: usize = 64;
 
-/// Bytes of a node's disk that shards never take, beside what its catalogue may come to need, so that index and logs can go on
-/// when it is full.
+/// Disk space that shards never use, on top of the catalogue's reserve, so that index and logs keep
+/// working on a full node.
 pub const DISK_RESERVE_BYTES: u64 = 256 << 20;
 
-/// Catalogues up to this many packs are looked at afresh for each status; larger ones in the background.
+/// Up to this many packs, each status request scans the catalogue. Larger catalogues are scanned in
+/// the background.
 pub const STATUS_PACKS_AT_ONCE_MAX: u64 = 10_000;
 
 /// A leader that cannot confirm itself within this time answers a status as unconfirmed.
@@ -460,42 +495,47 @@ pub const WORKER_PAUSE_MAX_MS: u64 = 10_000;
 /// A stopping node gives its workers this long to finish the unit they are in.
 pub const WORKER_STOP_MS: u64 = 5_000;
 
-/// Whoever goes on calling for this long and cannot be called is not there: nobody could ask it for anything. Nor is a leader
-/// that its followers have not called for so long.
+/// A node that keeps calling but cannot be reached for this long counts as down (an asymmetric
+/// partition). The same holds for a leader that its followers have not called for this long.
 pub const ONE_WAY_MS: u64 = 10_000;
-/// A leader that makes way again and again leads for longer each time, up to so long.
+/// Longest backoff of a leader that steps down repeatedly: it stays in office longer each time.
 pub const MAKE_WAY_REST_MS: u64 = 600_000;
-/// Deadline of one append of log entries to another replica; a large command over a slow link takes its time.
+/// Deadline of one append of log entries to another replica; a large command over a slow link takes
+/// its time.
 pub const RAFT_APPEND_MS: u64 = 30_000;
-/// The log is cut after this many bytes, however few entries they are: thousands of the largest would fill a disk.
+/// The Raft log is compacted at this size regardless of entry count. Thousands of the largest
+/// entries would fill a disk.
 pub const RAFT_LOG_BYTES_MAX: u64 = 1 << 30;
-/// While a replica learns by an image, it is looked this often whether it has caught up.
+/// Interval for checking whether a replica that received a Raft snapshot has caught up.
 pub const RAFT_LOG_LOOK_MS: u64 = 1_000;
-/// The log is not cut while images move, for so long at most: one of 80 GB takes hours...
+/// Longest time that Raft snapshot transfers postpone log compaction. An 80 GB snapshot takes
+/// hours.
 pub const RAFT_IMAGES_MS: u64 = 8 * 3_600_000;
-/// ...and while whoever has one catches up, for so long at most.
+/// Longest time that log compaction then waits for the receiver to catch up.
 pub const RAFT_LOG_HELD_MS: u64 = 3_600_000;
-/// A catalogue image that makes no progress for this long is given up, on either side.
+/// Either side aborts a Raft snapshot transfer that makes no progress for this long.
 pub const RAFT_IMAGE_STALL_MS: u64 = 60_000;
-/// A purge waits this long for the image that replaces what goes; installing one is a single batch.
+/// How long a log purge waits for the Raft snapshot that replaces the entries. Installing one is a
+/// single batch.
 pub const RAFT_INSTALL_MS: u64 = 30_000;
-/// Open sessions of a cluster; each is a row, and all are looked at each second.
+/// Most open sessions per cluster. Each is a row, and all are scanned every second.
 pub const SESSIONS_OPEN_MAX: u64 = 4_096;
-/// Ended sessions that are remembered; beyond it the older half is forgotten.
+/// Ended sessions that are remembered. Beyond this, the older half is deleted.
 pub const SESSIONS_ENDED_MAX: u64 = 8_192;
-/// A part of a catalogue export is closed at this size, so that whoever makes or reads one holds little.
+/// Size of a catalogue export part, which bounds the memory of writer and reader.
 pub const EXPORT_PART_BYTES: usize = 8 << 20;
-/// So many parts are; the later ones, which only a large catalogue has...
+/// Number of leading parts that use [`EXPORT_PART_BYTES`].
 pub const EXPORT_SMALL_PARTS: u32 = 256;
-/// ...at this one, so that 100 GiB fit.
+/// Size of the later parts, so that a 100 GiB catalogue fits.
 pub const EXPORT_LARGE_PART_BYTES: usize = 56 << 20;
 /// Most parts of one export.
 pub const EXPORT_PARTS_MAX: usize = 2_048;
-/// No increment is recorded beyond so many exports, old ones included. A whole one is: it makes room.
+/// No increment is recorded beyond this many exports. A full export still is, because it frees
+/// older ones.
 pub const EXPORTS_MAX: u64 = 1_024;
-/// Rows that exports can have.
+/// Most export rows in the catalogue.
 pub const EXPORT_ROWS_MAX: usize = EXPORTS_MAX as usize + EXPORT_BASES_KEPT + 1;
-/// Whole exports that are kept; with the older go the increments that only it needs.
+/// Full exports that are kept. Deleting one also deletes the increments that only it needs.
 pub const EXPORT_BASES_KEPT: usize = 2;
 /// After this many increments the catalogue is exported whole.
 pub const EXPORT_INCREMENTS_MAX: usize = 200;
@@ -503,38 +543,39 @@ pub const EXPORT_INCREMENTS_MAX: usize = 200;
 pub const EXPORT_BASE_AGE_MS: u64 = 24 * 3_600 * 1_000;
 /// Increments may grow to this size, however small the catalogue, before it is exported whole.
 pub const EXPORT_INCREMENT_BYTES_MIN: u64 = 16 << 20;
-/// Making an export is given up after this time...
+/// Base timeout for writing an export.
 pub const EXPORT_MAKE_MS: u64 = 30 * 60 * 1_000;
-/// ...and a whole one after so much more for each pack, in microseconds: for 80 GB it comes to hours.
+/// Extra timeout per pack for a full export, in microseconds. For 80 GB this adds hours.
 pub const EXPORT_MAKE_PACK_US: u64 = 300;
-/// An operator waits this long for an export: one may be under way, and then comes his.
+/// Deadline of a requested export, which may have to wait for one that is already running.
 pub const EXPORT_CALL_MS: u64 = 24 * 3_600 * 1_000;
-/// After a whole export that failed, increments have their turn for so long.
+/// Backoff after a failed full export. Increments are written meanwhile.
 pub const EXPORT_BASE_REST_MS: u64 = 10 * 60 * 1_000;
-/// A whole export that few nodes took from the start is not made again sooner than after this: the others are away, or full.
+/// Minimum age before a full export that few nodes accepted is rewritten. The other nodes are
+/// probably down or full.
 pub const EXPORT_WEAK_AGE_MS: u64 = 3_600 * 1_000;
 /// Shards listed in one answer of a node under recovery; each is about a hundred bytes.
 pub const LISTED_SHARDS_MAX: usize = 4_096;
-/// Listed shards that a rebuild holds at a time, of all nodes together.
+/// Most listed shards that a catalogue rebuild holds in memory, over all nodes.
 pub const LISTED_HELD_MAX: usize = 1 << 20;
 /// Shard headers read in one call from a node under recovery: each is a file to open.
 pub const HEADERS_READ_MAX: usize = 256;
-/// Placements of shards that a rebuild carries out in one go.
+/// Shard placements that a catalogue rebuild applies per batch.
 pub const PLACED_AT_ONCE_MAX: usize = 256;
-/// What can be had at all is asked for this often during a recovery.
+/// Attempts per retryable request during a recovery.
 pub const RECOVERY_TRIES: u32 = 4;
 /// Pause after the first failure; each pause is twice as long as the one before.
 pub const RECOVERY_PAUSE_MS: u64 = 2_000;
-/// Stripes of exports that a rebuild looks at.
+/// Most export stripes that a catalogue rebuild examines.
 pub const EXPORT_STRIPES_MAX: usize = 65_536;
 /// A node asked about its state during a recovery answers within this time.
 pub const RECOVERY_CALL_MS: u64 = 5_000;
-/// For so long after a recovery nothing is deleted by itself: packs that were taken in from their chunk tables wait for the
-/// next backup, and an operator who has chosen the wrong replica can choose again.
+/// Automatic deletion is suspended for this long after a recovery. Packs adopted from their chunk
+/// tables wait for the next backup, and an operator who chose the wrong replica can choose again.
 pub const RECOVERY_REST_MS: u64 = 24 * 3_600 * 1_000;
-/// A rebuild of the catalogue reports that it is still at work at least this often.
+/// A catalogue rebuild sends a keepalive at least this often.
 pub const REBUILD_SILENCE_MS: u64 = 60_000;
-/// Commands one node has under way at a time; more wait.
+/// Concurrent Raft proposals per node. Further ones queue.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 
 const _: () = assert!(STRIPE_WIDTH_DEFAULT <= STRIPE_SHARDS_MAX);
@@ -545,15 +586,16 @@ const _: () = assert!(2 * FETCH_BATCH_BYTES <= FETCHING_BYTES_MAX, "one is read 
 const _: () = assert!(PACK_BYTES_MAX <= SHARD_BYTES_MAX, "k = 1 makes a shard as long as its pack");
 const _: () = assert!(
     VIEW_AHEAD_BYTES as usize + CHUNK_BYTES_MAX < VIEW_CACHE_BYTES / 2,
-    "what is ahead stays until it is read"
+    "read-ahead must stay cached until it is read"
 );
 const _: () = assert!(FRAME_BYTES < MESSAGE_BYTES_MAX);
 const _: () = assert!(LINE_DEAD_MS < KEEPALIVE_TIMEOUT_MS, "pings are for processes that hang");
-const _: () = assert!(LINE_DEAD_MS + CONNECT_MS < RETRY_LEAST_MS, "a dead line is noticed and another tried");
+const _: () =
+    assert!(LINE_DEAD_MS + CONNECT_MS < RETRY_LEAST_MS, "a dead link must fail over within the retry budget");
 const _: () = assert!(PUT_BYTES_PER_MS_THIN < PUT_BYTES_PER_MS_FAIR);
 const _: () = assert!(
     CLIENT_WINDOWS_BYTES as usize / (CONNECTIONS_MAX - CONNECTIONS_OF_NODES) >= 64 << 10,
-    "HTTP/2 begins with so much"
+    "the initial HTTP/2 window is 64 KiB"
 );
 const _: () =
     assert!(SUM_PIECE_BYTES < MESSAGE_BYTES_MAX && SUM_PIECE_BYTES.is_multiple_of(SHARD_BLOCK_BYTES));

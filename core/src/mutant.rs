@@ -1,25 +1,25 @@
-//! Deliberate defects, so that the simulator can prove that it would see them. A program built for release contains
-//! none: [`mutant`] is then the constant `false` and its branches are never compiled in.
+//! Deliberate defects (mutants), with which the simulator proves that its checks work.
 //!
-//! A hook is one line where the defect would be made by mistake. A process has at most one defect, chosen once, before
-//! anything runs. Nothing but the simulator chooses.
+//! A hook is one line at the place where the mistake could be made. A process has at most one
+//! mutant, which the simulator selects at startup. In a release build [`mutant`] is the constant
+//! `false`, so the hooks are compiled out.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::OnceLock;
 
-/// Whether this build has the defects in it.
+/// Whether this build contains the mutants.
 pub const BUILT: bool = cfg!(debug_assertions);
 
 static CHOSEN: OnceLock<Mutant> = OnceLock::new();
 
-/// Whether this process has this defect.
+/// Whether this mutant is active.
 #[inline(always)]
 pub fn mutant(mutant: Mutant) -> bool {
     BUILT && CHOSEN.get() == Some(&mutant)
 }
 
-/// Gives this process its defect, for good.
+/// Activates a mutant for the rest of the process's life.
 pub fn choose(mutant: Mutant) -> Result<(), MutantError> {
     if !BUILT {
         return Err(MutantError::NotBuilt);
@@ -27,16 +27,16 @@ pub fn choose(mutant: Mutant) -> Result<(), MutantError> {
     if *CHOSEN.get_or_init(|| mutant) == mutant { Ok(()) } else { Err(MutantError::Chosen) }
 }
 
-/// Why there is no such defect here.
+/// Why a mutant cannot be selected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MutantError {
-    /// The build has none.
+    /// This is a release build.
     #[error("a release build has no deliberate defects in it; build farshore-sim without --release")]
     NotBuilt,
-    /// The process has another one already.
+    /// Another mutant is already active.
     #[error("this process has another deliberate defect already")]
     Chosen,
-    /// Nobody knows that name.
+    /// The name is unknown.
     #[error("there is no deliberate defect `{0}`; there are: {names}", names = names())]
     Unknown(String),
 }
@@ -45,7 +45,8 @@ fn names() -> String {
     Mutant::ALL.map(Mutant::name).join(", ")
 }
 
-/// Defines the defects once: variant, name, invariant attacked (its name in `docs/invariants.md`), statement.
+/// Defines each mutant: variant, name, violated invariant (see `docs/explanation/guarantees.md`)
+/// and description.
 macro_rules! mutants {
     ($($variant:ident, $name:literal, $attacks:literal, $statement:literal;)+) => {
         /// A deliberate defect.
@@ -55,18 +56,18 @@ macro_rules! mutants {
         }
 
         impl Mutant {
-            /// All of them.
+            /// All mutants.
             pub const ALL: [Mutant; [$(Mutant::$variant),+].len()] = [$(Mutant::$variant),+];
 
-            /// What it is called on a command line.
+            /// The name on the command line.
             pub const fn name(self) -> &'static str {
                 match self { $(Mutant::$variant => $name,)+ }
             }
-            /// The invariant it attacks.
+            /// The invariant that the mutant violates.
             pub const fn attacks(self) -> &'static str {
                 match self { $(Mutant::$variant => $attacks,)+ }
             }
-            /// What is wrong.
+            /// A description of the defect.
             pub const fn statement(self) -> &'static str {
                 match self { $(Mutant::$variant => $statement,)+ }
             }
@@ -76,83 +77,83 @@ macro_rules! mutants {
 
 mutants! {
     AnswerBeforeSync, "answer-before-sync", "durable",
-        "A store gives its receipt before the shard's bytes are synced.";
+        "A store acknowledges a shard before its bytes are synced.";
     SkipDirSync, "skip-dir-sync", "durable",
-        "A store gives its receipt before the shard's name is durable.";
+        "A store acknowledges a shard before its directory entry is synced.";
     RenameBeforeSync, "rename-before-sync", "whole",
         "A shard gets its final name before its bytes are synced.";
     LogUnflushed, "log-unflushed", "durable",
-        "A replica acknowledges a log entry that a power cut can still take.";
+        "A replica acknowledges a log entry before it is durable.";
     VoteForgotten, "vote-forgotten", "agree",
-        "A replica answers with a vote that a power cut can still take.";
+        "A replica casts a vote before the vote is durable.";
     StaleRead, "stale-read", "agree",
         "A leader confirms a read without asking a majority whether it still leads.";
     LeadOn, "lead-on", "agree",
-        "A leader that was started again leads on at once, before it knows again what it had committed.";
+        "A restarted leader resumes leading before it has recovered its commit index.";
     TimeBackwards, "time-backwards", "locked",
-        "Catalogue time follows the clock of whoever leads, also backwards.";
+        "Catalogue time follows the leader's clock, even backwards.";
     OwnClock, "own-clock", "locked",
-        "The leader stamps what its own calendar shows, and asks nobody.";
+        "The leader stamps commands with its own clock without checking other nodes.";
     HalfRefused, "half-refused", "whole",
-        "A refused command leaves behind what it had done before it was refused.";
+        "A refused command keeps its partial changes.";
     ImageWithoutTable, "image-without-table", "agree",
-        "A replica installs a catalogue image without the rows of one table.";
+        "A replica installs a Raft snapshot without the rows of one table.";
     IgnoreExpiry, "ignore-expiry", "delete-last",
         "A snapshot is recorded although its session has ended.";
     SessionReused, "session-reused", "delete-last",
-        "Clients draw session ids that are not unique.";
+        "Clients generate session ids that are not unique.";
     KeepUnproven, "keep-unproven", "delete-last",
-        "A snapshot keeps unchanged files without having their chunks looked up, and so does not name them.";
+        "A snapshot reuses unchanged files without looking up or referencing their chunks.";
     BelowFloor, "below-floor", "durable",
         "A pack is accepted with fewer shards than the write floor asks for.";
     DoubleUp, "double-up", "spread",
         "Two shards of a stripe go to one node although there are enough nodes.";
     CorruptIsGood, "corrupt-is-good", "verified",
-        "A store takes a rotten block for a good one, when it scrubs and when it serves.";
+        "A store accepts a corrupt block when it scrubs and when it serves.";
     UnverifiedRead, "unverified-read", "verified",
-        "Neither the store nor who reads from it compares blocks with their sums.";
+        "Neither the store nor the reader verifies block checksums.";
     RecordFirst, "record-first", "copy-before-condemn",
-        "Repair records the new place of a shard, and condemns the old copy, before the new copy is there.";
+        "Repair records a shard's new node and condemns the old copy before the new copy exists.";
     SweepUnconfirmed, "sweep-unconfirmed", "delete-last",
-        "The sweeper takes its own replica's word for it that a copy is condemned.";
+        "The sweeper trusts its local replica that a copy is condemned.";
     SweepFirstLook, "sweep-first-look", "delete-last",
-        "The sweeper deletes what its first look showed, without a second look.";
+        "The sweeper deletes what its first scan found, without checking again.";
     RepairGivesUp, "repair-gives-up", "heals",
-        "A pack whose rebuild failed once is never taken up again by the same leader.";
+        "A leader never retries a pack whose rebuild failed once.";
     FailedStays, "failed-stays", "heals",
-        "A node whose store takes nothing more stays, looks alive and learns nothing.";
+        "A node whose store rejects writes keeps running and appears healthy.";
     RenewEnding, "renew-ending", "agree",
         "A leader renews a session although its end is in the log already.";
     GiveUpAtOnce, "give-up-at-once", "copy-before-condemn",
-        "A node calls its shard bad after a single look.";
+        "A node reports its shard as bad after a single failed check.";
     DropUnderSession, "drop-under-session", "delete-last",
-        "A condemned pack is deleted although a session is open that was told its chunks are there.";
+        "A condemned pack is deleted while a session that deduplicated against it is open.";
     TakeGone, "take-gone", "durable",
-        "No session is waited for, and a snapshot is recorded although chunks it names have been deleted.";
+        "Garbage collection ignores open sessions, and a snapshot with deleted chunks is recorded.";
     DropFirstLook, "drop-first-look", "durable",
-        "A pack is condemned and deleted by one look, which may be a while ago.";
+        "A pack is condemned and deleted after a single, possibly stale scan.";
     OfferCondemned, "offer-condemned", "delete-last",
-        "Condemned chunks are offered to deduplication, and neither a snapshot nor a second look revives what is named.";
+        "Condemned chunks are offered to deduplication, and neither a commit nor a rescan revives them.";
     ReopenEnded, "reopen-ended", "delete-last",
-        "A session that has ended is opened again by a call that comes late, and what a snapshot names is not looked at.";
+        "A delayed call reopens an ended session, and a snapshot's chunks are not checked.";
     IgnoreLock, "ignore-lock", "locked",
         "Snapshots are forgotten although a lock holds.";
     LevelTwice, "level-twice", "spread",
         "Rebalancing moves a shard to a node that holds another one of the stripe.";
     KeepUnchecked, "keep-unchecked", "whole",
-        "Whoever builds a shard keeps what the sums came to, and does not compare it with the recorded hash.";
+        "A rebuilt shard is stored without being compared with the recorded hash.";
     RetireFull, "retire-full", "copy-before-condemn",
-        "A node that is to be emptied is retired while shards are still counted on there.";
+        "A draining node is retired while it still holds shards.";
     RecodeDropsFirst, "recode-drops-first", "durable",
-        "After a change of policy old packs are dropped when they were read, before the new ones are committed.";
+        "Re-encoding drops the old packs before the new ones are committed.";
     RecordUnread, "record-unread", "verified",
-        "What was moved is recorded as read again and good although nobody has read it.";
+        "Moved shards are recorded as verified without being read.";
     ColdWrites, "cold-writes", "locked",
-        "A cold migration keeps nobody from writing.";
+        "A cold migration does not block writes.";
     StalePolicy, "stale-policy", "heals",
-        "A client codes its backups for the policy of the moment at which it opened the repository.";
+        "A client keeps using the policy from when it opened the repository.";
     SpoiltStays, "spoilt-stays", "heals",
-        "A spoilt shard that the catalogue does not know is neither cleared away nor condemned, and found by every scrub.";
+        "A corrupt shard unknown to the catalogue is never removed, so every scrub finds it again.";
     CorruptTakesSpace, "corrupt-takes-space", "heals",
         "A full node refuses the shard that would replace its corrupt copy.";
     IgnoreProviders, "ignore-providers", "spread",

@@ -1,13 +1,15 @@
-//! A pack: sealed chunks back to back, the table that says where each lies, and a trailer. The table holds no secret
-//! that the catalogue does not have, so a catalogue can be rebuilt from packs without keys.
+//! The pack format: sealed chunks, a chunk table and a trailer. The table is not encrypted, so a
+//! catalogue can be rebuilt from packs without keys. It reveals nothing that the catalogue does not
+//! hold.
 //!
 //! ```text
 //! sealed chunks … | table: count × ( id 32 | offset u32 | len u32 ) | trailer
-//! trailer, 40 bytes: magic "FarPack\0" 8 | version 1 | kind 1 | zero 2 | count u32 | table length u32 | times 4
+//! trailer, 40 bytes: magic "FarPack\0" 8 | version 1 | kind 1 | zero 2 | count u32
+//!                    | table length u32 | times 4
 //!                    | first 16 bytes of BLAKE3( table | trailer up to here )
 //! ```
-//! All numbers are little-endian. `times` is 0 in packs of clients. Whoever packs the same chunks again writes another
-//! number, so that the new pack has an id of its own.
+//! All numbers are little-endian. `times` is a salt, 0 in packs that clients write. Repacking the
+//! same chunks with another salt gives the new pack its own id.
 
 use crate::catalogue::{ChunkSpan, PackKind};
 use crate::id::{ChunkId, PackId};
@@ -23,7 +25,7 @@ pub const TRAILER_BYTES: usize = 40;
 /// The checksum covers the trailer up to here.
 const SUM_AT: usize = TRAILER_BYTES - 16;
 
-/// Bytes that are not the end of a pack.
+/// The chunk table or trailer is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("chunk table of a pack fails its checks")]
 pub struct BadPackTable;
@@ -33,19 +35,19 @@ pub struct BadPackTable;
 pub struct Pack {
     /// Hash of its bytes.
     pub id: PackId,
-    /// What it is filled with.
+    /// Whether it holds data or tree chunks.
     pub kind: PackKind,
-    /// Everything, table and trailer included.
+    /// The whole pack, including table and trailer.
     pub bytes: Bytes,
-    /// Its table.
+    /// The chunk table.
     pub chunks: Vec<ChunkSpan>,
 }
 
 impl Pack {
-    /// The memory of its bytes, if nobody else holds any of them.
+    /// Returns the buffer for reuse, unless it is still shared.
     pub fn into_memory(self) -> Option<Vec<u8>> {
         let mut bytes = self.bytes.try_into_mut().ok()?;
-        // What is there would be copied.
+        // Clear first, or the conversion would copy the contents.
         bytes.clear();
         Some(bytes.into())
     }
@@ -62,7 +64,7 @@ pub struct PackBuilder {
 }
 
 impl PackBuilder {
-    /// An empty pack that wants to be closed at about `target` bytes.
+    /// Creates an empty pack with a target size in bytes.
     pub fn new(kind: PackKind, target: usize) -> Self {
         PackBuilder {
             kind,
@@ -72,12 +74,13 @@ impl PackBuilder {
             times: 0,
         }
     }
-    /// The same in memory that an earlier pack no longer needs: fresh pages cost about as much as filling them.
+    /// Like [`Self::new`], but reuses a buffer. Faulting in fresh pages costs about as much as
+    /// filling them.
     pub fn within(kind: PackKind, target: usize, mut memory: Vec<u8>) -> Self {
         memory.clear();
         PackBuilder { buffer: memory, ..PackBuilder::new(kind, target) }
     }
-    /// What it is filled with.
+    /// Whether the pack holds data or tree chunks.
     pub fn kind(&self) -> PackKind {
         self.kind
     }
@@ -101,16 +104,16 @@ impl PackBuilder {
     pub fn add(&mut self, id: ChunkId, sealed: &[u8]) {
         assert!(self.len() + sealed.len() + ROW_BYTES <= PACK_BYTES_MAX, "pack limit");
         if self.buffer.capacity() == 0 {
-            // Pages that are never written cost nothing, while growing would copy the pack again and again.
+            // Untouched pages cost nothing, whereas growing would copy the pack repeatedly.
             self.buffer.reserve_exact(self.target.max(sealed.len() + ROW_BYTES + TRAILER_BYTES));
         }
         self.chunks.push(ChunkSpan { id, offset: self.buffer.len() as u32, len: sealed.len() as u32 });
         self.buffer.extend_from_slice(sealed);
     }
-    /// Takes over the chunks of another pack, behind its own.
+    /// Appends all chunks of another pack.
     ///
     /// # Panics
-    /// If the pack would exceed the hard limit; ask `fits_all` first.
+    /// If the pack would exceed the hard limit. Check [`Self::fits_all`] first.
     pub fn add_all(&mut self, other: &PackBuilder) {
         for span in &other.chunks {
             let start = span.offset as usize;
@@ -122,11 +125,11 @@ impl PackBuilder {
         self.chunks.len() + other.chunks.len() <= PACK_CHUNKS_MAX
             && self.len() + other.len() - TRAILER_BYTES <= self.target
     }
-    /// Makes it another pack than one of the same chunks with another number.
+    /// Sets the salt that distinguishes packs with identical chunks.
     pub fn set_times(&mut self, times: u32) {
         self.times = times;
     }
-    /// Closes it. Hashes the whole pack: run it through `compute`.
+    /// Finishes the pack. This hashes all of it, so run it through `compute`.
     pub fn close(self) -> Pack {
         let PackBuilder { kind, mut buffer, chunks, times, .. } = self;
         let table_at = buffer.len();
@@ -163,12 +166,12 @@ fn kind_of(byte: u8) -> Option<PackKind> {
     }
 }
 
-/// What the end of a pack says: its kind and its table.
+/// The decoded tail of a pack.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PackTable {
-    /// What it is filled with.
+    /// Whether the pack holds data or tree chunks.
     pub kind: PackKind,
-    /// Where its chunks lie.
+    /// The position of each chunk.
     pub chunks: Vec<ChunkSpan>,
 }
 
@@ -177,8 +180,9 @@ pub fn tail_len(chunks: u32) -> u64 {
     u64::from(chunks) * ROW_BYTES as u64 + TRAILER_BYTES as u64
 }
 
-/// Reads the table from the end of a pack of `pack_len` bytes; `tail` is at least its last [`tail_len`] bytes. Every
-/// span of the result lies inside the pack, and spans follow each other without gap or overlap.
+/// Reads the table from the end of a pack of `pack_len` bytes; `tail` is at least its last
+/// [`tail_len`] bytes. Every span of the result lies inside the pack, and spans follow each other
+/// without gap or overlap.
 pub fn read_table(tail: &[u8], pack_len: u64) -> Result<PackTable, BadPackTable> {
     parse_table(tail, pack_len).ok_or(BadPackTable)
 }

@@ -1,4 +1,5 @@
-//! `ShardIo`: what anyone may ask of a shard on another node. Nothing deletes remotely, so there is no delete.
+//! Interfaces for shard calls to other nodes. There is no delete call: each node deletes its own
+//! shards.
 
 use crate::id::{NodeId, RepoId, SessionId, ShardHash, ShardId};
 use crate::retry::Retry;
@@ -10,25 +11,25 @@ use futures_util::stream::BoxStream;
 /// Why a shard call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShardError {
-    /// No connection, or it broke, or it stalled.
+    /// The connection failed, broke or stalled.
     #[error("node {0} is unreachable: {1}")]
     Unreachable(NodeId, String),
     /// The node has no such shard.
     #[error("node {0} does not hold shard {1}")]
     Missing(NodeId, ShardId),
-    /// The node found, or we found, that the bytes are not what was recorded.
+    /// The node or the caller found a checksum mismatch.
     #[error("shard {1} on node {0} is corrupt: {2}")]
     Corrupt(NodeId, ShardId, String),
-    /// The node has no room.
+    /// The node is out of space.
     #[error("node {0} is full: {1}")]
     Full(NodeId, String),
-    /// The node refuses this call for good (wrong cluster, no grant, bad request).
+    /// A permanent refusal: wrong cluster, missing grant or bad request.
     #[error("node {0} refused: {1}")]
     Refused(NodeId, String),
 }
 
 impl ShardError {
-    /// Whether to ask again, and where.
+    /// Whether and where to retry.
     pub fn retry(&self) -> Retry {
         match self {
             ShardError::Unreachable(..) => Retry::Later,
@@ -49,23 +50,24 @@ pub struct ShardPut {
     pub session: Option<SessionId>,
 }
 
-/// Proof that a node has made a shard durable: it synced file and directory and checked the hash first.
+/// Proof that a node has made a shard durable: it synced file and directory and checked the hash
+/// first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt {
-    /// Who holds it, known by its certificate.
+    /// The node that holds the shard, identified by its certificate.
     pub node: NodeId,
-    /// What it holds.
+    /// The stored shard.
     pub shard: ShardId,
     /// Hash the node computed itself.
     pub hash: ShardHash,
 }
 
-/// Names one stored shard and what it must be.
+/// Identifies a stored shard and its expected contents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShardRef {
     /// Repository it belongs to.
     pub repo: RepoId,
-    /// Which shard.
+    /// The shard's id.
     pub id: ShardId,
     /// Recorded hash; everything received is checked against it.
     pub hash: ShardHash,
@@ -73,35 +75,37 @@ pub struct ShardRef {
     pub payload_len: u64,
 }
 
-/// One shard in a sum.
+/// One term of a partial parity sum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Term {
-    /// Who holds it.
+    /// The node that holds the shard.
     pub node: NodeId,
-    /// Which it is.
+    /// The shard.
     pub shard: ShardRef,
-    /// What each of its bytes is multiplied by, in GF(2^8).
+    /// Its coefficient in GF(2^8).
     pub factor: u8,
 }
 
 /// Pieces of a sum, from the first byte to the last.
 pub type SumPieces = BoxStream<'static, Result<Bytes, ShardError>>;
 
-/// Sums made on other nodes. Nobody vouches for one: only the shard that is made of all of them can be checked.
+/// Partial parity sums computed on other nodes. A sum cannot be verified alone; only the shard
+/// rebuilt from all sums can.
 #[async_trait]
 pub trait SumIo: Send + Sync {
-    /// Has `relay` read these shards, which it checks as every reader does, and add them up. Each piece but the last has
+    /// Asks `relay` to read, verify and sum these shards. Every piece but the last has
     /// [`SUM_PIECE_BYTES`](crate::limits::SUM_PIECE_BYTES).
     async fn sum(&self, relay: NodeId, terms: &[Term]) -> Result<SumPieces, ShardError>;
 }
 
-/// Calls to shards on other nodes: gRPC in life, a map in unit tests. Cancel-safe: dropping a call abandons it.
+/// Shard calls to other nodes: gRPC in production, a map in unit tests. Cancel-safe: dropping a
+/// call abandons it.
 #[async_trait]
 pub trait ShardIo: Send + Sync {
-    /// Stores a shard durably. Repeating a put of the same shard is harmless.
+    /// Stores a shard durably. Idempotent.
     async fn put(&self, node: NodeId, shard: ShardPut) -> Result<Receipt, ShardError>;
-    /// Reads byte ranges of the payload. Every returned byte has been verified against `shard.hash`, whatever the
-    /// node claims. Ranges come back in the order asked, each exactly as long as asked.
+    /// Reads byte ranges of the payload and verifies them against `shard.hash`. Returns exactly the
+    /// requested ranges, in order.
     async fn get(
         &self,
         node: NodeId,
@@ -112,15 +116,15 @@ pub trait ShardIo: Send + Sync {
     async fn verify(&self, node: NodeId, shard: ShardRef) -> Result<(), ShardError>;
 }
 
-/// Stands before another [`ShardIo`] and sees what goes there and how reading went.
+/// Middleware around a [`ShardIo`] that can veto calls and observe reads.
 pub trait Lookout: Send + Sync {
-    /// Who is asked.
+    /// The wrapped implementation.
     fn io(&self) -> &dyn ShardIo;
-    /// Before a node is asked; an error is the answer then.
+    /// Runs before each call. An error fails the call.
     fn before(&self, _node: NodeId) -> Result<(), ShardError> {
         Ok(())
     }
-    /// After a node has sent so many bytes, or has read a shard again, or has not.
+    /// Runs after each read or verification, with the bytes received or the error.
     fn after(&self, _node: NodeId, _read: Result<u64, &ShardError>) {}
 }
 

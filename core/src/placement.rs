@@ -1,9 +1,10 @@
-//! Which node gets which shard of a stripe. Pure: the same arguments give the same answer on every machine, so client,
-//! nodes and simulator agree. It proposes; where shards really are, only the catalogue knows.
+//! Assigns the shards of a stripe to nodes. Deterministic, so client, nodes and simulator agree.
+//! The result is a proposal: the catalogue records where shards really are.
 //!
-//! Weighted rendezvous hashing (Thaler and Ravishankar 1998) under hard constraints. A stripe draws one of a bounded
-//! number of node orders (copysets, Cidon et al. 2013), so that many nodes lost at once rarely share a stripe; in that
-//! order it takes the first nodes with room. What is held already stays unless a constraint drives it out.
+//! This is weighted rendezvous hashing (Thaler and Ravishankar 1998) under hard constraints. A
+//! stripe hashes to one of a bounded number of node orders (copysets, Cidon et al. 2013), so nodes
+//! that fail together rarely share a stripe. It takes the first nodes in that order that fit the
+//! constraints. Existing shards stay unless a constraint forces a move.
 
 use crate::erasure::Scheme;
 use crate::host::task::splitmix;
@@ -14,18 +15,18 @@ use crate::topology::{NodeRecord, Region};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Node orders that stripes draw from, for each time that the nodes could hold one whole stripe side by side (that
-/// number rounded up to a power of two). More would even out the load, fewer would make a loss of many nodes rarer.
+/// Node orders per disjoint stripe that the nodes could hold (that count rounded up to a power of
+/// two). More orders even out the load; fewer make data loss in a mass failure rarer.
 pub const COPYSETS: u64 = 64;
 
 /// A node that can take shards now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Candidate {
-    /// Who.
+    /// The node's id.
     pub id: NodeId,
     /// Its failure domain.
     pub region: Region,
-    /// Its weight: bytes it offers. A node with 0 is drawn last.
+    /// Its capacity in bytes, used as its weight. A node with 0 is ranked last.
     pub capacity: u64,
 }
 
@@ -45,8 +46,8 @@ pub fn candidates<'a>(nodes: impl IntoIterator<Item = &'a NodeRecord>) -> Vec<Ca
 pub enum Level {
     /// At most one shard per node, and within the scheme's limits per region and per provider.
     Full,
-    /// Within those limits, because nodes of small regions hold several, though no more than can be lost. Nothing is
-    /// placed like this for a policy that names only nodes.
+    /// Within those limits, because nodes of small regions hold several, though no more than can be
+    /// lost. Nothing is placed like this for a policy that names only nodes.
     Shared,
     /// At most one shard per node, but too few regions or providers.
     Crowded,
@@ -54,7 +55,7 @@ pub enum Level {
     Doubled,
 }
 
-/// A place for every shard that can have one.
+/// The nodes assigned to a stripe's shards.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assignment {
     /// By shard index; `None` only if every candidate is barred for that shard, or there is none.
@@ -66,39 +67,42 @@ pub struct Assignment {
 /// Why a shard got its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Why {
-    /// It is there already and may stay.
+    /// The node already holds the shard.
     Held,
-    /// First in the stripe's order of nodes that had room.
+    /// The node is the first eligible one in the stripe's order.
     Drawn,
-    /// With the provider, in the region, then on the node, that held the fewest shards of this stripe.
+    /// With the provider, in the region, then on the node, that held the fewest shards of this
+    /// stripe.
     Lightest,
-    /// It made room for another shard that could go nowhere else.
+    /// The shard moved to free a slot for one that had no other option.
     MadeRoom,
     /// No candidate may hold it.
     Nowhere,
 }
 
-/// One shard's place, explained.
+/// One shard's placement and the reason for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Choice {
-    /// Shard.
+    /// The shard's index.
     pub index: u8,
     /// Its node, if there is one.
     pub node: Option<NodeId>,
-    /// Why this one.
+    /// Why this node was chosen.
     pub why: Why,
     /// Place of the node in the stripe's order, 0 is first.
     pub rank: Option<usize>,
-    /// Which order the stripe drew.
+    /// The stripe's copyset.
     pub copyset: u64,
 }
 
-/// Whether a node must not hold a certain shard, for example because a condemned copy still lies there.
+/// Whether a node must not hold a certain shard, for example because a condemned copy still lies
+/// there.
 pub type Barred<'a> = &'a dyn Fn(NodeId, u8) -> bool;
 
-/// Gives every shard of a stripe a node. `held` names the present holders by index; those who are not candidates count
-/// as gone. Among all assignments at the strictest possible level this is one that moves the fewest held shards.
-/// `per_node` is what [`Policy::per_node`](crate::policy::Policy::per_node) says.
+/// Assigns a node to every shard of a stripe. `held` lists the current holders by index; holders
+/// that are not candidates count as gone. Among the assignments at the strictest feasible level,
+/// the result moves the fewest shards. `per_node` comes from
+/// [`Policy::per_node`](crate::policy::Policy::per_node).
 pub fn assign(
     stripe: StripeId,
     scheme: Scheme,
@@ -111,8 +115,8 @@ pub fn assign(
     Assignment { nodes: choices.iter().map(|choice| choice.node).collect(), level }
 }
 
-/// The same as [`assign`] for a caller who knows the stripe's copyset and leaves out candidates that cannot be chosen:
-/// those behind the first n of their region, by [`Draw`], that may hold every shard, unless they hold one already.
+/// Like [`assign`], with a known copyset and a pruned candidate list. For each region, the list
+/// needs only the current holders and the first n unbarred nodes by [`Draw`].
 pub fn assign_among(
     copyset: u64,
     stripe: StripeId,
@@ -127,17 +131,17 @@ pub fn assign_among(
     Assignment { nodes: seats.iter().map(|seat| seat.map(|(rank, _)| board.order[rank].id)).collect(), level }
 }
 
-/// How many orders the stripes of width n draw from, on so many nodes.
+/// The number of copysets for stripes of width n on this many nodes.
 pub fn copysets(n: usize, nodes: usize) -> u64 {
     COPYSETS * ((nodes / n).max(1) as u64).next_power_of_two()
 }
 
-/// Which of the orders a stripe draws.
+/// The copyset of a stripe.
 pub fn copyset_of(stripe: StripeId, n: usize, nodes: usize) -> u64 {
     splitmix(u128::from_le_bytes(stripe.0) as u64, 0) % copysets(n, nodes)
 }
 
-/// A node's place in the order of a copyset, less is earlier; it depends on nobody else.
+/// A node's sort key in a copyset, lowest first. It is independent of other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Draw {
     log: u64,
@@ -146,14 +150,15 @@ pub struct Draw {
 }
 
 impl Draw {
-    /// Draws for one node.
+    /// Computes a node's key.
     pub fn of(copyset: u64, id: NodeId, capacity: u64) -> Self {
         Draw { log: minus_log2(Draw::hash(copyset, id)), capacity, id }
     }
 
-    /// The same, if it comes before `bound`; made for looking through very many, most of which do not.
+    /// The node's key if it sorts before `bound`. Rejects most nodes cheaply, for scans of large
+    /// clusters.
     pub fn before(bound: &Draw, copyset: u64, id: NodeId, capacity: u64) -> Option<Self> {
-        // −log2(x) is at least 1 − x, which costs nothing.
+        // 1 − x is a cheap lower bound of −log2(x).
         let least = (!Draw::hash(copyset, id)) >> (64 - PLACES);
         if u128::from(least) * u128::from(bound.capacity) > u128::from(bound.log) * u128::from(capacity) {
             return None;
@@ -166,8 +171,8 @@ impl Draw {
     }
 }
 impl Ord for Draw {
-    /// A node comes before another with probability proportional to its capacity: its key is an exponential variable,
-    /// −log(hash) / capacity.
+    /// A node comes before another with probability proportional to its capacity: its key is an
+    /// exponential variable, −log(hash) / capacity.
     fn cmp(&self, other: &Self) -> Ordering {
         let key = |a: &Draw, b: &Draw| u128::from(a.log) * u128::from(b.capacity);
         let nothing_last = (self.capacity == 0).cmp(&(other.capacity == 0));
@@ -205,7 +210,8 @@ pub fn explain(
     (level, seats.iter().enumerate().map(choice).collect())
 }
 
-/// The level that these places amount to, shards without a place left aside. `region` knows the nodes that count.
+/// The level that a placement achieves, ignoring unplaced shards. `region` returns `None` for a
+/// node that no longer counts.
 pub fn level_of<'a>(
     scheme: Scheme,
     nodes: impl IntoIterator<Item = NodeId>,
@@ -227,10 +233,11 @@ pub fn level_of<'a>(
     }
 }
 
-/// One stripe's problem: nodes in its order, who is held where, what is forbidden.
+/// One stripe's placement problem: the ranked nodes, the current holders and the barred pairs.
 struct Board<'a> {
     n: usize,
-    /// Shard that draws first; it differs between stripes of one copyset, so that data and parity mix on every node.
+    /// The shard that is placed first. It varies within a copyset, so every node gets both data and
+    /// parity.
     first: usize,
     order: Vec<&'a Candidate>,
     /// By rank: number of its region.
@@ -290,7 +297,7 @@ impl<'a> Board<'a> {
         self.provider[self.region[rank]]
     }
 
-    /// Shards that have room within the caps if nothing is barred.
+    /// The shards that fit within the caps if nothing is barred.
     fn room(&self, caps: Caps) -> usize {
         let mut in_region = vec![0; self.provider.len()];
         self.region.iter().for_each(|region| in_region[*region] += caps.per_node);
@@ -301,7 +308,7 @@ impl<'a> Board<'a> {
         at_provider.into_iter().map(|room| caps.per_provider.min(room)).sum()
     }
 
-    /// Tries one level after the other, strictest first.
+    /// Tries each level, strictest first.
     fn seat_all(&self, scheme: Scheme, per_node: usize) -> (Level, Seating) {
         let one = if mutant(Mutant::DoubleUp) { 2 } else { 1 };
         let full =
@@ -312,7 +319,8 @@ impl<'a> Board<'a> {
         let by_provider = (full.per_provider < self.n).then_some(Caps { per_region: self.n, ..full });
         let crowded = by_provider.into_iter().chain([unlimited]).map(|caps| (Level::Crowded, caps));
         for (level, caps) in [(Level::Full, full)].into_iter().chain(shared).chain(crowded) {
-            // Without one region, most stripes of a cluster would search in vain.
+            // Skip infeasible levels early. During a region outage most stripes would search in
+            // vain.
             if self.room(caps) < self.n {
                 continue;
             }
@@ -320,7 +328,8 @@ impl<'a> Board<'a> {
                 return (level, seats);
             }
         }
-        // Barred pairs may make the even share impossible, so allow a little more until all have a place.
+        // Barred pairs may make the even share impossible, so allow a little more until all have a
+        // place.
         let even = self.n.div_ceil(self.order.len().max(1));
         let mut last = Vec::new();
         for per_node in even..=self.n {
@@ -344,7 +353,7 @@ struct Caps {
     per_provider: usize,
 }
 
-/// Who sits where so far.
+/// A partial assignment and its loads.
 struct Seats<'a> {
     board: &'a Board<'a>,
     caps: Caps,
@@ -355,7 +364,7 @@ struct Seats<'a> {
 }
 
 impl<'a> Seats<'a> {
-    /// Seats every shard within the caps, or as many as possible (`Err`).
+    /// Places every shard within the caps, or returns the best partial placement as `Err`.
     fn fill(board: &'a Board<'a>, caps: Caps, level: Level) -> Result<Seating, Seating> {
         let mut this = Seats {
             board,
@@ -380,8 +389,9 @@ impl<'a> Seats<'a> {
         if complete { Ok(this.seats) } else { Err(this.seats) }
     }
 
-    /// The limits are nested, so taking each shard that still fits keeps the greatest possible number. The first of
-    /// every node come before any second one: if a region has to give some away, those go that share a node.
+    /// Keeps as many existing shards as the caps allow. The caps are nested, so a greedy choice is
+    /// optimal. Each node's first shard has priority, so an overfull region gives up shards that
+    /// share a node.
     fn keep_held(&mut self) {
         let mut before = vec![0; self.board.order.len()];
         let mut held: Vec<(usize, usize, usize)> = Vec::new();
@@ -419,8 +429,8 @@ impl<'a> Seats<'a> {
         }
     }
 
-    /// At full strength the first in order; below it the least loaded provider, region and node, because then evenness is all
-    /// the safety there is.
+    /// Picks the first eligible node at [`Level::Full`]. At other levels it picks the least loaded
+    /// provider, region and node, because an even spread is the only protection left.
     fn pick(&self, shard: usize, level: Level) -> Option<(usize, Why)> {
         let mut open = (0..self.board.order.len())
             .filter(|rank| self.has_room(*rank) && self.board.may_hold(*rank, shard));
@@ -434,15 +444,16 @@ impl<'a> Seats<'a> {
         open.min_by_key(load).map(|rank| (rank, Why::Lightest))
     }
 
-    /// Finds the shortest chain of shards that can each take the next one's place, ending at a free place, and moves
-    /// them. A step costs a held shard's move first and its own length second. (Successive shortest paths: what is
-    /// kept is the most that can be kept, and each chain adds the least, so the fewest held shards move in all.)
+    /// Places a shard by moving others along the shortest augmenting path to a free slot. Paths are
+    /// compared by existing shards moved, then by length. This is the successive shortest paths
+    /// algorithm, so the total number of moves is minimal.
     fn make_room(&mut self, shard: usize) -> bool {
         const MOVE: i64 = 64;
         let n = self.board.n;
         let cost = |s: usize, rank: usize| if self.board.held[s] == Some(rank) { 0 } else { MOVE };
         let steps: Vec<Vec<(usize, usize)>> = (0..n).map(|s| self.steps_of(s)).collect();
-        // From `shard` to each other shard: cost so far, and by whom through which place it is driven out.
+        // For each displaced shard: the path cost, the shard that displaces it and the rank that
+        // shard takes.
         let mut reach: Vec<Option<(i64, usize, usize)>> = vec![None; n];
         let mut best: Option<(i64, usize, usize)> = None;
         for _ in 0..=n {
@@ -478,7 +489,7 @@ impl<'a> Seats<'a> {
         self.carry_out(shard, &moves)
     }
 
-    /// Places a shard could take, each with the shard that would have to leave, or n if none.
+    /// The ranks that a shard could take, each with the shard it would displace, or n if none.
     fn steps_of(&self, shard: usize) -> Vec<(usize, usize)> {
         let mut steps = Vec::new();
         for rank in (0..self.board.order.len()).filter(|rank| self.board.may_hold(*rank, shard)) {
@@ -538,7 +549,8 @@ fn draw_order<'a>(copyset: u64, candidates: impl Iterator<Item = &'a Candidate>)
 /// Binary places of a logarithm.
 const PLACES: u32 = 24;
 
-/// −log2(hash / 2^64) with 24 binary places, for a hash that is not 0, by repeated squaring: whole numbers, so that every machine agrees.
+/// −log2(hash / 2^64) with 24 fractional bits, for a non-zero hash. Uses integer squaring, so every
+/// machine gets the same result.
 fn minus_log2(hash: u64) -> u64 {
     let zeros = hash.leading_zeros();
     let mut x = hash << zeros;

@@ -1,5 +1,5 @@
-//! What must be survived. `policy/compile.rs` turns such a goal into a scheme, and `placement.rs`
-//! decides where single shards go.
+//! Durability policies: the failures that data must survive. `policy/compile.rs` turns a policy
+//! into a scheme, and `placement.rs` assigns shards to nodes.
 
 mod compile;
 mod domains;
@@ -15,17 +15,18 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// What an operator asks for. All three kinds of loss may happen together: `1 region + 1 node` is a region and one
-/// node of another region.
+/// The failures to survive simultaneously. `1 region + 1 node` means one region and one node in
+/// another region.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Policy {
-    /// Whole regions that may vanish at once.
+    /// Whole regions that may be lost.
     pub regions: u8,
-    /// Further nodes that may vanish besides.
+    /// Additional nodes that may be lost.
     pub nodes: u8,
-    /// Whole providers that may vanish at once.
+    /// Whole providers that may be lost.
     pub providers: u8,
-    /// Write floor: a degraded write is accepted only if this many further nodes can be lost and k shards remain.
+    /// Write floor: a degraded write is accepted only if this many further nodes can be lost and k
+    /// shards remain.
     pub floor_nodes: u8,
 }
 
@@ -38,7 +39,7 @@ impl Default for Policy {
     }
 }
 
-/// Text that is not a goal.
+/// Text that is not a valid policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a goal: write for example \"1 region + 1 node\", \"1 provider\" or \"2 nodes\", at least 1 in all"
@@ -95,9 +96,10 @@ impl Policy {
     pub const ONE_PROVIDER: Policy =
         Policy { regions: 0, nodes: 0, providers: 1, floor_nodes: FLOOR_NODES_DEFAULT };
 
-    /// Whether a scheme can have been compiled from this policy on any nodes at all, by its numbers alone: nodes come
-    /// and go between compiling and committing. The fullest region of a compiled scheme holds as many shards as the
-    /// spread limit allows, and each further domain that is to be survived holds at least one.
+    /// Whether the scheme could have been compiled from this policy on some topology. The nodes are
+    /// ignored because they can change between compilation and commit. A compiled scheme fills its
+    /// largest region to the spread limit, and each further domain to survive holds at least one
+    /// shard.
     pub fn admits(&self, scheme: Scheme) -> bool {
         let domains = usize::from(self.regions) + usize::from(self.providers);
         let lost = match scheme.provider_spread() {
@@ -108,8 +110,8 @@ impl Policy {
         scheme.m() >= (lost + usize::from(self.nodes)).max(self.floor_nodes.into())
     }
 
-    /// Most shards of a stripe that a node takes before a region gets more than the spread limit. One if only nodes are named,
-    /// because each takes along what it has; otherwise as many as the write floor lets go with a node.
+    /// Most shards of a stripe that one node may hold before a region exceeds the spread limit.
+    /// This is one for a node-only policy, and otherwise as many as the write floor allows.
     pub fn per_node(&self, scheme: Scheme) -> usize {
         match self.regions.max(self.providers) {
             0 => 1,
@@ -117,8 +119,8 @@ impl Policy {
         }
     }
 
-    /// Whether a stripe with good shards in these regions, each named once for each shard, can be read by k of them after any
-    /// such loss.
+    /// Whether k shards remain after any loss that the policy names. `regions` has one entry per
+    /// healthy shard.
     pub fn is_kept<'a>(&self, regions: impl IntoIterator<Item = &'a Region>, k: usize) -> bool {
         let domains = Domains::counting(regions);
         let held = domains.total();

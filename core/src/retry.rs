@@ -1,4 +1,5 @@
-//! When to try again: every error says whether a retry can help, and every retry has a budget.
+//! Retry policy: each error says whether a retry can help, and each series of retries has a
+//! deadline.
 
 use crate::host::Entropy;
 use std::time::Duration;
@@ -15,7 +16,7 @@ pub enum Retry {
     Elsewhere,
 }
 
-/// Backoff with full jitter and a deadline for the whole series of attempts.
+/// Exponential backoff with equal jitter (half fixed, half random) and an overall deadline.
 pub struct Budget {
     deadline: Instant,
     pause_ms: u64,
@@ -32,7 +33,7 @@ impl Budget {
         Budget { deadline: Instant::now() + total, pause_ms: PAUSE_FIRST_MS }
     }
 
-    /// Waits before the next attempt. False once the budget is used up: give up and report the last error.
+    /// Sleeps before the next attempt. Returns false when the budget is exhausted.
     pub async fn pause(&mut self, entropy: &dyn Entropy) -> bool {
         let wait = Duration::from_millis(self.pause_ms / 2 + entropy.below(self.pause_ms / 2 + 1));
         if Instant::now() + wait >= self.deadline {
@@ -43,7 +44,7 @@ impl Budget {
         true
     }
 
-    /// A success refills the pause, not the deadline.
+    /// Resets the backoff after a success. The deadline stays.
     pub fn succeed(&mut self) {
         self.pause_ms = PAUSE_FIRST_MS;
     }

@@ -1,8 +1,8 @@
-//! Put the shards of a stripe on nodes, all at once, and find other nodes for those that fail.
+//! Uploads the shards of a stripe in parallel, and reassigns those whose node fails.
 //!
-//! It ends when every shard has a receipt or no candidate is left; whether what was reached is enough, the caller
-//! decides with [`floor_holds`]. It never deletes what it put on a node it then gave up on: shards that no commit
-//! names are the node's own sweeper's business.
+//! It ends when every shard has a receipt or no candidate is left. The caller checks the result
+//! with [`floor_holds`]. Shards left on abandoned nodes are not deleted here: each node sweeps its
+//! own orphans.
 
 use crate::catalogue::ShardRecord;
 use crate::erasure::Scheme;
@@ -20,16 +20,17 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What became of a stripe.
+/// The result of uploading a stripe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scattered {
-    /// By shard index: its hash, and who gave a receipt for it.
+    /// By shard index: the hash, and the node that gave a receipt.
     pub shards: Vec<ShardRecord>,
-    /// Which constraints the receipted shards keep; [`Level::Doubled`] too if a shard found no node.
+    /// Which constraints the receipted shards keep; [`Level::Doubled`] too if a shard found no
+    /// node.
     pub level: Level,
     /// Every call that failed, in the order of failing.
     pub failed: Vec<(NodeId, ShardError)>,
-    /// Nodes that had no room, in this call or a moment before.
+    /// Nodes that were full, in this call or shortly before.
     pub full: BTreeSet<NodeId>,
 }
 
@@ -49,8 +50,8 @@ pub fn shards_left(shards: &[ShardRecord], worst: u8) -> usize {
     loads.iter().skip(worst.into()).sum()
 }
 
-/// The code for those nodes alone that are not `full`, if stripes of another one cannot lie on them as they should. Who is
-/// silent is expected back and counts.
+/// A narrower scheme for the nodes that are not `full`, if scheme `than` cannot be placed on them
+/// within its limits. Unreachable nodes are expected back and still count.
 pub fn narrower(
     policy: &Policy,
     nodes: &[NodeRecord],
@@ -72,8 +73,8 @@ pub fn narrower(
     compile_at(level, policy, &roomy).ok().filter(|code| width(code) < width(&than))
 }
 
-/// Stores all n shards of one stripe. `puts` are its shards in the order of their indexes, headers and all; `per_node` is as
-/// for [`assign`].
+/// Stores all n shards of one stripe. `puts` are its shards in the order of their indexes, headers
+/// and all; `per_node` is as for [`assign`].
 ///
 /// # Panics
 /// If `puts` are not shards 0 to n of one stripe: callers make them with one encode.
@@ -119,7 +120,7 @@ async fn put(io: &dyn ShardIo, shard: ShardPut, index: usize, node: NodeId, paus
     Landed { index, node, result }
 }
 
-/// The state between events; nothing here waits.
+/// The state of one scatter. Its methods never wait.
 struct Work<'a> {
     health: &'a NodeHealth,
     puts: &'a [ShardPut],
@@ -127,17 +128,18 @@ struct Work<'a> {
     scheme: Scheme,
     per_node: usize,
     candidates: &'a [Candidate],
-    /// Candidates that failed lately or are slow: used only when the others cannot keep the stripe safe.
+    /// Candidates that failed lately or are slow: used only when the others cannot keep the stripe
+    /// safe.
     reserve: BTreeSet<NodeId>,
     /// Nodes that failed in this call.
     out: BTreeSet<NodeId>,
-    /// Pairs that failed without saying anything about the node.
+    /// (node, shard) pairs that failed for a reason specific to the shard.
     bars: BTreeSet<(NodeId, u8)>,
-    /// Nodes that were given their second try.
+    /// Nodes that have used their one retry.
     retried: BTreeSet<NodeId>,
-    /// Those of them that have not answered since.
+    /// Retried nodes that have not replied since.
     suspects: BTreeSet<NodeId>,
-    /// By shard: where it is or is on its way to.
+    /// By shard: the node that holds it or is receiving it.
     seats: Vec<Option<NodeId>>,
     receipted: Vec<bool>,
     failed: Vec<(NodeId, ShardError)>,
@@ -158,7 +160,8 @@ impl<'a> Work<'a> {
         assert!(puts.iter().all(|put| put.header.id.stripe == stripe), "the shards of one stripe");
         let shunned = candidates.iter().map(|c| c.id).filter(|id| !health.writable(*id));
         let mut reserve: BTreeSet<NodeId> = shunned.collect();
-        // A slow node is passed over where others are enough for a stripe as it should be: waiting is better than owing.
+        // Skip slow nodes only if the others can hold a fully redundant stripe. Waiting is better
+        // than a repair.
         let slow = health.slow();
         if candidates.iter().any(|c| slow.contains(&c.id)) {
             let quick = candidates.iter().filter(|c| !reserve.contains(&c.id) && !slow.contains(&c.id));
@@ -186,7 +189,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Gives every shard without a seat the best one left, and says which.
+    /// Assigns a node to every unassigned shard, and returns the new assignments.
     fn assign_open(&mut self) -> Vec<(usize, NodeId)> {
         if self.seats.iter().all(Option::is_some) {
             return Vec::new();
@@ -197,8 +200,8 @@ impl<'a> Work<'a> {
             self.reserve.clear();
             usable = self.usable();
         }
-        // What is there or on its way keeps its place. If its node has failed since and gets nothing more, the plan needs some
-        // place for it all the same. A node that is being tried again gets nothing new meanwhile.
+        // Stored and in-flight shards keep their nodes. If such a node has since failed, the plan
+        // may put the shard anywhere. A node under retry gets no new shards.
         let barred = |node: NodeId, index: u8| match self.seats[usize::from(index)] {
             Some(seat) => seat != node && !self.out.contains(&seat),
             None => self.bars.contains(&(node, index)) || self.suspects.contains(&node),
@@ -218,7 +221,7 @@ impl<'a> Work<'a> {
         usable.cloned().collect()
     }
 
-    /// Takes note of one result; answers what to try again at the same node.
+    /// Records one result. Returns the upload to retry on the same node, if any.
     fn take_in(&mut self, landed: Landed) -> Option<(usize, NodeId)> {
         let Landed { index, node, result } = landed;
         let error = match result {
@@ -356,7 +359,7 @@ mod tests {
         assert!(floor_holds(&found.shards, scheme(), 1) && !floor_holds(&found.shards, scheme(), 2));
     }
 
-    /// Regression: one full disk, and every pack had three shards in the greatest region.
+    /// One full disk must not put three shards of every pack in the largest region.
     #[tokio::test]
     async fn the_neighbour_of_a_full_node_takes_two() {
         let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
@@ -367,7 +370,7 @@ mod tests {
         assert_eq!(found.shards.iter().filter(|shard| shard.node == Some(NodeId(6))).count(), 2);
     }
 
-    /// One full disk ended all backups of a cluster with a node in each region.
+    /// One full disk must not stop backups in a cluster with one node per region.
     #[test]
     fn a_code_is_narrower_where_others_cannot_make_up_for_full_nodes() {
         let found = |sizes: &[usize], full: &[u64]| {
@@ -415,7 +418,7 @@ mod tests {
         let found = scatter(&io, &health, &all, &puts).await;
         assert!(found.shards.iter().all(|s| s.node.is_none()) && !floor_holds(&found.shards, scheme(), 0));
         assert_eq!(scatter(&io, &health, &[], &puts).await.level, Level::Doubled);
-        // All are shunned now; they are asked again all the same, because nothing better is left.
+        // All nodes are now avoided, but they are tried because there is no alternative.
         all.iter().for_each(|c| io.clear(c.id));
         let start = Instant::now();
         let found = scatter(&io, &health, &all, &puts).await;
@@ -437,7 +440,7 @@ mod tests {
         }
         assert_eq!(work.take_in(fails(0)), Some(drawn[0]));
         assert_eq!(work.take_in(fails(0)), None);
-        // Five others are in doubt: the shard waits until one of them has answered.
+        // The other five are under retry, so the shard waits until one replies.
         assert_eq!(work.assign_open(), []);
         let (index, node) = drawn[3];
         let receipt = Receipt { node, shard: puts[index].header.id, hash: puts[index].header.hash };

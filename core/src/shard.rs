@@ -1,7 +1,9 @@
-//! The shard envelope on disk and on the wire: header, payload, block sums (docs/format.md, "Shard file").
+//! The shard format on disk and on the wire: header, payload and block checksums
+//! (docs/reference/format/shard.md).
 //!
-//! A shard describes itself so fully that a catalogue can be rebuilt from shards alone, and its hash is a root over
-//! sums of its blocks, so that any range can be verified with the sum list and nothing else. This file does no I/O.
+//! Shards are self-describing, so a catalogue can be rebuilt from them. The shard hash is a root
+//! over the block checksums, so any range can be verified with the checksum list alone. This file
+//! does no I/O.
 
 use crate::erasure::{CODEC_RS, Scheme};
 use crate::id::{ClusterId, PackId, RepoId, ShardHash, ShardId, StripeId};
@@ -14,36 +16,36 @@ pub const SHARD_MAGIC: [u8; 8] = *b"FSSHARD\0";
 pub const SHARD_VERSION: u16 = 1;
 /// Length of an encoded header.
 pub const SHARD_HEADER_BYTES: usize = 176;
-/// Length of one block sum.
+/// Length of one block checksum.
 pub const SUM_BYTES: usize = 32;
 
 const CHECKSUM_BYTES: usize = 16;
 const CHECKSUM_AT: usize = SHARD_HEADER_BYTES - CHECKSUM_BYTES;
 const BLOCK: u64 = SHARD_BLOCK_BYTES as u64;
 
-/// Bytes that are not a shard header or not the sums of a shard.
+/// An invalid shard header or checksum list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShardFormatError {
     /// Too short, too long or cut off.
     #[error("{what} has {have} bytes instead of {need}")]
     Length {
-        /// What was read.
+        /// The structure being decoded.
         what: &'static str,
-        /// How long it is.
+        /// Its actual length.
         have: usize,
-        /// How long it should be.
+        /// Its expected length.
         need: usize,
     },
-    /// Something else altogether.
+    /// The bytes are not a shard.
     #[error("not a shard: the magic bytes are wrong")]
     Magic,
     /// Written by a later release.
     #[error("shard version {0} is newer than this program (it knows {SHARD_VERSION})")]
     Version(u16),
-    /// Damaged.
+    /// The header checksum does not match.
     #[error("shard header is damaged: its checksum is wrong")]
     Checksum,
-    /// Undamaged, but no correct program writes this.
+    /// The checksum matches, but a field is invalid.
     #[error("shard header is not valid: {0}")]
     Field(&'static str),
 }
@@ -68,7 +70,7 @@ impl ShardRange {
     }
 }
 
-/// Everything a shard says about itself, so that a catalogue can be rebuilt from shards alone.
+/// A shard's metadata, which is enough to rebuild the catalogue from shards alone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardHeader {
     /// Cluster it belongs to.
@@ -132,7 +134,7 @@ impl PackInfo {
 }
 
 impl ShardHeader {
-    /// The bytes of this header, in the one form there is.
+    /// The canonical encoding of this header.
     pub fn encode(&self) -> [u8; SHARD_HEADER_BYTES] {
         let mut out = [0u8; SHARD_HEADER_BYTES];
         out[0..8].copy_from_slice(&SHARD_MAGIC);
@@ -175,7 +177,8 @@ impl ShardHeader {
         Ok(header)
     }
 
-    /// Whether the fields agree with each other and with the limits. [`Self::decode`] has done this already.
+    /// Whether the fields agree with each other and with the limits. [`Self::decode`] has done this
+    /// already.
     pub fn check(&self) -> Result<(), ShardFormatError> {
         let bad = |what| Err(ShardFormatError::Field(what));
         if self.codec != CODEC_RS {
@@ -253,12 +256,12 @@ pub fn blocks_for(payload_len: u64, range: ShardRange) -> Option<Range<u64>> {
     range.fits(payload_len).then(|| range.offset / BLOCK..(range.offset + range.len).div_ceil(BLOCK))
 }
 
-/// Where the block sums begin in a shard file.
+/// Offset of the block checksums in a shard file.
 pub fn sums_offset(payload_len: u64) -> u64 {
     SHARD_HEADER_BYTES as u64 + payload_len
 }
 
-/// Length of the sum list of a payload.
+/// Length of a payload's checksum list.
 pub fn sums_len(payload_len: u64) -> u64 {
     block_count(payload_len) * SUM_BYTES as u64
 }
@@ -271,33 +274,37 @@ pub fn file_len(payload_len: u64) -> u64 {
 /// BLAKE3 of each block of a payload, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardSums {
-    /// One sum per block.
+    /// One checksum per block.
     pub sums: Vec<[u8; SUM_BYTES]>,
     /// Bytes of the payload.
     pub payload_len: u64,
 }
 
 impl ShardSums {
-    /// The shard hash that these sums make. A shard's place in its stripe is part of it, so that no node can pass one
-    /// shard off as another.
+    /// The shard hash. It covers the stripe id and shard index, so a node cannot pass one shard off
+    /// as another.
     pub fn root(&self, id: ShardId) -> ShardHash {
         let mut hasher = blake3::Hasher::new_derive_key("farshore 2026 shard root");
         hasher.update(id.stripe.as_bytes()).update(&[id.index]).update(&self.payload_len.to_le_bytes());
         hasher.update(self.sums.as_flattened());
         ShardHash(*hasher.finalize().as_bytes())
     }
-    /// The list as it stands in a file.
+    /// The on-disk encoding of the list.
     pub fn encode(&self) -> Vec<u8> {
         self.sums.as_flattened().to_vec()
     }
-    /// Reads the list of a payload of this length. Whether it is the right list only [`Self::root`] tells.
+    /// Decodes the list for a payload of this length. Verify it with [`Self::root`].
     pub fn decode(bytes: &[u8], payload_len: u64) -> Result<Self, ShardFormatError> {
         if payload_len > SHARD_BYTES_MAX as u64 {
             return Err(ShardFormatError::Field("payload length out of bounds"));
         }
         let need = sums_len(payload_len) as usize;
         if bytes.len() != need {
-            return Err(ShardFormatError::Length { what: "list of block sums", have: bytes.len(), need });
+            return Err(ShardFormatError::Length {
+                what: "list of block checksums",
+                have: bytes.len(),
+                need,
+            });
         }
         let sums = bytes.chunks_exact(SUM_BYTES).map(|sum| field(sum, 0)).collect();
         Ok(ShardSums { sums, payload_len })
@@ -314,7 +321,7 @@ impl ShardSums {
     }
 }
 
-/// Makes block sums of a payload that arrives in pieces of any size.
+/// Computes the block checksums of a streamed payload.
 pub struct SumBuilder {
     sums: Vec<[u8; SUM_BYTES]>,
     block: blake3::Hasher,
@@ -323,11 +330,11 @@ pub struct SumBuilder {
 }
 
 impl SumBuilder {
-    /// Nothing seen yet.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         SumBuilder { sums: Vec::new(), block: blake3::Hasher::new(), in_block: 0, payload_len: 0 }
     }
-    /// Takes the next bytes.
+    /// Adds the next bytes of the payload.
     pub fn update(&mut self, mut bytes: &[u8]) {
         self.payload_len += bytes.len() as u64;
         while !bytes.is_empty() {
@@ -340,7 +347,7 @@ impl SumBuilder {
             }
         }
     }
-    /// The sums of everything seen.
+    /// Returns the checksums of all added bytes.
     pub fn finish(mut self) -> ShardSums {
         if self.in_block > 0 {
             self.close_block();
@@ -361,7 +368,7 @@ impl Default for SumBuilder {
     }
 }
 
-/// Hash and block sums of a payload that is all in memory.
+/// The hash and block checksums of an in-memory payload.
 pub fn hash_shard(id: ShardId, payload: &[u8]) -> (ShardHash, ShardSums) {
     let mut builder = SumBuilder::new();
     builder.update(payload);
@@ -404,7 +411,7 @@ mod tests {
         assert!(ShardHeader::decode(&longer).is_err());
     }
 
-    /// Files of version 1 lie on disks: these bytes never change.
+    /// Version 1 files exist on disk, so these bytes must never change.
     #[test]
     fn version_1_stays_readable() {
         let text = concat!(

@@ -1,5 +1,4 @@
-//! Coding a full pack into shards. The stripe is decoded once from other shards than it was made of, and compared, before
-//! anything leaves.
+//! Encodes a pack into shards. Each stripe is verified by decoding it once before it is uploaded.
 
 use crate::catalogue::{PackCommit, ShardRecord};
 use crate::erasure::{Codec, Scheme};
@@ -9,20 +8,20 @@ use crate::peer::ShardPut;
 use crate::shard::{PackInfo, hash_shard};
 use bytes::Bytes;
 
-/// Whose stripes, and how they are coded; the same for a whole run.
+/// The owner and erasure scheme of the stripes of one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Coding {
-    /// Cluster they go to.
+    /// The destination cluster.
     pub cluster: ClusterId,
-    /// Repository they belong to.
+    /// The owning repository.
     pub repo: RepoId,
-    /// Session under which their packs are committed; `None` if the cluster does it.
+    /// The session that commits the packs, or `None` for packs that the cluster writes.
     pub session: Option<SessionId>,
     /// k, m and spread.
     pub scheme: Scheme,
 }
 
-/// A coded pack, ready to be sent.
+/// An encoded pack, ready for upload.
 pub struct Stripe {
     /// The pack.
     pub pack: Pack,
@@ -31,7 +30,7 @@ pub struct Stripe {
 }
 
 impl Stripe {
-    /// What to commit, once its shards are where `shards` says.
+    /// The commit record for this pack with the given shard locations.
     pub fn to_commit(&self, shards: Vec<ShardRecord>) -> PackCommit {
         let header = &self.puts.first().expect("a stripe has at least two shards").header;
         PackCommit {
@@ -46,19 +45,19 @@ impl Stripe {
     }
 }
 
-/// The shards do not give the pack back right after coding.
+/// A stripe failed verification directly after encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("stripe of pack {id} is wrong right after coding: the memory or processor of this machine is failing", id = .0.short())]
 pub struct Miscoded(pub PackId);
 
-/// Closes a pack and codes it. Touches every byte several times: run it through `compute`.
+/// Closes and encodes a pack. This is CPU-heavy, so run it through `compute`.
 pub fn encode(coding: Coding, pack: PackBuilder) -> Result<Stripe, Miscoded> {
     let pack = pack.close();
     let puts = shards_of(coding, pack.id, pack.bytes.clone())?;
     Ok(Stripe { pack, puts })
 }
 
-/// Codes whatever is stored as packs are; `id` is the hash of the bytes. As costly as [`encode`].
+/// Encodes arbitrary bytes like a pack. `id` is their hash. As expensive as [`encode`].
 pub fn shards_of(coding: Coding, id: PackId, bytes: Bytes) -> Result<Vec<ShardPut>, Miscoded> {
     let Coding { cluster, repo, session, scheme } = coding;
     let info = PackInfo { cluster, repo, pack: id, pack_len: bytes.len() as u64, scheme };
@@ -74,7 +73,7 @@ pub fn shards_of(coding: Coding, id: PackId, bytes: Bytes) -> Result<Vec<ShardPu
     Ok((0u8..).zip(shards).map(put).collect())
 }
 
-/// Varies from pack to pack which shards are decoded from which, and is the same for the same pack.
+/// A deterministic per-pack seed that selects the shards used for verification.
 fn seed(pack: &PackId) -> u64 {
     pack.0.first_chunk().copied().map_or(0, u64::from_le_bytes)
 }

@@ -1,4 +1,4 @@
-//! Who exists: regions, nodes and the legal life of a node.
+//! Regions, nodes, node states and topology changes.
 
 use crate::id::NodeId;
 use crate::limits::NAME_BYTES_MAX;
@@ -54,7 +54,8 @@ impl fmt::Display for Name {
     }
 }
 
-/// A failure domain that can vanish at once, `provider/region`, such as `aws/eu-west-1` or `home/cellar`.
+/// A failure domain that can vanish at once, `provider/region`, such as `aws/eu-west-1` or
+/// `home/cellar`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Region(String);
@@ -95,20 +96,20 @@ impl fmt::Display for Region {
     }
 }
 
-/// Where a node is in its life.
+/// A node's lifecycle state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub enum NodeState {
     /// Heartbeats arrive.
     Up,
-    /// Silent for a moment; still given new shards only if nothing better is left.
+    /// Briefly unreachable. It gets new shards only if there is no alternative.
     Suspect,
-    /// Silent; its shards are expected back, so nothing is rebuilt yet.
+    /// Unreachable, but expected back, so nothing is rebuilt yet.
     Down,
-    /// Silent past its grace: its shards are rebuilt elsewhere.
+    /// Unreachable beyond the grace period. Its shards are rebuilt elsewhere.
     Lost,
-    /// Being emptied; serves reads, gets nothing new.
+    /// Its shards are being moved away. It serves reads and gets no new shards.
     Draining,
-    /// Empty and gone for good.
+    /// Empty and permanently removed.
     Retired,
 }
 
@@ -123,7 +124,7 @@ impl NodeState {
         NodeState::Retired,
     ];
 
-    /// The one table of legal transitions.
+    /// Whether the transition to `next` is legal.
     pub fn may_become(self, next: NodeState) -> bool {
         use NodeState::*;
         matches!(
@@ -165,7 +166,7 @@ impl NodeState {
 pub struct NodeRecord {
     /// Derived from its key.
     pub id: NodeId,
-    /// What people call it.
+    /// The node's name.
     pub name: Name,
     /// Its failure domain.
     pub region: Region,
@@ -175,12 +176,12 @@ pub struct NodeRecord {
     pub addr: String,
     /// Bytes it offers for shards; its weight in placement. 0 makes it a witness.
     pub capacity: u64,
-    /// Where it is in its life.
+    /// Its lifecycle state.
     pub state: NodeState,
 }
 
 impl NodeRecord {
-    /// Votes and holds the catalogue, and offers no room for shards.
+    /// Whether the node votes and replicates the catalogue, but stores no shards.
     pub fn is_witness(&self) -> bool {
         self.capacity == 0
     }
@@ -190,19 +191,19 @@ impl NodeRecord {
     }
 }
 
-/// What an operator wants to become of a node.
+/// A topology change that an operator requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Change {
     /// Its shards move to others; it is retired once it is empty.
     Drain(NodeId),
-    /// It is not to be emptied after all.
+    /// Cancels the node's drain.
     Keep(NodeId),
-    /// It is gone for good: lost, or empty.
+    /// Permanently removes a lost or empty node.
     Remove(NodeId),
 }
 
 impl Change {
-    /// Whom it concerns.
+    /// The affected node.
     pub fn node(self) -> NodeId {
         match self {
             Change::Drain(node) | Change::Keep(node) | Change::Remove(node) => node,
@@ -216,22 +217,23 @@ impl Change {
             Change::Remove(_) => "remove",
         }
     }
-    /// What [`Change::word`] named.
+    /// Parses a name that [`Change::as_str`] returned.
     pub fn of(word: &str, node: NodeId) -> Option<Self> {
         [Change::Drain(node), Change::Keep(node), Change::Remove(node)].into_iter().find(|c| c.word() == word)
     }
 }
 
-/// What operators have decided about the topology, and what they are about to.
+/// The staged and ongoing topology changes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Intent {
-    /// Raised by every accepted change of the topology or of what is staged, so that nobody enacts what they have not seen.
+    /// Incremented by every applied or staged change, so that an operator cannot apply changes
+    /// unseen.
     pub epoch: u64,
-    /// Changes that were proposed and not enacted; at most one for each node.
+    /// Changes that are staged but not applied, at most one per node.
     pub staged: Vec<Change>,
-    /// Nodes that an operator wants emptied. One that was silent for long takes it up again when it is back.
+    /// Nodes to drain. A lost node resumes draining when it returns.
     pub leaving: BTreeSet<NodeId>,
-    /// Who raised the epoch last, as a number drawn by the caller: asking again is harmless.
+    /// The id of the request that last raised the epoch, which makes retries idempotent.
     pub request: [u8; 16],
 }
 

@@ -1,4 +1,4 @@
-//! Sizes and times: how they are written for people and read from configuration.
+//! Formatting and parsing of sizes, durations and dates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,8 +23,8 @@ impl fmt::Display for Bytes {
     }
 }
 
-/// The sum of numbers that others have told, and that may be anything. It stops at the largest number: wrapped round, damage that
-/// one node reports could be taken back by another.
+/// Saturating sum of untrusted numbers. With wrapping, one node's report could cancel the damage
+/// that another reports.
 pub fn total(numbers: impl IntoIterator<Item = u64>) -> u64 {
     numbers.into_iter().fold(0, u64::saturating_add)
 }
@@ -63,7 +63,8 @@ impl FromStr for Bytes {
     }
 }
 
-/// Reads a length of time in the syntax of [`crate::duration`], such as `90s`, `1h30m` or `2 weeks`.
+/// Reads a length of time in the syntax of [`crate::duration`], such as `90s`, `1h30m` or `2
+/// weeks`.
 pub fn parse_duration(text: &str) -> Result<Duration, BadUnit> {
     let expected = "a duration such as 90s, 15m, 1h30m, 30d, 2w, 6mo or 1y";
     crate::duration::parse(text).ok_or_else(|| BadUnit { text: text.into(), expected })
@@ -75,8 +76,7 @@ pub fn clock(seconds: u64) -> String {
     if h > 0 { format!("{h}:{m:02}:{s:02}") } else { format!("{m}:{s:02}") }
 }
 
-/// The calendar date (year, month, day) of a day counted from 1970-01-01 (proleptic Gregorian calendar; Hinnant's
-/// civil-from-days).
+/// The (year, month, day) of a day counted from 1970-01-01, in the proleptic Gregorian calendar.
 pub fn civil(day: i64) -> (i64, i64, i64) {
     let z = day + 719_468;
     let era = z.div_euclid(146_097);
@@ -109,7 +109,6 @@ pub fn parse_date(text: &str) -> Result<u64, BadUnit> {
     let (Some(year), Some(month @ 1..=12), Some(day)) = fields else { return Err(bad()) };
     let days = first_of_month(year, month) + day - 1;
     let ms = u64::try_from(days).ok().map(|days| days * 86_400_000);
-    // Such as the 30th of February.
     ms.filter(|_| civil(days) == (year, month, day)).ok_or_else(bad)
 }
 

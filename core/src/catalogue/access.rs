@@ -1,7 +1,8 @@
-//! Who may do what: the roles that clients are granted, the rights that calls take, and the one table between the two.
+//! Access control: the roles granted to clients, the rights that calls require, and the mapping
+//! between them.
 //!
-//! A client is the name in its certificate. Its grants are a row of the catalogue, so that taking one back needs no new
-//! certificates and no restart.
+//! A client is identified by the name in its certificate. Its grants are a catalogue row, so
+//! revocation needs no new certificates and no restart.
 
 use crate::id::RepoId;
 use serde::{Deserialize, Serialize};
@@ -9,40 +10,40 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// What a client was granted, for one repository or for the whole cluster. Stored: only append.
+/// A role in one repository or in the whole cluster. Stored by position: only append variants.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// Everything.
+    /// Has every right.
     Admin,
-    /// Adds, reads, and forgets as far as locks allow.
+    /// Backs up, restores, and forgets snapshots that are not locked.
     Backup,
-    /// Adds and reads, and takes nothing away.
+    /// Backs up and restores, but cannot delete.
     AppendOnly,
-    /// Reads.
+    /// Lists and restores.
     Restore,
-    /// Sees how the cluster is, who did what, and what there is; no contents.
+    /// Sees cluster status, the audit log and listings, but no contents.
     Audit,
-    /// Adds, and sees nothing of what is there.
+    /// Put-only: backs up, but cannot list or read.
     Put,
 }
 
-/// What a call takes. Stored in refusals: only append.
+/// A permission that a call requires. Stored in refusals by position: only append variants.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub enum Right {
-    /// Knows the nodes, and the record and settings of a repository.
+    /// Reads the node list and a repository's record and settings.
     Know,
     /// Opens sessions, uploads shards, commits packs and snapshots, and replaces checkpoints.
     Add,
-    /// Lists snapshots and packs, and asks whether the cluster is well.
+    /// Lists snapshots and packs, and queries cluster health.
     List,
     /// Finds and reads shards.
     Read,
-    /// Forgets and locks snapshots, and has garbage collected.
+    /// Forgets and locks snapshots, and triggers garbage collection.
     Forget,
-    /// Labels snapshots; sets policies, locks, trash and keys of a repository, and grants for it; overrides governance and
-    /// the trash.
+    /// Labels snapshots; sets policies, locks, trash and keys of a repository, and grants for it;
+    /// overrides governance and the trash.
     Govern,
-    /// Looks closely at the cluster and at the record of acts.
+    /// Inspects the cluster and reads the audit log.
     Inspect,
     /// Changes the cluster: its nodes, repositories, limits and clients.
     Operate,
@@ -53,7 +54,7 @@ impl Role {
     pub const ALL: [Role; 6] =
         [Role::Admin, Role::Backup, Role::AppendOnly, Role::Restore, Role::Audit, Role::Put];
 
-    /// The table.
+    /// Whether this role includes the right.
     pub fn may(self, right: Right) -> bool {
         use Right::*;
         match self {
@@ -66,7 +67,7 @@ impl Role {
         }
     }
 
-    /// As people write it.
+    /// The name on the command line and in JSON.
     pub fn word(self) -> &'static str {
         match self {
             Role::Admin => "admin",
@@ -85,9 +86,9 @@ impl fmt::Display for Role {
     }
 }
 
-/// A word that is no role.
+/// An unknown role name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no role: write admin, backup, append-only, restore, audit or put")]
+#[error("{0:?} is not a role: use admin, backup, append-only, restore, audit or put")]
 pub struct BadRole(String);
 
 impl FromStr for Role {
@@ -98,7 +99,7 @@ impl FromStr for Role {
 }
 
 impl Right {
-    /// What somebody without it may not do.
+    /// The permitted action, as a phrase for error messages.
     pub fn phrase(self) -> &'static str {
         match self {
             Right::Know => "use the cluster",
@@ -112,7 +113,7 @@ impl Right {
         }
     }
 
-    /// The role that gives it and the least besides.
+    /// The least privileged role that includes this right.
     pub fn least_role(self) -> Role {
         match self {
             Right::Know | Right::Add => Role::Put,
@@ -124,10 +125,10 @@ impl Right {
     }
 }
 
-/// What a call concerns.
+/// The scope of a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reach {
-    /// Nothing in particular: a grant for any repository will do.
+    /// A grant for any repository is enough.
     Anywhere,
     /// This repository.
     Repo(RepoId),
@@ -135,22 +136,22 @@ pub enum Reach {
     Cluster,
 }
 
-/// Everything that one client was granted.
+/// All grants of one client.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Grants {
-    /// For the cluster and every repository in it.
+    /// The role in the cluster and all its repositories.
     pub cluster: Option<Role>,
-    /// For single repositories, besides.
+    /// Additional roles in single repositories.
     pub repos: BTreeMap<RepoId, Role>,
 }
 
 impl Grants {
-    /// Those of an administrator.
+    /// The grants of a cluster administrator.
     pub fn admin() -> Self {
         Grants { cluster: Some(Role::Admin), repos: BTreeMap::new() }
     }
 
-    /// Whether they give a right there.
+    /// Whether the grants include `right` in this scope.
     pub fn give(&self, right: Right, reach: Reach) -> bool {
         let has = |role: &Role| role.may(right);
         self.cluster.as_ref().is_some_and(has)

@@ -1,8 +1,8 @@
-//! Who did what: the records that the catalogue writes of administrative and destructive acts, each bound to the one before
-//! it by a hash. Whoever knows the hash of one record knows whether anything up to it was altered, removed or moved.
+//! The audit log: a hash chain of administrative and destructive operations.
 //!
-//! A record holds a bounded number of bytes however large its command was: of many snapshots it names the first few, their
-//! number, and a hash over all of them.
+//! The hash of one record is enough to detect any change, removal or reordering up to it. Records
+//! have a bounded size: a long snapshot list is stored as its first entries, its length and its
+//! hash.
 
 use super::access::Role;
 use super::quota::Quota;
@@ -19,13 +19,13 @@ use std::str::FromStr;
 /// Version byte in front of a stored record.
 pub const AUDIT_VERSION: u8 = 1;
 
-/// Who asked for a command, as the certificate of the connection says. A name is checked wherever it is read, so that
-/// there is none without a name.
+/// The origin of a command, taken from the connection's certificate. Names are validated when
+/// decoded.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Actor {
-    /// A node, of its own accord: its workers, or whoever leads.
+    /// A node acting on its own, such as a worker or the leader.
     Node(NodeId),
-    /// A client, by the name that the cluster's authority gave it.
+    /// A client, by the name in its certificate.
     Client(Name),
 }
 
@@ -38,31 +38,31 @@ impl fmt::Display for Actor {
     }
 }
 
-/// What was done, or tried.
+/// An audit event: an operation that was performed or attempted.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Act {
-    /// The cluster began to use another feature level: the first record of every chain.
+    /// The feature level was raised. This is the first record of every chain.
     RaiseLevel { from: u32, to: u32 },
     /// A repository was created.
     CreateRepository { repo: RepoId, name: Name },
-    /// A node became known, or says of itself that it is elsewhere, or larger, or smaller.
+    /// A node joined, or reported a new location or capacity.
     PlaceNode { node: NodeId, name: Name, region: Region, zone: Option<Name>, capacity: u64 },
-    /// The leader found a node in another state.
+    /// The leader changed a node's state.
     SetNodeState { node: NodeId, from: NodeState, to: NodeState },
     /// An operator staged changes at this epoch of the topology.
     StageTopology { epoch: u64, changes: Vec<Change> },
-    /// An operator enacted changes at this epoch, or the leader retired what was drained.
+    /// An operator applied changes at this epoch, or the leader retired drained nodes.
     ChangeTopology { epoch: u64, changes: Vec<Change> },
     /// A repository, by id and name, or its snapshots were changed.
     ChangeRepository { repo: RepoId, name: Name, act: RepoAct },
-    /// The catalogue went on from the replica of this node alone.
+    /// The catalogue was recovered from this node's replica alone.
     BeginEra { era: u32, node: NodeId },
-    /// An operator had a region emptied into another, at this epoch.
+    /// An operator started a region migration at this epoch.
     Migrate { epoch: u64, from: Region, to: Region, cold: bool },
-    /// The migration of this region ended, or an operator had it ended and its nodes kept.
+    /// A region migration finished, or an operator cancelled it and kept the nodes.
     EndMigration { epoch: u64, from: Region, keep: bool },
-    /// An operator set the limits of the cluster's own work.
+    /// An operator changed the maintenance settings.
     SetUpkeep { scrub_paused: bool, links: u32 },
     /// A client was given a role in a repository, or in the cluster.
     Grant { client: Name, repo: Option<Name>, role: Role },
@@ -71,7 +71,7 @@ pub enum Act {
 }
 
 impl Act {
-    /// One word, used in tables and JSON.
+    /// The event's name in tables and JSON.
     pub fn word(&self) -> &'static str {
         match self {
             Act::RaiseLevel { .. } => "raise-level",
@@ -91,7 +91,7 @@ impl Act {
     }
 }
 
-/// What was done to a repository; see [`super::RepoChange`].
+/// An audit event in a repository. See [`super::RepoChange`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum RepoAct {
@@ -99,29 +99,30 @@ pub enum RepoAct {
     Forget { snapshots: SomeSnapshots, bypass: bool },
     /// Snapshots taken out of the trash.
     Undelete { snapshots: SomeSnapshots },
-    /// Snapshots removed for good.
+    /// Snapshots permanently removed.
     Purge { snapshots: SomeSnapshots, early: bool },
     /// A snapshot locked, or its lock changed.
     LockSnapshot { snapshot: SnapshotId, lock: Lock, bypass: bool },
-    /// All snapshots locked from their commit on, or not any more.
+    /// The repository-wide lock was set or lifted.
     Lock { lock: Option<RepoLock>, bypass: bool },
     /// Time in the trash set.
     SetTrash { trash_ms: Option<u64> },
     /// Retention policy set.
     SetRetention { policy: Option<String> },
-    /// What must be survived was set, and how it is coded.
+    /// The durability policy and its scheme were set.
     SetPolicy { policy: Policy, scheme: Scheme },
-    /// Key slots were added, removed or wrapped anew: how many there were and are, and the hashes of the lists
-    /// ([`super::slots_hash`]).
+    /// Key slots were added, removed or rewrapped. Holds the slot counts and list hashes
+    /// ([`super::slots_hash`]) before and after.
     SetKeySlots { was: u32, now: u32, before: AuditHash, after: AuditHash },
-    /// The description of a snapshot was changed, such as its tags: hashes of what it was and is, sealed.
+    /// A snapshot's description changed, for example its tags. Holds the hashes of the sealed
+    /// description before and after.
     Describe { snapshot: SnapshotId, before: AuditHash, after: AuditHash },
-    /// What it may take of the cluster was set.
+    /// The quota was set.
     SetQuota { quota: Quota },
 }
 
 impl RepoAct {
-    /// One word, used in tables and JSON.
+    /// The event's name in tables and JSON.
     pub fn word(&self) -> &'static str {
         match self {
             RepoAct::Forget { .. } => "forget",
@@ -139,19 +140,19 @@ impl RepoAct {
     }
 }
 
-/// Snapshots of one command.
+/// A bounded summary of the snapshots in one command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SomeSnapshots {
-    /// How many were named.
+    /// The number of snapshots.
     pub count: u32,
-    /// The first of them, as named.
+    /// The first ids, in command order.
     pub first: Vec<SnapshotId>,
-    /// Over all of them, as named: whoever has the list can prove it.
+    /// Hash of all ids in command order, against which a full list can be verified.
     pub hash: AuditHash,
 }
 
 impl SomeSnapshots {
-    /// What a record says of these.
+    /// Summarises a list of snapshots.
     pub fn of(all: &[SnapshotId]) -> Self {
         let bytes: Vec<u8> = all.iter().flat_map(|id| id.as_bytes()).copied().collect();
         SomeSnapshots {
@@ -162,23 +163,23 @@ impl SomeSnapshots {
     }
 }
 
-/// What came of it.
+/// The result of an audited operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum ActOutcome {
-    /// It was done.
+    /// The operation succeeded.
     Done,
-    /// It concerned so many; the others were passed over.
+    /// This many items changed, and the others were skipped.
     Changed { count: u32 },
-    /// Nothing was changed: this snapshot is locked until then.
+    /// Refused: this snapshot is locked until `until_ms`.
     Locked { snapshot: SnapshotId, mode: LockMode, until_ms: u64 },
-    /// Nothing was changed: the lock that is there may be extended only.
+    /// Refused: the existing lock can only be extended.
     LockKept { mode: LockMode },
-    /// Nothing was changed: who asked for it was not granted it.
+    /// Refused: the caller lacks the required grant.
     NotGranted,
 }
 
-/// One act.
+/// The contents of an audit record.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AuditEntry {
     /// Number of the record, from 1 without gaps.
@@ -187,18 +188,18 @@ pub struct AuditEntry {
     pub time_ms: u64,
     /// Log index of the command.
     pub index: u64,
-    /// Who asked for it.
+    /// The caller.
     pub actor: Actor,
-    /// What was asked for.
+    /// The requested operation.
     pub act: Act,
-    /// What came of it.
+    /// Its result.
     pub outcome: ActOutcome,
 }
 
-/// An act and its place in the chain.
+/// An audit entry with its links in the hash chain.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// The act.
+    /// The entry.
     pub entry: AuditEntry,
     /// Hash of the record before; zeros before the first.
     pub previous: AuditHash,
@@ -207,7 +208,7 @@ pub struct AuditRecord {
 }
 
 impl AuditRecord {
-    /// Behind the record with this hash.
+    /// Creates the record that follows the one with hash `previous`.
     pub fn behind(previous: AuditHash, entry: AuditEntry) -> Self {
         let hash = hash_of(previous, &encode(&entry));
         AuditRecord { entry, previous, hash }
@@ -217,7 +218,7 @@ impl AuditRecord {
     pub fn open(seq: u64, stored: &[u8]) -> Result<Self, AuditFault> {
         match stored.split_first() {
             Some((&AUDIT_VERSION, payload)) => match postcard::from_bytes::<Self>(payload) {
-                // One record has one form: bytes left over or another way to write a number were not written by us.
+                // Only the canonical encoding is valid: no trailing bytes and no overlong numbers.
                 Ok(record) if encode(&record) == payload => Ok(record),
                 _ if Link::of(payload).is_some() => Err(AuditFault::Newer(seq, AUDIT_VERSION)),
                 _ => Err(AuditFault::Unreadable(seq)),
@@ -227,13 +228,14 @@ impl AuditRecord {
         }
     }
 
-    /// Where the chain ends with this record.
+    /// The chain head if this is the last record.
     pub fn head(&self) -> AuditHead {
         AuditHead { seq: self.entry.seq, hash: self.hash }
     }
 }
 
-/// What every release can read of a record, whatever was done: the numbers at its beginning and the hashes at its end.
+/// The fields that every release can decode, even for an unknown event: the leading numbers and the
+/// trailing hashes.
 struct Link {
     seq: u64,
     time_ms: u64,
@@ -243,7 +245,7 @@ struct Link {
 }
 
 impl Link {
-    /// Nothing if the record does not hash to what it says.
+    /// Returns `None` if the record's hash does not match.
     fn of(payload: &[u8]) -> Option<Self> {
         let (entry, hashes) = payload.split_last_chunk::<{ 2 * AuditHash::LEN }>()?;
         let ((seq, time_ms, index), _) = postcard::take_from_bytes::<(u64, u64, u64)>(entry).ok()?;
@@ -252,7 +254,7 @@ impl Link {
     }
 }
 
-/// `entry` is encoded.
+/// Hashes an encoded entry and its predecessor's hash.
 fn hash_of(previous: AuditHash, entry: &[u8]) -> AuditHash {
     AuditHash(hash_parts(&[b"farshore audit record", &[AUDIT_VERSION], previous.as_bytes(), entry]))
 }
@@ -261,7 +263,8 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(value).expect("our own types always encode into memory")
 }
 
-/// Where a chain ends: who has noted it can tell later whether anything up to it has changed. Shown as `SEQ:HASH`.
+/// The end of a chain, shown as `SEQ:HASH`. A saved head reveals later tampering with any record up
+/// to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AuditHead {
     /// Number of the last record; 0 if there is none.
@@ -282,9 +285,9 @@ impl fmt::Display for AuditHead {
     }
 }
 
-/// Text that is no `SEQ:HASH`.
+/// Text that is not of the form `SEQ:HASH`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no head of an audit chain: write SEQ:HASH, as --verify prints it")]
+#[error("{0:?} is not an audit chain head: write SEQ:HASH, as printed by --verify")]
 pub struct BadHead(String);
 
 impl FromStr for AuditHead {
@@ -297,44 +300,44 @@ impl FromStr for AuditHead {
     }
 }
 
-/// What is wrong with a chain, at the first record that shows it.
+/// A defect in a chain, reported at the first record that shows it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditFault {
-    /// A record is not there.
+    /// A record is missing.
     #[error("record {0} is missing")]
     Missing(u64),
-    /// A record says that it is another.
-    #[error("record {0} says that it is record {1}")]
+    /// A record's sequence number differs from its key.
+    #[error("record {0} contains sequence number {1}")]
     Misplaced(u64, u64),
     /// A record does not decode.
     #[error("record {0} does not decode")]
     Unreadable(u64),
-    /// A record is in a format of a later release, or in this one and of an act that only that one knows.
-    #[error("record {0} (format {1}) was written by a later release: use its program")]
+    /// A record has a format or an event that only a later release knows.
+    #[error("record {0} (format {1}) was written by a later release: upgrade farshore to read it")]
     Newer(u64, u8),
-    /// A record does not hash to what it says.
-    #[error("record {0} was altered: it does not hash to what it says")]
+    /// A record's hash does not match its contents.
+    #[error("record {0} was altered: its hash does not match")]
     Altered(u64),
-    /// A record does not carry on from the one before it.
-    #[error("record {0} does not carry on from the record before it")]
+    /// A record does not link to its predecessor.
+    #[error("record {0} does not link to the record before it")]
     Unlinked(u64),
-    /// Its time or log entry lies before those of the record before it.
+    /// A record's time or log index precedes its predecessor's.
     #[error("record {0} is older than the record before it")]
     Backwards(u64),
-    /// The record is another than the one noted.
+    /// A record differs from the saved head.
     #[error("record {0} is not the one that was noted: the chain was rewritten")]
     Rewritten(u64),
-    /// The chain ends before the record noted.
+    /// The chain ends before the saved head.
     #[error("the chain ends with record {end}, before record {noted} that was noted: it was cut")]
     Cut {
-        /// Last record there is.
+        /// The last existing record.
         end: u64,
-        /// Record noted.
+        /// The record of the saved head.
         noted: u64,
     },
 }
 
-/// Goes over a chain from its first record, recomputing every hash.
+/// Verifies a chain from its first record by recomputing every hash.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AuditCheck {
     head: AuditHead,
@@ -344,13 +347,13 @@ pub struct AuditCheck {
 }
 
 impl AuditCheck {
-    /// A check that also finds out whether the chain still goes through a head that was noted.
+    /// Starts a verification that also checks that the chain contains a saved head.
     pub fn through(noted: Option<AuditHead>) -> Self {
         AuditCheck { noted, ..AuditCheck::default() }
     }
 
-    /// Takes the next record as it is stored under `seq`. One of an act that only later releases know is a link like any
-    /// other, and `None` comes back.
+    /// Verifies the next record, stored under `seq`. An event from a later release is verified as a
+    /// link and yields `None`.
     pub fn take(&mut self, seq: u64, stored: &[u8]) -> Result<Option<AuditRecord>, AuditFault> {
         let expected = self.head.seq + 1;
         if seq != expected {
@@ -378,7 +381,7 @@ impl AuditCheck {
         Ok(record)
     }
 
-    /// Ends the check. `said` is where the chain ends by the word of who served it.
+    /// Finishes the verification. `said` is the head that the server reported.
     pub fn end(&self, said: AuditHead) -> Result<AuditHead, AuditFault> {
         let noted = self.noted.unwrap_or_default().seq;
         if said.seq > self.head.seq {
@@ -393,7 +396,7 @@ impl AuditCheck {
         Ok(self.head)
     }
 
-    /// The last record taken.
+    /// The last verified record.
     pub fn head(&self) -> AuditHead {
         self.head
     }
@@ -468,7 +471,7 @@ mod tests {
             assert_eq!(check(&removed, None), Err(AuditFault::Missing(at as u64 + 1)));
             let mut closed = removed.clone();
             closed.iter_mut().zip(1..).for_each(|(row, seq)| row.0 = seq);
-            assert!(check(&closed, None).is_err(), "numbered anew");
+            assert!(check(&closed, None).is_err(), "renumbered");
             let mut swapped = rows.clone();
             let (a, b) = (rows[at].1.clone(), rows[at + 1].1.clone());
             (swapped[at].1, swapped[at + 1].1) = (b, a);
@@ -490,7 +493,7 @@ mod tests {
         let rows = chain(6);
         let noted = head_of(&rows);
         assert_eq!(check(&rows, Some(head_of(&rows[..3]))), Ok(noted));
-        assert_eq!(check(&rows[..4], None), Ok(head_of(&rows[..4])), "nobody can tell without");
+        assert_eq!(check(&rows[..4], None), Ok(head_of(&rows[..4])), "undetectable without a saved head");
         assert_eq!(check(&rows[..4], Some(noted)), Err(AuditFault::Cut { end: 4, noted: 6 }));
         let mut anew = chain(8);
         let mut previous = AuditHash([0; 32]);
@@ -504,7 +507,7 @@ mod tests {
         assert_eq!(check(&anew, Some(noted)), Err(AuditFault::Rewritten(6)));
         let mut check = AuditCheck::default();
         check.take(1, &rows[0].1).unwrap();
-        assert_eq!(check.end(noted), Err(AuditFault::Missing(2)), "less came than was said");
+        assert_eq!(check.end(noted), Err(AuditFault::Missing(2)), "fewer records than the server reported");
     }
 
     #[test]
@@ -526,7 +529,7 @@ mod tests {
         assert_eq!(AuditRecord::open(1, &[]), Err(AuditFault::Unreadable(1)));
     }
 
-    /// The first new kind of act made every older program say that the chain was broken.
+    /// An unknown event must not make an older release report a broken chain.
     #[test]
     fn a_chain_is_checked_past_acts_of_a_later_release() {
         let mut rows = chain(4);

@@ -1,5 +1,5 @@
-//! Every change to the catalogue as one closed, versioned enum, and its reply. Ids, times and random values are
-//! inside, so that applying a command is deterministic.
+//! The commands that change the catalogue, and their replies. Commands carry their ids, times and
+//! random values, so applying one is deterministic.
 
 use super::access::{Right, Role};
 use super::audit::Actor;
@@ -21,23 +21,24 @@ use serde::{Deserialize, Serialize};
 /// Version byte in front of an encoded [`Proposal`].
 pub const COMMAND_VERSION: u8 = 1;
 
-/// A command and who asks for it, as nodes pass it on to the leader.
+/// A command and its origin, as forwarded to the leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Asked {
-    /// Who asked first, however often it was passed on.
+    /// The original caller, preserved across forwarding.
     pub actor: Actor,
-    /// What for.
+    /// The command.
     pub command: Command,
 }
 
-/// A command, who asked for it, and the time the leader stamped on it.
+/// A Raft log entry: a command, its origin and the leader's timestamp.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Leader's clock in Unix milliseconds; catalogue time becomes the greater of this and what it was.
+    /// Leader's clock in Unix milliseconds; catalogue time becomes the greater of this and what it
+    /// was.
     pub time_ms: u64,
-    /// Who asked for it; stands in the audit record.
+    /// The caller, for the audit log.
     pub actor: Actor,
-    /// What to do.
+    /// The command.
     pub command: Command,
 }
 
@@ -45,93 +46,97 @@ pub struct Proposal {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Command {
-    /// Names the cluster. The first command of its life; refused ever after.
+    /// Sets the cluster id. Accepted only as the first command.
     FormCluster { cluster: ClusterId },
-    /// Makes a node known or refreshes its address, capacity and labels. Never changes its state once known; a node
-    /// not known before starts as up.
+    /// Registers a node as up, or updates a known node's address, capacity and labels without
+    /// changing its state.
     PutNode { node: NodeRecord },
-    /// Moves a node through its life, if it is in state `from` and the table allows it.
+    /// Changes a node's state, if it is `from` and the transition is legal.
     SetNodeState { node: NodeId, from: NodeState, to: NodeState },
     /// Creates a repository; refused if the name or the id is taken by a different one.
     CreateRepository { repo: RepoRecord },
-    /// Opens a session; repeating it with the same id is harmless. An id that has ended is never opened again, so that
-    /// a call that comes late cannot bring back what was waited for: ended ids are remembered, and where they have
-    /// been forgotten nothing is opened by a client that has `seen` only an older index.
+    /// Opens a session. Idempotent.
+    ///
+    /// An ended session never reopens, so a delayed call cannot undo a wait for its end. Ended ids
+    /// are remembered. Once some have been pruned, a client that has `seen` only an older log index
+    /// is refused.
     OpenSession { session: SessionId, repo: RepoId, seen: u64 },
     /// Ends sessions: closed by their client, or expired by the leader.
     EndSessions { sessions: Vec<SessionId> },
-    /// Records uploaded packs. All or none; repeating it is harmless.
+    /// Records uploaded packs. Atomic and idempotent.
     CommitPacks { session: SessionId, packs: Vec<PackCommit> },
-    /// Records a snapshot whose every ordinal is present or condemned; condemned packs it needs are revived. The
-    /// checkpoint it `replaces`, if there is one, goes in the same step. Repeating it is harmless.
+    /// Records a snapshot whose ordinals are all present or condemned, and revives the condemned
+    /// packs that it needs. Atomically removes the checkpoint that it `replaces`. Idempotent.
     CommitSnapshot { session: SessionId, snapshot: SnapshotRecord, replaces: Option<SnapshotId> },
-    /// Repair has made shard `index` durable on `node`: compare-and-set on the stripe's generation. The former
-    /// holder's copy, if any, becomes condemned.
+    /// Repair has made shard `index` durable on `node`: compare-and-set on the stripe's generation.
+    /// The former holder's copy, if any, becomes condemned.
     PlaceShard { pack: PackNo, generation: u64, index: u8, node: NodeId },
-    /// The copy of shard `index` held by `node` is missing or corrupt: it no longer counts. Ignored unless `node` is
-    /// its recorded holder.
+    /// The copy of shard `index` held by `node` is missing or corrupt: it no longer counts. Ignored
+    /// unless `node` is its recorded holder.
     ShardBad { pack: PackNo, index: u8, node: NodeId },
-    /// Looks again whether packs are at full strength and corrects the list of those that are not: needed after a node
-    /// was lost, came back or moved, since no pack is rewritten for that.
+    /// Re-evaluates whether packs are degraded. Needed after a node is lost, returns or moves,
+    /// because those events rewrite no pack rows.
     Recheck { packs: Vec<PackNo> },
-    /// These copies are condemned no more: their node has deleted them, or repair wants them back, and asks the node for a
-    /// receipt only after this, so that it does not matter whether they are still there.
+    /// Clears the condemnation of copies that their node has deleted, or that repair wants back.
+    /// Repair requests a receipt only afterwards, so it does not matter whether the copies still
+    /// exist.
     Swept { copies: Vec<Condemned> },
-    /// These packs were found to have no live chunk: they are no longer offered to deduplication. Those that are
-    /// condemned already, are gone, or may belong to an open session are passed over.
+    /// Marks packs without live chunks, which excludes them from deduplication. Skips packs that
+    /// are already condemned, are gone, or may belong to an open session.
     CondemnPacks { packs: Vec<PackNo> },
-    /// These condemned packs are needed after all.
+    /// Revives condemned packs that are needed again.
     RevivePacks { packs: Vec<PackNo> },
-    /// A second look at the catalogue as of index `looked` found these packs dead still: their shards are to be deleted.
-    /// Passed over are those not condemned at the very index named, or after `looked`, or while a session is open
-    /// that was opened before.
+    /// Drops packs that a second scan, at log index `looked`, found still dead. Their shards are
+    /// then deleted. Skips a pack that was not condemned at the given index, was condemned after
+    /// `looked`, or was condemned while a still open session existed.
     DropPacks { packs: Vec<CondemnedPack>, looked: u64 },
-    /// Copies on a node that no committed stripe names there are condemned, unless one does, or a session is open that
-    /// may have a receipt for it.
+    /// Condemns copies on a node that no committed stripe refers to. Skips a copy that is
+    /// referenced after all, or for which an open session may hold a receipt.
     CondemnOrphans { node: NodeId, copies: Vec<Orphan> },
     /// An operator's change of a repository or its snapshots.
     ChangeRepository { repo: RepoId, change: RepoChange },
-    /// Some chunks of packs that are mostly garbage were copied, sealed as they are, into a new pack: they keep their
-    /// ordinals and live there from now on. Refused if one of them has moved since it was looked at.
+    /// Moves sealed chunks from sparse packs into a new pack. They keep their ordinals. Refused if
+    /// any of them has moved since the scan.
     CompactPacks { repo: RepoId, pack: Box<PackCommit>, from: Vec<PackNo> },
-    /// Makes a node known or refreshes it, like [`Command::PutNode`], under the number that its data directory drew when
-    /// it was new, and with the feature level that its program can do. Refused for ever if the node is known under another
-    /// number: its memory is gone; and if it can do less than the cluster uses.
+    /// Like [`Command::PutNode`], with the incarnation of the node's data directory and its
+    /// supported feature level. Refused permanently if the node is known with another incarnation,
+    /// because it has lost its state. Also refused if its level is below the cluster's.
     AdmitNode { node: NodeRecord, incarnation: u64, level: u32 },
-    /// Replaces what is staged, if the topology's epoch is this. Repeating it under the same number is harmless.
+    /// Replaces the staged changes, if the topology is at `epoch`. Idempotent per `request`.
     StageTopology { request: [u8; 16], epoch: u64, changes: Vec<Change> },
-    /// Enacts changes, all or none, if the topology's epoch is this. Repeating it under the same number is harmless.
+    /// Applies changes atomically, if the topology is at `epoch`. Idempotent per `request`.
     ChangeTopology { request: [u8; 16], epoch: u64, changes: Vec<Change> },
-    /// An export of the catalogue is durable. A base condemns the exports that it makes useless.
+    /// Records a durable catalogue export. A full export condemns the exports that it supersedes.
     RecordExport { export: ExportRecord },
-    /// The catalogue goes on from the replica of `node` alone, or from an export, because all else was lost. What was
-    /// acknowledged after it is not known here, so every session ends: its client asks again what is there.
+    /// Starts a recovery epoch (era) from `node`'s replica alone, or from an export. Later
+    /// acknowledged writes may be lost, so all sessions end and their clients must look up their
+    /// chunks again.
     BeginEra { era: u32, node: NodeId },
-    /// The cluster uses what this feature level brings, if every node that is neither lost nor retired can do it.
+    /// Raises the feature level, if every node that is neither lost nor retired supports it.
     RaiseLevel { to: u32 },
-    /// Empties every node of region `from`, so that what they hold comes to region `to` as far as policies allow, if the
-    /// topology's epoch is this. While a `cold` one is under way clients write nothing. Repeating it under the same
-    /// number is harmless.
+    /// Drains region `from` into region `to` as far as policies allow, if the topology is at
+    /// `epoch`. A `cold` migration blocks client writes. Idempotent per `request`.
     Migrate { request: [u8; 16], epoch: u64, from: Region, to: Region, cold: bool },
-    /// Ends the migration of region `from`, if the topology's epoch is this: its nodes have gone, or those that have not
-    /// shall `keep` what they still hold. Repeating it under the same number is harmless.
+    /// Ends the migration of region `from`, if the topology is at `epoch`. Its nodes must be gone,
+    /// unless `keep` retains the remaining ones. Idempotent per `request`.
     EndMigration { request: [u8; 16], epoch: u64, from: Region, keep: bool },
-    /// These stripes, shards of which were moved for the `subject`, were just read. Passed over are those that are not
-    /// waiting for that, or have changed since. `end` closes the record if nothing waits any more.
+    /// Records the verification of stripes that were moved for `subject`. Skips stripes that are
+    /// not pending or have changed since. `end` closes the record if none is pending.
     RecordVerified { subject: Subject, stripes: Vec<StripeRead>, end: bool },
-    /// Sets the limits of the cluster's own work.
+    /// Sets the maintenance settings.
     SetUpkeep { upkeep: Upkeep },
-    /// Gives a client a role in a repository, or in the cluster, instead of the one it had there. The first grant of all ends
-    /// the time in which every client may do everything; whoever makes it is an administrator from then on.
+    /// Sets a client's role in a repository or in the cluster. Until the first grant every client
+    /// has full access. That grant enables access control and makes its caller an administrator.
     Grant { client: Name, repo: Option<RepoId>, role: Role },
-    /// Takes a client's role in a repository, or everything it was granted. The last administrator stays one.
+    /// Revokes a client's role in a repository, or all its grants. The last administrator cannot be
+    /// revoked.
     Revoke { client: Name, repo: Option<RepoId> },
-    /// An agent says how one of its jobs stands.
+    /// Records an agent's report on a job.
     ReportJob { repo: RepoId, job: Name, report: JobReport },
 }
 
 impl Command {
-    /// The feature level that a cluster must be at to carry it out.
+    /// The feature level that this command requires.
     pub fn level(&self) -> u32 {
         let limits_providers = |scheme: Scheme| scheme.provider_spread().is_some();
         match self {
@@ -185,49 +190,50 @@ impl Command {
     }
 }
 
-/// What an operator changes in a repository.
+/// An administrative change to a repository.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum RepoChange {
-    /// Moves snapshots to the trash, all or none; those that are not there are passed over. `bypass` ignores locks in
-    /// governance mode.
+    /// Moves snapshots to the trash atomically, skipping unknown ones. `bypass` overrides
+    /// governance locks.
     Forget { snapshots: Vec<SnapshotId>, bypass: bool },
-    /// Takes snapshots out of the trash, all or none.
+    /// Restores snapshots from the trash atomically.
     Undelete { snapshots: Vec<SnapshotId> },
-    /// Removes snapshots from the trash for good. Those whose time in it is not over are passed over unless `early`.
+    /// Permanently removes snapshots from the trash. Skips those whose trash period has not ended,
+    /// unless `early`.
     Purge { snapshots: Vec<SnapshotId>, early: bool },
-    /// Locks a snapshot, or extends its lock. `bypass` allows to shorten one in governance mode.
+    /// Locks a snapshot or extends its lock. `bypass` allows shortening a governance lock.
     LockSnapshot { snapshot: SnapshotId, lock: Lock, bypass: bool },
-    /// Locks all snapshots from their commit on, or extends that. `bypass` allows to shorten or lift a lock in
-    /// governance mode.
+    /// Sets or extends the lock that every snapshot gets at commit. `bypass` allows shortening or
+    /// lifting a governance lock.
     Lock { lock: Option<RepoLock>, bypass: bool },
     /// Sets how long forgotten snapshots stay in the trash, milliseconds; `None` for the default.
     SetTrash { trash_ms: Option<u64> },
-    /// Sets the retention policy that runs by itself; `None` for none.
+    /// Sets or clears the automatic retention policy.
     SetRetention { policy: Option<String> },
-    /// All data of a snapshot was read and found right just now.
+    /// Records that all data of a snapshot was just read and verified.
     MarkVerified { snapshot: SnapshotId },
-    /// Sets what must be survived. Packs coded in another way than `scheme` are coded anew, one after the other; `scheme`
-    /// is what the policy makes of the nodes of now.
+    /// Sets the durability policy. `scheme` is its compilation for the current nodes, and packs
+    /// with another scheme are re-encoded one by one.
     SetPolicy { policy: Policy, scheme: Scheme },
-    /// Replaces the key slots, if those of now hash to `expected` (`RepoRecord::slots_hash`). Of two who looked at the same
-    /// slots one is refused: neither undoes what the other did. There is always at least one. Repeating it is harmless.
+    /// Replaces the key slots by compare-and-set on `expected` (`RepoRecord::slots_hash`), so
+    /// concurrent changes cannot overwrite each other. At least one slot must remain. Idempotent.
     SetKeySlots { expected: [u8; 32], slots: Vec<Vec<u8>> },
-    /// Replaces the sealed description of a snapshot and what nodes may know of its tags, if the description of now hashes to
-    /// `expected` (`SnapshotRecord::sealed_hash`) and no lock keeps it. What it needs and when it was committed stay. Repeating
-    /// it is harmless.
+    /// Replaces an unlocked snapshot's sealed description and tag hashes by compare-and-set on
+    /// `expected` (`SnapshotRecord::sealed_hash`). Its chunks and commit time stay. Idempotent.
     Describe { snapshot: SnapshotId, expected: [u8; 32], sealed: Vec<u8>, tags: Vec<[u8; 8]> },
-    /// Limits what the repository may take of the cluster. The first limit counts the packs that are there, all others go by
+    /// Sets the repository's quota. The first quota counts the existing packs, and later ones reuse
     /// that count.
     SetQuota { quota: Quota },
 }
 
-/// Ordinals of one committed pack's chunks, in table order. A chunk that was already known keeps its old ordinal.
+/// Ordinals of one committed pack's chunks, in table order. A chunk that was already known keeps
+/// its old ordinal.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PackCommitted {
-    /// Which pack.
+    /// The pack's id.
     pub id: PackId,
-    /// Its number.
+    /// The number assigned to the pack.
     pub no: PackNo,
     /// One ordinal per chunk of its table.
     pub ordinals: Vec<Ordinal>,
@@ -237,25 +243,25 @@ pub struct PackCommitted {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Reply {
-    /// Done, or was done already.
+    /// The command took effect, now or earlier.
     Done,
     /// Session open since this log index.
     SessionOpen { opened: u64 },
     /// Packs recorded.
     PacksCommitted { packs: Vec<PackCommitted> },
-    /// Snapshot recorded. `under_target` counts packs of the snapshot that are not at full strength (capped at
-    /// [`crate::limits::PAGE_ROWS_MAX`]).
+    /// Snapshot recorded. `under_target` counts its degraded packs, capped at
+    /// [`crate::limits::PAGE_ROWS_MAX`].
     SnapshotCommitted { committed_ms: u64, under_target: u32 },
     /// Nothing was changed.
     Refused(Refusal),
-    /// So many of those named were concerned; the others were passed over.
+    /// This many items changed, and the others were skipped.
     Changed { count: u32 },
 }
 
 /// Why a command changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The cluster has been formed before.
+    /// The cluster is already bootstrapped.
     #[error("this cluster is already formed")]
     AlreadyFormed,
     /// No such node.
@@ -279,13 +285,13 @@ pub enum Refusal {
     /// Some ordinals are not there; the chunks must be sent again. The list may be cut short.
     #[error("{} chunks of the snapshot are gone and must be sent again", .0.len())]
     ChunksGone(Vec<Ordinal>),
-    /// The command makes no sense here, or goes beyond a limit; the text says which and what to do.
+    /// The command is invalid or exceeds a limit. The text gives the cause and the next step.
     #[error("{0}")]
     Malformed(String),
     /// Too few shards are held for the policy's floor.
     #[error("pack {0} is below the write floor: {1}")]
     BelowFloor(PackId, String),
-    /// The stripe has changed since the caller looked.
+    /// The stripe has changed since the caller read it.
     #[error("stripe is at generation {0}, not the expected one")]
     Stale(u64),
     /// No such pack.
@@ -297,7 +303,7 @@ pub enum Refusal {
     /// The snapshot exists with other contents.
     #[error("snapshot {0} exists with other contents")]
     SnapshotExists(SnapshotId),
-    /// A lock keeps the snapshot.
+    /// The snapshot is locked.
     #[error(
         "snapshot {} is locked in {} mode until {}; {}", .0.short(), .1.word(), rfc3339(*.2),
         match .1 {
@@ -306,37 +312,37 @@ pub enum Refusal {
         }
     )]
     Locked(SnapshotId, LockMode, u64),
-    /// The lock that is there may be extended only.
-    #[error("the lock in {} mode that is there may be extended only", .0.word())]
+    /// The existing lock can only be extended.
+    #[error("the existing lock in {} mode may be extended only", .0.word())]
     LockShortened(LockMode),
-    /// No such snapshot, or it is in the trash where it should not be, or the other way round.
+    /// The snapshot does not exist, or is on the wrong side of the trash for this command.
     #[error("there is no such snapshot: {0}")]
     NoSnapshot(SnapshotId),
     /// A chunk id that the reply names as unknown.
     #[error("chunk {0} is unknown")]
     NoChunk(ChunkId),
-    /// The node's data directory is not the one it had.
+    /// The node's data directory was wiped or replaced.
     #[error("node {0} is known with another data directory; it has to join as a new node, with a new key")]
     Emptied(NodeId),
-    /// Somebody else has changed the topology meanwhile.
+    /// The topology was changed concurrently.
     #[error(
-        "the topology has changed since you looked: it is at epoch {0}; look again with `farshore cluster plan`"
+        "the topology has changed since you looked: it is at epoch {0}; review it with `farshore cluster plan`"
     )]
     StaleTopology(u64),
-    /// The program of a node can do less than the cluster uses.
+    /// A node does not support the cluster's feature level.
     #[error(
         "the cluster is at feature level {cluster} and node {node} can do {level}: update its program, or raise \
          `feature_level_max` in its configuration"
     )]
     LevelBehind {
-        /// Which node.
+        /// The node.
         node: NodeId,
-        /// What it can do.
+        /// The highest level that it supports.
         level: u32,
-        /// What the cluster uses.
+        /// The cluster's level.
         cluster: u32,
     },
-    /// A node keeps the cluster from a feature level.
+    /// A node prevents the feature level from being raised.
     #[error("node {0} can do feature level {1} only, so the cluster cannot go beyond it")]
     LevelHeld(NodeId, u32),
     /// The cluster is below the feature level of the command.
@@ -347,13 +353,13 @@ pub enum Refusal {
         "nothing is written while region {0} moves to {1}; try again when `farshore cluster migrate` has ended"
     )]
     Frozen(Region, Region),
-    /// Somebody else has changed the key slots meanwhile.
-    #[error("the keys of the repository have changed since you looked; look again with `farshore key list`")]
+    /// The key slots were changed concurrently.
+    #[error("the keys of the repository have changed since you looked; check `farshore key list` and retry")]
     StaleKeys,
-    /// Somebody else has changed the description of a snapshot meanwhile.
+    /// The snapshot's description was changed concurrently.
     #[error("snapshot {0} has been changed since you looked; try again")]
     StaleSnapshot(SnapshotId),
-    /// The client who asks was not granted it.
+    /// The client lacks the required grant.
     #[error(
         "client {client} may not {what}{of}; an administrator allows it with `farshore cluster grant {client} {role}{flag}`",
         what = .right.phrase(),
@@ -362,20 +368,20 @@ pub enum Refusal {
         flag = .repo.as_ref().map_or_else(String::new, |repo| format!(" --repo {repo}"))
     )]
     NotGranted {
-        /// Who.
+        /// The client.
         client: Name,
-        /// What it takes.
+        /// The required right.
         right: Right,
-        /// Where; `None` for the cluster.
+        /// The repository, or `None` for the cluster.
         repo: Option<Name>,
     },
-    /// Nobody would be left who may grant anything.
-    #[error("a cluster keeps at least one administrator: make another client one first")]
+    /// The change would remove the last administrator.
+    #[error("a cluster keeps at least one administrator: grant admin to another client first")]
     LastAdmin,
-    /// Another agent runs the job, at most until this catalogue time unless it goes on.
-    #[error("job {0} is running on another machine, which will be heard of again by {time}", time = rfc3339(*.1))]
+    /// Another agent holds the job's lease until this catalogue time.
+    #[error("job {0} is running on another machine, whose lease lasts until {time}", time = rfc3339(*.1))]
     JobRuns(Name, u64),
-    /// The repository has taken of the cluster what it may.
+    /// The repository has reached its quota.
     #[error("repository {0} {1}; an administrator can raise its limits with `farshore cluster quota {0}`")]
     OverQuota(Name, OverQuota),
 }

@@ -1,4 +1,4 @@
-//! What the replicated catalogue holds, and everything that can change it. The state machine itself is in the node.
+//! The records and commands of the replicated catalogue. The state machine is in the node crate.
 
 pub mod access;
 pub mod audit;

@@ -1,33 +1,33 @@
-//! How much a repository may take of its cluster. Enforced where commands are applied, one after the other, so that no
-//! number of writers at once gets beyond it.
+//! Repository quotas. The state machine enforces them serially, so concurrent writers cannot exceed
+//! them.
 
 use crate::units::{Bytes, DAY_MS};
 use serde::{Deserialize, Serialize};
 
-/// Limits of a repository. What is not set is not limited.
+/// The limits of a repository. `None` means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Quota {
     /// Bytes of its shards on all nodes, parity included and garbage left out.
     pub bytes: Option<u64>,
-    /// The same of what clients commit within a day of catalogue time, from midnight UTC on.
+    /// Shard bytes that clients may commit per day of catalogue time, from midnight UTC.
     pub daily_bytes: Option<u64>,
-    /// Sessions open at once: about as many as backups.
+    /// Concurrent sessions, roughly one per running backup.
     pub sessions: Option<u32>,
 }
 
 impl Quota {
-    /// Whether it limits nothing.
+    /// Whether no limit is set.
     pub fn is_none(&self) -> bool {
         *self == Quota::default()
     }
 }
 
-/// A quota and what was used of it.
+/// A quota and its usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct QuotaUse {
     /// The limits.
     pub quota: Quota,
-    /// Bytes of all shards that count.
+    /// Shard bytes that count towards the quota.
     pub bytes: u64,
     /// The day that `day_bytes` are of, counted from 1970.
     pub day: u64,
@@ -42,14 +42,14 @@ impl QuotaUse {
     }
 }
 
-/// The limit that something would have gone beyond.
+/// The limit that an operation would exceed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OverQuota {
     /// [`Quota::bytes`].
     Bytes(u64),
     /// [`Quota::daily_bytes`].
     DailyBytes(u64),
-    /// [`Quota::sessions`], or what leaves room for other repositories.
+    /// [`Quota::sessions`], or the share that leaves sessions for other repositories.
     Sessions(u32),
 }
 
@@ -58,16 +58,16 @@ impl std::fmt::Display for OverQuota {
         match self {
             OverQuota::Bytes(max) => write!(
                 f,
-                "holds the {} that it may; forget snapshots, which count until they have left the trash, or have an \
+                "has reached its quota of {}; forget snapshots, which count until they have left the trash, or have an \
                  administrator remove some at once with `farshore forget --purge`",
                 Bytes(*max)
             ),
             OverQuota::DailyBytes(max) => {
-                write!(f, "has taken the {} that it may in a day; go on after midnight UTC", Bytes(*max))
+                write!(f, "has reached its quota of {} in a day; try again after midnight UTC", Bytes(*max))
             }
             OverQuota::Sessions(open) => write!(
                 f,
-                "has {open} sessions open, and its limit or the room that others need allows no more; try again when some \
+                "has {open} sessions open, the most that its quota or its share of the cluster allows; try again when some \
                  have ended"
             ),
         }

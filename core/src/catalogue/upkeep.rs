@@ -1,49 +1,49 @@
-//! What operators have asked of the cluster's own work, and what is kept of how it ended: moves of whole regions, budgets,
-//! and records of what was read again after it was moved.
+//! Maintenance settings and records: region migrations, traffic budgets, and the verification of
+//! moved shards.
 
 use crate::id::{NodeId, PackNo, RepoId, StripeId};
 use crate::topology::Region;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// All that one region holds moves to another.
+/// A move of all shards from one region to another.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Migration {
-    /// Region that is emptied.
+    /// The region being drained.
     pub from: Region,
-    /// Region that takes what it held, as far as policies allow.
+    /// The destination region, used as far as policies allow.
     pub to: Region,
-    /// Nothing is written to the cluster until it has ended.
+    /// Whether client writes are blocked until the migration ends.
     pub cold: bool,
     /// Catalogue time when it was asked for, Unix milliseconds.
     pub since_ms: u64,
-    /// Nodes that it empties.
+    /// The nodes being drained.
     pub nodes: BTreeSet<NodeId>,
 }
 
-/// What a verification is about.
+/// The operation whose moved shards are verified.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Subject {
-    /// What was moved off a node that was to be emptied.
+    /// The drain of this node.
     Node(NodeId),
-    /// What was coded anew after a change of a repository's policy.
+    /// The re-encoding of this repository after a policy change.
     Repository(RepoId),
 }
 
-/// What reading again all that was moved has shown.
+/// The result of re-reading all moved shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Verification {
-    /// Of what.
+    /// The verified operation.
     pub subject: Subject,
     /// Catalogue time of its first stripe, Unix milliseconds.
     pub begun_ms: u64,
-    /// Catalogue time when nothing more was to be moved or read.
+    /// Catalogue time when the last stripe had been moved and read.
     pub ended_ms: Option<u64>,
     /// Stripes read.
     pub stripes: u64,
-    /// Shards of theirs that were read whole and are what the catalogue says.
+    /// Shards that were read in full and matched the catalogue.
     pub good: u64,
-    /// Shards of theirs that were missing, spoilt or could not be read.
+    /// Shards that were missing, corrupt or unreadable.
     pub short: u64,
     /// Good shards beyond k of the weakest stripe.
     pub weakest: Option<i16>,
@@ -52,9 +52,9 @@ pub struct Verification {
 /// One stripe of a verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VerifiedStripe {
-    /// Which.
+    /// The stripe's id.
     pub stripe: StripeId,
-    /// Its generation: while it stays the same, the same nodes hold it.
+    /// The verified generation. Its placement is fixed.
     pub generation: u64,
     /// A bit for each shard that was read and is good.
     pub good: u32,
@@ -62,10 +62,10 @@ pub struct VerifiedStripe {
     pub at_ms: u64,
 }
 
-/// One pack's stripe as it was just read.
+/// The result of reading one pack's stripe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StripeRead {
-    /// Which pack.
+    /// The pack's number.
     pub pack: PackNo,
     /// Generation of its stripe that was read.
     pub generation: u64,
@@ -73,27 +73,27 @@ pub struct StripeRead {
     pub good: u32,
 }
 
-/// Limits of the cluster's own work. What is not set is not limited.
+/// Limits on repair, scrubbing and other maintenance. `None` means unlimited.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Upkeep {
-    /// No node re-reads its shards by itself.
+    /// Whether background scrubbing is paused on all nodes.
     pub scrub_paused: bool,
-    /// Every shard is re-read within this time, milliseconds; not set, as each node is configured.
+    /// The scrub interval in milliseconds. If unset, each node uses its configuration.
     pub scrub_every_ms: Option<u64>,
     /// Bytes per second that one node may be given by repair, drains and migrations.
     pub node_bytes_s: Option<u64>,
-    /// What the links between regions cost and may carry. A link that is not named is free and not limited.
+    /// Prices and limits of inter-region links. Unlisted links are free and unlimited.
     pub links: Vec<LinkBudget>,
     /// Millionths of the currency unit that moving shards may cost in a day.
     pub spend_micros_day: Option<u64>,
 }
 
-/// What one link between regions costs and may carry of the cluster's own work, in one direction.
+/// The price and limits of maintenance traffic from one region to another.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LinkBudget {
-    /// Where bytes leave.
+    /// The source region.
     pub from: Region,
-    /// Where they arrive.
+    /// The destination region.
     pub to: Region,
     /// Bytes per second.
     pub bytes_s: Option<u64>,
@@ -104,7 +104,7 @@ pub struct LinkBudget {
 }
 
 impl Upkeep {
-    /// What is said of a link.
+    /// The budget of a link, if it has one.
     pub fn link(&self, from: &Region, to: &Region) -> Option<&LinkBudget> {
         self.links.iter().find(|link| link.from == *from && link.to == *to)
     }

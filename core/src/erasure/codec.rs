@@ -1,7 +1,7 @@
-//! Encoding, decoding and partial sums of one scheme.
+//! Encoding, decoding and partial sums for one scheme.
 //!
-//! The public crate builds every matrix; the kernels beside this file only multiply by them. Nothing here knows what
-//! the bytes mean, and nothing here waits: callers run it through the Compute seam when it is long.
+//! `reed-solomon-erasure` builds the matrices, and `kernel.rs` multiplies by them. All calls are
+//! synchronous, so callers run long ones through `Compute`.
 
 use super::Scheme;
 use super::kernel::{Matrix, Path, combine};
@@ -12,21 +12,22 @@ use reed_solomon_erasure::galois_8::ReedSolomon;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-/// Bytes that [`Codec::verify_by_decoding`] decodes and compares at a time, so that a check needs little memory.
+/// Bytes that [`Codec::verify_by_decoding`] decodes and compares at a time, so that a check needs
+/// little memory.
 const CHECK_BYTES: usize = 64 << 10;
 
-/// Shards that cannot be coded.
+/// Invalid input to the codec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureError {
     /// Not enough shards to decode, or not as many as the call needs.
     #[error("{have} shards given where {need} are needed")]
     Count {
-        /// How many there are.
+        /// Shards given.
         have: usize,
-        /// How many it takes.
+        /// Shards required.
         need: usize,
     },
-    /// All shards of a stripe have one length.
+    /// The shards differ in length.
     #[error("shards differ in length")]
     Lengths,
     /// An index that is not below n, or that appears twice.
@@ -43,7 +44,7 @@ struct Inner {
     m: usize,
     /// m rows of k.
     parity: Matrix,
-    /// Keeper of the matrices, and the decoder that inverts them.
+    /// The reference implementation, which builds and inverts the matrices.
     oracle: ReedSolomon,
 }
 
@@ -52,14 +53,15 @@ static CODECS: Mutex<BTreeMap<(usize, usize), Codec>> = Mutex::new(BTreeMap::new
 impl Codec {
     /// The code of this scheme (spread does not matter to it).
     pub fn new(scheme: Scheme) -> Self {
-        let mut codecs = CODECS.lock().expect("no holder of this lock panics");
+        let mut codecs = CODECS.lock().expect("lock poisoned");
         codecs.entry((scheme.k(), scheme.m())).or_insert_with(|| Codec::build(scheme.k(), scheme.m())).clone()
     }
 
     fn build(k: usize, m: usize) -> Self {
         let oracle =
             ReedSolomon::new(k, m).expect("a Scheme has k and m of at least 1 and few enough shards");
-        // Coding the unit vectors reads the crate's matrix out of it: byte i of parity shard r is coefficient (r, i).
+        // Encoding the unit vectors extracts the crate's matrix: byte i of parity shard r is
+        // coefficient (r, i).
         let mut shards = unit_shards(k, &(0..k as u8).collect::<Vec<_>>());
         shards.resize(k + m, vec![0; k]);
         oracle.encode(&mut shards).expect("n equally long shards can be encoded");
@@ -88,7 +90,7 @@ impl Codec {
         Ok(())
     }
 
-    /// The n payloads of a pack. Data shards share the pack's memory, but for those that reach into the padding.
+    /// The n payloads of a pack. Data shards share the pack's memory unless they contain padding.
     pub fn encode_pack(&self, pack: Bytes) -> Vec<Bytes> {
         let len = self.shard_len(pack.len());
         let mut shards: Vec<Bytes> = (0..self.0.k).map(|i| padded(&pack, i * len, len)).collect();
@@ -126,8 +128,8 @@ impl Codec {
         Ok((0..want.len()).map(|i| out.slice(i * len..(i + 1) * len)).collect())
     }
 
-    /// The k factors c with `want = Σ c[i] · shard present[i]`, so that each relay can send one partial sum instead of
-    /// its shards.
+    /// The k factors c with `want = Σ c[i] · shard present[i]`, so that each relay can send one
+    /// partial sum instead of its shards.
     pub fn coefficients(&self, present: &[u8], want: u8) -> Result<Vec<u8>, ErasureError> {
         Ok(self.decode_matrix(present, &[want])?.row(0).to_vec())
     }
@@ -145,7 +147,8 @@ impl Codec {
         if let Some(index) = want.iter().find(|index| usize::from(**index) >= n) {
             return Err(ErasureError::Index(*index));
         }
-        // Decoding the unit vectors reads the inverse out of the crate, as encoding them read the matrix.
+        // Decoding the unit vectors reads the inverse out of the crate, as encoding them read the
+        // matrix.
         let mut shards: Vec<Option<Vec<u8>>> = vec![None; n];
         for (index, unit) in present.iter().zip(unit_shards(self.0.k, present)) {
             shards[usize::from(*index)] = Some(unit);
@@ -156,15 +159,16 @@ impl Codec {
         Ok(Matrix::new(want.len(), self.0.k, rows))
     }
 
-    /// Decodes the stripe once from as many parity shards as possible and compares the result with the shards that
-    /// were left out: bad memory or a wrong encoder shows before anything is uploaded. All n shards take part, as
-    /// source or as comparison. `seed` varies which ones do which.
+    /// Decodes the stripe from as many parity shards as possible and compares the result with the
+    /// remaining shards. This catches bad memory or an encoder bug before upload. Every shard is
+    /// either a source or compared; `seed` varies which.
     pub fn verify_by_decoding(&self, shards: &[Bytes], seed: u64) -> bool {
         let (k, m) = (self.0.k, self.0.m);
         if shards.len() != k + m || shards.iter().any(|s| s.len() != shards[0].len()) {
             return false;
         }
-        // Parity first, then data; each group turned by the seed so that over many packs every choice occurs.
+        // Parity first, then data. The seed rotates each group so that every choice occurs over
+        // many packs.
         let turn = splitmix(seed, 1) as usize;
         let parity = (0..m).map(|i| k + (i + turn) % m);
         let data = (0..k).map(|i| (i + turn) % k);
@@ -247,7 +251,8 @@ mod tests {
                 if mask.count_ones() as usize != k {
                     continue;
                 }
-                // Backwards, so that the order of the present shards is not the order of their indexes.
+                // Backwards, so that the order of the present shards is not the order of their
+                // indexes.
                 let present = pick((0..n).rev().filter(|i| mask >> i & 1 == 1), &shards);
                 let want: Vec<u8> = (0..n as u8).collect();
                 assert_eq!(codec.reconstruct(&present, &want).unwrap(), shards, "{k}+{m} from {mask:b}");
@@ -255,7 +260,7 @@ mod tests {
         }
     }
 
-    /// Shards of this code lie on disks: these factors never change.
+    /// Shards of this code exist on disk, so these coefficients must never change.
     #[test]
     fn the_code_is_the_one_in_the_documentation() {
         let codec = codec(4, 2);

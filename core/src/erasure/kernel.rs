@@ -1,21 +1,22 @@
-//! The inner loops of the code: out[r] = Σ coefficient[r][c] · input[c] over GF(2^8), polynomial 0x11D.
+//! The inner loops of the erasure code: `out[r] = Σ coefficient[r][c] · input[c]` over GF(2^8),
+//! polynomial 0x11D.
 //!
-//! The widest instruction set of the running processor is chosen at run time, so that one binary runs everywhere.
-//! Every path gives the same bytes; the scalar one is the public crate's own and serves any processor. The only file
-//! of the workspace with `unsafe`: vector loads and stores.
+//! The widest supported instruction set is selected at run time, so one binary runs everywhere. All
+//! paths give identical results. The scalar fallback is `reed-solomon-erasure`'s. This is the only
+//! file of this crate with `unsafe`, for vector loads and stores.
 #![allow(unsafe_code)]
 
 use reed_solomon_erasure::galois_8;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-/// Bytes of each shard that are worked on together, so that inputs are still in the second-level cache when the next
-/// rows of output need them.
+/// Bytes of each shard that are worked on together, so that inputs are still in the second-level
+/// cache when the next rows of output need them.
 const COLUMN_BYTES: usize = 64 << 10;
 /// Rows of output made in one pass over the inputs; more would not fit the vector registers.
 const ROWS_PER_PASS: usize = 4;
 
-/// A way to do the arithmetic, best first.
+/// An implementation of the arithmetic, fastest first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Path {
     /// 64 bytes at a time, one instruction a product.
@@ -82,7 +83,7 @@ impl Matrix {
         let nibbles = coefficients.iter().map(|c| nibble_products(*c)).collect();
         Matrix { rows, cols, coefficients, affine, nibbles }
     }
-    /// Rows of coefficients, which is outputs.
+    /// The number of rows, one per output.
     pub fn rows(&self) -> usize {
         self.rows
     }
@@ -108,7 +109,8 @@ fn nibble_products(c: u8) -> [u8; 32] {
 /// Writes the products of `matrix` and `input` to `out`, or adds them to what is there.
 ///
 /// # Panics
-/// If the number of inputs or outputs is not the matrix's, or they differ in length: callers have checked.
+/// If the number of inputs or outputs is not the matrix's, or they differ in length: callers have
+/// checked.
 pub fn combine(path: Path, matrix: &Matrix, input: &[&[u8]], out: &mut [&mut [u8]], add: bool) {
     assert_eq!((input.len(), out.len()), (matrix.cols, matrix.rows), "one input a column, one output a row");
     assert!(path.works_here(), "this processor lacks the instructions of {path:?}");
@@ -133,7 +135,7 @@ pub fn combine(path: Path, matrix: &Matrix, input: &[&[u8]], out: &mut [&mut [u8
     }
 }
 
-/// A few rows of one column.
+/// One pass over the inputs, which computes a few output rows.
 struct Pass<'a> {
     matrix: &'a Matrix,
     first: usize,
@@ -163,9 +165,10 @@ fn vectors(_: Path, _: &Pass, _: &mut [&mut [u8]], span: Range<usize>) -> usize 
 fn vectors(path: Path, pass: &Pass, out: &mut [&mut [u8]], span: Range<usize>) -> usize {
     macro_rules! by_rows {
         ($kernel:ident) => {
-            // SAFETY: `combine` has asserted that the processor has the kernel's instructions, that every input and
-            // output is at least `span.end` bytes long and that there are `matrix.cols` inputs; rows
-            // `first .. first + out.len()` exist because `combine` cuts them from the matrix's own count.
+            // SAFETY: `combine` has asserted that the processor has the kernel's instructions, that
+            // every input and output is at least `span.end` bytes long and that there are
+            // `matrix.cols` inputs; rows `first .. first + out.len()` exist because `combine` cuts
+            // them from the matrix's own count.
             unsafe {
                 match out.len() {
                     1 => x86::$kernel::<1>(pass, out, span),
@@ -196,8 +199,8 @@ mod x86 {
         ($name:ident, $features:literal, $bytes:literal, $zero:ident, $load:ident, $store:ident, $xor:ident,
          $splat:ident, $affine:ident) => {
             /// # Safety
-            /// The processor has the features; inputs and `R` outputs reach to `span.end`; rows `first..first + R`
-            /// and one input per column exist.
+            /// The processor has the features; inputs and `R` outputs reach to `span.end`; rows
+            /// `first..first + R` and one input per column exist.
             #[target_feature(enable = $features)]
             pub unsafe fn $name<const R: usize>(
                 pass: &Pass,
@@ -230,7 +233,8 @@ mod x86 {
                         }
                     }
                     for r in 0..R {
-                        // SAFETY: both stores end at `at + STEP`, within the output, which is ours alone.
+                        // SAFETY: both stores end at `at + STEP`, within the output, which is ours
+                        // alone.
                         unsafe {
                             let to = out[r].as_mut_ptr().add(at);
                             $store(to.cast(), sum[r][0]);
@@ -244,7 +248,8 @@ mod x86 {
         };
     }
 
-    /// One vector at a time; each product is a look-up of the low nibble and one of the high nibble.
+    /// One vector at a time; each product is a look-up of the low nibble and one of the high
+    /// nibble.
     macro_rules! shuffle_kernel {
         ($name:ident, $features:literal, $bytes:literal, $zero:ident, $load:ident, $store:ident, $xor:ident,
          $and:ident, $shift:ident, $mask:ident, $shuffle:ident, $table:expr) => {
@@ -289,7 +294,8 @@ mod x86 {
                         }
                     }
                     for r in 0..R {
-                        // SAFETY: both stores end at `at + STEP`, within the output, which is ours alone.
+                        // SAFETY: both stores end at `at + STEP`, within the output, which is ours
+                        // alone.
                         unsafe {
                             let to = out[r].as_mut_ptr().add(at);
                             $store(to.cast(), sum[r][0]);

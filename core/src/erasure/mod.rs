@@ -1,5 +1,5 @@
-//! Reed-Solomon over GF(2^8), polynomial 0x11D, systematic Vandermonde matrix: byte for byte the code of the public
-//! crate `reed-solomon-erasure`, so that anyone can decode our shards without us.
+//! Reed-Solomon over GF(2^8), polynomial 0x11D, with a systematic Vandermonde matrix. The output is
+//! identical to that of `reed-solomon-erasure`, so shards can be decoded without Farshore.
 
 mod codec;
 mod kernel;
@@ -28,7 +28,7 @@ pub struct Scheme {
     provider_spread: Option<u8>,
 }
 
-/// Numbers that make no code.
+/// Invalid scheme parameters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "no code has k={k}, m={m}, spread={spread}: k, m and spread are at least 1 and k + m at most {STRIPE_SHARDS_MAX}; \
@@ -41,13 +41,14 @@ pub struct BadScheme {
 }
 
 impl Scheme {
-    /// Checks once, so that nobody has to later.
+    /// Validates the parameters.
     pub fn new(k: u8, m: u8, spread: u8) -> Result<Self, BadScheme> {
         let n = usize::from(k) + usize::from(m);
         if k == 0 || m == 0 || spread == 0 || n > STRIPE_SHARDS_MAX {
             return Err(BadScheme { k, m, spread });
         }
-        // Any spread above the stripe's width means the same, so the high values are free for storage.
+        // Any spread above the stripe's width means the same, so the high values are free for
+        // storage.
         Ok(Scheme { k, m, spread: spread.min(TWO_LIMITS - 1), provider_spread: None })
     }
     /// The same code with at most `limit` shards at one provider. Needs feature level 8.
@@ -62,7 +63,7 @@ impl Scheme {
     pub fn without_provider_spread(self) -> Self {
         Scheme { provider_spread: None, ..self }
     }
-    /// Data shards; any k of the n give the pack back.
+    /// Data shards. Any k of the n shards recover the pack.
     pub fn k(self) -> usize {
         usize::from(self.k)
     }
@@ -95,8 +96,8 @@ impl Scheme {
             Some(limit) => format!("at most {limit} with one provider and {spread} in one region"),
         }
     }
-    /// Payload length of each shard of a pack of `pack_len` bytes: an equal share, rounded up to 64 bytes so that
-    /// wide vectors stay aligned. The pack is padded with zeros to k times this.
+    /// Payload length of each shard of a pack of `pack_len` bytes: an equal share, rounded up to 64
+    /// bytes so that wide vectors stay aligned. The pack is padded with zeros to k times this.
     pub fn shard_len(self, pack_len: u64) -> u64 {
         pack_len.div_ceil(self.k() as u64).next_multiple_of(64)
     }
@@ -113,7 +114,7 @@ impl From<Scheme> for (u8, u8, u8) {
         (s.k, s.m, s.spread)
     }
 }
-/// The stored form, in shard headers and the catalogue (docs/format.md).
+/// The stored form, in shard headers and the catalogue (docs/reference/format/shard.md).
 impl From<Scheme> for [u8; 3] {
     fn from(s: Scheme) -> Self {
         let both = |limit: u8| TWO_LIMITS + (limit - 1) * PROVIDER_SPREAD_MAX + (s.spread - 1);

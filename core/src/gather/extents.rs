@@ -1,4 +1,4 @@
-//! Which bytes of one shard's payload are here: arithmetic on byte ranges, nothing else.
+//! Byte range arithmetic, and the parts of one shard's payload that have been received.
 
 use crate::shard::ShardRange;
 use bytes::{Bytes, BytesMut};
@@ -43,7 +43,7 @@ pub fn subtract(want: &[ShardRange], have: &[ShardRange]) -> Vec<ShardRange> {
 pub struct Extents(BTreeMap<u64, Bytes>);
 
 impl Extents {
-    /// The ranges that are here, merged.
+    /// The received ranges, merged.
     pub fn ranges(&self) -> Vec<ShardRange> {
         merge(
             self.0
@@ -53,12 +53,12 @@ impl Extents {
         )
     }
 
-    /// What is missing of `want` (merged).
+    /// The parts of the merged ranges `want` that have not been received.
     pub fn lacking(&self, want: &[ShardRange]) -> Vec<ShardRange> {
         subtract(want, &self.ranges())
     }
 
-    /// Adds bytes at an offset; what is here already stays.
+    /// Adds bytes at an offset, keeping any that are already present.
     pub fn insert(&mut self, offset: u64, bytes: &Bytes) {
         for part in self.lacking(&[ShardRange { offset, len: bytes.len() as u64 }]) {
             let from = (part.offset - offset) as usize;
@@ -66,7 +66,7 @@ impl Extents {
         }
     }
 
-    /// The bytes of a range if all are here; without a copy if they came in one piece.
+    /// The bytes of a range, if all are present. Copies only if they span several pieces.
     pub fn slice(&self, range: ShardRange) -> Option<Bytes> {
         let end = range.offset + range.len;
         let (first, piece) = self.0.range(..=range.offset).next_back()?;

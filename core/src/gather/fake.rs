@@ -1,4 +1,4 @@
-//! Shards in a map, with faults to order; for tests only.
+//! An in-memory [`ShardIo`] with fault injection, for tests.
 
 use crate::erasure::{Codec, Scheme};
 use crate::id::{ClusterId, NodeId, PackId, RepoId, ShardId};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// What a node does wrong.
+/// The fault injected into a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     Unreachable,

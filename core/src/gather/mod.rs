@@ -1,8 +1,8 @@
-//! Get bytes of a stripe back: from the data shards that hold them if those are well, decoded from any k others if not.
+//! Reads data from a stripe: directly from healthy data shards, or else decoded from any k shards.
 //!
-//! Only the needed byte ranges travel, also when they must be decoded. A slow read is hedged by decoding beside it. All
-//! bytes have been verified against the recorded hashes by [`ShardIo::get`]; what is bad or missing is reported with
-//! the result, so that the caller can tell the catalogue. Nothing is repaired here.
+//! Only the needed byte ranges are transferred, even for decoding. A slow read is hedged by
+//! decoding in parallel. [`ShardIo::get`] verifies all bytes against the recorded hashes. Bad and
+//! missing shards are returned for the caller to report; nothing is repaired here.
 //!
 //! Cancel-safe: dropping any of these futures abandons its reads.
 
@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 pub use sums::{BuildOrder, Built, RegionSum, plan_sums};
 
-/// What it costs to read from a node, in any unit; the lower is asked first.
+/// The cost of reading from a node, in any unit. Cheaper nodes are tried first.
 pub type Prefer<'a> = &'a (dyn Fn(NodeId) -> u64 + Send + Sync);
 
 /// A byte range of a pack, before padding and coding.
@@ -38,37 +38,38 @@ pub struct PackRange {
     pub len: u64,
 }
 
-/// What was read, and what was found wrong on the way.
+/// The data that was read, and the shard failures met on the way.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gathered<T> {
     /// The bytes asked for.
     pub bytes: T,
-    /// Shards that could not be read, each with the reason; bad ones cost nothing but time as long as k are well.
+    /// Shards that could not be read, each with the reason.
     pub bad: Vec<(u8, NodeId, ShardError)>,
 }
 
-/// Why not everything was read.
+/// Why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GatherError {
     /// Too few shards can be read.
     #[error("only {have} of the {need} shards needed can be read: {}", reasons(.why))]
     Unreadable {
-        /// Shards that answered.
+        /// Shards that were read.
         have: usize,
-        /// Shards it takes.
+        /// Shards required.
         need: usize,
-        /// Shards that did not, each with the reason. A shard without holder is not listed.
+        /// The failed shards and their errors. Shards without a holder are not listed.
         why: Vec<(u8, NodeId, ShardError)>,
-        /// What there is of each range that was asked for, from its beginning on.
+        /// The readable prefix of each requested range.
         there: Vec<Bytes>,
     },
-    /// The stripe record contradicts itself or the question.
+    /// The stripe record is inconsistent, or does not match the request.
     #[error("the record of stripe {id} is not valid: {1}", id = .0.short())]
     Record(crate::id::StripeId, &'static str),
-    /// A range leaves the pack.
-    #[error("range of {len} bytes at {at} leaves a pack of {1} bytes", len = .0.len, at = .0.offset)]
+    /// A range extends past the end of the pack.
+    #[error("range of {len} bytes at {at} exceeds a pack of {1} bytes", len = .0.len, at = .0.offset)]
     Range(PackRange, u64),
-    /// Every source matched its recorded hash, yet the rebuilt shard does not: one of the recorded hashes is wrong.
+    /// Every source matched its recorded hash, yet the rebuilt shard does not: one of the recorded
+    /// hashes is wrong.
     #[error(
         "shard {0} was rebuilt from shards that match their records, but does not match its own: a record is wrong"
     )]
@@ -83,8 +84,8 @@ fn reasons(why: &[(u8, NodeId, ShardError)]) -> String {
     if lines.is_empty() { "the others have no holder".into() } else { lines.join("; ") }
 }
 
-/// Reads ranges of a pack, in the order asked: from the data shards that hold them, or decoded from others if that costs less.
-/// Who was there a moment ago and cannot be done without is waited for.
+/// Reads ranges of a pack in the given order, from the data shards or by decoding if that is
+/// cheaper. Waits for a recently reachable node if the read cannot succeed without it.
 pub async fn gather_ranges(
     io: &dyn ShardIo,
     stripe: &StripeRecord,
@@ -123,8 +124,8 @@ pub async fn gather_ranges(
     Ok(Gathered { bytes, bad: pool.into_bad() })
 }
 
-/// Reads a whole pack from the k shards that cost least, data shards first among equals. With `check`, the result is
-/// compared with the pack's id.
+/// Reads a whole pack from the k shards that cost least, data shards first among equals. With
+/// `check`, the result is compared with the pack's id.
 pub async fn gather_pack(
     io: &dyn ShardIo,
     stripe: &StripeRecord,
@@ -147,7 +148,8 @@ pub async fn gather_pack(
     }
 }
 
-/// Rebuilds shard `want` from k others, without asking its own holder, and checks it against its recorded hash.
+/// Rebuilds shard `want` from k others, without asking its own holder, and checks it against its
+/// recorded hash.
 pub async fn gather_shard(
     io: &dyn ShardIo,
     stripe: &StripeRecord,
@@ -171,7 +173,7 @@ pub async fn gather_shard(
     Ok(Gathered { bytes, bad: pool.into_bad() })
 }
 
-/// Records come from the catalogue, but a wrong one must not become a panic.
+/// Validates a catalogue record, so that a bad one cannot cause a panic.
 fn check_record(stripe: &StripeRecord, pack_len: Option<u64>) -> Result<(), GatherError> {
     let bad = |what| Err(GatherError::Record(stripe.id, what));
     if stripe.shards.len() != stripe.scheme.n() {
@@ -186,7 +188,7 @@ fn check_record(stripe: &StripeRecord, pack_len: Option<u64>) -> Result<(), Gath
     Ok(())
 }
 
-/// Which data shards hold a range of the pack: they follow each other, each `shard_len` bytes.
+/// Maps a range of the pack to ranges of its consecutive data shards.
 fn parts_of(range: PackRange, shard_len: u64) -> Vec<(u8, ShardRange)> {
     let (mut at, end) = (range.offset, range.offset + range.len);
     let mut parts = Vec::new();

@@ -1,6 +1,7 @@
-//! The state of one gather: which bytes of which shard are here or on their way, and what to ask next.
+//! The state of one gather: which shard ranges are received or in flight, and what to request next.
 //!
-//! The loop is: see what is still wanted, ask for it, wait for one event, note it. Deciding never waits.
+//! The loop computes the missing ranges, requests them, and handles one event. Decisions never
+//! wait.
 
 use super::extents::{Extents, merge, subtract};
 use super::{GatherError, Prefer};
@@ -21,25 +22,25 @@ use tokio::time::Instant;
 /// Ranges by shard index.
 type Wanted = BTreeMap<u8, Vec<ShardRange>>;
 
-/// How often an unreachable node is asked again at once when nothing else is left.
+/// Immediate retries of an unreachable node when there is no alternative.
 const REVIVALS_MAX: u8 = 1;
 
-/// Pause before it is asked once more.
+/// Pause before each further retry.
 const REVIVAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// Shortest sleep of whoever waits for a slow read: timers are no finer.
+/// Shortest sleep of the hedge timer, which is the timer resolution.
 const STEP_MIN: Duration = Duration::from_millis(1);
 
-/// One shard as this gather sees it.
+/// The read state of one shard.
 struct Source {
     node: Option<NodeId>,
     cost: (Doubt, u64, u8),
-    /// Asked only if decoding needs it, or if too few others are there for that: its node failed lately, or cheaper shards
-    /// suffice.
+    /// Read only for decoding, or when too few other shards remain. Its node failed recently, or
+    /// cheaper shards suffice.
     aside: bool,
-    /// Not asked again.
+    /// The shard failed or has no holder.
     dead: bool,
-    /// A read of it has taken too long.
+    /// A read has exceeded the hedge delay.
     slow: bool,
     got: Extents,
     asked: Vec<ShardRange>,
@@ -60,7 +61,7 @@ pub struct Pool<'a> {
     sources: Vec<Source>,
     bad: Vec<(u8, NodeId, ShardError)>,
     events: FuturesUnordered<BoxFuture<'a, Event>>,
-    /// Reads under way, by number, with the shard they read.
+    /// The shard index of each read in flight, by read number.
     reads: BTreeMap<u64, u8>,
     reads_made: u64,
 }
@@ -101,7 +102,7 @@ impl<'a> Pool<'a> {
         }
     }
 
-    /// Has all but the k cheapest shards asked only if those do not suffice.
+    /// Makes all but the k cheapest shards fallbacks.
     pub fn set_aside_the_dearest(&mut self) {
         let mut costs: Vec<_> = self.sources.iter().map(|source| source.cost).collect();
         costs.sort_unstable();
@@ -110,8 +111,8 @@ impl<'a> Pool<'a> {
         }
     }
 
-    /// Whether these ranges cost less decoded from the k cheapest shards than read from their own. Decoding needs the same
-    /// ranges of all k, so that it pays where many of them are wanted anyway.
+    /// Whether decoding these ranges from the k cheapest shards costs less than reading them
+    /// directly. Decoding reads the same ranges from all k, so it pays off only for large requests.
     pub fn is_cheaper_decoded(&self, wanted: &Wanted) -> bool {
         let bytes = |ranges: &[ShardRange]| ranges.iter().map(|range| u128::from(range.len)).sum::<u128>();
         let price = |source: &Source| u128::from(source.cost.1);
@@ -136,19 +137,19 @@ impl<'a> Pool<'a> {
         self.sources[usize::from(index)].node = None;
     }
 
-    /// Bytes that are here.
+    /// The bytes of a range, if they have been received.
     pub fn bytes(&self, index: u8, range: ShardRange) -> Option<Bytes> {
         self.sources.get(usize::from(index))?.got.slice(range)
     }
 
-    /// What was found wrong, by shard.
+    /// The failed shards, in index order.
     pub fn into_bad(mut self) -> Vec<(u8, NodeId, ShardError)> {
         self.bad.sort_by_key(|(index, ..)| *index);
         self.bad
     }
 
-    /// Gets every wanted range, by reading or by decoding. Where nothing else is left, nodes that were there a moment ago are
-    /// waited for, no longer than `patience`: with a region away nobody may be able to stand in for one that starts again.
+    /// Reads or decodes every wanted range. If no alternative remains, waits up to `timeout` for
+    /// recently reachable nodes: during a region outage, a restarting node may be indispensable.
     pub async fn fetch(&mut self, wanted: Wanted, patience: Duration) -> Result<(), GatherError> {
         let wanted: Wanted = wanted.into_iter().map(|(index, ranges)| (index, merge(ranges))).collect();
         let mut stuck = None;
@@ -178,13 +179,13 @@ impl<'a> Pool<'a> {
         }
     }
 
-    /// What is not here yet.
+    /// The wanted ranges that are still missing.
     fn open(&self, wanted: &Wanted) -> Wanted {
         let lacking = wanted.iter().map(|(index, ranges)| (*index, self.source(*index).got.lacking(ranges)));
         lacking.filter(|(_, ranges)| !ranges.is_empty()).collect()
     }
 
-    /// Asks wanted shards for their own bytes, unless something speaks against them.
+    /// Requests ranges from their own shards, except those that must be decoded.
     fn read_directly(&mut self, open: &Wanted) {
         for (index, ranges) in open {
             if !self.is_needy(*index) {
@@ -193,8 +194,8 @@ impl<'a> Pool<'a> {
         }
     }
 
-    /// For what cannot be read, or not soon: decodes it if k shards hold the same ranges, else sees to it that k will.
-    /// True if something was decoded.
+    /// Decodes the ranges of failed or slow shards if k shards hold them, or else requests them
+    /// from enough shards. Returns whether it decoded anything.
     fn decode_or_ask(&mut self, open: &Wanted) -> bool {
         let needy: Wanted =
             open.iter().filter(|(i, _)| self.is_needy(**i)).map(|(i, r)| (*i, r.clone())).collect();
@@ -214,7 +215,7 @@ impl<'a> Pool<'a> {
                 break;
             }
             if !self.source(index).dead && !self.will_have(index, &ranges) {
-                // Who is slow, or did not answer a moment ago, is the last hope and not a good one: do not count on it.
+                // Ask slow and unreachable nodes, but do not count them towards k.
                 let source = self.source(index);
                 hopeful += usize::from(!source.slow && source.cost.0 != Doubt::Unreachable);
                 self.ask(index, &ranges);
@@ -229,14 +230,14 @@ impl<'a> Pool<'a> {
         source.dead || source.cost.0 == Doubt::Unreachable || is_doubtful && self.can_be_spared(index)
     }
 
-    /// Whether k others can be had. If not, nothing can be decoded in its stead, and asking them makes everybody slower.
+    /// Whether k other shards are available. If not, hedging cannot succeed and only adds load.
     fn can_be_spared(&self, index: u8) -> bool {
         let is_there = |source: &Source| !source.dead && source.cost.0 != Doubt::Unreachable;
         let others = self.indexes().filter(|other| *other != index && is_there(self.source(*other)));
         others.count() >= self.codec.k()
     }
 
-    /// Holds the ranges, or is expected to without delay.
+    /// Whether the shard's ranges are received, or in flight and not slow.
     fn will_have(&self, index: u8, ranges: &[ShardRange]) -> bool {
         let source = self.source(index);
         let lacking = source.got.lacking(ranges);
@@ -249,7 +250,7 @@ impl<'a> Pool<'a> {
         order.into_iter().map(|(_, (_, _, index))| index).collect()
     }
 
-    /// Starts reading what is neither here nor on its way.
+    /// Starts reading the ranges that are neither received nor in flight.
     fn ask(&mut self, index: u8, ranges: &[ShardRange]) {
         let source = &mut self.sources[usize::from(index)];
         let (Some(node), Some(shard)) = (source.node, self.stripe.shard(self.repo, index)) else { return };
@@ -261,7 +262,7 @@ impl<'a> Pool<'a> {
             self.reads.insert(read_no, index);
             let bytes: u64 = ranges.iter().map(|range| range.len).sum();
             let (io, health, began) = (self.io, self.health, Instant::now());
-            // Who does not wait decodes, from k shards.
+            // A hedge decodes, so it reads from k shards.
             let instead = bytes * self.codec.k() as u64;
             self.events.push(Box::pin(async move {
                 let result = io.get(node, shard, &ranges).await;
@@ -271,7 +272,7 @@ impl<'a> Pool<'a> {
                 Event::Read { index, read_no, ranges, result }
             }));
             self.events.push(Box::pin(async move {
-                // What the line carries may become known meanwhile.
+                // The throughput estimate may change while waiting.
                 while let Some(left) = health.patience(instead).checked_sub(began.elapsed()) {
                     tokio::time::sleep(left.clamp(STEP_MIN, Duration::from_millis(HEDGE_MS))).await;
                 }
@@ -336,8 +337,8 @@ impl<'a> Pool<'a> {
         self.bad.push((index, node, error));
     }
 
-    /// Gives unreachable nodes another chance when nothing else is left; `again` if they have had theirs and answered others of
-    /// late. True if there was one to give.
+    /// Retries unreachable nodes when no alternative remains. With `again`, recently reachable
+    /// nodes are retried beyond their limit. Returns whether any node is retried.
     fn revive(&mut self, again: bool) -> bool {
         let mut revived = false;
         for (index, node, error) in &self.bad {

@@ -1,9 +1,8 @@
-//! Rebuilding a shard region by region. Decoding is linear: a lost shard is the sum of k others, each times a factor in
-//! GF(2^8). So the shards of one region can be added up there, and one sum as long as a shard leaves the region instead of
-//! each of them. This file only decides who adds what; it reads nothing.
+//! Plans the rebuild of a shard from per-region partial sums. This file does no I/O.
 //!
-//! The idea is that of repair pipelining and partial-parallel repair (Mitra et al., "Partial-Parallel-Repair (PPR)",
-//! EuroSys 2016), with regions in the place of racks.
+//! Decoding is linear: a lost shard is a weighted sum of k others in GF(2^8). Each region can
+//! therefore sum its own shards and send one shard-sized result. This is partial-parallel repair
+//! (Mitra et al., "Partial-Parallel-Repair (PPR)", EuroSys 2016) with regions in place of racks.
 
 use crate::catalogue::{PackRecord, StripeRecord};
 use crate::erasure::Codec;
@@ -12,46 +11,47 @@ use crate::peer::Term;
 use crate::topology::Region;
 use std::collections::BTreeMap;
 
-/// What the shards of one region contribute to a shard that is rebuilt.
+/// One region's contribution to a rebuilt shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RegionSum {
-    /// Where they lie.
+    /// The region that holds the shards.
     pub region: Region,
-    /// Which they are, one at least.
+    /// The shards and their coefficients. Never empty.
     pub terms: Vec<Term>,
-    /// Who adds them up and sends the sum; `None` if the builder reads them itself.
+    /// The node that computes and sends the sum, or `None` if the builder reads the shards itself.
     pub relay: Option<NodeId>,
 }
 
-/// An order to make one shard and keep it.
+/// A request to rebuild and store one shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BuildOrder {
     /// The pack it belongs to.
     pub pack: PackRecord,
-    /// Which shard.
+    /// The shard's index.
     pub index: u8,
-    /// What it is the sum of; nothing if there is not enough left, so that only a copy that is there already can help.
+    /// The partial sums that add up to the shard. Empty if too few shards remain, in which case
+    /// only an existing local copy can help.
     pub sums: Vec<RegionSum>,
 }
 
-/// What was made of an order.
+/// The result of a rebuild.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Built {
-    /// What the builder computed and keeps.
+    /// The hash of the stored shard.
     pub hash: ShardHash,
-    /// Bytes that came from other regions.
+    /// Cross-region bytes received, by source region.
     pub crossed: BTreeMap<Region, u64>,
-    /// Relays whose sum was not that of the shards.
+    /// Relays that sent a corrupt sum.
     pub liars: Vec<NodeId>,
-    /// The sums were of no use; the shards were read one by one.
+    /// Whether the sums failed and the shards were read individually.
     pub singly: bool,
-    /// It was there all the time, and nothing was sent.
+    /// Whether the builder already had the shard, so that nothing was transferred.
     pub kept: bool,
 }
 
-/// Who adds what, so that the sums of all regions together are shard `want`: the builder's own region first, then as few
-/// others as possible. `holders` are the good shards; if `want` is among them it is simply copied. `None` if they are
-/// too few, or the record contradicts itself.
+/// Plans the partial sums that add up to shard `want`, using the builder's region (`home`) and as
+/// few others as possible. `holders` are the healthy shards; if `want` is among them, it is copied.
+/// Returns `None` if they are too few or the record is inconsistent.
 pub fn plan_sums(
     stripe: &StripeRecord,
     repo: RepoId,
@@ -77,15 +77,15 @@ pub fn plan_sums(
         }
     }
     for sum in sums.iter_mut().filter(|sum| sum.region != *home) {
-        // Not always the first: adding up costs its node some work.
+        // Vary the relay to spread the work.
         let turn = usize::from(stripe.id.0[0] ^ want);
         sum.relay = sum.terms.get(turn % sum.terms.len()).map(|term| term.node);
     }
     Some(sums)
 }
 
-/// k of the shards: all of the builder's own region, then of those regions that have the most. No choice touches fewer
-/// regions.
+/// Picks k shards from the builder's region first, then from the regions with the most shards. This
+/// touches the fewest regions.
 fn nearest<'a>(
     holders: &'a [(u8, NodeId, Region)],
     home: &Region,

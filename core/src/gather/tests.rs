@@ -1,4 +1,4 @@
-//! Gathers over shards in a map, with every pattern of failures that must be survived and those that must not.
+//! Tests of gathering under every survivable and unsurvivable failure pattern.
 
 use super::fake::{FakeIo, Fault, puts_of};
 use super::*;
@@ -81,8 +81,8 @@ async fn a_healthy_range_reads_its_own_bytes_and_no_more() {
     assert_eq!((s.io.bytes_read(), found.bad.len()), (400, 1));
 }
 
-/// Shards 1 and 2 are dear: a whole pack is decoded from the others, and a little of shard 1 is read from it, since decoding
-/// would need as much of four.
+/// Shards 1 and 2 are expensive. A whole pack is decoded from the others, but a small range is read
+/// directly, because decoding it needs four reads.
 #[tokio::test]
 async fn what_is_dear_is_decoded_where_that_costs_less() {
     let s = setup(10_000);
@@ -101,7 +101,7 @@ async fn what_is_dear_is_decoded_where_that_costs_less() {
     assert!(read(little, 40).await, "as much from each of four costs no less");
     assert!(!read(little, 41).await);
     s.io.set(holder(0), Fault::Missing);
-    assert!(read(whole, 90).await, "dear is better than not at all");
+    assert!(read(whole, 90).await, "expensive shards are the fallback");
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn a_pack_comes_from_the_cheapest_k() {
     let found = gather_pack(&s.io, &s.stripe, REPO, len, None, &dear_data, &s.health).await.unwrap();
     assert_eq!(found.bytes, s.pack);
     assert_eq!((s.io.calls(NodeId(1)), s.io.calls(NodeId(2))), (0, 0));
-    // If a cheap one fails, the dear ones must do.
+    // If a cheap shard fails, an expensive one replaces it.
     s.io.set(NodeId(5), Fault::Corrupt);
     let found = gather_pack(&s.io, &s.stripe, REPO, len, None, &dear_data, &s.health).await.unwrap();
     assert_eq!(found.bytes, s.pack);
@@ -190,12 +190,12 @@ async fn a_thin_line_is_no_reason_to_read_more() {
     let s = setup(8 << 20);
     let range = [PackRange { offset: 0, len: 2 << 20 }];
     let calls = || (0..6).map(|i| s.io.calls(holder(i))).collect::<Vec<_>>();
-    // Slower than the link of a data centre, and not slower than the reads before.
+    // Slower than a data centre link, but no slower than earlier reads.
     (0..6).for_each(|i| s.io.set(holder(i), Fault::Slow(Duration::from_millis(2 * HEDGE_MS))));
     (0..4).for_each(|_| s.health.took(2 << 20, Duration::from_millis(HEDGE_MS)));
     assert_eq!(s.ranges(&range).await.unwrap().bytes[0], s.pack[..2 << 20]);
     assert_eq!(calls(), [1, 0, 0, 0, 0, 0]);
-    // One that is slower than all of them together still is hedged.
+    // A read slower than all the others together is still hedged.
     s.io.set(holder(0), Fault::Slow(Duration::from_secs(60)));
     let start = Instant::now();
     assert_eq!(s.ranges(&range).await.unwrap().bytes[0], s.pack[..2 << 20]);
@@ -203,7 +203,7 @@ async fn a_thin_line_is_no_reason_to_read_more() {
     assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
 }
 
-/// A restore reads one pack after the other: a slow holder costs the first of them a wait, and the others nothing.
+/// A restore reads packs in sequence. A slow node must delay only the first.
 #[tokio::test(start_paused = true)]
 async fn a_slow_node_costs_one_wait_and_not_one_for_each_pack() {
     let s = setup(10_000);
@@ -222,7 +222,7 @@ async fn a_slow_node_costs_one_wait_and_not_one_for_each_pack() {
     assert!(waited().await >= HEDGE_MS, "it is given another chance now and then");
 }
 
-/// Regression: with a region away, whoever was slow had all others read the same in his stead, and nothing could be decoded.
+/// During a region outage, a slow read must not be hedged when too few shards remain to decode.
 #[tokio::test(start_paused = true)]
 async fn who_cannot_be_spared_is_waited_for() {
     let s = setup(10_000);
@@ -237,13 +237,13 @@ async fn who_cannot_be_spared_is_waited_for() {
     assert_eq!((s.io.bytes_read(), s.io.calls(holder(1))), (200, 0));
 }
 
-/// Regression: with a region away, each node that was started again cost every restore the files that it was at.
+/// During a region outage, a node restart must not make restores lose files.
 #[tokio::test(start_paused = true)]
 async fn who_was_there_a_moment_ago_is_waited_for() {
     let s = setup(10_000);
     let whole = [PackRange { offset: 0, len: 10_000 }];
     s.ranges(&whole).await.unwrap();
-    // Whoever dumps into a slow pipe asks for nothing for a while.
+    // A dump into a slow pipe is idle for a long time.
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     s.io.set(holder(4), Fault::Missing);
     s.io.set(holder(5), Fault::Missing);
@@ -257,7 +257,7 @@ async fn who_was_there_a_moment_ago_is_waited_for() {
     assert_eq!(found.unwrap().bytes[0], s.pack);
     assert!(s.io.bytes_read() <= 4 * s.stripe.shard_len, "nothing is read twice meanwhile");
 
-    // Who does not come back is waited for once, and what lies on the others is there all the same.
+    // A node that stays down is waited for only once, and data on other nodes is still returned.
     s.io.set(holder(0), Fault::Unreachable);
     for most in [RETRY_BUDGET_MS + 2_000, 0] {
         let start = Instant::now();
@@ -293,8 +293,7 @@ async fn a_shunned_node_is_not_asked_unless_needed() {
     assert_eq!(s.io.calls(holder(0)), 1);
 }
 
-/// Regression: with a region gone and one of the others behind, each node of the region was waited for before the one that was
-/// only slow.
+/// During a region outage, a slow node must be tried before the unreachable ones.
 #[tokio::test]
 async fn who_is_slow_is_asked_before_who_did_not_answer() {
     let s = setup(10_000);
@@ -305,7 +304,7 @@ async fn who_is_slow_is_asked_before_who_did_not_answer() {
     let range = [PackRange { offset: 0, len: 10 }];
     assert_eq!(s.ranges(&range).await.unwrap().bytes[0], s.pack[..10]);
     assert_eq!([0, 1, 5].map(|index| s.io.calls(holder(index))), [0, 0, 1]);
-    // Nobody else is left: both are asked at once, and not one after the other.
+    // With no alternative left, both unreachable nodes are tried in parallel.
     s.io.set(holder(5), Fault::Slow(Duration::from_secs(3_600)));
     s.io.set(holder(0), Fault::Unreachable);
     s.health.told_slow([]);

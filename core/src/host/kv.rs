@@ -1,4 +1,4 @@
-//! The Kv seam: ordered tables with atomic batches and an explicit durability barrier.
+//! The key-value interface: ordered tables with atomic batches and an explicit durability barrier.
 
 use super::DiskFull;
 use crate::limits::KV_KEY_BYTES_MAX;
@@ -27,24 +27,24 @@ pub enum KvError {
     /// The engine or the disk below it failed.
     #[error("store failed: {0}")]
     Io(String),
-    /// No room is left for it. What it holds is whole; it takes nothing more before it is opened again.
+    /// The disk is full. Stored data is intact, but writes fail until the store is reopened.
     #[error(transparent)]
     Full(#[from] DiskFull),
     /// Bytes in the store are not what was written.
     #[error("record in table {table} is corrupt: {what}")]
     Corrupt {
-        /// Where.
+        /// The affected table.
         table: Table,
-        /// What is wrong.
+        /// A description of the corruption.
         what: String,
     },
-    /// A file of the store is not what was written. It was left as it is; this store does not open again.
+    /// A file of the store is corrupt. It was left untouched, and the store cannot be opened.
     #[error("store is damaged: {0}")]
     Damaged(String),
-    /// Somebody else has it open; nothing is wrong with it.
+    /// The store is intact but already open.
     #[error("store is in use by this or another process")]
     InUse,
-    /// A key that no store takes.
+    /// The key's length is out of range.
     #[error("a key of {0} bytes cannot be stored: 1 to {KV_KEY_BYTES_MAX} are allowed")]
     BadKey(usize),
     /// The engine cannot do this.
@@ -53,7 +53,7 @@ pub enum KvError {
 }
 
 impl KvError {
-    /// Whether what is stored is not what was written: the same store will say so again.
+    /// Whether the error reports corruption, which a retry cannot fix.
     pub fn is_damage(&self) -> bool {
         matches!(self, KvError::Corrupt { .. } | KvError::Damaged(_))
     }
@@ -62,8 +62,8 @@ impl KvError {
 /// The last change of each key, in key order; `None` for a removed one.
 pub type Changes = BTreeMap<(Table, Vec<u8>), Option<Vec<u8>>>;
 
-/// What a batch comes to: every engine applies this instead of the batch, so that they agree on a key that is
-/// changed twice.
+/// Reduces a batch to the last change of each key. Every engine applies the result, so all agree on
+/// a key that is changed twice.
 pub fn settle(batch: Vec<KvOp>) -> Result<Changes, KvError> {
     let mut changes = BTreeMap::new();
     for op in batch {
@@ -93,21 +93,22 @@ pub enum KvRole {
 pub trait KvFactory: Send + Sync {
     /// Opens or creates the store of this role.
     async fn open(&self, role: KvRole) -> Result<Arc<dyn Kv>, KvError>;
-    /// Destroys the store of this role, so that it can be rebuilt. Only ever called for [`KvRole::Index`].
+    /// Destroys the store of this role, so that it can be rebuilt. Only ever called for
+    /// [`KvRole::Index`].
     async fn discard(&self, role: KvRole) -> Result<(), KvError>;
-    /// Puts the damaged store of Raft log and catalogue out of the way, so that an empty one opens in its place. What was
-    /// put away before goes.
+    /// Moves the damaged Raft log and catalogue store aside, so that an empty one opens in its
+    /// place. Deletes the store that was moved aside earlier.
     async fn put_away(&self) -> Result<(), KvError>;
 }
 
-/// Reading. Calls return at once or after a short disk read; they never wait for another task.
+/// Read access. Calls may block on a short disk read, but never wait for another task.
 pub trait KvRead: Send + Sync {
     /// The value of a key.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
     /// Up to `limit` pairs with `from <= key < to`, ascending.
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<KvPair>, KvError>;
-    /// As `scan`, but ends after the pair with which `bytes_max` is reached: rows may be megabytes each, and a page of
-    /// them must not be. An engine that can stop in the middle of a scan should.
+    /// Like `scan`, but stops after the pair that reaches `bytes_max`, because rows can be
+    /// megabytes each. Engines that can stop mid-scan should override it.
     fn scan_some(
         &self,
         table: Table,
@@ -129,8 +130,9 @@ pub trait KvRead: Send + Sync {
     fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError>;
 }
 
-/// A store. A batch is atomic and visible to reads at once; it survives a power loss once a `flush` that was called
-/// after it has returned. Batches become durable in the order they were written, never a later without an earlier.
+/// A store. A batch is atomic and visible to reads at once; it survives a power loss once a `flush`
+/// that was called after it has returned. Batches become durable in the order they were written,
+/// never a later without an earlier.
 #[async_trait]
 pub trait Kv: KvRead {
     /// Applies a batch.

@@ -1,8 +1,8 @@
-//! The seams: all that a process may ask of the world, bundled in one [`Host`].
+//! The host interfaces: all access to the outside world, bundled in one [`Host`].
 //!
-//! Production gives real implementations, the simulator its own; the code between cannot tell. Timers are not here:
-//! everything uses `tokio::time`, whose clock the simulator pauses. Clippy's disallowed methods keep the rest of the
-//! workspace from going around this file.
+//! Production and the simulator supply different implementations to the same code. Timers use
+//! `tokio::time`, whose clock the simulator pauses. Clippy's disallowed methods stop the rest of
+//! the workspace from bypassing these interfaces.
 
 pub mod kv;
 pub mod net;
@@ -20,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Everything a node or a client takes from outside.
+/// The external resources of a node or client.
 #[derive(Clone)]
 pub struct Host {
     /// Files under one root directory.
@@ -29,35 +29,36 @@ pub struct Host {
     pub kv: Arc<dyn KvFactory>,
     /// Byte streams to other processes.
     pub net: Arc<dyn Net>,
-    /// Calendar time.
+    /// Wall-clock time.
     pub clock: Arc<dyn WallClock>,
     /// Randomness.
     pub entropy: Arc<dyn Entropy>,
-    /// Processors.
+    /// The pool for CPU-heavy jobs.
     pub compute: Arc<dyn Compute>,
 }
 
-/// Room on the disk that holds the root directory, in bytes.
+/// Capacity of the disk that holds the root directory, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Space {
     /// Size of the file system.
     pub total: u64,
-    /// Bytes that files may still take; what the node's own stores may come to need is not among them.
+    /// Bytes available to files, excluding the reserve for the node's own stores.
     pub free: u64,
 }
 
-/// Files below one root. Names are relative, `/`-separated, without `.` and `..`; directories come into being with
-/// their first file. Only what `sync` and `sync_dir` covered survives a power loss.
+/// Files below one root. Names are relative, `/`-separated, without `.` and `..`; directories come
+/// into being with their first file. Only what `sync` and `sync_dir` covered survives a power loss.
 #[async_trait]
 pub trait Disk: Send + Sync {
-    /// Creates or truncates a file for writing. Its name may be lost in a crash until `sync_dir` of its directory.
+    /// Creates or truncates a file for writing. Its name may be lost in a crash until `sync_dir` of
+    /// its directory.
     async fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
     /// Reads up to `len` bytes at `offset`; shorter only at the end of the file.
     async fn read(&self, name: &str, offset: u64, len: usize) -> io::Result<Bytes>;
     /// Length of a file, or `None` if there is none.
     async fn len(&self, name: &str) -> io::Result<Option<u64>>;
-    /// Overwrites bytes in place and syncs them before it returns; creates the file if needed. For small fixed slots
-    /// only: a crash may leave old, new or torn bytes.
+    /// Overwrites bytes in place and syncs them before it returns; creates the file if needed. For
+    /// small fixed slots only: a crash may leave old, new or torn bytes.
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Gives a file another name, replacing what had it. Durable after `sync_dir`.
     async fn rename(&self, from: &str, to: &str) -> io::Result<()>;
@@ -65,25 +66,28 @@ pub trait Disk: Send + Sync {
     async fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names in a directory durable (and the directory itself in its parents).
     async fn sync_dir(&self, dir: &str) -> io::Result<()>;
-    /// Names of the entries of a directory, sorted, directories with a trailing `/`; empty if there is none.
+    /// Names of the entries of a directory, sorted, directories with a trailing `/`; empty if there
+    /// is none.
     async fn list(&self, dir: &str) -> io::Result<Vec<String>>;
-    /// Room left.
+    /// Total and free space.
     async fn space(&self) -> io::Result<Space>;
 
-    /// Bytes that files may come to take one after the other; [`Disk::space`] has those that they may take at once.
+    /// Bytes that can be stored over time. [`Disk::space`] gives the bytes that can be written at
+    /// once.
     async fn room(&self) -> io::Result<u64> {
         Ok(self.space().await?.free)
     }
-    /// Names of the directories in `dir` that have anything in them, with a trailing `/`, where asking once is cheaper than
-    /// listing each. `None`: list each.
+    /// The non-empty subdirectories of `dir`, each with a trailing `/`, if one request is cheaper
+    /// than listing each. `None` tells the caller to list each.
     async fn filled(&self, _dir: &str) -> io::Result<Option<BTreeSet<String>>> {
         Ok(None)
     }
-    /// As [`Disk::list`], each name with its file's length where that comes with the listing; where not, ask `len`.
+    /// Like [`Disk::list`], with each file's length if the listing provides it.
     async fn list_sized(&self, dir: &str) -> io::Result<Vec<(String, Option<u64>)>> {
         Ok(self.list(dir).await?.into_iter().map(|name| (name, None)).collect())
     }
-    /// Length and first bytes of a file, up to `len`, or `None` if there is none. One request where requests cost.
+    /// The length and first `len` bytes of a file, or `None` if it does not exist. Object stores do
+    /// this in one request.
     async fn open(&self, name: &str, len: usize) -> io::Result<Option<(u64, Bytes)>> {
         let Some(size) = self.len(name).await? else { return Ok(None) };
         match self.read(name, 0, len).await {
@@ -91,17 +95,18 @@ pub trait Disk: Send + Sync {
             read => Ok(Some((size, read?))),
         }
     }
-    /// Bytes that are better read in one call than in several, if they are wanted at all.
+    /// The preferred read size for this file.
     fn stride(&self, _name: &str) -> usize {
         0
     }
-    /// Whether the place of this file can be unmounted while the process runs, so that whatever lies there seems to be gone.
+    /// Whether this file's volume can be unmounted while the process runs, which makes its files
+    /// appear deleted.
     fn can_be_unmounted(&self, _name: &str) -> bool {
         true
     }
 }
 
-/// There is no room left where a process keeps its data.
+/// The disk that holds this data directory is full.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "the disk that holds {0} is full: free some space there, and the node goes on or can be started again; nothing is lost"
@@ -109,11 +114,11 @@ pub trait Disk: Send + Sync {
 pub struct DiskFull(pub String);
 
 impl DiskFull {
-    /// Whether an error says so.
+    /// Whether the error means that the disk is full or over quota.
     pub fn is(error: &io::Error) -> bool {
         matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
-    /// Such an error, of the same kind, with the place in it and what to do; any other as it is.
+    /// Adds the path and advice to a disk-full error, keeping its kind. Other errors pass through.
     pub fn explain(error: io::Error, place: &std::path::Path) -> io::Error {
         match Self::is(&error) {
             true => io::Error::new(error.kind(), DiskFull(place.display().to_string())),
@@ -136,8 +141,8 @@ pub fn dir_of(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
-/// Makes a written file appear under its final name, whole or not at all, durable on return. The one place that
-/// knows the order: data first, then the name, then the directory that holds the name.
+/// Atomically and durably gives a written file its final name: syncs the data, renames the file,
+/// then syncs the directory.
 pub async fn publish(disk: &dyn Disk, mut file: Box<dyn DiskFile>, temp: &str, name: &str) -> io::Result<()> {
     if mutant(Mutant::RenameBeforeSync) {
         disk.rename(temp, name).await?;
@@ -155,7 +160,7 @@ pub async fn publish(disk: &dyn Disk, mut file: Box<dyn DiskFile>, temp: &str, n
     disk.sync_dir(dir_of(name)).await
 }
 
-/// Calendar time. May jump either way; nothing that matters may rest on it alone.
+/// Wall-clock time. It can jump either way, so safety must not depend on it alone.
 pub trait WallClock: Send + Sync {
     /// Milliseconds since 1970-01-01 UTC.
     fn now_ms(&self) -> u64;
@@ -165,7 +170,8 @@ pub trait WallClock: Send + Sync {
 pub trait Entropy: Send + Sync {
     /// Fills the buffer.
     fn fill(&self, bytes: &mut [u8]);
-    /// A number in `0..bound` (0 if `bound` is 0). The bias is below 2^-32 for the small bounds used here.
+    /// A number in `0..bound` (0 if `bound` is 0). The bias is below 2^-32 for the small bounds
+    /// used here.
     fn below(&self, bound: u64) -> u64 {
         let mut bytes = [0u8; 8];
         self.fill(&mut bytes);
@@ -180,14 +186,14 @@ pub fn random<const N: usize>(entropy: &dyn Entropy) -> [u8; N] {
     bytes
 }
 
-/// A job for a processor.
+/// A job for the compute pool.
 pub type Job = Box<dyn FnOnce() + Send>;
 
-/// Work that would hold up the event loop: hashing, compression, encryption, coding.
+/// Runs work that would block the event loop: hashing, compression, encryption and erasure coding.
 pub trait Compute: Send + Sync {
-    /// Runs the job soon, elsewhere (real) or right here (simulated).
+    /// Runs the job on another thread, or inline in simulation.
     fn submit(&self, job: Job);
-    /// The same for a job that waits for a disk more than it computes: it takes nobody's place.
+    /// Runs a disk-bound job without taking a CPU slot.
     fn submit_waiting(&self, job: Job) {
         self.submit(job);
     }
@@ -195,31 +201,31 @@ pub trait Compute: Send + Sync {
     fn width(&self) -> usize;
 }
 
-/// Runs `job` through the seam and waits for its value.
+/// Runs a CPU-heavy job and returns its result.
 ///
 /// # Panics
-/// If the job itself panicked, which is our own mistake and must not be mistaken for a result.
+/// If the job panicked.
 pub async fn compute<T: Send + 'static>(on: &dyn Compute, job: impl FnOnce() -> T + Send + 'static) -> T {
     let (job, value) = answering(job);
     on.submit(job);
     value.await.expect("a compute job ends by sending its value unless it panicked")
 }
 
-/// The same for a job that waits for a disk more than it computes.
+/// Runs a disk-bound job and returns its result.
 ///
 /// # Panics
-/// As [`compute`].
+/// If the job panicked.
 pub async fn waiting<T: Send + 'static>(on: &dyn Compute, job: impl FnOnce() -> T + Send + 'static) -> T {
     let (job, value) = answering(job);
     on.submit_waiting(job);
     value.await.expect("a waiting job ends by sending its value unless it panicked")
 }
 
-/// A job, and where its value arrives.
+/// Wraps a job so that it sends its result to the returned channel.
 fn answering<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> (Job, oneshot::Receiver<T>) {
     let (send, receive) = oneshot::channel();
     let job = move || {
-        // The receiver is gone only if the caller was cancelled; then nobody wants the value.
+        // The receiver is gone only if the caller was cancelled.
         let _ = send.send(job());
     };
     (Box::new(job), receive)

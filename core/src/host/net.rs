@@ -1,4 +1,5 @@
-//! The Net seam: byte streams, so that TLS and tonic run unchanged over a simulated network.
+//! The network interface: byte streams, so that TLS and tonic run unchanged over a simulated
+//! network.
 
 use async_trait::async_trait;
 use std::io;

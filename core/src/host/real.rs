@@ -1,5 +1,6 @@
-//! The real clock, randomness, network and processors; the only file of this crate that touches the system.
-#![expect(clippy::disallowed_methods, reason = "this file is the seam to the system")]
+//! The production clock, entropy, network and compute pool. No other file of this crate calls the
+//! operating system.
+#![expect(clippy::disallowed_methods, reason = "this file implements the host interfaces")]
 
 use super::{ByteStream, Compute, Entropy, Job, Kv, KvError, KvFactory, KvRole, Listener, Net, WallClock};
 use super::{Disk, DiskFile, Space};
@@ -49,29 +50,29 @@ impl Net for TcpNet {
     }
 }
 
-/// The next address of a name is tried too after this long.
+/// Delay before the next address of a host is tried in parallel.
 const DIAL_STEP: Duration = Duration::from_millis(250);
-/// What a name stands for is asked anew for so long, if it is known from before.
+/// How long to wait for DNS before falling back to cached addresses.
 const NAME_WAIT: Duration = Duration::from_secs(1);
-/// What names stood for last.
+/// The last DNS result for each name.
 static NAMES: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
 
 async fn look_up(name: String) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host(name).await?.collect())
 }
 
-/// What a name stands for. While the first name server is dead an answer takes longer than a connection may, so the question
-/// goes on when whoever asked has given up, and the next one finds its answer.
+/// Resolves a name. With the first name server down, resolution outlasts the connect timeout. It
+/// therefore continues in the background and fills the cache for the next attempt.
 async fn addresses(
     name: &str,
     answer: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
 ) -> io::Result<Vec<SocketAddr>> {
-    let names = || NAMES.lock().expect("no holder of this lock panics");
+    let names = || NAMES.lock().expect("lock poisoned");
     let (known, name) = (names().get(name).cloned(), name.to_owned());
     let asked = tokio::spawn(async move {
         let found = answer.await?;
         let mut names = names();
-        // Nodes move, and are called otherwise.
+        // Bound the cache, because node addresses change over time.
         if names.len() >= NODES_MAX {
             names.clear();
         }
@@ -85,11 +86,11 @@ async fn addresses(
     }
 }
 
-/// A name may have addresses that are silent, such as IPv6 that leads nowhere: each is tried beside those before it (as in
-/// RFC 8305).
+/// Connects to the first address that answers, with staggered parallel attempts (RFC 8305). Some
+/// addresses may drop packets, such as unrouted IPv6.
 async fn first_to_answer(addrs: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let (mut addrs, mut tries) = (addrs.into_iter(), FuturesUnordered::new());
-    let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name stands for no address");
+    let mut failed = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     loop {
         let next = addrs.next();
         let more = next.is_some();
@@ -123,13 +124,14 @@ impl Listener for TcpAccept {
     }
 }
 
-/// A connection whose line is dead ends. Only the system can tell that from a slow line: it sees what arrives.
+/// Sets `TCP_USER_TIMEOUT`. Only the kernel sees acknowledgements, so only it can tell a dead link
+/// from a slow one.
 fn watched(stream: TcpStream) -> io::Result<TcpStream> {
     rustix::net::sockopt::set_tcp_user_timeout(&stream, crate::limits::LINE_DEAD_MS as u32)?;
     Ok(stream)
 }
 
-/// Tokio's blocking pool, at most as many jobs at a time as there are processors, and some that wait for a disk.
+/// Tokio's blocking pool, limited to one job per CPU, with a separate limit for disk-bound jobs.
 pub struct Processors {
     width: usize,
     slots: Arc<Semaphore>,
@@ -137,7 +139,7 @@ pub struct Processors {
 }
 
 impl Processors {
-    /// As wide as the machine.
+    /// Creates a pool with one slot per CPU.
     pub fn new() -> Self {
         let width = std::thread::available_parallelism().map_or(2, usize::from);
         let [slots, waiting] = [width, JOBS_WAITING_MAX].map(|places| Arc::new(Semaphore::new(places)));
@@ -164,12 +166,12 @@ impl Compute for Processors {
 fn run(slots: Arc<Semaphore>, job: Job) {
     tokio::spawn(async move {
         let Ok(_slot) = slots.acquire_owned().await else { return };
-        // A panic in the job drops its reply channel; whoever waits for the value notices.
+        // A panic in the job drops its reply channel, which the caller notices.
         let _ = tokio::task::spawn_blocking(job).await;
     });
 }
 
-/// The disk and stores of a process that has none, such as a client. Every call is an error that says so.
+/// The disk and stores of a process without local state, such as a client. Every call fails.
 pub struct NoStorage;
 
 fn none<T>() -> io::Result<T> {
@@ -220,7 +222,7 @@ impl KvFactory for NoStorage {
     }
 }
 
-/// The seams of a client: everything but storage.
+/// The host of a client, which has no storage.
 pub fn client_host() -> super::Host {
     super::Host {
         disk: Arc::new(NoStorage),
@@ -238,12 +240,12 @@ mod tests {
     use crate::limits::CONNECT_MS;
     use tokio::time::timeout;
 
-    /// IPv6 that led nowhere kept IPv4 from being tried, for ever.
+    /// An unrouted IPv6 address must not stop IPv4 from being tried.
     #[tokio::test]
     async fn a_silent_address_holds_up_no_other() {
         let deaf = tokio::net::TcpSocket::new_v4().unwrap();
         deaf.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        // One connection fills its queue; what others send is dropped.
+        // One connection fills the backlog, so further packets are dropped.
         let deaf = deaf.listen(0).unwrap();
         let silent = deaf.local_addr().unwrap();
         let _first = TcpStream::connect(silent).await.unwrap();
@@ -254,7 +256,7 @@ mod tests {
         assert_eq!(stream.peer_addr().unwrap(), open);
     }
 
-    /// With the first name server dead no connection by name ever opened: each asked anew.
+    /// Connecting by name must eventually succeed while the first name server is down.
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_comes_too_late_serves_the_next_connection() {
         let late = || async {
@@ -266,7 +268,7 @@ mod tests {
         assert_eq!(dial().await.unwrap().unwrap().len(), 1);
     }
 
-    /// Regression: lookups that waited for the disk held up votes, heartbeats and all else.
+    /// Disk-bound lookups must not delay votes, heartbeats or other jobs.
     #[tokio::test]
     async fn who_waits_for_a_disk_takes_no_processor() {
         let (on, disk) = (Processors::new(), Arc::new(tokio::sync::Mutex::new(())));

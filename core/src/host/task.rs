@@ -1,5 +1,5 @@
-//! Spawning. Every task belongs to the scope of the task that spawned it, so that a simulated crash can end a whole
-//! node at once, or pause it; in production there is no scope and this is `tokio::spawn`.
+//! Task spawning. Each task inherits its parent's scope, so the simulator can kill or pause a whole
+//! node. In production there is no scope, and this is `tokio::spawn`.
 
 use futures_util::future::BoxFuture;
 use std::cell::Cell;
@@ -55,7 +55,8 @@ pub fn task_random() -> Option<u64> {
     .ok()
 }
 
-/// In strict mode (simulation) a spawn outside a scope is a bug and panics. Applies to the calling thread.
+/// In strict mode (simulation) a spawn outside a scope is a bug and panics. Applies to the calling
+/// thread.
 pub fn set_strict(strict: bool) {
     STRICT.with(|cell| cell.set(strict));
 }
@@ -72,7 +73,7 @@ impl Scope {
 
     fn spawn_boxed<T: Send + 'static>(&self, seed: u64, future: BoxFuture<'static, T>) -> JoinHandle<T> {
         let mut tasks = self.tasks();
-        #[expect(clippy::disallowed_methods, reason = "this is the one home of spawning")]
+        #[expect(clippy::disallowed_methods, reason = "all spawning goes through this file")]
         let handle = tokio::spawn(Pausable {
             scope: self.clone(),
             parked: false,
@@ -89,7 +90,7 @@ impl Scope {
         handle
     }
 
-    /// Ends every task of the scope; none runs again, and later spawns are stillborn.
+    /// Aborts every task of the scope, including tasks spawned later.
     pub fn kill(&self) {
         let mut tasks = self.tasks();
         tasks.dead = true;
@@ -97,13 +98,13 @@ impl Scope {
         tasks.parked.clear();
     }
 
-    /// Stops every task of the scope where it stands, as a stopped process or a paused machine does. Its timers go
-    /// off and its wake-ups are remembered, but nothing runs before [`Scope::resume`].
+    /// Suspends every task of the scope, like a stopped process. Timers fire and wake-ups are
+    /// queued, but nothing runs until [`Scope::resume`].
     pub fn pause(&self) {
         self.tasks().paused = true;
     }
 
-    /// Lets a paused scope go on: whatever should have run meanwhile runs now.
+    /// Resumes a paused scope and delivers its queued wake-ups.
     pub fn resume(&self) {
         let parked = {
             let mut tasks = self.tasks();
@@ -119,7 +120,7 @@ impl Scope {
     }
 
     fn tasks(&self) -> std::sync::MutexGuard<'_, Tasks> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
 }
 
@@ -162,12 +163,12 @@ where
     spawn_boxed(Box::pin(future))
 }
 
-/// Takes a boxed future so that Tokio's task machinery is compiled once for each output type, and not
-/// several times for each call site.
+/// Takes a boxed future so that Tokio's task machinery is compiled once for each output type, and
+/// not several times for each call site.
 fn spawn_boxed<T: Send + 'static>(future: BoxFuture<'static, T>) -> JoinHandle<T> {
     let Ok(scope) = SCOPE.try_with(Scope::clone) else {
         assert!(!STRICT.with(Cell::get), "a task was spawned outside any scope");
-        #[expect(clippy::disallowed_methods, reason = "this is the one home of spawning")]
+        #[expect(clippy::disallowed_methods, reason = "all spawning goes through this file")]
         return tokio::spawn(future);
     };
     let seed = SEED.with(|cell| {

@@ -65,7 +65,7 @@ fn too_few_nodes_share_evenly() {
     for seed in 0..50 {
         let four = assign(stripe(seed), scheme, &nodes(&[2, 2]), &[], &free);
         assert_eq!((loads(&four), four.level), (vec![2, 2, 1, 1], Level::Doubled));
-        // The lonely node of the third region takes two, so that no region holds more than two.
+        // The only node of the third region takes two, so that no region holds more than two.
         let five = assign(stripe(seed), scheme, &nodes(&[2, 2, 1]), &[], &free);
         let mut regions = BTreeMap::<String, usize>::new();
         let five_nodes = nodes(&[2, 2, 1]);
@@ -82,7 +82,7 @@ fn too_few_nodes_share_evenly() {
     assert_eq!(none.nodes, vec![None; 6]);
 }
 
-/// Regression: stripes lay 3, 2 and 1, and the loss of one region took them along.
+/// A 3, 2, 1 placement would lose the stripe with one region.
 #[test]
 fn a_region_gets_no_more_than_its_share_while_nodes_elsewhere_can_take_two() {
     let (scheme, all) = (scheme(4, 2, 2), nodes(&[3, 2, 1]));
@@ -170,7 +170,8 @@ fn stripes_draw_from_a_bounded_number_of_node_sets() {
         assign(stripe(seed), scheme, &all, &[], &free).nodes.into_iter().flatten().collect::<BTreeSet<_>>()
     };
     let sets: BTreeSet<_> = (0..3_000).map(set).collect();
-    // Twelve nodes hold four stripes of three, so there are 4 × 64 orders; of the 64 possible sets nearly all occur.
+    // Twelve nodes hold four stripes of three, so there are 4 × 64 orders; of the 64 possible sets
+    // nearly all occur.
     assert!(sets.len() <= 64);
     let wide = nodes(&[20, 20, 20]);
     let set = |seed| {
@@ -282,8 +283,8 @@ proptest! {
         prop_assert!(minus_log2(hash | 1) >= (!(hash | 1)) >> (64 - PLACES));
     }
 
-    /// Against exhaustive search on small boards, for policies of regions and of nodes: same level, and never more moves
-    /// than the best.
+    /// Against exhaustive search on small boards, for policies of regions and of nodes: same level,
+    /// and never more moves than the best.
     #[test]
     fn nothing_better_exists(
         sizes in proptest::collection::vec(1usize..3, 1..5),

@@ -1,4 +1,4 @@
-//! The compiler from a policy to a scheme. Pure: a goal and nodes in, a scheme or a refusal out.
+//! Compiles a policy and a list of nodes into an erasure scheme. Pure.
 
 use super::domains::Domains;
 use super::{FLOOR_NODES_DEFAULT, Policy};
@@ -7,23 +7,23 @@ use crate::level::{FEATURE_LEVEL, LEVEL_PROVIDERS};
 use crate::limits::{PROVIDER_SPREAD_MAX, STRIPE_WIDTH_DEFAULT};
 use crate::topology::{NodeRecord, NodeState};
 
-/// Why a policy makes no scheme here.
+/// Why a policy cannot be compiled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    /// A policy that asks for nothing protects nothing.
+    /// The policy names no failure to survive.
     #[error("the policy names no loss that must be survived; \"1 region\" is the usual goal")]
     Nothing,
-    /// The topology cannot give it.
+    /// The topology cannot satisfy the policy.
     #[error("\"{goal}\" is not possible: {reason}{}", nearest_text(.nearest))]
     Impossible {
-        /// What was asked.
+        /// The requested policy.
         goal: Policy,
-        /// Which number stands in the way.
+        /// The limiting factor.
         reason: String,
         /// The strongest weaker goal that this topology can give; whole domains count before nodes.
         nearest: Option<Policy>,
     },
-    /// Numbers that make no code; only with limits out of step.
+    /// Invalid scheme parameters. This happens only if the limits are inconsistent.
     #[error(transparent)]
     Scheme(#[from] BadScheme),
 }
@@ -35,14 +35,14 @@ fn nearest_text(nearest: &Option<Policy>) -> String {
     }
 }
 
-/// The scheme that gives the policy on these nodes with the least storage: of equal ones the widest, because its
-/// shards are smaller and its losses rarer.
+/// The scheme that satisfies the policy on these nodes with the least overhead. Ties go to the
+/// widest, which has smaller shards and rarer losses.
 pub fn compile(policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme, PolicyError> {
     compile_at(FEATURE_LEVEL, policy, nodes)
 }
 
-/// The same for a cluster at this feature level. Below level 8 nodes do not place by provider, so
-/// the scheme needs parity for the worst placement.
+/// Like [`compile`], at a given feature level. Below level 8 placement ignores providers, so the
+/// scheme needs parity for the worst placement.
 pub fn compile_at(level: u32, policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme, PolicyError> {
     if policy.survives_nothing() {
         return Err(PolicyError::Nothing);
@@ -58,31 +58,32 @@ pub fn compile_at(level: u32, policy: &Policy, nodes: &[NodeRecord]) -> Result<S
     }
 }
 
-/// The policy of a new repository that names none: one provider if these nodes allow it, else one region.
+/// The policy of a new repository that names none: one provider if these nodes allow it, else one
+/// region.
 pub fn default_for(nodes: &[NodeRecord]) -> Policy {
     if compile(&Policy::ONE_PROVIDER, nodes).is_ok() { Policy::ONE_PROVIDER } else { Policy::default() }
 }
 
-/// Whether a stripe of this scheme can lie as it should on the nodes that stay.
+/// Whether the scheme can be placed within its limits, one shard per node, on the nodes that are
+/// not leaving.
 pub fn has_room(scheme: Scheme, nodes: &[NodeRecord]) -> bool {
     storage_nodes(nodes).slots(scheme.per_provider(), scheme.spread().into()) >= scheme.n()
 }
 
-/// One sentence for a person: what the scheme costs and what it survives on these nodes.
+/// Describes in one sentence what the scheme costs and what it survives on these nodes.
 pub fn explain(scheme: Scheme, policy: &Policy, nodes: &[NodeRecord]) -> String {
     let nodes = storage_nodes(nodes);
     let (n, m, spread) = (scheme.n(), scheme.m(), usize::from(scheme.spread()));
     let overhead = n as f64 / scheme.k() as f64;
     let mut text = format!(
-        "{scheme}: every pack becomes {n} shards on {n} nodes, {}, any {} of them give it back; this takes \
+        "{scheme}: every pack becomes {n} shards on {n} nodes, {}, any {} of them restore it; this takes \
          {overhead:.2}× the space and ",
         scheme.limits(),
         scheme.k(),
     );
     let room = nodes.slots(scheme.per_provider(), spread);
     if room < n {
-        text +=
-            &format!("has room for only {room} of the {n} shards on these nodes, so packs stay under target");
+        text += &format!("can place only {room} of the {n} shards on these nodes, so packs stay degraded");
         return text;
     }
     let lost = match scheme.provider_spread() {
@@ -97,7 +98,7 @@ pub fn explain(scheme: Scheme, policy: &Policy, nodes: &[NodeRecord]) -> String 
     let spare = m - lost;
     text += &match (domains.survives_nothing(), spare) {
         (true, _) => format!("survives the loss of any {}", count(spare, "node")),
-        (false, 0) => format!("survives the loss of any {domains}; after that nothing is spare"),
+        (false, 0) => format!("survives the loss of any {domains}; after that no redundancy is left"),
         (false, _) => format!("survives the loss of any {domains} and of {} more", count(spare, "node")),
     };
     text
@@ -152,7 +153,8 @@ impl Search<'_> {
     fn best(&self, policy: &Policy) -> Option<Code> {
         let better = |best: Code, code: Code| if code.is_better_than(&best) { code } else { best };
         if policy.providers > 0 && self.limits_providers {
-            // Of equal codes the first wins: the loosest limit per region leaves repair most choice.
+            // Of equal codes the first wins: the loosest limit per region leaves repair most
+            // choice.
             let limits =
                 (1..=PROVIDER_SPREAD_MAX).flat_map(|limit| (1..=limit).rev().map(move |r| (limit, r)));
             return limits
@@ -171,19 +173,19 @@ impl Search<'_> {
         Some(Code { provider_spread: Some(limit), ..code })
     }
 
-    /// With n shards the least spread is the best, because it bounds what one region can take along.
+    /// The smallest spread is best, because it bounds the shards lost with one region.
     fn code_of_width(&self, n: usize, policy: &Policy) -> Option<Code> {
         let spread = self.least_spread(n)?;
         let lost = self.nodes.worst_loss(policy.providers.into(), policy.regions.into(), n, spread);
         Code::surviving(policy, n, spread, lost)
     }
 
-    /// The least number of shards per region that still leaves room for n, one per node.
+    /// The smallest limit per region that fits n shards, one per node.
     fn least_spread(&self, n: usize) -> Option<usize> {
         (1..=n).find(|spread| self.nodes.slots(n, *spread) >= n)
     }
 
-    /// Why no width works, in the operator's words.
+    /// Explains to the operator why no scheme exists.
     fn obstacle(&self, policy: &Policy) -> String {
         let (regions, providers) = (self.nodes.regions.len(), self.nodes.providers.len());
         if self.nodes.total() < 2 {
@@ -213,7 +215,8 @@ impl Search<'_> {
         )
     }
 
-    /// Gives up nodes first, then regions, then providers; a provider given up may become a region.
+    /// The nearest feasible policy. Drops nodes first, then regions, then providers; a dropped
+    /// provider may become a region.
     fn nearest(&self, policy: &Policy) -> Option<Policy> {
         for providers in (0..=policy.providers.min(STRIPE_WIDTH_DEFAULT as u8)).rev() {
             let regions = policy.regions.saturating_add(policy.providers - providers);

@@ -1,4 +1,4 @@
-//! Counts of nodes, voters or shards by region and provider, and what a loss can take of them.
+//! Counts of nodes, voters or shards per region and provider, and the worst loss among them.
 
 use crate::erasure::Scheme;
 use crate::topology::Region;
@@ -30,7 +30,7 @@ impl Excess {
     }
 }
 
-/// How many things there are in each region. Which ones does not matter.
+/// The number of items in each region.
 pub(super) struct Domains<'a> {
     pub regions: BTreeMap<&'a Region, usize>,
     /// Sizes of the regions of each provider.
@@ -38,7 +38,7 @@ pub(super) struct Domains<'a> {
 }
 
 impl<'a> Domains<'a> {
-    /// Each region is named once for each thing that is there.
+    /// Counts one item per entry.
     pub fn counting(named: impl IntoIterator<Item = &'a Region>) -> Self {
         let mut domains = Domains { regions: BTreeMap::new(), providers: BTreeMap::new() };
         for region in named {
@@ -60,11 +60,11 @@ impl<'a> Domains<'a> {
         self.providers.values().map(|sizes| per_provider.min(of_provider(sizes))).sum()
     }
 
-    /// Most shards of n that `providers` whole providers and `regions` further regions can hold, in the unluckiest
-    /// placement that the spread limit allows.
+    /// Most shards of n that `providers` whole providers and `regions` further regions can hold, in
+    /// the unluckiest placement that the spread limit allows.
     pub fn worst_loss(&self, providers: usize, regions: usize, n: usize, spread: usize) -> usize {
-        // worst[p][f]: the most that p providers and f single regions of those seen so far can hold. More than n of
-        // either is no worse than n, since each holds a shard.
+        // worst[p][f]: the most that p providers and f single regions of those seen so far can
+        // hold. More than n of either is no worse than n, since each holds a shard.
         let (p_max, f_max) = (providers.min(self.providers.len()), regions.min(self.regions.len()));
         let mut worst = vec![vec![0usize; f_max + 1]; p_max + 1];
         for sizes in self.providers.values() {

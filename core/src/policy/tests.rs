@@ -70,7 +70,8 @@ fn the_examples_of_the_design() {
 
 #[test]
 fn uneven_regions_are_not_taken_for_even_ones() {
-    // Five nodes in one region help little: it may not hold more than what the others can make up for.
+    // Five nodes in one region help little: it may not hold more than what the others can make up
+    // for.
     assert_eq!(compiled("1 region", &cluster(&[("a/1", 5), ("b/1", 1), ("c/1", 1)])), Ok((2, 1, 1)));
     assert_eq!(compiled("1 region", &cluster(&[("a/1", 4), ("b/1", 2), ("c/1", 2)])), Ok((4, 2, 2)));
     assert_eq!(compiled("1 region", &cluster(&[("a/1", 3), ("b/1", 3)])), Ok((3, 3, 3)));
@@ -141,11 +142,11 @@ fn explanations_say_what_is_spare() {
         explain(compile(&policy, nodes).unwrap(), &policy, nodes)
     };
     let text = says("1 region", &even(3, 2));
-    assert!(text.contains("1.50×") && text.contains("after that nothing is spare"), "{text}");
+    assert!(text.contains("1.50×") && text.contains("after that no redundancy is left"), "{text}");
     assert!(says("1 region + 1 node", &even(3, 4)).ends_with("any 1 region and of 1 node more"));
     assert!(says("2 nodes", &even(1, 6)).ends_with("any 2 nodes"));
     let scheme = Scheme::new(4, 2, 2).unwrap();
-    assert!(explain(scheme, &Policy::default(), &even(2, 3)).contains("room for only 4 of the 6"));
+    assert!(explain(scheme, &Policy::default(), &even(2, 3)).contains("can place only 4 of the 6"));
     assert!(explain(scheme, &"2 regions".parse().unwrap(), &even(3, 2)).contains("does not survive"));
 }
 
@@ -274,7 +275,7 @@ proptest! {
         }
     }
 
-    /// Regression: the fullest provider was taken first, and then the fullest region of the others.
+    /// The worst loss is not always the largest provider plus the largest remaining region.
     #[test]
     fn a_stripe_is_kept_if_no_choice_of_what_is_named_takes_too_much(
         shards in proptest::collection::vec((0u8..3, 0u8..3), 4..14), regions in 0u8..3, nodes in 0u8..3,

@@ -1,12 +1,13 @@
 //! Absorbing Markov chains in continuous time.
 //!
-//! Mean times by state reduction without subtraction (Grassmann, Taksar and Heyman 1985), so that rates twenty orders
-//! of magnitude apart keep all their digits; transients by uniformization (Jensen 1953).
+//! Mean times by state reduction without subtraction (Grassmann, Taksar and Heyman 1985), so that
+//! rates twenty orders of magnitude apart keep all their digits; transients by uniformization
+//! (Jensen 1953).
 
 use super::{BadModel, rate, states};
 use crate::limits::CHAIN_STEPS_MAX;
 
-/// States with rates between them, and out of them into the loss that nothing comes back from.
+/// A Markov chain with transition rates between its states and into an absorbing loss state.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Chain {
     rows: Vec<Vec<(usize, f64)>>,
@@ -14,13 +15,13 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// So many states without a transition.
+    /// Creates a chain of `size` states without transitions.
     pub fn new(size: usize) -> Result<Self, BadModel> {
         let size = states(size)?;
         Ok(Chain { rows: vec![Vec::new(); size], lost: vec![0.0; size] })
     }
 
-    /// A further state; its number.
+    /// Adds a state and returns its number.
     pub fn push(&mut self) -> Result<usize, BadModel> {
         states(self.rows.len() + 1)?;
         self.rows.push(Vec::new());
@@ -33,12 +34,12 @@ impl Chain {
         self.rows.len()
     }
 
-    /// Whether there is none.
+    /// Whether the chain has no states.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Adds a transition; one from a state to itself is nothing.
+    /// Adds a transition. Self-transitions are ignored.
     pub fn step(&mut self, from: usize, to: usize, per_year: f64) -> Result<(), BadModel> {
         let per_year = rate("transition", per_year)?;
         if from.max(to) >= self.len() {
@@ -50,7 +51,7 @@ impl Chain {
         Ok(())
     }
 
-    /// Adds a way to be lost.
+    /// Adds a transition into the loss state.
     pub fn lose(&mut self, from: usize, per_year: f64) -> Result<(), BadModel> {
         let per_year = rate("loss", per_year)?;
         let Some(lost) = self.lost.get_mut(from) else {
@@ -77,8 +78,9 @@ impl Chain {
             self.rows[*state].iter().for_each(|(to, r)| rates[at][place[*to]] += r);
         }
         let mut lost: Vec<f64> = order.iter().map(|state| self.lost[*state]).collect();
-        // Each state i satisfies (Σ_j q_ij + a_i) m_i = w_i + Σ_j q_ij m_j. Leaving out the last state x keeps this form:
-        // the diagonal is always the sum of the rest of its row and is never stored.
+        // Each state i satisfies (Σ_j q_ij + a_i) m_i = w_i + Σ_j q_ij m_j. Leaving out the last
+        // state x keeps this form: the diagonal is always the sum of the rest of its row and is
+        // never stored.
         let mut weight = vec![1.0; size];
         for x in (1..size).rev() {
             let row = std::mem::take(&mut rates[x]);
@@ -111,7 +113,7 @@ impl Chain {
         (0..self.len()).filter(|state| seen[*state]).collect()
     }
 
-    /// Probability to be lost within so many years.
+    /// The probability of loss within this many years.
     pub fn lost_by(&self, start: usize, years: f64) -> Result<f64, BadModel> {
         let years = rate("years", years)?;
         if start >= self.len() {
@@ -132,7 +134,8 @@ impl Chain {
         here[start] = 1.0;
         let (mut lost, mut total, mut log_weight) = (0.0, 0.0, -mean);
         for step in 0..steps as u64 {
-            // Probability that the clock ticks exactly `step` times, times that of being lost by then.
+            // Probability that the clock ticks exactly `step` times, times that of being lost by
+            // then.
             total += log_weight.exp() * lost;
             log_weight += mean.ln() - ((step + 1) as f64).ln();
             let mut next = vec![0.0; self.len()];
@@ -153,8 +156,9 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// D5: n pieces, each lost at `loss`; `repairs[e]` is the rate of one repair with e + 1 pieces lost. State e is e pieces
-    /// lost. With `survivors`, the share of patterns of the last e that can still be decoded.
+    /// The serial repair chain: n pieces, each lost at rate `loss`. State e has e pieces lost, and
+    /// `repairs[e]` is the repair rate with e + 1 lost. `survivors` is the decodable share of the
+    /// patterns in the deepest state.
     fn serial(n: usize, loss: f64, repairs: &[f64], survivors: f64) -> Chain {
         let deepest = repairs.len();
         let mut chain = Chain::new(deepest + 1).unwrap();
@@ -170,7 +174,8 @@ mod tests {
         chain
     }
 
-    /// D5 in closed form (Ford et al. 2010, 8.2): mean time until the last of `copies` chunks is lost, one repair at a time.
+    /// The serial repair chain in closed form (Ford et al. 2010, 8.2): the mean time until the last
+    /// of `copies` chunks is lost.
     fn ford_mttf(copies: usize, loss: f64, repair: f64) -> f64 {
         let term = |depth: usize, i: usize| {
             let falling: f64 = (0..=i).map(|j| (copies - depth + i - j) as f64).product();
@@ -192,9 +197,9 @@ mod tests {
         close(ford_mttf(3, 2.0, 5.0), (11.0 * 4.0 + 4.0 * 10.0 + 25.0) / (6.0 * 8.0), 1e-15);
     }
 
-    /// The cluster by which Azure's LRC paper compares codes (Huang et al. 2012, 3): 400 nodes of 16 TB that each last five
-    /// years. A single loss is rebuilt by all others over a tenth of their 1 Gb/s; more than one waits half an hour to be
-    /// noticed.
+    /// The cluster by which Azure's LRC paper compares codes (Huang et al. 2012, 3): 400 nodes of
+    /// 16 TB that each last five years. A single loss is rebuilt by all others over a tenth of
+    /// their 1 Gb/s; more than one waits half an hour to be noticed.
     #[test]
     fn d6_azure_mttf_table() {
         const YEAR_SECONDS: f64 = 365.25 * 86_400.0;

@@ -1,5 +1,7 @@
-//! R1, C1, C3, T1 to T3, T5 and M1: what a code costs in bytes, money and time. Pure arithmetic over prices and rates that somebody
-//! has to give; money in the unit of the prices, bytes in bytes, times in seconds unless a name says otherwise.
+//! Models of repair traffic, cost, recovery time and index size.
+//!
+//! Money is in the unit of the given prices, sizes are in bytes, and times are in seconds unless a
+//! name says otherwise.
 
 use super::Grid;
 
@@ -7,63 +9,63 @@ use super::Grid;
 pub const YEAR_DAYS: f64 = 365.25;
 const MONTHS: f64 = 12.0;
 
-/// Shards that cross a border between regions to mend one lost shard.
+/// Shard-sized cross-region transfers needed to repair one shard.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct RepairReads {
-    /// Each shard is sent as it is.
+    /// With naive repair, which sends each shard.
     pub singly: usize,
-    /// Each region adds up what it has and sends one sum.
+    /// With one partial sum per region.
     pub summed: usize,
 }
 
-/// R1: k are needed and s − 1 are at home; with a local parity those at home suffice. (Dimakis et al. 2010 for what a code can
-/// reach at best.)
+/// The repair traffic model: k shards are needed and s − 1 are local. With a local parity, the
+/// local ones suffice. Dimakis et al. 2010 give the lower bound for any code.
 pub fn repair_reads(grid: Grid) -> RepairReads {
     let missing = if grid.local() > 0 { 0 } else { grid.k().saturating_sub(grid.shards() - 1) };
     RepairReads { singly: missing, summed: missing.div_ceil(grid.shards()) }
 }
 
-/// Prices of one kind of region, for a byte.
+/// Prices per byte.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Prices {
-    /// Of having it stored for a month.
+    /// Storage for one month.
     pub store: f64,
-    /// Of sending it out of a region.
+    /// Egress from a region.
     pub egress: f64,
 }
 
-/// What happens to a byte that somebody backs up, in a year.
+/// Yearly activity per backed-up byte.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Use {
     /// How often it is written; 1 for what is stored once.
     pub written: f64,
-    /// Which share of it is restored.
+    /// The share that is restored.
     pub restored: f64,
-    /// Which share of the nodes is replaced.
+    /// The share of nodes that is replaced.
     pub churn: f64,
 }
 
-/// C1, for each byte that is kept for a year.
+/// The yearly cost per backed-up byte.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Cost {
     /// Storage, parity included.
     pub store: f64,
-    /// Shards that leave the region of whoever writes.
+    /// Egress from the writer's region.
     pub write: f64,
     /// Shards that a restore fetches from other regions.
     pub restore: f64,
-    /// Repair, with sums by region.
+    /// Repair egress, with partial sums.
     pub repair: f64,
 }
 
 impl Cost {
-    /// All of it.
+    /// The sum of all parts.
     pub fn total(self) -> f64 {
         self.store + self.write + self.restore + self.repair
     }
 }
 
-/// C1.
+/// The yearly cost model.
 pub fn cost(grid: Grid, prices: Prices, used: Use) -> Cost {
     let (overhead, regions) = (grid.overhead(), grid.regions() as f64);
     let fetched = grid.k().saturating_sub(grid.shards()) as f64 / grid.k() as f64;
@@ -75,25 +77,25 @@ pub fn cost(grid: Grid, prices: Prices, used: Use) -> Cost {
     }
 }
 
-/// C3: what leaves the other regions when one is lost and made anew elsewhere, for each byte that was backed up.
+/// The egress cost, per backed-up byte, of rebuilding a lost region elsewhere.
 pub fn region_exit(prices: Prices) -> f64 {
     prices.egress
 }
 
-/// What a restore goes through, in bytes and bytes a second.
+/// The stages of a restore, in bytes and bytes per second.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Restore {
-    /// Bytes read from each region, and what its line carries.
+    /// Bytes read from each region, and its bandwidth.
     pub regions: Vec<(f64, f64)>,
     /// Bytes to decode, and how fast.
     pub decode: (f64, f64),
     /// Bytes to write, and how fast.
     pub write: (f64, f64),
-    /// Questions that have to be answered one after the other, each so long.
+    /// The number of sequential round trips, and the latency of each.
     pub asked: (f64, f64),
 }
 
-/// T1: time until everything is back. The slowest of what happens at the same time, and the questions before it.
+/// Recovery time (RTO): the slowest parallel stage plus the sequential round trips.
 pub fn recovery_time(restore: &Restore) -> f64 {
     let time = |(bytes, rate): (f64, f64)| if bytes > 0.0 { bytes / rate } else { 0.0 };
     let lines = restore.regions.iter().copied().map(time);
@@ -101,22 +103,22 @@ pub fn recovery_time(restore: &Restore) -> f64 {
     slowest + restore.asked.0 * restore.asked.1
 }
 
-/// T2: age of the newest backup when the source is lost at the worst moment.
+/// Recovery point (RPO): the worst-case age of the newest backup when the source is lost.
 pub fn recovery_point(every: f64, run: f64) -> f64 {
     every + run
 }
 
-/// T3: time that a run takes: looking at all files, and at the same time sending what is new in its code.
+/// The backup window: the slowest of scanning files, processing new data and uploading shards.
 pub fn window(files: f64, files_a_second: f64, new: f64, pipeline: f64, sent: f64, line: f64) -> f64 {
     (files / files_a_second).max(new / pipeline).max(sent / line)
 }
 
-/// T5: time until what was lost is whole again: noticing it, and sending what repair needs as fast as it may.
+/// Rebuild time: the detection delay plus the transfer time of the repair traffic.
 pub fn rebuild_time(noticed: f64, lost: f64, reads: f64, rate: f64) -> f64 {
     noticed + lost * reads / rate
 }
 
-/// M1: bytes of an index over so many bytes in chunks of this size.
+/// Index size for `stored` bytes in chunks of the given size.
 pub fn index_bytes(stored: f64, chunk: f64, entry: f64) -> f64 {
     stored / chunk * entry
 }

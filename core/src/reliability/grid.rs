@@ -1,14 +1,15 @@
-//! D1 and D2: what a code over regions costs, and which losses it survives for certain.
+//! Storage overhead, guaranteed fault tolerance and unavailability of a code that spans regions.
 
 use super::{BadModel, binomial, probability};
 use crate::erasure::Scheme;
 use crate::limits::STRIPE_SHARDS_MAX;
 
-/// R regions of s shards each, l local parities in every region and h global ones: k = R(s − l) − h.
+/// R regions of s shards each, l local parities in every region and h global ones: k = R(s − l) −
+/// h.
 ///
-/// l = 0 is plain Reed-Solomon, and with k = 1 copies. l = 1 is the folded local code, taken to be maximally
-/// recoverable: any one shard is the XOR of the others of its region. It can be lost to a pattern e of losses by region
-/// only if Σ max(0, e_r − l) > h.
+/// l = 0 is plain Reed-Solomon, and with k = 1 copies. l = 1 is the folded local code, taken to be
+/// maximally recoverable: any one shard is the XOR of the others of its region. It can be lost to a
+/// pattern e of losses by region only if Σ max(0, e_r − l) > h.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Grid {
     regions: usize,
@@ -18,7 +19,7 @@ pub struct Grid {
 }
 
 impl Grid {
-    /// Checks the numbers.
+    /// Validates the parameters.
     pub fn new(regions: usize, shards: usize, local: usize, global: usize) -> Result<Self, BadModel> {
         if regions == 0 || shards == 0 || regions * shards > STRIPE_SHARDS_MAX {
             return Err(BadModel::Shape("a grid has 1 to 32 shards"));
@@ -66,7 +67,7 @@ impl Grid {
     pub fn k(self) -> usize {
         self.regions * (self.shards - self.local) - self.global
     }
-    /// D1: bytes stored for each byte.
+    /// Storage overhead: bytes stored per byte of data.
     pub fn overhead(self) -> f64 {
         overhead(self.n(), self.k())
     }
@@ -76,8 +77,8 @@ impl Grid {
         lost.into_iter().map(|e| e.min(self.shards).saturating_sub(self.local)).sum::<usize>() <= self.global
     }
 
-    /// D2: at place f, how many further nodes may be lost, wherever they are, after any f whole regions. It ends before
-    /// the first f that is not survived at all.
+    /// Guaranteed fault tolerance: entry f is the number of further nodes that may be lost after
+    /// any f regions. The list ends at the first f that is not survived.
     pub fn guarantees(self) -> Vec<usize> {
         let after = |dead: usize| {
             let nodes = (self.regions - dead) * self.shards;
@@ -86,14 +87,15 @@ impl Grid {
         (0..self.regions).map_while(after).collect()
     }
 
-    /// The worst place for nodes to be lost is one region after the other: only so local parities help least.
+    /// The worst case fills one region after another, because local parities then help least.
     fn survives(self, dead: usize, nodes: usize) -> bool {
         let filled = std::iter::repeat_n(self.shards, dead + nodes / self.shards);
         self.decodes(filled.chain([nodes % self.shards]))
     }
 
-    /// D14: probability that a stripe cannot be read now, with regions out for a share `region` of the time and nodes
-    /// of live regions for a share `node`, all independent of each other.
+    /// The probability that a stripe is unreadable at a given moment. Regions are down for the
+    /// share `region` of the time, and nodes of live regions for the share `node`, all
+    /// independently.
     pub fn unavailability(self, region: f64, node: f64) -> Result<f64, BadModel> {
         let (region, node) = (probability("region outage", region)?, probability("node outage", node)?);
         let width = self.shards - self.local;
@@ -117,7 +119,7 @@ impl Grid {
     }
 }
 
-/// D1: n/k.
+/// Storage overhead, n/k.
 pub fn overhead(n: usize, k: usize) -> f64 {
     n as f64 / k as f64
 }
@@ -134,7 +136,8 @@ mod tests {
 
     #[test]
     fn d1_published_overheads() {
-        // f4 (Muralidhar 2014): RS(10,4) and an XOR of two regions in a third. Giza (Chen 2017): the same over LRC.
+        // f4 (Muralidhar 2014): RS(10,4) and an XOR of two regions in a third. Giza (Chen 2017):
+        // the same over LRC.
         close(overhead(14, 10) * overhead(3, 2), 2.1, 1e-15);
         close(overhead(13, 10) * overhead(3, 2), 1.95, 1e-15);
         close(overhead(16, 12), 1.3333, 1e-4); // Azure's LRC(12,2,2)

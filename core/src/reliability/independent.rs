@@ -1,24 +1,27 @@
-//! D3: losses that know nothing of each other. They leave out whole regions and repair that waits, so they flatter;
-//! published figures often are of this kind, which makes them good tests.
+//! The independent-failure (binomial) model.
+//!
+//! It ignores region loss and queued repairs, so it is optimistic. Many published figures use it,
+//! which makes them good test vectors.
 
 use super::{BadModel, binomial, positive, probability, rate};
 
 /// Most shards these sums run over.
 const SHARDS_MAX: usize = 10_000;
 
-/// D3, from one repair window to a year.
+/// Loss probabilities in the independent-failure model.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Window {
     /// Probability that one shard is lost within the window.
     pub shard: f64,
-    /// That more than m of n are.
+    /// Probability that more than m of the n shards are lost within the window.
     pub stripe: f64,
-    /// That this happens in any window of a year.
+    /// Probability that this happens in any window of a year.
     pub annual: f64,
 }
 
-/// D3: n shards of which m may be missing, each lost at `shard_rate` a year; what is lost in a window is replaced at its
-/// end. (Backblaze, erasure-coding-durability, 2018.)
+/// The independent-failure model: n shards, of which m may be missing, each lost at `shard_rate`
+/// per year. Lost shards are replaced at the end of each window (Backblaze,
+/// erasure-coding-durability, 2018).
 pub fn repair_window(n: usize, m: usize, shard_rate: f64, window: f64) -> Result<Window, BadModel> {
     let (shard_rate, window) = (rate("shard loss rate", shard_rate)?, positive("window", window)?);
     let shard = -(-shard_rate * window).exp_m1();

@@ -1,10 +1,15 @@
-//! What can be computed about losing data, without rolling dice: closed forms and small Markov chains. Pure.
+//! Analytical durability and cost models: closed forms and small Markov chains. Pure.
 //!
-//! The ids D1 to D14 are those of the project's table of models; every public function names its source, and what
-//! others published is a test beside it. Rates are per year and times are years unless a name says otherwise.
-//! Small probabilities go through `exp_m1`, `ln_1p` and sums of positive terms only, so that 1e-30 has as many good
-//! digits as 0.3. The inputs are assumptions: nothing here knows how often a region really dies. A figure without
-//! them beside it means nothing.
+//! - [`region`]: the region Markov chain and the region-loss floor.
+//! - [`chain`]: the solver for absorbing Markov chains.
+//! - [`independent`]: the independent-failure (binomial) model.
+//! - [`economy`]: repair traffic, cost, recovery time and index size.
+//! - [`grid`]: storage overhead, guaranteed fault tolerance and unavailability.
+//!
+//! The tests reproduce published figures. Rates are per year and times are in years unless a name
+//! says otherwise. Small probabilities use only `exp_m1`, `ln_1p` and sums of positive terms, so
+//! 1e-30 is as precise as 0.3. Failure rates are assumptions, so always show a result with its
+//! inputs.
 
 pub mod region;
 
@@ -22,36 +27,36 @@ pub use region::{Rates, RegionModel};
 
 use crate::limits::CHAIN_STATES_MAX;
 
-/// Numbers that make no model.
+/// Invalid model parameters.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum BadModel {
     /// Outside 0 to 1, or not a number.
     #[error("{name} = {value} is not a probability")]
     Probability {
-        /// Of what.
+        /// The parameter's name.
         name: &'static str,
-        /// As given.
+        /// Its value.
         value: f64,
     },
-    /// Negative, infinite or not a number; zero where only more makes sense.
+    /// Negative, infinite or not a number, or zero where a positive value is required.
     #[error("{name} = {value} is not a usable rate or time")]
     Rate {
-        /// Of what.
+        /// The parameter's name.
         name: &'static str,
-        /// As given.
+        /// Its value.
         value: f64,
     },
     /// Counts that contradict each other.
     #[error("{0}")]
     Shape(&'static str),
-    /// More states, or more steps of time, than anybody wants to wait for.
+    /// The model has too many states or time steps to solve quickly.
     #[error("the model has {size} {what}, more than {most}")]
     TooLarge {
-        /// What there is too much of.
+        /// The quantity that is too large.
         what: &'static str,
-        /// How much.
+        /// Its value.
         size: f64,
-        /// Most allowed.
+        /// Its limit.
         most: f64,
     },
     /// The question has no finite answer.
@@ -80,7 +85,7 @@ fn states(size: usize) -> Result<usize, BadModel> {
     }
 }
 
-/// n over j as a product of quotients; exact while the result is below 2^53.
+/// The binomial coefficient, as a product of quotients. Exact while the result is below 2^53.
 fn choose(n: usize, j: usize) -> f64 {
     if j > n {
         return 0.0;
@@ -101,7 +106,7 @@ pub fn nines(loss: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    /// Both figures agree to so many parts of the expected one.
+    /// Asserts that the relative error is at most `parts`.
     pub fn close(found: f64, expected: f64, parts: f64) {
         let off = (found - expected).abs() / expected.abs();
         assert!(off <= parts, "{found:e} is not {expected:e}: off by {off:e}");

@@ -1,9 +1,11 @@
-//! D8 and D9: one stripe over regions that can die, with repair one shard at a time in each region.
+//! The region Markov chain and the region-loss floor, for one stripe with serial repair in each
+//! region.
 //!
-//! A state is what each region has lost: 0 to s shards, or everything at once with the region itself, which takes far
-//! longer to come back. Regions that nothing tells apart are sorted. The chain holds where shards fail independently
-//! but for the events named here, and where repair neither waits for other stripes nor moves a dead region's shards
-//! elsewhere; the fleet model (`farshore-sim fleet`) shows what becomes of it where it does not.
+//! A state lists each region's losses: 0 to s shards, or the whole region, which takes far longer
+//! to rebuild. Interchangeable regions are sorted. The chain assumes that shards fail independently
+//! apart from the events in [`Rates`]. It also assumes that repair neither queues behind other
+//! stripes nor moves a dead region's shards elsewhere. The fleet model (`farshore-sim fleet`) drops
+//! these assumptions.
 
 use super::{BadModel, Chain, Grid, binomial, positive, probability, rate};
 use std::collections::BTreeMap;
@@ -11,7 +13,7 @@ use std::collections::BTreeMap;
 /// Hours of a year.
 pub const YEAR_HOURS: f64 = 365.25 * 24.0;
 
-/// How often things fail and how fast they are mended, a year.
+/// Failure and repair rates, per year.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Rates {
     /// Permanent loss of one node.
@@ -22,18 +24,18 @@ pub struct Rates {
     pub repair_cross: f64,
     /// Permanent loss of one region.
     pub region_loss: f64,
-    /// A lost region is whole again, somewhere.
+    /// Rebuild of a lost region.
     pub region_rebuild: f64,
     /// Bursts, such as power cuts, in one region.
     pub burst: f64,
-    /// Probability that a burst takes a certain node along.
+    /// Probability that a burst destroys a given node.
     pub burst_kill: f64,
     /// Loss of a whole provider with all its regions.
     pub provider_loss: f64,
 }
 
 impl Rates {
-    /// Nodes at 2 % a year, repaired in 6 and 24 hours; nothing else ever happens.
+    /// Only node failures: 2 % a year, repaired in 6 hours locally and 24 across regions.
     pub const NODES_ONLY: Rates = Rates {
         node_loss: 0.02,
         repair_local: YEAR_HOURS / 6.0,
@@ -44,9 +46,10 @@ impl Rates {
         burst_kill: 0.0,
         provider_loss: 0.0,
     };
-    /// And a region dies once in a thousand years, is rebuilt in a month, and has one small burst a year.
+    /// Adds a region loss every thousand years, rebuilt in a month, and one small burst per region
+    /// and year.
     pub const NOMINAL: Rates = Rates { region_loss: 1e-3, burst: 1.0, burst_kill: 0.01, ..Rates::NODES_ONLY };
-    /// Everything ten times as bad, and slower to mend.
+    /// Five to ten times the nominal loss rates, with slower repair.
     pub const PESSIMISTIC: Rates = Rates {
         node_loss: 0.10,
         repair_local: YEAR_HOURS / 24.0,
@@ -57,7 +60,7 @@ impl Rates {
         burst_kill: 0.05,
         provider_loss: 0.0,
     };
-    /// Like nothing on earth, so that plain simulation sees losses.
+    /// Unrealistically high rates, so that a plain simulation sees losses.
     pub const ACCELERATED: Rates = Rates {
         node_loss: 1.0,
         repair_local: 50.0,
@@ -69,7 +72,7 @@ impl Rates {
         provider_loss: 0.0,
     };
 
-    /// Whether all of them are usable.
+    /// Validates all rates.
     pub fn check(&self) -> Result<(), BadModel> {
         rate("node loss", self.node_loss)?;
         positive("local repair", self.repair_local)?;
@@ -83,17 +86,18 @@ impl Rates {
     }
 }
 
-/// D8, built.
+/// The region Markov chain for one code and one set of rates.
 #[derive(Clone, Debug)]
 pub struct RegionModel {
     chain: Chain,
 }
 
-/// Losses by region: up to s shards, or s + 1 for a dead region. Regions of one provider stand together.
+/// Losses by region: up to s shards, or s + 1 for a dead region. Regions of one provider stand
+/// together.
 type Losses = Vec<usize>;
 
 impl RegionModel {
-    /// Every region is a provider of its own.
+    /// Builds a model in which each region has its own provider.
     pub fn new(grid: Grid, rates: &Rates) -> Result<Self, BadModel> {
         RegionModel::with_providers(grid, rates, &vec![1; grid.regions()])
     }
@@ -137,7 +141,8 @@ impl RegionModel {
         self.chain.len()
     }
 
-    /// Losses of one stripe a year in the long run: 1 / mean time to loss, and 0 if it is never lost.
+    /// Losses of one stripe a year in the long run: 1 / mean time to loss, and 0 if it is never
+    /// lost.
     pub fn annual_loss(&self) -> Result<f64, BadModel> {
         match self.chain.mean_time(0) {
             Ok(years) => Ok(1.0 / years),
@@ -152,7 +157,7 @@ impl RegionModel {
     }
 }
 
-/// What can happen next, and how often.
+/// The transitions out of a state, with their rates.
 fn events(grid: Grid, rates: &Rates, providers: &[usize], losses: &Losses) -> Vec<(Losses, f64)> {
     let (s, dead) = (grid.shards(), grid.shards() + 1);
     let mut events = Vec::new();
@@ -191,7 +196,8 @@ fn events(grid: Grid, rates: &Rates, providers: &[usize], losses: &Losses) -> Ve
     events
 }
 
-/// The one form of a state among those that differ by names only. `providers` ascends, so equals are neighbours.
+/// The canonical form of a state under renaming of regions. `providers` is ascending, so equal
+/// sizes are adjacent.
 fn sorted(losses: Losses, providers: &[usize]) -> Losses {
     let mut rest = losses.as_slice();
     let mut parts: Vec<Vec<usize>> = Vec::new();
@@ -206,12 +212,13 @@ fn sorted(losses: Losses, providers: &[usize]) -> Losses {
     parts.concat()
 }
 
-/// D9: losses a year that no number of shards helps against: f + 1 regions die within each other's rebuild time.
-/// R!/(R−f−1)! · λ^(f+1) · τ^f / f!, for rebuilds independent of each other.
+/// The region-loss floor: the yearly rate at which f + 1 regions are lost within each other's
+/// rebuild time, which no number of shards prevents. It is R!/(R−f−1)! · λ^(f+1) · τ^f / f! for
+/// independent rebuilds.
 pub fn floor(regions: usize, survived: usize, region_loss: f64, rebuild_years: f64) -> Result<f64, BadModel> {
     let (loss, rebuild) = (rate("region loss", region_loss)?, rate("rebuild time", rebuild_years)?);
     if survived >= regions || regions > crate::limits::STRIPE_SHARDS_MAX {
-        return Err(BadModel::Shape("of at most 32 regions at least one is not survived"));
+        return Err(BadModel::Shape("there must be at most 32 regions, and more than are survived"));
     }
     let ordered: f64 = (0..=survived).map(|i| (regions - i) as f64).product();
     let times: f64 = (1..=survived).map(|i| rebuild / i as f64).product();
@@ -294,7 +301,8 @@ mod tests {
         // A provider of one region is a region.
         let alone = Rates { region_loss: 0.0, provider_loss: 1e-3, ..Rates::NOMINAL };
         close(annual(rs(3, 3, 4), &alone), annual(rs(3, 3, 4), &Rates::NOMINAL), 1e-12);
-        // Two regions of four at one provider: its loss alone is the end of a code that survives one region.
+        // Two regions of four at one provider: its loss alone is the end of a code that survives
+        // one region.
         let rates = Rates { provider_loss: 1e-3, ..Rates::NOMINAL };
         let found = RegionModel::with_providers(rs(4, 3, 4), &rates, &[2, 1, 1]).unwrap();
         let loss = found.annual_loss().unwrap();
@@ -313,7 +321,8 @@ mod tests {
         for (regions, expected) in [(3, 4.9e-7), (4, 9.9e-7), (5, 1.6e-6)] {
             close(floor(regions, 1, 1e-3, tau).unwrap(), expected, 0.05);
         }
-        // Regions alone, and a code that one dead region does not strain: nothing but the floor is left.
+        // Regions alone, and a code that one dead region does not strain: nothing but the floor is
+        // left.
         let regions_only = Rates { node_loss: 0.0, burst: 0.0, region_loss: 1e-6, ..Rates::NOMINAL };
         close(annual(rs(3, 5, 6), &regions_only), floor(3, 1, 1e-6, 1.0 / 12.0).unwrap(), 1e-5);
         close(annual(rs(5, 4, 9), &regions_only), floor(5, 2, 1e-6, 1.0 / 12.0).unwrap(), 1e-5);

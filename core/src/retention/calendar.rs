@@ -1,6 +1,7 @@
-//! Which hour, day, week, month and year a snapshot falls into on its own clock on the wall, and calendar steps back
-//! and forth. Zones are fixed offsets, one a snapshot, so a day always has 24 hours here; what daylight saving does shows
-//! as snapshots with other offsets.
+//! Retention buckets and calendar steps in a snapshot's local time.
+//!
+//! Each snapshot has a fixed UTC offset, so a day always has 24 hours. Daylight saving appears as
+//! snapshots with different offsets.
 
 use super::policy::{Rule, Span};
 use crate::units::{civil, first_of_month};
@@ -26,8 +27,8 @@ impl Moment {
         (i128::from(self.ms) + self.offset_ms()).div_euclid(DAY_MS) as i64
     }
 
-    /// Number of the hour, day, ISO week, month or year it falls into; consecutive ones have consecutive numbers.
-    /// `None` for [`Rule::Last`], where every snapshot is a bucket of its own.
+    /// Number of the hour, day, ISO week, month or year it falls into; consecutive ones have
+    /// consecutive numbers. `None` for [`Rule::Last`], where every snapshot is a bucket of its own.
     pub fn bucket(self, rule: Rule) -> Option<i64> {
         let day = self.day();
         let (year, month, _) = civil(day);
@@ -35,14 +36,15 @@ impl Moment {
             Rule::Last => return None,
             Rule::Hourly => (i128::from(self.ms) + self.offset_ms()).div_euclid(HOUR_MS) as i64,
             Rule::Daily => day,
-            // ISO weeks begin on Mondays, and 1970-01-01 was a Thursday. Weeks need no year: they never stop at one.
+            // ISO weeks begin on Mondays, and 1970-01-01 was a Thursday. Weeks need no year: they
+            // never stop at one.
             Rule::Weekly => (day + 3).div_euclid(7),
             Rule::Monthly => year * 12 + month - 1,
             Rule::Yearly => year,
         })
     }
 
-    /// When the bucket of this number begins for someone with this offset, as Unix milliseconds.
+    /// The start of a bucket at this offset, in Unix milliseconds.
     pub fn bucket_start(self, rule: Rule, bucket: i64) -> u64 {
         let local = match rule {
             Rule::Last => return self.ms,
@@ -57,13 +59,13 @@ impl Moment {
         clamp(local - self.offset_ms())
     }
 
-    /// This moment less a span, as Unix milliseconds. Years and months are steps of the calendar: what would be the
-    /// 31st of a shorter month runs over into the next one, as in Go and so in restic.
+    /// This moment minus a span, in Unix milliseconds. The 31st of a shorter month overflows into
+    /// the next month, as in Go and restic. `jiff` would clamp it instead.
     pub fn back(self, span: Span) -> i128 {
         self.step(span, -1)
     }
 
-    /// This moment and a span.
+    /// This moment plus a span.
     pub fn forth(self, span: Span) -> u64 {
         clamp(self.step(span, 1))
     }

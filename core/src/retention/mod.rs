@@ -1,9 +1,12 @@
-//! Which snapshots a retention policy keeps, and why. Pure: the client evaluates for `forget`, a node for policies that
-//! run by themselves, and both come to the same answer. Nothing here removes anything, reads a clock or knows a name.
+//! Decides which snapshots a retention policy keeps, and why. Pure, so `forget` on the client and
+//! automatic retention on a node agree.
 //!
-//! restic's rules decide (`rules`), on catalogue time, which no client can forge. Four things go beyond them, and each
-//! only ever keeps more: suspects use up no count (`suspect`), the last verified snapshot of a group stays, locks hold,
-//! and an interrupted backup keeps what it goes on from.
+//! restic's rules (`rules.rs`) are applied to catalogue time, which clients cannot forge. Four
+//! additions only ever keep more:
+//! - Suspect snapshots use up no counts (`suspect.rs`).
+//! - The last verified snapshot of a group is kept.
+//! - Locked snapshots are kept.
+//! - The checkpoint of an interrupted backup is kept.
 
 mod calendar;
 mod policy;
@@ -22,21 +25,22 @@ use crate::limits::SUSPECT_LEVEL_MS;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a snapshot's group is known by; policies look at each group for itself.
+/// The id of a snapshot group. Each group is evaluated separately.
 pub type Group = [u8; 16];
 
 /// What evaluation needs to know of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Candidate {
-    /// Which one.
+    /// The snapshot's id.
     pub id: SnapshotId,
-    /// What it is evaluated together with.
+    /// The snapshot's group.
     pub group: Group,
     /// Catalogue time of its commit; order and age rest on it alone.
     pub committed_ms: u64,
-    /// Its client's offset from UTC: hours, days and years are those of the place where it was made.
+    /// Its client's offset from UTC: hours, days and years are those of the place where it was
+    /// made.
     pub utc_offset_min: Option<i16>,
-    /// Its client's clock when its run began; only a difference that is too great is looked at.
+    /// The client's clock at the start of the run. Used only to detect large skew.
     pub label_ms: u64,
     /// Length of all files in it.
     pub bytes: u64,
@@ -44,42 +48,42 @@ pub struct Candidate {
     pub tags: Vec<TagHash>,
     /// It is a checkpoint of a run that did not end.
     pub partial: bool,
-    /// It was read back and found good.
+    /// Whether the snapshot passed verification.
     pub verified: bool,
     /// It may not be removed before this time.
     pub locked_until_ms: Option<u64>,
 }
 
-/// What becomes of a snapshot.
+/// The decision for one snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Verdict {
-    /// Which one.
+    /// The snapshot's id.
     pub id: SnapshotId,
     /// Its group.
     pub group: Group,
     /// Catalogue time of its commit.
     pub committed_ms: u64,
-    /// Why it stays; it goes if there is no reason.
+    /// The reasons to keep it. Without any, it is removed.
     pub reasons: Vec<Reason>,
-    /// What is odd about it. An operator should hear of it whether it stays or goes.
+    /// Why the snapshot is suspect. Report this whether or not it is kept.
     pub suspicion: Option<Suspicion>,
     /// It is a checkpoint of a run that did not end.
     pub partial: bool,
 }
 
 impl Verdict {
-    /// Whether it stays.
+    /// Whether the snapshot is kept.
     pub fn kept(&self) -> bool {
         !self.reasons.is_empty()
     }
-    /// What has to happen before it goes.
+    /// When the snapshot can expire.
     pub fn end(&self) -> End {
         End::of(&self.reasons)
     }
 }
 
-/// Judges snapshots of any groups: group by group, newest first. What is made at the same moment is ordered by id, so
-/// that all who evaluate agree.
+/// Evaluates snapshots group by group, newest first. Ties are ordered by id, so that every
+/// evaluator agrees.
 pub fn evaluate(policy: &Policy, now_ms: u64, candidates: &[Candidate]) -> Vec<Verdict> {
     let mut groups = BTreeMap::<Group, Vec<&Candidate>>::new();
     for candidate in candidates {
@@ -88,8 +92,8 @@ pub fn evaluate(policy: &Policy, now_ms: u64, candidates: &[Candidate]) -> Vec<V
     groups.into_values().flat_map(|group| evaluate_group(policy, now_ms, group)).collect()
 }
 
-/// Groups that would be left without any complete snapshot. Only policies that keep by tags alone can do that; restic
-/// refuses it, and so must whoever acts on the verdicts, unless told otherwise by the operator.
+/// The groups that would keep no complete snapshot. Only tag-only policies can cause this. Like
+/// restic, the caller must refuse it unless the operator overrides.
 pub fn emptied(verdicts: &[Verdict]) -> BTreeSet<Group> {
     let groups = |kept: bool| {
         let some = verdicts.iter().filter(move |v| !v.partial && v.kept() == kept);
@@ -100,7 +104,7 @@ pub fn emptied(verdicts: &[Verdict]) -> BTreeSet<Group> {
 
 fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> Vec<Verdict> {
     group.sort_by_key(|c| (Reverse(c.committed_ms), c.id));
-    // A checkpoint is no backup: it is kept for one purpose, and stands for nothing in the rules.
+    // Checkpoints are not complete backups, so the rules ignore them.
     let (partials, complete): (Vec<&Candidate>, Vec<&Candidate>) = group.iter().partition(|c| c.partial);
     let suspicions = suspect::judge(&complete);
     let mut reasons = by_rules(policy, now_ms, &complete, &suspicions);
@@ -108,7 +112,7 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
     keep_first_suspects(now_ms, &complete, &suspicions, &mut reasons);
     let judged = complete.into_iter().zip(suspicions).zip(reasons).map(|((c, s), r)| (c, s, r));
     let newest = group.first().map(|c| c.id);
-    // The newest of all, if it is a checkpoint: whatever is newer than a checkpoint has more in it.
+    // Keep a checkpoint only if it is the newest snapshot. Anything newer supersedes it.
     let resumable =
         |c: &Candidate| (Some(c.id) == newest).then_some(Reason::Checkpoint).into_iter().collect();
     let mut judged: Vec<_> = judged.chain(partials.into_iter().map(|c| (c, None, resumable(c)))).collect();
@@ -125,9 +129,9 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
     judged.into_iter().map(verdict).collect()
 }
 
-/// Reasons by the policy's rules. The first pass sees only those that nobody suspects, so that no suspect uses up a count
-/// or moves the end that spans are measured from. The second sees all, so that nothing goes that would have stayed
-/// without any suspicion.
+/// Applies the policy's rules twice. The first pass sees only trusted snapshots, so suspects
+/// neither use up counts nor move the start of spans. The second sees all, so suspicion never
+/// removes a snapshot.
 fn by_rules(
     policy: &Policy,
     now_ms: u64,
@@ -150,7 +154,8 @@ fn by_rules(
     all
 }
 
-/// The last verified one is never dropped. An empty tree verifies well, so the last one that nobody suspects stays too.
+/// Keeps the last verified snapshot. An empty tree verifies too, so the last verified trusted one
+/// is also kept.
 fn keep_verified(complete: &[&Candidate], suspicions: &[Option<Suspicion>], reasons: &mut [Vec<Reason>]) {
     let last = complete.iter().position(|c| c.verified);
     let trusted = complete.iter().zip(suspicions).position(|(c, s)| c.verified && s.is_none());
@@ -159,7 +164,7 @@ fn keep_verified(complete: &[&Candidate], suspicions: &[Option<Suspicion>], reas
     }
 }
 
-/// The first of each row of suspects stays for a while: it shows when trouble began, which the rules know nothing of.
+/// Keeps the first of each run of suspects for a while, because it shows when the problem began.
 fn keep_first_suspects(
     now_ms: u64,
     complete: &[&Candidate],

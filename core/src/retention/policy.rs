@@ -1,5 +1,5 @@
-//! What an operator wants kept, in restic's terms, and the one text it is written as: `last=3 daily=7 within=1y6m`.
-//! The same text is stored, sent and shown, so that a policy in a repository can be read without a program.
+//! Retention policies in restic's terms, and their text form: `last=3 daily=7 within=1y6m`. The
+//! same text is stored, sent and shown.
 
 use crate::duration::{Term, Unit, terms};
 use crate::id::{hex, unhex};
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Which snapshots of a group a rule lets stand for the others.
+/// The bucket size of a rule, which keeps one snapshot per bucket.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Rule {
-    /// Each for itself.
+    /// Every snapshot is its own bucket.
     Last,
     /// The newest of an hour.
     Hourly,
@@ -30,7 +30,7 @@ impl Rule {
     pub const ALL: [Rule; 6] =
         [Rule::Last, Rule::Hourly, Rule::Daily, Rule::Weekly, Rule::Monthly, Rule::Yearly];
 
-    /// `last`, `hourly`, …
+    /// The rule's name: `last`, `hourly` and so on.
     pub fn word(self) -> &'static str {
         match self {
             Rule::Last => "last",
@@ -95,7 +95,7 @@ impl FromStr for Count {
     }
 }
 
-/// Digits only, and less than the number that stands for all.
+/// Parses plain digits below `u32::MAX`, which is reserved for "unlimited".
 fn number(text: &str) -> Option<u32> {
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     text.parse().ok().filter(|n| digits && *n < u32::MAX)
@@ -176,9 +176,9 @@ const UNTAGGED: &str = "-";
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Policy {
-    /// The newest so many.
+    /// Keeps this many of the newest snapshots.
     pub keep_last: Count,
-    /// The newest of each of the newest so many hours that have one.
+    /// Keeps the newest snapshot in each of the last n hours that have one.
     pub keep_hourly: Count,
     /// The same for days.
     pub keep_daily: Count,
@@ -188,35 +188,35 @@ pub struct Policy {
     pub keep_monthly: Count,
     /// The same for years.
     pub keep_yearly: Count,
-    /// All that are newer than this before the newest.
+    /// Keeps all snapshots within this span of the newest.
     pub keep_within: Span,
-    /// Of those, the newest of each hour.
+    /// Keeps the newest snapshot of each hour within this span.
     pub keep_within_hourly: Span,
-    /// Of those, the newest of each day.
+    /// Keeps the newest snapshot of each day within this span.
     pub keep_within_daily: Span,
-    /// Of those, the newest of each ISO week.
+    /// Keeps the newest snapshot of each ISO week within this span.
     pub keep_within_weekly: Span,
-    /// Of those, the newest of each month.
+    /// Keeps the newest snapshot of each month within this span.
     pub keep_within_monthly: Span,
-    /// Of those, the newest of each year.
+    /// Keeps the newest snapshot of each year within this span.
     pub keep_within_yearly: Span,
     /// All that have every tag of one of these lists; an empty list means those that have no tag.
     pub keep_tags: Vec<Vec<TagHash>>,
 }
 
-/// Text that is no policy, or one that is out of bounds.
+/// An invalid or oversized retention policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages say it")]
 pub enum BadPolicy {
-    #[error("{0:?} is no count: give a number, or `unlimited`")]
+    #[error("{0:?} is not a count: give a number, or `unlimited`")]
     Count(String),
     #[error(
         "{0:?} is not a retention span: give years, months, weeks, days and whole hours, such as 2y5mo7d3h"
     )]
     Span(String),
-    #[error("{0:?} is no tag as a stored policy has it: 16 hexadecimal digits")]
+    #[error("{0:?} is not a stored tag hash: expected 16 hexadecimal digits")]
     Tag(String),
-    #[error("{0:?} is no rule: write rules as in `last=3 daily=7 within=1y6m`, each once")]
+    #[error("{0:?} is not a retention rule: write rules as in `last=3 daily=7 within=1y6m`, each once")]
     Word(String),
     #[error("a stored policy is at most {RETENTION_BYTES_MAX} bytes of text; name fewer tags")]
     TooLong,
@@ -235,7 +235,8 @@ impl Policy {
         };
         Rule::ALL.map(|rule| (rule, of(rule)))
     }
-    /// The rules that look back from the newest; [`Rule::Last`] is the one that keeps everything in its span.
+    /// The rules that look back from the newest; [`Rule::Last`] is the one that keeps everything in
+    /// its span.
     pub fn spans(&self) -> [(Rule, Span); 6] {
         let of = |rule| match rule {
             Rule::Last => self.keep_within,
@@ -268,12 +269,12 @@ impl Policy {
         }
     }
 
-    /// Whether nothing is said at all. Such a policy removes nothing.
+    /// Whether the policy has no rules. An empty policy removes nothing.
     pub fn is_empty(&self) -> bool {
         *self == Policy::default()
     }
 
-    /// Whether it may be stored. Text that was parsed may.
+    /// Checks that the policy's text is short enough to store.
     pub fn check(&self) -> Result<(), BadPolicy> {
         if self.to_string().len() > RETENTION_BYTES_MAX { Err(BadPolicy::TooLong) } else { Ok(()) }
     }

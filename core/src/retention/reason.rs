@@ -1,4 +1,4 @@
-//! Why a snapshot stays, and what has to happen before it goes: for `forget`, its JSON and `--explain`.
+//! Why a snapshot is kept and when it can expire, for `forget`, its JSON and `--explain`.
 
 use super::policy::{Policy, Rule, Span, TagHash, tag_list};
 use crate::units::rfc3339;
@@ -7,36 +7,36 @@ use crate::units::rfc3339;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Reason {
-    /// The policy says nothing.
+    /// The policy is empty.
     PolicyEmpty,
     /// It has all tags of this list of the policy.
     Tags { list: usize },
-    /// It lies within the span before the newest (and is the newest of its period, unless the rule is [`Rule::Last`]).
-    /// A snapshot made after `until_ms` ends that.
+    /// It lies within the span before the newest (and is the newest of its period, unless the rule
+    /// is [`Rule::Last`]). A snapshot made after `until_ms` ends that.
     Within { rule: Rule, span: Span, until_ms: u64, open: bool },
-    /// A counting rule keeps it until `newer` newer ones are counted; for good if `None`. They cannot all be there before
-    /// `not_before_ms`.
+    /// A counting rule keeps it until `newer` newer snapshots are counted, or indefinitely if
+    /// `None`. That cannot happen before `not_before_ms`.
     Counted { rule: Rule, newer: Option<u32>, not_before_ms: u64, open: bool },
-    /// The newest of its group that was verified: the one that is known to come back.
+    /// It is the newest verified snapshot of its group.
     LastVerified,
     /// A retention lock holds it.
     Locked { until_ms: u64 },
-    /// The first of a row of suspects: it shows when trouble began.
+    /// It is the first of a run of suspects, and shows when the problem began.
     Suspect { until_ms: u64 },
-    /// What an interrupted backup goes on from.
+    /// It is the checkpoint from which an interrupted backup resumes.
     Checkpoint,
-    /// The policy that runs by itself in the repository keeps it, whatever another one says.
+    /// The repository's automatic policy keeps it, regardless of the evaluated one.
     OwnPolicy { end: End },
 }
 
-/// What has to happen before a snapshot goes.
+/// When a snapshot can expire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct End {
-    /// It goes at all, under this policy.
+    /// Whether it ever expires under this policy.
     pub ends: bool,
-    /// It takes newer snapshots to make it go; time alone does not.
+    /// Whether expiry needs newer snapshots, and not only time.
     pub by_newer: bool,
-    /// And not before this time, Unix milliseconds. `None` if that cannot be said.
+    /// The earliest expiry in Unix milliseconds, if known.
     pub not_before_ms: Option<u64>,
 }
 
@@ -72,7 +72,7 @@ impl Reason {
         }
     }
 
-    /// Until when it holds, in words.
+    /// Describes until when this reason applies.
     pub fn until(&self) -> String {
         let same = |rule: Rule, open: bool| {
             let period = rule.period();

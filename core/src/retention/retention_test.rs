@@ -1,5 +1,5 @@
-//! Retention against a second model that is written another way, vectors worked out by hand, and what must hold whatever
-//! the input. What restic itself keeps is replayed in client/src/retention.rs, where snapshots have hosts, paths and tags.
+//! Tests of retention against an independent model, fixed examples and invariants. The client's
+//! retention tests replay restic's own results, because they need hosts, paths and tags.
 
 use super::*;
 use crate::limits::{RETENTION_BYTES_MAX, SUSPECT_AHEAD_MS, SUSPECT_BEHIND_MS};
@@ -43,7 +43,8 @@ fn fields(ms: u64, offset_min: i64) -> [u64; 6] {
         left -= month_days(year, month);
         month += 1;
     }
-    // The ISO week is that of its Thursday: the year the Thursday is in, and how many came before it in that year.
+    // The ISO week is that of its Thursday: the year the Thursday is in, and how many came before
+    // it in that year.
     let (mut iso_year, mut thursday) = (year, of_year as i64 + 3 - ((day + 3) % 7) as i64);
     if thursday < 0 {
         iso_year -= 1;
@@ -55,7 +56,7 @@ fn fields(ms: u64, offset_min: i64) -> [u64; 6] {
     [year, month, left + 1, local / HOUR % 24, iso_year, thursday as u64 / 7 + 1]
 }
 
-/// What stands for a snapshot in a rule.
+/// The bucket label of a snapshot under a rule.
 fn label(rule: Rule, c: &Candidate, nr: usize) -> String {
     let [y, m, d, h, iso_year, week] = fields(c.committed_ms, i64::from(c.utc_offset_min.unwrap_or(0)));
     match rule {
@@ -68,7 +69,7 @@ fn label(rule: Rule, c: &Candidate, nr: usize) -> String {
     }
 }
 
-/// Positions that a rule's buckets are headed by.
+/// The position of the newest snapshot in each bucket.
 fn heads(rule: Rule, list: &[&Candidate]) -> Vec<usize> {
     let labels: Vec<String> = list.iter().enumerate().map(|(nr, c)| label(rule, c, nr)).collect();
     (0..list.len()).filter(|at| *at == 0 || labels[*at] != labels[*at - 1]).collect()
@@ -180,7 +181,8 @@ fn counts_take_the_newest_of_each_bucket_and_the_oldest_while_any_are_left() {
 
 #[test]
 fn iso_weeks_and_years_end_at_different_times() {
-    // 2020-12-31 (Thursday) and 2021-01-03 (Sunday) are of week 53 of 2020; 2021-01-04 begins week 1.
+    // 2020-12-31 (Thursday) and 2021-01-03 (Sunday) are of week 53 of 2020; 2021-01-04 begins
+    // week 1.
     let all = at(&["2020-12-27T9:0", "2020-12-31T9:0", "2021-1-3T9:0", "2021-1-4T9:0"]);
     assert_eq!(keep("weekly=2", &all), [3, 2]);
     assert_eq!(keep("weekly=3", &all), [3, 2, 0]);
@@ -194,7 +196,8 @@ fn iso_weeks_and_years_end_at_different_times() {
 
 #[test]
 fn buckets_follow_the_zone_each_snapshot_was_made_in() {
-    // 23:30 and 00:30 UTC: two days in Greenwich, one in New York and one in Kathmandu (5 hours 45 minutes ahead).
+    // 23:30 and 00:30 UTC: two days in Greenwich, one in New York and one in Kathmandu (5 hours 45
+    // minutes ahead).
     let in_zone = |offset: Option<i16>| -> Vec<Candidate> {
         at(&["2026-6-1T23:30", "2026-6-2T0:30"])
             .into_iter()
@@ -210,7 +213,8 @@ fn buckets_follow_the_zone_each_snapshot_was_made_in() {
     assert_eq!(keep("daily=2", &three), [2, 1], "one day in New York");
     three.iter_mut().for_each(|c| c.utc_offset_min = None);
     assert_eq!(keep("daily=3", &three), [2, 1, 0], "two in Greenwich");
-    // The clocks of Berlin go back at 01:00 UTC: 00:30 and 01:30 UTC are both half past two on the wall.
+    // The clocks of Berlin go back at 01:00 UTC: 00:30 and 01:30 UTC are both half past two on the
+    // wall.
     let mut berlin = at(&["2026-10-25T0:30", "2026-10-25T1:30", "2026-10-25T9:30"]);
     (berlin[0].utc_offset_min, berlin[1].utc_offset_min) = (Some(120), Some(60));
     berlin.push(snapshot(9, utc("2026-10-24T0:0")));
@@ -285,7 +289,8 @@ fn it_is_said_when_a_snapshot_may_go() {
     let (said, when) = until("daily=7", 0);
     assert_eq!(said, "there is a newer one of the same day, or there are 7 newer daily ones");
     assert_eq!(when, None, "a second one today takes its place at once");
-    // The 18th is the second of seven: six more days are needed after the 20th, the sixth of which is the 26th.
+    // The 18th is the second of seven: six more days are needed after the 20th, the sixth of which
+    // is the 26th.
     assert_eq!(until("daily=7", 1), ("there are 6 newer daily ones".into(), Some("2026-05-26".into())));
     assert_eq!(until("weekly=2", 1).1, None, "kept by nothing");
     // The oldest is kept since counts are left: it goes when all four are filled by later weeks.
@@ -358,7 +363,7 @@ fn the_last_verified_snapshot_stays_whatever_the_policy_says() {
 
 #[test]
 fn an_empty_mount_drives_nothing_out_until_it_is_the_new_normal() {
-    // Ten good days, then the mount is gone and nobody looks.
+    // Ten good days, then the mount disappears unnoticed.
     let start = utc("2026-1-1T3:0");
     let mut all: Vec<Candidate> = (0..10).map(|n| snapshot(n, start + n * DAY)).collect();
     let policy = policy("last=3");
@@ -392,7 +397,7 @@ fn a_tree_that_comes_back_is_trusted_at_once() {
     assert_eq!(suspects, [false, true, true, false]);
     assert_eq!(kept(&verdicts), [3, 1], "and the first of the row shows when trouble began");
     assert_eq!(kept(&evaluate(&policy("last=1"), utc("2026-2-1T0:0"), &all)), [3], "for a while");
-    // The other way round: what was empty first is no measure.
+    // The reverse: an initially empty tree sets no baseline.
     let mut all = at(&["2026-1-1T0:0", "2026-1-2T0:0"]);
     all[0].bytes = 0;
     assert!(evaluate(&policy("last=1"), 0, &all).iter().all(|v| v.suspicion.is_none()));
@@ -525,7 +530,8 @@ fn any_policy() -> impl Strategy<Value = Policy> {
     })
 }
 
-/// Gaps from minutes to years, so that every kind of bucket has one and several snapshots; zones now and then.
+/// Gaps from minutes to years, so that every kind of bucket has one and several snapshots; zones
+/// now and then.
 fn any_history(odd: bool) -> impl Strategy<Value = Vec<Candidate>> {
     let gap = prop_oneof![0..2 * HOUR, HOUR..3 * DAY, DAY..40 * DAY, 20 * DAY..500 * DAY];
     let zone = prop_oneof![3 => Just(None), 1 => (-840i16..=840).prop_map(Some), 1 => Just(Some(120))];
@@ -574,7 +580,8 @@ proptest! {
         prop_assert_eq!(found, expected);
     }
 
-    /// On an ordinary history nothing but restic's rules decides, and what they leave they leave again.
+    /// Without suspects, locks or checkpoints only restic's rules apply, and evaluation is
+    /// idempotent.
     #[test]
     fn without_oddities_nothing_is_added_and_nothing_goes_twice(policy in any_policy(), all in any_history(false)) {
         let now = all.last().map_or(0, |c| c.committed_ms);
@@ -612,7 +619,8 @@ proptest! {
             for at in model(&policy, now, &list) {
                 prop_assert!(verdict(list[at]).kept(), "{:?}", list[at]);
             }
-            // The last verified stays, trusted or not, and so do locks and the checkpoint to go on from.
+            // The last verified stays, trusted or not, and so do locks and the checkpoint to go on
+            // from.
             for last in [complete.iter().rfind(|c| c.verified), trusted.iter().rfind(|c| c.verified)] {
                 prop_assert!(last.is_none_or(|c| verdict(c).kept()));
             }
@@ -638,7 +646,7 @@ proptest! {
         }
     }
 
-    /// What is said of the time before which nothing goes is true for anything that may come.
+    /// The reported earliest expiry holds for any later snapshots.
     #[test]
     fn nothing_goes_before_the_time_that_was_said(
         policy in any_policy(), all in any_history(false), gaps in prop::collection::vec(0..20 * DAY, 1..30)
@@ -681,7 +689,7 @@ proptest! {
         }
     }
 
-    /// Times and spans at the ends of their types are answered, whatever the answer.
+    /// Extreme times and spans must not panic.
     #[test]
     fn nothing_overflows(policy in any_policy(), times in prop::collection::vec(any::<u64>(), 0..8), zone in any::<i16>(), now in any::<u64>()) {
         let far = Span { years: u32::MAX, months: u32::MAX, days: u32::MAX, hours: u32::MAX };

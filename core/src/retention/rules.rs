@@ -1,6 +1,9 @@
-//! restic's rules over one group, exactly: newest first, the newest of each bucket, counts used up bucket by bucket, and
-//! the oldest snapshot kept by every rule that has counts left, so that history grows to its full length. Spans are
-//! measured back from the newest snapshot and not from now, so that a group nobody backs up any more does not melt away.
+//! restic's retention rules for one group.
+//!
+//! Snapshots are visited newest first. Each rule keeps the newest of each bucket and uses up one
+//! count per bucket. A rule with counts left also keeps the oldest snapshot, so history grows to
+//! its full length. Spans are measured from the newest snapshot, so a group that is no longer
+//! backed up does not expire.
 
 use super::Candidate;
 use super::calendar::Moment;
@@ -27,7 +30,7 @@ impl Progress {
     fn new(rule: Rule) -> Self {
         Progress { rule, last: None }
     }
-    /// Whether the snapshot opens another bucket, which it then is the newest of.
+    /// Whether the snapshot is the newest of a new bucket.
     fn opens(&mut self, moment: Moment) -> bool {
         let bucket = moment.bucket(self.rule);
         let opens = bucket.is_none() || bucket != self.last;
@@ -38,7 +41,8 @@ impl Progress {
 
 /// Reasons to keep each of these (one group, newest first); none for those that go.
 pub(super) fn apply(policy: &Policy, now_ms: u64, list: &[&Candidate]) -> Vec<Vec<Reason>> {
-    // A snapshot from the future (the caller's idea of now may be old) must not make all others look old.
+    // A snapshot from the future (the caller's idea of now may be old) must not make all others
+    // look old.
     let newest = list.iter().find(|c| c.committed_ms <= now_ms).map(|c| c.moment());
     let mut counters = policy.counts().map(|(rule, count)| (Progress::new(rule), count));
     let mut windows = policy.spans().map(|(rule, span)| (Progress::new(rule), span));
@@ -72,7 +76,8 @@ impl View<'_> {
             return None;
         }
         let rule = progress.rule;
-        // The way back and the way forth differ by a day or two at the ends of months; this is for people.
+        // Stepping back and forward can differ by days at month ends. This time is only for
+        // display.
         Some(Reason::Within { rule, span, until_ms: self.moment.forth(span), open: self.open(rule) })
     }
 

@@ -1,13 +1,12 @@
-//! Which snapshots look as if something went wrong where they were made: a mount that was not there, files that were
-//! deleted or encrypted, a clock that was set to drive good snapshots out.
+//! Detects snapshots that suggest a problem at the source: a missing mount, deleted or encrypted
+//! files, or a clock set to push good snapshots out.
 //!
-//! What an operator wants then is that the good ones are still there on the day they notice, and to see when it began.
-//! So suspicion **only ever keeps more**: the others are judged as if the suspects did not exist, and a suspect is kept
-//! for at least as long as if nobody suspected it. A wrong suspicion costs space and a line in a report, never a snapshot.
+//! Suspicion **only ever keeps more**. Other snapshots are evaluated as if the suspects did not
+//! exist, and a suspect is kept at least as long as a trusted snapshot would be. A false positive
+//! costs space and a line in a report, never a snapshot.
 //!
-//! It must also end by itself, or a tree that was made smaller on purpose would be suspect for ever and its old history
-//! never go. So a size is compared with the snapshots before it only while those are recent: what has lasted for
-//! [`SUSPECT_LEVEL_MS`] is the new normal.
+//! Suspicion also expires, or a tree that was shrunk on purpose would keep its old history forever.
+//! A size that has lasted for [`SUSPECT_BASELINE_MS`] becomes the new baseline.
 
 use super::Candidate;
 use crate::limits::{
@@ -18,7 +17,7 @@ use crate::units::Bytes;
 use std::collections::VecDeque;
 use std::fmt;
 
-/// What is odd about a snapshot.
+/// Why a snapshot is suspect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Suspicion {
@@ -44,7 +43,7 @@ impl fmt::Display for Suspicion {
     }
 }
 
-/// Judges the complete snapshots of one group, given and answered newest first.
+/// Classifies the complete snapshots of one group. Input and output are newest first.
 pub(super) fn judge(newest_first: &[&Candidate]) -> Vec<Option<Suspicion>> {
     // Sizes of the last trusted ones, and when the newest of them was made.
     let mut level = VecDeque::with_capacity(SUSPECT_LEVEL_SNAPSHOTS);
@@ -79,9 +78,9 @@ fn clock(candidate: &Candidate) -> Option<Suspicion> {
 }
 
 fn size(usual: Option<u64>, bytes: u64) -> Option<Suspicion> {
-    // Anything is more than nothing: after an empty mount the real tree is welcome.
+    // An empty baseline makes nothing suspect, so the real tree is trusted after an empty mount.
     let usual = usual.filter(|usual| *usual > 0)?;
-    // Small trees change by large factors every day; but nothing at all where there was something is an empty mount.
+    // Small trees change by large factors every day, but an empty one suggests a missing mount.
     if bytes > 0 && usual.abs_diff(bytes) < SUSPECT_BYTES_MIN {
         return None;
     }
@@ -91,7 +90,7 @@ fn size(usual: Option<u64>, bytes: u64) -> Option<Suspicion> {
     (bytes > usual.saturating_mul(SUSPECT_GROWN)).then_some(Suspicion::Grown { from: usual, to: bytes })
 }
 
-/// The lower of the two in the middle, if they are two.
+/// The lower median.
 fn median(sizes: &VecDeque<u64>) -> Option<u64> {
     let mut sorted: Vec<u64> = sizes.iter().copied().collect();
     sorted.sort_unstable();
