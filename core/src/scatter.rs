@@ -273,7 +273,7 @@ impl<'a> Work<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gather::fake::{FakeIo, Fault, puts_of};
+    use crate::gather::testing::{FakeIo, Fault, puts_of};
     use crate::topology::NodeState;
     use tokio::time::Instant;
 

@@ -7,10 +7,10 @@
 //! Cancel-safe: dropping any of these futures abandons its reads.
 
 mod extents;
-#[cfg(test)]
-pub(crate) mod fake;
 mod pool;
 mod sums;
+#[cfg(test)]
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 

@@ -1,6 +1,6 @@
 //! Tests of gathering under every survivable and unsurvivable failure pattern.
 
-use super::fake::{FakeIo, Fault, puts_of};
+use super::testing::{FakeIo, Fault, puts_of};
 use super::*;
 use crate::catalogue::ShardRecord;
 use crate::erasure::Scheme;

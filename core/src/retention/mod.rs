@@ -11,10 +11,10 @@
 mod calendar;
 mod policy;
 mod reason;
-#[cfg(test)]
-mod retention_test;
 mod rules;
 mod suspect;
+#[cfg(test)]
+mod tests;
 
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
