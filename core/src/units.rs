@@ -1,5 +1,7 @@
 //! Formatting and parsing of sizes, durations and dates.
 
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime, date};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -76,40 +78,40 @@ pub fn clock(seconds: u64) -> String {
     if h > 0 { format!("{h}:{m:02}:{s:02}") } else { format!("{m}:{s:02}") }
 }
 
+const DAY_SECS: i64 = 86_400;
+const EPOCH: DateTime = date(1970, 1, 1).at(0, 0, 0, 0);
+
+// The Gregorian calendar repeats every 400 years. `jiff` ends at the year 9999, but file times and
+// lock expiries do not, so the functions below split off whole cycles before they call it.
+const CYCLE_YEARS: i64 = 400;
+const CYCLE_DAYS: i64 = 146_097;
+
 /// The (year, month, day) of a day counted from 1970-01-01, in the proleptic Gregorian calendar.
 pub fn civil(day: i64) -> (i64, i64, i64) {
-    let z = day + 719_468;
-    let era = z.div_euclid(146_097);
-    let doe = z.rem_euclid(146_097);
-    let yoe = (doe - doe / 1_460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let month = if mp < 10 { mp + 3 } else { mp - 9 };
-    (yoe + era * 400 + i64::from(month <= 2), month, doy - (153 * mp + 2) / 5 + 1)
+    let (cycles, day) = (day.div_euclid(CYCLE_DAYS), day.rem_euclid(CYCLE_DAYS));
+    let date = EPOCH.date() + SignedDuration::from_secs(day * DAY_SECS);
+    (cycles * CYCLE_YEARS + i64::from(date.year()), date.month().into(), date.day().into())
 }
 
 /// The day, counted from 1970-01-01, of the first of a month: the inverse of [`civil`].
+/// A month outside 1 to 12 carries into the year.
 pub fn first_of_month(year: i64, month: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, yoe) = (year.div_euclid(400), year.rem_euclid(400));
-    let doy = (153 * ((month + 9) % 12) + 2) / 5;
-    era * 146_097 + 365 * yoe + yoe / 4 - yoe / 100 + doy - 719_468
+    let (year, month) = (year + (month - 1).div_euclid(12), (month - 1).rem_euclid(12) + 1);
+    let (cycles, year) = (year.div_euclid(CYCLE_YEARS), year.rem_euclid(CYCLE_YEARS));
+    cycles * CYCLE_DAYS + days_since_epoch(date(year as i16, month as i8, 1))
 }
 
-/// Reads a date such as `2027-01-31` as Unix milliseconds of its beginning in UTC.
+fn days_since_epoch(date: Date) -> i64 {
+    date.duration_since(EPOCH.date()).as_secs() / DAY_SECS
+}
+
+/// Parses a date such as `2027-01-31` into the Unix milliseconds of its start in UTC.
 pub fn parse_date(text: &str) -> Result<u64, BadUnit> {
-    let bad = || BadUnit { text: text.into(), expected: "a date such as 2027-01-31" };
-    let parts: Vec<&str> = text.split('-').collect();
-    let [year, month, day] = parts[..] else { return Err(bad()) };
-    let number = |text: &str, digits: usize| -> Option<i64> {
-        let plain = text.len() == digits && text.bytes().all(|b| b.is_ascii_digit());
-        text.parse().ok().filter(|_| plain)
-    };
-    let fields = (number(year, 4), number(month, 2), number(day, 2));
-    let (Some(year), Some(month @ 1..=12), Some(day)) = fields else { return Err(bad()) };
-    let days = first_of_month(year, month) + day - 1;
-    let ms = u64::try_from(days).ok().map(|days| days * 86_400_000);
-    ms.filter(|_| civil(days) == (year, month, day)).ok_or_else(bad)
+    // `jiff` also accepts `20270131` and ignores a time of day. Allow only the canonical form.
+    let date = text.parse::<Date>().ok().filter(|date| date.to_string() == text);
+    let days = date.and_then(|date| u64::try_from(days_since_epoch(date)).ok());
+    days.map(|days| days * DAY_MS)
+        .ok_or_else(|| BadUnit { text: text.into(), expected: "a date such as 2027-01-31" })
 }
 
 /// Writes a Unix time in milliseconds as RFC 3339 in UTC.
@@ -120,10 +122,10 @@ pub fn rfc3339(unix_ms: u64) -> String {
 /// Writes Unix seconds as `2026-11-20 15:59:59` with this separator. A year after 9999 has more
 /// digits, and one before 0 has a sign.
 pub fn date_time(unix_secs: i64, separator: char) -> String {
-    let ((year, month, day), rest) = (civil(unix_secs.div_euclid(86_400)), unix_secs.rem_euclid(86_400));
+    let (year, month, day) = civil(unix_secs.div_euclid(DAY_SECS));
     let (sign, year) = (if year < 0 { "-" } else { "" }, year.abs());
-    let (h, m, s) = (rest / 3_600, rest / 60 % 60, rest % 60);
-    format!("{sign}{year:04}-{month:02}-{day:02}{separator}{h:02}:{m:02}:{s:02}")
+    let time = EPOCH.time().wrapping_add(SignedDuration::from_secs(unix_secs.rem_euclid(DAY_SECS)));
+    format!("{sign}{year:04}-{month:02}-{day:02}{separator}{time}")
 }
 
 #[cfg(test)]
@@ -167,5 +169,39 @@ mod tests {
         assert_eq!(clock(8103), "2:15:03");
         assert_eq!(parse_duration("15m"), Ok(Duration::from_secs(900)));
         assert!(parse_duration("15").is_err());
+    }
+
+    #[test]
+    fn times_beyond_the_range_of_jiff() {
+        assert_eq!(rfc3339(u64::MAX), "584556019-04-03T14:25:51.615Z");
+        assert_eq!(date_time(i64::MAX, 'T'), "292277026596-12-04T15:30:07");
+        assert_eq!(date_time(i64::MIN, 'T'), "-292277022657-01-27T08:29:52");
+        assert_eq!(parse_date("9999-12-31"), Ok(253_402_214_400_000));
+        assert_eq!(first_of_month(2026, 13), first_of_month(2027, 1));
+        for bad in ["20260101", "2026-01-01T00:00", "+002026-01-01", "-000001-01-01", "10000-01-01"] {
+            assert!(parse_date(bad).is_err(), "{bad}");
+        }
+    }
+
+    /// Hinnant's civil-from-days, as an independent reference.
+    fn reference_date(day: i64) -> (i64, i64, i64) {
+        let z = day + 719_468;
+        let (era, doe) = (z.div_euclid(146_097), z.rem_euclid(146_097));
+        let yoe = (doe - doe / 1_460 + doe / 36_524 - doe / 146_096) / 365;
+        let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
+        let mp = (5 * doy + 2) / 153;
+        let month = if mp < 10 { mp + 3 } else { mp - 9 };
+        (yoe + era * 400 + i64::from(month <= 2), month, doy - (153 * mp + 2) / 5 + 1)
+    }
+
+    #[test]
+    fn dates_match_the_reference_over_whole_cycles() {
+        for start in [i64::MIN / 2, -CYCLE_DAYS / 2, i64::MAX / 2] {
+            for day in start..start + CYCLE_DAYS {
+                let (year, month, day_of_month) = civil(day);
+                assert_eq!((year, month, day_of_month), reference_date(day));
+                assert_eq!(first_of_month(year, month) + day_of_month - 1, day);
+            }
+        }
     }
 }
