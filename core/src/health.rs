@@ -3,10 +3,14 @@
 //! With it, a dead node costs one timeout instead of one per pack. The data is advisory: an avoided
 //! node is still used when there is no alternative.
 
+#[doc(hidden)]
+pub use crate::aliases::health::*;
+
 use crate::id::NodeId;
 use crate::limits::{
-    HEDGE_BYTES_PER_MS, HEDGE_BYTES_PER_MS_FIRST, HEDGE_MS, NODE_SHUN_DOUBLINGS, NODE_SHUN_MS, NODE_SLOW_MS,
-    NODE_SLOW_TOLD_MS, PACE_BYTES_MIN, PACES_KEPT, RETRY_BUDGET_MS,
+    HEDGE_BYTES_PER_MS, HEDGE_BYTES_PER_MS_FIRST, HEDGE_MS, NODE_BACKOFF_DOUBLINGS, NODE_BACKOFF_MS,
+    NODE_SLOW_MS, NODE_SLOW_REPORTED_MS, RETRY_BUDGET_MS, THROUGHPUT_SAMPLE_BYTES_MIN,
+    THROUGHPUT_SAMPLES_KEPT,
 };
 use crate::peer::ShardError;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,14 +21,14 @@ use tokio::time::Instant;
 /// Tracks recent node failures and read throughput.
 #[derive(Default)]
 pub struct NodeHealth {
-    nodes: Mutex<BTreeMap<NodeId, Shunned>>,
+    nodes: Mutex<BTreeMap<NodeId, NodeMarks>>,
     /// Bytes per millisecond of recent reads, over all nodes, because they share the local link.
-    paces: Mutex<VecDeque<u64>>,
+    throughputs: Mutex<VecDeque<u64>>,
 }
 
 /// How far a node is deprioritised for reads. Greater values are tried later.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Doubt {
+pub enum ReadPenalty {
     /// The node is healthy.
     None,
     /// The node is slow.
@@ -34,16 +38,16 @@ pub enum Doubt {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Shunned {
+struct NodeMarks {
     unreachable_until: Option<Instant>,
     /// Consecutive failed retries, the exponent of the backoff.
-    relapses: u32,
+    failed_retries: u32,
     full_until: Option<Instant>,
     slow_until: Option<Instant>,
     /// Set when the cluster reports the node as slow.
-    told_slow_until: Option<Instant>,
+    reported_slow_until: Option<Instant>,
     /// Time of the last reply, or of the first failure after it.
-    answered: Option<Instant>,
+    last_reply: Option<Instant>,
 }
 
 impl NodeHealth {
@@ -53,20 +57,20 @@ impl NodeHealth {
     }
 
     /// Records a failed call, unless the error concerns only one shard.
-    pub fn note(&self, node: NodeId, error: &ShardError) {
-        let until = |times| Some(Instant::now() + Duration::from_millis(NODE_SHUN_MS * times));
+    pub fn record_failure(&self, node: NodeId, error: &ShardError) {
+        let until = |times| Some(Instant::now() + Duration::from_millis(NODE_BACKOFF_MS * times));
         match error {
             ShardError::Unreachable(..) => {
                 let mut nodes = self.nodes();
                 let node = nodes.entry(node).or_default();
                 // The node may have been idle for hours, so count from its first failure.
                 if node.unreachable_until.is_none() {
-                    node.answered = node.answered.map(|_| Instant::now());
+                    node.last_reply = node.last_reply.map(|_| Instant::now());
                 }
                 // Concurrent calls fail together and count as one failure.
-                if over(node.unreachable_until) {
-                    node.relapses += u32::from(node.unreachable_until.is_some());
-                    node.unreachable_until = until(1 << node.relapses.min(NODE_SHUN_DOUBLINGS));
+                if has_expired(node.unreachable_until) {
+                    node.failed_retries += u32::from(node.unreachable_until.is_some());
+                    node.unreachable_until = until(1 << node.failed_retries.min(NODE_BACKOFF_DOUBLINGS));
                 }
             }
             ShardError::Full(..) => self.nodes().entry(node).or_default().full_until = until(1),
@@ -75,23 +79,23 @@ impl NodeHealth {
     }
 
     /// Records a reply, which marks the node as reachable. A "full" mark only expires with time.
-    pub fn answered(&self, node: NodeId) {
+    pub fn record_reply(&self, node: NodeId) {
         let mut nodes = self.nodes();
         let node = nodes.entry(node).or_default();
-        (node.unreachable_until, node.relapses, node.answered) = (None, 0, Some(Instant::now()));
+        (node.unreachable_until, node.failed_retries, node.last_reply) = (None, 0, Some(Instant::now()));
     }
 
     /// Whether the node was reachable until recently. If so, it may only be busy or restarting.
-    pub fn answered_lately(&self, node: NodeId) -> bool {
-        let answered = self.nodes().get(&node).and_then(|node| node.answered);
-        answered.is_some_and(|at| at.elapsed() < Duration::from_millis(RETRY_BUDGET_MS))
+    pub fn was_recently_reachable(&self, node: NodeId) -> bool {
+        let last_reply = self.nodes().get(&node).and_then(|node| node.last_reply);
+        last_reply.is_some_and(|at| at.elapsed() < Duration::from_millis(RETRY_BUDGET_MS))
     }
 
     /// Deprioritises a node whose read was hedged. At most half of `among` nodes are marked,
     /// because beyond that the local link is the likely cause.
-    pub fn lags(&self, node: NodeId, among: usize) {
+    pub fn mark_slow(&self, node: NodeId, among: usize) {
         let mut nodes = self.nodes();
-        let slow = nodes.values().filter(|shunned| !over(shunned.slow_until)).count();
+        let slow = nodes.values().filter(|marks| !has_expired(marks.slow_until)).count();
         if (slow + 1) * 2 <= among {
             let until = Instant::now() + Duration::from_millis(NODE_SLOW_MS);
             nodes.entry(node).or_default().slow_until = Some(until);
@@ -100,74 +104,74 @@ impl NodeHealth {
 
     /// Replaces the set of nodes that the cluster reports as slow. They are read last, and written
     /// to only when placement needs them.
-    pub fn told_slow(&self, slow: impl IntoIterator<Item = NodeId>) {
-        let until = Some(Instant::now() + Duration::from_millis(NODE_SLOW_TOLD_MS));
+    pub fn set_reported_slow(&self, slow: impl IntoIterator<Item = NodeId>) {
+        let until = Some(Instant::now() + Duration::from_millis(NODE_SLOW_REPORTED_MS));
         let mut nodes = self.nodes();
-        nodes.values_mut().for_each(|node| node.told_slow_until = None);
-        slow.into_iter().for_each(|node| nodes.entry(node).or_default().told_slow_until = until);
+        nodes.values_mut().for_each(|node| node.reported_slow_until = None);
+        slow.into_iter().for_each(|node| nodes.entry(node).or_default().reported_slow_until = until);
     }
 
     /// The nodes that the cluster recently reported as slow.
     pub fn slow(&self) -> BTreeSet<NodeId> {
         let nodes = self.nodes();
-        nodes.iter().filter(|(_, s)| !over(s.told_slow_until)).map(|(id, _)| *id).collect()
+        nodes.iter().filter(|(_, s)| !has_expired(s.reported_slow_until)).map(|(id, _)| *id).collect()
     }
 
     /// How far the node is deprioritised for reads.
-    pub fn doubt(&self, node: NodeId) -> Doubt {
+    pub fn read_penalty(&self, node: NodeId) -> ReadPenalty {
         match self.nodes().get(&node) {
-            Some(s) if !over(s.unreachable_until) => Doubt::Unreachable,
-            Some(s) if !over(s.slow_until) || !over(s.told_slow_until) => Doubt::Slow,
-            _ => Doubt::None,
+            Some(s) if !has_expired(s.unreachable_until) => ReadPenalty::Unreachable,
+            Some(s) if !has_expired(s.slow_until) || !has_expired(s.reported_slow_until) => ReadPenalty::Slow,
+            _ => ReadPenalty::None,
         }
     }
 
     /// Whether the node is neither slow nor unreachable.
     pub fn readable(&self, node: NodeId) -> bool {
-        self.doubt(node) == Doubt::None
+        self.read_penalty(node) == ReadPenalty::None
     }
 
     /// Whether the node is neither unreachable nor full.
     pub fn writable(&self, node: NodeId) -> bool {
-        self.nodes().get(&node).is_none_or(|s| over(s.unreachable_until) && over(s.full_until))
+        self.nodes().get(&node).is_none_or(|s| has_expired(s.unreachable_until) && has_expired(s.full_until))
     }
 
     /// Records the size and duration of a completed read.
-    pub fn took(&self, bytes: u64, time: Duration) {
-        if bytes < PACE_BYTES_MIN {
+    pub fn record_read(&self, bytes: u64, time: Duration) {
+        if bytes < THROUGHPUT_SAMPLE_BYTES_MIN {
             return;
         }
-        let mut paces = self.paces();
-        if paces.len() == PACES_KEPT {
-            paces.pop_front();
+        let mut throughputs = self.throughputs();
+        if throughputs.len() == THROUGHPUT_SAMPLES_KEPT {
+            throughputs.pop_front();
         }
-        paces.push_back(bytes / (time.as_millis() as u64).max(1));
+        throughputs.push_back(bytes / (time.as_millis() as u64).max(1));
     }
 
     /// How long to wait before hedging a read with `hedge_bytes` of other reads: the time those
     /// would take. On a slow link all reads are slow, and hedging makes them slower.
-    pub fn patience(&self, instead: u64) -> Duration {
-        let mut paces: Vec<u64> = self.paces().iter().copied().collect();
-        paces.sort_unstable();
-        let usual = paces.get(paces.len() / 2).copied().unwrap_or(HEDGE_BYTES_PER_MS_FIRST);
-        Duration::from_millis(HEDGE_MS + instead / usual.clamp(1, HEDGE_BYTES_PER_MS))
+    pub fn hedge_delay(&self, hedge_bytes: u64) -> Duration {
+        let mut throughputs: Vec<u64> = self.throughputs().iter().copied().collect();
+        throughputs.sort_unstable();
+        let usual = throughputs.get(throughputs.len() / 2).copied().unwrap_or(HEDGE_BYTES_PER_MS_FIRST);
+        Duration::from_millis(HEDGE_MS + hedge_bytes / usual.clamp(1, HEDGE_BYTES_PER_MS))
     }
 
     /// Whether the node recently reported that it is full.
     pub fn is_full(&self, node: NodeId) -> bool {
-        self.nodes().get(&node).is_some_and(|s| !over(s.full_until))
+        self.nodes().get(&node).is_some_and(|s| !has_expired(s.full_until))
     }
 
-    fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Shunned>> {
+    fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeMarks>> {
         self.nodes.lock().expect("lock poisoned")
     }
 
-    fn paces(&self) -> MutexGuard<'_, VecDeque<u64>> {
-        self.paces.lock().expect("lock poisoned")
+    fn throughputs(&self) -> MutexGuard<'_, VecDeque<u64>> {
+        self.throughputs.lock().expect("lock poisoned")
     }
 }
 
-fn over(until: Option<Instant>) -> bool {
+fn has_expired(until: Option<Instant>) -> bool {
     until.is_none_or(|until| Instant::now() >= until)
 }
 
@@ -179,74 +183,77 @@ mod tests {
     #[test]
     fn only_failures_of_the_node_itself_are_remembered() {
         let (health, node) = (NodeHealth::new(), NodeId(1));
-        health.note(node, &ShardError::Missing(node, ShardId { stripe: StripeId([0; 16]), index: 0 }));
-        health.note(node, &ShardError::Refused(node, String::new()));
+        health.record_failure(
+            node,
+            &ShardError::Missing(node, ShardId { stripe: StripeId([0; 16]), index: 0 }),
+        );
+        health.record_failure(node, &ShardError::Refused(node, String::new()));
         assert!(health.readable(node) && health.writable(node));
-        health.note(node, &ShardError::Full(node, String::new()));
+        health.record_failure(node, &ShardError::Full(node, String::new()));
         assert!(health.readable(node) && !health.writable(node));
-        health.note(node, &ShardError::Unreachable(node, String::new()));
+        health.record_failure(node, &ShardError::Unreachable(node, String::new()));
         assert!(!health.readable(node) && health.readable(NodeId(2)));
-        health.answered(node);
+        health.record_reply(node);
         assert!(health.readable(node) && !health.writable(node));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_stays_away_is_shunned_for_longer_each_time() {
+    async fn backoff_doubles_while_a_node_stays_unreachable() {
         let (health, node) = (NodeHealth::new(), NodeId(1));
         let gone = ShardError::Unreachable(node, String::new());
         for doublings in [0, 1, 2, 3, 3] {
             assert!(health.readable(node));
-            (0..5).for_each(|_| health.note(node, &gone));
-            tokio::time::sleep(Duration::from_millis((NODE_SHUN_MS << doublings) - 1)).await;
+            (0..5).for_each(|_| health.record_failure(node, &gone));
+            tokio::time::sleep(Duration::from_millis((NODE_BACKOFF_MS << doublings) - 1)).await;
             assert!(!health.readable(node), "{doublings}");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        health.answered(node);
-        health.note(node, &gone);
-        tokio::time::sleep(Duration::from_millis(NODE_SHUN_MS)).await;
+        health.record_reply(node);
+        health.record_failure(node, &gone);
+        tokio::time::sleep(Duration::from_millis(NODE_BACKOFF_MS)).await;
         assert!(health.readable(node), "it was back in between");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_node_is_shunned_for_a_while_and_a_slow_line_is_not_its_fault() {
+    async fn at_most_half_of_the_nodes_are_marked_slow_and_marks_expire() {
         let (health, nodes) = (NodeHealth::new(), [1, 2, 3, 4, 5, 6].map(NodeId));
-        health.lags(nodes[0], 6);
+        health.mark_slow(nodes[0], 6);
         assert!(!health.readable(nodes[0]) && health.writable(nodes[0]));
-        nodes.iter().for_each(|node| health.lags(*node, 6));
+        nodes.iter().for_each(|node| health.mark_slow(*node, 6));
         assert_eq!(nodes.iter().filter(|node| !health.readable(**node)).count(), 3);
         tokio::time::sleep(Duration::from_millis(NODE_SLOW_MS)).await;
         assert!(nodes.iter().all(|node| health.readable(*node)));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_the_cluster_calls_slow_is_spared_for_a_while() {
+    async fn a_node_reported_as_slow_is_deprioritised_for_a_while() {
         let (health, nodes) = (NodeHealth::new(), [1, 2].map(NodeId));
-        health.told_slow([nodes[0]]);
+        health.set_reported_slow([nodes[0]]);
         assert!(!health.readable(nodes[0]) && health.writable(nodes[0]));
         assert!(health.readable(nodes[1]));
-        health.answered(nodes[0]);
+        health.record_reply(nodes[0]);
         assert!(!health.readable(nodes[0]), "a reply does not clear the report");
         assert_eq!(health.slow(), [nodes[0]].into());
-        tokio::time::sleep(Duration::from_millis(NODE_SLOW_TOLD_MS)).await;
+        tokio::time::sleep(Duration::from_millis(NODE_SLOW_REPORTED_MS)).await;
         assert!(health.readable(nodes[0]) && health.slow().is_empty());
-        health.told_slow(nodes);
-        health.told_slow([nodes[1]]);
+        health.set_reported_slow(nodes);
+        health.set_reported_slow([nodes[1]]);
         assert_eq!(health.slow(), [nodes[1]].into(), "the latest report wins");
     }
 
     #[test]
-    fn patience_follows_what_the_line_carries() {
+    fn the_hedge_delay_follows_throughput() {
         let (health, bytes) = (NodeHealth::new(), 8 << 20);
-        let ms = || health.patience(bytes).as_millis() as u64 - HEDGE_MS;
+        let ms = || health.hedge_delay(bytes).as_millis() as u64 - HEDGE_MS;
         assert_eq!(ms(), bytes / HEDGE_BYTES_PER_MS_FIRST);
-        health.took(PACE_BYTES_MIN - 1, Duration::from_secs(60));
+        health.record_read(THROUGHPUT_SAMPLE_BYTES_MIN - 1, Duration::from_secs(60));
         assert_eq!(ms(), bytes / HEDGE_BYTES_PER_MS_FIRST, "a small read says nothing");
-        (0..PACES_KEPT).for_each(|_| health.took(bytes, Duration::from_millis(1_000)));
+        (0..THROUGHPUT_SAMPLES_KEPT).for_each(|_| health.record_read(bytes, Duration::from_millis(1_000)));
         assert!((1_000..1_010).contains(&ms()), "{}", ms());
         // One slow sample does not move the median, but a faster link does.
-        health.took(bytes, Duration::from_secs(9));
+        health.record_read(bytes, Duration::from_secs(9));
         assert!((1_000..1_010).contains(&ms()), "{}", ms());
-        (0..PACES_KEPT).for_each(|_| health.took(bytes, Duration::ZERO));
+        (0..THROUGHPUT_SAMPLES_KEPT).for_each(|_| health.record_read(bytes, Duration::ZERO));
         assert_eq!(ms(), bytes / HEDGE_BYTES_PER_MS);
     }
 }

@@ -8,6 +8,9 @@
 //! To add a feature, define the next level here and raise `FEATURE_LEVEL`. Then require the level
 //! in `Command::level`, in the table of rows, or where the meaning changes.
 
+#[doc(hidden)]
+pub use crate::aliases::level::*;
+
 /// The level at which clusters are bootstrapped.
 pub const LEVEL_FIRST: u32 = 1;
 /// The audit log (`catalogue/audit.rs`). The rise to this level is its first record.
@@ -21,7 +24,7 @@ pub const LEVEL_KEYS: u32 = 5;
 /// Access control by grants, and job reports from agents.
 pub const LEVEL_ACCESS: u32 = 6;
 /// Only administrators can set compliance locks. A job named after a client belongs to that client.
-pub const LEVEL_FOR_GOOD: u32 = 7;
+pub const LEVEL_ADMIN_LOCKS: u32 = 7;
 /// A scheme can limit the shards with one provider.
 pub const LEVEL_PROVIDERS: u32 = 8;
 /// The highest level that this binary supports.
@@ -29,5 +32,5 @@ pub const FEATURE_LEVEL: u32 = LEVEL_PROVIDERS;
 
 const _: () = assert!(LEVEL_FIRST < LEVEL_AUDIT && LEVEL_AUDIT < LEVEL_RECODE);
 const _: () = assert!(LEVEL_RECODE < LEVEL_MIGRATE && LEVEL_MIGRATE < LEVEL_KEYS);
-const _: () = assert!(LEVEL_KEYS < LEVEL_ACCESS && LEVEL_ACCESS < LEVEL_FOR_GOOD);
-const _: () = assert!(LEVEL_FOR_GOOD < LEVEL_PROVIDERS && LEVEL_PROVIDERS <= FEATURE_LEVEL);
+const _: () = assert!(LEVEL_KEYS < LEVEL_ACCESS && LEVEL_ACCESS < LEVEL_ADMIN_LOCKS);
+const _: () = assert!(LEVEL_ADMIN_LOCKS < LEVEL_PROVIDERS && LEVEL_PROVIDERS <= FEATURE_LEVEL);

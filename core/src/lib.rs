@@ -50,3 +50,5 @@ pub mod level;
 pub mod limits;
 
 pub mod mutant;
+
+mod aliases;

@@ -3,6 +3,9 @@
 //! A number that protects memory, time or a peer belongs here. Its name carries the unit, and its
 //! comment gives the reason.
 
+#[doc(hidden)]
+pub use crate::aliases::limits::*;
+
 /// Most shards one stripe may have. Wider stripes make repair read more and gain little overhead.
 pub const STRIPE_SHARDS_MAX: usize = 32;
 /// Width the policy compiler does not exceed on its own, so that one repair stays cheap.
@@ -30,7 +33,7 @@ pub const CHUNK_BYTES_MAX: usize = 8 << 20;
 pub const LOOKUP_CHUNKS_MAX: usize = 4_096;
 /// Chunks in a reader's first locate call. Batches grow while replies are fast, because each chunk
 /// may cost a seek on a busy disk.
-pub const LOCATED_FIRST: usize = 512;
+pub const LOCATE_BATCH_FIRST: usize = 512;
 /// Most packs in one commit call.
 pub const COMMIT_PACKS_MAX: usize = 64;
 
@@ -80,13 +83,13 @@ pub const CLIENTS_MAX: usize = 1_000;
 pub const CLIENT_REPOS_MAX: usize = 1_000;
 /// Denied calls that a node records per client within [`DENIALS_WINDOW_MS`]. Further ones are only
 /// counted, so retries cannot flood the log or the audit chain.
-pub const REFUSALS_RECORDED_MAX: u32 = 20;
+pub const DENIALS_RECORDED_MAX: u32 = 20;
 /// Window for [`DENIALS_RECORDED_MAX`].
-pub const REFUSALS_MS: u64 = 60_000;
+pub const DENIALS_WINDOW_MS: u64 = 60_000;
 /// How long a revocation waits for every node to apply it.
 pub const REVOKE_WAIT_MS: u64 = 3_000;
 /// Interval at which a revocation polls the nodes that have not applied it.
-pub const REVOKE_ASK_MS: u64 = 50;
+pub const REVOKE_POLL_MS: u64 = 50;
 /// Most key slots of a repository.
 pub const KEY_SLOTS_MAX: usize = 32;
 /// Longest `host:port` of a node, in bytes.
@@ -94,7 +97,7 @@ pub const NODE_ADDR_BYTES_MAX: usize = 280;
 /// A page of rows that may be large, such as snapshots, ends after this many bytes.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
 /// Degraded packs that one snapshot commit scans. Beyond this, the reported count is a lower bound.
-pub const UNDER_TARGET_LOOKS_MAX: usize = 16_384;
+pub const DEGRADED_SCAN_ROWS_MAX: usize = 16_384;
 /// Default time that forgotten snapshots stay in the trash. A week is enough to notice a mistake
 /// after a holiday weekend.
 pub const TRASH_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
@@ -139,9 +142,9 @@ pub const SNAPSHOT_TAGS_MAX: usize = 64;
 /// Most packs in one recheck.
 pub const RECHECK_PACKS_MAX: usize = 1_024;
 /// Page size of a Raft snapshot of the catalogue.
-pub const IMAGE_PAGE_BYTES: usize = 512 << 10;
+pub const RAFT_SNAPSHOT_PAGE_BYTES: usize = 512 << 10;
 /// Rows read per batch for a Raft snapshot, and deleted per batch from a replaced catalogue.
-pub const IMAGE_ROWS_READ: usize = 256;
+pub const RAFT_SNAPSHOT_BATCH_ROWS: usize = 256;
 
 /// Most bytes of a pack that a reader fetches in one batch. A typical pack fits, because splitting
 /// one reads decoded ranges at the boundary twice.
@@ -188,7 +191,7 @@ pub const TREE_DEPTH_MAX: usize = 2_048;
 pub const CATALOGUE_CALL_MS: u64 = 10_000;
 /// Deadline of a call that scans the whole catalogue. A hundred million packs take an hour. A dead
 /// node is detected earlier, because it stops responding.
-pub const LOOK_CALL_MS: u64 = 6 * 3_600_000;
+pub const SCAN_CALL_MS: u64 = 6 * 3_600_000;
 /// Deadline of a call that looks up hundreds of rows. That takes minutes on a heavily shared hard
 /// disk.
 pub const ROWS_CALL_MS: u64 = 600_000;
@@ -211,19 +214,19 @@ pub const PUT_BYTES_PER_MS_MIN: u64 = 2;
 pub const PUT_BUFFERED_BYTES: usize = 7 << 18;
 /// Rate at which those buffers are assumed to drain on a slow link that two packs share, in bytes
 /// per millisecond.
-pub const PUT_BYTES_PER_MS_THIN: u64 = 8;
+pub const PUT_BYTES_PER_MS_SLOW_LINK: u64 = 8;
 /// The assumed drain rate once the link has proved several times faster than this.
-pub const PUT_BYTES_PER_MS_FAIR: u64 = 32;
+pub const PUT_BYTES_PER_MS_FAST_LINK: u64 = 32;
 /// Deadline for one frame of a shard stream. A frame shows no progress until it is complete, so
 /// this allows for a slow link.
-pub const FRAME_MS: u64 = SHARD_STALL_MS + FRAME_BYTES as u64 / PUT_BYTES_PER_MS_THIN;
+pub const FRAME_MS: u64 = SHARD_STALL_MS + FRAME_BYTES as u64 / PUT_BYTES_PER_MS_SLOW_LINK;
 /// Deadline for a node to re-read one whole shard.
 pub const SHARD_VERIFY_MS: u64 = 60_000;
 /// How long an unreachable or full node is avoided, so that it costs one timeout and not one per
 /// pack.
-pub const NODE_SHUN_MS: u64 = 20_000;
+pub const NODE_BACKOFF_MS: u64 = 20_000;
 /// How many times that backoff doubles while the node stays unreachable.
-pub const NODE_SHUN_DOUBLINGS: u32 = 3;
+pub const NODE_BACKOFF_DOUBLINGS: u32 = 3;
 /// Pause before a put is tried a second time on an unreachable node.
 pub const PUT_RETRY_MS: u64 = 200;
 /// A shard read that takes longer than this plus its transfer time is hedged by decoding from other
@@ -235,25 +238,25 @@ pub const HEDGE_BYTES_PER_MS: u64 = 16 << 10;
 /// links most.
 pub const HEDGE_BYTES_PER_MS_FIRST: u64 = 2 << 10;
 /// Smallest read that counts as a throughput sample. Smaller reads measure latency.
-pub const PACE_BYTES_MIN: u64 = 1 << 20;
+pub const THROUGHPUT_SAMPLE_BYTES_MIN: u64 = 1 << 20;
 /// Throughput samples kept.
-pub const PACES_KEPT: usize = 16;
+pub const THROUGHPUT_SAMPLES_KEPT: usize = 16;
 /// How long a node whose read was hedged is deprioritised.
 pub const NODE_SLOW_MS: u64 = 5_000;
 /// How long a node that the cluster reports as slow is deprioritised, unless a newer report clears
 /// it.
-pub const NODE_SLOW_TOLD_MS: u64 = 150_000;
+pub const NODE_SLOW_REPORTED_MS: u64 = 150_000;
 /// Heartbeat round-trip samples kept per node. The minimum is taken as its latency.
 pub const RTTS_KEPT: usize = 10;
 /// Disk latency samples kept. The median is used.
-pub const DISK_PACES_KEPT: usize = 16;
+pub const DISK_LATENCY_SAMPLES_KEPT: usize = 16;
 /// Fewest disk latency samples that give a result.
-pub const DISK_PACES_MIN: usize = 8;
+pub const DISK_LATENCY_SAMPLES_MIN: usize = 8;
 /// Age at which a disk latency sample expires.
-pub const DISK_PACE_MS: u64 = 60_000;
+pub const DISK_LATENCY_WINDOW_MS: u64 = 60_000;
 /// A node is slow if its latency is this many times that of others in its region, and also reaches
 /// [`RTT_SLOW_MS`] or [`DISK_SLOW_MS`].
-pub const SLOW_TIMES: u32 = 10;
+pub const SLOW_FACTOR: u32 = 10;
 /// Lowest heartbeat round-trip time that can count as slow.
 pub const RTT_SLOW_MS: u64 = 50;
 /// Lowest latency of a disk call of up to 1 MiB that can count as slow.
@@ -262,7 +265,7 @@ pub const DISK_SLOW_MS: u64 = 250;
 pub const SLOW_ALWAYS_MS: u64 = 1_000;
 /// Flaps tolerated within [`FLAP_WINDOW_MS`]. A node that flaps more often is held down when it
 /// returns.
-pub const FLAPS_FREE: usize = 2;
+pub const FLAPS_TOLERATED: usize = 2;
 /// Window in which flaps are counted.
 pub const FLAP_WINDOW_MS: u64 = 600_000;
 /// Most flaps remembered per node.
@@ -315,12 +318,12 @@ pub const CONTACT_STEP_MS: u64 = 500;
 /// waiting. A read waits this long for a recently reachable node.
 pub const RETRY_BUDGET_MS: u64 = 60_000;
 /// Lower bound of the retry budget. It is longer than a leader election.
-pub const RETRY_LEAST_MS: u64 = 30_000;
+pub const RETRY_BUDGET_MIN_MS: u64 = 30_000;
 /// How long a client waits for a second node to confirm an answer before it accepts the first
 /// node's.
-pub const SECOND_WORD_MS: u64 = CATALOGUE_CALL_MS;
+pub const CONFIRMATION_WAIT_MS: u64 = CATALOGUE_CALL_MS;
 /// A node that scrubs itself reports at least this often.
-pub const SCRUB_SILENCE_MS: u64 = 120_000;
+pub const SCRUB_KEEPALIVE_MS: u64 = 120_000;
 /// A session that is not renewed for this long is expired by the leader.
 pub const SESSION_LEASE_MS: u64 = 120_000;
 /// Clients renew their session this often.
@@ -348,11 +351,11 @@ pub const CONNECTIONS_OF_NODES: usize = 256;
 /// Most concurrent TLS handshakes. One more evicts the oldest.
 pub const HANDSHAKES_MAX: usize = 512;
 /// Failed handshakes after which a host is blocked, while half of the handshake slots are in use.
-pub const STRANGER_TRIES_MAX: u32 = 20;
+pub const HANDSHAKE_FAILURES_MAX: u32 = 20;
 /// How long that block lasts, counted from the first failure.
-pub const STRANGER_PAUSE_MS: u64 = 10_000;
+pub const HANDSHAKE_BLOCK_MS: u64 = 10_000;
 /// Most hosts whose failed handshakes are tracked.
-pub const STRANGER_HOSTS_MAX: usize = 4_096;
+pub const HANDSHAKE_HOSTS_MAX: usize = 4_096;
 /// Streams one connection may have open at a time.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 /// Most addresses a profile names.
@@ -375,7 +378,7 @@ pub const KEEPALIVE_INTERVAL_MS: u64 = 5_000;
 pub const KEEPALIVE_TIMEOUT_MS: u64 = 60_000;
 /// A connection is closed when sent data stays unacknowledged for this long (`TCP_USER_TIMEOUT`).
 /// When a dozen connections start together on a slow link, one can stall for ten seconds.
-pub const LINE_DEAD_MS: u64 = 20_000;
+pub const LINK_DEAD_MS: u64 = 20_000;
 /// Grace period for running calls when a node stops.
 pub const SERVE_STOP_MS: u64 = 2_000;
 /// Most ordinals in an error's trailer; with the text it must fit into a header list of 16 KiB.
@@ -402,7 +405,7 @@ pub const TOPOLOGY_CHANGES_MAX: usize = 64;
 /// Bad and missing shards that one node's scrub names.
 pub const SCRUB_NAMED_MAX: usize = 1_000;
 /// Timeout for re-reading a whole shard after it was moved.
-pub const READ_AGAIN_MS: u64 = 300_000;
+pub const MOVED_SHARD_VERIFY_MS: u64 = 300_000;
 /// Regions that may be moved at the same time.
 pub const MIGRATIONS_MAX: usize = 8;
 /// Verification records kept. The stripe lists of older ones are deleted.
@@ -413,19 +416,19 @@ pub const VERIFIED_STRIPES_MAX: usize = 256;
 /// Links between regions that a budget can name.
 pub const LINK_BUDGETS_MAX: usize = 1_024;
 /// Packs scanned per batch for an interactive query.
-pub const ASKED_PACKS_AT_ONCE: usize = 256;
+pub const QUERY_BATCH_PACKS: usize = 256;
 /// Repositories that the answer to a what-if names.
 pub const WHAT_IF_REPOS_MAX: usize = 64;
 /// Snapshots that the answer to a what-if names.
 pub const WHAT_IF_SNAPSHOTS_MAX: usize = 64;
 /// An interactive scan of all packs sends a keepalive at least this often.
-pub const ASKED_SILENCE_MS: u64 = 60_000;
+pub const QUERY_KEEPALIVE_MS: u64 = 60_000;
 /// Repair tasks that a status lists.
 pub const REPAIRS_SHOWN_MAX: usize = 8;
 /// Stripes listed for an ambiguous id prefix.
 pub const STRIPES_NAMED_MAX: usize = 8;
 /// Audit records scanned for a node's last state change.
-pub const AUDIT_LOOKED_MAX: u64 = 20_000;
+pub const AUDIT_SCANNED_MAX: u64 = 20_000;
 /// Bad shards queued for reporting to the catalogue. Further ones are picked up once the queue has
 /// drained.
 pub const REPORTS_QUEUED_MAX: usize = 4_096;
@@ -460,14 +463,14 @@ pub const SUSPECT_GROWN: u64 = 4;
 /// Smaller size changes are never suspect, unless the snapshot is empty.
 pub const SUSPECT_BYTES_MIN: u64 = 1 << 20;
 /// The baseline size is the median of this many preceding trusted snapshots.
-pub const SUSPECT_LEVEL_SNAPSHOTS: usize = 5;
+pub const SUSPECT_BASELINE_SNAPSHOTS: usize = 5;
 /// The baseline expires after this long without a trusted snapshot. An operator has this long to
 /// notice.
-pub const SUSPECT_LEVEL_MS: u64 = 30 * 86_400_000;
+pub const SUSPECT_BASELINE_MS: u64 = 30 * 86_400_000;
 
 /// A stored retention policy is re-evaluated this often even without new snapshots, because locks
 /// expire.
-pub const RETAIN_AGAIN_MS: u64 = 3_600_000;
+pub const RETENTION_RECHECK_MS: u64 = 3_600_000;
 
 /// Readers of bucket shards that may each hold a read-ahead buffer. Further readers use smaller
 /// requests.
@@ -499,7 +502,7 @@ pub const WORKER_STOP_MS: u64 = 5_000;
 /// partition). The same holds for a leader that its followers have not called for this long.
 pub const ONE_WAY_MS: u64 = 10_000;
 /// Longest backoff of a leader that steps down repeatedly: it stays in office longer each time.
-pub const MAKE_WAY_REST_MS: u64 = 600_000;
+pub const STEP_DOWN_BACKOFF_MAX_MS: u64 = 600_000;
 /// Deadline of one append of log entries to another replica; a large command over a slow link takes
 /// its time.
 pub const RAFT_APPEND_MS: u64 = 30_000;
@@ -507,14 +510,14 @@ pub const RAFT_APPEND_MS: u64 = 30_000;
 /// entries would fill a disk.
 pub const RAFT_LOG_BYTES_MAX: u64 = 1 << 30;
 /// Interval for checking whether a replica that received a Raft snapshot has caught up.
-pub const RAFT_LOG_LOOK_MS: u64 = 1_000;
+pub const RAFT_CATCH_UP_POLL_MS: u64 = 1_000;
 /// Longest time that Raft snapshot transfers postpone log compaction. An 80 GB snapshot takes
 /// hours.
-pub const RAFT_IMAGES_MS: u64 = 8 * 3_600_000;
+pub const RAFT_SNAPSHOT_TRANSFER_MS: u64 = 8 * 3_600_000;
 /// Longest time that log compaction then waits for the receiver to catch up.
-pub const RAFT_LOG_HELD_MS: u64 = 3_600_000;
+pub const RAFT_CATCH_UP_MS: u64 = 3_600_000;
 /// Either side aborts a Raft snapshot transfer that makes no progress for this long.
-pub const RAFT_IMAGE_STALL_MS: u64 = 60_000;
+pub const RAFT_SNAPSHOT_STALL_MS: u64 = 60_000;
 /// How long a log purge waits for the Raft snapshot that replaces the entries. Installing one is a
 /// single batch.
 pub const RAFT_INSTALL_MS: u64 = 30_000;
@@ -550,14 +553,14 @@ pub const EXPORT_MAKE_PACK_US: u64 = 300;
 /// Deadline of a requested export, which may have to wait for one that is already running.
 pub const EXPORT_CALL_MS: u64 = 24 * 3_600 * 1_000;
 /// Backoff after a failed full export. Increments are written meanwhile.
-pub const EXPORT_BASE_REST_MS: u64 = 10 * 60 * 1_000;
+pub const EXPORT_BASE_BACKOFF_MS: u64 = 10 * 60 * 1_000;
 /// Minimum age before a full export that few nodes accepted is rewritten. The other nodes are
 /// probably down or full.
 pub const EXPORT_WEAK_AGE_MS: u64 = 3_600 * 1_000;
 /// Shards listed in one answer of a node under recovery; each is about a hundred bytes.
 pub const LISTED_SHARDS_MAX: usize = 4_096;
 /// Most listed shards that a catalogue rebuild holds in memory, over all nodes.
-pub const LISTED_HELD_MAX: usize = 1 << 20;
+pub const LISTED_BUFFERED_MAX: usize = 1 << 20;
 /// Shard headers read in one call from a node under recovery: each is a file to open.
 pub const HEADERS_READ_MAX: usize = 256;
 /// Shard placements that a catalogue rebuild applies per batch.
@@ -572,9 +575,9 @@ pub const EXPORT_STRIPES_MAX: usize = 65_536;
 pub const RECOVERY_CALL_MS: u64 = 5_000;
 /// Automatic deletion is suspended for this long after a recovery. Packs adopted from their chunk
 /// tables wait for the next backup, and an operator who chose the wrong replica can choose again.
-pub const RECOVERY_REST_MS: u64 = 24 * 3_600 * 1_000;
+pub const RECOVERY_GRACE_MS: u64 = 24 * 3_600 * 1_000;
 /// A catalogue rebuild sends a keepalive at least this often.
-pub const REBUILD_SILENCE_MS: u64 = 60_000;
+pub const REBUILD_KEEPALIVE_MS: u64 = 60_000;
 /// Concurrent Raft proposals per node. Further ones queue.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 
@@ -589,10 +592,12 @@ const _: () = assert!(
     "read-ahead must stay cached until it is read"
 );
 const _: () = assert!(FRAME_BYTES < MESSAGE_BYTES_MAX);
-const _: () = assert!(LINE_DEAD_MS < KEEPALIVE_TIMEOUT_MS, "pings are for processes that hang");
-const _: () =
-    assert!(LINE_DEAD_MS + CONNECT_MS < RETRY_LEAST_MS, "a dead link must fail over within the retry budget");
-const _: () = assert!(PUT_BYTES_PER_MS_THIN < PUT_BYTES_PER_MS_FAIR);
+const _: () = assert!(LINK_DEAD_MS < KEEPALIVE_TIMEOUT_MS, "pings are for processes that hang");
+const _: () = assert!(
+    LINK_DEAD_MS + CONNECT_MS < RETRY_BUDGET_MIN_MS,
+    "a dead link must fail over within the retry budget"
+);
+const _: () = assert!(PUT_BYTES_PER_MS_SLOW_LINK < PUT_BYTES_PER_MS_FAST_LINK);
 const _: () = assert!(
     CLIENT_WINDOWS_BYTES as usize / (CONNECTIONS_MAX - CONNECTIONS_OF_NODES) >= 64 << 10,
     "the initial HTTP/2 window is 64 KiB"
@@ -610,7 +615,7 @@ const _: () = assert!(PAGE_ROWS_MAX * (AUDIT_RECORD_BYTES_MAX + 32) < MESSAGE_BY
 const _: () = assert!(
     RETENTION_BYTES_MAX + TOPOLOGY_CHANGES_MAX * 11 + AUDIT_SNAPSHOTS_MAX * 32 < AUDIT_RECORD_BYTES_MAX
 );
-const _: () = assert!(IMAGE_PAGE_BYTES + SNAPSHOT_BITMAP_BYTES_MAX < MESSAGE_BYTES_MAX);
+const _: () = assert!(RAFT_SNAPSHOT_PAGE_BYTES + SNAPSHOT_BITMAP_BYTES_MAX < MESSAGE_BYTES_MAX);
 const _: () = assert!(EXPORT_LARGE_PART_BYTES + ROW_BYTES_MAX + (1 << 20) <= PACK_BYTES_MAX);
 const _: () = assert!(EXPORT_PARTS_MAX * STRIPE_SHARDS_MAX * 48 < COMMAND_BYTES_MAX);
 const _: () = assert!(EXPORTS_MAX as usize > 3 * EXPORT_INCREMENTS_MAX);

@@ -5,10 +5,10 @@
 //! ```text
 //! sealed chunks … | table: count × ( id 32 | offset u32 | len u32 ) | trailer
 //! trailer, 40 bytes: magic "FarPack\0" 8 | version 1 | kind 1 | zero 2 | count u32
-//!                    | table length u32 | times 4
+//!                    | table length u32 | salt 4
 //!                    | first 16 bytes of BLAKE3( table | trailer up to here )
 //! ```
-//! All numbers are little-endian. `times` is a salt, 0 in packs that clients write. Repacking the
+//! All numbers are little-endian. `salt` is 0 in packs that clients write. Repacking the
 //! same chunks with another salt gives the new pack its own id.
 
 use crate::catalogue::{ChunkSpan, PackKind};
@@ -60,7 +60,7 @@ pub struct PackBuilder {
     target: usize,
     buffer: Vec<u8>,
     chunks: Vec<ChunkSpan>,
-    times: u32,
+    salt: u32,
 }
 
 impl PackBuilder {
@@ -71,12 +71,12 @@ impl PackBuilder {
             target: target.min(PACK_BYTES_MAX),
             buffer: Vec::new(),
             chunks: Vec::new(),
-            times: 0,
+            salt: 0,
         }
     }
     /// Like [`Self::new`], but reuses a buffer. Faulting in fresh pages costs about as much as
     /// filling them.
-    pub fn within(kind: PackKind, target: usize, mut memory: Vec<u8>) -> Self {
+    pub fn with_buffer(kind: PackKind, target: usize, mut memory: Vec<u8>) -> Self {
         memory.clear();
         PackBuilder { buffer: memory, ..PackBuilder::new(kind, target) }
     }
@@ -126,12 +126,12 @@ impl PackBuilder {
             && self.len() + other.len() - TRAILER_BYTES <= self.target
     }
     /// Sets the salt that distinguishes packs with identical chunks.
-    pub fn set_times(&mut self, times: u32) {
-        self.times = times;
+    pub fn set_salt(&mut self, salt: u32) {
+        self.salt = salt;
     }
     /// Finishes the pack. This hashes all of it, so run it through `compute`.
     pub fn close(self) -> Pack {
-        let PackBuilder { kind, mut buffer, chunks, times, .. } = self;
+        let PackBuilder { kind, mut buffer, chunks, salt, .. } = self;
         let table_at = buffer.len();
         for span in &chunks {
             buffer.extend_from_slice(span.id.as_bytes());
@@ -143,7 +143,7 @@ impl PackBuilder {
         buffer.extend_from_slice(&[PACK_VERSION, kind_byte(kind), 0, 0]);
         buffer.extend_from_slice(&(chunks.len() as u32).to_le_bytes());
         buffer.extend_from_slice(&table_len.to_le_bytes());
-        buffer.extend_from_slice(&times.to_le_bytes());
+        buffer.extend_from_slice(&salt.to_le_bytes());
         let sum = checksum(&[&buffer[table_at..]]);
         buffer.extend_from_slice(&sum);
         let bytes = Bytes::from(buffer);
@@ -245,10 +245,10 @@ mod tests {
 
     #[test]
     fn the_same_chunks_packed_again_are_another_pack() {
-        let made = |times| {
+        let made = |salt| {
             let mut builder = PackBuilder::new(PackKind::Data, 1 << 20);
             builder.add(ChunkId([1; 32]), b"sealed");
-            builder.set_times(times);
+            builder.set_salt(salt);
             builder.close()
         };
         assert_ne!(made(0).id, made(7).id);

@@ -1,6 +1,9 @@
 //! Interfaces for shard calls to other nodes. There is no delete call: each node deletes its own
 //! shards.
 
+#[doc(hidden)]
+pub use crate::aliases::peer::*;
+
 use crate::id::{NodeId, RepoId, SessionId, ShardHash, ShardId};
 use crate::retry::Retry;
 use crate::shard::{ShardHeader, ShardRange};
@@ -117,7 +120,7 @@ pub trait ShardIo: Send + Sync {
 }
 
 /// Middleware around a [`ShardIo`] that can veto calls and observe reads.
-pub trait Lookout: Send + Sync {
+pub trait ShardMiddleware: Send + Sync {
     /// The wrapped implementation.
     fn io(&self) -> &dyn ShardIo;
     /// Runs before each call. An error fails the call.
@@ -129,7 +132,7 @@ pub trait Lookout: Send + Sync {
 }
 
 #[async_trait]
-impl<L: Lookout> ShardIo for L {
+impl<L: ShardMiddleware> ShardIo for L {
     async fn put(&self, node: NodeId, shard: ShardPut) -> Result<Receipt, ShardError> {
         self.before(node)?;
         self.io().put(node, shard).await

@@ -6,6 +6,9 @@
 //! that fail together rarely share a stripe. It takes the first nodes in that order that fit the
 //! constraints. Existing shards stay unless a constraint forces a move.
 
+#[doc(hidden)]
+pub use crate::aliases::placement::*;
+
 use crate::erasure::Scheme;
 use crate::host::task::splitmix;
 use crate::id::{NodeId, StripeId};
@@ -66,7 +69,7 @@ pub struct Assignment {
 
 /// Why a shard got its node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Why {
+pub enum ChoiceReason {
     /// The node already holds the shard.
     Held,
     /// The node is the first eligible one in the stripe's order.
@@ -88,7 +91,7 @@ pub struct Choice {
     /// Its node, if there is one.
     pub node: Option<NodeId>,
     /// Why this node was chosen.
-    pub why: Why,
+    pub why: ChoiceReason,
     /// Place of the node in the stripe's order, 0 is first.
     pub rank: Option<usize>,
     /// The stripe's copyset.
@@ -126,9 +129,12 @@ pub fn assign_among(
     held: &[Option<NodeId>],
     barred: Barred,
 ) -> Assignment {
-    let board = Board::new(copyset, stripe, scheme, candidates, held, barred);
-    let (level, seats) = board.seat_all(scheme, per_node);
-    Assignment { nodes: seats.iter().map(|seat| seat.map(|(rank, _)| board.order[rank].id)).collect(), level }
+    let problem = Problem::new(copyset, stripe, scheme, candidates, held, barred);
+    let (level, slots) = problem.solve(scheme, per_node);
+    Assignment {
+        nodes: slots.iter().map(|slot| slot.map(|(rank, _)| problem.order[rank].id)).collect(),
+        level,
+    }
 }
 
 /// The number of copysets for stripes of width n on this many nodes.
@@ -198,16 +204,16 @@ pub fn explain(
     // A candidate named twice counts once.
     let nodes = candidates.iter().map(|c| c.id).collect::<BTreeSet<_>>().len();
     let copyset = copyset_of(stripe, scheme.n(), nodes);
-    let board = Board::new(copyset, stripe, scheme, candidates, held, barred);
-    let (level, seats) = board.seat_all(scheme, per_node);
-    let choice = |(index, seat): (usize, &Option<(usize, Why)>)| Choice {
+    let problem = Problem::new(copyset, stripe, scheme, candidates, held, barred);
+    let (level, slots) = problem.solve(scheme, per_node);
+    let choice = |(index, slot): (usize, &Option<(usize, ChoiceReason)>)| Choice {
         index: index as u8,
-        node: seat.map(|(rank, _)| board.order[rank].id),
-        why: seat.map_or(Why::Nowhere, |(_, why)| why),
-        rank: seat.map(|(rank, _)| rank),
+        node: slot.map(|(rank, _)| problem.order[rank].id),
+        why: slot.map_or(ChoiceReason::Nowhere, |(_, why)| why),
+        rank: slot.map(|(rank, _)| rank),
         copyset,
     };
-    (level, seats.iter().enumerate().map(choice).collect())
+    (level, slots.iter().enumerate().map(choice).collect())
 }
 
 /// The level that a placement achieves, ignoring unplaced shards. `region` returns `None` for a
@@ -234,7 +240,7 @@ pub fn level_of<'a>(
 }
 
 /// One stripe's placement problem: the ranked nodes, the current holders and the barred pairs.
-struct Board<'a> {
+struct Problem<'a> {
     n: usize,
     /// The shard that is placed first. It varies within a copyset, so every node gets both data and
     /// parity.
@@ -249,7 +255,7 @@ struct Board<'a> {
     barred: Barred<'a>,
 }
 
-impl<'a> Board<'a> {
+impl<'a> Problem<'a> {
     fn new(
         copyset: u64,
         stripe: StripeId,
@@ -278,7 +284,7 @@ impl<'a> Board<'a> {
             let node = held.get(index).copied().flatten()?;
             rank.get(&node).copied().filter(|_| !barred(node, index as u8))
         };
-        Board {
+        Problem {
             n,
             first: (splitmix((hash >> 64) as u64, 0) % n as u64) as usize,
             held: (0..n).map(stays).collect(),
@@ -298,18 +304,18 @@ impl<'a> Board<'a> {
     }
 
     /// The shards that fit within the caps if nothing is barred.
-    fn room(&self, caps: Caps) -> usize {
+    fn capacity(&self, caps: Caps) -> usize {
         let mut in_region = vec![0; self.provider.len()];
         self.region.iter().for_each(|region| in_region[*region] += caps.per_node);
         let mut at_provider = vec![0; self.provider.len()];
-        for (provider, room) in self.provider.iter().zip(in_region) {
-            at_provider[*provider] += caps.per_region.min(room);
+        for (provider, capacity) in self.provider.iter().zip(in_region) {
+            at_provider[*provider] += caps.per_region.min(capacity);
         }
-        at_provider.into_iter().map(|room| caps.per_provider.min(room)).sum()
+        at_provider.into_iter().map(|capacity| caps.per_provider.min(capacity)).sum()
     }
 
     /// Tries each level, strictest first.
-    fn seat_all(&self, scheme: Scheme, per_node: usize) -> (Level, Seating) {
+    fn solve(&self, scheme: Scheme, per_node: usize) -> (Level, Slots) {
         let one = if mutant(Mutant::DoubleUp) { 2 } else { 1 };
         let full =
             Caps { per_node: one, per_region: scheme.spread().into(), per_provider: scheme.per_provider() };
@@ -321,11 +327,11 @@ impl<'a> Board<'a> {
         for (level, caps) in [(Level::Full, full)].into_iter().chain(shared).chain(crowded) {
             // Skip infeasible levels early. During a region outage most stripes would search in
             // vain.
-            if self.room(caps) < self.n {
+            if self.capacity(caps) < self.n {
                 continue;
             }
-            if let Ok(seats) = Seats::fill(self, caps, level) {
-                return (level, seats);
+            if let Ok(slots) = Solver::fill(self, caps, level) {
+                return (level, slots);
             }
         }
         // Barred pairs may make the even share impossible, so allow a little more until all have a
@@ -333,8 +339,8 @@ impl<'a> Board<'a> {
         let even = self.n.div_ceil(self.order.len().max(1));
         let mut last = Vec::new();
         for per_node in even..=self.n {
-            match Seats::fill(self, Caps { per_node, ..unlimited }, Level::Doubled) {
-                Ok(seats) => return (Level::Doubled, seats),
+            match Solver::fill(self, Caps { per_node, ..unlimited }, Level::Doubled) {
+                Ok(slots) => return (Level::Doubled, slots),
                 Err(partial) => last = partial,
             }
         }
@@ -343,7 +349,7 @@ impl<'a> Board<'a> {
 }
 
 /// By shard: rank of its node and why, if it has one.
-type Seating = Vec<Option<(usize, Why)>>;
+type Slots = Vec<Option<(usize, ChoiceReason)>>;
 
 /// Most shards per node, per region and per provider.
 #[derive(Clone, Copy)]
@@ -354,103 +360,103 @@ struct Caps {
 }
 
 /// A partial assignment and its loads.
-struct Seats<'a> {
-    board: &'a Board<'a>,
+struct Solver<'a> {
+    problem: &'a Problem<'a>,
     caps: Caps,
-    seats: Seating,
+    slots: Slots,
     on_node: Vec<usize>,
     in_region: Vec<usize>,
     at_provider: Vec<usize>,
 }
 
-impl<'a> Seats<'a> {
+impl<'a> Solver<'a> {
     /// Places every shard within the caps, or returns the best partial placement as `Err`.
-    fn fill(board: &'a Board<'a>, caps: Caps, level: Level) -> Result<Seating, Seating> {
-        let mut this = Seats {
-            board,
+    fn fill(problem: &'a Problem<'a>, caps: Caps, level: Level) -> Result<Slots, Slots> {
+        let mut this = Solver {
+            problem,
             caps,
-            seats: vec![None; board.n],
-            on_node: vec![0; board.order.len()],
-            in_region: vec![0; board.provider.len()],
-            at_provider: vec![0; board.provider.len()],
+            slots: vec![None; problem.n],
+            on_node: vec![0; problem.order.len()],
+            in_region: vec![0; problem.provider.len()],
+            at_provider: vec![0; problem.provider.len()],
         };
         this.keep_held();
         let mut complete = true;
-        for turn in 0..board.n {
-            let shard = (board.first + turn) % board.n;
-            if this.seats[shard].is_some() {
+        for turn in 0..problem.n {
+            let shard = (problem.first + turn) % problem.n;
+            if this.slots[shard].is_some() {
                 continue;
             }
             match this.pick(shard, level) {
-                Some(seat) => this.sit(shard, seat),
-                None => complete &= this.make_room(shard),
+                Some(slot) => this.place(shard, slot),
+                None => complete &= this.place_by_moving(shard),
             }
         }
-        if complete { Ok(this.seats) } else { Err(this.seats) }
+        if complete { Ok(this.slots) } else { Err(this.slots) }
     }
 
     /// Keeps as many existing shards as the caps allow. The caps are nested, so a greedy choice is
     /// optimal. Each node's first shard has priority, so an overfull region gives up shards that
     /// share a node.
     fn keep_held(&mut self) {
-        let mut before = vec![0; self.board.order.len()];
+        let mut before = vec![0; self.problem.order.len()];
         let mut held: Vec<(usize, usize, usize)> = Vec::new();
-        for (shard, rank) in self.board.held.iter().enumerate() {
+        for (shard, rank) in self.problem.held.iter().enumerate() {
             let Some(rank) = *rank else { continue };
             held.push((before[rank], rank, shard));
             before[rank] += 1;
         }
         held.sort_unstable();
         for (_, rank, shard) in held {
-            if self.has_room(rank) {
-                self.sit(shard, (rank, Why::Held));
+            if self.has_capacity(rank) {
+                self.place(shard, (rank, ChoiceReason::Held));
             }
         }
     }
 
-    fn has_room(&self, rank: usize) -> bool {
+    fn has_capacity(&self, rank: usize) -> bool {
         self.on_node[rank] < self.caps.per_node
-            && self.in_region[self.board.region[rank]] < self.caps.per_region
-            && self.at_provider[self.board.provider_of(rank)] < self.caps.per_provider
+            && self.in_region[self.problem.region[rank]] < self.caps.per_region
+            && self.at_provider[self.problem.provider_of(rank)] < self.caps.per_provider
     }
 
-    fn sit(&mut self, shard: usize, seat: (usize, Why)) {
-        self.on_node[seat.0] += 1;
-        self.in_region[self.board.region[seat.0]] += 1;
-        self.at_provider[self.board.provider_of(seat.0)] += 1;
-        self.seats[shard] = Some(seat);
+    fn place(&mut self, shard: usize, slot: (usize, ChoiceReason)) {
+        self.on_node[slot.0] += 1;
+        self.in_region[self.problem.region[slot.0]] += 1;
+        self.at_provider[self.problem.provider_of(slot.0)] += 1;
+        self.slots[shard] = Some(slot);
     }
 
-    fn leave(&mut self, shard: usize) {
-        if let Some((rank, _)) = self.seats[shard].take() {
+    fn unplace(&mut self, shard: usize) {
+        if let Some((rank, _)) = self.slots[shard].take() {
             self.on_node[rank] -= 1;
-            self.in_region[self.board.region[rank]] -= 1;
-            self.at_provider[self.board.provider_of(rank)] -= 1;
+            self.in_region[self.problem.region[rank]] -= 1;
+            self.at_provider[self.problem.provider_of(rank)] -= 1;
         }
     }
 
     /// Picks the first eligible node at [`Level::Full`]. At other levels it picks the least loaded
     /// provider, region and node, because an even spread is the only protection left.
-    fn pick(&self, shard: usize, level: Level) -> Option<(usize, Why)> {
-        let mut open = (0..self.board.order.len())
-            .filter(|rank| self.has_room(*rank) && self.board.may_hold(*rank, shard));
+    fn pick(&self, shard: usize, level: Level) -> Option<(usize, ChoiceReason)> {
+        let mut open = (0..self.problem.order.len())
+            .filter(|rank| self.has_capacity(*rank) && self.problem.may_hold(*rank, shard));
         if level == Level::Full {
-            return open.next().map(|rank| (rank, Why::Drawn));
+            return open.next().map(|rank| (rank, ChoiceReason::Drawn));
         }
         let load = |&rank: &usize| {
-            let (provider, region) = (self.board.provider_of(rank), self.board.region[rank]);
+            let (provider, region) = (self.problem.provider_of(rank), self.problem.region[rank]);
             (self.at_provider[provider], self.in_region[region], self.on_node[rank], rank)
         };
-        open.min_by_key(load).map(|rank| (rank, Why::Lightest))
+        open.min_by_key(load).map(|rank| (rank, ChoiceReason::Lightest))
     }
 
     /// Places a shard by moving others along the shortest augmenting path to a free slot. Paths are
     /// compared by existing shards moved, then by length. This is the successive shortest paths
     /// algorithm, so the total number of moves is minimal.
-    fn make_room(&mut self, shard: usize) -> bool {
+    fn place_by_moving(&mut self, shard: usize) -> bool {
         const MOVE: i64 = 64;
-        let n = self.board.n;
-        let cost = |s: usize, rank: usize| if self.board.held[s] == Some(rank) { 0 } else { MOVE };
+        let n = self.problem.n;
+        let cost = |s: usize, rank: usize| if self.problem.held[s] == Some(rank) { 0 } else { MOVE };
         let steps: Vec<Vec<(usize, usize)>> = (0..n).map(|s| self.steps_of(s)).collect();
         // For each displaced shard: the path cost, the shard that displaces it and the rank that
         // shard takes.
@@ -462,19 +468,18 @@ impl<'a> Seats<'a> {
                 else {
                     continue;
                 };
-                for (rank, driven_out) in &steps[s] {
+                for (rank, displaced) in &steps[s] {
                     let paid = so_far + cost(s, *rank) + 1;
-                    if *driven_out == n {
+                    if *displaced == n {
                         if best.is_none_or(|(least, ..)| paid < least) {
                             best = Some((paid, s, *rank));
                         }
                         continue;
                     }
-                    let saved = self.seats[*driven_out].map_or(0, |(at, _)| cost(*driven_out, at));
-                    if *driven_out != shard
-                        && reach[*driven_out].is_none_or(|(least, ..)| paid - saved < least)
+                    let saved = self.slots[*displaced].map_or(0, |(at, _)| cost(*displaced, at));
+                    if *displaced != shard && reach[*displaced].is_none_or(|(least, ..)| paid - saved < least)
                     {
-                        reach[*driven_out] = Some((paid - saved, s, *rank));
+                        reach[*displaced] = Some((paid - saved, s, *rank));
                     }
                 }
             }
@@ -486,24 +491,24 @@ impl<'a> Seats<'a> {
             (mover, rank) = (by, through);
             moves.push((mover, rank));
         }
-        self.carry_out(shard, &moves)
+        self.apply_moves(shard, &moves)
     }
 
     /// The ranks that a shard could take, each with the shard it would displace, or n if none.
     fn steps_of(&self, shard: usize) -> Vec<(usize, usize)> {
         let mut steps = Vec::new();
-        for rank in (0..self.board.order.len()).filter(|rank| self.board.may_hold(*rank, shard)) {
-            if self.has_room(rank) {
-                steps.push((rank, self.board.n));
+        for rank in (0..self.problem.order.len()).filter(|rank| self.problem.may_hold(*rank, shard)) {
+            if self.has_capacity(rank) {
+                steps.push((rank, self.problem.n));
                 continue;
             }
             // Only a shard inside the smallest full domain frees a place.
             let node_full = self.on_node[rank] >= self.caps.per_node;
-            let region_full = node_full || self.in_region[self.board.region[rank]] >= self.caps.per_region;
-            for other in (0..self.board.n).filter(|other| *other != shard) {
-                let Some((at, _)) = self.seats[other] else { continue };
-                let same_region = self.board.region[at] == self.board.region[rank];
-                let same_provider = self.board.provider_of(at) == self.board.provider_of(rank);
+            let region_full = node_full || self.in_region[self.problem.region[rank]] >= self.caps.per_region;
+            for other in (0..self.problem.n).filter(|other| *other != shard) {
+                let Some((at, _)) = self.slots[other] else { continue };
+                let same_region = self.problem.region[at] == self.problem.region[rank];
+                let same_provider = self.problem.provider_of(at) == self.problem.provider_of(rank);
                 if at == rank || (!node_full && same_region) || (!region_full && same_provider) {
                     steps.push((rank, other));
                 }
@@ -512,27 +517,29 @@ impl<'a> Seats<'a> {
         steps
     }
 
-    fn carry_out(&mut self, shard: usize, moves: &[(usize, usize)]) -> bool {
-        let before: Vec<_> = moves.iter().map(|(s, _)| (*s, self.seats[*s])).collect();
-        moves.iter().for_each(|(s, _)| self.leave(*s));
+    fn apply_moves(&mut self, shard: usize, moves: &[(usize, usize)]) -> bool {
+        let before: Vec<_> = moves.iter().map(|(s, _)| (*s, self.slots[*s])).collect();
+        moves.iter().for_each(|(s, _)| self.unplace(*s));
         for (s, rank) in moves {
-            let why = match self.board.held[*s] == Some(*rank) {
-                true => Why::Held,
-                false if *s == shard => Why::Drawn,
-                false => Why::MadeRoom,
+            let why = if self.problem.held[*s] == Some(*rank) {
+                ChoiceReason::Held
+            } else if *s == shard {
+                ChoiceReason::Drawn
+            } else {
+                ChoiceReason::MadeRoom
             };
-            self.sit(*s, (*rank, why));
+            self.place(*s, (*rank, why));
         }
         let legal = self.on_node.iter().all(|load| *load <= self.caps.per_node)
             && self.in_region.iter().all(|load| *load <= self.caps.per_region)
             && self.at_provider.iter().all(|load| *load <= self.caps.per_provider);
         debug_assert!(legal, "a shortest chain never uses a place twice");
         if !legal {
-            moves.iter().for_each(|(s, _)| self.leave(*s));
+            moves.iter().for_each(|(s, _)| self.unplace(*s));
             before
                 .into_iter()
-                .filter_map(|(s, seat)| seat.map(|seat| (s, seat)))
-                .for_each(|(s, seat)| self.sit(s, seat));
+                .filter_map(|(s, slot)| slot.map(|slot| (s, slot)))
+                .for_each(|(s, slot)| self.place(s, slot));
         }
         legal
     }

@@ -4,7 +4,9 @@
 mod compile;
 mod domains;
 
-pub use compile::{PolicyError, compile, compile_at, default_for, explain, has_room};
+#[doc(hidden)]
+pub use crate::aliases::policy::*;
+pub use compile::{PolicyError, can_place, compile, compile_at, default_for, explain};
 pub use domains::Excess;
 
 use crate::erasure::Scheme;

@@ -4,9 +4,12 @@
 //! with [`floor_holds`]. Shards left on abandoned nodes are not deleted here: each node sweeps its
 //! own orphans.
 
+#[doc(hidden)]
+pub use crate::aliases::scatter::*;
+
 use crate::catalogue::ShardRecord;
 use crate::erasure::Scheme;
-use crate::health::{Doubt, NodeHealth};
+use crate::health::{NodeHealth, ReadPenalty};
 use crate::id::{NodeId, StripeId};
 use crate::level::{LEVEL_FIRST, LEVEL_PROVIDERS};
 use crate::limits::PUT_RETRY_MS;
@@ -52,7 +55,7 @@ pub fn shards_left(shards: &[ShardRecord], worst: u8) -> usize {
 
 /// A narrower scheme for the nodes that are not `full`, if scheme `than` cannot be placed on them
 /// within its limits. Unreachable nodes are expected back and still count.
-pub fn narrower(
+pub fn narrower_scheme(
     policy: &Policy,
     nodes: &[NodeRecord],
     full: &BTreeSet<NodeId>,
@@ -61,8 +64,8 @@ pub fn narrower(
     if full.is_empty() {
         return None;
     }
-    let roomy: Vec<NodeRecord> = nodes.iter().filter(|node| !full.contains(&node.id)).cloned().collect();
-    let takers = candidates(&roomy);
+    let with_space: Vec<NodeRecord> = nodes.iter().filter(|node| !full.contains(&node.id)).cloned().collect();
+    let takers = candidates(&with_space);
     let placed = assign(StripeId([0; 16]), than, policy.per_node(than), &takers, &[], &|_, _| false);
     if placed.level <= Level::Shared {
         return None;
@@ -70,7 +73,7 @@ pub fn narrower(
     let width = |scheme: &Scheme| (scheme.k(), scheme.n());
     // `than` shows whether the cluster's feature level allows a limit per provider.
     let level = if than.provider_spread().is_some() { LEVEL_PROVIDERS } else { LEVEL_FIRST };
-    compile_at(level, policy, &roomy).ok().filter(|code| width(code) < width(&than))
+    compile_at(level, policy, &with_space).ok().filter(|code| width(code) < width(&than))
 }
 
 /// Stores all n shards of one stripe. `puts` are its shards in the order of their indexes, headers
@@ -85,28 +88,28 @@ pub async fn scatter(
     candidates: &[Candidate],
     puts: &[ShardPut],
 ) -> Scattered {
-    let mut work = Work::new(health, per_node, candidates, puts);
-    let mut flights = FuturesUnordered::<BoxFuture<'_, Landed>>::new();
+    let mut work = ScatterState::new(health, per_node, candidates, puts);
+    let mut in_flight = FuturesUnordered::<BoxFuture<'_, PutResult>>::new();
     loop {
         for (index, node) in work.assign_open() {
-            flights.push(Box::pin(put(io, puts[index].clone(), index, node, Duration::ZERO)));
+            in_flight.push(Box::pin(put(io, puts[index].clone(), index, node, Duration::ZERO)));
         }
-        let Some(landed) = flights.next().await else { break };
-        if let Some((index, node)) = work.take_in(landed) {
+        let Some(outcome) = in_flight.next().await else { break };
+        if let Some((index, node)) = work.record_result(outcome) {
             let pause = Duration::from_millis(PUT_RETRY_MS);
-            flights.push(Box::pin(put(io, puts[index].clone(), index, node, pause)));
+            in_flight.push(Box::pin(put(io, puts[index].clone(), index, node, pause)));
         }
     }
     work.finish()
 }
 
-struct Landed {
+struct PutResult {
     index: usize,
     node: NodeId,
     result: Result<Receipt, ShardError>,
 }
 
-async fn put(io: &dyn ShardIo, shard: ShardPut, index: usize, node: NodeId, pause: Duration) -> Landed {
+async fn put(io: &dyn ShardIo, shard: ShardPut, index: usize, node: NodeId, pause: Duration) -> PutResult {
     if !pause.is_zero() {
         tokio::time::sleep(pause).await;
     }
@@ -117,11 +120,11 @@ async fn put(io: &dyn ShardIo, shard: ShardPut, index: usize, node: NodeId, paus
             .then_some(receipt)
             .ok_or_else(|| ShardError::Corrupt(node, id, "its receipt is for something else".into()))
     });
-    Landed { index, node, result }
+    PutResult { index, node, result }
 }
 
 /// The state of one scatter. Its methods never wait.
-struct Work<'a> {
+struct ScatterState<'a> {
     health: &'a NodeHealth,
     puts: &'a [ShardPut],
     stripe: StripeId,
@@ -140,13 +143,13 @@ struct Work<'a> {
     /// Retried nodes that have not replied since.
     suspects: BTreeSet<NodeId>,
     /// By shard: the node that holds it or is receiving it.
-    seats: Vec<Option<NodeId>>,
+    assigned: Vec<Option<NodeId>>,
     receipted: Vec<bool>,
     failed: Vec<(NodeId, ShardError)>,
     full: BTreeSet<NodeId>,
 }
 
-impl<'a> Work<'a> {
+impl<'a> ScatterState<'a> {
     fn new(
         health: &'a NodeHealth,
         per_node: usize,
@@ -158,8 +161,8 @@ impl<'a> Work<'a> {
         let in_order = puts.iter().enumerate().all(|(i, put)| usize::from(put.header.id.index) == i);
         assert!(in_order && puts.len() == scheme.n(), "the n shards of a stripe, in order");
         assert!(puts.iter().all(|put| put.header.id.stripe == stripe), "the shards of one stripe");
-        let shunned = candidates.iter().map(|c| c.id).filter(|id| !health.writable(*id));
-        let mut reserve: BTreeSet<NodeId> = shunned.collect();
+        let avoided = candidates.iter().map(|c| c.id).filter(|id| !health.writable(*id));
+        let mut reserve: BTreeSet<NodeId> = avoided.collect();
         // Skip slow nodes only if the others can hold a fully redundant stripe. Waiting is better
         // than a repair.
         let slow = health.slow();
@@ -170,7 +173,7 @@ impl<'a> Work<'a> {
                 reserve.extend(slow);
             }
         }
-        Work {
+        ScatterState {
             health,
             puts,
             stripe,
@@ -182,7 +185,7 @@ impl<'a> Work<'a> {
             bars: BTreeSet::new(),
             retried: BTreeSet::new(),
             suspects: BTreeSet::new(),
-            seats: vec![None; puts.len()],
+            assigned: vec![None; puts.len()],
             receipted: vec![false; puts.len()],
             failed: Vec::new(),
             full: candidates.iter().map(|c| c.id).filter(|id| health.is_full(*id)).collect(),
@@ -191,7 +194,7 @@ impl<'a> Work<'a> {
 
     /// Assigns a node to every unassigned shard, and returns the new assignments.
     fn assign_open(&mut self) -> Vec<(usize, NodeId)> {
-        if self.seats.iter().all(Option::is_some) {
+        if self.assigned.iter().all(Option::is_some) {
             return Vec::new();
         }
         let mut usable = self.usable();
@@ -202,15 +205,15 @@ impl<'a> Work<'a> {
         }
         // Stored and in-flight shards keep their nodes. If such a node has since failed, the plan
         // may put the shard anywhere. A node under retry gets no new shards.
-        let barred = |node: NodeId, index: u8| match self.seats[usize::from(index)] {
-            Some(seat) => seat != node && !self.out.contains(&seat),
+        let barred = |node: NodeId, index: u8| match self.assigned[usize::from(index)] {
+            Some(holder) => holder != node && !self.out.contains(&holder),
             None => self.bars.contains(&(node, index)) || self.suspects.contains(&node),
         };
-        let found = assign(self.stripe, self.scheme, self.per_node, &usable, &self.seats, &barred);
-        let open = (0..self.seats.len()).filter(|index| self.seats[*index].is_none());
+        let found = assign(self.stripe, self.scheme, self.per_node, &usable, &self.assigned, &barred);
+        let open = (0..self.assigned.len()).filter(|index| self.assigned[*index].is_none());
         let new: Vec<(usize, NodeId)> = open.filter_map(|i| found.nodes[i].map(|node| (i, node))).collect();
         for (index, node) in &new {
-            self.seats[*index] = Some(*node);
+            self.assigned[*index] = Some(*node);
         }
         new
     }
@@ -222,18 +225,19 @@ impl<'a> Work<'a> {
     }
 
     /// Records one result. Returns the upload to retry on the same node, if any.
-    fn take_in(&mut self, landed: Landed) -> Option<(usize, NodeId)> {
-        let Landed { index, node, result } = landed;
+    fn record_result(&mut self, outcome: PutResult) -> Option<(usize, NodeId)> {
+        let PutResult { index, node, result } = outcome;
         let error = match result {
             Ok(_) => {
-                self.health.answered(node);
+                self.health.record_reply(node);
                 self.suspects.remove(&node);
                 self.receipted[index] = true;
                 return None;
             }
             Err(error) => error,
         };
-        let known_dead = self.out.contains(&node) || self.health.doubt(node) == Doubt::Unreachable;
+        let known_dead =
+            self.out.contains(&node) || self.health.read_penalty(node) == ReadPenalty::Unreachable;
         self.failed.push((node, error.clone()));
         if matches!(error, ShardError::Full(..)) {
             self.full.insert(node);
@@ -251,20 +255,21 @@ impl<'a> Work<'a> {
             }
         }
         self.suspects.remove(&node);
-        self.health.note(node, &error);
-        self.seats[index] = None;
+        self.health.record_failure(node, &error);
+        self.assigned[index] = None;
         None
     }
 
     fn finish(self) -> Scattered {
         let hashes = self.puts.iter().map(|put| put.header.hash);
-        let seats = self.seats.iter().zip(&self.receipted).map(|(node, done)| node.filter(|_| *done));
+        let assigned = self.assigned.iter().zip(&self.receipted).map(|(node, done)| node.filter(|_| *done));
         let shards: Vec<ShardRecord> =
-            hashes.zip(seats).map(|(hash, node)| ShardRecord { node, hash }).collect();
+            hashes.zip(assigned).map(|(hash, node)| ShardRecord { node, hash }).collect();
         let region = |id: NodeId| self.candidates.iter().find(|c| c.id == id).map(|c| &c.region);
-        let level = match shards.iter().all(|shard| shard.node.is_some()) {
-            true => level_of(self.scheme, shards.iter().filter_map(|shard| shard.node), region),
-            false => Level::Doubled,
+        let level = if shards.iter().all(|shard| shard.node.is_some()) {
+            level_of(self.scheme, shards.iter().filter_map(|shard| shard.node), region)
+        } else {
+            Level::Doubled
         };
         Scattered { shards, level, failed: self.failed, full: self.full }
     }
@@ -316,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dead_node_is_replaced_and_then_shunned() {
+    async fn a_dead_node_is_replaced_and_then_avoided() {
         let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
         io.set(NodeId(1), Fault::Unreachable);
         let found = scatter(&io, &health, &candidates(&[3, 3, 3]), &puts).await;
@@ -339,7 +344,7 @@ mod tests {
     #[tokio::test]
     async fn a_slow_node_is_passed_over_where_others_are_enough() {
         let (health, puts) = (NodeHealth::new(), puts_of(scheme(), PACK));
-        health.told_slow([NodeId(1)]);
+        health.set_reported_slow([NodeId(1)]);
         for (sizes, asked) in [([3, 3, 3], 0), ([2, 2, 2], 1)] {
             let io = FakeIo::new();
             let found = scatter(&io, &health, &candidates(&sizes), &puts).await;
@@ -386,7 +391,7 @@ mod tests {
             let nodes: Vec<_> = candidates(sizes).into_iter().map(node).collect();
             let (policy, full) = (Policy::default(), full.iter().copied().map(NodeId).collect());
             let than = crate::policy::compile(&policy, &nodes).unwrap();
-            narrower(&policy, &nodes, &full, than).map(<(u8, u8, u8)>::from)
+            narrower_scheme(&policy, &nodes, &full, than).map(<(u8, u8, u8)>::from)
         };
         assert_eq!(found(&[1, 1, 1], &[3]), Some((1, 1, 1)));
         assert_eq!(found(&[2, 2, 2], &[5, 6]), Some((2, 2, 2)));
@@ -395,11 +400,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn full_refusing_and_lying_nodes_are_passed_over() {
+    async fn full_refusing_and_faulty_nodes_are_skipped() {
         for fault in [Fault::Full, Fault::Refuse, Fault::WrongReceipt, Fault::Corrupt] {
             let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
             let all = candidates(&[3, 3, 3]);
-            let drawn = Work::new(&health, scheme().m(), &all, &puts).assign_open();
+            let drawn = ScatterState::new(&health, scheme().m(), &all, &puts).assign_open();
             let (_, bad) = drawn[0];
             io.set(bad, fault);
             let found = scatter(&io, &health, &all, &puts).await;
@@ -411,7 +416,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_there() {
+    async fn all_nodes_unreachable() {
         let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
         let all = candidates(&[2, 2, 2]);
         all.iter().for_each(|c| io.set(c.id, Fault::Unreachable));
@@ -429,30 +434,30 @@ mod tests {
     #[tokio::test]
     async fn a_node_on_its_second_try_gets_nothing_new() {
         let (health, puts, all) = (NodeHealth::new(), puts_of(scheme(), PACK), candidates(&[2, 2, 2]));
-        let mut work = Work::new(&health, scheme().m(), &all, &puts);
+        let mut work = ScatterState::new(&health, scheme().m(), &all, &puts);
         let drawn = work.assign_open();
         let fails = |at: usize| {
             let (index, node) = drawn[at];
-            Landed { index, node, result: Err(ShardError::Unreachable(node, String::new())) }
+            PutResult { index, node, result: Err(ShardError::Unreachable(node, String::new())) }
         };
         for (at, first_try) in drawn.iter().enumerate().skip(1) {
-            assert_eq!(work.take_in(fails(at)), Some(*first_try));
+            assert_eq!(work.record_result(fails(at)), Some(*first_try));
         }
-        assert_eq!(work.take_in(fails(0)), Some(drawn[0]));
-        assert_eq!(work.take_in(fails(0)), None);
+        assert_eq!(work.record_result(fails(0)), Some(drawn[0]));
+        assert_eq!(work.record_result(fails(0)), None);
         // The other five are under retry, so the shard waits until one replies.
         assert_eq!(work.assign_open(), []);
         let (index, node) = drawn[3];
         let receipt = Receipt { node, shard: puts[index].header.id, hash: puts[index].header.hash };
-        assert_eq!(work.take_in(Landed { index, node, result: Ok(receipt) }), None);
+        assert_eq!(work.record_result(PutResult { index, node, result: Ok(receipt) }), None);
         assert_eq!(work.assign_open(), [(drawn[0].0, node)]);
     }
 
     #[tokio::test]
-    async fn a_hiccup_is_ridden_out() {
+    async fn a_transient_failure_is_retried() {
         for slow in [None, Some(NodeId(3))] {
             let (io, health, puts) = (FakeIo::new(), NodeHealth::new(), puts_of(scheme(), PACK));
-            health.told_slow(slow);
+            health.set_reported_slow(slow);
             io.set(NodeId(3), Fault::UnreachableOnce);
             let found = scatter(&io, &health, &candidates(&[2, 2, 2]), &puts).await;
             assert_eq!((found.level, found.failed.len()), (Level::Full, 1), "{slow:?}");

@@ -438,9 +438,9 @@ mod tests {
             |h| h.repo = RepoId([7; 16]),
             |h| h.id.stripe = StripeId([7; 16]),
         ];
-        for (case, spoil) in wrong.iter().enumerate() {
+        for (case, corrupt) in wrong.iter().enumerate() {
             let mut header = good.clone();
-            spoil(&mut header);
+            corrupt(&mut header);
             assert!(
                 matches!(ShardHeader::decode(&header.encode()), Err(ShardFormatError::Field(_))),
                 "case {case}"

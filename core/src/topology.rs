@@ -149,7 +149,7 @@ impl NodeState {
         matches!(self, NodeState::Up | NodeState::Suspect | NodeState::Draining)
     }
     /// Lower-case word used in JSON and tables.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             NodeState::Up => "up",
             NodeState::Suspect => "suspect",
@@ -210,7 +210,7 @@ impl Change {
         }
     }
     /// Lower-case word used on the wire and in JSON.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Change::Drain(_) => "drain",
             Change::Keep(_) => "keep",
@@ -219,7 +219,9 @@ impl Change {
     }
     /// Parses a name that [`Change::as_str`] returned.
     pub fn of(word: &str, node: NodeId) -> Option<Self> {
-        [Change::Drain(node), Change::Keep(node), Change::Remove(node)].into_iter().find(|c| c.word() == word)
+        [Change::Drain(node), Change::Keep(node), Change::Remove(node)]
+            .into_iter()
+            .find(|c| c.as_str() == word)
     }
 }
 

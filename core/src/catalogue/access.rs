@@ -68,7 +68,7 @@ impl Role {
     }
 
     /// The name on the command line and in JSON.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Role::Admin => "admin",
             Role::Backup => "backup",
@@ -82,7 +82,7 @@ impl Role {
 
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 
@@ -94,7 +94,7 @@ pub struct BadRole(String);
 impl FromStr for Role {
     type Err = BadRole;
     fn from_str(text: &str) -> Result<Self, BadRole> {
-        Role::ALL.into_iter().find(|role| role.word() == text).ok_or_else(|| BadRole(text.into()))
+        Role::ALL.into_iter().find(|role| role.as_str() == text).ok_or_else(|| BadRole(text.into()))
     }
 }
 
@@ -152,7 +152,7 @@ impl Grants {
     }
 
     /// Whether the grants include `right` in this scope.
-    pub fn give(&self, right: Right, reach: Reach) -> bool {
+    pub fn allow(&self, right: Right, reach: Reach) -> bool {
         let has = |role: &Role| role.may(right);
         self.cluster.as_ref().is_some_and(has)
             || match reach {
@@ -193,16 +193,16 @@ mod tests {
     fn a_grant_for_one_repository_reaches_no_other_and_never_the_cluster() {
         let (one, two) = (RepoId([1; 16]), RepoId([2; 16]));
         let grants = Grants { cluster: Some(Role::Put), repos: [(one, Role::Admin)].into() };
-        assert!(grants.give(Right::Read, Reach::Repo(one)) && !grants.give(Right::Read, Reach::Repo(two)));
-        assert!(grants.give(Right::Add, Reach::Repo(two)), "that is for all of them");
-        assert!(grants.give(Right::Read, Reach::Anywhere));
-        assert!(!grants.give(Right::Operate, Reach::Cluster));
-        assert!(RIGHTS.iter().all(|right| !Grants::default().give(*right, Reach::Anywhere)));
+        assert!(grants.allow(Right::Read, Reach::Repo(one)) && !grants.allow(Right::Read, Reach::Repo(two)));
+        assert!(grants.allow(Right::Add, Reach::Repo(two)), "that is for all of them");
+        assert!(grants.allow(Right::Read, Reach::Anywhere));
+        assert!(!grants.allow(Right::Operate, Reach::Cluster));
+        assert!(RIGHTS.iter().all(|right| !Grants::default().allow(*right, Reach::Anywhere)));
     }
 
     #[test]
     fn roles_are_read_as_they_are_shown() {
-        assert!(Role::ALL.iter().all(|role| role.word().parse() == Ok(*role)));
+        assert!(Role::ALL.iter().all(|role| role.as_str().parse() == Ok(*role)));
         assert!("root".parse::<Role>().is_err());
     }
 }

@@ -72,7 +72,7 @@ pub enum Act {
 
 impl Act {
     /// The event's name in tables and JSON.
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             Act::RaiseLevel { .. } => "raise-level",
             Act::CreateRepository { .. } => "create-repository",
@@ -80,7 +80,7 @@ impl Act {
             Act::SetNodeState { .. } => "set-node-state",
             Act::StageTopology { .. } => "stage-topology",
             Act::ChangeTopology { .. } => "change-topology",
-            Act::ChangeRepository { act, .. } => act.word(),
+            Act::ChangeRepository { act, .. } => act.as_str(),
             Act::BeginEra { .. } => "begin-era",
             Act::Migrate { .. } => "migrate",
             Act::EndMigration { .. } => "end-migration",
@@ -123,7 +123,7 @@ pub enum RepoAct {
 
 impl RepoAct {
     /// The event's name in tables and JSON.
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             RepoAct::Forget { .. } => "forget",
             RepoAct::Undelete { .. } => "undelete",
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_altered_and_hashed_anew_is_found_at_the_next() {
+    fn a_record_altered_and_rehashed_is_found_at_the_next() {
         let mut rows = chain(6);
         let record = AuditRecord::open(3, &rows[2].1).unwrap();
         let entry = AuditEntry { actor: Actor::Node(NodeId(1)), ..record.entry };
@@ -489,22 +489,22 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_cut_or_written_anew_does_not_go_through_the_head_that_was_noted() {
+    fn a_saved_head_reveals_a_truncated_or_rewritten_chain() {
         let rows = chain(6);
         let noted = head_of(&rows);
         assert_eq!(check(&rows, Some(head_of(&rows[..3]))), Ok(noted));
         assert_eq!(check(&rows[..4], None), Ok(head_of(&rows[..4])), "undetectable without a saved head");
         assert_eq!(check(&rows[..4], Some(noted)), Err(AuditFault::Cut { end: 4, noted: 6 }));
-        let mut anew = chain(8);
+        let mut rewritten = chain(8);
         let mut previous = AuditHash([0; 32]);
-        for (seq, row) in &mut anew {
+        for (seq, row) in &mut rewritten {
             let mut entry = AuditRecord::open(*seq, row).unwrap().entry;
             entry.actor = Actor::Node(NodeId(1));
             let record = AuditRecord::behind(previous, entry);
             (previous, *row) = (record.hash, stored(&record));
         }
-        assert!(check(&anew, None).is_ok());
-        assert_eq!(check(&anew, Some(noted)), Err(AuditFault::Rewritten(6)));
+        assert!(check(&rewritten, None).is_ok());
+        assert_eq!(check(&rewritten, Some(noted)), Err(AuditFault::Rewritten(6)));
         let mut check = AuditCheck::default();
         check.take(1, &rows[0].1).unwrap();
         assert_eq!(check.end(noted), Err(AuditFault::Missing(2)), "fewer records than the server reported");

@@ -268,7 +268,7 @@ pub enum Refusal {
     #[error("no node {0} in this cluster")]
     NoNode(NodeId),
     /// The node is not in the expected state, or may not move to the new one.
-    #[error("node {0} is {word}, so this change of state is refused", word = .1.word())]
+    #[error("node {0} is {word}, so this change of state is refused", word = .1.as_str())]
     BadTransition(NodeId, NodeState),
     /// The draining node still holds shards.
     #[error("node {0} still holds shards; wait until it is drained")]
@@ -305,7 +305,7 @@ pub enum Refusal {
     SnapshotExists(SnapshotId),
     /// The snapshot is locked.
     #[error(
-        "snapshot {} is locked in {} mode until {}; {}", .0.short(), .1.word(), rfc3339(*.2),
+        "snapshot {} is locked in {} mode until {}; {}", .0.short(), .1.as_str(), rfc3339(*.2),
         match .1 {
             LockMode::Governance => "an administrator can forget it, or lift the lock, with --bypass-governance",
             LockMode::Compliance => "nobody can remove or label it before then",
@@ -313,7 +313,7 @@ pub enum Refusal {
     )]
     Locked(SnapshotId, LockMode, u64),
     /// The existing lock can only be extended.
-    #[error("the existing lock in {} mode may be extended only", .0.word())]
+    #[error("the existing lock in {} mode may be extended only", .0.as_str())]
     LockShortened(LockMode),
     /// The snapshot does not exist, or is on the wrong side of the trash for this command.
     #[error("there is no such snapshot: {0}")]

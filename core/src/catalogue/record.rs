@@ -202,7 +202,7 @@ pub enum SnapshotKind {
 
 impl SnapshotKind {
     /// Lower-case word used in JSON and tables.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             SnapshotKind::Full => "full",
             SnapshotKind::Incremental => "incremental",
@@ -264,7 +264,7 @@ pub enum LockMode {
 
 impl LockMode {
     /// Lower-case word used on the command line and in JSON.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             LockMode::Governance => "governance",
             LockMode::Compliance => "compliance",

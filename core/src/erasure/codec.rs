@@ -305,11 +305,11 @@ mod tests {
             for seed in 0..4 {
                 assert!(codec.verify_by_decoding(&shards, seed));
                 for bad in 0..shards.len() {
-                    let mut spoilt = shards.clone();
-                    let mut bytes = spoilt[bad].to_vec();
+                    let mut corrupt = shards.clone();
+                    let mut bytes = corrupt[bad].to_vec();
                     *bytes.last_mut().unwrap() ^= 0x10;
-                    spoilt[bad] = bytes.into();
-                    assert!(!codec.verify_by_decoding(&spoilt, seed), "{k}+{m} shard {bad} seed {seed}");
+                    corrupt[bad] = bytes.into();
+                    assert!(!codec.verify_by_decoding(&corrupt, seed), "{k}+{m} shard {bad} seed {seed}");
                 }
             }
         }

@@ -107,7 +107,7 @@ pub async fn gather_ranges(
     }
     let mut pool = Pool::new(io, stripe, repo, prefer, health);
     if pool.is_cheaper_decoded(&want) {
-        pool.set_aside_the_dearest();
+        pool.prefer_cheapest_k();
     }
     if let Err(mut error) = pool.fetch(want, Duration::from_millis(RETRY_BUDGET_MS)).await {
         if let GatherError::Unreadable { there, .. } = &mut error {
@@ -139,7 +139,7 @@ pub async fn gather_pack(
     let whole = PackRange { offset: 0, len: pack_len };
     let parts = parts_of(whole, stripe.shard_len);
     let mut pool = Pool::new(io, stripe, repo, prefer, health);
-    pool.set_aside_the_dearest();
+    pool.prefer_cheapest_k();
     pool.fetch(parts.iter().map(|(index, part)| (*index, vec![*part])).collect(), Duration::ZERO).await?;
     let bytes = join(&pool, parts);
     match check {

@@ -7,7 +7,7 @@ use super::extents::{Extents, merge, subtract};
 use super::{GatherError, Prefer};
 use crate::catalogue::StripeRecord;
 use crate::erasure::Codec;
-use crate::health::{Doubt, NodeHealth};
+use crate::health::{NodeHealth, ReadPenalty};
 use crate::id::{NodeId, RepoId};
 use crate::limits::{HEDGE_MS, SHARD_RANGES_MAX};
 use crate::peer::{ShardError, ShardIo};
@@ -23,10 +23,10 @@ use tokio::time::Instant;
 type Wanted = BTreeMap<u8, Vec<ShardRange>>;
 
 /// Immediate retries of an unreachable node when there is no alternative.
-const REVIVALS_MAX: u8 = 1;
+const RETRIES_MAX: u8 = 1;
 
 /// Pause before each further retry.
-const REVIVAL_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Shortest sleep of the hedge timer, which is the timer resolution.
 const STEP_MIN: Duration = Duration::from_millis(1);
@@ -34,17 +34,17 @@ const STEP_MIN: Duration = Duration::from_millis(1);
 /// The read state of one shard.
 struct Source {
     node: Option<NodeId>,
-    cost: (Doubt, u64, u8),
+    cost: (ReadPenalty, u64, u8),
     /// Read only for decoding, or when too few other shards remain. Its node failed recently, or
     /// cheaper shards suffice.
-    aside: bool,
+    fallback: bool,
     /// The shard failed or has no holder.
     dead: bool,
     /// A read has exceeded the hedge delay.
     slow: bool,
     got: Extents,
     asked: Vec<ShardRange>,
-    revivals: u8,
+    retries: u8,
 }
 
 enum Event {
@@ -76,16 +76,16 @@ impl<'a> Pool<'a> {
         health: &'a NodeHealth,
     ) -> Self {
         let source = |(index, node): (usize, Option<NodeId>)| {
-            let doubt = node.map_or(Doubt::None, |node| health.doubt(node));
+            let penalty = node.map_or(ReadPenalty::None, |node| health.read_penalty(node));
             Source {
                 node,
-                cost: (doubt, node.map_or(u64::MAX, prefer), index as u8),
-                aside: doubt > Doubt::None,
+                cost: (penalty, node.map_or(u64::MAX, prefer), index as u8),
+                fallback: penalty > ReadPenalty::None,
                 dead: node.is_none(),
                 slow: false,
                 got: Extents::default(),
                 asked: Vec::new(),
-                revivals: 0,
+                retries: 0,
             }
         };
         Pool {
@@ -103,11 +103,11 @@ impl<'a> Pool<'a> {
     }
 
     /// Makes all but the k cheapest shards fallbacks.
-    pub fn set_aside_the_dearest(&mut self) {
+    pub fn prefer_cheapest_k(&mut self) {
         let mut costs: Vec<_> = self.sources.iter().map(|source| source.cost).collect();
         costs.sort_unstable();
         for (_, _, index) in costs.into_iter().skip(self.codec.k()) {
-            self.sources[usize::from(index)].aside = true;
+            self.sources[usize::from(index)].fallback = true;
         }
     }
 
@@ -121,8 +121,8 @@ impl<'a> Pool<'a> {
         if direct == 0 {
             return false;
         }
-        let well = self.sources.iter().filter(|source| !source.dead && !source.aside);
-        let mut prices: Vec<u128> = well.map(price).collect();
+        let healthy = self.sources.iter().filter(|source| !source.dead && !source.fallback);
+        let mut prices: Vec<u128> = healthy.map(price).collect();
         prices.sort_unstable();
         if prices.len() < self.codec.k() {
             return false;
@@ -150,7 +150,7 @@ impl<'a> Pool<'a> {
 
     /// Reads or decodes every wanted range. If no alternative remains, waits up to `timeout` for
     /// recently reachable nodes: during a region outage, a restarting node may be indispensable.
-    pub async fn fetch(&mut self, wanted: Wanted, patience: Duration) -> Result<(), GatherError> {
+    pub async fn fetch(&mut self, wanted: Wanted, timeout: Duration) -> Result<(), GatherError> {
         let wanted: Wanted = wanted.into_iter().map(|(index, ranges)| (index, merge(ranges))).collect();
         let mut stuck = None;
         loop {
@@ -163,18 +163,18 @@ impl<'a> Pool<'a> {
                 continue;
             }
             if self.reads.is_empty() {
-                if self.revive(false) {
+                if self.retry_unreachable(false) {
                     continue;
                 }
                 let since = *stuck.get_or_insert_with(Instant::now);
-                if since.elapsed() >= patience || !self.revive(true) {
+                if since.elapsed() >= timeout || !self.retry_unreachable(true) {
                     return Err(self.unreadable(&open));
                 }
-                tokio::time::sleep(REVIVAL_PAUSE).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }
             if let Some(event) = self.events.next().await {
-                self.take_in(event);
+                self.handle_event(event);
             }
         }
     }
@@ -188,7 +188,7 @@ impl<'a> Pool<'a> {
     /// Requests ranges from their own shards, except those that must be decoded.
     fn read_directly(&mut self, open: &Wanted) {
         for (index, ranges) in open {
-            if !self.is_needy(*index) {
+            if !self.needs_decoding(*index) {
                 self.ask(*index, ranges);
             }
         }
@@ -197,42 +197,44 @@ impl<'a> Pool<'a> {
     /// Decodes the ranges of failed or slow shards if k shards hold them, or else requests them
     /// from enough shards. Returns whether it decoded anything.
     fn decode_or_ask(&mut self, open: &Wanted) -> bool {
-        let needy: Wanted =
-            open.iter().filter(|(i, _)| self.is_needy(**i)).map(|(i, r)| (*i, r.clone())).collect();
-        if needy.is_empty() {
+        let to_decode: Wanted =
+            open.iter().filter(|(i, _)| self.needs_decoding(**i)).map(|(i, r)| (*i, r.clone())).collect();
+        if to_decode.is_empty() {
             return false;
         }
-        let ranges = merge(needy.values().flatten().copied().collect());
+        let ranges = merge(to_decode.values().flatten().copied().collect());
         let ready: Vec<u8> =
             self.indexes().filter(|i| self.source(*i).got.lacking(&ranges).is_empty()).collect();
         if ready.len() >= self.codec.k() {
-            self.decode(needy, &ready);
+            self.decode(to_decode, &ready);
             return true;
         }
-        let mut hopeful = self.indexes().filter(|i| self.will_have(*i, &ranges)).count();
+        let mut expected = self.indexes().filter(|i| self.will_have(*i, &ranges)).count();
         for index in self.by_cost() {
-            if hopeful >= self.codec.k() {
+            if expected >= self.codec.k() {
                 break;
             }
             if !self.source(index).dead && !self.will_have(index, &ranges) {
                 // Ask slow and unreachable nodes, but do not count them towards k.
                 let source = self.source(index);
-                hopeful += usize::from(!source.slow && source.cost.0 != Doubt::Unreachable);
+                expected += usize::from(!source.slow && source.cost.0 != ReadPenalty::Unreachable);
                 self.ask(index, &ranges);
             }
         }
         false
     }
 
-    fn is_needy(&self, index: u8) -> bool {
+    fn needs_decoding(&self, index: u8) -> bool {
         let source = self.source(index);
-        let is_doubtful = source.aside || source.slow;
-        source.dead || source.cost.0 == Doubt::Unreachable || is_doubtful && self.can_be_spared(index)
+        let is_penalised = source.fallback || source.slow;
+        source.dead
+            || source.cost.0 == ReadPenalty::Unreachable
+            || is_penalised && self.has_k_alternatives(index)
     }
 
     /// Whether k other shards are available. If not, hedging cannot succeed and only adds load.
-    fn can_be_spared(&self, index: u8) -> bool {
-        let is_there = |source: &Source| !source.dead && source.cost.0 != Doubt::Unreachable;
+    fn has_k_alternatives(&self, index: u8) -> bool {
+        let is_there = |source: &Source| !source.dead && source.cost.0 != ReadPenalty::Unreachable;
         let others = self.indexes().filter(|other| *other != index && is_there(self.source(*other)));
         others.count() >= self.codec.k()
     }
@@ -263,17 +265,17 @@ impl<'a> Pool<'a> {
             let bytes: u64 = ranges.iter().map(|range| range.len).sum();
             let (io, health, began) = (self.io, self.health, Instant::now());
             // A hedge decodes, so it reads from k shards.
-            let instead = bytes * self.codec.k() as u64;
+            let hedge_bytes = bytes * self.codec.k() as u64;
             self.events.push(Box::pin(async move {
                 let result = io.get(node, shard, &ranges).await;
                 if result.is_ok() {
-                    health.took(bytes, began.elapsed());
+                    health.record_read(bytes, began.elapsed());
                 }
                 Event::Read { index, read_no, ranges, result }
             }));
             self.events.push(Box::pin(async move {
                 // The throughput estimate may change while waiting.
-                while let Some(left) = health.patience(instead).checked_sub(began.elapsed()) {
+                while let Some(left) = health.hedge_delay(hedge_bytes).checked_sub(began.elapsed()) {
                     tokio::time::sleep(left.clamp(STEP_MIN, Duration::from_millis(HEDGE_MS))).await;
                 }
                 Event::Slow { index, read_no }
@@ -281,14 +283,14 @@ impl<'a> Pool<'a> {
         }
     }
 
-    fn take_in(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Slow { index, read_no } => {
                 if self.reads.contains_key(&read_no) {
                     let among = self.sources.len();
                     let source = &mut self.sources[usize::from(index)];
                     source.slow = true;
-                    source.node.into_iter().for_each(|node| self.health.lags(node, among));
+                    source.node.into_iter().for_each(|node| self.health.mark_slow(node, among));
                 }
             }
             Event::Read { index, read_no, ranges, result } => {
@@ -300,7 +302,7 @@ impl<'a> Pool<'a> {
                 source.slow &= still_reading;
                 match result.and_then(|pieces| self.check_lengths(index, node, &ranges, pieces)) {
                     Ok(pieces) => self.keep(index, node, &ranges, &pieces),
-                    Err(error) => self.bury(index, node, error),
+                    Err(error) => self.mark_failed(index, node, error),
                 }
             }
         }
@@ -324,14 +326,14 @@ impl<'a> Pool<'a> {
     }
 
     fn keep(&mut self, index: u8, node: NodeId, ranges: &[ShardRange], pieces: &[Bytes]) {
-        self.health.answered(node);
+        self.health.record_reply(node);
         for (range, piece) in ranges.iter().zip(pieces) {
             self.sources[usize::from(index)].got.insert(range.offset, piece);
         }
     }
 
-    fn bury(&mut self, index: u8, node: NodeId, error: ShardError) {
-        self.health.note(node, &error);
+    fn mark_failed(&mut self, index: u8, node: NodeId, error: ShardError) {
+        self.health.record_failure(node, &error);
         self.sources[usize::from(index)].dead = true;
         self.bad.retain(|(other, ..)| *other != index);
         self.bad.push((index, node, error));
@@ -339,24 +341,24 @@ impl<'a> Pool<'a> {
 
     /// Retries unreachable nodes when no alternative remains. With `again`, recently reachable
     /// nodes are retried beyond their limit. Returns whether any node is retried.
-    fn revive(&mut self, again: bool) -> bool {
-        let mut revived = false;
+    fn retry_unreachable(&mut self, again: bool) -> bool {
+        let mut retried = false;
         for (index, node, error) in &self.bad {
             let source = &mut self.sources[usize::from(*index)];
-            let may = source.revivals < REVIVALS_MAX || again && self.health.answered_lately(*node);
+            let may = source.retries < RETRIES_MAX || again && self.health.was_recently_reachable(*node);
             if matches!(error, ShardError::Unreachable(..)) && source.dead && may {
-                source.revivals += 1;
+                source.retries += 1;
                 source.dead = false;
-                revived = true;
+                retried = true;
             }
         }
-        revived
+        retried
     }
 
     /// Decodes shards that want the same ranges together, since each pass reads all k sources.
-    fn decode(&mut self, needy: Wanted, ready: &[u8]) {
+    fn decode(&mut self, to_decode: Wanted, ready: &[u8]) {
         let mut alike = BTreeMap::<Vec<ShardRange>, Vec<u8>>::new();
-        for (index, ranges) in needy {
+        for (index, ranges) in to_decode {
             alike.entry(ranges).or_default().push(index);
         }
         for (ranges, want) in alike {

@@ -64,9 +64,10 @@ pub fn plan_sums(
         None => nearest(holders, home, stripe.scheme.k())?,
     };
     let indexes: Vec<u8> = chosen.iter().map(|(index, ..)| *index).collect();
-    let factors = match indexes[..] == [want] {
-        true => vec![1],
-        false => Codec::new(stripe.scheme).coefficients(&indexes, want).ok()?,
+    let factors = if indexes[..] == [want] {
+        vec![1]
+    } else {
+        Codec::new(stripe.scheme).coefficients(&indexes, want).ok()?
     };
     let mut sums = Vec::<RegionSum>::new();
     for ((index, node, region), factor) in chosen.into_iter().zip(factors) {

@@ -55,7 +55,7 @@ impl FakeIo {
         self.shards.lock().unwrap().insert((node, id), payload);
     }
 
-    async fn meet(&self, node: NodeId, id: ShardId) -> Result<Option<Fault>, ShardError> {
+    async fn inject_fault(&self, node: NodeId, id: ShardId) -> Result<Option<Fault>, ShardError> {
         *self.calls.lock().unwrap().entry(node).or_default() += 1;
         let fault = self.faults.lock().unwrap().get(&node).copied();
         match fault {
@@ -82,7 +82,7 @@ impl ShardIo for FakeIo {
     async fn put(&self, node: NodeId, shard: ShardPut) -> Result<Receipt, ShardError> {
         tokio::task::yield_now().await;
         let id = shard.header.id;
-        let fault = self.meet(node, id).await?;
+        let fault = self.inject_fault(node, id).await?;
         let (mut hash, _) = hash_shard(id, &shard.payload);
         self.store(node, id, shard.payload);
         if fault == Some(Fault::WrongReceipt) {
@@ -97,7 +97,7 @@ impl ShardIo for FakeIo {
         ranges: &[ShardRange],
     ) -> Result<Vec<Bytes>, ShardError> {
         tokio::task::yield_now().await;
-        let fault = self.meet(node, shard.id).await?;
+        let fault = self.inject_fault(node, shard.id).await?;
         let payload = self.stored(node, shard.id).ok_or(ShardError::Missing(node, shard.id))?;
         if hash_shard(shard.id, &payload).0 != shard.hash {
             return Err(ShardError::Corrupt(node, shard.id, "hash".into()));

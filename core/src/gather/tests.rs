@@ -84,16 +84,16 @@ async fn a_healthy_range_reads_its_own_bytes_and_no_more() {
 /// Shards 1 and 2 are expensive. A whole pack is decoded from the others, but a small range is read
 /// directly, because decoding it needs four reads.
 #[tokio::test]
-async fn what_is_dear_is_decoded_where_that_costs_less() {
+async fn expensive_shards_are_decoded_when_that_is_cheaper() {
     let s = setup(10_000);
-    let dear = [holder(1), holder(2)];
+    let expensive = [holder(1), holder(2)];
     let read = async |range: PackRange, price: u64| {
-        let prefer = move |node: NodeId| if dear.contains(&node) { price } else { 10 };
-        let before = dear.map(|node| s.io.calls(node));
+        let prefer = move |node: NodeId| if expensive.contains(&node) { price } else { 10 };
+        let before = expensive.map(|node| s.io.calls(node));
         let found =
             gather_ranges(&s.io, &s.stripe, REPO, 10_000, &[range], &prefer, &s.health).await.unwrap();
         assert_eq!(&found.bytes[0][..], s.expect(&range));
-        dear.map(|node| s.io.calls(node)) != before
+        expensive.map(|node| s.io.calls(node)) != before
     };
     let (whole, little) = (PackRange { offset: 0, len: 10_000 }, PackRange { offset: 3_000, len: 100 });
     assert!(!read(whole, 11).await, "four cheap ones give all of it");
@@ -160,14 +160,14 @@ async fn a_whole_pack_with_two_shards_lost_reads_k_shards_only() {
 #[tokio::test]
 async fn a_pack_comes_from_the_cheapest_k() {
     let s = setup(10_000);
-    let dear_data = |node: NodeId| if node.0 <= 2 { 100 } else { 1 };
+    let expensive_data = |node: NodeId| if node.0 <= 2 { 100 } else { 1 };
     let len = s.pack.len() as u64;
-    let found = gather_pack(&s.io, &s.stripe, REPO, len, None, &dear_data, &s.health).await.unwrap();
+    let found = gather_pack(&s.io, &s.stripe, REPO, len, None, &expensive_data, &s.health).await.unwrap();
     assert_eq!(found.bytes, s.pack);
     assert_eq!((s.io.calls(NodeId(1)), s.io.calls(NodeId(2))), (0, 0));
     // If a cheap shard fails, an expensive one replaces it.
     s.io.set(NodeId(5), Fault::Corrupt);
-    let found = gather_pack(&s.io, &s.stripe, REPO, len, None, &dear_data, &s.health).await.unwrap();
+    let found = gather_pack(&s.io, &s.stripe, REPO, len, None, &expensive_data, &s.health).await.unwrap();
     assert_eq!(found.bytes, s.pack);
     assert_eq!(s.io.calls(NodeId(1)) + s.io.calls(NodeId(2)), 1);
 }
@@ -186,13 +186,13 @@ async fn a_slow_shard_is_hedged_and_a_slow_helper_too() {
 }
 
 #[tokio::test]
-async fn a_thin_line_is_no_reason_to_read_more() {
+async fn a_slow_link_causes_no_hedging() {
     let s = setup(8 << 20);
     let range = [PackRange { offset: 0, len: 2 << 20 }];
     let calls = || (0..6).map(|i| s.io.calls(holder(i))).collect::<Vec<_>>();
     // Slower than a data centre link, but no slower than earlier reads.
     (0..6).for_each(|i| s.io.set(holder(i), Fault::Slow(Duration::from_millis(2 * HEDGE_MS))));
-    (0..4).for_each(|_| s.health.took(2 << 20, Duration::from_millis(HEDGE_MS)));
+    (0..4).for_each(|_| s.health.record_read(2 << 20, Duration::from_millis(HEDGE_MS)));
     assert_eq!(s.ranges(&range).await.unwrap().bytes[0], s.pack[..2 << 20]);
     assert_eq!(calls(), [1, 0, 0, 0, 0, 0]);
     // A read slower than all the others together is still hedged.
@@ -224,11 +224,11 @@ async fn a_slow_node_costs_one_wait_and_not_one_for_each_pack() {
 
 /// During a region outage, a slow read must not be hedged when too few shards remain to decode.
 #[tokio::test(start_paused = true)]
-async fn who_cannot_be_spared_is_waited_for() {
+async fn an_indispensable_slow_node_is_waited_for() {
     let s = setup(10_000);
     for index in [4, 5] {
         s.io.set(holder(index), Fault::Unreachable);
-        s.health.note(holder(index), &ShardError::Unreachable(holder(index), String::new()));
+        s.health.record_failure(holder(index), &ShardError::Unreachable(holder(index), String::new()));
     }
     s.io.set(holder(0), Fault::Slow(Duration::from_secs(3)));
     for _ in 0..2 {
@@ -239,7 +239,7 @@ async fn who_cannot_be_spared_is_waited_for() {
 
 /// During a region outage, a node restart must not make restores lose files.
 #[tokio::test(start_paused = true)]
-async fn who_was_there_a_moment_ago_is_waited_for() {
+async fn a_recently_reachable_node_is_waited_for() {
     let s = setup(10_000);
     let whole = [PackRange { offset: 0, len: 10_000 }];
     s.ranges(&whole).await.unwrap();
@@ -281,9 +281,9 @@ async fn slow_is_better_than_nothing() {
 }
 
 #[tokio::test]
-async fn a_shunned_node_is_not_asked_unless_needed() {
+async fn an_avoided_node_is_not_asked_unless_needed() {
     let s = setup(10_000);
-    s.health.note(holder(0), &ShardError::Unreachable(holder(0), String::new()));
+    s.health.record_failure(holder(0), &ShardError::Unreachable(holder(0), String::new()));
     let range = [PackRange { offset: 0, len: 10 }];
     assert_eq!(s.ranges(&range).await.unwrap().bytes[0], s.pack[..10]);
     assert_eq!(s.io.calls(holder(0)), 0);
@@ -295,26 +295,26 @@ async fn a_shunned_node_is_not_asked_unless_needed() {
 
 /// During a region outage, a slow node must be tried before the unreachable ones.
 #[tokio::test]
-async fn who_is_slow_is_asked_before_who_did_not_answer() {
+async fn slow_nodes_are_tried_before_unreachable_ones() {
     let s = setup(10_000);
     for index in [0, 1] {
-        s.health.note(holder(index), &ShardError::Unreachable(holder(index), String::new()));
+        s.health.record_failure(holder(index), &ShardError::Unreachable(holder(index), String::new()));
     }
-    s.health.told_slow([holder(5)]);
+    s.health.set_reported_slow([holder(5)]);
     let range = [PackRange { offset: 0, len: 10 }];
     assert_eq!(s.ranges(&range).await.unwrap().bytes[0], s.pack[..10]);
     assert_eq!([0, 1, 5].map(|index| s.io.calls(holder(index))), [0, 0, 1]);
     // With no alternative left, both unreachable nodes are tried in parallel.
     s.io.set(holder(5), Fault::Slow(Duration::from_secs(3_600)));
     s.io.set(holder(0), Fault::Unreachable);
-    s.health.told_slow([]);
-    s.health.note(holder(5), &ShardError::Unreachable(holder(5), String::new()));
+    s.health.set_reported_slow([]);
+    s.health.record_failure(holder(5), &ShardError::Unreachable(holder(5), String::new()));
     assert_eq!(s.ranges(&range).await.unwrap().bytes[0], s.pack[..10]);
     assert_eq!([0, 1].map(|index| s.io.calls(holder(index))), [1, 1]);
 }
 
 #[tokio::test]
-async fn a_hiccup_of_the_last_hope_is_ridden_out() {
+async fn a_transient_failure_of_an_indispensable_node_is_retried() {
     let s = setup(10_000);
     s.io.set(holder(4), Fault::Missing);
     s.io.set(holder(5), Fault::Missing);

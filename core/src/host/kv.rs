@@ -1,5 +1,8 @@
 //! The key-value interface: ordered tables with atomic batches and an explicit durability barrier.
 
+#[doc(hidden)]
+pub use crate::aliases::kv::*;
+
 use super::DiskFull;
 use crate::limits::KV_KEY_BYTES_MAX;
 use async_trait::async_trait;
@@ -64,7 +67,7 @@ pub type Changes = BTreeMap<(Table, Vec<u8>), Option<Vec<u8>>>;
 
 /// Reduces a batch to the last change of each key. Every engine applies the result, so all agree on
 /// a key that is changed twice.
-pub fn settle(batch: Vec<KvOp>) -> Result<Changes, KvError> {
+pub fn coalesce(batch: Vec<KvOp>) -> Result<Changes, KvError> {
     let mut changes = BTreeMap::new();
     for op in batch {
         let (table, key, value) = match op {

@@ -120,9 +120,10 @@ impl DiskFull {
     }
     /// Adds the path and advice to a disk-full error, keeping its kind. Other errors pass through.
     pub fn explain(error: io::Error, place: &std::path::Path) -> io::Error {
-        match Self::is(&error) {
-            true => io::Error::new(error.kind(), DiskFull(place.display().to_string())),
-            false => error,
+        if Self::is(&error) {
+            io::Error::new(error.kind(), DiskFull(place.display().to_string()))
+        } else {
+            error
         }
     }
 }
@@ -206,7 +207,7 @@ pub trait Compute: Send + Sync {
 /// # Panics
 /// If the job panicked.
 pub async fn compute<T: Send + 'static>(on: &dyn Compute, job: impl FnOnce() -> T + Send + 'static) -> T {
-    let (job, value) = answering(job);
+    let (job, value) = with_reply(job);
     on.submit(job);
     value.await.expect("a compute job ends by sending its value unless it panicked")
 }
@@ -216,13 +217,13 @@ pub async fn compute<T: Send + 'static>(on: &dyn Compute, job: impl FnOnce() -> 
 /// # Panics
 /// If the job panicked.
 pub async fn waiting<T: Send + 'static>(on: &dyn Compute, job: impl FnOnce() -> T + Send + 'static) -> T {
-    let (job, value) = answering(job);
+    let (job, value) = with_reply(job);
     on.submit_waiting(job);
     value.await.expect("a waiting job ends by sending its value unless it panicked")
 }
 
 /// Wraps a job so that it sends its result to the returned channel.
-fn answering<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> (Job, oneshot::Receiver<T>) {
+fn with_reply<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> (Job, oneshot::Receiver<T>) {
     let (send, receive) = oneshot::channel();
     let job = move || {
         // The receiver is gone only if the caller was cancelled.

@@ -39,9 +39,9 @@ pub struct TcpNet;
 #[async_trait]
 impl Net for TcpNet {
     async fn dial(&self, addr: &str) -> io::Result<Box<dyn ByteStream>> {
-        let stream = first_to_answer(addresses(addr, look_up(addr.into())).await?).await?;
+        let stream = first_to_answer(addresses(addr, resolve(addr.into())).await?).await?;
         stream.set_nodelay(true)?;
-        Ok(Box::new(watched(stream)?))
+        Ok(Box::new(with_user_timeout(stream)?))
     }
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
         let listener = TcpListener::bind(addr).await?;
@@ -57,7 +57,7 @@ const NAME_WAIT: Duration = Duration::from_secs(1);
 /// The last DNS result for each name.
 static NAMES: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
 
-async fn look_up(name: String) -> io::Result<Vec<SocketAddr>> {
+async fn resolve(name: String) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host(name).await?.collect())
 }
 
@@ -117,7 +117,7 @@ impl Listener for TcpAccept {
     async fn accept(&mut self) -> io::Result<(Box<dyn ByteStream>, String)> {
         let (stream, peer) = self.listener.accept().await?;
         stream.set_nodelay(true)?;
-        Ok((Box::new(watched(stream)?), peer.to_string()))
+        Ok((Box::new(with_user_timeout(stream)?), peer.to_string()))
     }
     fn local_addr(&self) -> String {
         self.local.clone()
@@ -126,8 +126,8 @@ impl Listener for TcpAccept {
 
 /// Sets `TCP_USER_TIMEOUT`. Only the kernel sees acknowledgements, so only it can tell a dead link
 /// from a slow one.
-fn watched(stream: TcpStream) -> io::Result<TcpStream> {
-    rustix::net::sockopt::set_tcp_user_timeout(&stream, crate::limits::LINE_DEAD_MS as u32)?;
+fn with_user_timeout(stream: TcpStream) -> io::Result<TcpStream> {
+    rustix::net::sockopt::set_tcp_user_timeout(&stream, crate::limits::LINK_DEAD_MS as u32)?;
     Ok(stream)
 }
 
@@ -270,7 +270,7 @@ mod tests {
 
     /// Disk-bound lookups must not delay votes, heartbeats or other jobs.
     #[tokio::test]
-    async fn who_waits_for_a_disk_takes_no_processor() {
+    async fn disk_bound_jobs_take_no_cpu_slot() {
         let (on, disk) = (Processors::new(), Arc::new(tokio::sync::Mutex::new(())));
         let busy = disk.lock().await;
         for _ in 0..=on.width() {

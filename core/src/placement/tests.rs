@@ -138,7 +138,7 @@ fn barred_places_are_worked_around_by_moving_others() {
         assert_eq!((level, after[0]), (Level::Full, Some(goal)));
         // Odd seeds: 3 takes 0's old place. Even ones: a third shard must help.
         assert_eq!(moved(&held, &after), if seed % 2 == 0 { 3 } else { 2 }, "{choices:?}");
-        assert!(choices.iter().any(|c| c.why == Why::MadeRoom));
+        assert!(choices.iter().any(|c| c.why == ChoiceReason::MadeRoom));
     }
     let nowhere = assign(stripe(1), scheme, &all, &[], &|_, index| index == 2);
     assert_eq!(nowhere.nodes[2], None);
@@ -272,7 +272,7 @@ proptest! {
     }
 
     #[test]
-    fn the_short_cut_to_a_draw_leaves_nobody_out(
+    fn the_fast_rejection_of_a_draw_is_exact(
         copyset: u64, a: u64, b: u64, cap_a in 0u64..4, cap_b in 0u64..4, near in 0u64..5
     ) {
         let bound = Draw::of(copyset, NodeId(a), cap_a);

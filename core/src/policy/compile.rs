@@ -66,7 +66,7 @@ pub fn default_for(nodes: &[NodeRecord]) -> Policy {
 
 /// Whether the scheme can be placed within its limits, one shard per node, on the nodes that are
 /// not leaving.
-pub fn has_room(scheme: Scheme, nodes: &[NodeRecord]) -> bool {
+pub fn can_place(scheme: Scheme, nodes: &[NodeRecord]) -> bool {
     storage_nodes(nodes).slots(scheme.per_provider(), scheme.spread().into()) >= scheme.n()
 }
 
@@ -81,9 +81,9 @@ pub fn explain(scheme: Scheme, policy: &Policy, nodes: &[NodeRecord]) -> String 
         scheme.limits(),
         scheme.k(),
     );
-    let room = nodes.slots(scheme.per_provider(), spread);
-    if room < n {
-        text += &format!("can place only {room} of the {n} shards on these nodes, so packs stay degraded");
+    let slots = nodes.slots(scheme.per_provider(), spread);
+    if slots < n {
+        text += &format!("can place only {slots} of the {n} shards on these nodes, so packs stay degraded");
         return text;
     }
     let lost = match scheme.provider_spread() {

@@ -136,7 +136,7 @@ fn the_floor_raises_parity() {
 }
 
 #[test]
-fn explanations_say_what_is_spare() {
+fn explanations_state_the_redundancy_margin() {
     let says = |goal: &str, nodes: &[NodeRecord]| {
         let policy = goal.parse().unwrap();
         explain(compile(&policy, nodes).unwrap(), &policy, nodes)
@@ -262,7 +262,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn whatever_is_compiled_is_admitted(
+    fn every_compiled_scheme_is_admitted(
         sizes in proptest::collection::vec((0u8..3, 1usize..6), 1..7), regions in 0u8..3, nodes in 0u8..3,
         providers in 0u8..3, floor_nodes in 0u8..4,
     ) {
@@ -304,9 +304,9 @@ proptest! {
         let nodes = cluster(&names.into_iter().zip(sizes.iter().copied()).collect::<Vec<_>>());
         let policy = Policy { regions: f, nodes: g, providers: 0, floor_nodes: 1 };
         prop_assume!(f + g > 0);
-        let room = |spread: usize| sizes.iter().map(|s| (*s).min(spread)).sum::<usize>();
+        let slots = |spread: usize| sizes.iter().map(|s| (*s).min(spread)).sum::<usize>();
         let works = |k: usize, m: usize, spread: usize| {
-            room(spread) >= k + m && worst_by_trial(&sizes, f.into(), k + m, spread) + usize::from(g) <= m
+            slots(spread) >= k + m && worst_by_trial(&sizes, f.into(), k + m, spread) + usize::from(g) <= m
         };
         let best = compile(&policy, &nodes);
         if let Ok(scheme) = best {

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn d5_ford_table_and_its_chain() {
+    fn ford_table_and_its_chain() {
         let (loss, repair) = (8.1345e-3, 66.013);
         for (copies, expected) in [(2, 4.990e5), (3, 1.350e9), (4, 2.739e12), (5, 4.446e15)] {
             let closed = ford_mttf(copies, loss, repair);
@@ -201,7 +201,7 @@ mod tests {
     /// 16 TB that each last five years. A single loss is rebuilt by all others over a tenth of
     /// their 1 Gb/s; more than one waits half an hour to be noticed.
     #[test]
-    fn d6_azure_mttf_table() {
+    fn azure_mttf_table() {
         const YEAR_SECONDS: f64 = 365.25 * 86_400.0;
         let one = 0.1 * 399.0 * 1e9 / 8.0 / (16.0 * 1024e9) * YEAR_SECONDS;
         let more = YEAR_SECONDS / 1_800.0;
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn d7_xorbas_three_copies() {
+    fn xorbas_three_copies() {
         let block = 256.0 * 1024.0 * 1000.0;
         let repair = 1e9 / 8.0 / block * 86_400.0;
         let days = serial(3, 1.0 / 1460.0, &[repair, repair], 1.0).mean_time(0).unwrap();

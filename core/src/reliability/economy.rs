@@ -98,8 +98,8 @@ pub struct Restore {
 /// Recovery time (RTO): the slowest parallel stage plus the sequential round trips.
 pub fn recovery_time(restore: &Restore) -> f64 {
     let time = |(bytes, rate): (f64, f64)| if bytes > 0.0 { bytes / rate } else { 0.0 };
-    let lines = restore.regions.iter().copied().map(time);
-    let slowest = lines.chain([time(restore.decode), time(restore.write)]).fold(0.0, f64::max);
+    let transfers = restore.regions.iter().copied().map(time);
+    let slowest = transfers.chain([time(restore.decode), time(restore.write)]).fold(0.0, f64::max);
     slowest + restore.asked.0 * restore.asked.1
 }
 
@@ -109,8 +109,8 @@ pub fn recovery_point(every: f64, run: f64) -> f64 {
 }
 
 /// The backup window: the slowest of scanning files, processing new data and uploading shards.
-pub fn window(files: f64, files_a_second: f64, new: f64, pipeline: f64, sent: f64, line: f64) -> f64 {
-    (files / files_a_second).max(new / pipeline).max(sent / line)
+pub fn window(files: f64, files_a_second: f64, new: f64, pipeline: f64, sent: f64, bandwidth: f64) -> f64 {
+    (files / files_a_second).max(new / pipeline).max(sent / bandwidth)
 }
 
 /// Rebuild time: the detection delay plus the transfer time of the repair traffic.
@@ -138,7 +138,7 @@ mod tests {
 
     /// The table of costs for each GB: storage, writing, restoring, repair at 2 % churn.
     #[test]
-    fn c1_and_r1_give_the_table() {
+    fn cost_and_repair_traffic_match_the_table() {
         for (grid, store, write, restore, repair, singly) in [
             (grid(3, 5, 0, 6), 0.420, 0.097, 0.039, 0.0029, 5),
             (grid(3, 5, 1, 4), 0.473, 0.109, 0.033, 0.0, 0),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn t1_to_t5_are_bound_by_the_slowest() {
+    fn times_are_bound_by_the_slowest_stage() {
         let mut restore = Restore {
             regions: vec![(100.0, 10.0), (300.0, 10.0)],
             decode: (400.0, 1_000.0),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn m1_an_index_of_80_tb_in_8_kib() {
+    fn an_index_of_80_tb_in_8_kib() {
         close(index_bytes(80e12, 8_192.0, 20.0), 195.3e9, 1e-3);
     }
 }

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn d1_published_overheads() {
+    fn published_overheads() {
         // f4 (Muralidhar 2014): RS(10,4) and an XOR of two regions in a third. Giza (Chen 2017):
         // the same over LRC.
         close(overhead(14, 10) * overhead(3, 2), 2.1, 1e-15);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn d2_the_table_of_guarantees() {
+    fn the_table_of_guarantees() {
         let mrl = |regions, shards, h| Grid::new(regions, shards, 1, h).unwrap();
         let table = [
             (rs(3, 1, 2), vec![2, 1, 0]),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn d14_the_table_of_unavailability() {
+    fn the_table_of_unavailability() {
         let table = [
             (rs(3, 5, 6), 6.28e-6),
             (Grid::new(3, 5, 1, 4).unwrap(), 4.48e-6),
@@ -205,7 +205,7 @@ mod tests {
 
         /// Against every pattern there is.
         #[test]
-        fn d2_no_pattern_within_the_guarantee_is_lost_and_some_pattern_beyond_is(
+        fn no_pattern_within_the_guarantee_is_lost_and_some_pattern_beyond_is(
             regions in 1usize..4, shards in 1usize..5, local in 0usize..2, global in 1usize..8
         ) {
             let Ok(grid) = Grid::new(regions, shards, local, global) else { return Ok(()) };

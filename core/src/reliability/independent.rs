@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn d3_backblaze_17_and_3() {
+    fn backblaze_17_and_3() {
         let found = repair_window(20, 3, 0.00405, 6.5 / 365.0).unwrap();
         close(found.shard, 7.21207e-5, 1e-5);
         close(found.stripe, 1.30958e-13, 1e-5);

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn d8_the_table_of_annual_losses() {
+    fn the_table_of_annual_losses() {
         // Nodes only, nominal, pessimistic; printed with two digits.
         let table = [
             (rs(3, 1, 2), [1.8e-10, 2.5e-9, 1.1e-5]),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn d8_sensitivity_to_regions() {
+    fn sensitivity_to_regions() {
         let of = |grid, region_loss, days: f64| {
             annual(grid, &Rates { region_loss, region_rebuild: 365.25 / days, ..Rates::NOMINAL })
         };
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn d8_exact_transients_at_accelerated_rates() {
+    fn exact_transients_at_accelerated_rates() {
         let lost = |grid| RegionModel::new(grid, &Rates::ACCELERATED).unwrap().lost_by(0.5).unwrap();
         close(lost(rs(3, 3, 3)), 0.32783, 2e-5);
         close(lost(mrl(3, 4, 3)), 0.10010, 5e-5);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn d8_providers() {
+    fn provider_loss() {
         // A provider of one region is a region.
         let alone = Rates { region_loss: 0.0, provider_loss: 1e-3, ..Rates::NOMINAL };
         close(annual(rs(3, 3, 4), &alone), annual(rs(3, 3, 4), &Rates::NOMINAL), 1e-12);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn d9_floor_and_the_chain_on_it() {
+    fn the_chain_approaches_the_region_loss_floor() {
         let tau = 30.0 / 365.25;
         for (regions, expected) in [(3, 4.9e-7), (4, 9.9e-7), (5, 1.6e-6)] {
             close(floor(regions, 1, 1e-3, tau).unwrap(), expected, 0.05);

@@ -61,12 +61,12 @@ impl Moment {
 
     /// This moment minus a span, in Unix milliseconds. The 31st of a shorter month overflows into
     /// the next month, as in Go and restic. `jiff` would clamp it instead.
-    pub fn back(self, span: Span) -> i128 {
+    pub fn minus(self, span: Span) -> i128 {
         self.step(span, -1)
     }
 
     /// This moment plus a span.
-    pub fn forth(self, span: Span) -> u64 {
+    pub fn plus(self, span: Span) -> u64 {
         clamp(self.step(span, 1))
     }
 

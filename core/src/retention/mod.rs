@@ -16,12 +16,14 @@ mod suspect;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::aliases::retention::*;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
 pub use suspect::Suspicion;
 
 use crate::id::SnapshotId;
-use crate::limits::SUSPECT_LEVEL_MS;
+use crate::limits::SUSPECT_BASELINE_MS;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,7 +96,7 @@ pub fn evaluate(policy: &Policy, now_ms: u64, candidates: &[Candidate]) -> Vec<V
 
 /// The groups that would keep no complete snapshot. Only tag-only policies can cause this. Like
 /// restic, the caller must refuse it unless the operator overrides.
-pub fn emptied(verdicts: &[Verdict]) -> BTreeSet<Group> {
+pub fn emptied_groups(verdicts: &[Verdict]) -> BTreeSet<Group> {
     let groups = |kept: bool| {
         let some = verdicts.iter().filter(move |v| !v.partial && v.kept() == kept);
         some.map(|v| v.group).collect::<BTreeSet<_>>()
@@ -172,7 +174,7 @@ fn keep_first_suspects(
     reasons: &mut [Vec<Reason>],
 ) {
     for at in 0..complete.len() {
-        let until_ms = complete[at].committed_ms.saturating_add(SUSPECT_LEVEL_MS);
+        let until_ms = complete[at].committed_ms.saturating_add(SUSPECT_BASELINE_MS);
         let first = suspicions.get(at + 1).is_none_or(Option::is_none);
         if suspicions[at].is_some() && first && until_ms > now_ms {
             reasons[at].push(Reason::Suspect { until_ms });

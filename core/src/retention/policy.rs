@@ -31,7 +31,7 @@ impl Rule {
         [Rule::Last, Rule::Hourly, Rule::Daily, Rule::Weekly, Rule::Monthly, Rule::Yearly];
 
     /// The rule's name: `last`, `hourly` and so on.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Rule::Last => "last",
             Rule::Hourly => "hourly",
@@ -280,10 +280,10 @@ impl Policy {
     }
 
     /// The policy as a sentence, in restic's words. `tag` gives a tag's name.
-    pub fn words(&self, tag: &dyn Fn(TagHash) -> String) -> String {
+    pub fn describe(&self, tag: &dyn Fn(TagHash) -> String) -> String {
         let mut counted = Vec::new();
         for (rule, count) in self.counts().into_iter().filter(|(_, count)| *count != Count::NONE) {
-            let word = if rule == Rule::Last { "latest" } else { rule.word() };
+            let word = if rule == Rule::Last { "latest" } else { rule.as_str() };
             let count = count.limit().map_or("all".into(), |n| n.to_string());
             counted.push(format!("{count} {word}"));
         }
@@ -295,7 +295,7 @@ impl Policy {
         for (rule, span) in spans {
             parts.push(match rule {
                 Rule::Last => format!("all snapshots within {span} of the newest"),
-                _ => format!("{} snapshots within {span}", rule.word()),
+                _ => format!("{} snapshots within {span}", rule.as_str()),
             });
         }
         if !self.keep_tags.is_empty() {
@@ -315,12 +315,12 @@ impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = Vec::new();
         for (rule, count) in self.counts().into_iter().filter(|(_, count)| *count != Count::NONE) {
-            words.push(format!("{}={count}", rule.word()));
+            words.push(format!("{}={count}", rule.as_str()));
         }
         for (rule, span) in self.spans().into_iter().filter(|(_, span)| *span != Span::ZERO) {
             words.push(match rule {
                 Rule::Last => format!("within={span}"),
-                _ => format!("within-{}={span}", rule.word()),
+                _ => format!("within-{}={span}", rule.as_str()),
             });
         }
         for list in &self.keep_tags {
@@ -341,7 +341,7 @@ impl FromStr for Policy {
         for part in text.split_whitespace() {
             let bad = || BadPolicy::Word(part.into());
             let (word, value) = part.split_once('=').ok_or_else(bad)?;
-            let rule_of = |word: &str| Rule::ALL.into_iter().find(|rule| rule.word() == word);
+            let rule_of = |word: &str| Rule::ALL.into_iter().find(|rule| rule.as_str() == word);
             if word == "tag" {
                 let tags = value.split('+').filter(|_| value != UNTAGGED);
                 policy.keep_tags.push(tags.map(str::parse).collect::<Result<_, _>>()?);

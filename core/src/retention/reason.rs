@@ -54,7 +54,7 @@ impl End {
 
 impl Reason {
     /// In restic's words, where restic has them. `tag` gives a tag's name.
-    pub fn words(&self, policy: &Policy, tag: &dyn Fn(TagHash) -> String) -> String {
+    pub fn describe(&self, policy: &Policy, tag: &dyn Fn(TagHash) -> String) -> String {
         match self {
             Reason::PolicyEmpty => "policy is empty".into(),
             Reason::Tags { list } => {
@@ -62,8 +62,8 @@ impl Reason {
                 format!("has tags {}", tag_list(list, tag))
             }
             Reason::Within { rule: Rule::Last, span, .. } => format!("within {span}"),
-            Reason::Within { rule, span, .. } => format!("{} within {span}", rule.word()),
-            Reason::Counted { rule, .. } => format!("{} snapshot", rule.word()),
+            Reason::Within { rule, span, .. } => format!("{} within {span}", rule.as_str()),
+            Reason::Counted { rule, .. } => format!("{} snapshot", rule.as_str()),
             Reason::LastVerified => "last verified of its group".into(),
             Reason::Locked { until_ms } => format!("locked until {}", rfc3339(*until_ms)),
             Reason::Suspect { .. } => "first of a row of suspects".into(),
@@ -92,7 +92,7 @@ impl Reason {
                 format!("there are {newer} newer")
             }
             Reason::Counted { rule, newer: Some(newer), open, .. } => {
-                format!("{}there are {newer} newer {} ones", same(*rule, *open), rule.word())
+                format!("{}there are {newer} newer {} ones", same(*rule, *open), rule.as_str())
             }
             Reason::LastVerified => "a newer one is verified".into(),
             Reason::Locked { until_ms } | Reason::Suspect { until_ms } => rfc3339(*until_ms),

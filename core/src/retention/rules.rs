@@ -71,14 +71,14 @@ struct View<'a> {
 
 impl View<'_> {
     fn within(&self, progress: &mut Progress, span: Span) -> Option<Reason> {
-        let inside = self.newest.is_none_or(|newest| i128::from(self.moment.ms) > newest.back(span));
+        let inside = self.newest.is_none_or(|newest| i128::from(self.moment.ms) > newest.minus(span));
         if span == Span::ZERO || !inside || !progress.opens(self.moment) {
             return None;
         }
         let rule = progress.rule;
         // Stepping back and forward can differ by days at month ends. This time is only for
         // display.
-        Some(Reason::Within { rule, span, until_ms: self.moment.forth(span), open: self.open(rule) })
+        Some(Reason::Within { rule, span, until_ms: self.moment.plus(span), open: self.open(rule) })
     }
 
     fn counted(&self, progress: &mut Progress, count: &mut Count) -> Option<Reason> {

@@ -10,8 +10,8 @@
 
 use super::Candidate;
 use crate::limits::{
-    SUSPECT_AHEAD_MS, SUSPECT_BEHIND_MS, SUSPECT_BYTES_MIN, SUSPECT_GROWN, SUSPECT_LEVEL_MS,
-    SUSPECT_LEVEL_SNAPSHOTS, SUSPECT_SHRUNK,
+    SUSPECT_AHEAD_MS, SUSPECT_BASELINE_MS, SUSPECT_BASELINE_SNAPSHOTS, SUSPECT_BEHIND_MS, SUSPECT_BYTES_MIN,
+    SUSPECT_GROWN, SUSPECT_SHRUNK,
 };
 use crate::units::Bytes;
 use std::collections::VecDeque;
@@ -46,21 +46,21 @@ impl fmt::Display for Suspicion {
 /// Classifies the complete snapshots of one group. Input and output are newest first.
 pub(super) fn judge(newest_first: &[&Candidate]) -> Vec<Option<Suspicion>> {
     // Sizes of the last trusted ones, and when the newest of them was made.
-    let mut level = VecDeque::with_capacity(SUSPECT_LEVEL_SNAPSHOTS);
-    let mut level_ms = 0;
+    let mut baseline = VecDeque::with_capacity(SUSPECT_BASELINE_SNAPSHOTS);
+    let mut baseline_ms = 0;
     let mut judged = Vec::with_capacity(newest_first.len());
     for candidate in newest_first.iter().rev() {
-        let age = candidate.committed_ms - level_ms;
-        if age >= SUSPECT_LEVEL_MS {
-            level.clear();
+        let age = candidate.committed_ms - baseline_ms;
+        if age >= SUSPECT_BASELINE_MS {
+            baseline.clear();
         }
-        let suspicion = clock(candidate).or_else(|| size(median(&level), candidate.bytes));
+        let suspicion = clock(candidate).or_else(|| size(median(&baseline), candidate.bytes));
         if suspicion.is_none() {
-            if level.len() == SUSPECT_LEVEL_SNAPSHOTS {
-                level.pop_front();
+            if baseline.len() == SUSPECT_BASELINE_SNAPSHOTS {
+                baseline.pop_front();
             }
-            level.push_back(candidate.bytes);
-            level_ms = candidate.committed_ms;
+            baseline.push_back(candidate.bytes);
+            baseline_ms = candidate.committed_ms;
         }
         judged.push(suspicion);
     }

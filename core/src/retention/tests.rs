@@ -113,9 +113,12 @@ fn model(policy: &Policy, now_ms: u64, list: &[&Candidate]) -> BTreeSet<usize> {
         kept.extend(heads(rule, &part).into_iter().map(|at| at + first));
     }
     for tags in &policy.keep_tags {
-        let fits = |c: &Candidate| match tags.is_empty() {
-            true => c.tags.is_empty(),
-            false => tags.iter().filter(|t| c.tags.contains(t)).count() == tags.len(),
+        let fits = |c: &Candidate| {
+            if tags.is_empty() {
+                c.tags.is_empty()
+            } else {
+                tags.iter().filter(|t| c.tags.contains(t)).count() == tags.len()
+            }
         };
         kept.extend((0..list.len()).filter(|at| fits(list[*at])));
     }
@@ -162,7 +165,7 @@ fn keep(text: &str, all: &[Candidate]) -> Vec<u64> {
 }
 
 fn words(policy: &Policy, verdict: &Verdict) -> Vec<String> {
-    verdict.reasons.iter().map(|r| r.words(policy, &|t| t.to_string())).collect()
+    verdict.reasons.iter().map(|r| r.describe(policy, &|t| t.to_string())).collect()
 }
 
 #[test]
@@ -204,8 +207,8 @@ fn buckets_follow_the_zone_each_snapshot_was_made_in() {
             .map(|c| Candidate { utc_offset_min: offset, ..c })
             .collect()
     };
-    let twins = |offset| keep("daily=1 weekly=1", &in_zone(offset));
-    assert_eq!(twins(None), [1]);
+    let kept_in_zone = |offset| keep("daily=1 weekly=1", &in_zone(offset));
+    assert_eq!(kept_in_zone(None), [1]);
     let both = |offset| keep("daily=2", &in_zone(offset)).len();
     assert_eq!((both(None), both(Some(-240)), both(Some(345))), (2, 2, 2), "the oldest stays in any zone");
     let mut three = in_zone(Some(-240));
@@ -332,14 +335,14 @@ fn groups_are_judged_each_for_itself_and_none_is_emptied_unnoticed() {
     all[3].tags = vec![TagHash([1; 8])];
     let verdicts = evaluate(&policy("tag=0101010101010101"), 0, &all);
     assert_eq!(kept(&verdicts), [3]);
-    assert_eq!(emptied(&verdicts), BTreeSet::from([[7; 16]]));
+    assert_eq!(emptied_groups(&verdicts), BTreeSet::from([[7; 16]]));
     all[2].partial = true;
     assert_eq!(
-        emptied(&evaluate(&policy("tag=0101010101010101"), 0, &all)).len(),
+        emptied_groups(&evaluate(&policy("tag=0101010101010101"), 0, &all)).len(),
         1,
         "a checkpoint is no backup"
     );
-    assert!(emptied(&evaluate(&policy("last=1"), 0, &all)).is_empty());
+    assert!(emptied_groups(&evaluate(&policy("last=1"), 0, &all)).is_empty());
 }
 
 #[test]
@@ -489,7 +492,7 @@ fn policies_have_one_text() {
     assert_eq!(full.parse::<Policy>(), Err(BadPolicy::TooLong));
     assert_eq!(policy("within=1y2h").keep_within, Span { years: 1, hours: 2, ..Span::ZERO });
     assert_eq!(
-        policy("last=3 daily=unlimited within=7d within-weekly=1y tag=-").words(&|_| String::new()),
+        policy("last=3 daily=unlimited within=7d within-weekly=1y tag=-").describe(&|_| String::new()),
         "keep 3 latest, all daily snapshots and all snapshots within 7d of the newest \
          and weekly snapshots within 1y and all snapshots with tags []"
     );
