@@ -1,11 +1,13 @@
-//! Saves paths as one snapshot. After `. DIR/env`, as `farshore dev` writes it:
+//! Backs up the given paths as one snapshot. Source the `DIR/env` file that `farshore dev` writes,
+//! then run:
+//!
 //! `cargo run -p farshore-client --example backup -- /usr/share/doc`
 
 use farshore_client::{Backup, Client, Result};
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// From a profile to a snapshot; its short id.
+/// Connects with a profile, backs up `paths` and returns the snapshot's short id.
 pub async fn back_up(profile: &Path, name: &str, passphrase: &str, paths: Vec<PathBuf>) -> Result<String> {
     let client = Client::from_profile(profile).await?;
     let repository = client.open_repository(name, passphrase).await?;
@@ -22,7 +24,7 @@ async fn main() {
     let paths = env::args_os().skip(1).map(PathBuf::from).collect();
     match back_up(profile.as_ref(), &name, &of("FARSHORE_PASSWORD"), paths).await {
         Ok(id) => println!("snapshot {id} saved"),
-        // The text says what to do.
+        // The message includes the next step.
         Err(error) => eprintln!("{error}"),
     }
 }

@@ -1,5 +1,8 @@
-//! Fills a repository's catalogue with made-up chunks, to see what a client needs beside a large one. Their shards exist nowhere, so this is for a
-//! cluster that is thrown away: `cargo run --release -p farshore-client --example crowd -- 10000000` after `. DIR/env` and `farshore init`.
+//! Fills a repository's catalogue with fake chunks, to measure a client against a large catalogue.
+//! The shards are never stored, so use a disposable cluster. After `. DIR/env` and `farshore init`,
+//! run:
+//!
+//! `cargo run --release -p farshore-client --example crowd -- 10000000`
 
 use farshore_client::{Client, Result};
 use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind, ShardRecord};
@@ -22,7 +25,7 @@ async fn main() -> Result<()> {
     let api = api.expect("it was just handed over");
     let topology = api.topology().await?;
     let scheme = policy::compile(&sealed.policy(), &topology.nodes).expect("the cluster can give the policy");
-    // One shard a node, which is all that a commit looks at.
+    // A commit only checks the placement: one shard per node.
     let shard = |node: usize| ShardRecord { node: Some(topology.nodes[node].id), hash: ShardHash([7; 32]) };
     let session = SessionId([9; 16]);
     api.open_session(session, sealed.id(), u64::MAX >> 1).await?;

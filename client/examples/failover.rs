@@ -1,7 +1,8 @@
-//! Measures how long a cluster takes no writes after its leader was killed, as a client sees it. It drives a running
-//! `farshore dev`: writers open and close sessions all the time, each a committed command; round after round the leader is
-//! killed by SIGKILL, the first write that began after that and was acknowledged is waited for, and the node is started
-//! again.
+//! Measures write unavailability after a leader crash, as a client sees it.
+//!
+//! It drives a running `farshore dev` cluster. Writers continuously open and close sessions, which
+//! are Raft commands. Each round kills the leader with SIGKILL, waits for the first acknowledged
+//! write that started after the kill, and restarts the node.
 //!
 //! ```text
 //! failover DEV_DIR FARSHORE_PROGRAM [rounds]
@@ -26,9 +27,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// Writers beside the one that is measured.
+/// Background writers, in addition to the measured one.
 const WRITERS: usize = 4;
-/// After a restart the cluster is left alone for this long, so that rounds do not run into each other.
+/// Pause after a restart, so that rounds do not overlap.
 const REST: Duration = Duration::from_secs(3);
 
 #[tokio::main]
@@ -45,16 +46,16 @@ async fn main() {
     let (mut times, mut gaps) = (Vec::new(), Vec::new());
     for round in 1..=rounds {
         cluster.wait_until_whole(&writer).await;
-        load.lock().expect("no holder panics").clear();
+        load.lock().expect("lock poisoned").clear();
         tokio::time::sleep(REST).await;
         let leader = writer.leader().await;
         cluster.kill(&leader);
         let killed = Instant::now();
         writer.write().await;
         let took = killed.elapsed();
-        // The first write after it is not the end of the gap for each writer.
+        // Other writers may recover later than the measured one.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let (gap, acknowledged) = longest_gap(&load.lock().expect("no holder panics"));
+        let (gap, acknowledged) = longest_gap(&load.lock().expect("lock poisoned"));
         println!(
             "round {round:2}: {leader} killed, next committed write after {:6.3} s; longest pause between any two of \
              {acknowledged} writes {:6.3} s",
@@ -76,7 +77,7 @@ fn print(times: &mut [Duration], what: &str) {
     println!("{what}: median {:.3} s, least {:.3} s, worst {:.3} s", at(50), at(0), at(100));
 }
 
-/// Between neighbours in time, and how many there are.
+/// Returns the longest gap between consecutive instants, and the number of instants.
 fn longest_gap(moments: &[Instant]) -> (Duration, usize) {
     let mut moments = moments.to_vec();
     moments.sort_unstable();
@@ -84,7 +85,7 @@ fn longest_gap(moments: &[Instant]) -> (Duration, usize) {
     (gaps.max().unwrap_or_default(), moments.len())
 }
 
-/// What writes.
+/// A client that commits Raft commands.
 #[derive(Clone)]
 struct Writer {
     host: Host,
@@ -94,7 +95,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Asks the cluster as any client does.
+    /// Connects the same way as a normal client.
     async fn connect(profile: &Path) -> Self {
         let text = std::fs::read_to_string(profile).expect("read the profile");
         let profile = Profile::parse(&text).expect("a profile");
@@ -111,7 +112,7 @@ impl Writer {
         Writer { host, api, repo, seen }
     }
 
-    /// Two committed commands. The client repeats a call until its budget is spent, and so do we.
+    /// Commits two commands. Keeps retrying after the client's own retry budget is spent.
     async fn write(&self) {
         let session = SessionId(random(self.host.entropy.as_ref()));
         loop {
@@ -129,7 +130,7 @@ impl Writer {
         }
     }
 
-    /// Writes without end; gives the moments at which a write was acknowledged.
+    /// Starts the background writers and returns the log of their acknowledgement times.
     fn load(&self) -> Arc<Mutex<Vec<Instant>>> {
         let moments = Arc::new(Mutex::new(Vec::new()));
         for _ in 0..WRITERS {
@@ -137,7 +138,7 @@ impl Writer {
             tokio::spawn(async move {
                 loop {
                     writer.write().await;
-                    moments.lock().expect("no holder panics").push(Instant::now());
+                    moments.lock().expect("lock poisoned").push(Instant::now());
                 }
             });
         }
@@ -162,9 +163,9 @@ impl Writer {
 struct Cluster {
     dir: PathBuf,
     program: PathBuf,
-    /// Nodes that `dev` started and that were not killed since.
+    /// Nodes started by `farshore dev` and not killed yet.
     pids: BTreeMap<String, u64>,
-    /// Nodes that this program started again.
+    /// Nodes restarted by this program.
     own: BTreeMap<String, Child>,
 }
 
@@ -182,7 +183,7 @@ impl Cluster {
         self.dir.join("profile.toml")
     }
 
-    /// As the nodes are configured, or the defaults.
+    /// Describes the configured election timeouts.
     fn election(&self) -> String {
         let tuning = tuned(&self.dir);
         if tuning.is_empty() { "the defaults (docs/operations.md)".into() } else { tuning }
@@ -207,7 +208,7 @@ impl Cluster {
         self.own.insert(name.into(), child.expect("start a node"));
     }
 
-    /// Every node is up, and some leader has confirmed it.
+    /// Waits until a leader confirms that every node is up.
     async fn wait_until_whole(&self, writer: &Writer) {
         let nodes = self.pids.len() + self.own.len();
         loop {
@@ -232,7 +233,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Lines of a node's configuration that concern elections.
+/// Returns the election settings from a node's configuration file.
 fn tuned(dir: &Path) -> String {
     let nodes = std::fs::read_dir(dir.join("nodes")).expect("read the nodes' directories");
     let first = nodes.flatten().next().expect("a node");

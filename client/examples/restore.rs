@@ -1,11 +1,13 @@
-//! Says what restoring the newest snapshot would read from each region, and restores it. After `. DIR/env`:
+//! Prints how much a restore of the latest snapshot reads from each region, then restores it. After
+//! `. DIR/env`, run:
+//!
 //! `cargo run -p farshore-client --example restore -- /tmp/back`
 
 use farshore_client::{Client, Repository, Restore, Result};
 use std::env;
 use std::path::Path;
 
-/// Says what it will read, and restores; how many bytes were planned.
+/// Prints the plan, restores, and returns the planned number of bytes.
 pub async fn restore_latest(repository: &Repository, into: &Path) -> Result<u64> {
     let latest = repository.latest().await?;
     let restore = Restore::new(repository, &latest, into).resume();

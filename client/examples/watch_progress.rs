@@ -1,4 +1,6 @@
-//! Backs up and shows how far it is, until it is done or Ctrl-C; then the next run goes on. After `. DIR/env`:
+//! Backs up with progress output until done or interrupted by Ctrl-C. The next run resumes. After
+//! `. DIR/env`, run:
+//!
 //! `cargo run -p farshore-client --example watch_progress -- /usr/share/doc`
 
 use farshore_client::events::{Counts, Update};
@@ -6,7 +8,8 @@ use farshore_client::{Backup, Client, Repository, Result, SnapshotId};
 use std::env;
 use std::path::PathBuf;
 
-/// Backs up and calls `show` a few times a second. `None` if `stop` comes first; a snapshot may have been made just then.
+/// Backs up and calls `show` a few times per second. Returns `None` if `stop` completes first; the
+/// snapshot may still have been committed at that moment.
 pub async fn back_up_until(
     repository: &Repository,
     paths: Vec<PathBuf>,
@@ -26,7 +29,7 @@ pub async fn back_up_until(
     };
     tokio::select! {
         (saved, ()) = async { tokio::join!(backup.run(), watch) } => Ok(saved?.snapshot),
-        // Dropping the work is all that it takes to stop it.
+        // Dropping the future cancels the backup.
         () = stop => Ok(None),
     }
 }

@@ -1,5 +1,7 @@
-//! `CatalogueApi`: what the client asks of the catalogue, in core types only. gRPC in life (`session`), a small
-//! in-memory one in unit tests. It never touches shard bytes; those go through `farshore_core::peer::ShardIo`.
+//! `CatalogueApi`: the client's interface to the catalogue, in core types only.
+//!
+//! `transport` implements it over gRPC and `testing` in memory. Shard data goes through
+//! `farshore_core::peer::ShardIo` instead.
 
 use crate::error::{Error, Result};
 use async_trait::async_trait;
@@ -18,23 +20,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Who exists, as one replica saw it.
+/// The cluster's members, as seen by one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topology {
-    /// Which cluster.
+    /// Cluster id.
     pub cluster: ClusterId,
-    /// Every node it knows, by id.
+    /// All known nodes, sorted by id.
     pub nodes: Vec<NodeRecord>,
     /// Leader of the Raft group, if the replica knows one.
     pub leader: Option<NodeId>,
     /// Log index of the answering replica.
     pub applied: u64,
-    /// Nodes that answer and are so slow that others are better asked first.
+    /// Reachable nodes that are so slow that reads should prefer others.
     pub slow: Vec<NodeId>,
 }
 
 impl Topology {
-    /// The name of a node for people, or its id if it is not known.
+    /// Returns a node's name for display, or its id if the node is unknown.
     pub fn name_of(&self, node: NodeId) -> String {
         self.nodes.iter().find(|n| n.id == node).map_or_else(|| node.to_string(), |n| n.name.to_string())
     }
@@ -43,7 +45,7 @@ impl Topology {
 /// An open write lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OpenedSession {
-    /// Drawn by us, so that a repeated open is harmless.
+    /// Random id chosen by the client, which makes opening idempotent.
     pub id: SessionId,
     /// Log index that opened it.
     pub opened: u64,
@@ -54,36 +56,36 @@ pub struct OpenedSession {
 pub struct SnapshotCommitted {
     /// Catalogue time of the commit, Unix milliseconds.
     pub committed_ms: u64,
-    /// How many of its packs are not at full strength yet.
+    /// Number of its packs that are not fully redundant yet.
     pub under_target: u32,
 }
 
 /// One page of a listing of snapshots. `live` bitmaps are left out.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotPage {
-    /// In the order of their ids.
+    /// Snapshots, sorted by id.
     pub snapshots: Vec<SnapshotRecord>,
-    /// What is kept beside each of them, in the same order.
+    /// Lock, verification and trash state of each snapshot, in the same order.
     pub marks: Vec<SnapshotMarks>,
-    /// Ask again after the last id.
+    /// Whether another page follows after the last id.
     pub more: bool,
 }
 
 /// One page of a listing of packs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PackPage {
-    /// In the order of their numbers.
+    /// Packs, sorted by number.
     pub packs: Vec<PackRecord>,
-    /// Ask again from here; `None` at the end.
+    /// Start of the next page; `None` on the last page.
     pub next: Option<PackNo>,
 }
 
-/// Where one chunk lies.
+/// The location of a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkPlace {
-    /// Its number.
+    /// The chunk's ordinal.
     pub ordinal: Ordinal,
-    /// Its pack.
+    /// The pack that contains it.
     pub pack: PackNo,
     /// First byte of the sealed chunk in the pack.
     pub offset: u32,
@@ -91,90 +93,93 @@ pub struct ChunkPlace {
     pub len: u32,
 }
 
-/// Answer to `locate`. Every pack a place names is in `packs`.
+/// Reply to `locate`. `packs` contains every pack that `places` refers to.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Located {
-    /// One per id asked, in order; `None` if the catalogue has no such chunk.
+    /// One per requested id, in order; `None` if the catalogue has no such chunk.
     pub places: Vec<Option<ChunkPlace>>,
-    /// The packs, each once.
+    /// The referenced packs.
     pub packs: BTreeMap<PackNo, PackRecord>,
 }
 
 /// A node in a status report.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeStatus {
-    /// Who it is.
+    /// The node's catalogue record.
     pub node: NodeRecord,
     /// Whether it has a vote in the Raft group.
     pub voter: bool,
-    /// Whether the leader has heard it since it leads. What a node says of itself is 0 before that.
+    /// Whether the current leader has received a heartbeat from it. Self-reported values are 0
+    /// until then.
     pub heard: bool,
-    /// Bytes of shards held.
+    /// Bytes of stored shards.
     pub used: u64,
-    /// Bytes its disk still has.
+    /// Free disk space in bytes.
     pub free: u64,
-    /// Shards held.
+    /// Number of stored shards.
     pub shards: u64,
     /// Milliseconds since its last heartbeat, as the leader saw it.
     pub silent_ms: u64,
     /// Milliseconds until it is declared lost; 0 if up or lost.
     pub grace_left_ms: u64,
-    /// Milliseconds by which its calendar is ahead of catalogue time, as far as the leader knows; 0 if it does not.
+    /// Milliseconds by which its wall clock is ahead of catalogue time; 0 if the leader does not
+    /// know.
     pub clock_offset_ms: i64,
-    /// Feature level that its program can do.
+    /// Highest feature level that its binary supports.
     pub feature_level: u32,
-    /// Microseconds that its heartbeats take, there and back, the quickest of the last ones; 0 if not known.
+    /// Lowest recent heartbeat round-trip time in microseconds; 0 if unknown.
     pub rtt_us: u64,
-    /// Microseconds that its disk takes for a MiB, or for a call about less; 0 if not known.
+    /// Disk latency in microseconds per MiB, or per call for smaller calls; 0 if unknown.
     pub disk_us: u64,
-    /// Too slow beside others of its region, so that it is read from last.
+    /// Whether it is much slower than its region's other nodes. Reads try it last.
     pub slow: bool,
-    /// How often it fell silent and came back lately.
+    /// How often it recently became unreachable and came back.
     pub flaps: u32,
-    /// It is heard again and counts as up only if it stays for so many milliseconds; 0 if nothing is held against it.
+    /// Flap hold-down: milliseconds that it must stay reachable before it counts as up; 0 if none
+    /// applies.
     pub held_ms: u64,
 }
 
-/// What repair is doing.
+/// The state of repair.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RepairStatus {
-    /// Waiting.
+    /// Queued tasks.
     pub queued: u64,
-    /// Running now.
+    /// Running tasks.
     pub running: u64,
     /// Shards rebuilt since this leader took over.
     pub rebuilt: u64,
-    /// Of those, shards that their node still had, so that nothing was sent.
+    /// Rebuilt shards that the target node still had, so no data was transferred.
     pub kept: u64,
-    /// Attempts that failed.
+    /// Failed attempts.
     pub failed: u64,
-    /// What the last one failed with.
+    /// Error of the last failed attempt.
     pub last_error: String,
     /// Shards reported missing or corrupt since this leader took over.
     pub bad_found: u64,
-    /// Bytes moved by repair from one region to another since this leader took over: from, to, bytes.
+    /// Cross-region repair traffic since this leader took over, as (from, to, bytes).
     pub links: Vec<(String, String, u64)>,
-    /// What would have been moved between regions had each shard been sent as it is.
+    /// Cross-region traffic that naive repair would have caused by sending whole shards.
     pub singly_bytes: u64,
-    /// Nodes that sent sums which are not those of their shards.
+    /// Nodes that sent partial parity that does not match their shards.
     pub liars: Vec<NodeId>,
-    /// Which budget keeps what waits; empty if none does.
+    /// The budget that throttles the queued tasks; empty if none does.
     pub held: String,
-    /// What moving shards has cost in this day, by this leader, in millionths of the currency unit.
+    /// Cost of today's shard transfers under this leader, in millionths of the currency unit.
     pub spent_micros: u64,
-    /// Bytes of the shards waiting and running.
+    /// Bytes of the shards in queued and running tasks.
     pub queued_bytes: u64,
-    /// More would wait if there were room.
+    /// Whether more shards need repair than fit in the queue.
     pub queue_full: bool,
     /// Shards rebuilt within `recent_ms`.
     pub recent_shards: u64,
-    /// Their bytes.
+    /// Bytes rebuilt within `recent_ms`.
     pub recent_bytes: u64,
-    /// A minute, or less if the work began later.
+    /// Length of the throughput window: one minute, or less if repair started more recently.
     pub recent_ms: u64,
     /// Milliseconds since the last failure.
     pub failed_ago_ms: u64,
-    /// The first of what is running and waiting.
+    /// The first running and queued tasks.
     pub urgent: Vec<UrgentRepair>,
 }
 
@@ -185,29 +190,29 @@ impl RepairStatus {
     }
 }
 
-/// A task of repair.
+/// A repair task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UrgentRepair {
-    /// Which stripe.
+    /// The stripe to repair.
     pub stripe: StripeId,
-    /// Which of its shards.
+    /// Index of the shard to rebuild.
     pub index: u32,
-    /// Who shall hold it.
+    /// Target node.
     pub to: NodeId,
-    /// Good shards beyond those needed.
+    /// Redundancy margin: good shards beyond the k needed.
     pub spare: i32,
-    /// The same after the worst loss of one region.
+    /// Redundancy margin after the worst-case loss of one region.
     pub spare_after_region: i32,
-    /// Under way.
+    /// Whether the task has started.
     pub running: bool,
 }
 
-/// The whole picture.
+/// A status report for the whole cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterStatus {
-    /// Which cluster.
+    /// Cluster id.
     pub cluster: ClusterId,
-    /// Who answered.
+    /// The node that answered.
     pub answering: NodeId,
     /// Leader, if one is known.
     pub leader: Option<NodeId>,
@@ -215,53 +220,54 @@ pub struct ClusterStatus {
     pub term: u64,
     /// Log index of the answering replica.
     pub applied: u64,
-    /// No leader confirmed this answer.
+    /// Whether no leader confirmed this answer.
     pub stale: bool,
     /// Feature level that the cluster uses.
     pub feature_level: u32,
     /// Epoch of the topology.
     pub epoch: u64,
-    /// Every node.
+    /// Status of every node.
     pub nodes: Vec<NodeStatus>,
-    /// Repair.
+    /// Repair status.
     pub repair: RepairStatus,
-    /// Packs of all repositories.
+    /// Number of packs in all repositories.
     pub packs: u64,
-    /// Packs below full strength.
+    /// Degraded packs.
     pub under_target: u64,
     /// Packs with exactly k good shards.
     pub endangered: u64,
     /// Packs with fewer than k good shards.
     pub unreadable: u64,
-    /// Every pack would survive the loss of any one region more.
+    /// Whether every pack would survive the loss of any one more region.
     pub survives_region: bool,
-    /// Regions whose loss would make something unreadable.
+    /// Regions whose loss would make data unreadable.
     pub fatal_regions: Vec<String>,
-    /// Regions and providers whose loss would make something unreadable that is to survive it; `None` if nobody has looked.
+    /// Regions and providers whose loss would make data unreadable although its policy promises
+    /// otherwise; `None` if not computed yet.
     pub promised_fatal: Option<Vec<String>>,
     /// Catalogue time, Unix milliseconds.
     pub catalogue_ms: u64,
     /// Hash of the replica's state.
     pub state_hash: Vec<u8>,
-    /// The oldest change of the catalogue that no export has is this old, in milliseconds; 0 if all are exported.
+    /// Age of the oldest catalogue change not yet exported, in milliseconds; 0 if there is none.
     pub unexported_ms: u64,
     /// Why the last export failed.
     pub export_error: String,
     /// Shortest time between exports, in milliseconds; 0 if they are turned off.
     pub export_every_ms: u64,
-    /// Regions that are being emptied into others.
+    /// Region migrations in progress.
     pub migrations: Vec<Migration>,
-    /// No node re-reads its shards by itself.
+    /// Whether background scrubbing is paused.
     pub scrub_paused: bool,
-    /// Jobs whose promised backups are overdue, the latest first; not all if there are many.
+    /// Jobs whose backups are overdue, most overdue first. Long lists are truncated.
     pub late_jobs: Vec<LateJob>,
-    /// Catalogue time of the last drill that an agent made and that passed, Unix milliseconds.
+    /// Catalogue time of the last drill that an agent passed, Unix milliseconds.
     pub drilled_ms: Option<u64>,
-    /// Jobs that agents have reported.
+    /// Number of jobs that agents have reported.
     pub jobs: u32,
 }
 
-/// What a status says beyond [`ClusterStatus`]. Nodes of an earlier release leave it empty.
+/// Status fields beyond [`ClusterStatus`]. Nodes of an earlier release leave them empty.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct StatusDetails {
@@ -275,47 +281,47 @@ pub struct StatusDetails {
     pub failed_jobs: Vec<LateJob>,
 }
 
-/// A job whose promise is broken.
+/// An agent job that is overdue or has failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LateJob {
     /// Name of its repository.
     pub repo: String,
-    /// Its name.
+    /// Name of the job.
     pub job: String,
-    /// By so many milliseconds.
+    /// How long it is overdue, in milliseconds.
     pub late_ms: u64,
     /// Exit code of its last run, if that failed.
     pub failed: Option<u32>,
 }
 
-/// What garbage there is in a repository. Packs, and their bytes before coding.
+/// Garbage statistics of a repository. Byte counts are before erasure coding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GarbageReport {
-    /// All packs.
+    /// Number of packs.
     pub packs: u64,
-    /// Their bytes.
+    /// Bytes in all packs.
     pub bytes: u64,
     /// Packs without a live chunk that are not condemned yet.
     pub dead: u64,
-    /// Their bytes.
+    /// Bytes in `dead` packs.
     pub dead_bytes: u64,
     /// Packs condemned and not deleted yet.
     pub condemned: u64,
-    /// Their bytes.
+    /// Bytes in `condemned` packs.
     pub condemned_bytes: u64,
-    /// Of those, packs that wait for a session opened before their condemnation.
+    /// Condemned packs that wait for the end of a session opened before they were condemned.
     pub waiting: u64,
     /// Packs without a live chunk that may belong to an open session.
     pub in_use: u64,
-    /// Their bytes.
+    /// Bytes in `in_use` packs.
     pub in_use_bytes: u64,
-    /// Packs that are partly garbage: all of them if nothing was to be changed, else those that are worth copying.
+    /// Packs that are partly garbage: all of them in a dry run, otherwise those worth compacting.
     pub sparse: u64,
-    /// Bytes of garbage in them.
+    /// Bytes of garbage in `sparse` packs.
     pub sparse_bytes: u64,
-    /// Packs coded in another way than the policy asks for now.
+    /// Packs whose erasure scheme differs from the current policy's.
     pub recode: u64,
-    /// Their bytes.
+    /// Bytes in `recode` packs.
     pub recode_bytes: u64,
     /// Open sessions.
     pub sessions: u64,
@@ -323,81 +329,87 @@ pub struct GarbageReport {
     pub trash: u64,
     /// Packs deleted by this call.
     pub dropped: u64,
-    /// Their bytes.
+    /// Bytes in `dropped` packs.
     pub dropped_bytes: u64,
-    /// There is more to collect at once: call again.
+    /// Whether another call would collect more right away.
     pub more: bool,
-    /// Packs emptied into others by this call.
+    /// Packs compacted by this call.
     pub compacted: u64,
-    /// Copies of shards, of all repositories, that their nodes have not deleted yet.
+    /// Obsolete shard copies, across all repositories, that nodes have not deleted yet.
     pub unswept: u64,
 }
 
-/// Calls to the catalogue. All are idempotent by the ids inside, so an implementation may repeat them; lists longer
-/// than the limits of `farshore_core::limits` are the caller's mistake. Cancel-safe: dropping a call abandons it.
+/// The catalogue's operations.
+///
+/// Requests carry their own ids and are idempotent, so an implementation may retry them. Callers
+/// must keep lists within `farshore_core::limits`. Cancel-safe: dropping a call abandons it.
 #[async_trait]
 pub trait CatalogueApi: Send + Sync {
-    /// Who exists.
+    /// Returns the cluster's members.
     async fn topology(&self) -> Result<Topology>;
-    /// Creates a repository, or finds that exactly this one is there already.
+    /// Creates a repository. Succeeds if an identical one exists already.
     async fn create_repository(&self, repo: RepoRecord) -> Result<RepoRecord>;
     /// Finds a repository by name.
     async fn get_repository(&self, name: &Name) -> Result<RepoRecord>;
-    /// Opens a write lease under an id the caller has drawn at random. `seen` is the applied index of a topology the
-    /// caller was told; an id that has ended is not opened again.
+    /// Opens a write lease under a random id chosen by the caller. `seen` is the applied index of a
+    /// topology that the caller received. An id that has ended cannot be reopened.
     async fn open_session(&self, session: SessionId, repo: RepoId, seen: u64) -> Result<OpenedSession>;
     /// Keeps a lease alive.
     async fn renew_session(&self, session: SessionId) -> Result<()>;
     /// Ends a lease.
     async fn close_session(&self, session: SessionId) -> Result<()>;
-    /// Which of these chunks (at most `LOOKUP_CHUNKS_MAX`) are there? One answer per id, in order.
+    /// Looks up at most `LOOKUP_CHUNKS_MAX` chunks for deduplication. Returns one result per id, in
+    /// order.
     async fn lookup(&self, session: SessionId, repo: RepoId, ids: &[ChunkId])
     -> Result<Vec<Option<Ordinal>>>;
-    /// Records uploaded packs (at most `COMMIT_PACKS_MAX`), all or none; one answer per pack, in order.
+    /// Atomically records at most `COMMIT_PACKS_MAX` uploaded packs. Returns one result per pack,
+    /// in order.
     async fn commit_packs(&self, session: SessionId, packs: Vec<PackCommit>) -> Result<Vec<PackCommitted>>;
-    /// Records a snapshot. The checkpoint it replaces, if any, goes in the same step.
+    /// Records a snapshot and atomically removes the checkpoint that it replaces, if any.
     async fn commit_snapshot(
         &self,
         session: SessionId,
         snapshot: SnapshotRecord,
         replaces: Option<SnapshotId>,
     ) -> Result<SnapshotCommitted>;
-    /// Snapshots of a repository after an id, by id; or those in its trash.
+    /// Lists a page of snapshots with ids above `after`, from the repository or from its trash.
     async fn list_snapshots(
         &self,
         repo: RepoId,
         after: Option<SnapshotId>,
         trash: bool,
     ) -> Result<SnapshotPage>;
-    /// Changes snapshots or settings of a repository; how many snapshots were concerned.
+    /// Changes snapshots or settings of a repository. Returns the number of affected snapshots.
     async fn change_repository(&self, repo: RepoId, change: RepoChange) -> Result<u32>;
-    /// Settings of a repository, and catalogue time, Unix milliseconds.
+    /// Returns a repository's settings and the catalogue time in Unix milliseconds.
     async fn settings(&self, repo: RepoId) -> Result<(RepoSettings, u64)>;
-    /// What garbage there is; unless `dry_run`, what can be collected at once is collected first.
+    /// Reports a repository's garbage. Unless `dry_run`, first collects what can be collected now.
     async fn collect_garbage(&self, repo: RepoId, dry_run: bool) -> Result<GarbageReport>;
-    /// Where these chunks (at most `LOOKUP_CHUNKS_MAX`) lie.
+    /// Returns the locations of at most `LOOKUP_CHUNKS_MAX` chunks.
     async fn locate(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Located>;
-    /// Packs of a repository from a number on.
+    /// Lists a page of a repository's packs, starting at `from`.
     async fn list_packs(&self, repo: RepoId, from: PackNo) -> Result<PackPage>;
-    /// The whole picture.
+    /// Returns the cluster status.
     async fn status(&self) -> Result<ClusterStatus>;
-    /// The same with its details.
+    /// Returns the cluster status with its details.
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         Ok((self.status().await?, StatusDetails::default()))
     }
-    /// The cluster's feature level, as of the last call of `topology`. Below level 8 it may be too low.
+    /// The cluster's feature level, as of the last call of `topology`. Below level 8 it may be too
+    /// low.
     fn feature_level(&self) -> u32 {
         LEVEL_FIRST
     }
-    /// The same catalogue by way of other nodes than the one that answers now, for what is to be asked twice; `None` if no
-    /// other is known. See [`second_word`].
+    /// Returns a handle that avoids the node that currently answers, or `None` if no other node is
+    /// known. See [`second_word`].
     fn elsewhere(&self) -> Option<Arc<dyn CatalogueApi>> {
         None
     }
 }
 
-/// What a second node answers where one is not believed alone, since it may be in hostile hands. `None` if no other can tell:
-/// without any lie they may be out of reach, or cut off from the majority.
+/// Awaits a second node's answer, for cases where a single, possibly compromised node is not
+/// trusted. Returns `None` if no other node can answer: honest nodes can also be unreachable or cut
+/// off from the quorum.
 pub async fn second_word<T>(answer: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     match tokio::time::timeout(Duration::from_millis(SECOND_WORD_MS), answer).await {
         Err(_) | Ok(Err(Error::Unreachable { .. } | Error::NoQuorum { .. } | Error::Credential(_))) => {

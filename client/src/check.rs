@@ -1,5 +1,7 @@
-//! Check: does every snapshot's tree walk, is every chunk of it known, and, on request, is every shard of every pack good
-//! and does every chunk open. It reads everything and repairs nothing; repair is the cluster's own work.
+//! Repository check: verifies that every snapshot's tree can be walked and every chunk is in the
+//! catalogue. On request it also verifies every shard and decrypts every chunk.
+//!
+//! `packs` runs first, then `snapshots`. The check is read-only; the cluster does the repairs.
 
 use crate::api::{CatalogueApi, ChunkPlace, Topology};
 use crate::crypto::{RepoKeys, checksum};
@@ -29,36 +31,37 @@ use std::sync::Arc;
 /// What to check.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Options {
-    /// Of which packs every shard is read and every chunk opened.
+    /// The packs whose shards are read and whose chunks are decrypted.
     pub read: Subset,
 }
 
-/// Some of the packs of a repository.
+/// A selection of a repository's packs.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub enum Subset {
-    /// None.
+    /// No packs.
     #[default]
     Nothing,
-    /// All.
+    /// All packs.
     All,
-    /// One part of several, the first being 1: after each part was read once, all was.
+    /// Part `n` of `m`, counted from 1. The `m` parts together cover every pack.
     Part(u64, u64),
-    /// Packs drawn anew each time that come to about this, and one at least.
+    /// A new random sample of about this size on each run; at least one pack.
     Sample(Share),
-    /// The packs from this one on that come to this, round and round: what the last run's [`Report::next`] says.
+    /// This much data starting at the given pack, wrapping around at the end. Pass the previous
+    /// run's [`Report::next`].
     From(PackNo, Share),
 }
 
-/// How much.
+/// An amount of pack data.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Share {
-    /// Of a hundred.
+    /// Percentage of all pack bytes.
     Percent(f64),
     /// Bytes of packs.
     Bytes(u64),
 }
 
-/// Text that is no part of a repository.
+/// The text is not a valid [`Subset`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is no part of a repository: give N/PARTS such as 1/10, a share such as 2.5%, or a size such as 50G"
@@ -87,15 +90,15 @@ impl std::str::FromStr for Subset {
     }
 }
 
-/// Decides pack by pack, in the order of their numbers.
+/// Selects the packs to read, one at a time in pack order.
 struct Chooser {
     subset: Subset,
     /// Bytes of all packs.
     total: u64,
-    /// Bytes that are still to be read; of [`Subset::From`].
+    /// Bytes left to read, for [`Subset::From`].
     left: u64,
     salt: [u8; 16],
-    /// The lowest number that a pack has drawn. It is taken however small the sample: reading nothing proves nothing.
+    /// The lowest sample key of any pack. That pack is always selected, so a sample is never empty.
     lowest: u64,
 }
 
@@ -113,7 +116,7 @@ impl Chooser {
         match self.subset {
             Subset::Nothing => false,
             Subset::All => true,
-            // Ids are hashes, so that the parts are alike whatever was stored when.
+            // Pack ids are hashes, so the parts have similar sizes regardless of write order.
             Subset::Part(part, parts) => first_bytes(pack.id.as_bytes()) % parts == part - 1,
             Subset::Sample(share) => {
                 let wanted = match share {
@@ -132,7 +135,7 @@ impl Chooser {
     }
 }
 
-/// A pack's number in the lottery with this salt.
+/// Returns a pack's pseudo-random sample key for this salt.
 fn draw(salt: &[u8; 16], pack: &PackRecord) -> u64 {
     first_bytes(&checksum(&[salt, pack.id.as_bytes()]))
 }
@@ -141,51 +144,51 @@ fn first_bytes(bytes: &[u8]) -> u64 {
     bytes.first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
-/// A snapshot that cannot be restored whole.
+/// A snapshot that cannot be fully restored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokenSnapshot {
-    /// Which.
+    /// Snapshot id.
     pub id: SnapshotId,
-    /// Paths and what is wrong with them, the first few.
+    /// The first few affected paths, each with its problem.
     pub problems: Vec<(Vec<u8>, String)>,
-    /// All of them.
+    /// Total number of problems.
     pub count: u64,
 }
 
 /// What can be wrong with a shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Trouble {
-    /// Its holder does not have it, or repair still owes it.
+    /// The node does not have the shard, or the shard is pending repair.
     Missing,
-    /// Its bytes are not what was written.
+    /// The shard fails its checksum.
     Corrupt,
-    /// Its holder did not answer, or answered nothing useful; the shard may be well.
+    /// The node gave no usable answer. The shard may be intact.
     Unreachable,
 }
 
-/// A shard that is not as it should be.
+/// A missing, corrupt or unreachable shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BadShard {
     /// Its index in the stripe.
     pub index: u8,
-    /// Name of its holder; empty if repair owes it.
+    /// Name of the node that should store it; empty if it is pending repair.
     pub node: String,
     /// What is wrong with it.
     pub why: String,
-    /// Which sort of trouble this is.
+    /// The kind of problem.
     pub trouble: Trouble,
 }
 
-/// A pack that is not as it should be.
+/// A pack with bad shards or bad contents.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamagedPack {
-    /// Its number.
+    /// Pack number.
     pub no: PackNo,
-    /// Its id.
+    /// Pack id.
     pub id: PackId,
-    /// Shards that are bad, missing or out of reach.
+    /// Shards that are corrupt, missing or unreachable.
     pub shards: Vec<BadShard>,
-    /// The pack's bytes could still be put together and every chunk opens.
+    /// Whether the pack could still be decoded and every chunk decrypted.
     pub readable: bool,
     /// What is wrong with its contents.
     pub problems: Vec<String>,
@@ -196,36 +199,36 @@ pub struct DamagedPack {
 pub struct Report {
     /// Snapshots walked.
     pub snapshots: u64,
-    /// Directories read; shared ones once.
+    /// Directories read. Shared directories count once.
     pub dirs: u64,
-    /// Files whose chunks were looked for; those of shared directories once.
+    /// Files whose chunks were looked up. Files in shared directories count once.
     pub files: u64,
     /// Packs of the repository.
     pub packs: u64,
-    /// Bytes of them.
+    /// Bytes in all packs.
     pub pack_bytes: u64,
-    /// Packs of which everything was read.
+    /// Packs that were read in full.
     pub packs_read: u64,
-    /// Of [`Subset::From`]: where the next run goes on.
+    /// For [`Subset::From`]: where the next run should start.
     pub next: Option<PackNo>,
-    /// Packs with shards that repair still owes.
+    /// Packs with shards pending repair.
     pub under_target: u64,
-    /// Packs with too few holders to be read.
+    /// Packs with too few placed shards to be read.
     pub unreadable: u64,
     /// Shards read or verified.
     pub shards: u64,
-    /// Chunks opened.
+    /// Chunks decrypted.
     pub chunks: u64,
     /// Bytes of packs read.
     pub bytes: u64,
-    /// Snapshots that cannot be restored whole.
+    /// Snapshots that cannot be fully restored.
     pub broken: Vec<BrokenSnapshot>,
     /// Packs with damage.
     pub damaged: Vec<DamagedPack>,
 }
 
 impl Report {
-    /// Whether all is well; the error says in one line what is not.
+    /// Returns an error with a one-line summary if the check found damage.
     pub fn verdict(&self) -> Result<()> {
         let lost = self.damaged.iter().filter(|pack| !pack.readable).count() as u64;
         let lost = lost.max(self.unreadable);
@@ -243,31 +246,32 @@ impl Report {
     }
 }
 
-/// Where a check reads.
+/// The inputs of a check.
 pub struct Context {
-    /// Processors.
+    /// Compute pool and randomness.
     pub host: Host,
     /// The catalogue.
     pub api: Arc<dyn CatalogueApi>,
-    /// Shards.
+    /// Shard access.
     pub shards: Arc<dyn ShardIo>,
     /// Keys of the repository.
     pub ring: Arc<KeyRing>,
-    /// The trees.
+    /// Source of tree chunks.
     pub trees: Arc<dyn ChunkSource>,
 }
 
-/// What the pass over the packs found, for the walk of the snapshots.
+/// Results of the pack pass that the snapshot walk needs.
 #[derive(Default)]
 struct PackFacts {
     /// Packs that cannot be read.
     lost: BTreeMap<PackNo, PackId>,
-    /// Of each pack that was read: offset and plaintext length of its chunks, by offset.
+    /// For each pack that was read: the offset and plaintext length of its chunks, sorted by
+    /// offset.
     lengths: BTreeMap<PackNo, Vec<(u32, u32)>>,
 }
 
 impl PackFacts {
-    /// Why a restore could not use this chunk of a file, if that is known.
+    /// Returns why a restore could not use this chunk, if a reason is known.
     fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Option<String> {
         let Some(place) = place else { return Some(unknown(&used.id).to_string()) };
         if let Some(pack) = self.lost.get(&place.pack) {
@@ -279,22 +283,22 @@ impl PackFacts {
     }
 }
 
-/// Problems listed per snapshot; the rest is counted.
+/// Problems listed per snapshot. Further ones are only counted.
 const PROBLEMS_MAX: usize = 100;
-/// A pack whose record changes each time that it seems damaged is read so often again.
+/// Maximum re-reads of a pack that seems damaged while its record keeps changing.
 const READ_AGAIN_MAX: usize = 3;
 
-/// Checks a repository. Damage is in the report; an error means that the check could not be carried through.
+/// Checks a repository. Damage goes in the report; an error means that the check could not finish.
 pub async fn run(context: &Context, options: Options, progress: &dyn Progress) -> Result<Report> {
     let mut report = Report::default();
-    // First the packs: then the walk can name every file that lies in a lost one.
+    // Packs come first, so that the walk can name every file that has a chunk in a lost pack.
     let facts = packs(context, options, &mut report, progress).await?;
     structure(context, &facts, &mut report, progress).await?;
     Ok(report)
 }
 
-/// Walks every snapshot. Directories that a sound snapshot has shown to be sound are not walked again; memory grows by
-/// one id for each.
+/// Walks every snapshot. Directories of an intact snapshot are not walked again, at the cost of one
+/// id in memory per directory.
 async fn structure(
     context: &Context,
     facts: &PackFacts,
@@ -317,14 +321,15 @@ async fn structure(
             sound.extend(visited);
             continue;
         }
-        // Forgotten meanwhile, it needs nothing any more.
+        // A snapshot that was forgotten during the check no longer needs its data.
         let listed = records(context.api.as_ref(), context.ring.keys().repo(), false).await?;
         if !listed.iter().any(|(record, _)| record.id == snapshot.id) {
             report.snapshots -= 1;
             continue;
         }
         if count > found.len() as u64 {
-            // Not all are remembered: they are told as a second walk meets them, those of a directory that snapshots share once.
+            // The list was truncated, so a second walk reports every problem as it finds it.
+            // Directories shared between snapshots are reported once.
             let mut again = Look { tell: Some(progress), visited: told, ..Look::new(context, facts, &sound) };
             again.snapshot(&snapshot, &mut Report::default()).await?;
             told = again.visited;
@@ -344,13 +349,13 @@ struct Look<'a> {
     facts: &'a PackFacts,
     sound: &'a BTreeSet<ChunkId>,
     visited: BTreeSet<ChunkId>,
-    /// Chunks not looked up yet, with the file that needs them.
+    /// Chunks pending lookup, each with the file that needs it.
     asked: Vec<(Placed, Arc<RelPath>)>,
     found: Vec<(Vec<u8>, String)>,
     count: u64,
     /// The last path with a problem.
     last: Vec<u8>,
-    /// Hears of every problem at once.
+    /// If set, receives every problem immediately.
     tell: Option<&'a dyn Progress>,
 }
 
@@ -429,11 +434,11 @@ impl<'a> Look<'a> {
         Ok(())
     }
 
-    /// A cluster out of reach is no damage; it ends the check.
+    /// Records damage as a problem. Other errors, such as an unreachable cluster, abort the check.
     async fn passing(&mut self, error: Error, path: &RelPath) -> Result<()> {
         match error {
             Error::Corrupt { .. } | Error::Unreadable { .. } | Error::Protocol(_) => {
-                // What was met before it comes before it.
+                // Flush pending lookups first, to keep problems in walk order.
                 self.look_up().await?;
                 self.problem(path, error.to_string());
                 Ok(())
@@ -442,7 +447,8 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// A file is named once, however many of its chunks are lost: they come one after the other.
+    /// Records a problem, once per file. A file's problems are consecutive, so comparing with the
+    /// last path is enough.
     fn problem(&mut self, path: &RelPath, why: String) {
         let path = absolute(&RelPath::root(), path);
         if self.last == path {
@@ -459,7 +465,7 @@ impl<'a> Look<'a> {
     }
 }
 
-/// Goes through all packs, a page at a time.
+/// Counts all packs page by page, then reads the selected ones.
 async fn packs(
     context: &Context,
     options: Options,
@@ -487,7 +493,7 @@ async fn packs(
     let mut chooser = Chooser::new(options.read, report.pack_bytes, salt, lowest);
     match options.read {
         Subset::Nothing => {}
-        // To the end and from the beginning on, until enough was read or all.
+        // Read to the end, then wrap around, until the share is used up or every pack was read.
         Subset::From(start, _) => {
             let (end, next) =
                 read(context, &mut chooser, (start, None), &mut facts, report, progress).await?;
@@ -504,7 +510,8 @@ async fn packs(
     Ok(facts)
 }
 
-/// Reads what is chosen of a range of packs. Whether the range came to its end, and the first pack that was not reached.
+/// Reads the selected packs in a range. Returns whether the end was reached and, if not, the first
+/// pack that was not visited.
 async fn read(
     context: &Context,
     chooser: &mut Chooser,
@@ -513,13 +520,13 @@ async fn read(
     report: &mut Report,
     progress: &dyn Progress,
 ) -> Result<(bool, Option<PackNo>)> {
-    // Its own: what a node failed at before the check began must not count as a finding of the check.
+    // A fresh tracker: node failures from before the check must not count as findings.
     let health = NodeHealth::new();
     let mut from = Some(start);
     while let Some(next) = from {
         let page = context.api.list_packs(context.ring.keys().repo(), next).await?;
         from = page.next;
-        // After the packs: it has the address of every node that they name.
+        // Fetched after the packs, so that it has the address of every node they refer to.
         let topology = context.api.topology().await?;
         let mut chosen = Vec::new();
         for pack in page.packs {
@@ -552,7 +559,7 @@ async fn read_packs(
     progress: &dyn Progress,
 ) -> Result<()> {
     report.packs_read += chosen.len() as u64;
-    // By value: a closure over a reference would make the whole future one that cannot move between threads.
+    // By value: a closure over a reference would make the whole future `!Send`.
     let mut reads = futures_util::stream::iter(chosen)
         .map(|pack| settled(context, health, topology, pack))
         .buffered(CHECK_PACKS_IN_FLIGHT);
@@ -568,7 +575,8 @@ async fn read_packs(
     Ok(())
 }
 
-/// What a pack shows. Shards move while we read: a pack is called damaged only if it is by its record of now.
+/// Checks one pack. Shards can move during the read, so damage only counts if the pack's record is
+/// still current.
 async fn settled(
     context: &Context,
     health: &NodeHealth,
@@ -577,7 +585,7 @@ async fn settled(
 ) -> Result<Seen> {
     let mut seen = deep(context, health, topology, &pack).await?;
     for _ in 0..READ_AGAIN_MAX {
-        // What was read and is wrong was so, whoever has mended it since.
+        // Corruption was really observed, even if the shard has been repaired since.
         let rotten =
             |damage: &DamagedPack| damage.shards.iter().any(|shard| shard.trouble == Trouble::Corrupt);
         if seen.damage.as_ref().is_none_or(rotten) {
@@ -587,7 +595,7 @@ async fn settled(
         match page.packs.into_iter().next().filter(|now| now.no == pack.no) {
             Some(now) if now == pack => break,
             Some(now) => pack = now,
-            // Collected as garbage since it was listed.
+            // The pack was garbage-collected after it was listed.
             None => return Ok(Seen { damage: None, ..seen }),
         }
         let topology = context.api.topology().await?;
@@ -596,7 +604,7 @@ async fn settled(
     Ok(seen)
 }
 
-/// What one pack showed.
+/// The result of checking one pack.
 struct Seen {
     no: PackNo,
     lengths: Vec<(u32, u32)>,
@@ -606,7 +614,7 @@ struct Seen {
     damage: Option<DamagedPack>,
 }
 
-/// Reads the data shards of a pack, has the parity shards re-read by their nodes, and opens every chunk.
+/// Reads a pack's data shards, has the nodes verify its parity shards, and decrypts every chunk.
 async fn deep(
     context: &Context,
     health: &NodeHealth,
@@ -660,7 +668,7 @@ async fn deep(
     })
 }
 
-/// One shard: its payload if it is a data shard, nothing if it is parity and good.
+/// Reads a data shard and returns its payload, or verifies a parity shard and returns `None`.
 async fn shard(
     io: &dyn ShardIo,
     health: &NodeHealth,
@@ -676,7 +684,8 @@ async fn shard(
         health.note(node, &error);
         (Some(node), Some(error))
     };
-    // A dead node costs one timeout now and then, not one per pack. One that is only slow has to show what it has.
+    // Skip nodes known to be unreachable, to avoid one timeout per pack. Slow nodes are still
+    // checked.
     if health.doubt(node) == Doubt::Unreachable {
         return Err((
             Some(node),
@@ -707,7 +716,7 @@ fn describe(topology: &Topology, index: u8, node: Option<NodeId>, error: &Option
     }
 }
 
-/// The pack's bytes when not all data shards are good.
+/// Reconstructs a pack from parity when a data shard is bad.
 async fn again(context: &Context, health: &NodeHealth, pack: &PackRecord) -> Result<Bytes, String> {
     let io = context.shards.as_ref();
     gather_pack(io, &pack.stripe, pack.repo, pack.len, None, &|_| 0, health)
@@ -723,13 +732,13 @@ fn join(data: &[Bytes], pack_len: u64) -> Bytes {
     whole.freeze()
 }
 
-/// A pack taken apart.
+/// The result of parsing and decrypting a pack.
 struct Opened {
     spans: Vec<ChunkSpan>,
-    /// Offset and plaintext length of each chunk that opens.
+    /// Offset and plaintext length of each chunk that decrypts.
     lengths: Vec<(u32, u32)>,
     problems: Vec<String>,
-    /// A chunk of it needs later keys.
+    /// Set if a chunk needs keys of a newer epoch.
     later: Option<Error>,
 }
 
@@ -738,7 +747,7 @@ async fn take_apart(context: &Context, pack: &PackRecord, bytes: Bytes) -> Opene
     compute(context.host.compute.as_ref(), move || open_pack(&keys, &record, &bytes)).await
 }
 
-/// Checks the pack's id and table and opens every chunk.
+/// Verifies the pack's id and chunk table and decrypts every chunk.
 fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
     let mut problems = Vec::new();
     if PackId::of(bytes) != pack.id {
@@ -771,7 +780,7 @@ fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
     Opened { spans: table.chunks, lengths, problems, later }
 }
 
-/// Every chunk of the table must be known, and those the catalogue places here must lie where the table says.
+/// Checks that each chunk that the catalogue places in this pack is where the pack's table says.
 async fn compare(
     context: &Context,
     pack: &PackRecord,
@@ -783,7 +792,7 @@ async fn compare(
         let located = context.api.locate(pack.repo, &ids).await?;
         for (span, place) in batch.iter().zip(&located.places) {
             match place {
-                // Dead chunks are forgotten before their pack is compacted.
+                // Dead chunks leave the catalogue before their pack is compacted.
                 None => {}
                 Some(place) if place.pack != pack.no => {}
                 Some(place) if (place.offset, place.len) == (span.offset, span.len) => {}

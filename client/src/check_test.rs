@@ -1,4 +1,4 @@
-//! Checks that read packs of a repository planted by hand.
+//! Tests of `check` on in-memory repositories.
 
 use super::*;
 use crate::format::{Content, ContentChunk};
@@ -7,7 +7,7 @@ use crate::testing::{Planter, entry};
 use farshore_core::catalogue::PackKind;
 use std::sync::Mutex;
 
-/// A file that takes several packs.
+/// Stores a file that spans several packs.
 async fn planted() -> Planter {
     let mut p = Planter::new(20_000).await;
     let noise = |n: u64| farshore_core::host::task::splitmix(1, n * 0x9e37_79b9) as u8;
@@ -18,7 +18,7 @@ async fn planted() -> Planter {
     p
 }
 
-/// Regression: packs were read by the records of before their shards had moved, and healthy ones were reported as damaged.
+/// A stale pack record must not make a healthy pack look damaged.
 #[tokio::test]
 async fn shards_that_move_while_they_are_read_are_no_damage() {
     let p = planted().await;
@@ -27,7 +27,7 @@ async fn shards_that_move_while_they_are_read_are_no_damage() {
     let report = repository.check(Options { read: Subset::All }, &Silent).await.unwrap();
     assert!(!p.cluster.state().moving, "they have moved");
     assert!(report.verdict().is_ok(), "{:?}", report.damaged);
-    // What is lost is lost all the same.
+    // Real damage is still reported while shards move.
     let nodes = p.cluster.node_ids();
     nodes[..3].iter().for_each(|node| p.cluster.rot(*node));
     p.cluster.state().moving = true;
@@ -35,7 +35,7 @@ async fn shards_that_move_while_they_are_read_are_no_damage() {
     assert_eq!(report.damaged.len() as u64, report.packs);
 }
 
-/// Regression: a file was called sound that is not restored.
+/// A file that a restore rejects must not pass the check.
 #[tokio::test]
 async fn a_file_with_a_chunk_of_no_length_is_broken() {
     let mut p = Planter::new(20_000).await;
@@ -47,7 +47,7 @@ async fn a_file_with_a_chunk_of_no_length_is_broken() {
     assert_eq!(report.broken[0].problems[0].0, b"/file");
 }
 
-/// Keeps the paths that have problems.
+/// Collects the paths that have problems.
 #[derive(Default)]
 struct Problems(Mutex<Vec<Vec<u8>>>);
 
@@ -59,7 +59,7 @@ impl Progress for Problems {
     }
 }
 
-/// Regression: one large file took all places in the list, a place for each chunk, and no other was named.
+/// One large file must not fill the problem list with an entry per chunk.
 #[tokio::test]
 async fn every_file_with_a_lost_chunk_is_named_once() {
     let mut p = Planter::new(20_000).await;
@@ -86,7 +86,7 @@ async fn every_file_with_a_lost_chunk_is_named_once() {
     assert_eq!(counts, [files as u64 + 1; 2], "each snapshot lacks them all");
 }
 
-/// Regression: who had kept a reader waiting was said not to answer, and its shards were called damage.
+/// A slow node must not be treated as unreachable, which would report its shards as damaged.
 #[tokio::test]
 async fn a_slow_node_is_asked_for_its_shards() {
     let (p, health) = (planted().await, NodeHealth::new());
@@ -97,7 +97,7 @@ async fn a_slow_node_is_asked_for_its_shards() {
     }
 }
 
-/// Regression: of a small repository a share such as 2 % was often no pack at all, and no errors were found in that.
+/// A small share of a small repository must not select nothing and pass.
 #[tokio::test]
 async fn a_sample_is_one_pack_at_least() {
     let repository = planted().await.repository().await;

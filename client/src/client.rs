@@ -1,5 +1,7 @@
-//! `Client` and `Repository`: what the command line, the agent and the simulator call. Wiring only; the work is in the
-//! modules below. Both are cheap to clone and may be used from several tasks at a time. Nothing here prints.
+//! `Client` and `Repository`: the entry points for the command line, the agent and the simulator.
+//!
+//! This module only wires the lower modules together. Both types are cheap to clone and can be used
+//! from several tasks at once.
 
 mod keyless;
 mod keys;
@@ -48,7 +50,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A cluster, as a client sees it. Cheap to clone; clones share their connections.
+/// A connection to a cluster. Cheap to clone; clones share their connections.
 ///
 /// ```no_run
 /// # async fn example() -> farshore_client::Result<()> {
@@ -71,57 +73,57 @@ struct Parts {
     api: Arc<dyn CatalogueApi>,
     shards: Arc<dyn ShardIo>,
     health: Arc<NodeHealth>,
-    /// Where reading costs least.
+    /// Read cost per node.
     costs: Arc<Costs>,
-    /// Where this machine is, if somebody said so.
+    /// This machine's region, if configured.
     home: Option<Region>,
-    /// What limits reading.
+    /// Download rate limiter.
     down: Option<Arc<Line>>,
-    /// Hears what is worth knowing of an answer, where nobody watches the work.
+    /// Receives notices from calls that have no progress sink of their own.
     notices: Arc<dyn Progress>,
-    /// Direct lines to the nodes; none when the cluster is not reached by gRPC.
+    /// `None` when the cluster is not reached over gRPC.
     direct: Option<Direct>,
 }
 
-/// What goes past the catalogue's own calls.
+/// Connections for the calls that `CatalogueApi` does not cover.
 #[derive(Clone)]
 struct Direct {
     peers: Arc<Peers>,
     operator: Arc<Operator>,
 }
 
-/// A repository that was found but not opened.
+/// A repository that was found but not unlocked.
 #[derive(Clone, Debug)]
 pub struct SealedRepository(RepoRecord);
 
 impl SealedRepository {
-    /// Its id.
+    /// Returns the repository's id.
     pub fn id(&self) -> RepoId {
         self.0.id
     }
-    /// Its name.
+    /// Returns the repository's name.
     pub fn name(&self) -> &Name {
         &self.0.name
     }
-    /// What must be survived.
+    /// Returns the redundancy policy.
     pub fn policy(&self) -> Policy {
         self.0.policy
     }
 }
 
 impl Client {
-    /// Connects to the cluster of a profile in a file, which `farshore dev` and `farshore cluster init` write.
+    /// Connects using a profile file, as written by `farshore dev` and `farshore cluster init`.
     pub async fn from_profile(file: impl AsRef<Path>) -> Result<Client> {
         Self::connect(real::client_host(), local::profile(file.as_ref())?).await
     }
 
-    /// Connects to the cluster of a profile that need not be a file: any node that answers will do. The host is
-    /// [`client_host`](crate::client_host)`()`, unless you bring seams of your own.
+    /// Connects to any reachable node of a profile. Pass [`client_host`](crate::client_host)`()` as
+    /// the host unless you provide your own I/O implementations.
     pub async fn connect(host: Host, profile: Profile) -> Result<Client> {
         Self::connect_as(host, profile, Freshness::Confirmed).await
     }
 
-    /// The same, and says how fresh the catalogue's answers must be.
+    /// Like [`Client::connect`], with a choice of read consistency.
     pub async fn connect_as(host: Host, profile: Profile, freshness: Freshness) -> Result<Client> {
         let tls = Tls::new(&profile.credentials(), host.clock.clone());
         let tls = Arc::new(tls.map_err(|e| Error::Credential(e.to_string()))?);
@@ -137,7 +139,7 @@ impl Client {
         }
         let shards = Arc::new(GrpcShards::new(peers.clone()));
         let client = Self::assemble(host, api, shards, Some(Direct { peers, operator }));
-        // Asked when nothing better is left, so that nobody waits for what the cluster already misses.
+        // Try nodes that the cluster considers down last, to avoid waiting for their timeouts.
         for node in topology.nodes.iter().filter(|node| !node.state.answers()) {
             client.0.health.note(node.id, &ShardError::Unreachable(node.id, "the cluster misses it".into()));
         }
@@ -145,13 +147,13 @@ impl Client {
         Ok(client)
     }
 
-    /// A client over any catalogue and shards, such as those of a test.
+    /// Builds a client on any catalogue and shard implementation, for example in a test.
     pub fn from_parts(host: Host, api: Arc<dyn CatalogueApi>, shards: Arc<dyn ShardIo>) -> Client {
         Self::assemble(host, api, shards, None)
     }
 
-    /// The same client, asking the catalogue through `wrap`: the seam for what watches calls, or repeats them. What was
-    /// opened before goes on as it was.
+    /// Returns a client whose catalogue is wrapped by `wrap`, for example to observe or repeat
+    /// calls. Repositories opened earlier are not affected.
     #[must_use]
     pub fn with_catalogue(
         &self,
@@ -161,8 +163,8 @@ impl Client {
         Client(Arc::new(Parts { api, ..self.0.as_ref().clone() }))
     }
 
-    /// The same client, which is in region `home` and reads from where that costs least. What was opened before goes on as it
-    /// was.
+    /// Returns a client located in region `home`, which reads from the cheapest nodes. Repositories
+    /// opened earlier are not affected.
     pub async fn near(&self, home: &Region) -> Result<Client> {
         let nodes = self.topology().await?.nodes;
         if !nodes.iter().any(|node| node.region == *home) {
@@ -172,7 +174,8 @@ impl Client {
             Some(direct) => direct.operator.upkeep().await,
             None => Ok(Upkeep::default()),
         };
-        // Of an older release, or nobody who knows can be reached: what is near comes first all the same.
+        // Prices are unavailable from older releases and unreachable nodes. Nearby nodes are still
+        // preferred.
         let upkeep = upkeep.unwrap_or_else(|error| {
             tracing::debug!(%error, "prices of links are not known");
             Upkeep::default()
@@ -181,13 +184,13 @@ impl Client {
         Ok(Client(Arc::new(Parts { costs, home: Some(home.clone()), ..self.0.as_ref().clone() })))
     }
 
-    /// The region that this client is in, if it was told.
+    /// Returns the region set with [`Client::near`].
     pub fn home(&self) -> Option<&Region> {
         self.0.home.as_ref()
     }
 
-    /// The same client, which reads and writes as if these regions were gone: nothing is asked of their nodes. What was opened
-    /// before goes on as it was.
+    /// Returns a client that sends no shard requests to these regions, as if they were lost.
+    /// Repositories opened earlier are not affected.
     pub async fn avoiding(&self, regions: &[Region]) -> Result<Client> {
         let nodes = self.topology().await?.nodes;
         if let Some(unknown) = regions.iter().find(|region| !nodes.iter().any(|node| node.region == **region))
@@ -198,7 +201,7 @@ impl Client {
         Ok(self.avoiding_nodes(avoided.collect()))
     }
 
-    /// The same for single nodes.
+    /// Like [`Client::avoiding`], for individual nodes.
     #[must_use]
     pub fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Client {
         let costs = Arc::new(self.0.costs.avoiding(avoided.clone()));
@@ -206,7 +209,7 @@ impl Client {
         Client(Arc::new(Parts { costs, shards, ..self.0.as_ref().clone() }))
     }
 
-    /// The same client, which sends and receives no more than this.
+    /// Returns a client with upload and download rate limits.
     #[must_use]
     pub fn limited(&self, up: Option<Limits>, down: Option<Limits>) -> Client {
         let line = |limits| Arc::new(Line::new(limits, self.0.host.clock.clone(), local::utc_offset_min));
@@ -218,8 +221,8 @@ impl Client {
         Client(Arc::new(Parts { shards, down, ..self.0.as_ref().clone() }))
     }
 
-    /// The same client, which says here what is worth knowing of answers, such as that a snapshot cannot be read. What was
-    /// opened before goes on as it was.
+    /// Returns a client that reports notices, such as an unreadable snapshot, to `notices`.
+    /// Repositories opened earlier are not affected.
     #[must_use]
     pub fn telling(&self, notices: Arc<dyn Progress>) -> Client {
         Client(Arc::new(Parts { notices, ..self.0.as_ref().clone() }))
@@ -235,33 +238,34 @@ impl Client {
         Client(Arc::new(Parts { host, api, shards, health, costs, home: None, down: None, notices, direct }))
     }
 
-    /// The seams it works through.
+    /// Returns the host interface: clock, network, randomness and compute pool.
     pub fn host(&self) -> &Host {
         &self.0.host
     }
 
-    /// The whole picture of the cluster.
+    /// Returns the cluster status.
     pub async fn status(&self) -> Result<ClusterStatus> {
         self.0.api.status().await
     }
 
-    /// The same with its details.
+    /// Returns the cluster status with its details.
     pub async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         self.0.api.detailed_status().await
     }
 
-    /// The scheme that new packs with this policy get, on today's nodes and at today's feature level.
+    /// Returns the erasure scheme for new packs under this policy, given the current nodes and
+    /// feature level.
     pub async fn scheme_for(&self, policy: &Policy) -> Result<Scheme> {
         let nodes = self.topology().await?.nodes;
         compile_at(self.0.api.feature_level(), policy, &nodes).map_err(|e| Error::Policy(e.to_string()))
     }
 
-    /// Who exists.
+    /// Returns the cluster's members.
     pub async fn topology(&self) -> Result<Topology> {
         self.0.api.topology().await
     }
 
-    /// Has every node that is not gone re-read all its shards, and waits.
+    /// Scrubs all shards on every reachable node and waits for the result.
     pub async fn scrub(&self) -> Result<ScrubResult> {
         let direct = self.0.direct.as_ref();
         let direct = direct.ok_or_else(|| Error::Invalid("this cluster cannot be asked to scrub".into()))?;
@@ -270,34 +274,35 @@ impl Client {
         Ok(scrub::scrub(&direct.peers, &asked).await)
     }
 
-    /// How far each of these nodes is with re-reading its shards by itself, or why it does not say.
+    /// Returns each node's background scrub progress, or the error from asking it.
     pub async fn scrub_standing(
         &self,
         nodes: &[NodeId],
     ) -> Result<BTreeMap<NodeId, std::result::Result<ScrubStatusReply, String>>> {
         let direct = self.0.direct.as_ref();
         let direct = direct.ok_or_else(|| Error::Invalid("this cluster cannot be asked".into()))?;
-        // From the topology the addresses are learnt.
+        // Fetching the topology refreshes the node addresses.
         self.topology().await?;
         Ok(scrub::standing(&direct.peers, nodes).await)
     }
 
-    /// To look at the topology and to change it.
+    /// Returns the administration API.
     pub fn operator(&self) -> Result<&Operator> {
         let direct = self.0.direct.as_ref().map(|direct| direct.operator.as_ref());
         direct.ok_or_else(|| Error::Invalid("the topology of this cluster cannot be changed".into()))
     }
 
-    /// Has the leader export the whole catalogue now, and waits.
+    /// Asks the leader to export the whole catalogue now, and waits.
     pub async fn export_catalogue(&self) -> Result<farshore_proto::wire::ExportCatalogueReply> {
         let direct = self.0.direct.as_ref();
         let direct = direct.ok_or_else(|| Error::Invalid("this cluster cannot be asked to export".into()))?;
-        // From the topology the addresses are learnt.
+        // Fetching the topology refreshes the node addresses.
         self.topology().await?;
         export::export(&direct.peers, &self.status().await?).await
     }
 
-    /// Creates a repository. Refused if this cluster cannot meet the policy; the reason names the nearest it can.
+    /// Creates a repository. Fails if the cluster cannot meet the policy; the error names the
+    /// closest policy that it can meet.
     pub async fn create_repository(
         &self,
         name: &str,
@@ -308,7 +313,7 @@ impl Client {
         self.create_repository_as(name, policy, passphrase, kdf, RepoConfig::default()).await
     }
 
-    /// Creates a repository with settings of its own.
+    /// Creates a repository with custom settings.
     pub async fn create_repository_as(
         &self,
         name: &str,
@@ -323,8 +328,8 @@ impl Client {
         self.create_repository_with(name, policy, &key, config, false).await
     }
 
-    /// Creates a repository with any kind of key. `for_old` gives a passphrase the form that clients of before feature level 5
-    /// know, too.
+    /// Creates a repository with any kind of key. With `for_old`, a passphrase uses the slot format
+    /// that clients before feature level 5 can read.
     pub async fn create_repository_with(
         &self,
         name: &str,
@@ -359,7 +364,7 @@ impl Client {
         self.0.api.get_repository(&named(name)?).await.map(SealedRepository)
     }
 
-    /// Opens a repository that was found.
+    /// Unlocks a repository with a passphrase.
     pub async fn unlock_repository(&self, sealed: SealedRepository, passphrase: &str) -> Result<Repository> {
         self.unlock_with(sealed, Secret::passphrase(passphrase)).await
     }
@@ -406,9 +411,11 @@ fn named(name: &str) -> Result<Name> {
     name.parse().map_err(|e: farshore_core::topology::BadName| Error::Invalid(e.to_string()))
 }
 
-/// An opened repository: one owner's backups, under keys that no node ever has. Cheap to clone.
+/// An unlocked repository: one owner's backups, encrypted with keys that no node has. Cheap to
+/// clone.
 ///
-/// [`Backup`](crate::Backup) and [`Restore`](crate::Restore) are the short ways to fill it and to read it.
+/// The [`Backup`](crate::Backup) and [`Restore`](crate::Restore) builders are the easiest way to
+/// write and read it.
 #[derive(Clone)]
 pub struct Repository(Arc<Opened>);
 
@@ -423,47 +430,44 @@ struct Opened {
 }
 
 impl Repository {
-    /// Its id.
+    /// Returns the repository's id.
     pub fn id(&self) -> RepoId {
         self.0.record.id
     }
-    /// Its name.
+    /// Returns the repository's name.
     pub fn name(&self) -> &Name {
         &self.0.record.name
     }
-    /// What must be survived, as it was when the repository was opened.
+    /// Returns the redundancy policy as of when the repository was opened.
     pub fn policy(&self) -> Policy {
         self.0.record.policy
     }
-    /// The cluster it lies in.
+    /// Returns the client that opened it.
     pub fn client(&self) -> &Client {
         &self.0.client
     }
-    /// The seams it works through.
+    /// Returns the host interface.
     pub fn host(&self) -> &Host {
         self.0.client.host()
     }
-    /// Its settings.
+    /// Returns the chunking, packing and compression settings.
     pub fn config(&self) -> &RepoConfig {
         &self.0.config
     }
-    /// Reads its trees.
     pub(crate) fn trees(&self) -> Arc<TreeReader> {
         self.0.trees.clone()
     }
-    /// Reads its chunks.
     pub(crate) fn reader(&self) -> Arc<ChunkReader> {
         self.0.reader.clone()
     }
-    /// The catalogue it is described in.
     pub(crate) fn catalogue(&self) -> &dyn CatalogueApi {
         self.0.client.0.api.as_ref()
     }
-    /// Its keys as they are known now.
+    /// Returns the keys known so far.
     pub(crate) fn repo_keys(&self) -> RepoKeys {
         self.0.ring.keys().clone()
     }
-    /// The same, once they were asked for anew: what is sealed now is sealed in the newest epoch.
+    /// Reloads the keys, so that new data is sealed in the newest epoch.
     pub(crate) async fn newest_keys(&self) -> Result<RepoKeys> {
         self.0.ring.present().await?;
         Ok(self.repo_keys())
@@ -471,12 +475,14 @@ impl Repository {
     fn keys_of(&self) -> &RepoKeys {
         self.0.ring.keys()
     }
-    /// What reading has met since the repository was opened: bytes, bad shards, silent nodes.
+    /// Returns read statistics since the repository was opened: bytes, bad shards and unreachable
+    /// nodes.
     pub fn met(&self) -> Met {
         self.0.watch.met()
     }
 
-    /// Its snapshots, oldest first. Those that cannot be read are passed over, which [`Client::telling`] hears.
+    /// Lists the snapshots, oldest first. Unreadable ones are skipped and reported to
+    /// [`Client::telling`].
     pub async fn snapshots(&self, filter: &Filter) -> Result<Vec<Snapshot>> {
         let listing = self.list(filter).await?;
         if let Some(text) = listing.notice() {
@@ -485,13 +491,13 @@ impl Repository {
         Ok(listing.snapshots)
     }
 
-    /// Its snapshots, also those that cannot be read.
+    /// Lists the snapshots, including unreadable ones.
     pub async fn list(&self, filter: &Filter) -> Result<Listing> {
         list::snapshots(self.catalogue(), &self.0.ring, filter).await
     }
 
-    /// The snapshot a person means by `latest`, an id or the beginning of one, among those the filter admits. A path
-    /// after a colon is returned beside it.
+    /// Resolves `latest`, an id or an id prefix among the snapshots that match the filter. Also
+    /// returns the path after a colon, if any.
     pub async fn resolve(&self, spec: &[u8], filter: &Filter) -> Result<(Snapshot, Option<Vec<u8>>)> {
         let Spec { snapshot, path } = Spec::parse(spec);
         if snapshot == list::LATEST {
@@ -501,7 +507,7 @@ impl Repository {
         Ok((self.0.ring.with_keys(|| list::resolve(api, self.keys_of(), &snapshot, filter)).await?, path))
     }
 
-    /// Lists what lies below a path of a snapshot, calling `each` for every entry.
+    /// Lists the entries below a path of a snapshot, calling `each` for every one.
     pub async fn ls(
         &self,
         snapshot: &Snapshot,
@@ -512,7 +518,8 @@ impl Repository {
         list::ls(self.0.trees.clone(), snapshot, path, recursive, each).await
     }
 
-    /// Compares two directories of snapshots, calling `each` for every difference; see [`diff::diff`].
+    /// Compares two directories of snapshots, calling `each` for every difference; see
+    /// [`diff::diff`].
     pub async fn diff(
         &self,
         sides: (diff::Side<'_>, diff::Side<'_>),
@@ -522,36 +529,37 @@ impl Repository {
         diff::diff(self.0.trees.clone(), sides, attributes, each).await
     }
 
-    /// Looks for paths in one snapshot after the other.
+    /// Returns a finder that searches snapshots for paths.
     pub fn finder(&self, wanted: find::Wanted) -> find::Finder {
         find::Finder::new(self.0.trees.clone(), wanted)
     }
 
-    /// Snapshots in the trash.
+    /// Lists the snapshots in the trash.
     pub async fn trash(&self, filter: &Filter) -> Result<Listing> {
         list::trash(self.catalogue(), &self.0.ring, filter).await
     }
 
-    /// What backups that did not end have left, which is in no other listing.
+    /// Lists the checkpoints of unfinished backups, which no other listing includes.
     pub async fn checkpoints(&self, filter: &Filter) -> Result<Listing> {
         list::checkpoints(self.catalogue(), &self.0.ring, filter).await
     }
 
-    /// Moves snapshots to the trash, all or none: refused if a lock keeps one. `bypass` ignores locks in governance mode.
-    /// Says how many were moved; those that are not there are passed over.
+    /// Moves snapshots to the trash and returns how many were moved. Unknown ids are skipped. A
+    /// batch fails as a whole if one snapshot is locked; `bypass` ignores governance locks.
     pub async fn forget(&self, snapshots: &[SnapshotId], bypass: bool) -> Result<u32> {
         let change = |snapshots| RepoChange::Forget { snapshots, bypass };
         self.0.client.change_each(self.id(), snapshots, change).await
     }
 
-    /// What a retention policy would forget among the snapshots the filter admits.
+    /// Plans what a retention policy would forget among the snapshots that match the filter.
     pub async fn plan_forget(&self, keep: &Keep, filter: &Filter) -> Result<ForgetPlan> {
         let snapshots = self.snapshots(filter).await?;
         let (settings, now_ms) = self.settings().await?;
         retention::plan(self.keys_of(), keep, snapshots, &settings, now_ms)
     }
 
-    /// Stores a policy that then runs by itself, on groups of host and paths; or takes it away.
+    /// Stores or removes the retention policy that the cluster applies automatically, grouped by
+    /// host and paths.
     pub async fn store_policy(&self, keep: Option<&Keep>) -> Result<()> {
         let policy = keep.map(|keep| keep.hashed(self.keys_of()));
         if let Some(policy) = &policy {
@@ -560,30 +568,31 @@ impl Repository {
         self.set_retention(policy.map(|policy| policy.to_string())).await
     }
 
-    /// The policy that runs by itself, if there is one.
+    /// Returns the stored retention policy, if any.
     pub async fn stored_policy(&self) -> Result<Option<farshore_core::retention::Policy>> {
         retention::stored(&self.settings().await?.0)
     }
 
-    /// Takes snapshots out of the trash.
+    /// Restores snapshots from the trash.
     pub async fn undelete(&self, snapshots: &[SnapshotId]) -> Result<u32> {
         let change = |snapshots| RepoChange::Undelete { snapshots };
         self.0.client.change_each(self.id(), snapshots, change).await
     }
 
-    /// Removes snapshots from the trash for good; `early` also those whose time in it is not over.
+    /// Permanently removes snapshots from the trash. `early` includes those whose trash period has
+    /// not ended.
     pub async fn purge(&self, snapshots: &[SnapshotId], early: bool) -> Result<u32> {
         let change = |snapshots| RepoChange::Purge { snapshots, early };
         self.0.client.change_each(self.id(), snapshots, change).await
     }
 
-    /// Locks a snapshot or extends its lock. `bypass` allows to shorten one in governance mode.
+    /// Locks a snapshot or extends its lock. `bypass` allows shortening a governance lock.
     pub async fn lock_snapshot(&self, snapshot: SnapshotId, lock: Lock, bypass: bool) -> Result<()> {
         self.change(RepoChange::LockSnapshot { snapshot, lock, bypass }).await.map(drop)
     }
 
-    /// Locks every snapshot from its commit on, or extends that. `bypass` allows to shorten or lift a lock in governance
-    /// mode.
+    /// Sets or extends the lock that applies to every snapshot from its commit. `bypass` allows
+    /// shortening or removing a governance lock.
     pub async fn lock(&self, lock: Option<RepoLock>, bypass: bool) -> Result<()> {
         self.change(RepoChange::Lock { lock, bypass }).await.map(drop)
     }
@@ -593,27 +602,28 @@ impl Repository {
         self.change(RepoChange::SetTrash { trash_ms }).await.map(drop)
     }
 
-    /// Sets the retention policy that runs by itself, in its readable form; `None` for none.
+    /// Sets the stored retention policy from its text form; `None` removes it.
     pub async fn set_retention(&self, policy: Option<String>) -> Result<()> {
         self.change(RepoChange::SetRetention { policy }).await.map(drop)
     }
 
-    /// Sets what must be survived; see [`Client::set_policy`].
+    /// Sets the redundancy policy; see [`Client::set_policy`].
     pub async fn set_policy(&self, policy: Policy) -> Result<Scheme> {
         self.0.client.set_policy(self.id(), policy).await
     }
 
-    /// Notes that all data of a snapshot was read and found right just now.
+    /// Records that all data of a snapshot has just been read and verified.
     pub async fn mark_verified(&self, snapshot: SnapshotId) -> Result<()> {
         self.change(RepoChange::MarkVerified { snapshot }).await.map(drop)
     }
 
-    /// What an operator has set, and catalogue time, Unix milliseconds.
+    /// Returns the repository's settings and the catalogue time in Unix milliseconds.
     pub async fn settings(&self) -> Result<(RepoSettings, u64)> {
         self.0.client.0.api.settings(self.id()).await
     }
 
-    /// What garbage there is; unless `dry_run`, what can be collected at once is collected first.
+    /// Reports the repository's garbage. Unless `dry_run`, first collects what can be collected
+    /// now.
     pub async fn prune(&self, dry_run: bool) -> Result<GarbageReport> {
         self.0.client.prune(self.id(), dry_run).await
     }
@@ -622,8 +632,8 @@ impl Repository {
         self.0.client.0.api.change_repository(self.id(), change).await
     }
 
-    /// Backs a tree up; [`Backup`](crate::Backup) says it in fewer words. Cancelling it leaves what a dropped
-    /// [`Backup::run`](crate::Backup::run) leaves.
+    /// Runs a backup; [`Backup`](crate::Backup) is the simpler interface. Cancellation works as for
+    /// [`Backup::run`](crate::Backup::run).
     #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
     pub async fn backup(
         &self,
@@ -632,9 +642,9 @@ impl Repository {
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
         let parts = &self.0.client.0;
-        // What must be survived may have changed since the repository was opened, more than once: packs coded for what was
-        // asked for then would not be taken any more. And what is sealed from now on is sealed with the keys of now, only by
-        // whose key is one of now.
+        // Reload the record. The policy may have changed more than once since the repository was
+        // opened, and packs encoded for an outdated one would be rejected. The reload also selects
+        // the newest key epoch and fails if our key was removed.
         let (mut repo, _) = self.0.ring.present().await?;
         if mutant(Mutant::StalePolicy) {
             repo.policy = self.policy();
@@ -655,7 +665,7 @@ impl Repository {
         backup::run(&context, options).await
     }
 
-    /// Restores a snapshot into a target; [`Restore`](crate::Restore) says it in fewer words.
+    /// Restores a snapshot into a target; [`Restore`](crate::Restore) is the simpler interface.
     pub async fn restore(
         &self,
         snapshot: &Snapshot,
@@ -679,7 +689,8 @@ impl Repository {
         restore::verify::run(&context, snapshot, options, target, progress).await
     }
 
-    /// Compares what the options choose of a snapshot with what stands in `target`: whether the backup holds what is there.
+    /// Compares the selected part of a snapshot with the files in `target`, to see whether the
+    /// backup contains them.
     pub async fn compare(
         &self,
         snapshot: &Snapshot,
@@ -691,20 +702,20 @@ impl Repository {
         restore::against::run(&context, snapshot, options, target, progress).await
     }
 
-    /// Finds what to dump; `path` lies below `root`.
+    /// Prepares a dump of `path`, which is relative to `root`.
     pub async fn dump(&self, snapshot: &Snapshot, root: Option<&[u8]>, path: &[u8]) -> Result<Dump> {
         let (reader, trees) = (self.0.reader.clone(), self.0.trees.clone());
         let context = dump::Context { reader, trees, compute: self.host().compute.clone() };
         Dump::open(context, snapshot, root, path).await
     }
 
-    /// A tree of all its snapshots to look at.
+    /// Returns a virtual file system over all snapshots.
     pub fn view(&self, options: view::Options) -> View {
         let (api, ring) = (self.0.client.0.api.clone(), self.0.ring.clone());
         View::new(api, ring, self.0.reader.clone(), self.0.trees.clone(), options)
     }
 
-    /// Checks the repository; the report's verdict says whether all is well.
+    /// Checks the repository. See [`check::Report::verdict`] for the outcome.
     pub async fn check(&self, options: check::Options, progress: &dyn Progress) -> Result<check::Report> {
         let parts = &self.0.client.0;
         let context = check::Context {
@@ -714,7 +725,7 @@ impl Repository {
             ring: self.0.ring.clone(),
             trees: self.0.trees.clone(),
         };
-        // Nothing is called damaged for want of the keys of now.
+        // Reload the keys, so that data from a newer epoch is not reported as damaged.
         context.ring.present().await?;
         check::run(&context, options, progress).await
     }

@@ -1,6 +1,8 @@
-//! Copying a snapshot into another repository, or another cluster: it is backed up there from where it lies. Keys and cuts differ
-//! from repository to repository, so that its chunks are opened, cut and sealed anew; what a copy before it brought is not read
-//! again, by the rules of any incremental backup.
+//! Copies a snapshot to another repository or cluster by using it as the source of a backup.
+//!
+//! Keys and chunk boundaries differ between repositories, so the data is decrypted, re-chunked and
+//! sealed again. As in any incremental backup, files that an earlier copy transferred are not read
+//! again.
 
 use crate::backup::{self, Gaps, Parent};
 use crate::client::Repository;
@@ -23,30 +25,31 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
-/// Bytes of one file read ahead.
+/// Read-ahead per file, in bytes.
 const AHEAD_BYTES: u64 = 16 << 20;
-/// Entries of a directory listed at a time.
+/// Directory entries per listing page.
 const LIST_PAGE: usize = 256;
 
-/// What earlier copies have made of a snapshot.
+/// Whether a snapshot has been copied already.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Copied {
-    /// Nothing yet.
+    /// No copy exists.
     Not,
-    /// All of it is there, as this one.
+    /// This snapshot is a complete copy.
     Whole(Box<Snapshot>),
-    /// There is one that lacks something.
+    /// A copy exists but lacks some paths.
     Incomplete {
-        /// Which one.
+        /// Id of the incomplete copy.
         id: SnapshotId,
-        /// There is a newer one of its host and paths, too: if this one is completed, it will be the latest.
+        /// Whether a newer snapshot with the same host and paths exists. Completing this copy would
+        /// make it the latest instead.
         newer: bool,
     },
 }
 
 impl Repository {
-    /// What is here of a snapshot of another repository: copies have its host, paths, user and times. The recorded time alone may
-    /// be that of several, since whoever makes them chooses it.
+    /// Finds this repository's copy of a snapshot from another repository. Copies match on host,
+    /// paths, user and all times: the recorded time alone is user-chosen and need not be unique.
     pub async fn copy_of(&self, snapshot: &Snapshot) -> Result<Copied> {
         let info = &snapshot.info;
         let mut group = self.list(&Filter::default()).await?.snapshots;
@@ -61,9 +64,12 @@ impl Repository {
         Ok(copies().next_back().map_or(Copied::Not, |copy| Copied::Incomplete { id: copy.id, newer }))
     }
 
-    /// Copies a snapshot of another repository into this one. Its host, user, paths, tags and time stay; it gets an id of its
-    /// own. What cannot be read is missing in it, and that is an error; the next copy builds on it. If the other cluster does not
-    /// answer any more there is no copy. Cancelling it leaves what cancelling a backup leaves.
+    /// Copies a snapshot from another repository. The copy keeps host, user, paths, tags and time,
+    /// and gets a new id.
+    ///
+    /// If paths cannot be read, the copy is saved without them and an error is returned; the next
+    /// copy builds on it. If the source cluster becomes unreachable, no copy is saved. Cancellation
+    /// works as for a backup.
     pub async fn copy(
         &self,
         from: &Repository,
@@ -71,14 +77,15 @@ impl Repository {
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
         let info = &snapshot.info;
-        // One that lacks something is completed, and not made once more if nothing can be added.
+        // Build on an incomplete copy, and save no duplicate if nothing can be added.
         let begun = match self.copy_of(snapshot).await? {
             Copied::Incomplete { id, .. } => Some(id),
             Copied::Not | Copied::Whole(_) => None,
         };
         let options = backup::Options {
             paths: info.paths.clone(),
-            // Older snapshots give a disk the time of its node in /dev, which stands still while the disk is written.
+            // Older snapshots give a disk image the mtime of its device node, which writes to the
+            // disk do not update.
             kind: match begun {
                 None if info.paths.iter().any(|path| path.starts_with(b"/dev/")) => SnapshotKind::Full,
                 _ => SnapshotKind::Incremental,
@@ -119,7 +126,7 @@ fn missing(copy: &SnapshotInfo, original: &Snapshot) -> u64 {
     copy.stats.unreadable.saturating_sub(original.info.stats.unreadable)
 }
 
-/// A snapshot as a tree to back up.
+/// A snapshot presented as a backup source.
 struct SnapshotSource {
     trees: Arc<dyn ChunkSource>,
     reader: Arc<ChunkReader>,
@@ -128,7 +135,7 @@ struct SnapshotSource {
     marked: Arc<Marked>,
 }
 
-/// The files listed so far that changed while the original was made.
+/// The files listed so far that changed while the original was being backed up.
 #[derive(Default)]
 struct Marked(Mutex<BTreeSet<Vec<u8>>>);
 
@@ -138,13 +145,14 @@ impl Marked {
     }
 }
 
-/// Where it is said that the other cluster does not answer, or not us. A backup would take it for a path that cannot be read, and
-/// go on to the next.
+/// Aborts the copy when the source cluster is unreachable or refuses us. The backup would otherwise
+/// treat the error as an unreadable path and continue.
 #[derive(Clone)]
 struct Lost(mpsc::Sender<Arc<Error>>);
 
 impl Lost {
-    /// The answer, or what is wrong with a path. If it is the cluster, whoever asked waits for the end of the copy.
+    /// Converts a per-path error to an I/O error. On a cluster-wide error, signals the abort and
+    /// never returns.
     async fn sift<T>(&self, answer: Result<T, impl Into<Arc<Error>>>) -> io::Result<T> {
         let error: Arc<Error> = match answer {
             Ok(value) => return Ok(value),
@@ -153,7 +161,7 @@ impl Lost {
         if error.exit_code() == 1 {
             return Err(io::Error::other(error.to_string()));
         }
-        // The first word is enough.
+        // The first error is enough to abort.
         let _ = self.0.try_send(error);
         std::future::pending().await
     }
@@ -175,7 +183,7 @@ impl SnapshotSource {
         entry.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// A file about to be read, and the places of its first bytes.
+    /// Opens a file and returns it with the chunks that cover its first `want` bytes.
     async fn begin(&self, path: &[u8], want: usize) -> io::Result<(SnapshotFile, Vec<Placed>)> {
         let entry = self.entry(path).await?;
         let Node::File { size, content } = &entry.node else {
@@ -239,7 +247,8 @@ impl Source for SnapshotSource {
         opened.pop().unwrap_or_else(|| Err(io::ErrorKind::NotFound.into()))
     }
 
-    /// All of them from one plan: small files of a directory lie beside each other.
+    /// Fetches all files with one read plan, because a directory's small files are adjacent in
+    /// packs.
     async fn open_all(&self, paths: &[Vec<u8>], want: usize) -> Vec<io::Result<Opened>> {
         let mut begun = Vec::with_capacity(paths.len());
         for path in paths {
@@ -297,7 +306,7 @@ struct SnapshotFile {
     pending: BytesMut,
     /// The last chunk that was all zeros. Further uses of it are a hole.
     zero_chunk: Option<ChunkId>,
-    /// The place after a hole, taken from `chunks` but not read yet.
+    /// The chunk after a hole, taken from `chunks` but not read yet.
     held: Option<Placed>,
     seen: Fingerprint,
     lost: Lost,
@@ -311,7 +320,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Places of the next bytes, so many at least unless the file ends.
+    /// Returns the next chunks, covering at least `bytes` unless the file ends.
     async fn places(&mut self, bytes: u64) -> io::Result<Vec<Placed>> {
         let (mut places, mut sum) = (Vec::new(), 0);
         while sum < bytes {
@@ -339,7 +348,7 @@ impl SnapshotFile {
         self.take(places, read).await?;
         let head = self.pending.split_to(want.min(self.pending.len())).freeze();
         let seen = self.seen;
-        // The caller takes the file for ended if fewer bytes came than it wanted.
+        // A short head tells the caller that the file has ended.
         let rest = (head.len() == want).then(|| Box::new(self) as Box<dyn SourceFile>);
         Ok(Opened { head, seen, rest })
     }

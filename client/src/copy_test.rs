@@ -1,4 +1,4 @@
-//! Copies between two clusters in memory.
+//! Tests of copying between two in-memory clusters.
 
 use super::*;
 use crate::format::{Content, ContentChunk, UnreadablePath};
@@ -6,7 +6,7 @@ use crate::progress::Silent;
 use crate::testing::{Planter, entry};
 use farshore_core::host::task::splitmix;
 
-/// A copy that lacked files was taken for done by the next one.
+/// An incomplete copy must not count as done.
 #[tokio::test]
 async fn a_copy_that_lacks_something_is_completed_by_the_next_one() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
@@ -42,7 +42,7 @@ async fn a_copy_that_lacks_something_is_completed_by_the_next_one() {
     assert_eq!(Some(done.id), copied.snapshot);
 }
 
-/// Regression: the copy of a cluster that went away meanwhile lacked nearly everything, and was the latest snapshot.
+/// Losing the source cluster must not leave a nearly empty copy as the latest snapshot.
 #[tokio::test]
 async fn a_copy_ends_when_nobody_answers_any_more() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
@@ -51,14 +51,14 @@ async fn a_copy_ends_when_nobody_answers_any_more() {
     p.snapshot(1, "h", root).await;
     let (from, to) = (p.repository().await, there.repository().await);
     let snapshot = from.snapshots(&Filter::default()).await.unwrap().remove(0);
-    // The directory can be read, and the file cannot.
+    // The directory is readable, but the file is not.
     p.cluster.state().answers = Some(1);
     let copied = to.copy(&from, &snapshot, Arc::new(Silent)).await;
     assert_eq!(copied.unwrap_err().exit_code(), 13);
     assert!(to.snapshots(&Filter::default()).await.unwrap().is_empty());
 }
 
-/// Regression: of several backups with the same `--time` one was copied, and the others were said to be there.
+/// Backups made with the same `--time` must not be mistaken for copies of each other.
 #[tokio::test]
 async fn snapshots_of_one_recorded_time_are_all_copied() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
@@ -77,7 +77,7 @@ async fn snapshots_of_one_recorded_time_are_all_copied() {
     }
 }
 
-/// Regression: the node of a disk does not change when the disk is written, and the copy of today's image was yesterday's.
+/// Writing a disk does not change its device node, so an image must not be skipped as unchanged.
 #[tokio::test]
 async fn the_image_of_a_disk_is_copied_though_its_times_stand_still() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
@@ -97,7 +97,7 @@ async fn the_image_of_a_disk_is_copied_though_its_times_stand_still() {
     }
 }
 
-/// `restore --delete` spares what the backup could not read, also from a copy.
+/// `restore --delete` spares paths that the backup could not read. That must also hold for a copy.
 #[tokio::test]
 async fn a_copy_lists_what_the_original_lacks_and_is_whole_all_the_same() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
@@ -106,7 +106,7 @@ async fn a_copy_lists_what_the_original_lacks_and_is_whole_all_the_same() {
     p.snapshot(1, "h", root).await;
     let (from, to) = (p.repository().await, there.repository().await);
     let mut snapshot = from.snapshots(&Filter::default()).await.unwrap().remove(0);
-    // What was asked for and could not be read is in the list of paths, and not in the tree.
+    // An unreadable source path appears in the path list but not in the tree.
     let gap = UnreadablePath { path: b"/closed".to_vec(), why: "no".into() };
     snapshot.info.paths = vec![b"/a".to_vec(), b"/closed".to_vec()];
     snapshot.info.unreadable = vec![gap.clone()];
@@ -116,7 +116,7 @@ async fn a_copy_lists_what_the_original_lacks_and_is_whole_all_the_same() {
     assert!(matches!(to.copy_of(&snapshot).await.unwrap(), Copied::Whole(_)));
 }
 
-/// Regression: files that a restore refuses were copied with whatever their chunks held, and passed for whole from then on.
+/// A file that a restore rejects must not become a valid-looking file in the copy.
 #[tokio::test]
 async fn a_file_whose_lengths_do_not_agree_is_not_copied() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);

@@ -1,5 +1,5 @@
-//! What differs between two snapshots, or between two directories of them: both trees are walked side by side in the order of
-//! names, and what is the same directory in both is not entered.
+//! Compares two snapshots, or two directories in them. Both trees are walked together in name
+//! order, and identical subdirectories are skipped.
 
 use crate::error::{Error, Result};
 use crate::files::RelPath;
@@ -13,22 +13,22 @@ use std::sync::Arc;
 /// How an entry differs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// Only the second has it.
+    /// Only in the second snapshot.
     Added,
-    /// Only the first has it.
+    /// Only in the first snapshot.
     Removed,
-    /// Other contents.
+    /// The contents differ.
     Modified,
-    /// Other contents under the same size, times and inode: one of both may be rotten.
+    /// The contents differ although size, times and inode match, which suggests bit rot.
     Rotten,
-    /// The same contents, other attributes.
+    /// Only the attributes differ.
     Attributes,
-    /// Another kind of thing.
+    /// The file type differs.
     Type,
 }
 
 impl Change {
-    /// The letter that restic has for it.
+    /// Returns the letter that restic prints for this change.
     pub fn letter(self) -> &'static str {
         match self {
             Change::Added => "+",
@@ -44,13 +44,13 @@ impl Change {
 /// One difference.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Difference {
-    /// Absolute path in the snapshot, with a slash behind that of a directory.
+    /// Absolute path in the snapshot. Directories end with a slash.
     pub path: Vec<u8>,
-    /// What it is.
+    /// The kind of change.
     pub change: Change,
 }
 
-/// What only one of both has.
+/// Counts of added or removed entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tally {
     /// Regular files.
@@ -76,28 +76,29 @@ impl Tally {
     }
 }
 
-/// All differences together.
+/// Totals of a comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Totals {
-    /// Files with other contents.
+    /// Files whose contents differ.
     pub changed_files: u64,
-    /// Only in the second.
+    /// Entries only in the second snapshot.
     pub added: Tally,
-    /// Only in the first.
+    /// Entries only in the first snapshot.
     pub removed: Tally,
 }
 
-/// A place in a snapshot.
+/// One side of a comparison.
 #[derive(Clone, Copy)]
 pub struct Side<'a> {
-    /// Which snapshot.
+    /// The snapshot to compare.
     pub snapshot: &'a Snapshot,
-    /// A directory of it, `None` for all.
+    /// A directory in it; `None` for the root.
     pub path: Option<&'a [u8]>,
 }
 
-/// Compares two directories, calling `each` for every difference, in the order of paths; entries that differ in nothing but
-/// attributes only if `attributes`. Directories that cannot be read are an error at the end, after everything else.
+/// Compares two directories, calling `each` for every difference in path order. Attribute-only
+/// changes are reported if `attributes` is set. An unreadable directory does not stop the walk; its
+/// error is returned at the end.
 pub async fn diff(
     source: Arc<dyn ChunkSource>,
     (one, other): (Side<'_>, Side<'_>),
@@ -122,7 +123,7 @@ async fn root_of(source: &dyn ChunkSource, side: Side<'_>) -> Result<ChunkId> {
     }
 }
 
-/// A directory of one side, one entry looked at ahead.
+/// One side's directory iterator, with one entry of lookahead.
 struct Half {
     entries: DirIter,
     next: Option<Entry>,
@@ -137,7 +138,7 @@ impl Half {
     }
 }
 
-/// The same directory on both sides, or one that only one side has.
+/// A directory being compared. It may exist on one side only.
 struct Level {
     path: RelPath,
     old: Option<Half>,
@@ -145,7 +146,7 @@ struct Level {
 }
 
 impl Level {
-    /// The next name: what the first has under it, and what the second has.
+    /// Returns each side's entry for the next name.
     async fn pair(&mut self) -> Result<(Option<Entry>, Option<Entry>)> {
         for half in [&mut self.old, &mut self.new].into_iter().flatten() {
             half.fill().await?;
@@ -186,7 +187,7 @@ impl Comparison<'_> {
         self.broken.get_or_insert(error);
     }
 
-    /// Looks at one name; false at the end.
+    /// Compares the next name. Returns false at the end.
     async fn step(&mut self) -> bool {
         let Some(level) = self.open.last_mut() else { return false };
         let (pair, dir) = (level.pair().await, level.path.clone());
@@ -228,7 +229,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// How the entries differ, and counts it.
+    /// Classifies the difference between two entries and updates the totals.
     fn change(&mut self, old: &Option<Entry>, new: &Option<Entry>) -> Option<Change> {
         let (old, new) = match (old, new) {
             (Some(old), Some(new)) => (old, new),
@@ -249,7 +250,7 @@ impl Comparison<'_> {
         }
         let same_meta = old.meta == new.meta;
         match (&old.node, &new.node) {
-            // What is below it is looked at by itself.
+            // The children are compared separately.
             (Node::Dir { .. }, Node::Dir { .. }) => {}
             (Node::File { size: before, .. }, Node::File { size: after, .. }) if old.node != new.node => {
                 self.totals.changed_files += 1;

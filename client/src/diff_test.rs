@@ -1,4 +1,4 @@
-//! Two snapshots planted by hand, compared and searched.
+//! Tests of diff, find and ls on two in-memory snapshots.
 
 use super::*;
 use crate::files::FileTime;

@@ -1,7 +1,7 @@
-//! Drills: a restore made to find out whether it works and how long it takes, while part of the cluster counts as lost.
+//! Restore drills: test that a restore works, and measure how long it takes, while part of the
+//! cluster is treated as lost.
 //!
-//! A backup that nobody has ever restored is a hope. A drill takes the way of a real restore, through the same plan, the same
-//! shards and the same checks: every chunk is decoded and compared with the keyed hash it was recorded under.
+//! A drill uses the real restore path. Every chunk is decoded and verified against its keyed hash.
 
 use crate::client::Repository;
 use crate::error::{Error, Result};
@@ -17,51 +17,53 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How thoroughly, and where to.
+/// What a drill restores, and where.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Options {
     /// Directory or file of the snapshot; `None` for all of it.
     pub root: Option<Vec<u8>>,
-    /// Which files; all if not said.
+    /// Restores only a sample of the files; `None` for all.
     pub sample: Option<Sample>,
-    /// Directory of this machine to restore into and to read back from; `None` to write nothing. Refused unless it is empty.
+    /// Local directory to restore into and verify; `None` to discard the data. It must be empty
+    /// unless `name` is set.
     pub dir: Option<PathBuf>,
-    /// Restores into a directory of its own in that one, in the place of what the last drill of this name has left there.
+    /// Restores into a subdirectory with this name, replacing the previous drill of the same name.
     pub name: Option<String>,
 }
 
-/// What was found.
+/// The result of a drill.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What would be read from where.
+    /// The planned reads per region.
     pub plan: RestorePlan,
     /// What was restored.
     pub restored: Summary,
-    /// From the first question to the last byte in its place.
+    /// Duration of the restore.
     pub took: Duration,
-    /// The same for the whole snapshot, in proportion to the bytes; `None` if the sample was too small to tell.
+    /// Duration extrapolated by bytes to the whole snapshot; `None` if the sample was too small.
     pub whole: Option<Duration>,
-    /// What was read back, and how long that took; `None` if nothing was written.
+    /// Result and duration of the read-back; `None` if nothing was written.
     pub verified: Option<(Verified, Duration)>,
 }
 
-/// Less than this says nothing about how long more would take.
+/// Minimum restored bytes for extrapolating the duration.
 const TELLING_BYTES: u64 = 1 << 20;
 
 impl Report {
-    /// Whether there was anything to restore but directories, which is all that a mount leaves that was not there.
+    /// Returns whether there was anything but directories to restore. A backup of an unmounted
+    /// mount point contains only directories.
     pub fn tried(&self) -> bool {
         self.restored.files + self.restored.others + self.restored.problems > 0
     }
-    /// Whether something was tried, and all of it came back right.
+    /// Returns whether something was restored and all of it was correct.
     pub fn passed(&self) -> bool {
         let wrong = self.verified.map_or(0, |(verified, _)| verified.wrong);
         self.tried() && self.restored.problems == 0 && self.plan.summary.problems == 0 && wrong == 0
     }
 }
 
-/// Restores what the options choose. The repository is one that was opened through a client that avoids what counts as lost
-/// ([`crate::Client::avoiding_nodes`]). Each path that does not come back is reported.
+/// Runs a drill and reports every path that fails. To simulate a loss, open the repository through
+/// [`crate::Client::avoiding_nodes`].
 pub async fn run(
     repository: &Repository,
     snapshot: &Snapshot,
@@ -71,11 +73,12 @@ pub async fn run(
     let target = open_target(repository, options).await?;
     let mut chosen = restore::Options { root: options.root.clone(), ..restore::Options::default() };
     chosen.select.sample = options.sample;
-    // What cannot be read is told when it is tried.
+    // Plan silently: the real run reports unreadable paths.
     let mut planned = restore::Options { dry_run: true, ..chosen.clone() };
     let mut plan = repository.restore(snapshot, &planned, &Nowhere, &Silent).await?;
     if plan.files == 0 && plan.problems == 0 && options.sample.is_some() {
-        // Of few files none may be drawn, which would prove nothing.
+        // A sample of few files can be empty, which would prove nothing. Restore everything
+        // instead.
         (chosen.select.sample, planned.select.sample) = (None, None);
         plan = repository.restore(snapshot, &planned, &Nowhere, &Silent).await?;
     }
@@ -104,8 +107,8 @@ pub async fn run(
     Ok(Report { plan, restored, took, whole, verified })
 }
 
-/// The directory to restore into, if there is one. A restore takes over what is right of the files that it finds and does not read
-/// that from the cluster: where anything stands, a drill would pass without the backup.
+/// Opens the target directory, if any. It must be empty: a restore reuses matching local data, so
+/// existing files could let a drill pass without reading the backup.
 async fn open_target(repository: &Repository, options: &Options) -> Result<Option<RealTarget>> {
     let Some(dir) = &options.dir else { return Ok(None) };
     let (host, failed) = (repository.host(), |e| Error::local(format!("cannot use {}", dir.display()), e));
@@ -141,7 +144,7 @@ mod tests {
         (p, repository, snapshot)
     }
 
-    /// A mount was not there for weeks, and every drill passed.
+    /// A snapshot of an unmounted mount point must not pass.
     #[tokio::test]
     async fn a_drill_of_nothing_does_not_pass() {
         let mut p = Planter::new(100_000).await;
@@ -154,7 +157,7 @@ mod tests {
         assert!(report.restored.dirs > 0 && !report.passed());
     }
 
-    /// Regression: files of the drill before were taken for what the cluster had sent, and a lost pack went unnoticed.
+    /// Files left by the previous drill must not hide a lost pack.
     #[tokio::test]
     async fn a_drill_does_not_pass_by_what_the_last_one_has_left() {
         let (p, repository, snapshot) = planted().await;

@@ -1,12 +1,12 @@
-//! What can go wrong for a client, once: each variant is something a caller acts on differently, each message says in
-//! one line what failed, why, and what to do next, and each has the exit code of the command line's contract.
+//! The client's error type. Each variant calls for a different reaction, has a one-line message
+//! with the cause and the next step, and maps to a command-line exit code.
 
 use farshore_core::id::{Ordinal, PackId, SessionId, SnapshotId};
 use farshore_core::retry::Retry;
 use std::fmt;
 use std::sync::Arc;
 
-/// Result of everything public in this crate.
+/// The result type of this crate's public functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a client call failed.
@@ -21,18 +21,19 @@ pub enum Error {
     /// No key slot opens with the given passphrase.
     #[error("wrong password for repository {0:?}: no key slot opens with it; check the password or key file")]
     WrongPassword(String),
-    /// The key opens nothing of the repository: it is there to add to it.
+    /// The key is put-only, and the operation reads or changes the repository.
     #[error(
         "this key of repository {0:?} can only add snapshots (farshore backup): whatever reads or changes anything needs \
          another key"
     )]
     PutOnly(String),
-    /// The cluster does not accept our certificate, or we do not accept theirs, or the profile is unusable.
+    /// The cluster does not accept our certificate, or we do not accept theirs, or the profile is
+    /// unusable.
     #[error(
         "credentials do not work: {0}; check that the profile belongs to this cluster and is not revoked"
     )]
     Credential(String),
-    /// A session could not be opened, or it was ended while we worked.
+    /// The write session could not be opened, or ended during the backup.
     #[error("write session {0} has ended; run the backup again: what is already stored is not sent twice")]
     SessionEnded(SessionId),
     /// No node of the cluster answered in time.
@@ -41,9 +42,9 @@ pub enum Error {
         .tried.join(", ")
     )]
     Unreachable {
-        /// Every address asked.
+        /// The addresses that were tried.
         tried: Vec<String>,
-        /// What the last one failed with.
+        /// The last error.
         last: String,
     },
     /// Nodes answer, but no majority of voters does.
@@ -52,15 +53,16 @@ pub enum Error {
         .tried.len()
     )]
     NoQuorum {
-        /// Every address asked.
+        /// The addresses that were tried.
         tried: Vec<String>,
-        /// What the last one said.
+        /// The last error.
         last: String,
     },
-    /// Too few nodes take shards for the repository's write floor.
+    /// Too few nodes accept shards to meet the repository's write floor.
     #[error("below the write floor: {0}; nothing is lost, run the backup again when more nodes take shards")]
     BelowFloor(String),
-    /// Chunks a snapshot names are gone. Backup sends them again; nobody else sees this.
+    /// Chunks that a snapshot refers to were garbage-collected. A backup handles this by uploading
+    /// them again.
     #[error("{} chunks of the snapshot are gone and must be sent again; run the backup again", .0.len())]
     ChunksGone(Vec<Ordinal>),
     /// One node says that a snapshot is saved, and another denies it.
@@ -70,9 +72,9 @@ pub enum Error {
         .snapshot.short()
     )]
     Disputed {
-        /// Which one.
+        /// The disputed snapshot.
         snapshot: SnapshotId,
-        /// What the other one says.
+        /// The second node's answer.
         why: String,
     },
     /// A grant, a lock or a rule of the catalogue forbids it.
@@ -81,103 +83,103 @@ pub enum Error {
     /// The policy cannot be met by this cluster.
     #[error("the policy cannot be met: {0}")]
     Policy(String),
-    /// No snapshot answers to this name.
+    /// No snapshot matches this name.
     #[error("no snapshot matches {0:?}; list them with `farshore snapshots`")]
     SnapshotMissing(String),
-    /// A short id fits several snapshots.
+    /// An id prefix matches several snapshots.
     #[error("snapshot id {spec:?} fits several: {}; give more digits", .fits.iter().map(SnapshotId::short).collect::<Vec<_>>().join(", "))]
     SnapshotAmbiguous {
-        /// What was asked for.
+        /// The prefix.
         spec: String,
-        /// What it could mean.
+        /// The matching snapshots.
         fits: Vec<SnapshotId>,
     },
     /// The snapshot has no such path.
     #[error("snapshot {} has no {path:?}; list its contents with `farshore ls {}`", .snapshot.short(), .snapshot.short())]
     PathMissing {
-        /// Which snapshot.
+        /// The snapshot that was searched.
         snapshot: SnapshotId,
-        /// What it lacks.
+        /// The missing path.
         path: String,
     },
     /// Too few good shards of a pack can be read now.
     #[error("pack {} cannot be read: {why}; try again when more nodes are up", .pack.short())]
     Unreadable {
-        /// Which pack.
+        /// The unreadable pack.
         pack: PackId,
-        /// What each shard said, shortened.
+        /// A summary of the shard errors.
         why: String,
     },
-    /// A copy was made of what could be read.
+    /// A copy was saved without the paths that could not be read.
     #[error(
         "the copy of snapshot {} lacks {paths} paths that could not be read; copy it again when more nodes are up",
         .snapshot.short()
     )]
     CopyIncomplete {
-        /// What was copied.
+        /// The source snapshot.
         snapshot: SnapshotId,
-        /// How many it lacks.
+        /// Number of missing paths.
         paths: u64,
     },
-    /// Stored bytes are not what was written, though enough shards were good.
+    /// Stored data fails verification although enough shards were good.
     #[error("{what} is corrupt: {why}; run `farshore check --read-data`")]
     Corrupt {
-        /// What was being opened.
+        /// The corrupt object.
         what: String,
         /// What is wrong with it.
         why: String,
     },
-    /// Sealed with keys that came after ours.
+    /// Data is sealed with keys of an epoch newer than the known ones.
     #[error("{what} is sealed with keys of epoch {epoch}, which are not known here; run the command again")]
     LaterKeys {
-        /// What was being opened.
+        /// The sealed object.
         what: String,
-        /// Which epoch, from 0.
+        /// Its epoch, counted from 0.
         epoch: u16,
     },
-    /// One path of a snapshot, among others that were well.
+    /// An error that affects one path of a snapshot.
     #[error("{path}: {why}")]
     At {
-        /// Its name.
+        /// The affected path.
         path: String,
-        /// What is wrong with it. Several paths may share one reason.
+        /// The cause, which several paths may share.
         why: Arc<Error>,
     },
     /// A check or verification found damage.
     #[error("check failed: {0}")]
     CheckFailed(String),
-    /// A local file or directory.
+    /// An I/O error on a local file or directory.
     #[error("{what}: {source}")]
     Local {
-        /// Verb and object.
+        /// The operation and its path.
         what: String,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The caller asked for something that makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The other side answered something its protocol does not allow.
+    /// A node's reply violates the protocol.
     #[error("the cluster's answer makes no sense: {0}; are all nodes and this client of the same version?")]
     Protocol(String),
 }
 
 impl Error {
-    /// A failed system call on a path.
+    /// Builds an error for a failed local operation.
     pub fn local(what: impl Into<String>, source: std::io::Error) -> Self {
         Error::Local { what: what.into(), source }
     }
-    /// What is wrong with one path; without parts it is the root.
+    /// Builds an error for one path. An empty path means the root.
     pub fn at(path: &impl fmt::Display, why: Arc<Error>) -> Self {
         let path = path.to_string();
         Error::At { path: if path.is_empty() { "/".into() } else { path }, why }
     }
-    /// Stored bytes that fail their check.
+    /// Builds an error for stored data that fails verification.
     pub fn corrupt(what: impl Into<String>, why: impl ToString) -> Self {
         Error::Corrupt { what: what.into(), why: why.to_string() }
     }
 
-    /// Exit code of the command line; docs/operations.md lists them.
+    /// Returns the command line's exit code; see docs/reference/exit-codes.md.
     pub fn exit_code(&self) -> u8 {
         match self {
             Error::RepositoryMissing(_) => 10,
@@ -204,7 +206,7 @@ impl Error {
         }
     }
 
-    /// Whether doing the same again can help.
+    /// Returns whether retrying can help.
     pub fn retry(&self) -> Retry {
         match self {
             Error::Unreachable { .. }
@@ -256,7 +258,7 @@ mod tests {
         assert_eq!(error.retry(), Retry::Later);
     }
 
-    /// Regression: a service that asked was told to give up a backup that only had to be run again.
+    /// An error whose message says to run the command again must be classified as retryable.
     #[test]
     fn what_says_to_run_it_again_may_be_tried_again() {
         let later = Error::LaterKeys { what: "x".into(), epoch: 1 };

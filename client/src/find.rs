@@ -1,4 +1,4 @@
-//! Finding paths in snapshots by patterns and times.
+//! Searches snapshots for paths by pattern and modification time.
 
 use crate::error::{Error, Result};
 use crate::files::RelPath;
@@ -10,17 +10,18 @@ use farshore_core::id::ChunkId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Directories in which nothing was found are remembered up to this number: in the next snapshot most are the same.
+/// Maximum number of remembered directories without a match. Most recur unchanged in the next
+/// snapshot and can be skipped.
 const BARREN_MAX: usize = 65_536;
 
-/// What is looked for.
+/// Search criteria.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wanted {
-    /// Which paths, by patterns. What a pattern matches is found with everything below it, as in restic.
+    /// Path patterns. As in restic, a match includes everything below it.
     pub select: Select,
-    /// Changed at this time or later, Unix milliseconds.
+    /// Earliest modification time, Unix milliseconds.
     pub since_ms: Option<i64>,
-    /// Changed at this time or earlier, Unix milliseconds.
+    /// Latest modification time, Unix milliseconds.
     pub until_ms: Option<i64>,
 }
 
@@ -31,7 +32,7 @@ impl Wanted {
     }
 }
 
-/// Looks through one snapshot after the other.
+/// Searches one snapshot after another.
 pub struct Finder {
     source: Arc<dyn ChunkSource>,
     wanted: Wanted,
@@ -40,20 +41,20 @@ pub struct Finder {
 }
 
 impl Finder {
-    /// Has looked at nothing yet.
+    /// Creates a finder.
     pub fn new(source: Arc<dyn ChunkSource>, wanted: Wanted) -> Self {
         Finder { source, selector: wanted.select.compile(), wanted, barren: BTreeSet::new() }
     }
 
-    /// Calls `each` for every entry of the snapshot that is wanted, in the order of paths. Directories that cannot be read are
-    /// an error at the end, after everything else.
+    /// Calls `each` for every matching entry, in path order. An unreadable directory does not stop
+    /// the search; its error is returned at the end.
     pub async fn look(
         &mut self,
         snapshot: &Snapshot,
         each: &mut (dyn FnMut(ListedEntry) + Send),
     ) -> Result<()> {
         let mut walk = Walk::new(self.source.clone(), snapshot.info.root);
-        // The directories that the walk is in, and whether anything was found in each.
+        // The open directories, and whether each has had a match.
         let mut inside: Vec<(RelPath, ChunkId, bool)> = Vec::new();
         let mut broken: Option<Error> = None;
         while let Some(step) = walk.next().await {

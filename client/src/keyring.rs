@@ -1,5 +1,5 @@
-//! The keys of an opened repository, and how they are kept up: whoever meets something sealed with later keys than it has
-//! reads the repository's record again, once, and finds them there.
+//! The keys of an unlocked repository. When a reader meets data from a newer key epoch, the ring
+//! reloads the repository's record once to get the new keys.
 
 use crate::api::{CatalogueApi, second_word};
 use crate::crypto::{Epochs, RepoKeys, Unlocked, WrongSecret, reopen};
@@ -14,23 +14,23 @@ pub struct KeyRing {
     api: Arc<dyn CatalogueApi>,
     name: Name,
     keys: RepoKeys,
-    /// The slot it was opened with; another one after a change of key.
+    /// The slot in use; replaced when the key is changed.
     unlocked: Mutex<Unlocked>,
-    /// The highest epoch for which the record was read in vain. A node that marks what it hands out with epochs that do not
-    /// exist must not make us ask for ever.
+    /// The highest epoch that a reload did not find. It stops a node from causing endless reloads
+    /// by marking data with nonexistent epochs.
     in_vain: AtomicU32,
 }
 
 impl KeyRing {
-    /// The keys that a slot gave.
+    /// Creates a ring from an opened slot and its keys.
     pub fn new(api: Arc<dyn CatalogueApi>, name: Name, keys: RepoKeys, unlocked: Unlocked) -> Self {
         KeyRing { api, name, keys, unlocked: Mutex::new(unlocked), in_vain: AtomicU32::new(0) }
     }
-    /// The keys. All clones learn what one does.
+    /// Returns the keys. All clones share newly loaded epochs.
     pub fn keys(&self) -> &RepoKeys {
         &self.keys
     }
-    /// Goes on with another slot.
+    /// Switches to another slot.
     pub fn use_slot(&self, unlocked: Unlocked) {
         *self.unlocked.lock().unwrap_or_else(PoisonError::into_inner) = unlocked;
     }
@@ -38,13 +38,14 @@ impl KeyRing {
         self.unlocked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The record of now, and the root key that is in our slot now. What it says of epochs is learnt.
+    /// Reloads the repository's record and loads any new epochs. Returns the record and our slot's
+    /// current content.
     pub async fn present(&self) -> Result<(RepoRecord, Unlocked)> {
         let shown = shown(self.api.as_ref(), &self.name).await?;
         newest(shown, |record| self.learn_from(record))
     }
 
-    /// Learns the epochs of a record that was read just now. The number is that of the newest.
+    /// Loads a record's epochs. Returns the newest epoch's number and our reopened slot.
     fn learn_from(&self, record: &RepoRecord) -> Result<(u16, Unlocked)> {
         if record.id != self.keys.repo() {
             return Err(Error::RepositoryMissing(self.name.to_string()));
@@ -56,7 +57,7 @@ impl KeyRing {
         Ok((epochs.newest(), unlocked))
     }
 
-    /// Whether what failed may succeed now, because its keys were learnt since.
+    /// Loads newer keys if `error` calls for them. Returns whether a retry can now succeed.
     pub async fn learn_for(&self, error: &Error) -> bool {
         let Error::LaterKeys { epoch, .. } = error else { return false };
         if self.keys.epoch() >= *epoch {
@@ -70,13 +71,13 @@ impl KeyRing {
                 self.in_vain.fetch_max(u32::from(*epoch), Ordering::Relaxed);
             }
             Ok(_) => {}
-            // That says nothing of the epoch, so whoever needs it next asks again.
+            // A failed reload says nothing about the epoch, so the next caller tries again.
             Err(error) => tracing::warn!(%error, "later keys cannot be had"),
         }
         self.keys.epoch() >= *epoch
     }
 
-    /// Asks once more if later keys had to be learnt first.
+    /// Runs `ask`, and retries it once if newer keys had to be loaded.
     pub async fn with_keys<T, F: Future<Output = Result<T>>>(&self, ask: impl Fn() -> F) -> Result<T> {
         match ask().await {
             Err(error) if self.learn_for(&error).await => ask().await,
@@ -85,8 +86,8 @@ impl KeyRing {
     }
 }
 
-/// The record of a repository as one node shows it, then as a second one does, if one answers: a node in hostile hands could show
-/// the keys from before somebody lost his. [`newest`] chooses.
+/// Fetches a repository's record from one node and, if possible, from a second one. A compromised
+/// node could serve the record from before a key was removed. [`newest`] chooses between them.
 pub async fn shown(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord>> {
     let mut records = vec![api.get_repository(name).await?];
     if let Some(others) = api.elsewhere() {
@@ -95,8 +96,8 @@ pub async fn shown(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord
     Ok(records)
 }
 
-/// Of the records that were shown the one with the newest keys, and what `open` gives of it beside the number of its epoch. Of
-/// equals it is the last, which was read later.
+/// Picks the record with the newest key epoch; on a tie, the one fetched last. `open` returns a
+/// record's epoch and the value to return with it.
 pub fn newest<T>(
     shown: Vec<RepoRecord>,
     open: impl Fn(&RepoRecord) -> Result<(u16, T)>,
@@ -108,7 +109,7 @@ pub fn newest<T>(
     Ok((record, opened))
 }
 
-/// The epochs of a record, by the root key of one of its slots.
+/// Opens a record's epochs with the root key from one of its slots.
 pub fn epochs_of(record: &RepoRecord, unlocked: &Unlocked) -> Result<Epochs> {
     let epochs = Epochs::open(record.id, &unlocked.root, &record.key_slots);
     epochs.map_err(|broken| broken.of("key ring of the repository"))

@@ -1,5 +1,5 @@
-//! Farshore's client library: backs files up into a cluster, and restores them. It prints nothing and reads no arguments;
-//! the `farshore` command is one program on top of it, and yours may be another.
+//! Farshore's client library: backs files up to a cluster and restores them. It prints nothing and
+//! parses no arguments; the `farshore` command is built on top of it.
 //!
 //! ```no_run
 //! use farshore_client::{Backup, Client, Restore};
@@ -17,22 +17,24 @@
 //! # }
 //! ```
 //!
-//! It runs in a Tokio runtime with time and input and output enabled. A [`Client`] belongs to the one in which it was made: when
-//! that ends, make another client.
+//! It needs a Tokio runtime with time and I/O enabled. A [`Client`] is tied to the runtime that
+//! created it; create a new one if that runtime shuts down.
 //!
-//! # From here on
+//! # Where to start
 //!
 //! | to | see |
 //! |---|---|
 //! | reach a cluster, create and open repositories | [`Client`] |
 //! | save files | [`Backup`] |
-//! | get them back, or learn what that would read and cost | [`Restore`], [`RestorePlan`] |
-//! | list, compare, search, check, forget and lock what is saved | [`Repository`] |
-//! | watch | [`Backup::watched`], [`Restore::watched`], [`events`]; every single file: [`Progress`](progress::Progress) |
+//! | restore files, or estimate the traffic and cost | [`Restore`], [`RestorePlan`] |
+//! | list, compare, search, check, forget and lock snapshots | [`Repository`] |
+//! | follow progress | [`Backup::watched`], [`Restore::watched`], [`events`] |
+//! | get an event per file | [`Progress`](progress::Progress) |
 //!
-//! # Watching
+//! # Progress
 //!
-//! Work tells what it does as a stream that ends with it. A slow reader holds nothing up and loses no count:
+//! An operation reports progress as a stream that ends with it. A slow reader does not block the
+//! operation and loses no counts:
 //!
 //! ```no_run
 //! # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -55,28 +57,30 @@
 //! # }
 //! ```
 //!
-//! # Stopping
+//! # Cancellation
 //!
-//! Every future of [`Client`], [`Repository`], [`Backup`] and [`Restore`] may be dropped at any time. A dropped backup leaves no
-//! snapshot, or a whole one if only clearing up was left to do, a dropped restore whole files and no others, and both leave the
-//! repository sound. The next run goes on: what is stored is not sent again, what is restored is not fetched again.
+//! Every future of [`Client`], [`Repository`], [`Backup`] and [`Restore`] may be dropped at any
+//! time, and the repository stays consistent. A dropped backup leaves no snapshot, or a complete
+//! one if only cleanup remained. A dropped restore leaves only complete files. The next run resumes
+//! without transferring the same data again.
 //!
-//! Only a call that hangs in the system, such as one to a file server that is gone, keeps its thread until it returns. A runtime
-//! waits for such threads when it is dropped; `Runtime::shutdown_timeout` does not.
+//! A hung system call, for example to an unreachable file server, keeps its thread until it
+//! returns. Dropping a runtime waits for such threads; `Runtime::shutdown_timeout` does not.
 //!
 //! # Errors
 //!
-//! [`Error`] has a variant for each thing that a program may do about it, its text says what a person can do, and
-//! [`Error::retry`] whether doing the same again can help. Single files that cannot be read or written are no errors: the work
-//! goes on and its summary counts them.
+//! [`Error`] has a variant for each case that a program may handle differently. Its message tells a
+//! user what to do next, and [`Error::retry`] says whether retrying can help. A single file that
+//! cannot be read or written is not an error: the operation continues and its summary counts it.
 //!
-//! # What stays as it is
+//! # Stability
 //!
-//! What this page names is kept as it is as far as possible; structures and enums that may grow say so. Modules that are not
-//! listed here belong to the other crates of this project.
+//! The items documented here are kept stable as far as possible. Types that may grow are marked
+//! `#[non_exhaustive]`. Hidden modules are internal to this project's crates.
 
-// Read downwards: a module uses only those below it. Everything outside arrives through `farshore_core::host::Host` and the
-// traits of `files`; plaintext, names and keys never leave this crate.
+// Modules are listed top-down: each uses only those after it. All I/O goes through
+// `farshore_core::host::Host` and the traits of `files`. Plaintext, names and keys never leave
+// this crate.
 
 pub mod drill;
 

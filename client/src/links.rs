@@ -1,4 +1,4 @@
-//! Which names of a walk are further names of something that was met before: of a file, but also of a link or a device.
+//! Detects hard links during a tree walk. Symlinks and device nodes can be hard-linked too.
 
 use crate::crypto::checksum;
 use crate::files::{Meta, RelPath};
@@ -6,7 +6,7 @@ use crate::format::Node;
 use crate::format::nodes::encode;
 use std::collections::BTreeMap;
 
-/// What inode a file is, and how many of its names are still to come.
+/// The first path of an inode, and the number of its links not seen yet.
 struct FirstName {
     path: RelPath,
     left: u64,
@@ -16,15 +16,15 @@ struct FirstName {
 /// inode may be reused during a backup, and FUSE and network file systems make them up.
 type Identity = (u64, u64, [u8; 16]);
 
-/// First names of files with several. An inode leaves when all its names were met, so this grows only
-/// with links that point out of what is walked.
+/// Tracks inodes with several links. An entry is removed once all its links were seen, so only
+/// links that lead outside the walked tree accumulate.
 #[derive(Default)]
 pub struct Links {
     by_inode: BTreeMap<Identity, FirstName>,
 }
 
 impl Links {
-    /// The first name of this inode if it was met before as the same thing; notes it otherwise.
+    /// Returns the first path of this inode if it was seen before; otherwise records it.
     pub fn first_name(&mut self, path: &RelPath, meta: &Meta, node: &Node) -> Option<RelPath> {
         if !has_names(meta, node) {
             return None;
@@ -44,7 +44,8 @@ impl Links {
     }
 }
 
-/// Whether other names may stand for the same inode. Those that count for a directory are its own.
+/// Returns whether an entry may have other hard links. A directory's link count does not indicate
+/// any.
 pub fn has_names(meta: &Meta, node: &Node) -> bool {
     meta.nlink > 1 && !matches!(node, Node::Dir { .. })
 }

@@ -1,4 +1,5 @@
-//! Which snapshots there are, what a person means by `latest`, `3f9a` or `3f9a:/home/x`, and what lies at a path.
+//! Lists snapshots, resolves names such as `latest`, `3f9a` or `3f9a:/home/x`, and lists the
+//! entries at a path.
 
 use crate::api::CatalogueApi;
 use crate::crypto::RepoKeys;
@@ -13,19 +14,19 @@ use farshore_core::catalogue::{SnapshotMarks, SnapshotRecord};
 use farshore_core::id::{ChunkId, RepoId, SnapshotId};
 use std::sync::Arc;
 
-/// Fewest digits that name a snapshot.
+/// Minimum length of a snapshot id prefix.
 pub const SHORT_ID_DIGITS_MIN: usize = 4;
-/// Stands for the newest snapshot.
+/// The name of the newest snapshot.
 pub const LATEST: &str = "latest";
-/// Ids that are named at a time of snapshots that cannot be read.
+/// Maximum number of unreadable snapshots named in a notice.
 const NAMED_MAX: usize = 8;
 
-/// A snapshot with its description opened.
+/// A snapshot with its decrypted description.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Snapshot {
-    /// Its id.
+    /// Snapshot id.
     pub id: SnapshotId,
-    /// Catalogue time of its commit, Unix milliseconds; what retention and order rest on.
+    /// Catalogue time of its commit, Unix milliseconds. Ordering and retention use it.
     pub committed_ms: u64,
     /// Keyed hash of host and paths.
     pub group: [u8; 16],
@@ -35,10 +36,11 @@ pub struct Snapshot {
     pub info: SnapshotInfo,
 }
 
-/// A snapshot whose description does not open: it is damaged, a newer program has written it, or somebody who may only add.
+/// A snapshot whose description cannot be opened. It is damaged, or was written by a newer release
+/// or a misbehaving put-only client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unreadable {
-    /// Its id.
+    /// Snapshot id.
     pub id: SnapshotId,
     /// Catalogue time of its commit, Unix milliseconds.
     pub committed_ms: u64,
@@ -48,17 +50,17 @@ pub struct Unreadable {
     pub why: String,
 }
 
-/// What there is, oldest first.
+/// A list of snapshots, oldest first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Listing {
-    /// Snapshots that the filter admits.
+    /// Snapshots that match the filter.
     pub snapshots: Vec<Snapshot>,
-    /// Those that cannot be read, all of them: what a filter asks for is sealed.
+    /// All unreadable snapshots. They cannot be filtered, because the filtered fields are sealed.
     pub unreadable: Vec<Unreadable>,
 }
 
 impl Listing {
-    /// The id that a name means. What cannot be read has one like all others, and is never `latest`.
+    /// Resolves a name to an id. Unreadable snapshots match by id, but never as `latest`.
     pub fn id_of(&self, name: &str) -> Result<SnapshotId> {
         if name == LATEST {
             return pick(&self.snapshots, name).map(|snapshot| snapshot.id);
@@ -67,7 +69,7 @@ impl Listing {
         the_one(self.snapshots.iter().map(|snapshot| snapshot.id).chain(unreadable), name)
     }
 
-    /// What to say where only those that can be read are shown or used: left out silently the others would look lost.
+    /// Returns a notice about the unreadable snapshots, which would seem lost if silently omitted.
     pub fn notice(&self) -> Option<String> {
         let first = self.unreadable.first()?;
         let ids: Vec<String> = self.unreadable.iter().take(NAMED_MAX).map(|s| s.id.short()).collect();
@@ -77,7 +79,7 @@ impl Listing {
     }
 }
 
-/// Which snapshots are meant. Empty lists mean all.
+/// A snapshot filter. An empty list matches everything.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Filter {
     /// Made on one of these hosts.
@@ -94,7 +96,7 @@ impl Filter {
         (self.hosts.is_empty() || self.hosts.contains(&info.host))
             && (self.tags.is_empty()
                 || self.tags.iter().any(|all| {
-                    // As in restic the empty one is that of those without any.
+                    // As in restic, the empty tag matches untagged snapshots.
                     all.iter().all(|tag| info.tags.contains(tag) || (tag.is_empty() && info.tags.is_empty()))
                 }))
             && self
@@ -104,36 +106,36 @@ impl Filter {
     }
 }
 
-/// The snapshots of the repository.
+/// Lists the repository's snapshots.
 pub async fn snapshots(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     let mut listed = records(api, ring.keys().repo(), false).await?;
     listed.retain(|(record, _)| !record.label.partial);
     Ok(opened(ring, &listed, filter).await)
 }
 
-/// The snapshots in the trash.
+/// Lists the snapshots in the trash.
 pub async fn trash(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     Ok(opened(ring, &records(api, ring.keys().repo(), true).await?, filter).await)
 }
 
-/// The checkpoints of backups that have not ended. They need their data like any snapshot.
+/// Lists the checkpoints of unfinished backups. Like snapshots, they keep their data alive.
 pub async fn checkpoints(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     let mut listed = records(api, ring.keys().repo(), false).await?;
     listed.retain(|(record, _)| record.label.partial);
     Ok(opened(ring, &listed, filter).await)
 }
 
-/// One description that does not open must not keep all other snapshots out of reach.
+/// Opens the descriptions. One that fails does not hide the other snapshots.
 async fn opened(ring: &KeyRing, listed: &[Listed], filter: &Filter) -> Listing {
     let (listing, later) = sorted(ring.keys(), listed, filter);
-    // The keys may have been rotated since they were learnt.
+    // The keys may have been rotated since they were loaded.
     match later && ring.present().await.is_ok() {
         true => sorted(ring.keys(), listed, filter).0,
         false => listing,
     }
 }
 
-/// Opens what can be opened. Also says whether later keys might open more.
+/// Opens and sorts the snapshots. Also returns whether newer keys might open more.
 fn sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing, bool) {
     let (mut all, mut later) = (Listing::default(), false);
     for listed in listed {
@@ -154,7 +156,8 @@ fn sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing, bool
     (all, later)
 }
 
-/// The one snapshot an id means among those the filter admits. Only those it fits are opened.
+/// Resolves an id prefix among the snapshots that match the filter. Opens only those with that
+/// prefix.
 pub async fn resolve(
     api: &dyn CatalogueApi,
     keys: &RepoKeys,
@@ -171,7 +174,7 @@ pub async fn resolve(
     pick(&fits, name).cloned()
 }
 
-/// A record and what is kept beside it.
+/// A snapshot record with its lock, verification and trash state.
 pub type Listed = (SnapshotRecord, SnapshotMarks);
 
 fn open(keys: &RepoKeys, (record, marks): &Listed) -> Result<Snapshot> {
@@ -180,7 +183,7 @@ fn open(keys: &RepoKeys, (record, marks): &Listed) -> Result<Snapshot> {
     Ok(Snapshot { id, committed_ms, group, marks: *marks, info })
 }
 
-/// All records, by id, their bitmaps left out; or those in the trash.
+/// Lists all snapshot records, or those in the trash, sorted by id and without their bitmaps.
 pub async fn records(api: &dyn CatalogueApi, repo: RepoId, trash: bool) -> Result<Vec<Listed>> {
     let mut all = Vec::<Listed>::new();
     loop {
@@ -198,10 +201,10 @@ pub async fn records(api: &dyn CatalogueApi, repo: RepoId, trash: bool) -> Resul
     }
 }
 
-/// What `SNAP` or `SNAP:PATH` says, taken apart.
+/// A parsed `SNAP` or `SNAP:PATH` argument.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Spec {
-    /// `latest`, an id or the beginning of one.
+    /// `latest`, an id or an id prefix.
     pub snapshot: String,
     /// The path, if there is one.
     pub path: Option<Vec<u8>>,
@@ -219,7 +222,7 @@ impl Spec {
     }
 }
 
-/// The one snapshot a name means among these (sorted, oldest first).
+/// Resolves a name among `snapshots`, which must be sorted oldest first.
 pub fn pick<'a>(snapshots: &'a [Snapshot], name: &str) -> Result<&'a Snapshot> {
     let missing = || Error::SnapshotMissing(name.into());
     if name == LATEST {
@@ -249,16 +252,16 @@ fn id_prefix(name: &str) -> Result<String> {
     Ok(prefix)
 }
 
-/// A place in a snapshot.
+/// The result of looking up a path in a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Spot {
-    /// A directory, the root of the snapshot included: its top tree node.
+    /// A directory or the snapshot's root, given by its top tree node.
     Dir(ChunkId),
     /// Anything else.
     Entry(Box<Entry>),
 }
 
-/// What lies at a path of a snapshot.
+/// Looks up a path in a snapshot.
 pub async fn find(source: &dyn ChunkSource, snapshot: &Snapshot, path: &[u8]) -> Result<Spot> {
     let missing =
         || Error::PathMissing { snapshot: snapshot.id, path: String::from_utf8_lossy(path).into_owned() };
@@ -280,7 +283,7 @@ pub async fn find(source: &dyn ChunkSource, snapshot: &Snapshot, path: &[u8]) ->
 pub struct ListedEntry {
     /// Absolute path in the snapshot.
     pub path: Vec<u8>,
-    /// What it is.
+    /// File type and contents.
     pub node: Node,
     /// Its attributes.
     pub meta: Meta,
@@ -295,8 +298,8 @@ impl ListedEntry {
     }
 }
 
-/// Lists what lies below a path, in order, calling `each` for every entry; `recursive` goes below directories.
-/// Directories that cannot be read are an error at the end, after everything else was listed.
+/// Lists the entries below a path in order, calling `each` for every one. An unreadable directory
+/// does not stop the listing; its error is returned at the end.
 pub async fn ls(
     source: Arc<dyn ChunkSource>,
     snapshot: &Snapshot,
@@ -329,7 +332,7 @@ pub async fn ls(
     broken.map_or(Ok(()), Err)
 }
 
-/// The path in the snapshot of an entry found below `base`.
+/// Returns the absolute path in the snapshot of an entry below `base`.
 pub fn absolute(base: &RelPath, below: &RelPath) -> Vec<u8> {
     let mut path = Vec::new();
     for part in base.parts().chain(below.parts()) {

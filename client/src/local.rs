@@ -1,5 +1,4 @@
-//! What this machine says of itself and keeps for us: the profile, the names of host and user, and how far local time is from
-//! UTC.
+//! The local machine's files and settings: the profile, host name, user name and UTC offset.
 #![expect(
     clippy::disallowed_methods,
     reason = "this file is the seam to the operator's own files and environment"
@@ -38,32 +37,33 @@ pub fn read_bounded(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Name of this host.
+/// Returns this machine's host name.
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Who runs this.
+/// Returns the current user's name.
 pub fn user_name() -> String {
     std::env::var("USER").or_else(|_| std::env::var("LOGNAME")).unwrap_or_else(|_| "root".into())
 }
 
-/// Minutes that local time was ahead of UTC at this moment, by the system's own rules; `None` if it does not know. Retention
-/// counts the days of the place where a snapshot was made.
+/// Returns the local time zone's UTC offset at an instant, in minutes; `None` if it cannot be
+/// determined. Retention counts days in the zone where a snapshot was made.
 pub fn utc_offset_min(unix_ms: u64) -> Option<i16> {
     i16::try_from(utc_offset_secs((unix_ms / 1_000) as i64)? / 60).ok()
 }
 
-/// The same in seconds, also for a moment before 1970.
+/// Like [`utc_offset_min`], in seconds. Also accepts instants before 1970.
 #[allow(clippy::useless_conversion, reason = "the C types are narrower on some processors")]
 pub fn utc_offset_secs(unix_secs: i64) -> Option<i64> {
     let seconds: libc::time_t = unix_secs.try_into().ok()?;
     let mut local = std::mem::MaybeUninit::<libc::tm>::zeroed();
     #[expect(unsafe_code, reason = "the standard library knows no time zones")]
-    // SAFETY: all pointers are to values of this frame, zeros are a `tm`, and the result is read only if the second call has
-    // filled it in.
+    // SAFETY: all pointers are to values of this frame, zeros are a `tm`, and the result is read
+    // only if the second call has filled it in.
     let offset_s = unsafe {
-        // Looks which zone holds by now: the other call does so once in a process, and agents travel.
+        // Looks which zone holds by now: the other call does so once in a process, and agents
+        // travel.
         libc::mktime(local.as_mut_ptr());
         if libc::localtime_r(&raw const seconds, local.as_mut_ptr()).is_null() {
             return None;
@@ -77,12 +77,12 @@ pub fn utc_offset_secs(unix_secs: i64) -> Option<i64> {
 mod tests {
     use super::*;
 
-    /// Schedules stayed in the zone in which their agent had started.
+    /// A long-running agent must follow a change of time zone.
     #[test]
     #[expect(unsafe_code, reason = "only the environment can say that the zone has changed")]
     fn a_zone_that_changes_holds_at_once() {
         if std::env::var("TZ").as_deref() != Ok("UTC-2") {
-            // The environment belongs to all threads, so this takes a process of its own.
+            // The environment is shared by all threads, so run this test in its own process.
             let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
             alone.args(["--exact", "local::tests::a_zone_that_changes_holds_at_once"]).env("TZ", "UTC-2");
             let said = String::from_utf8(alone.output().unwrap().stdout).unwrap();
@@ -90,7 +90,7 @@ mod tests {
             return;
         }
         assert_eq!(utc_offset_min(0), Some(120));
-        // SAFETY: no other thread of this process looks at the environment.
+        // SAFETY: no other thread of this process reads the environment.
         unsafe { std::env::set_var("TZ", "UTC+5") };
         assert_eq!(utc_offset_min(0), Some(-300));
     }

@@ -1,5 +1,5 @@
-//! What a retention policy would do to a repository: its snapshots, grouped as the operator likes, judged by
-//! `farshore_core::retention` on catalogue time. Plans are data; nothing here removes anything.
+//! Plans what a retention policy would forget. Snapshots are grouped, then evaluated by
+//! `farshore_core::retention` on catalogue time. This module removes nothing.
 
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// What makes snapshots belong together; each group is judged for itself.
+/// The fields by which snapshots are grouped. Each group is evaluated separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupBy {
     /// The host they were made on.
@@ -29,7 +29,7 @@ impl Default for GroupBy {
     }
 }
 
-/// Text that is no way of grouping.
+/// The text is not a valid [`GroupBy`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is nothing to group by: give some of host, paths, tags, separated by commas, or nothing")]
 pub struct BadGroupBy(String);
@@ -50,7 +50,7 @@ impl FromStr for GroupBy {
     }
 }
 
-/// What the snapshots of a group have in common, as far as they were grouped by it.
+/// The values of the grouping fields for one group.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct GroupKey {
     /// Host name.
@@ -62,7 +62,7 @@ pub struct GroupKey {
 }
 
 impl GroupKey {
-    /// That of a snapshot.
+    /// Returns a snapshot's group key.
     pub fn of(snapshot: &Snapshot, by: GroupBy) -> Self {
         fn sorted<T: Ord + Clone>(list: &[T]) -> Vec<T> {
             let mut list = list.to_vec();
@@ -94,40 +94,40 @@ impl fmt::Display for GroupKey {
     }
 }
 
-/// A group and what becomes of each of its snapshots.
+/// A group and the verdict for each of its snapshots.
 #[derive(Clone, Debug)]
 pub struct GroupPlan {
-    /// What they have in common.
+    /// The group's key.
     pub key: GroupKey,
-    /// Newest first.
+    /// Snapshots and their verdicts, newest first.
     pub rows: Vec<(Snapshot, Verdict)>,
-    /// No snapshot would be left. Whoever acts on the plan must refuse, unless told otherwise.
+    /// No snapshot would remain. The caller must refuse the plan unless the user overrides that.
     pub emptied: bool,
 }
 
-/// What would be forgotten, and why the rest stays.
+/// The snapshots to forget, and the reasons for keeping the others.
 #[derive(Clone, Debug)]
 pub struct ForgetPlan {
     /// The policy, its tags as hashes.
     pub policy: Policy,
-    /// Catalogue time it was judged at.
+    /// Catalogue time of the evaluation.
     pub now_ms: u64,
-    /// In the order of their keys.
+    /// The groups, sorted by key.
     pub groups: Vec<GroupPlan>,
     names: BTreeMap<TagHash, String>,
 }
 
 impl ForgetPlan {
-    /// Everything that goes.
+    /// Returns the snapshots to forget.
     pub fn removed(&self) -> Vec<SnapshotId> {
         let rows = self.groups.iter().flat_map(|group| &group.rows);
         rows.filter(|(_, verdict)| !verdict.kept()).map(|(snapshot, _)| snapshot.id).collect()
     }
-    /// The policy in words.
+    /// Describes the policy.
     pub fn words(&self) -> String {
         self.policy.words(&|tag| self.tag(tag))
     }
-    /// Why a snapshot stays, in restic's words.
+    /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
         verdict.reasons.iter().map(|reason| reason.words(&self.policy, &|tag| self.tag(tag))).collect()
     }
@@ -142,16 +142,17 @@ impl ForgetPlan {
 pub struct Keep {
     /// The rules; tags by hash, as a stored policy has them.
     pub policy: Policy,
-    /// Further lists of tags to keep, by name; a list of nothing but an empty name means snapshots without tags.
+    /// Additional tag lists to keep, by name. A list with only the empty name matches untagged
+    /// snapshots.
     pub tags: Vec<Vec<String>>,
-    /// What belongs together.
+    /// How snapshots are grouped.
     pub group_by: GroupBy,
-    /// Locks in governance mode do not count.
+    /// Ignores governance locks.
     pub bypass: bool,
 }
 
 impl Keep {
-    /// The policy with every tag by its hash.
+    /// Returns the policy with all tags hashed.
     pub fn hashed(&self, keys: &RepoKeys) -> Policy {
         let mut policy = self.policy.clone();
         let named = |list: &Vec<String>| {
@@ -162,14 +163,14 @@ impl Keep {
     }
 }
 
-/// The policy that runs by itself, if there is one.
+/// Returns the repository's stored policy, which the cluster applies automatically.
 pub fn stored(settings: &RepoSettings) -> Result<Option<Policy>> {
     let parse = |text: &str| text.parse().map_err(|e| Error::corrupt("stored retention policy", e));
     settings.retention.as_deref().map(parse).transpose()
 }
 
-/// Judges snapshots. What the repository's own policy keeps stays, whatever else is asked for: a job that clears away after
-/// itself knows nothing of the years for which others count on a snapshot.
+/// Evaluates a policy. Snapshots kept by the repository's stored policy are always kept, so that a
+/// job's short retention cannot undercut a longer one.
 pub fn plan(
     keys: &RepoKeys,
     keep: &Keep,
@@ -178,7 +179,7 @@ pub fn plan(
     now_ms: u64,
 ) -> Result<ForgetPlan> {
     let policy = keep.hashed(keys);
-    // Asked for by hand it has its reasons already.
+    // If the requested policy is the stored one, its reasons would be listed twice.
     let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default();
     let kept = match stored(settings)?.filter(|own| !is_own(own)) {
         Some(own) => kept_by(&own, keys, &snapshots, now_ms),
@@ -199,15 +200,15 @@ pub fn plan(
             verdict.reasons.extend(kept.get(&verdict.id).map(|end| Reason::OwnPolicy { end: *end }));
         }
         let emptied = !retention::emptied(&verdicts).is_empty();
-        // The order of the verdicts.
+        // Sort in the order of the verdicts.
         snapshots.sort_by_key(|s| (Reverse(s.committed_ms), s.id));
         groups.push(GroupPlan { key, rows: snapshots.into_iter().zip(verdicts).collect(), emptied });
     }
     Ok(ForgetPlan { policy, now_ms, groups, names })
 }
 
-/// What a policy that runs by itself keeps, and what has to happen before that goes. Where a filter leaves snapshots out it
-/// can only be more.
+/// Returns the snapshots that the stored policy keeps, and when each expires. Evaluating a filtered
+/// list can only keep more.
 fn kept_by(own: &Policy, keys: &RepoKeys, snapshots: &[Snapshot], now_ms: u64) -> BTreeMap<SnapshotId, End> {
     let candidate = |s: &Snapshot| Candidate { group: s.group, ..candidate(keys, s, None) };
     let all: Vec<Candidate> = snapshots.iter().map(candidate).collect();
@@ -215,7 +216,7 @@ fn kept_by(own: &Policy, keys: &RepoKeys, snapshots: &[Snapshot], now_ms: u64) -
     verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| (verdict.id, verdict.end())).collect()
 }
 
-/// All of one group here: the caller has grouped them.
+/// The caller has already grouped the candidates.
 const ONE_GROUP: Group = [0; 16];
 
 fn candidate(keys: &RepoKeys, snapshot: &Snapshot, locked_until_ms: Option<u64>) -> Candidate {
@@ -240,13 +241,14 @@ fn locks(snapshot: &Snapshot, settings: &RepoSettings) -> impl Iterator<Item = L
     [snapshot.marks.lock, from_repository].into_iter().flatten()
 }
 
-/// The hardest lock that holds a snapshot now, its own or its repository's; the longer one if both are as hard.
+/// Returns the strictest active lock of a snapshot or its repository; on a tie, the longer one.
 pub fn lock_of(snapshot: &Snapshot, settings: &RepoSettings, now_ms: u64) -> Option<Lock> {
     let holding = locks(snapshot, settings).filter(|lock| lock.holds(now_ms));
     holding.max_by_key(|lock| (lock.mode, lock.until_ms))
 }
 
-/// Until when a lock of the snapshot or of its repository keeps it; locks in governance mode may be bypassed.
+/// Returns when the last lock of a snapshot or its repository expires. `bypass` ignores governance
+/// locks.
 pub fn locked_until_ms(snapshot: &Snapshot, settings: &RepoSettings, bypass: bool) -> Option<u64> {
     let binding = locks(snapshot, settings).filter(|lock| !(bypass && lock.mode == LockMode::Governance));
     binding.map(|lock| lock.until_ms).max()
@@ -313,12 +315,13 @@ mod tests {
         assert_eq!("host,paths".parse(), Ok(GroupBy::default()));
     }
 
-    /// restic itself, asked by tests/restic_forget.py, which also says what the lines mean.
+    /// The fixture holds restic's results. tests/restic_forget.py generates it and documents its
+    /// format.
     #[test]
     fn what_stays_is_what_restic_keeps() {
         let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));
         let (mut all, mut policies, mut oldest) = (Vec::new(), 0, 0);
-        // Some of the snapshots are of a time that is far ahead.
+        // Some snapshots are dated in the future.
         let now_ms = 1_800_000_000_000;
         let ms = |seconds: &str| seconds.parse::<u64>().unwrap() * 1_000;
         let list = |text: &str, sep: char| text.split(sep).map(String::from).collect::<Vec<_>>();
@@ -346,7 +349,8 @@ mod tests {
                     for group in &plan.groups {
                         for (at, (snapshot, verdict)) in group.rows.iter().enumerate() {
                             let number = snapshot.id.0[0];
-                            // From 0.17 on restic, too, keeps the oldest of a group while a count is not used up.
+                            // Like restic 0.17 and later, we keep a group's oldest snapshot while a
+                            // count is not used up.
                             if verdict.kept() && !expected.contains(&number) && at + 1 == group.rows.len() {
                                 oldest += 1;
                                 continue;
@@ -399,7 +403,7 @@ mod tests {
         assert_eq!(planned(&keep, &all, &for_days(10)).removed().len(), 1);
     }
 
-    /// An agent that kept a week took what its repository was to keep for seven years.
+    /// An agent that keeps one week must not remove what the repository keeps for years.
     #[test]
     fn what_the_repositorys_own_policy_keeps_stays() {
         let mut all = [snapshot(1, "a", &[]), snapshot(2, "a", &[]), snapshot(3, "a", &[])];
@@ -417,7 +421,7 @@ mod tests {
         assert!(stored(&settings("last=x")).is_err(), "nothing goes by a guess");
     }
 
-    /// A hold in governance mode that lasted longer hid that nobody could remove the snapshot.
+    /// A longer governance lock must not hide a compliance lock.
     #[test]
     fn the_hardest_lock_that_holds_is_shown() {
         let mut held = snapshot(1, "a", &[]);

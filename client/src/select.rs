@@ -1,15 +1,15 @@
-//! Which paths of a snapshot are meant: restored, or found.
+//! Selects the paths of a snapshot to restore or find.
 
 use crate::crypto::checksum;
 use crate::files::RelPath;
 use crate::pattern::{Pattern, PatternList};
 
-/// A share of all files, drawn by their paths: the same seed draws the same files.
+/// A pseudo-random sample of files, chosen by path. The same seed selects the same files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sample {
-    /// Files of a million that are drawn, on average.
+    /// Sampling rate, in files per million.
     pub millionths: u32,
-    /// Another one draws others.
+    /// Seed of the selection.
     pub seed: u64,
 }
 
@@ -21,15 +21,15 @@ impl Sample {
     }
 }
 
-/// A choice of paths, relative to the root of what is restored, by patterns. What a pattern matches is taken with
-/// everything below it, unless a later negated one takes it back.
+/// A selection of paths by pattern, relative to the restore root. A match includes everything below
+/// it, unless a later negated pattern overrides it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Select {
-    /// What is taken; everything if there is none.
+    /// Patterns to include; everything if empty.
     pub include: Vec<Pattern>,
-    /// What is not taken all the same.
+    /// Patterns to exclude; they take precedence.
     pub exclude: Vec<Pattern>,
-    /// Of the files among that, only those it draws.
+    /// Restricts the selected files to a sample.
     pub sample: Option<Sample>,
 }
 

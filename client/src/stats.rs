@@ -1,4 +1,4 @@
-//! How much snapshots hold, counted in restic's ways.
+//! Size statistics of snapshots, with restic's counting modes.
 
 use crate::client::Repository;
 use crate::crypto::checksum;
@@ -16,31 +16,31 @@ use farshore_core::limits::LOOKUP_CHUNKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// What is counted.
+/// The counting mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// What a restore of each would write; a file with several names once in each snapshot.
+    /// The size of restoring each snapshot. Hard links count once per snapshot.
     RestoreSize,
-    /// Files with the same contents once.
+    /// Files with identical contents count once.
     FilesByContents,
-    /// Chunks, each once for every file of its own contents.
+    /// Each distinct chunk counts once per distinct file content.
     BlobsPerFile,
 }
 
-/// What was counted.
+/// Snapshot statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stats {
     /// Snapshots.
     pub snapshots: u64,
     /// Bytes.
     pub bytes: u64,
-    /// Entries of trees, or files where contents are counted.
+    /// Tree entries in `RestoreSize` mode, otherwise distinct files.
     pub files: u64,
     /// Chunks.
     pub blobs: u64,
 }
 
-/// What a repository stores, of all or of what some snapshots need.
+/// The storage used by a repository or by some of its snapshots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stored {
     /// Packs.
@@ -49,13 +49,13 @@ pub struct Stored {
     pub blobs: u64,
     /// Bytes of packs, or of the chunks: compressed and encrypted.
     pub bytes: u64,
-    /// Bytes of shards that nodes hold of that.
+    /// Bytes of the corresponding shards on nodes.
     pub shard_bytes: u64,
 }
 
 impl Repository {
-    /// Counts what these snapshots hold. Memory grows by a few bytes for each distinct content of a file, or each file with
-    /// several names.
+    /// Computes statistics for these snapshots. Memory grows by a few bytes per distinct file
+    /// content or hard-linked file.
     pub async fn stats(&self, snapshots: &[Snapshot], mode: Mode) -> Result<Stats> {
         let mut count = Count { repository: self, mode, stats: Stats::default(), seen: BTreeSet::new() };
         for snapshot in snapshots {
@@ -64,7 +64,7 @@ impl Repository {
         Ok(count.stats)
     }
 
-    /// Counts what is stored, whatever snapshot needs it.
+    /// Counts everything that the repository stores, whether or not a snapshot needs it.
     pub async fn stored(&self) -> Result<Stored> {
         let mut stored = Stored::default();
         let mut from = Some(PackNo(0));
@@ -81,7 +81,8 @@ impl Repository {
         Ok(stored)
     }
 
-    /// Counts the chunks that these snapshots need, each once, as they are stored. Memory grows by some fifty bytes a chunk.
+    /// Counts the stored size of the distinct chunks that these snapshots need. Memory grows by
+    /// about fifty bytes per chunk.
     pub async fn stored_for(&self, snapshots: &[Snapshot]) -> Result<Stored> {
         let trees = Arc::new(Noting { trees: self.trees(), met: Mutex::default() });
         for snapshot in snapshots {
@@ -128,13 +129,13 @@ impl Repository {
     }
 }
 
-/// Bytes of a pack's shards that some node holds.
+/// Returns the bytes of a pack's placed shards.
 fn held(pack: &PackRecord) -> u64 {
     let held = pack.stripe.shards.iter().filter(|shard| shard.node.is_some()).count();
     pack.stripe.shard_len * held as u64
 }
 
-/// Reads trees and notes which chunks they are made of.
+/// A chunk source that records the id of every chunk read.
 struct Noting {
     trees: Arc<TreeReader>,
     met: Mutex<BTreeSet<ChunkId>>,
@@ -142,7 +143,7 @@ struct Noting {
 
 impl Noting {
     fn met(&self) -> MutexGuard<'_, BTreeSet<ChunkId>> {
-        self.met.lock().expect("no holder of this lock panics")
+        self.met.lock().expect("lock poisoned")
     }
     fn has_met(&self, id: &ChunkId) -> bool {
         self.met().contains(id)
@@ -164,7 +165,7 @@ struct Count<'a> {
     repository: &'a Repository,
     mode: Mode,
     stats: Stats,
-    /// Contents, or inodes of this snapshot.
+    /// Hashes of the contents seen, or of this snapshot's inodes.
     seen: BTreeSet<[u8; 16]>,
 }
 

@@ -1,4 +1,4 @@
-//! Changing the tags of a snapshot. It keeps its id, its time and its lock: only what is said of it changes.
+//! Changes a snapshot's tags. Its id, time and lock stay the same.
 
 use crate::backup::tag_hashes;
 use crate::client::Repository;
@@ -9,22 +9,22 @@ use farshore_core::catalogue::RepoChange;
 use farshore_core::limits::SNAPSHOT_TAGS_MAX;
 use std::collections::BTreeSet;
 
-/// What is done to the tags.
+/// A change to a snapshot's tags.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TagChange {
-    /// They become these.
+    /// Replaces all tags.
     Set(Vec<String>),
-    /// These are added, those taken away.
+    /// Adds and removes tags.
     Edit {
-        /// Added unless they are there.
+        /// Tags to add, unless present.
         add: Vec<String>,
-        /// Taken away if they are there.
+        /// Tags to remove, if present.
         remove: Vec<String>,
     },
 }
 
 impl TagChange {
-    /// The tags after the change, in the order in which they came.
+    /// Returns the tags after the change, in order of first appearance.
     fn of(&self, tags: &[String]) -> Vec<String> {
         let (kept, added): (Vec<&String>, &[String]) = match self {
             TagChange::Set(tags) => (Vec::new(), tags),
@@ -39,8 +39,8 @@ impl TagChange {
 }
 
 impl Repository {
-    /// Changes the tags of a snapshot. Whether they are others now. Refused if somebody else has changed them since it was
-    /// read.
+    /// Changes a snapshot's tags and returns whether they differ now. Fails if another client
+    /// changed them after `snapshot` was read.
     pub async fn tag(&self, snapshot: &Snapshot, change: &TagChange) -> Result<bool> {
         let tags = change.of(&snapshot.info.tags);
         if tags == snapshot.info.tags {
@@ -54,7 +54,7 @@ impl Repository {
         let record = listed.into_iter().map(|(record, _)| record).find(|record| record.id == snapshot.id);
         let record = record.ok_or_else(|| Error::SnapshotMissing(snapshot.id.to_string()))?;
         let mut info = SnapshotInfo::open(&keys, &record.id, &record.sealed)?;
-        // What was decided on older tags would undo what came after them.
+        // A change based on stale tags would undo the newer one.
         if info.tags != snapshot.info.tags {
             let short = snapshot.id.short();
             return Err(Error::Invalid(format!(

@@ -1,5 +1,5 @@
-//! A whole cluster in memory for unit tests: catalogue and shards behind the same traits as the real one, nodes that
-//! can be switched off and shards that can be damaged. Never part of a build that ships.
+//! An in-memory cluster for unit tests and the fuzzer. It implements the real catalogue and shard
+//! traits, and tests can stop nodes and corrupt shards. Never part of a release build.
 
 use crate::api::*;
 use crate::crypto::{KdfParams, MasterKey, RepoKeys, Secret, SlotNote, wrap};
@@ -33,7 +33,7 @@ pub fn host() -> Host {
     real::client_host()
 }
 
-/// Keeps what a person would be told.
+/// Collects notices.
 #[derive(Default)]
 pub struct Notices(pub Mutex<Vec<String>>);
 
@@ -45,13 +45,13 @@ impl Progress for Notices {
     }
 }
 
-/// Catalogue and nodes.
+/// An in-memory catalogue and shard store.
 pub struct MemoryCluster {
     nodes: Vec<NodeRecord>,
     state: Mutex<State>,
 }
 
-/// What it holds; tests may look at it and spoil it.
+/// The cluster's state, which tests may inspect and corrupt.
 #[derive(Clone, Default)]
 pub struct State {
     pub repos: BTreeMap<String, RepoRecord>,
@@ -61,17 +61,17 @@ pub struct State {
     pub snapshots: BTreeMap<(RepoId, SnapshotId), SnapshotRecord>,
     pub shards: BTreeMap<(NodeId, ShardId), Bytes>,
     pub down: BTreeSet<NodeId>,
-    /// Nodes without room for any shard.
+    /// Nodes without free space.
     pub full: BTreeSet<NodeId>,
-    /// Nodes that are called slow.
+    /// Nodes reported as slow.
     pub slow: Vec<NodeId>,
-    /// Nodes whose address nobody knows who has not asked for the topology since.
+    /// Nodes that are unreachable until the client next fetches the topology.
     pub strangers: BTreeSet<NodeId>,
-    /// Before the next shard is read every shard moves, so that nobody finds it by what he was told.
+    /// Moves every shard before the next read, so that known locations become stale.
     pub moving: bool,
-    /// So often somebody says where chunks are; then nobody answers.
+    /// Number of `locate` calls that succeed before the cluster becomes unreachable.
     pub answers: Option<u64>,
-    /// Nobody answers when a session is closed.
+    /// Makes `close_session` hang.
     pub closing_hangs: bool,
     pub next_ordinal: u64,
     pub clock_ms: u64,
@@ -80,9 +80,9 @@ pub struct State {
     pub dead_gets: u64,
     /// Checkpoints committed.
     pub partial_commits: u64,
-    /// Snapshots and checkpoints refused, since a chunk of theirs is not there.
+    /// Snapshots and checkpoints refused because a chunk is missing.
     pub refused_commits: u64,
-    /// Who is asked for a second word.
+    /// The cluster that answers confirmation requests.
     pub elsewhere: Option<Arc<MemoryCluster>>,
 }
 
@@ -103,13 +103,14 @@ impl MemoryCluster {
         Arc::new(MemoryCluster { nodes, state: Mutex::default() })
     }
 
-    /// A node of it in hostile hands: it knows what there is now, hears no more of the others, and tells them nothing.
+    /// Returns a compromised node: a copy of the current state that neither receives nor replicates
+    /// later changes.
     pub fn turned(self: &Arc<Self>) -> Arc<Self> {
         let state = State { elsewhere: Some(self.clone()), ..self.state().clone() };
         Arc::new(MemoryCluster { nodes: self.nodes.clone(), state: Mutex::new(state) })
     }
 
-    /// Everything it holds. Never kept across an await.
+    /// Locks the state. Do not hold the guard across an await.
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
@@ -131,7 +132,7 @@ impl MemoryCluster {
         }
     }
 
-    /// Too few nodes hold the last pack of data, and nobody its beginning; gives its id.
+    /// Makes the last data pack unreadable by unplacing its first m + 1 shards. Returns its id.
     pub fn lose_a_pack(&self) -> PackId {
         let mut state = self.state();
         let data = state.packs.values_mut().rev().find(|pack| pack.kind == PackKind::Data);
@@ -158,7 +159,7 @@ impl State {
         self.sessions.get(&session).copied().ok_or(Error::SessionEnded(session))
     }
 
-    /// Every shard moves to the next of so many nodes.
+    /// Moves every shard to the next node.
     fn move_shards(&mut self, nodes: u64) {
         let next = |node: NodeId| NodeId(node.0 % nodes + 1);
         let shards = std::mem::take(&mut self.shards).into_iter();
@@ -296,7 +297,7 @@ impl CatalogueApi for MemoryCluster {
         if trash {
             return Ok(SnapshotPage::default());
         }
-        // Pages of two, so that every listing in a test turns a page.
+        // Use pages of two, so that tests exercise pagination.
         let state = self.state();
         let mut rest = state.snapshots.values().filter(|s| s.repo == repo && after.is_none_or(|a| s.id > a));
         let snapshots = rest.by_ref().take(2).map(|s| SnapshotRecord { live: vec![], ..s.clone() }).collect();
@@ -418,8 +419,8 @@ impl MemoryCluster {
     }
 }
 
-/// Stores chunks and snapshots in a cluster by hand, so that readers can be tested without a backup, and with trees no
-/// backup would make.
+/// Stores chunks and snapshots directly, to test readers without a backup and with trees that no
+/// backup would produce.
 pub struct Planter {
     pub cluster: Arc<MemoryCluster>,
     pub master: MasterKey,
@@ -434,7 +435,8 @@ pub struct Planter {
 }
 
 impl Planter {
-    /// A repository `r` in 4+2 over 6 nodes in 3 regions, in packs of about this size, with password `secret`.
+    /// A repository `r` in 4+2 over 6 nodes in 3 regions, in packs of about this size, with
+    /// password `secret`.
     pub async fn new(pack_bytes: usize) -> Self {
         let cluster = MemoryCluster::new(3, 2);
         let master = MasterKey::new(&real::OsEntropy);
@@ -472,14 +474,14 @@ impl Planter {
         client.open_repository("r", "secret").await.unwrap()
     }
 
-    /// Stores one chunk under its true name.
+    /// Stores one chunk under its correct id.
     pub async fn chunk(&mut self, kind: PackKind, plain: &[u8]) -> ChunkId {
         let id = self.keys.chunk_id(kind, plain);
         self.chunk_as(kind, id, plain).await;
         id
     }
 
-    /// Stores one chunk under any name.
+    /// Stores one chunk under an arbitrary id.
     pub async fn chunk_as(&mut self, kind: PackKind, id: ChunkId, plain: &[u8]) {
         if !self.sealed.insert(id) {
             return;
@@ -553,7 +555,7 @@ impl Planter {
         root
     }
 
-    /// Stores what waits for its pack to fill.
+    /// Flushes all partly filled packs.
     pub async fn flush_all(&mut self) {
         for slot in self.packs.keys().copied().collect::<Vec<_>>() {
             self.flush(slot).await;
@@ -603,7 +605,7 @@ impl Planter {
 pub fn entry(name: &[u8], node: Node) -> Entry {
     let mode = if matches!(node, Node::Dir { .. }) { 0o755 } else { 0o644 };
     let time = FileTime { secs: 1_700_000_000, nanos: 123_456_789 };
-    // Our own, so that the test needs no privilege.
+    // Use our own ids, so that the test needs no privileges.
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let meta = Meta { mode, uid, gid, mtime: time, ctime: time, nlink: 1, ..Meta::default() };
     Entry { name: name.to_vec(), node, meta, inconsistent: false }

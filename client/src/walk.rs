@@ -1,5 +1,5 @@
-//! Walking a snapshot's tree in order, depth first, one leaf of each open directory in memory. A directory that cannot
-//! be read is reported and left; the walk goes on beside it.
+//! A depth-first walk of a snapshot's tree in name order, holding one leaf per open directory. An
+//! unreadable directory is reported, and the walk continues with its siblings.
 
 use crate::error::{Error, Result};
 use crate::files::RelPath;
@@ -11,7 +11,8 @@ use std::sync::Arc;
 /// One step of a walk.
 #[derive(Debug)]
 pub enum Step {
-    /// An entry. If it is a directory its contents follow, then [`Step::Leave`], unless the walk is told to skip it.
+    /// An entry. If it is a directory its contents follow, then [`Step::Leave`], unless the walk is
+    /// told to skip it.
     Entry(RelPath, Entry),
     /// The directory has no further entries.
     Leave(RelPath),
@@ -23,25 +24,26 @@ pub enum Step {
 pub struct Walk {
     source: Arc<dyn ChunkSource>,
     open: Vec<(RelPath, DirIter)>,
-    /// The directory just given out, entered at the next step.
+    /// The directory just returned, which the next step enters.
     entering: Option<(RelPath, ChunkId)>,
     /// The only entry of a walk that has no directory.
     single: Option<(RelPath, Entry)>,
 }
 
 impl Walk {
-    /// Walks the entries of the directory `root`; their paths are relative to it. The root itself is not reported.
+    /// Walks the entries of the directory `root`; their paths are relative to it. The root itself
+    /// is not reported.
     pub fn new(source: Arc<dyn ChunkSource>, root: ChunkId) -> Self {
         Walk { source, open: Vec::new(), entering: Some((RelPath::root(), root)), single: None }
     }
 
-    /// A walk that meets one entry, which is no directory, and ends.
+    /// Creates a walk over a single non-directory entry.
     pub fn single(source: Arc<dyn ChunkSource>, entry: Entry) -> Result<Self> {
         let path = RelPath::root().join(&entry.name).map_err(|e| Error::corrupt("directory", e))?;
         Ok(Walk { source, open: Vec::new(), entering: None, single: Some((path, entry)) })
     }
 
-    /// Does not enter the directory that the last step gave out; no `Leave` follows for it.
+    /// Skips the directory that the last step returned. No `Leave` follows for it.
     pub fn skip(&mut self) {
         self.entering = None;
     }
@@ -69,7 +71,7 @@ impl Walk {
             Ok(None) => self.leave(),
             Err(error) => {
                 let broken = Step::Broken(path.clone(), error);
-                // No `Leave` follows: what is in the directory is not known to be all of it.
+                // No `Leave` follows, because the directory's listing is incomplete.
                 self.open.pop();
                 Some(broken)
             }

@@ -1,5 +1,6 @@
-//! What is done to a repository without a key of it: its policy, its garbage and the ids of its snapshots are the catalogue's.
-//! So whoever runs a cluster looks after repositories that only their owners can read, and has the room back when one has gone.
+//! Repository operations that need no key, because policy, garbage and snapshot ids are catalogue
+//! data. They let an operator maintain repositories that only their owners can read, and reclaim
+//! the space of abandoned ones.
 
 use super::Client;
 use crate::api::GarbageReport;
@@ -11,19 +12,20 @@ use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
 use farshore_core::policy::Policy;
 
-/// Calls of one prune at most; what is left is collected by the cluster itself.
+/// Maximum collection calls per prune. The cluster collects the rest in the background.
 const PRUNE_CALLS_MAX: usize = 1_000;
 
 impl Client {
-    /// Sets what must be survived, and how the nodes of now are to hold it: what is stored in another code is coded anew in
-    /// the background, readable all the time. Refused if the nodes cannot meet it; the reason names the nearest they can.
+    /// Sets the redundancy policy and the matching scheme for the current nodes. Existing packs are
+    /// re-encoded in the background and stay readable. Fails if the nodes cannot meet the policy;
+    /// the error names the closest one that they can meet.
     pub async fn set_policy(&self, repo: RepoId, policy: Policy) -> Result<Scheme> {
         let scheme = self.scheme_for(&policy).await?;
         self.0.api.change_repository(repo, RepoChange::SetPolicy { policy, scheme }).await?;
         Ok(scheme)
     }
 
-    /// What garbage there is; unless `dry_run`, what can be collected at once is collected first.
+    /// Reports a repository's garbage. Unless `dry_run`, first collects what can be collected now.
     pub async fn prune(&self, repo: RepoId, dry_run: bool) -> Result<GarbageReport> {
         let api = &self.0.api;
         let mut sum = api.collect_garbage(repo, dry_run).await?;
@@ -31,7 +33,7 @@ impl Client {
             if dry_run || !sum.more {
                 break;
             }
-            // What there was before the first call, and all that was done.
+            // Keep the first call's inventory and add up the work of all calls.
             let next = api.collect_garbage(repo, false).await?;
             sum.dropped = sum.dropped.saturating_add(next.dropped);
             sum.dropped_bytes = sum.dropped_bytes.saturating_add(next.dropped_bytes);
@@ -41,8 +43,8 @@ impl Client {
         Ok(sum)
     }
 
-    /// Removes all snapshots for good, also from the trash, and lifts locks in governance mode for it. Says how many went, and
-    /// how many stay because a lock in compliance mode keeps them.
+    /// Permanently removes all snapshots, including the trash, bypassing governance locks. Returns
+    /// how many were removed and how many remain under a compliance lock.
     pub async fn remove_snapshots(&self, repo: RepoId) -> Result<(u32, usize)> {
         let api = self.0.api.as_ref();
         let (settings, now_ms) = api.settings(repo).await?;
@@ -62,7 +64,7 @@ impl Client {
         Ok((self.change_each(repo, &ids, purge).await?, locked.len()))
     }
 
-    /// In as many commands as it takes; each is all or none.
+    /// Applies a change to the snapshots in batches. Each batch is atomic.
     pub(super) async fn change_each(
         &self,
         repo: RepoId,

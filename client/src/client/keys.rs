@@ -1,5 +1,7 @@
-//! Keys of a repository: which slots there are, and changing them. Every change is a compare-and-set on the whole list, and
-//! whatever was written is opened before and after it, so that nobody is locked out by a slot that does not open.
+//! Key management: unlocking a repository and listing, adding, removing and rotating its keys.
+//!
+//! Every change is a compare-and-set on the whole slot list. A new slot is test-opened before and
+//! after the write, so that a bad slot cannot lock the owner out.
 
 use super::{Client, PutOnly, Repository, SealedRepository};
 use crate::api::second_word;
@@ -15,37 +17,37 @@ use farshore_core::host::compute;
 use farshore_core::id::RepoId;
 use farshore_core::limits::KEY_SLOTS_MAX;
 
-/// A secret that is to become a key, what it costs to try one, and what its slot says of itself.
+/// The inputs for a new key slot.
 #[derive(Clone, Debug)]
 pub struct NewKey {
-    /// What will open the repository.
+    /// The secret that will unlock the repository.
     pub secret: Secret,
-    /// Costs; they concern passphrases alone.
+    /// Key derivation costs; used only for passphrases.
     pub kdf: KdfParams,
-    /// Who, where and when.
+    /// User, host and creation time.
     pub note: SlotNote,
 }
 
 /// A key of a repository.
 #[derive(Clone, Debug)]
 pub struct Key {
-    /// Its slot.
+    /// The key's slot.
     pub slot: SlotInfo,
     /// Whether the repository was opened with it.
     pub current: bool,
 }
 
-/// A repository that was opened, as far as the key allows.
+/// An unlocked repository, with the access that the key allows.
 #[derive(Clone)]
 pub enum Access {
-    /// With all there is.
+    /// Full access.
     Whole(Repository),
-    /// To add snapshots.
+    /// Put-only (append-only) access: adding snapshots and nothing else.
     PutOnly(PutOnly),
 }
 
 impl Client {
-    /// Opens a repository that was found, with whatever secret there is. Refused if its key can only add.
+    /// Unlocks a repository with any kind of secret. Fails for a put-only key.
     pub async fn unlock_with(&self, sealed: SealedRepository, secret: Secret) -> Result<Repository> {
         match self.unlock_as_allowed(sealed, secret).await? {
             Access::Whole(repository) => Ok(repository),
@@ -53,7 +55,7 @@ impl Client {
         }
     }
 
-    /// The same for who can do with less: a key that can only add opens as well.
+    /// Like [`Client::unlock_with`], but also accepts a put-only key.
     pub async fn unlock_as_allowed(&self, sealed: SealedRepository, secret: Secret) -> Result<Access> {
         let SealedRepository(record) = sealed;
         let unlocked = match self.open_with::<MasterKey>(&record, secret.clone()).await {
@@ -68,7 +70,7 @@ impl Client {
         Ok(Access::Whole(self.repository(record, unlocked, keys, config)))
     }
 
-    /// Tries the slots of a record, where it is not in the way of anything else.
+    /// Tries the record's slots on the compute pool, because key derivation is slow.
     async fn open_with<K: Held + Send + 'static>(
         &self,
         record: &RepoRecord,
@@ -80,7 +82,7 @@ impl Client {
         opened.map_err(|WrongSecret| Error::WrongPassword(record.name.to_string()))
     }
 
-    /// A slot for a new key, which was opened once. `held` is what it wraps, `root` the root key of the repository.
+    /// Builds and test-opens a slot that wraps `held`. `root` is the repository's root key.
     pub(super) async fn new_slot<K: Held + PartialEq + Send + 'static>(
         &self,
         repo: RepoId,
@@ -97,7 +99,7 @@ impl Client {
         compute(self.0.host.compute.as_ref(), made).await
     }
 
-    /// The same for a passphrase that clients of before feature level 5 have to open as well.
+    /// Builds and test-opens a version 1 passphrase slot, for clients before feature level 5.
     pub(super) async fn old_slot(
         &self,
         repo: RepoId,
@@ -129,7 +131,7 @@ fn opened_once<K: Held + PartialEq>(
     }
 }
 
-/// A slot that holds back what it should give.
+/// The error for a new slot that fails its test open.
 fn unopened(when: &str) -> Error {
     Error::corrupt(
         "the new key slot",
@@ -138,7 +140,7 @@ fn unopened(when: &str) -> Error {
 }
 
 impl Repository {
-    /// Its keys.
+    /// Lists the repository's keys.
     pub async fn keys(&self) -> Result<Vec<Key>> {
         let (record, unlocked) = self.0.ring.present().await?;
         let slots = describe(record.id, &unlocked.root, &record.key_slots);
@@ -151,7 +153,7 @@ impl Repository {
         self.add(&record, &unlocked.root, &unlocked.root, new).await
     }
 
-    /// Adds a key that can add snapshots, and neither read nor change anything.
+    /// Adds a put-only key, which can add snapshots but cannot read or change anything.
     pub async fn add_put_only_key(&self, new: &NewKey) -> Result<SlotInfo> {
         let (record, unlocked) = self.0.ring.present().await?;
         let put = PutKeys::of(self.keys_of(), self.config().plain());
@@ -176,7 +178,7 @@ impl Repository {
         Ok(info)
     }
 
-    /// Puts a new key in the place of the one that the repository was opened with, in one step, and goes on with it.
+    /// Atomically replaces the key in use with a new one, and switches this handle to it.
     pub async fn change_key(&self, new: &NewKey) -> Result<SlotInfo> {
         let (record, unlocked) = self.0.ring.present().await?;
         let root = &unlocked.root;
@@ -189,7 +191,8 @@ impl Repository {
         Ok(info)
     }
 
-    /// Removes the key whose id begins so. The one in use is refused, and with it the last one.
+    /// Removes the key with this id prefix. The key in use cannot be removed, so one always
+    /// remains.
     pub async fn remove_key(&self, id: &str) -> Result<SlotInfo> {
         let (record, unlocked) = self.0.ring.present().await?;
         let known = describe(record.id, &unlocked.root, &record.key_slots);
@@ -214,9 +217,12 @@ impl Repository {
         Ok(gone)
     }
 
-    /// Begins a new epoch: what is sealed from now on is sealed with keys that nobody has who had no key of now, whatever he has
-    /// kept. Nothing that is stored is written anew, and all of it stays readable. Returns the number of the epoch, from 0,
-    /// and the keys that open it: exactly those there were.
+    /// Starts a new key epoch. New data is sealed with keys that only holders of a current key can
+    /// derive, even if a former holder saved old secrets. Stored data is not rewritten and stays
+    /// readable.
+    ///
+    /// Returns the epoch number, counted from 0, and the keys that open it, which are the same as
+    /// before.
     pub async fn rotate_keys(&self, note: &SlotNote) -> Result<(u16, Vec<SlotInfo>)> {
         let (record, unlocked) = self.0.ring.present().await?;
         let (repo, entropy) = (record.id, self.host().entropy.as_ref());
@@ -250,14 +256,15 @@ impl Repository {
     async fn set_slots(&self, seen: &RepoRecord, slots: Vec<Vec<u8>>) -> Result<()> {
         let change = RepoChange::SetKeySlots { expected: seen.slots_hash(), slots };
         self.change(change.clone()).await?;
-        // One node could say that a key is gone, and tell nobody. Where it is done already this changes nothing.
+        // A compromised node could acknowledge a key removal without committing it, so repeat the
+        // change through another node. The change is idempotent.
         if let Some(others) = self.client().0.api.elsewhere() {
             second_word(others.change_repository(self.id(), change)).await?;
         }
         Ok(())
     }
 
-    /// Writes slots among which there is one for `new`, and opens it as it then lies in the catalogue.
+    /// Writes `slots`, which include one for `new`, then reads that slot back and opens it.
     async fn write_slots<K: Held + PartialEq + Send + 'static>(
         &self,
         seen: &RepoRecord,

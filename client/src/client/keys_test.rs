@@ -1,4 +1,4 @@
-//! Keys added, changed and removed, by one admin and by two.
+//! Tests of adding, changing, removing and rotating keys, including concurrent changes.
 
 use super::*;
 use crate::check;
@@ -43,7 +43,7 @@ async fn keys_come_and_go() {
             (Some(secret.kind()), "ann")
         );
     }
-    // What is in use, unknown or unclear is refused.
+    // The key in use, an unknown id and an ambiguous id are refused.
     let all = repository.keys().await.unwrap();
     let own = all.iter().find(|key| key.current).unwrap().slot.id.to_string();
     for (id, says) in [(own.as_str(), "in use"), ("zz", "no key"), ("", "several")] {
@@ -55,7 +55,7 @@ async fn keys_come_and_go() {
     assert_eq!(open(&repository, secrets[1].clone()).await.err().unwrap().exit_code(), 12);
     assert_eq!(repository.keys().await.unwrap().len(), 3);
 
-    // The key in use gives way to another one, with which all goes on.
+    // After replacing the key in use, the handle keeps working.
     let changed = repository.change_key(&new_key(Secret::passphrase("new"))).await.unwrap();
     assert!(open(&repository, Secret::passphrase("secret")).await.is_err());
     assert!(open(&repository, Secret::passphrase("new")).await.is_ok());
@@ -73,7 +73,7 @@ async fn whoever_looked_before_another_changed_the_keys_is_refused() {
     let why = one.set_slots(&seen, seen.key_slots.clone()).await.unwrap_err();
     assert!(why.to_string().contains("have changed"), "{why}");
     assert_eq!(one.keys().await.unwrap().len(), 2, "what the other added is there");
-    // A key that was taken away opens nothing, and whoever used it is told.
+    // A handle opened with a removed key fails with a wrong-password error.
     let by_two = open(&one, Secret::passphrase("two")).await.unwrap();
     one.remove_key(&added.id.to_string()).await.unwrap();
     assert_eq!(by_two.add_key(&new_key(Secret::passphrase("three"))).await.unwrap_err().exit_code(), 12);
@@ -88,13 +88,13 @@ async fn a_key_removed_by_way_of_a_node_that_lies_is_gone() {
     let fooled = client.open_repository("r", "secret").await.unwrap();
     fooled.remove_key(&thief.id.to_string()).await.unwrap();
     assert_eq!(honest.keys().await.unwrap().len(), 1);
-    // What the others have done since, which that node does not show, is not undone.
+    // A rotation that the compromised node hides is not undone.
     honest.rotate_keys(&note()).await.unwrap();
     assert_eq!(fooled.newest_keys().await.unwrap().epoch(), 1);
     assert!(fooled.rotate_keys(&note()).await.is_err());
 }
 
-/// Regression: the second node was believed, whatever it showed.
+/// The second node may be the compromised one, so its record must not win by default.
 #[tokio::test]
 async fn the_newest_keys_count_whichever_node_shows_them() {
     let planter = Planter::new(1 << 20).await;
@@ -142,7 +142,7 @@ async fn a_new_epoch_is_opened_by_every_key_and_by_nothing_that_was_kept() {
         let other = open(&repository, secret.clone()).await.unwrap();
         assert_eq!(other.keys_of().epoch(), 1);
     }
-    // Removed and rotated: what was kept of it opens nothing of now.
+    // After removal and rotation, saved old secrets open nothing of the new epoch.
     let gone = before[1].slot.id.to_string();
     repository.remove_key(&gone).await.unwrap();
     assert_eq!(repository.rotate_keys(&note()).await.unwrap().0, 2);
@@ -153,7 +153,7 @@ async fn a_new_epoch_is_opened_by_every_key_and_by_nothing_that_was_kept() {
     assert_eq!(thief.exit_code(), 12);
     assert!(Epochs::open(record.id, &kept.root, slots).is_err());
     assert!(Epochs::open(record.id, &now.root, slots).is_ok());
-    // Another key can rotate, change and go on as well.
+    // Any remaining key can rotate too, and other handles keep working.
     let other = open(&repository, secrets[1].clone()).await.unwrap();
     assert_eq!(other.rotate_keys(&note()).await.unwrap().0, 3);
     repository.change_key(&new_key(Secret::passphrase("new"))).await.unwrap();
@@ -196,7 +196,7 @@ async fn who_opened_before_a_rotation_reads_what_was_written_after_it() {
     assert!(read.iter().all(|(_, read)| read.is_ok()), "{read:?}");
     assert_eq!(old.keys_of().epoch(), 1);
 
-    // By way of a tree as well, and not at all if there is no such epoch anywhere.
+    // Tree reads also load newer keys. An epoch that does not exist is never loaded.
     let again = planter.repository().await;
     new.rotate_keys(&note()).await.unwrap();
     planter.keys = new.keys_of().clone();
@@ -207,7 +207,7 @@ async fn who_opened_before_a_rotation_reads_what_was_written_after_it() {
     let unheard_of = Error::LaterKeys { what: "x".into(), epoch: 9 };
     assert!(!again.0.ring.learn_for(&unheard_of).await && !again.0.ring.learn_for(&unheard_of).await);
 
-    // Descriptions are sealed in the new epoch too.
+    // Snapshot descriptions are sealed in the new epoch too.
     let listing = planter.repository().await;
     new.rotate_keys(&note()).await.unwrap();
     planter.keys = new.keys_of().clone();
@@ -216,7 +216,7 @@ async fn who_opened_before_a_rotation_reads_what_was_written_after_it() {
     assert_eq!((seen.len(), listing.keys_of().epoch()), (1, 3));
 }
 
-/// Regression: after one question that got no answer the later keys were never asked for again.
+/// One failed reload must not stop later attempts to load newer keys.
 #[tokio::test]
 async fn later_keys_are_learnt_once_the_cluster_answers_again() {
     let mut planter = Planter::new(1 << 20).await;
@@ -231,7 +231,7 @@ async fn later_keys_are_learnt_once_the_cluster_answers_again() {
     assert_eq!(old.0.trees.chunk(&later).await.unwrap(), "later");
 }
 
-/// Regression: a check that began before a rotation could not open the list of snapshots any more, and gave up.
+/// A check that starts before a rotation must still open the snapshot list.
 #[tokio::test]
 async fn a_check_goes_on_when_the_keys_are_rotated_meanwhile() {
     let mut planter = Planter::new(1 << 20).await;

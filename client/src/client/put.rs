@@ -1,5 +1,8 @@
-//! A repository opened with a key that can only add. Of the cluster it asks who there is, the repository's record, sessions,
-//! lookups and commits, and it sends shards; it never reads one. docs/format.md has the list, `put_test.rs` holds it.
+//! A repository unlocked with a put-only (append-only) key.
+//!
+//! It uses only the topology, the repository record, sessions, lookups, commits and shard uploads,
+//! and never reads a shard. docs/reference/format/repository.md lists these calls, and the tests
+//! enforce the list.
 
 use super::Client;
 use crate::backup::own_list::OwnList;
@@ -19,7 +22,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A repository to which snapshots can be added, and nothing else.
+/// A repository handle that can only add snapshots.
 #[derive(Clone)]
 pub struct PutOnly {
     client: Client,
@@ -31,21 +34,21 @@ impl PutOnly {
     pub(super) fn new(client: Client, record: RepoRecord, unlocked: Unlocked<PutKeys>) -> Self {
         PutOnly { client, record: Arc::new(record), unlocked: Arc::new(unlocked) }
     }
-    /// Its name.
+    /// Returns the repository's name.
     pub fn name(&self) -> &Name {
         &self.record.name
     }
-    /// What must be survived.
+    /// Returns the redundancy policy.
     pub fn policy(&self) -> Policy {
         self.record.policy
     }
-    /// The cluster it lies in.
+    /// Returns the client that opened it.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Backs a tree up. What it cannot read back it keeps in the directory `cache`, so that the next run reads only what has
-    /// changed.
+    /// Runs a backup. This key cannot read the previous snapshot's tree, so the tree is cached in
+    /// the directory `cache` and the next run reads only changed files.
     pub async fn backup(
         &self,
         options: &backup::Options,
@@ -77,7 +80,7 @@ impl PutOnly {
         }
         let list = Arc::new(list);
         let mut options = options.clone();
-        // What the run itself writes would be new to each next one.
+        // Exclude the tree cache, which changes on every run.
         options
             .rules
             .exclude

@@ -1,4 +1,4 @@
-//! Backups with a key that can only add: what they ask of the cluster, what they leave unread, and who reads them.
+//! Tests of put-only backups: the calls they make, the files they skip, and who can restore them.
 #![expect(clippy::disallowed_methods, reason = "this test writes the files that it backs up")]
 
 use super::*;
@@ -26,7 +26,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-/// A cluster that lets its client do what the grant `put` allows. Anything else ends the test.
+/// A cluster that panics on any call outside the `put` grant.
 struct Granted(Arc<MemoryCluster>);
 
 fn refused(call: &str) -> ! {
@@ -115,7 +115,8 @@ fn key(secret: Secret) -> NewKey {
     NewKey { secret, kdf: KdfParams::CHEAPEST, note }
 }
 
-/// A repository with a put-only key, and a tree with small files, a long one, and an empty directory.
+/// A repository with a put-only key, and a tree with small files, a long one, and an empty
+/// directory.
 async fn bench() -> Bench {
     let cluster = MemoryCluster::new(3, 2);
     let client = Client::from_parts(host(), cluster.clone(), cluster.clone());
@@ -139,7 +140,7 @@ impl Bench {
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
-    /// Long ago, so that no scan is near.
+    /// Writes a file with an old mtime, so that it does not count as modified during a scan.
     fn write(&self, name: &str, bytes: &[u8]) {
         fs::write(self.path(name), bytes).unwrap();
         let file = fs::File::options().write(true).open(self.path(name)).unwrap();
@@ -160,7 +161,7 @@ impl Bench {
         backup::Options {
             paths: vec![self.path("src").as_os_str().as_bytes().to_vec()],
             host_name: "web".into(),
-            // The times of change are those of this test.
+            // The ctimes are all recent, because the test has just created the files.
             trust: Trust { ctime: false, inode: true },
             checkpoint_ms: Some(1),
             ..backup::Options::default()
@@ -180,7 +181,7 @@ impl Bench {
         let (done, said) = self.run(&self.options()).await;
         (done.unwrap(), said)
     }
-    /// The newest snapshot, as the owner restores it, is what is there.
+    /// Asserts that the owner's restore of the latest snapshot matches the source.
     async fn restores(&self, owner: &Repository) {
         let (snapshot, _) = owner.resolve(b"latest", &Filter::default()).await.unwrap();
         let back = tempfile::tempdir().unwrap();
@@ -210,7 +211,7 @@ async fn it_adds_within_its_grant_reads_only_what_has_changed_and_others_read_it
     assert_eq!((first.info.kind, first.info.parent), (SnapshotKind::Full, None));
     assert!(first.info.stats.bytes_read > 900_000);
 
-    // The list is in the tree that is backed up, and no part of it.
+    // The cache lies inside the source tree and must be excluded.
     let (second, said) = bench.backup().await;
     assert_eq!((second.info.kind, second.info.parent), (SnapshotKind::Incremental, first.snapshot));
     let stats = second.info.stats;
@@ -225,7 +226,8 @@ async fn it_adds_within_its_grant_reads_only_what_has_changed_and_others_read_it
     let partial = bench.cluster.state().snapshots.values().filter(|s| s.label.partial).count();
     assert_eq!(partial, 0, "each checkpoint was replaced by what came after it");
 
-    // The last snapshot may have been forgotten, which this key cannot see: nothing new is saved all the same.
+    // This key cannot see whether the last snapshot was forgotten, so it saves an unchanged one
+    // too.
     let unchanged = backup::Options { skip_if_unchanged: true, ..bench.options() };
     assert!(bench.run(&unchanged).await.0.unwrap().snapshot.is_some());
 
@@ -235,7 +237,7 @@ async fn it_adds_within_its_grant_reads_only_what_has_changed_and_others_read_it
     let whole = check::Options { read: Subset::All };
     let report = owner.check(whole, &Silent).await.unwrap();
     assert!(report.verdict().is_ok(), "{report:?}");
-    // An ordinary run builds on it.
+    // A full-access backup can use it as its parent.
     let source = Arc::new(RealSource::new(host().compute));
     let options = backup::Options { rules: excluded(&bench), ..bench.options() };
     let ordinary = owner.backup(&options, source, Arc::new(Silent)).await.unwrap();
@@ -270,7 +272,7 @@ async fn a_lost_or_damaged_list_costs_one_full_read() {
         assert!(stats.bytes_read > 900_000 && stats.data_added == 0, "all is read, and all is there");
         assert_eq!(bench.backup().await.0.info.stats.bytes_read, 0);
     }
-    // No place for a list.
+    // Without a cache directory, the backup is a full one.
     let (put, source) = (bench.put().await.unwrap(), Arc::new(RealSource::new(host().compute)));
     let done = put.backup(&bench.options(), source, None, Arc::new(Silent)).await.unwrap();
     assert_eq!(done.info.kind, SnapshotKind::Full);
@@ -299,7 +301,7 @@ async fn it_opens_nothing_follows_a_rotation_and_ends_with_its_removal() {
     assert_eq!(bench.owner.rotate_keys(&note).await.unwrap().1.len(), 2);
     bench.write("src/dir/7", b"after the rotation");
     assert_eq!(bench.backup().await.0.info.stats.bytes_read, 18, "the list outlives it");
-    // Also who opened the repository before.
+    // A handle opened before the rotation can restore too.
     bench.restores(&reader).await;
     bench.restores(&bench.owner).await;
 
@@ -313,7 +315,7 @@ async fn it_opens_nothing_follows_a_rotation_and_ends_with_its_removal() {
     assert_eq!(late.unwrap_err().exit_code(), 12);
 }
 
-/// One node shows the keys from before a rotation, and tells the others nothing.
+/// A compromised node serves the keys from before a rotation and replicates nothing.
 #[tokio::test]
 async fn what_one_node_alone_calls_saved_is_not_and_its_old_keys_are_not_used() {
     let bench = bench().await;

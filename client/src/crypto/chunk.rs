@@ -1,9 +1,10 @@
-//! Sealing: AES-256-GCM with a key of its own for every message, derived from a random salt, so that no nonce can
-//! ever repeat under one key however many messages a repository holds. Works in place: the plaintext is not copied.
+//! Seals chunks and small blobs in place with AES-256-GCM. Every message has its own key, derived
+//! from a random salt, so a nonce never repeats under one key.
 //!
-//! From the second epoch of keys on the last four bytes of the salt say which it is: two that mark it and its number. A salt of
-//! the first epoch is random throughout, and looks marked once in four billion; so the first epoch is tried too. What a run with
-//! a put-only key has sealed has another mark, and the run's public key behind the tag.
+//! From the second key epoch on, the last four bytes of the salt hold a two-byte marker and the
+//! epoch number. First-epoch salts are fully random and can look marked by chance, so the first
+//! epoch is always tried too. Put-only runs use another marker and append their public key after
+//! the tag.
 
 use super::BrokenSeal;
 use super::keys::{EpochKeys, RepoKeys, kind_byte, message_key};
@@ -12,19 +13,20 @@ use farshore_core::host::{Entropy, random};
 use farshore_core::id::{ChunkId, sum_parts};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-/// Length of the random salt in front of every sealed message.
+/// Length of the random salt that precedes every sealed message.
 pub const SALT_BYTES: usize = 16;
-/// Bytes sealing adds: salt in front, tag behind.
+/// Sealing overhead: the leading salt and the trailing tag.
 pub const SEAL_BYTES: usize = SALT_BYTES + 16;
-/// Bytes more if a put-only key has sealed: the public key of its run, at the end.
+/// Extra overhead with a put-only key: the run's public key, at the end.
 pub const RUN_BYTES: usize = 32;
 
-/// What the salts of later epochs have in the place of their 13th and 14th byte.
+/// Marker in bytes 13 and 14 of the salt, for epochs after the first.
 const EPOCH_MARK: [u8; 2] = [0xe9, 0x0c];
-/// The same of runs with put-only keys, in every epoch.
+/// Marker for put-only runs, in every epoch.
 const RUN_MARK: [u8; 2] = [0xe9, 0x0d];
 
-/// The salt with a mark and an epoch in it. Twelve random bytes are left, for one chunk or description: enough never to repeat.
+/// Writes a marker and an epoch into the salt. The remaining twelve random bytes are enough to keep
+/// one chunk's or description's salts unique.
 fn marked(mut salt: [u8; SALT_BYTES], mark: [u8; 2], epoch: u16) -> [u8; SALT_BYTES] {
     let (_, last) = salt.split_at_mut(SALT_BYTES - 4);
     last[..2].copy_from_slice(&mark);
@@ -32,16 +34,16 @@ fn marked(mut salt: [u8; SALT_BYTES], mark: [u8; 2], epoch: u16) -> [u8; SALT_BY
     salt
 }
 
-/// The epoch that a salt names after this mark, if it looks as if it named one.
+/// Returns the epoch in a salt, if the salt has this marker.
 fn epoch_of(salt: &[u8; SALT_BYTES], mark: [u8; 2]) -> Option<u16> {
     let [.., a, b, low, high] = *salt;
     ([a, b] == mark).then_some(u16::from_le_bytes([low, high]))
 }
 
-/// Which key of an epoch, or of a run, a message is sealed with.
+/// Derives a message's key from the keys of an epoch or run, and the salt.
 type Message<'a> = &'a dyn Fn(&EpochKeys, &[u8; SALT_BYTES]) -> [u8; 32];
 
-/// Seals in place with the keys of now: those of the newest epoch, or of our run with a put-only key.
+/// Seals in place with the newest epoch's keys, or with those of our put-only run.
 fn seal_now(
     keys: &RepoKeys,
     salt: [u8; SALT_BYTES],
@@ -61,7 +63,7 @@ fn seal_now(
     seal(&key, &aad, salt, buffer);
 }
 
-/// Opens `sealed` into `buffer` with the keys of the epoch it names, or else of the first one.
+/// Opens `sealed` into `buffer` with the epoch named in its salt, falling back to the first epoch.
 fn open_any<'a>(
     keys: &RepoKeys,
     sealed: &[u8],
@@ -80,7 +82,7 @@ fn open_any<'a>(
     Err(unopened(keys, named))
 }
 
-/// The same also for what a run with a put-only key has sealed.
+/// Like `open_any`, but also opens messages sealed by a put-only run.
 fn open_any_or_run<'a>(
     keys: &RepoKeys,
     sealed: &[u8],
@@ -101,7 +103,7 @@ fn open_any_or_run<'a>(
     opened.map_err(|broken| if broken == BrokenSeal::Altered { unopened(keys, named) } else { broken })
 }
 
-/// Length of the plaintext, which then lies in the buffer behind the salt.
+/// Copies and decrypts. Returns the length of the plaintext, which follows the salt in `buffer`.
 fn open_copy(key: &[u8; 32], aad: &[u8], sealed: &[u8], buffer: &mut Vec<u8>) -> Option<usize> {
     buffer.clear();
     buffer.extend_from_slice(sealed);
@@ -115,8 +117,8 @@ fn unopened(keys: &RepoKeys, named: Option<u16>) -> BrokenSeal {
     }
 }
 
-/// Seals in place a buffer whose first [`SALT_BYTES`] are room for the salt and the rest is plaintext; the tag is
-/// appended. `salt` must be fresh randomness.
+/// Seals in place. `buffer` holds [`SALT_BYTES`] reserved bytes, then the plaintext; the tag is
+/// appended. `salt` must be freshly random.
 pub fn seal_chunk(
     keys: &RepoKeys,
     id: &ChunkId,
@@ -127,7 +129,7 @@ pub fn seal_chunk(
     seal_now(keys, salt, chunk_aad(keys, id, kind), buffer, &|keys, salt| chunk_key(keys, id, salt));
 }
 
-/// Opens a sealed chunk in a buffer, whose memory is used again, and returns its plaintext.
+/// Opens a sealed chunk into a reusable buffer and returns the plaintext.
 pub fn open_chunk<'a>(
     keys: &RepoKeys,
     id: &ChunkId,
@@ -139,10 +141,11 @@ pub fn open_chunk<'a>(
     open_any_or_run(keys, sealed, buffer, &chunk_aad(keys, id, kind), message)
 }
 
-/// Seals a small thing that is not a chunk (configuration, snapshot description), bound to `what` it is.
+/// Seals a configuration or snapshot description. `what` is authenticated as its purpose.
 pub fn seal_blob(keys: &RepoKeys, entropy: &dyn Entropy, what: &[u8], plain: &[u8]) -> Vec<u8> {
     let drawn: [u8; SALT_BYTES] = random(entropy);
-    // A machine whose memory was copied may draw the same again, for another text.
+    // Mix in the plaintext: a cloned virtual machine may generate the same random bytes for a
+    // different message.
     let salt: [u8; SALT_BYTES] = sum_parts(&[b"farshore salt", &keys.id, &drawn, what, plain]);
     let mut buffer = Vec::with_capacity(plain.len() + SEAL_BYTES + RUN_BYTES);
     buffer.extend_from_slice(&salt);
@@ -151,13 +154,13 @@ pub fn seal_blob(keys: &RepoKeys, entropy: &dyn Entropy, what: &[u8], plain: &[u
     buffer
 }
 
-/// Opens what `seal_blob` sealed with the same `what`, whoever did.
+/// Opens a blob sealed by `seal_blob` with the same `what`, with any kind of key.
 pub fn open_blob(keys: &RepoKeys, what: &[u8], sealed: &[u8]) -> Result<Vec<u8>, BrokenSeal> {
     let mut buffer = Vec::new();
     Ok(open_any_or_run(keys, sealed, &mut buffer, &blob_aad(keys, what), &blob_key)?.to_vec())
 }
 
-/// The same for what only those may say who can read the repository.
+/// Like [`open_blob`], but rejects blobs sealed with a put-only key.
 pub fn open_owners_blob(keys: &RepoKeys, what: &[u8], sealed: &[u8]) -> Result<Vec<u8>, BrokenSeal> {
     let mut buffer = Vec::new();
     Ok(open_any(keys, sealed, &mut buffer, &blob_aad(keys, what), &blob_key)?.to_vec())
@@ -183,7 +186,7 @@ fn salt_of(sealed: &[u8]) -> Result<[u8; SALT_BYTES], BrokenSeal> {
     sealed.first_chunk().copied().ok_or(BrokenSeal::Altered)
 }
 
-/// The nonce is zero because the key serves one message only.
+/// The nonce is zero because each key is used for one message only.
 fn cipher(key: &[u8; 32]) -> (LessSafeKey, Nonce) {
     let key = UnboundKey::new(&AES_256_GCM, key).expect("the key is 32 bytes long");
     (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
@@ -259,7 +262,8 @@ mod tests {
         assert!(open_blob(&keys, b"config", &blob[..9]).is_err());
     }
 
-    /// Whoever saw both, as a copied machine makes them, could tell what differs, and make up others.
+    /// A cloned machine can repeat random bytes. Reusing a key would leak the difference between
+    /// two plaintexts and allow forgery.
     #[test]
     fn texts_sealed_with_the_same_chance_have_keys_of_their_own() {
         struct Same;
@@ -296,7 +300,7 @@ mod tests {
                     assert_eq!((got, blob), (Err(BrokenSeal::Later(epoch)), Err(BrokenSeal::Later(epoch))));
                 }
             }
-            // The number alone opens nothing, and no number is believed.
+            // Changing the epoch number in the salt breaks the seal.
             for other in [0, 1, 2, 3, u16::MAX] {
                 let mut moved = chunk.clone();
                 let salt = match other {
@@ -311,14 +315,14 @@ mod tests {
                 );
             }
         }
-        // A salt of the first epoch that looks as if it named a later one, known or not.
+        // A first-epoch salt can look like that of a known or unknown later epoch.
         for (mark, named) in [(EPOCH_MARK, 1), (EPOCH_MARK, 9), (RUN_MARK, 0), (RUN_MARK, 9)] {
             let mut chunk = vec![0; SALT_BYTES];
             chunk.extend_from_slice(b"abc");
             seal_chunk(&old, &id, PackKind::Data, marked([7; 16], mark, named), &mut chunk);
             assert_eq!(open(&newest, &chunk).unwrap(), b"abc");
         }
-        // What one clone learns all know; what was known is not given up.
+        // Clones share new epochs, and known epochs are never dropped.
         let clone = old.clone();
         old.learn(&third).unwrap();
         assert_eq!(open(&clone, &sealed(&newest, &id, b"abc")).unwrap(), b"abc");

@@ -1,22 +1,22 @@
-//! Sealing for somebody whose secret is not known, only a public key that follows from it: X25519 with a fresh key on the
-//! sender's side. The home of x25519-dalek.
+//! X25519 key agreement with an ephemeral sender key, for sealing to a recipient's public key. The
+//! only module that uses x25519-dalek.
 
 use super::keys::wipe;
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
-/// The private half of a pair of keys. Overwritten when dropped.
+/// An X25519 private key. Zeroized on drop.
 pub(super) struct Private([u8; 32]);
 
 impl Private {
-    /// The one that follows from a secret, for one purpose.
+    /// Derives a private key from a secret, for one purpose.
     pub fn of(purpose: &str, secret: &[u8; 32]) -> Self {
         Private(blake3::derive_key(purpose, secret))
     }
-    /// Its public half.
+    /// Returns the public key.
     pub fn public(&self) -> [u8; 32] {
         x25519(self.0, X25519_BASEPOINT_BYTES)
     }
-    /// The key that the sender of `theirs` has agreed on with us; see [`agree`].
+    /// Computes the shared key from the sender's public key `theirs`; see [`agree`].
     pub fn agreed(&self, theirs: &[u8; 32], bound: &[u8; 32]) -> Option<[u8; 32]> {
         mix(x25519(self.0, *theirs), theirs, &self.public(), bound)
     }
@@ -27,17 +27,19 @@ impl Drop for Private {
     }
 }
 
-/// Agrees with the holder of `public` on a key, and gives our public half, by which he finds it. `fresh` must be fresh
-/// randomness. `bound` is a secret that both sides know besides: a public key can be known to others, and whoever has only
-/// that must not be able to make something up. `None` if `public` is none that an honest holder has.
+/// Returns a key shared with the holder of `public`, and our ephemeral public key, from which the
+/// holder derives it. `fresh` must be freshly random.
+///
+/// `bound` is a secret that both sides know. It stops a party that knows only the public key from
+/// forging messages. Returns `None` if `public` is a low-order point.
 pub(super) fn agree(fresh: [u8; 32], public: &[u8; 32], bound: &[u8; 32]) -> Option<([u8; 32], [u8; 32])> {
     let own = Private(fresh);
     let ours = own.public();
     Some((mix(x25519(own.0, *public), &ours, public, bound)?, ours))
 }
 
-/// Both public keys go into the key, so that it belongs to this exchange only. A point of small order agrees on zero with
-/// everybody and is refused.
+/// Hashes both public keys into the key, binding it to this exchange. Rejects low-order points,
+/// which always yield a zero secret.
 fn mix(mut shared: [u8; 32], sender: &[u8; 32], receiver: &[u8; 32], bound: &[u8; 32]) -> Option<[u8; 32]> {
     if shared == [0; 32] {
         return None;

@@ -1,5 +1,7 @@
-//! The secrets of a repository and the keys derived from them, one per purpose, so that no key serves two ends. Keys that
-//! name and cut are made of the first secret and stay; keys that seal are made of the secret of each epoch.
+//! A repository's working keys, derived from its secrets with one key per purpose.
+//!
+//! The keys for chunk ids, chunk boundaries and groups come from the first secret and never change.
+//! Sealing keys come from each epoch's secret.
 
 use super::BrokenSeal;
 use super::exchange::Private;
@@ -12,19 +14,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
-/// Runs with put-only keys whose keys are remembered. Finding them anew costs as much as sealing some KiB.
+/// Maximum number of cached put-only run keys. Deriving one costs as much as sealing a few KiB.
 const RUNS_MAX: usize = 1_024;
 
-/// A secret of a repository: a root key, or that of an epoch. Overwritten when dropped, as far as the language lets us.
+/// A root key or an epoch's secret. Zeroized on drop; copies made by moves are not.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MasterKey(pub(super) [u8; 32]);
 
 impl MasterKey {
-    /// Draws a new one.
+    /// Generates a random key.
     pub fn new(entropy: &dyn Entropy) -> Self {
         MasterKey(random(entropy))
     }
-    /// The keys of a repository that has this one secret.
+    /// Derives the keys of a repository whose only secret is this one.
     pub fn keys(&self, repo: RepoId) -> RepoKeys {
         RepoKeys::of(repo, &Epochs::first(self.clone()))
     }
@@ -40,32 +42,33 @@ impl Drop for MasterKey {
     }
 }
 
-/// Overwrites a key in a way the optimiser may not drop: `black_box` makes the zeros observed.
 pub(super) fn wipe(key: &mut [u8; 32]) {
     key.fill(0);
     std::hint::black_box(key);
 }
 
-/// The keys of one repository, by purpose. Cloned into compute jobs; every clone overwrites itself when dropped.
+/// The keys of one repository, by purpose. Cloned into compute jobs; each clone is zeroized on
+/// drop.
 #[derive(Clone)]
 pub struct RepoKeys {
-    /// Repository they belong to; bound into every seal.
+    /// Authenticated in every seal.
     pub(super) repo: RepoId,
     pub(super) id: [u8; 32],
     pub(super) gear: [u8; 32],
     pub(super) group: [u8; 32],
-    /// Shared by all clones, so that what one learns all know; only ever added to. Empty for a put-only key alone.
+    /// Append-only and shared by all clones. Empty for a put-only run.
     epochs: Arc<RwLock<Vec<Epoch>>>,
-    /// Keys of runs with put-only keys, by the public key that is beside all they have sealed.
+    /// Cached keys of put-only runs, by the public key that their messages carry.
     runs: Arc<Mutex<BTreeMap<[u8; 32], Arc<EpochKeys>>>>,
-    /// Our own run, if the repository was opened with a put-only key: it seals, and opens what it has sealed.
+    /// Our own run, if the repository was unlocked with a put-only key. It opens only its own
+    /// messages.
     pub(super) run: Option<Arc<Run>>,
 }
 
 /// The keys of one epoch.
 struct Epoch {
     keys: EpochKeys,
-    /// Opens what runs with put-only keys have sealed.
+    /// Opens messages sealed by put-only runs.
     private: Private,
 }
 
@@ -76,11 +79,11 @@ impl Epoch {
     }
 }
 
-/// What seals in one epoch, or in one run with a put-only key.
+/// The sealing keys of one epoch or one put-only run.
 pub(super) struct EpochKeys {
-    /// Chunks.
+    /// Key for chunks.
     pub seal: [u8; 32],
-    /// Configuration and descriptions.
+    /// Key for the configuration and snapshot descriptions.
     pub meta: [u8; 32],
 }
 
@@ -109,11 +112,11 @@ impl Drop for RepoKeys {
     }
 }
 
-/// Random-looking 64-bit values by byte, for the rolling hash of the chunker.
+/// One pseudo-random 64-bit value per byte, for the chunker's rolling hash.
 pub type GearTable = [u64; 256];
 
 impl RepoKeys {
-    /// The keys of a repository by purpose.
+    /// Derives a repository's keys from its epochs.
     pub fn of(repo: RepoId, epochs: &Epochs) -> Self {
         let first = &epochs.secrets().first().expect("there is always a first epoch").0;
         let contexts = ["farshore 2026 chunk id key", "farshore 2026 gear key", "farshore 2026 group key"];
@@ -124,7 +127,7 @@ impl RepoKeys {
             None,
         )
     }
-    /// `names` are the keys for ids, cuts and groups.
+    /// `names` holds the keys for chunk ids, chunk boundaries and groups.
     pub(super) fn from_parts(
         repo: RepoId,
         names: [[u8; 32]; 3],
@@ -138,19 +141,19 @@ impl RepoKeys {
     fn epochs(&self) -> RwLockReadGuard<'_, Vec<Epoch>> {
         self.epochs.read().unwrap_or_else(PoisonError::into_inner)
     }
-    /// The epoch in which is sealed, from 0.
+    /// Returns the epoch used for sealing, counted from 0.
     pub fn epoch(&self) -> u16 {
         self.run.as_ref().map_or_else(|| (self.epochs().len() - 1) as u16, |run| run.epoch)
     }
-    /// Uses the keys of an epoch; `None` if they are not known.
+    /// Calls `use_keys` with an epoch's keys; `None` if the epoch is unknown.
     pub(super) fn with<T>(&self, epoch: u16, use_keys: impl FnOnce(&EpochKeys) -> T) -> Option<T> {
         self.epochs().get(usize::from(epoch)).map(|epoch| use_keys(&epoch.keys))
     }
-    /// For whom put-only keys seal in an epoch.
+    /// Returns the public key that put-only runs seal to in an epoch.
     pub(super) fn public(&self, epoch: u16) -> Option<[u8; 32]> {
         self.epochs().get(usize::from(epoch)).map(|epoch| epoch.private.public())
     }
-    /// The keys of a run with a put-only key, as far as we can know them: our own, or any if we have the epoch's.
+    /// Returns a put-only run's keys, if it is our own run or we have the epoch's private key.
     pub(super) fn run_keys(&self, epoch: u16, public: &[u8; 32]) -> Option<Arc<EpochKeys>> {
         if let Some(own) = self.run.as_ref().filter(|run| run.public == *public) {
             return Some(own.keys.clone());
@@ -161,7 +164,8 @@ impl RepoKeys {
             Some(Arc::new(EpochKeys::of(&MasterKey(secret))))
         })
     }
-    /// Remembers them, once they have opened something: nobody fills this with rubbish.
+    /// Caches a run's keys. Call it only after they opened a message, so that forged public keys
+    /// cannot fill the cache.
     pub(super) fn remember_run(&self, public: &[u8; 32], keys: Arc<EpochKeys>) {
         let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
         if runs.len() >= RUNS_MAX && !runs.contains_key(public) {
@@ -169,30 +173,32 @@ impl RepoKeys {
         }
         runs.entry(*public).or_insert(keys);
     }
-    /// Adds epochs that came later; in which is sealed from now on. Refused if those that are known are not among them.
+    /// Adds newer epochs and seals with the newest from now on. Fails if `epochs` conflicts with
+    /// the known ones.
     pub fn learn(&self, epochs: &Epochs) -> Result<(), BrokenSeal> {
         let mut known = self.epochs.write().unwrap_or_else(PoisonError::into_inner);
         let all: Vec<Epoch> = epochs.secrets().iter().map(Epoch::of).collect();
         if known.iter().zip(&all).any(|(known, told)| known.keys.seal != told.keys.seal) {
             return Err(BrokenSeal::Altered);
         }
-        // A record of before may be read after one of now.
+        // An older record may arrive after a newer one, so never shrink the list.
         let had = known.len();
         known.extend(all.into_iter().skip(had));
         Ok(())
     }
-    /// Which repository.
+    /// Returns the repository's id.
     pub fn repo(&self) -> RepoId {
         self.repo
     }
-    /// Name of a chunk: keyed hash of kind and plaintext, so that a node cannot test a guess at the contents, and a
-    /// file whose bytes look like a directory never shares a chunk with that directory.
+    /// Computes a chunk id: a keyed hash of kind and plaintext. The key stops a node from testing a
+    /// guess at the contents. The kind keeps data chunks and tree chunks apart.
     pub fn chunk_id(&self, kind: PackKind, plain: &[u8]) -> ChunkId {
         let mut hasher = blake3::Hasher::new_keyed(&self.id);
         hasher.update(&[kind_byte(kind)]).update(plain);
         ChunkId(*hasher.finalize().as_bytes())
     }
-    /// The secret table of the chunker. A public table would let whoever sees chunk lengths recognise known files.
+    /// Returns the chunker's secret gear table. With a public table, chunk lengths would reveal
+    /// known files.
     pub fn gear_table(&self) -> Box<GearTable> {
         let mut stream = blake3::Hasher::new_keyed(&self.gear).update(b"table").finalize_xof();
         let mut table = Box::new([0u64; 256]);
@@ -203,7 +209,7 @@ impl RepoKeys {
         }
         table
     }
-    /// Where lists and directories are cut: a secret hash of what stands at the possible cut.
+    /// Returns the keyed hash that decides whether a tree node ends after the item `at`.
     pub fn cut_hash(&self, level: u8, at: &[u8]) -> u64 {
         let mut hasher = blake3::Hasher::new_keyed(&self.gear);
         hasher.update(b"cut").update(&[level]).update(at);
@@ -211,16 +217,17 @@ impl RepoKeys {
         first.copy_from_slice(&hasher.finalize().as_bytes()[..8]);
         u64::from_le_bytes(first)
     }
-    /// A tag, as nodes see it.
+    /// Hashes a tag into the form that nodes see.
     pub fn tag(&self, tag: &str) -> [u8; 8] {
         let mut hasher = blake3::Hasher::new_keyed(&self.group);
-        // No group is hashed from so long a host, so that tags and groups never meet.
+        // Domain separation from `group`: no host name has this length.
         hasher.update(&u64::MAX.to_le_bytes()).update(tag.as_bytes());
         let mut hash = [0u8; 8];
         hash.copy_from_slice(&hasher.finalize().as_bytes()[..8]);
         hash
     }
-    /// Group of snapshots of one host and set of paths, as nodes see it. The order of the paths does not matter.
+    /// Hashes a host and a set of paths into the group id that nodes see. Path order does not
+    /// matter.
     pub fn group(&self, host: &str, paths: &[Vec<u8>]) -> [u8; 16] {
         let mut sorted: Vec<&[u8]> = paths.iter().map(Vec::as_slice).collect();
         sorted.sort_unstable();
@@ -234,7 +241,7 @@ impl RepoKeys {
     }
 }
 
-/// One byte per kind of chunk, in names and seals.
+/// Encodes a chunk kind for ids and seals.
 pub(super) fn kind_byte(kind: PackKind) -> u8 {
     match kind {
         PackKind::Data => 1,
@@ -242,7 +249,7 @@ pub(super) fn kind_byte(kind: PackKind) -> u8 {
     }
 }
 
-/// One-use key: keyed hash of what makes the message unique.
+/// Derives a single-use key from the parts that make a message unique.
 pub(super) fn message_key(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_keyed(key);
     parts.iter().for_each(|part| {

@@ -1,5 +1,7 @@
-//! Keys, names and seals: the home of ring, argon2, x25519-dalek and keyed BLAKE3. Nothing of this crate encrypts anywhere
-//! else, and no key ever leaves the process except wrapped in a key slot.
+//! Keys, chunk ids and encryption. The only user of ring, argon2, x25519-dalek and keyed BLAKE3 in
+//! this crate. A key never leaves the process unless it is wrapped in a key slot.
+//!
+//! Modules are listed top-down: each uses only those after it.
 
 pub mod chunk;
 mod exchange;
@@ -23,19 +25,20 @@ pub use slot::{
     open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
 };
 
-/// Sealed bytes that do not open.
+/// Why sealed bytes could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BrokenSeal {
-    /// Altered, cut, of another repository, or sealed with another key.
+    /// They were altered or truncated, belong to another repository, or were sealed with another
+    /// key.
     #[error("seal is broken: the bytes were altered or belong elsewhere")]
     Altered,
-    /// Sealed in a later epoch than is known.
+    /// They were sealed in an epoch newer than the known ones.
     #[error("it is sealed with keys of epoch {0}, which are not known here")]
     Later(u16),
 }
 
 impl BrokenSeal {
-    /// The error of whoever opened this.
+    /// Converts this to a client error about `what`.
     pub fn of(self, what: impl Into<String>) -> Error {
         match self {
             BrokenSeal::Altered => Error::corrupt(what, self),
@@ -44,7 +47,7 @@ impl BrokenSeal {
     }
 }
 
-/// Unkeyed check of bytes that nodes may read as well: the first sixteen bytes of their BLAKE3 hash.
+/// Computes an unkeyed checksum that nodes can verify too: the first 16 bytes of the BLAKE3 hash.
 pub fn checksum(parts: &[&[u8]]) -> [u8; 16] {
     let mut hasher = blake3::Hasher::new();
     parts.iter().for_each(|part| {

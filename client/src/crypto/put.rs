@@ -1,5 +1,5 @@
-//! Keys of whoever may add to a repository and read nothing of it: they name and cut as everybody's do, and seal for a public
-//! key of the newest epoch. Decision 0015 has the reasons.
+//! Put-only (append-only) keys. They produce the same chunk ids and boundaries as full keys, but
+//! seal to the newest epoch's public key and cannot read the repository. See decision 0015.
 
 use super::exchange::agree;
 use super::keys::{EpochKeys, MasterKey, RepoKeys, wipe};
@@ -12,28 +12,30 @@ use std::sync::Arc;
 
 /// First byte of what a put-only slot wraps.
 const VERSION: u8 = 1;
-/// Longest settings: a slot has to hold them.
+/// Maximum size of the settings, which must fit in a slot.
 const SETTINGS_BYTES_MAX: usize = 512;
-/// Most that a put-only slot wraps.
+/// Maximum size of a put-only slot's content.
 pub(super) const PUT_KEYS_BYTES_MAX: usize = 1 + 32 * 4 + 2 + SETTINGS_BYTES_MAX;
 
-/// What a put-only slot wraps. Nothing in it opens anything.
+/// The content of a put-only slot. It cannot decrypt repository data.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PutKeys {
     id: [u8; 32],
     gear: [u8; 32],
     group: [u8; 32],
-    /// For whom is sealed: the epoch, and the public key that belongs to it.
+    /// The epoch to seal for; `public` is that epoch's public key.
     epoch: u16,
     public: [u8; 32],
     settings: Vec<u8>,
 }
 
 impl PutKeys {
-    /// Those of a repository as it is now; `settings` is what else a backup has to know.
+    /// Derives put-only keys for the current epoch. `settings` is the encoded repository
+    /// configuration.
     ///
     /// # Panics
-    /// If the settings are longer than a slot can hold: they are ours, and a few numbers.
+    ///
+    /// If the settings do not fit in a slot. The repository configuration always fits.
     pub fn of(keys: &RepoKeys, settings: Vec<u8>) -> Self {
         assert!(settings.len() <= SETTINGS_BYTES_MAX, "settings are a few numbers");
         let RepoKeys { id, gear, group, .. } = keys;
@@ -41,24 +43,24 @@ impl PutKeys {
         let public = keys.public(epoch).expect("epochs only ever come");
         PutKeys { id: *id, gear: *gear, group: *group, epoch, public, settings }
     }
-    /// For which epoch is sealed, from 0.
+    /// Returns the epoch that these keys seal for, counted from 0.
     pub fn epoch(&self) -> u16 {
         self.epoch
     }
-    /// What else a backup has to know.
+    /// Returns the encoded repository configuration.
     pub fn settings(&self) -> &[u8] {
         &self.settings
     }
 
-    /// Keys for one run. Once they are dropped, nothing on this machine opens what they have sealed. `None` if the public key
-    /// is none that an honest holder has.
+    /// Generates the keys for one run. After they are dropped, this machine cannot decrypt what
+    /// they sealed. Returns `None` if the public key is a low-order point.
     pub fn run(&self, repo: RepoId, entropy: &dyn Entropy) -> Option<RepoKeys> {
         let (secret, public) = agree(random(entropy), &self.public, &self.id)?;
         let keys = Arc::new(EpochKeys::of(&MasterKey(secret)));
         Some(self.with(repo, None, Some(Run { epoch: self.epoch, public, keys })))
     }
 
-    /// Keys for what a client keeps on its own machine.
+    /// Derives the keys for the client's local tree cache.
     pub fn local(&self, repo: RepoId) -> RepoKeys {
         let secret = MasterKey(blake3::derive_key("farshore 2026 own list key", &self.id));
         self.with(repo, Some(Epochs::first(secret)), None)
@@ -73,7 +75,8 @@ impl Held for PutKeys {
     const PUT_ONLY: bool = true;
 
     fn write(&self, out: &mut Vec<u8>) {
-        // Room for all of it and its seal: growing would leave a copy of the keys behind.
+        // Reserve space for the tag too: a reallocation would leave a copy of the keys in freed
+        // memory.
         out.reserve_exact(1 + 32 * 4 + 2 + self.settings.len() + 16);
         out.push(VERSION);
         [&self.id, &self.gear, &self.group].into_iter().for_each(|key| out.extend_from_slice(key));
@@ -110,12 +113,10 @@ impl Drop for PutKeys {
     }
 }
 
-/// What seals in one run with a put-only key.
+/// The sealing state of one put-only run.
 pub(super) struct Run {
-    /// For which epoch.
     pub epoch: u16,
-    /// Everything it seals carries this, by which a reader finds its keys.
+    /// Attached to every sealed message, so that a reader can derive the run's keys.
     pub public: [u8; 32],
-    /// Its keys.
     pub keys: Arc<EpochKeys>,
 }

@@ -1,20 +1,22 @@
-//! The recovery key on paper: 13 groups of five letters and digits. The fifth of a group checks the other four and the place
-//! of the group, so that a mistake is found before anything is tried, and named.
+//! The printed form of a recovery key: 13 groups of five symbols. The fifth symbol of a group is a
+//! checksum of the other four and the group's position, so a typo is detected and located before
+//! any slot is tried.
 //!
-//! The alphabet is Crockford's base 32: no I, L, O and U, which are read as 1, 1 and 0 or refused. The first four bits are a
-//! version, zero today; then come the 256 bits of the key. A group's check symbol is, over GF(2^5) with x^5 + x^2 + 1,
-//! the sum of its number (from 0) and a^1·s1 + a^2·s2 + a^3·s3 + a^4·s4: it finds every single wrong symbol, every two that
-//! are exchanged, and groups in the wrong order.
+//! The alphabet is Crockford's base 32: I and L are read as 1, O as 0, and U is rejected. The first
+//! four bits are a version, currently zero, followed by the 256 key bits. The check symbol is
+//! computed in GF(2^5) modulo x^5 + x^2 + 1, as the group number (from 0) plus a^1·s1 + a^2·s2 +
+//! a^3·s3 + a^4·s4. It detects any single wrong symbol, any two swapped symbols, and swapped
+//! groups.
 
 const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-/// Groups of a key.
+/// Number of groups in a key.
 const GROUPS: usize = 13;
-/// Symbols of a group: four of the key, one that checks.
+/// Symbols per group: four of the key and one check symbol.
 const GROUP_LEN: usize = 5;
-/// Longest text that is looked at: a key with room for separators and a note above it.
+/// Maximum input length: a key plus separators and comment lines.
 const TYPED_BYTES_MAX: usize = 4_096;
 
-/// Why a recovery key was not typed right.
+/// Why a typed recovery key is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadRecoveryKey {
     /// Too many or too few symbols.
@@ -23,17 +25,17 @@ pub enum BadRecoveryKey {
     /// A group is too long or too short.
     #[error("group {group} of the recovery key has {len} symbols instead of 5")]
     GroupLength {
-        /// Which, from 1.
+        /// Group number, from 1.
         group: usize,
-        /// Its length.
+        /// Number of symbols in the group.
         len: usize,
     },
-    /// A symbol that never stands in a key.
+    /// A symbol outside the alphabet.
     #[error("group {group} of the recovery key has a {symbol:?}, which is not used in it")]
     Symbol {
-        /// Which group, from 1.
+        /// Group number, from 1.
         group: usize,
-        /// What stands there.
+        /// The invalid symbol.
         symbol: char,
     },
     /// The check symbols of these groups, counted from 1, are wrong.
@@ -44,9 +46,9 @@ pub enum BadRecoveryKey {
     Newer,
 }
 
-/// The groups of a key.
+/// Encodes a key as groups of symbols.
 pub(super) fn encode(key: &[u8; 32]) -> Vec<String> {
-    // The version in front makes 260 bits: 52 symbols.
+    // With the version there are 260 bits, or 52 symbols.
     let bit = |at: usize| at.checked_sub(4).map_or(0, |at| key[at / 8] >> (7 - at % 8) & 1);
     let symbols: Vec<u8> = (0..GROUPS * 4).map(|n| (0..5).fold(0, |s, i| s << 1 | bit(n * 5 + i))).collect();
     let group = |(number, four): (usize, &[u8])| {
@@ -56,7 +58,7 @@ pub(super) fn encode(key: &[u8; 32]) -> Vec<String> {
     symbols.chunks(4).enumerate().map(group).collect()
 }
 
-/// Reads a key, however it is spaced and whatever the case. Lines that begin with `#` are passed over.
+/// Decodes a key, ignoring spacing, case and lines that start with `#`.
 pub(super) fn decode(typed: &str) -> Result<[u8; 32], BadRecoveryKey> {
     if typed.len() > TYPED_BYTES_MAX {
         return Err(BadRecoveryKey::Length(typed.len()));
@@ -69,7 +71,7 @@ pub(super) fn decode(typed: &str) -> Result<[u8; 32], BadRecoveryKey> {
         .collect();
     let groups = match typed.len() {
         GROUPS => typed,
-        // Grouped otherwise, or not at all.
+        // Grouped differently or not at all.
         _ => {
             let all = typed.concat();
             if all.len() != GROUPS * GROUP_LEN {
@@ -117,9 +119,9 @@ fn value(symbol: char) -> Option<u8> {
     ALPHABET.iter().position(|known| char::from(*known) == symbol).map(|at| at as u8)
 }
 
-/// The symbol that closes a group.
+/// Computes a group's check symbol.
 fn check(number: usize, four: &[u8]) -> u8 {
-    // Horner's rule, each step times a.
+    // Horner's rule: each step multiplies by a.
     let times_a = |x: u8| (x << 1) ^ if x & 0x10 == 0 { 0 } else { 0b10_0101 };
     number as u8 ^ four.iter().rev().fold(0, |sum, symbol| times_a(sum ^ symbol))
 }
@@ -148,7 +150,7 @@ mod tests {
         }
     }
 
-    /// Every wrong symbol, every exchange within a group, every exchange of groups.
+    /// Covers every wrong symbol, every swap within a group and every swap of groups.
     #[test]
     fn a_mistake_is_named_by_its_group() {
         let groups = encode(&KEY);

@@ -1,5 +1,7 @@
-//! Epochs: the secrets from which the keys of sealing were and are made, oldest first. Once there is more than one they lie
-//! among the key slots as one entry, sealed under the root key, so that one compare-and-set changes both.
+//! The key ring: the secret of every key epoch, oldest first.
+//!
+//! After the first rotation the ring is stored as one entry in the key slot list, sealed under the
+//! root key. One compare-and-set therefore updates the slots and the ring together.
 
 use super::BrokenSeal;
 use super::chunk::{SALT_BYTES, SEAL_BYTES, open, seal};
@@ -8,21 +10,21 @@ use farshore_core::host::{Entropy, random};
 use farshore_core::id::RepoId;
 use farshore_core::limits::KEY_SLOT_BYTES_MAX;
 
-/// What the entry begins with: the version of slots, and a kind that no slot has.
+/// Prefix of the entry: the slot version, and a kind that no slot uses.
 const HEAD: [u8; 2] = [2, 0];
 /// Version byte inside the seal.
 const RING_VERSION: u8 = 1;
-/// Most epochs of a repository: with one a month this is five years.
+/// Maximum epochs per repository: five years of monthly rotations.
 pub const EPOCHS_MAX: usize = 64;
 
 const _: () = assert!(HEAD.len() + SEAL_BYTES + 1 + 32 * EPOCHS_MAX <= KEY_SLOT_BYTES_MAX);
 
-/// The secrets of all epochs; there is always a first one, from which also the keys are made that never change.
+/// The secrets of all epochs. Never empty; the first also yields the keys that never change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Epochs(Vec<MasterKey>);
 
 impl Epochs {
-    /// Of a repository whose keys were never rotated: what its slots wrap.
+    /// Returns the epochs of a repository that was never rotated: only the root key.
     pub fn first(root: MasterKey) -> Self {
         Epochs(vec![root])
     }
@@ -34,15 +36,15 @@ impl Epochs {
     pub fn newest(&self) -> u16 {
         (self.0.len() - 1) as u16
     }
-    /// With one more; `None` if there are as many as there may be.
+    /// Returns a copy with one more epoch, or `None` at [`EPOCHS_MAX`].
     pub fn and_another(&self, secret: MasterKey) -> Option<Self> {
         (self.0.len() < EPOCHS_MAX).then(|| Epochs([self.0.as_slice(), &[secret]].concat()))
     }
 
-    /// The entry for the list of key slots.
+    /// Seals the ring as an entry of the key slot list.
     pub fn seal(&self, repo: RepoId, root: &MasterKey, entropy: &dyn Entropy) -> Vec<u8> {
         let mut sealed = vec![0; SALT_BYTES];
-        // Room for all of it: growing would leave copies of the secrets behind.
+        // Reserve up front: a reallocation would leave copies of the secrets in freed memory.
         sealed.reserve_exact(1 + 32 * self.0.len() + 16);
         sealed.push(RING_VERSION);
         self.0.iter().for_each(|secret| sealed.extend_from_slice(&secret.0));
@@ -51,7 +53,7 @@ impl Epochs {
         [HEAD.as_slice(), &sealed].concat()
     }
 
-    /// What the list of key slots says, to somebody who has the root key. Without an entry the root key is the only secret.
+    /// Opens the ring in a key slot list. Without a ring entry, the root key is the only secret.
     pub fn open(repo: RepoId, root: &MasterKey, slots: &[Vec<u8>]) -> Result<Self, BrokenSeal> {
         let mut entries = slots.iter().filter(|bytes| is_ring(bytes)).peekable();
         if entries.peek().is_none() {
@@ -61,7 +63,7 @@ impl Epochs {
     }
 }
 
-/// Whether an entry of the list of key slots is none, but holds the epochs.
+/// Returns whether an entry of the key slot list is the key ring rather than a slot.
 pub fn is_ring(bytes: &[u8]) -> bool {
     bytes.starts_with(&HEAD)
 }

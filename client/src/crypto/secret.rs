@@ -1,6 +1,7 @@
-//! What opens a key slot: a passphrase, a key file or a recovery key, and how each becomes the key of one slot. Slots come
-//! back from nodes, so their cost parameters are bounded before any memory is taken or time spent: a hostile slot must not
-//! stop a client.
+//! User secrets (passphrase, key file, recovery key) and the derivation of a slot's key from them.
+//!
+//! Slots come from nodes and are untrusted. Their cost parameters are checked before any work is
+//! done, so that a hostile slot cannot exhaust a client's memory or time.
 
 use super::keys::wipe;
 use super::recovery::{self, BadRecoveryKey};
@@ -8,45 +9,46 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use farshore_core::host::{Entropy, random};
 use std::fmt;
 
-/// Most memory a slot may ask for.
+/// Maximum argon2 memory of a slot, in KiB.
 pub const KDF_MEMORY_KIB_MAX: u32 = 1 << 20;
-/// Most passes a slot may ask for.
+/// Maximum argon2 passes of a slot.
 pub const KDF_PASSES_MAX: u32 = 16;
-/// Most lanes a slot may ask for.
+/// Maximum argon2 lanes of a slot.
 pub const KDF_LANES_MAX: u32 = 16;
-/// Most work, memory times passes, in KiB: at about 1 GiB/s this is a few seconds a slot.
+/// Maximum memory times passes, in KiB: a few seconds per slot at about 1 GiB/s.
 pub const KDF_WORK_KIB_MAX: u64 = 4 << 20;
-/// Bytes of a key file.
+/// Length of a key file.
 pub const KEY_FILE_BYTES: usize = 32;
 
-/// Costs of argon2id.
+/// Cost parameters of argon2id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KdfParams {
     /// Memory in KiB.
     pub memory_kib: u32,
-    /// Passes over it.
+    /// Number of passes over the memory.
     pub passes: u32,
-    /// Lanes.
+    /// Number of lanes.
     pub lanes: u32,
 }
 
 impl Default for KdfParams {
-    /// 64 MiB and three passes: the second recommendation of RFC 9106 with one lane, since it runs on one thread.
+    /// 64 MiB and three passes: the second recommendation of RFC 9106 with one lane, since it runs
+    /// on one thread.
     fn default() -> Self {
         KdfParams { memory_kib: 64 << 10, passes: 3, lanes: 1 }
     }
 }
 
 impl KdfParams {
-    /// As cheap as the algorithm allows: for tests and simulated clients only.
+    /// The minimum that argon2 allows. Only for tests and simulated clients.
     pub const CHEAPEST: KdfParams = KdfParams { memory_kib: 8, passes: 1, lanes: 1 };
-    /// Of slots that need no stretching.
+    /// For slots that need no key stretching.
     pub(super) const NONE: KdfParams = KdfParams { memory_kib: 0, passes: 0, lanes: 0 };
 
     pub(super) fn work_kib(self) -> u64 {
         u64::from(self.memory_kib) * u64::from(self.passes)
     }
-    /// The checked form; `None` if these costs are out of bounds.
+    /// Converts to argon2 parameters; `None` if the costs are out of bounds.
     pub(super) fn checked(self) -> Option<Params> {
         let bounded = self.memory_kib <= KDF_MEMORY_KIB_MAX
             && self.passes <= KDF_PASSES_MAX
@@ -71,7 +73,7 @@ pub enum SlotKind {
 }
 
 impl SlotKind {
-    /// One word, used in tables and JSON.
+    /// Returns the name used in tables and JSON.
     pub fn word(self) -> &'static str {
         match self {
             SlotKind::Passphrase => "passphrase",
@@ -93,7 +95,7 @@ impl SlotKind {
     }
 }
 
-/// What opens a slot. Overwritten when dropped, as far as the language lets us.
+/// A secret that opens a slot. Zeroized on drop.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     kind: SlotKind,
@@ -101,35 +103,36 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Something a person remembers.
+    /// Wraps a passphrase.
     pub fn passphrase(text: impl Into<Vec<u8>>) -> Self {
         Secret { kind: SlotKind::Passphrase, bytes: text.into() }
     }
-    /// What a key file holds; `None` if it is none, which its length tells.
+    /// Wraps the contents of a key file; `None` if the length is wrong.
     pub fn key_file(bytes: &[u8]) -> Option<Self> {
         (bytes.len() == KEY_FILE_BYTES).then(|| Secret { kind: SlotKind::KeyFile, bytes: bytes.to_vec() })
     }
-    /// A recovery key as it was typed from paper.
+    /// Parses a typed recovery key.
     pub fn recovery_key(typed: &str) -> Result<Self, BadRecoveryKey> {
         Ok(Secret { kind: SlotKind::Recovery, bytes: recovery::decode(typed)?.to_vec() })
     }
-    /// A new key file, and what to write into it.
+    /// Generates a key file secret and the file's contents.
     pub fn new_key_file(entropy: &dyn Entropy) -> (Self, [u8; KEY_FILE_BYTES]) {
         let bytes: [u8; KEY_FILE_BYTES] = random(entropy);
         (Secret { kind: SlotKind::KeyFile, bytes: bytes.to_vec() }, bytes)
     }
-    /// A new recovery key, and its groups for the paper.
+    /// Generates a recovery key and its printable groups.
     pub fn new_recovery_key(entropy: &dyn Entropy) -> (Self, Vec<String>) {
         let bytes: [u8; 32] = random(entropy);
         (Secret { kind: SlotKind::Recovery, bytes: bytes.to_vec() }, recovery::encode(&bytes))
     }
-    /// What kind it is.
+    /// Returns the kind of secret.
     pub fn kind(&self) -> SlotKind {
         self.kind
     }
 
-    /// The key of the slot with this salt. Only what a person remembers is stretched: against 256 random bits no number of
-    /// guesses helps, and whoever is recovering may sit at a small machine. `None` if the costs are out of bounds.
+    /// Derives the key of the slot with this salt; `None` if the costs are out of bounds. Only
+    /// passphrases are stretched: 256 random bits cannot be guessed, and a recovery may run on a
+    /// small machine.
     pub(super) fn slot_key(&self, kdf: KdfParams, salt: &[u8; 16]) -> Option<SlotKey> {
         let mut key = SlotKey([0; 32]);
         match self.kind {
@@ -162,7 +165,7 @@ impl Drop for Secret {
     }
 }
 
-/// What a secret and the salt of a slot make: enough to open this slot again, and no other.
+/// The key derived from a secret and a slot's salt. It opens that slot only.
 #[derive(Clone)]
 pub(super) struct SlotKey(pub(super) [u8; 32]);
 

@@ -1,10 +1,11 @@
-//! Key slots: the root key of a repository, or what a put-only key may know, wrapped once for each secret that opens it. What a
-//! slot says of itself (who made it, where, when) is sealed under the root key, so that nodes neither read nor forge it.
-//! docs/format.md draws it.
+//! Key slots: the root key, or a put-only key set, wrapped once per user secret. A slot's note
+//! (user, host, time) is sealed under the root key, so nodes can neither read nor forge it.
+//! docs/reference/format/repository.md shows the layout.
 //!
-//! A slot also has a public key, whose private half follows from its secret: whoever holds the root key can wrap another one
-//! for the slot without knowing its secret. Nodes see the public key, so a second thing that follows from the secret, and that
-//! only holders of the root key are told, goes into the wrapping: nobody else can slip a key of his own into a slot.
+//! Each slot also has a public key derived from its secret. A holder of the root key uses it to
+//! wrap a new root key for the slot without knowing the secret. Nodes see the public key, so the
+//! wrapping also includes a vouch value, derived from the secret and stored in the sealed note.
+//! Without it, a node could insert a key of its own.
 
 use super::chunk::{SALT_BYTES, SEAL_BYTES, open, seal};
 use super::exchange::{Private, agree};
@@ -18,28 +19,29 @@ use farshore_core::limits::{KEY_SLOT_BYTES_MAX, KEY_SLOTS_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// First byte of the slots that releases before feature level 5 wrote. They open for ever.
+/// Slot version written before feature level 5. It stays readable.
 const VERSION_1: u8 = 1;
-/// First byte of a slot of today.
+/// Current slot version.
 const VERSION: u8 = 2;
-/// version, kind, costs, salt: everything in front of the wrapped key in version 1.
+/// Version, kind, costs and salt: the whole header in version 1.
 const HEAD_1_BYTES: usize = 2 + 12 + 16;
 /// In version 2 the public key follows.
 const HEAD_BYTES: usize = HEAD_1_BYTES + 32;
-/// A root key, sealed.
+/// Length of a sealed root key.
 const WRAPPED_BYTES: usize = SEAL_BYTES + 32;
-/// What is added to the kind of a slot that can only add.
+/// Added to the kind byte of a put-only slot.
 const PUT_ONLY: u8 = 16;
-/// Version byte of a note inside its seal, with what vouches for a new key behind it.
+/// Version of a note that includes the vouch value.
 const NOTE_VERSION: u8 = 2;
-/// The same without.
+/// Version of a note without the vouch value.
 const NOTE_VERSION_1: u8 = 1;
-/// Longest user or host in a note, in bytes: both fit a slot with room to spare.
+/// Maximum length of the user or host in a note, in bytes, so that both fit in a slot.
 pub const NOTE_NAME_BYTES_MAX: usize = 512;
-/// Most work over all slots of a repository, memory times passes in KiB; a cluster that hands us 32 expensive ones is lying.
+/// Maximum key derivation work across all slots, as memory times passes in KiB. It stops a hostile
+/// cluster from stalling a client with 32 expensive slots.
 const KDF_WORK_ALL_KIB_MAX: u64 = 16 << 20;
 
-/// The longest note, sealed.
+/// Maximum length of a sealed note.
 const NOTE_BYTES_MAX: usize = SEAL_BYTES + 1 + 32 + 32 + 2 * NOTE_NAME_BYTES_MAX;
 
 const _: () =
@@ -50,7 +52,7 @@ const _: () =
 #[error("no key slot opens with it")]
 pub struct WrongSecret;
 
-/// Names a slot for as long as it lives, also when another root key is wrapped in it.
+/// A slot's id. It stays the same when the slot is rewrapped.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SlotId([u8; 4]);
 
@@ -60,40 +62,40 @@ impl fmt::Display for SlotId {
     }
 }
 
-/// What a slot says of itself.
+/// The metadata sealed in a slot.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SlotNote {
-    /// Who made it, or for whom.
+    /// The user who created the key, or for whom it was created.
     pub user: String,
-    /// On which host, or for which.
+    /// The host on which, or for which, it was created.
     pub host: String,
-    /// Client's clock when it was made, Unix milliseconds.
+    /// Creation time by the client's clock, Unix milliseconds.
     pub created_ms: u64,
 }
 
-/// A slot, as far as it can be understood.
+/// A description of a slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SlotInfo {
-    /// Its name.
+    /// Slot id.
     pub id: SlotId,
-    /// What opens it; `None` if a later release wrote it.
+    /// The kind of secret that opens it; `None` if a later release wrote it.
     pub kind: Option<SlotKind>,
-    /// Whoever opens it can add snapshots and nothing else.
+    /// Whether the key can only add snapshots.
     pub put_only: bool,
-    /// What it says of itself; slots of version 1 say nothing.
+    /// The slot's metadata. Version 1 slots have none.
     pub note: Option<SlotNote>,
-    /// Whether the repository's keys vouch for it. Slots of version 1 cannot show it; one of version 2 that does not was not
-    /// written by anybody who has the keys.
+    /// Whether the root key authenticates the slot; `None` unless it has version 2. `false` means
+    /// that no holder of the root key wrote it.
     pub vouched: Option<bool>,
 }
 
-/// What slots wrap.
+/// The key material that a slot wraps.
 pub trait Held: Clone {
-    /// Whether the slots that wrap it can only add.
+    /// Whether slots with this content are put-only.
     const PUT_ONLY: bool;
-    /// Appends it to bytes about to be sealed, and makes room for their seal.
+    /// Appends the encoded content and reserves space for the tag.
     fn write(&self, out: &mut Vec<u8>);
-    /// Reads it.
+    /// Decodes the content.
     fn read(plain: &[u8]) -> Option<Self>;
 }
 
@@ -101,7 +103,7 @@ impl Held for MasterKey {
     const PUT_ONLY: bool = false;
 
     fn write(&self, out: &mut Vec<u8>) {
-        // Room for the tag: growing would leave a copy of the key behind.
+        // Reserve space for the tag: a reallocation would leave a copy of the key in freed memory.
         out.reserve_exact(32 + 16);
         out.extend_from_slice(&self.0);
     }
@@ -110,12 +112,12 @@ impl Held for MasterKey {
     }
 }
 
-/// What opening a slot gives.
+/// An opened slot.
 #[derive(Clone)]
 pub struct Unlocked<K = MasterKey> {
-    /// What the slot wraps: the root key, or the keys of whoever can only add.
+    /// The slot's content: the root key or a put-only key set.
     pub root: K,
-    /// Which slot it was.
+    /// Id of the slot.
     pub slot: SlotId,
     pub(super) key: SlotKey,
 }
@@ -126,7 +128,7 @@ impl<K> fmt::Debug for Unlocked<K> {
     }
 }
 
-/// A slot taken apart.
+/// A parsed slot.
 #[derive(Clone, Copy)]
 pub(super) struct Slot<'a> {
     version: u8,
@@ -136,10 +138,10 @@ pub(super) struct Slot<'a> {
     salt: &'a [u8; 16],
     /// Version 2 only.
     public: Option<&'a [u8; 32]>,
-    /// What is authenticated with the wrapped key.
+    /// The header, authenticated with the wrapped key.
     head: &'a [u8],
     wrapped: Wrapped<'a>,
-    /// Everything in front of the note, and the note.
+    /// The bytes before the note, and the sealed note.
     note: (&'a [u8], &'a [u8]),
 }
 
@@ -148,9 +150,10 @@ pub(super) struct Slot<'a> {
 enum Wrapped<'a> {
     /// Under the slot's own key.
     Own(&'a [u8]),
-    /// For the slot's public key: that of the exchange, and what is sealed.
+    /// To the slot's public key: the sender's ephemeral public key and the sealed content.
     For(&'a [u8; 32], &'a [u8]),
-    /// For the slot's public key alone, so that any node may have done it. Not opened.
+    /// To the public key without a vouch value. Any node could forge this form, so it is never
+    /// opened.
     ByAnybody,
 }
 
@@ -162,14 +165,15 @@ impl SlotKey {
     fn private(&self) -> Private {
         Private::of("farshore 2026 key slot exchange", &self.0)
     }
-    /// Told to holders of the root key alone.
+    /// Derives the vouch value, which only the slot's owner and holders of the root key know.
     fn vouch(&self) -> [u8; 32] {
         blake3::derive_key("farshore 2026 key slot vouch", &self.0)
     }
 }
 
-/// Wraps something under a secret, for a repository with this root key. Slow on purpose with a passphrase: run it through
-/// `compute`. `None` if the costs are out of bounds or a name in the note is too long.
+/// Builds a slot that wraps `held` under `secret`. Deliberately slow for a passphrase, so run it
+/// through `compute`. Returns `None` if the costs are out of bounds or a name in the note is too
+/// long.
 pub fn wrap<K: Held>(
     repo: RepoId,
     root: &MasterKey,
@@ -211,7 +215,7 @@ fn wrap_own<K: Held>(
     seal_note(repo, root, slot, note, &key.vouch(), entropy)
 }
 
-/// Wraps something for the public key of a slot that vouches for itself by `vouch`.
+/// Wraps `held` to a slot's public key, authenticated by the slot's `vouch` value.
 fn wrap_for<K: Held>(
     repo: RepoId,
     slot: &Slot<'_>,
@@ -229,7 +233,7 @@ fn head_aad(repo: RepoId, head: &[u8]) -> Vec<u8> {
     [repo.as_bytes(), b"key slot".as_slice(), head].concat()
 }
 
-/// The root key has one length; in front of anything else stands how long its seal is.
+/// Seals a slot's content. A root key has a fixed length; put-only content gets a length prefix.
 fn seal_held<K: Held>(key: &[u8; 32], aad: &[u8], held: &K, entropy: &dyn Entropy) -> Vec<u8> {
     let salt = random(entropy);
     let mut wrapped = vec![0; SALT_BYTES];
@@ -271,7 +275,7 @@ fn note_aad(repo: RepoId, front: &[u8]) -> Vec<u8> {
     [repo.as_bytes(), b"key slot note".as_slice(), front].concat()
 }
 
-/// The note, and by what the slot vouches for itself, if it says that.
+/// Opens a slot's note and its vouch value, if it has one.
 fn open_note(repo: RepoId, root: &MasterKey, slot: &Slot<'_>) -> Option<(SlotNote, Option<[u8; 32]>)> {
     let (front, sealed) = slot.note;
     let mut buffer = sealed.to_vec();
@@ -285,7 +289,7 @@ fn open_note(repo: RepoId, root: &MasterKey, slot: &Slot<'_>) -> Option<(SlotNot
     Some((postcard::from_bytes(note).ok()?, vouch))
 }
 
-/// What is known of each slot to somebody who has the root key.
+/// Describes each slot, using the root key to open the notes.
 pub fn describe(repo: RepoId, root: &MasterKey, slots: &[Vec<u8>]) -> Vec<SlotInfo> {
     let info = |bytes: &Vec<u8>| {
         let slot = decode(bytes);
@@ -297,7 +301,8 @@ pub fn describe(repo: RepoId, root: &MasterKey, slots: &[Vec<u8>]) -> Vec<SlotIn
     slots.iter().take(KEY_SLOTS_MAX).filter(|bytes| !is_ring(bytes)).map(info).collect()
 }
 
-/// What never changes in a slot names it: kind, costs and salt, which both versions have in the same place.
+/// Derives a slot's id from its immutable fields: kind, costs and salt, which both versions store
+/// at the same offset.
 pub fn slot_id(bytes: &[u8]) -> SlotId {
     let named = if decode(bytes).is_some() { bytes.get(1..HEAD_1_BYTES) } else { None };
     let hash = blake3::derive_key("farshore 2026 key slot id", named.unwrap_or(bytes));
@@ -310,8 +315,8 @@ pub fn open_slots(repo: RepoId, slots: &[Vec<u8>], secret: &Secret) -> Result<Un
     open_slots_of(repo, slots, secret)
 }
 
-/// Tries each slot that wraps such a thing and that this kind of secret may open. Slots that are malformed or too costly are
-/// passed over. Slow on purpose: run it through `compute`.
+/// Tries each slot that matches the content type and the kind of secret. Skips malformed and too
+/// expensive slots. Deliberately slow, so run it through `compute`.
 pub fn open_slots_of<K: Held>(
     repo: RepoId,
     slots: &[Vec<u8>],
@@ -354,7 +359,7 @@ fn open_slot<K: Held>(repo: RepoId, slot: &Slot<'_>, key: &SlotKey) -> Option<K>
     held
 }
 
-/// Why the slots of a repository cannot be given another root key.
+/// Why a repository's slots cannot be rewrapped with a new root key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unwrappable {
     /// A slot of version 1 has no public key.
@@ -363,19 +368,20 @@ pub enum Unwrappable {
          passwd`, or remove it"
     )]
     Old(SlotId),
-    /// Nobody who has the keys wrote this slot, or it was altered.
+    /// No holder of the root key wrote this slot, or it was altered.
     #[error("key {0} was not made by anybody who has the keys of this repository, or was altered: remove it")]
     Foreign(SlotId),
     /// A later release wrote this slot.
     #[error("key {0} is of a later release: use that one")]
     Newer(SlotId),
-    /// The slot that was opened is not there.
+    /// The slot in use has been removed.
     #[error("the key in use is not a key of the repository any more")]
     Gone,
 }
 
-/// The slots with another root key in them, or with `put` if they can only add. That of `by` is wrapped under its own secret,
-/// the others for their public keys. `note` is for a slot that says nothing of itself.
+/// Rewraps every slot with a new root key, or with `put` for put-only slots. The slot of `by` is
+/// wrapped under its own key and the others to their public keys. `note` is used if that slot has
+/// none.
 pub fn rewrap(
     repo: RepoId,
     slots: &[Vec<u8>],
@@ -410,7 +416,7 @@ pub fn rewrap(
     slots.iter().map(again).collect()
 }
 
-/// Opens the slot that was opened before, whatever is in it now.
+/// Opens a previously opened slot again and returns its current content.
 pub fn reopen<K: Held>(
     repo: RepoId,
     slots: &[Vec<u8>],
@@ -422,7 +428,7 @@ pub fn reopen<K: Held>(
     Ok(Unlocked { root, ..before.clone() })
 }
 
-/// A slot whose costs are in bounds and whose parts have their length.
+/// Parses a slot; `None` if it is malformed or its costs are out of bounds.
 pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
     let (version, kind) = (*bytes.first()?, *bytes.get(1)?);
     let put_only = version == VERSION && kind > PUT_ONLY;
@@ -473,8 +479,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
     Some(Slot { version, kind, put_only, kdf, salt, public, head, wrapped, note })
 }
 
-/// A slot as releases before feature level 5 wrote it, for clusters in which their clients are still about. Like [`wrap`]; they
-/// know passphrases alone, and `None` is what they make of anything else.
+/// Like [`wrap`], but builds a version 1 slot for clients before feature level 5. That version
+/// supports only passphrases, so other secrets yield `None`.
 pub fn wrap_1(root: &MasterKey, secret: &Secret, kdf: KdfParams, entropy: &dyn Entropy) -> Option<Vec<u8>> {
     if secret.kind() != SlotKind::Passphrase {
         return None;

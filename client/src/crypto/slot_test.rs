@@ -1,4 +1,4 @@
-//! Key slots of both versions and all kinds: what opens them, and what does not.
+//! Tests of key slots of both versions and all kinds.
 
 use super::super::secret::{KDF_LANES_MAX, KDF_MEMORY_KIB_MAX, KDF_PASSES_MAX};
 use super::*;
@@ -40,7 +40,7 @@ fn every_secret_opens_its_own_slot_wherever_it_is() {
         assert!(open_slots(REPO, &slots, wrong).is_err());
     }
     assert!(open_slots(REPO, &[], &own[0]).is_err());
-    // A slot of this repository says nothing in another.
+    // A slot does not open in another repository.
     assert!(open_slots(RepoId([8; 16]), &slots[3..], &own[0]).is_err());
 }
 
@@ -87,7 +87,7 @@ fn every_flipped_bit_is_refused_or_seen() {
             bad[at] ^= 1 << (at % 8);
             let opens = open_slots(REPO, &[bad.clone()], &secret).is_ok();
             assert_eq!(opens, at >= note_at, "byte {at}");
-            // One bit makes an entry for the key ring of it, which is no slot.
+            // One bit flip turns the slot into a key ring entry, which is not listed.
             let known = describe(REPO, &root, &[bad]);
             assert!(known.first().is_none_or(|slot| slot.vouched != Some(true)), "byte {at}");
         }
@@ -101,7 +101,7 @@ fn every_flipped_bit_is_refused_or_seen() {
         bad[at] ^= 1 << (at % 8);
         assert!(open_slots(REPO, &[bad], &Secret::passphrase("one")).is_err(), "byte {at}");
     }
-    // In the costs a low bit is flipped, so that the slot stays cheap and is refused by its seal.
+    // Flip a low bit of the costs, so that the slot stays cheap and fails authentication.
     for good in [old, slot(&root, &Secret::passphrase("one"))] {
         for at in [2, 6, 10] {
             let mut bad = good.clone();
@@ -152,14 +152,14 @@ fn another_root_key_is_wrapped_for_all_who_had_the_one_before() {
     assert!(reopen(REPO, &renewed, &by).unwrap().root == second);
     assert_eq!(describe(REPO, &second, &renewed), describe(REPO, &first, &slots));
     assert_ne!(describe(REPO, &first, &renewed)[0].vouched, Some(true));
-    // Once more, by somebody for whom it was wrapped.
+    // Rotate again, using a slot that was wrapped to its public key.
     let by = open(&renewed, &secrets[0]).unwrap();
     let third = MasterKey::new(&OsEntropy);
     let renewed = rewrap(REPO, &renewed, &by, (&third, &put(&third)), &unused, &OsEntropy).unwrap();
     for secret in &secrets {
         assert!(open(&renewed, secret).unwrap().root == third);
     }
-    // A bit of what was wrapped for another.
+    // Flip each byte of a slot that was wrapped to its public key.
     for at in 14..renewed[2].len() {
         let mut bad = renewed[2].clone();
         bad[at] ^= 1 << (at % 8);
@@ -181,7 +181,7 @@ fn nothing_is_wrapped_for_whom_the_keys_do_not_vouch() {
     };
     let (id, why) = with(slot(&MasterKey::new(&OsEntropy), &Secret::passphrase("thief")));
     assert_eq!(why, Unwrappable::Foreign(id));
-    // The public key of somebody else put into a good slot.
+    // Substitute another public key into a valid slot.
     let (mut taken, thief) =
         (slot(&root, &Secret::passphrase("two")), slot(&next, &Secret::passphrase("thief")));
     taken[HEAD_1_BYTES..HEAD_BYTES].copy_from_slice(&thief[HEAD_1_BYTES..HEAD_BYTES]);
@@ -201,7 +201,7 @@ fn nothing_is_wrapped_for_whom_the_keys_do_not_vouch() {
     );
     assert_eq!(gone.unwrap_err(), Unwrappable::Gone);
 
-    // Whoever rotates with an old slot renews it, salt and name included.
+    // Rotating with a version 1 slot upgrades it and keeps its salt and id.
     let old = wrap_1(&root, &Secret::passphrase("old"), KdfParams::CHEAPEST, &OsEntropy).unwrap();
     let by = open_slots(REPO, std::slice::from_ref(&old), &Secret::passphrase("old")).unwrap();
     let renewed = rewrap(REPO, &[old.clone(), own], &by, (&next, &put(&next)), &note(), &OsEntropy).unwrap();
@@ -231,7 +231,7 @@ fn a_slot_that_can_only_add_gives_what_it_holds_and_no_root_key() {
         let known = &describe(REPO, &root, std::slice::from_ref(&good))[0];
         assert_eq!((known.kind, known.put_only, known.vouched), (Some(secret.kind()), true, Some(true)));
 
-        // A rotation by somebody else reaches it.
+        // A rotation by the owner updates the put-only slot.
         let owner = slot(&root, &secrets[2]);
         let by = open_slots(REPO, std::slice::from_ref(&owner), &secrets[2]).unwrap();
         let next = MasterKey::new(&OsEntropy);
@@ -265,7 +265,7 @@ fn whoever_sees_a_slot_cannot_put_a_key_of_his_own_into_it() {
     let mut of_before = forged;
     of_before[HEAD_BYTES] = FORM_BY_ANYBODY;
     assert!(decode(&of_before).is_some() && open_slots(REPO, &[of_before], secret).is_err());
-    // Who has the root key can.
+    // A holder of the root key can rewrap the slot.
     let (_, vouch) = open_note(REPO, &root, &seen).unwrap();
     let front = wrap_for(REPO, &seen, &mine, &vouch.unwrap(), &OsEntropy).unwrap();
     let renewed = seal_note(REPO, &mine, front, &note(), &vouch.unwrap(), &OsEntropy).unwrap();

@@ -1,5 +1,6 @@
-//! A repository's own settings, drawn up once and sealed: how it cuts, packs and compresses. They are stored rather than
-//! compiled in because cutting otherwise would find nothing of what is already there.
+//! A repository's sealed settings for chunking, packing and compression, fixed at creation. They
+//! are stored rather than compiled in because different chunk boundaries would defeat
+//! deduplication.
 
 use super::sealed::Compression;
 use crate::crypto::{RepoKeys, open_owners_blob, seal_blob};
@@ -8,19 +9,19 @@ use farshore_core::host::Entropy;
 use farshore_core::limits::{CHUNK_BYTES_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
-/// The same settings, and chunks are not padded.
+/// Same fields as the current version, but chunks are not padded.
 const UNPADDED_VERSION: u8 = 1;
 const CONFIG_VERSION: u8 = 2;
 const PURPOSE: &[u8] = b"config";
 
-/// Sizes between which the chunker cuts, in bytes.
+/// Chunk sizes in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChunkSizes {
-    /// No cut before this; files up to it are one chunk.
+    /// Minimum size. A file up to this size is one chunk.
     pub min: u32,
-    /// Where the cut becomes likely; a power of two.
+    /// Target size; a power of two.
     pub mean: u32,
-    /// A cut at the latest here.
+    /// Maximum size.
     pub max: u32,
 }
 
@@ -33,7 +34,8 @@ pub struct RepoConfig {
     pub pack_bytes: u32,
     /// Compression level, 0 for `auto`.
     pub zstd_level: u8,
-    /// Sealed chunks are padded, so that their lengths tell nodes less. The version says it.
+    /// Whether sealed chunks are padded, so that their lengths reveal less to nodes. Stored as the
+    /// version byte.
     #[serde(skip)]
     pub padded: bool,
 }
@@ -50,7 +52,7 @@ impl Default for RepoConfig {
 }
 
 impl RepoConfig {
-    /// How chunks are compressed unless the caller says otherwise.
+    /// Returns the default compression.
     pub fn compression(&self) -> Compression {
         match self.zstd_level {
             0 => Compression::Auto,
@@ -67,13 +69,13 @@ impl RepoConfig {
             && (64 << 10..=PACK_BYTES_MAX - CHUNK_BYTES_MAX).contains(&(self.pack_bytes as usize))
             && self.zstd_level <= 19
     }
-    /// Its bytes, to be sealed.
+    /// Encodes the settings.
     pub fn plain(&self) -> Vec<u8> {
         let mut plain = vec![if self.padded { CONFIG_VERSION } else { UNPADDED_VERSION }];
         plain.extend(postcard::to_stdvec(self).expect("plain data always encodes"));
         plain
     }
-    /// Reads them, and checks that the settings make sense.
+    /// Decodes and validates the settings.
     pub fn read(plain: &[u8]) -> Result<Self> {
         let corrupt = |why: &str| Error::corrupt("configuration of the repository", why);
         let Some((&version @ (UNPADDED_VERSION | CONFIG_VERSION), rest)) = plain.split_first() else {
@@ -83,7 +85,7 @@ impl RepoConfig {
         let config = RepoConfig { padded: version == CONFIG_VERSION, ..config };
         if config.is_sound() { Ok(config) } else { Err(corrupt("its sizes make no sense")) }
     }
-    /// Seals it for the repository's record.
+    /// Seals the settings for the repository's record.
     pub fn seal(&self, keys: &RepoKeys, entropy: &dyn Entropy) -> Vec<u8> {
         seal_blob(keys, entropy, PURPOSE, &self.plain())
     }

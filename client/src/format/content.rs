@@ -1,5 +1,5 @@
-//! What a file consists of: its chunks in order with their plaintext lengths, so that every chunk's place in the file
-//! is known without opening it. Short lists stand in the entry, long ones are chunked trees of their own.
+//! A file's content: its chunks in order, with plaintext lengths, so that offsets are known without
+//! opening a chunk. Short lists are stored inline in the entry and long ones as chunked trees.
 
 use super::nodes::{ChunkSource, Form, Link, NewChunk, NodeBuilder, Nodes, decode, encode, next_node};
 use crate::crypto::RepoKeys;
@@ -15,7 +15,7 @@ pub const CONTENT_INLINE_MAX: usize = 64;
 /// A piece of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ContentChunk {
-    /// Which chunk.
+    /// Chunk id.
     pub id: ChunkId,
     /// Its plaintext length in bytes.
     pub len: u32,
@@ -24,9 +24,9 @@ pub struct ContentChunk {
 /// The chunks of a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Content {
-    /// All of them.
+    /// A short list, stored in the entry.
     Inline(Vec<ContentChunk>),
-    /// A chunked tree of them.
+    /// A long list, stored as a chunked tree.
     List {
         /// Top node of the tree.
         root: ChunkId,
@@ -42,11 +42,11 @@ pub struct ContentBuilder {
 }
 
 impl ContentBuilder {
-    /// An empty file.
+    /// Starts an empty file.
     pub fn new(keys: RepoKeys) -> Self {
         ContentBuilder { keys, inline: Vec::new(), list: None, size: 0 }
     }
-    /// Bytes so far.
+    /// Returns the number of bytes added so far.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -63,7 +63,7 @@ impl ContentBuilder {
             self.list = Some(list);
         }
     }
-    /// The finished content.
+    /// Finishes the list and appends its remaining nodes to `out`.
     pub fn finish(self, out: &mut Vec<NewChunk>) -> Content {
         match self.list {
             Some(list) => Content::List { root: list.finish(out).id },
@@ -76,12 +76,12 @@ fn push_list(list: &mut NodeBuilder, chunk: &ContentChunk, out: &mut Vec<NewChun
     list.push(&encode(chunk), &[], chunk.id.as_bytes(), u64::from(chunk.len), out);
 }
 
-/// A chunk and where it stands in its file.
+/// A chunk with its offset in the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Placed {
     /// First byte in the file.
     pub offset: u64,
-    /// Which chunk.
+    /// Chunk id.
     pub id: ChunkId,
     /// Its plaintext length in bytes.
     pub len: u32,
@@ -107,7 +107,7 @@ pub struct ContentIter {
 }
 
 impl ContentIter {
-    /// From the first chunk on.
+    /// Starts at the first chunk.
     pub fn new(source: Arc<dyn ChunkSource>, content: &Content) -> Self {
         let (root, leaf) = match content {
             Content::Inline(chunks) => (None, chunks.clone()),
@@ -116,7 +116,8 @@ impl ContentIter {
         let (leaf, visited) = (leaf.into_iter(), Vec::new());
         ContentIter { source, root, links: Vec::new(), leaf, offset: 0, visited }
     }
-    /// From the chunk on that has the byte at `offset`; reads one list node a level. At the end of the file there is none.
+    /// Starts at the chunk that contains `offset`, reading one list node per level. At the end of
+    /// the file the iterator is empty.
     pub async fn at(source: Arc<dyn ChunkSource>, content: &Content, offset: u64) -> Result<Self> {
         let mut iter = ContentIter::new(source, content);
         let mut below = iter.root.take().map(|root| (root, None, None));
@@ -151,7 +152,7 @@ impl ContentIter {
             self.open(id, level).await?;
         }
     }
-    /// The same of a file that has this length; an error if its chunks do not make that up.
+    /// Like [`Self::next`], but fails if the chunks do not add up to `size`.
     pub async fn next_within(&mut self, size: u64) -> Result<Option<Placed>> {
         let next = self.next().await?;
         let sound = match next {
@@ -160,16 +161,17 @@ impl ContentIter {
         };
         if sound { Ok(next) } else { Err(Error::corrupt("file", "its chunks do not make up its length")) }
     }
-    /// Bytes of the file up to the next chunk.
+    /// Returns the file offset of the next chunk.
     pub fn offset(&self) -> u64 {
         self.offset
     }
-    /// List nodes read since this was last asked; they are tree chunks the file needs besides its data.
+    /// Returns the list nodes read since the last call. The file needs these tree chunks in
+    /// addition to its data.
     pub fn take_visited(&mut self) -> Vec<ChunkId> {
         std::mem::take(&mut self.visited)
     }
 
-    /// Chunks that were passed over by their weight must be that long.
+    /// Checks that the leaf's length matches the weight in its link, which seeking relies on.
     fn check_weight(&self, weight: Option<u64>) -> Result<()> {
         let found: u64 = self.leaf.as_slice().iter().map(|chunk| u64::from(chunk.len)).sum();
         match weight.is_none_or(|weight| weight == found) {

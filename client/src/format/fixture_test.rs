@@ -1,5 +1,6 @@
-//! What version 1 writes of each object of a repository: decoded, compared with what it is, and written again. Names of
-//! chunks and places of cuts are kept too: were they to change, nothing would be found that is already there.
+//! Format fixtures: each stored object must decode to the expected value and encode to the same
+//! bytes. Chunk ids and boundaries are pinned too, because changing them would defeat
+//! deduplication.
 
 use super::nodes::{Form, Link, Nodes, decode, encode};
 use super::*;
@@ -21,7 +22,7 @@ const REPO: RepoId = RepoId([0x11; 16]);
 const PARENT: SnapshotId = SnapshotId([0x22; 32]);
 const ROOT: ChunkId = ChunkId([0x33; 32]);
 
-/// Chance that is none: the same salts each time.
+/// Deterministic entropy, so that salts are the same on every run.
 struct Counting;
 
 impl Entropy for Counting {
@@ -33,7 +34,7 @@ impl Entropy for Counting {
 fn master() -> MasterKey {
     MasterKey::new(&Counting)
 }
-/// Another secret than the first.
+/// Returns a secret that differs from `master`.
 fn secret(start: u8) -> MasterKey {
     struct From(u8);
     impl Entropy for From {
@@ -129,12 +130,12 @@ fn info() -> SnapshotInfo {
     }
 }
 
-/// Bytes that no compressor shortens and that are the same everywhere.
+/// Deterministic incompressible bytes.
 fn noise(len: u64) -> Vec<u8> {
     (0..len).map(|n| splitmix(7, n) as u8).collect()
 }
 
-/// What was sealed when salts were drawn and nothing else, and what is sealed today.
+/// Returns two fixtures: the older form with a purely random salt, and the current form.
 fn both(fixtures: &mut Fixtures, name: &str, today: &[u8]) -> [Vec<u8>; 2] {
     [fixtures.readable(name, today), fixtures.kept(&format!("{name}, salted with its text"), today)]
 }
@@ -189,7 +190,7 @@ fn key_slots_of_version_2_are_read_and_written_as_ever() {
     fixtures.kept("recovery key on paper", groups.join("-").as_bytes());
     let secrets = [Secret::passphrase("passphrase"), key_file, recovery_key];
     for secret in &secrets {
-        // With a note that says nothing by which the slot could be renewed.
+        // This fixture has a version 1 note, which lacks the vouch value needed for rewrapping.
         let slot = fixtures.readable(secret.kind().word(), &[]);
         assert!(open_slots(REPO, std::slice::from_ref(&slot), secret).unwrap().root == master());
         assert_eq!(describe(REPO, &master(), &[slot])[0].note, Some(note.clone()));
@@ -215,7 +216,7 @@ fn packs_and_seals_of_version_1_are_read_as_ever() {
     let mut padding = Sealer::new(Compression::Off).padding(true);
     let padded = fixtures.kept("padded chunk", &padding.seal(&keys, PackKind::Data, &id, plain, [9; 16]));
     assert_eq!(unseal(&keys, PackKind::Data, &id, &padded).unwrap(), plain);
-    // What a newer zstd makes of a chunk may differ; what an older one made must open.
+    // A newer zstd may compress differently, so this fixture only has to stay readable.
     let pack = fixtures.readable("pack", &pack.close().bytes);
     let tail = &pack[pack.len() - tail_len(2) as usize..];
     let table = read_table(tail, pack.len() as u64).unwrap();
@@ -229,7 +230,7 @@ fn packs_and_seals_of_version_1_are_read_as_ever() {
     fixtures.end();
 }
 
-/// What is sealed after the keys were rotated, and the entry that says with which.
+/// Covers the key ring entry and data sealed after a rotation.
 #[test]
 fn seals_of_later_epochs_are_read_and_written_as_ever() {
     let (root, mut fixtures) = (MasterKey::new(&Counting), Fixtures::of("epochs-v1"));
@@ -255,13 +256,13 @@ fn seals_of_later_epochs_are_read_and_written_as_ever() {
     let renewed = rewrap(REPO, &slots, &by, (&secret(7), &put), &note, &Counting).unwrap();
     let kept = fixtures.kept("slot renewed by a holder of the root key", &renewed[0]);
     assert!(open_slots(REPO, &[kept], &owner).unwrap().root == secret(7));
-    // The form before that, which any node could have made.
+    // The earlier form, which any node could forge, must not open.
     let kept = fixtures.readable("slot wrapped for its public key", &[]);
     assert!(open_slots(REPO, &[kept], &owner).is_err());
     fixtures.end();
 }
 
-/// What put-only keys are, and what is sealed with them.
+/// Covers put-only slots and the data sealed with them.
 #[test]
 fn put_only_forms_are_read_and_written_as_ever() {
     let (keys, mut fixtures) = (keys(), Fixtures::of("put-only-v1"));

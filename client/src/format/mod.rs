@@ -1,6 +1,7 @@
-//! Everything a repository stores that only clients can read, and the pack that carries it (docs/format.md). Each
-//! object begins with its version, every decoder is bounded, and bytes that are not what was written are a typed
-//! error. Nothing here does I/O: trees are read through [`tree::ChunkSource`].
+//! The repository objects that only clients can read; see docs/reference/format/repository.md.
+//!
+//! Each object starts with a version, every decoder is bounded, and invalid bytes yield a typed
+//! error. This module does no I/O: trees are read through [`ChunkSource`].
 
 pub mod snapshot;
 

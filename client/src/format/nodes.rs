@@ -1,5 +1,6 @@
-//! Chunked trees: a long sequence (the entries of a directory, the chunk ids of a file) as leaves and link nodes, cut
-//! where the contents say, so that a change in a million items makes a few new chunks.
+//! Chunked trees: a long sequence (directory entries or a file's chunk ids) stored as leaves and
+//! link nodes. Node boundaries are content-defined, so one change among a million items creates
+//! only a few new chunks.
 //!
 //! ```text
 //! node: version 1 | form 1 (1 directory, 2 content) | level 1 | items, postcard, back to back
@@ -20,14 +21,15 @@ use std::vec::IntoIter;
 /// Version byte of every tree node.
 pub const NODE_VERSION: u8 = 1;
 const HEAD_BYTES: usize = 3;
-/// A node is not cut below this, so that runs of lucky hashes do not make tiny chunks.
+/// Minimum node size for a content-defined cut, which avoids tiny chunks.
 const NODE_BYTES_MIN: usize = 4 << 10;
-/// A node is cut here at the latest; only a single item larger than this makes a larger node.
+/// Maximum node size, exceeded only by oversized items.
 const NODE_BYTES_MAX: usize = 256 << 10;
-/// Deepest tree a reader follows. Every level at least halves the number of nodes, in practice it divides by 100.
+/// Maximum tree depth. Each level at least halves the number of nodes, and typically divides it
+/// by 100.
 pub const LEVELS_MAX: u8 = 24;
 
-/// What a tree is made of.
+/// The kind of items in a tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
     /// Entries of a directory, ordered by name.
@@ -43,7 +45,7 @@ impl Form {
             Form::Content => 2,
         }
     }
-    /// One item in this many ends a leaf: about 16 to 32 KiB of typical items.
+    /// Mean items per leaf: about 16 to 32 KiB of typical items.
     fn items_mean(self) -> u64 {
         match self {
             Form::Dir => 128,
@@ -55,7 +57,7 @@ impl Form {
 /// A new chunk on its way to a pack.
 #[derive(Clone, Debug)]
 pub struct NewChunk {
-    /// Its name.
+    /// Chunk id.
     pub id: ChunkId,
     /// Which kind of pack it goes to.
     pub kind: PackKind,
@@ -63,32 +65,33 @@ pub struct NewChunk {
     pub plain: Bytes,
 }
 
-/// Gives tree chunks as plaintext, verified. Restore, listing and the comparison with a parent read trees through it.
+/// A source of verified plaintext tree chunks, used by restore, listing and the comparison with a
+/// parent.
 #[async_trait]
 pub trait ChunkSource: Send + Sync {
     /// The plaintext of one tree chunk.
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes>;
 }
 
-/// A node as its parent knows it.
+/// A parent's reference to a child node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Link {
     /// First name below it; empty in content trees.
     pub first: Vec<u8>,
-    /// Entries below it, or bytes of the file.
+    /// Number of entries, or file bytes, below it.
     pub weight: u64,
-    /// The node.
+    /// Chunk id of the child.
     pub id: ChunkId,
 }
 
-/// The finished tree.
+/// The root of a finished tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Root {
     /// Top node.
     pub id: ChunkId,
     /// Its level; 0 if it is a leaf.
     pub level: u8,
-    /// Entries, or bytes.
+    /// Total entries or file bytes.
     pub weight: u64,
 }
 
@@ -100,7 +103,7 @@ struct Level {
     closed: u64,
 }
 
-/// Builds a chunked tree from a stream of items. Holds one unfinished node a level, whatever the number of items.
+/// Builds a chunked tree from a stream of items, holding one unfinished node per level.
 pub struct NodeBuilder {
     keys: RepoKeys,
     form: Form,
@@ -108,13 +111,13 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// An empty tree.
+    /// Starts an empty tree.
     pub fn new(keys: RepoKeys, form: Form) -> Self {
         NodeBuilder { keys, form, levels: Vec::new() }
     }
 
-    /// Adds an encoded leaf item. `first` is its name (empty in content trees), `at` what decides the cut behind it.
-    /// Finished nodes are appended to `out`.
+    /// Adds an encoded leaf item. `first` is its name (empty in content trees), and the hash of
+    /// `at` decides whether the node ends after it. Finished nodes are appended to `out`.
     pub fn push(&mut self, item: &[u8], first: &[u8], at: &[u8], weight: u64, out: &mut Vec<NewChunk>) {
         self.push_at(0, item, first, at, weight, out);
     }
@@ -163,7 +166,7 @@ impl NodeBuilder {
         id
     }
 
-    /// Closes every node and gives the top one. An empty tree is one empty leaf.
+    /// Closes every node and returns the root. An empty tree is one empty leaf.
     pub fn finish(mut self, out: &mut Vec<NewChunk>) -> Root {
         if self.levels.is_empty() {
             self.levels.push(Level::new(self.form, 0));
@@ -180,7 +183,7 @@ impl NodeBuilder {
         unreachable!("each level has fewer nodes than the one below, so one has a single node")
     }
 
-    /// The single link of a level is the top of the tree and needs no node of its own.
+    /// A level with a single link needs no node: the link's target is the root.
     fn only_child(self, level: usize) -> Root {
         let link: Link = postcard::from_bytes(&self.levels[level].buffer[HEAD_BYTES..])
             .expect("we encoded this link ourselves");
@@ -200,7 +203,7 @@ pub fn encode<T: Serialize>(item: &T) -> Vec<u8> {
     postcard::to_stdvec(item).expect("plain data always encodes")
 }
 
-/// A node taken apart.
+/// A decoded node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Nodes<T> {
     /// Items of a leaf.
@@ -209,7 +212,7 @@ pub enum Nodes<T> {
     Links(Vec<Link>),
 }
 
-/// Decodes a node of this form. `level` is what its parent says, `None` for a top node.
+/// Decodes a node of this form. `level` is the level that its parent expects, or `None` for a root.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8], form: Form, level: Option<u8>) -> Result<(u8, Nodes<T>)> {
     let corrupt = |why: &str| Error::corrupt("tree node", why);
     if bytes.len() > CHUNK_BYTES_MAX {
@@ -224,7 +227,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], form: Form, level: Option<u8>) 
     if found > LEVELS_MAX || level.is_some_and(|level| level != found) {
         return Err(corrupt("its level is wrong"));
     }
-    // Links may lead to one node by more ways than anybody can count. A reader notices that by the items which it meets there.
+    // Links can reach one node by exponentially many paths. Readers detect that through the
+    // repeated items, so a linked node must not be empty.
     if items.is_empty() && level.is_some() {
         return Err(corrupt("a link leads to it, and it is empty"));
     }
@@ -235,7 +239,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], form: Form, level: Option<u8>) 
     nodes.map(|nodes| (found, nodes)).ok_or_else(|| corrupt("an item does not decode"))
 }
 
-/// The next node of a walk, and the level it must have: the root first, then what the links name.
+/// Returns the next node of a depth-first walk and its expected level.
 pub fn next_node(
     root: &mut Option<ChunkId>,
     links: &mut Vec<(u8, IntoIter<Link>)>,

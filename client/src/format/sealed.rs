@@ -1,10 +1,10 @@
-//! A sealed chunk: compressed if that helps, then encrypted. The home of zstd.
+//! Sealed chunks: compressed with zstd if that saves space, then encrypted.
 //!
 //! ```text
 //! salt 16 | AES-256-GCM( flag 1 | body ) | tag 16
 //! flag 0: body is the plaintext
 //! flag 1: body is plaintext length u32 LE, then one zstd frame
-//! flag + 128: the body's length u32 LE comes before it, and zeros behind it
+//! flag + 128: the body's length u32 LE comes before it, and zeros after it
 //! ```
 
 use crate::crypto::chunk::SALT_BYTES;
@@ -20,13 +20,13 @@ const FLAG_RAW: u8 = 0;
 const FLAG_ZSTD: u8 = 1;
 /// Added to the flag of a padded chunk.
 const FLAG_PADDED: u8 = 128;
-/// A padded length has so many significant bits after the first; so padding adds 0.8 % at most.
+/// Significant bits that a padded length keeps after the leading one. Padding adds at most 0.8 %.
 const PADDED_BITS: u32 = 7;
-/// In front of the body inside the seal of a compressed chunk: flag and length.
+/// Header of a compressed chunk inside the seal: flag and length.
 const ZSTD_HEAD: usize = 5;
-/// How much of a chunk is tried before the whole is compressed.
+/// Size of the prefix that is test-compressed before the whole chunk.
 const SAMPLE_BYTES: usize = 16 << 10;
-/// Level for the sample: the fastest tells as well as any whether bytes are already compressed.
+/// The fastest level is enough to detect incompressible data.
 const SAMPLE_LEVEL: i32 = 1;
 
 /// How chunks are compressed.
@@ -35,14 +35,14 @@ pub enum Compression {
     /// zstd level 3, but chunks whose first 16 KiB do not shrink below 95 % are kept as they are.
     #[default]
     Auto,
-    /// Never.
+    /// No compression.
     Off,
     /// zstd at this level (1 to 19), always tried.
     Level(u8),
 }
 
-/// Seals chunks one after another, reusing its compressors and its memory: making one costs more than sealing a small
-/// chunk does.
+/// Seals chunks, reusing its compressors and buffer. Creating a sealer costs more than sealing a
+/// small chunk.
 pub struct Sealer {
     mode: Compression,
     padded: bool,
@@ -52,7 +52,7 @@ pub struct Sealer {
 }
 
 impl Sealer {
-    /// A sealer for this mode, that does not pad.
+    /// Creates a sealer that does not pad.
     pub fn new(mode: Compression) -> Self {
         let level = match mode {
             Compression::Level(level) => i32::from(level.clamp(1, 19)),
@@ -63,12 +63,12 @@ impl Sealer {
         Sealer { mode, padded: false, full, sample, scratch: Vec::new() }
     }
 
-    /// The same, padding if that is wanted.
+    /// Turns padding on or off.
     pub fn padding(self, padded: bool) -> Self {
         Sealer { padded, ..self }
     }
 
-    /// Seals one chunk. `salt` must be fresh randomness.
+    /// Seals one chunk. `salt` must be freshly random.
     pub fn seal(
         &mut self,
         keys: &RepoKeys,
@@ -99,7 +99,7 @@ impl Sealer {
         buffer
     }
 
-    /// Whether `scratch` now holds a compressed form worth keeping.
+    /// Compresses into `scratch` and returns whether that saved space.
     fn compress(&mut self, plain: &[u8]) -> bool {
         if self.mode == Compression::Off || (self.mode == Compression::Auto && self.is_dense(plain)) {
             return false;
@@ -119,12 +119,12 @@ impl Sealer {
     }
 }
 
-/// The least length of few significant bits that holds this one.
+/// Rounds a length up to `PADDED_BITS` significant bits after the leading one.
 fn padded(len: usize) -> usize {
     len.next_multiple_of(1 << len.ilog2().saturating_sub(PADDED_BITS))
 }
 
-/// Room for the salt, then the flag; the tag fits without growing.
+/// Starts a buffer with space for the salt, then the flag. Its capacity includes the tag.
 fn front(flag: u8, body: usize) -> Vec<u8> {
     let mut buffer = Vec::with_capacity(crate::crypto::SEAL_BYTES + body);
     buffer.resize(SALT_BYTES, 0);
@@ -132,30 +132,30 @@ fn front(flag: u8, body: usize) -> Vec<u8> {
     buffer
 }
 
-/// Opens sealed chunks one after another, reusing its memory and its decompressor.
+/// Opens sealed chunks, reusing its buffers and decompressor.
 pub struct Opener {
     zstd: Decompressor<'static>,
-    /// The chunk in hand, decrypted where it lies.
+    /// The current chunk, decrypted in place.
     scratch: Vec<u8>,
-    /// Its plaintext, if that is only checked.
+    /// Decompression buffer for chunks that are only verified.
     plain: Vec<u8>,
 }
 
-/// What a seal holds.
+/// The decrypted body of a chunk.
 enum Body<'a> {
     Raw(&'a [u8]),
-    /// Length of the plaintext, and the frame that should make it.
+    /// Plaintext length and zstd frame.
     Zstd(usize, &'a [u8]),
 }
 
 impl Opener {
-    /// An opener that has seen nothing yet.
+    /// Creates an opener.
     pub fn new() -> Self {
         let zstd = Decompressor::new().expect("a decompressor without a dictionary can always be made");
         Opener { zstd, scratch: Vec::new(), plain: Vec::new() }
     }
 
-    /// Opens a sealed chunk and checks that its plaintext has the id it was asked by.
+    /// Opens a sealed chunk and verifies that its plaintext hashes to `id`.
     pub fn open(&mut self, keys: &RepoKeys, kind: PackKind, id: &ChunkId, sealed: &[u8]) -> Result<Bytes> {
         let plain = match decrypt(&mut self.scratch, keys, kind, id, sealed)? {
             Body::Raw(plain) => Bytes::copy_from_slice(plain),
@@ -168,7 +168,7 @@ impl Opener {
         Ok(plain)
     }
 
-    /// Does everything that [`Self::open`] does but hand out the plaintext, and so takes no new memory for it.
+    /// Verifies a chunk like [`Self::open`], without allocating its plaintext.
     pub fn check(&mut self, keys: &RepoKeys, kind: PackKind, id: &ChunkId, sealed: &[u8]) -> Result<()> {
         self.measure(keys, kind, id, sealed).map(drop)
     }
@@ -205,7 +205,8 @@ fn corrupt(id: &ChunkId, why: &str) -> Error {
     Error::corrupt(format!("chunk {}", id.short()), why)
 }
 
-/// Decrypts into `scratch`, whose capacity outlives the chunk. A frame may not claim more than a chunk may hold.
+/// Decrypts into the reusable `scratch`. Rejects a frame that claims more than the maximum chunk
+/// size.
 fn decrypt<'a>(
     scratch: &'a mut Vec<u8>,
     keys: &RepoKeys,

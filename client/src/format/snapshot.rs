@@ -1,4 +1,4 @@
-//! The description of a snapshot: everything about it that nodes may not know, sealed into its record.
+//! A snapshot's description: the metadata that nodes must not see, sealed into its record.
 
 use crate::crypto::{RepoKeys, open_blob, seal_blob};
 use crate::error::{Error, Result};
@@ -10,28 +10,28 @@ use farshore_core::limits::SNAPSHOT_SEALED_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 const SNAPSHOT_VERSION: u8 = 1;
-/// Room for the list of unreadable paths; the rest of a description needs far less than the remaining half.
+/// Space for the list of unreadable paths: half of a description.
 const UNREADABLE_BYTES_MAX: usize = SNAPSHOT_SEALED_BYTES_MAX / 2;
 /// Longest message kept with an unreadable path.
 const UNREADABLE_WHY_MAX: usize = 256;
 
-/// A path that could not be read, and what the system said.
+/// A path that could not be read, with the error.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UnreadablePath {
     /// Absolute path.
     pub path: Vec<u8>,
-    /// The system's words.
+    /// The operating system's error message.
     pub why: String,
 }
 
-/// What a run found and did.
+/// Statistics of a backup run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SnapshotStats {
     /// Files the parent did not have.
     pub files_new: u64,
     /// Files that differ from the parent's.
     pub files_changed: u64,
-    /// Files taken over from the parent or found to be the same.
+    /// Files reused from the parent or found to be unchanged.
     pub files_unmodified: u64,
     /// Directories the parent did not have.
     pub dirs_new: u64,
@@ -41,9 +41,9 @@ pub struct SnapshotStats {
     pub dirs_unmodified: u64,
     /// Links, devices, pipes and sockets.
     pub others: u64,
-    /// All files.
+    /// Number of files.
     pub total_files: u64,
-    /// Length of all files.
+    /// Total size of all files.
     pub total_bytes: u64,
     /// Bytes read from the source.
     pub bytes_read: u64,
@@ -55,11 +55,11 @@ pub struct SnapshotStats {
     pub data_blobs: u64,
     /// Tree chunks the repository did not have.
     pub tree_blobs: u64,
-    /// Bytes of the new packs before coding.
+    /// Bytes of the new packs before erasure coding.
     pub bytes_packed: u64,
     /// Bytes sent to nodes, parity included.
     pub bytes_sent: u64,
-    /// Unreadable paths, also those not listed for lack of room.
+    /// Unreadable paths, including those that did not fit in the list.
     pub unreadable: u64,
     /// Files that changed while they were read.
     pub inconsistent: u64,
@@ -68,40 +68,42 @@ pub struct SnapshotStats {
 /// A snapshot's description.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SnapshotInfo {
-    /// Client's clock when the run began, Unix milliseconds; a label, nothing rests on it.
+    /// Client's clock when the run began, Unix milliseconds. Only a label; ordering uses catalogue
+    /// time.
     pub time_ms: u64,
     /// Offset of the client's local time from UTC in minutes, if known.
     pub utc_offset_min: Option<i16>,
     /// Host name.
     pub host: String,
-    /// Who ran it.
+    /// The user who ran the backup.
     pub user: String,
-    /// Absolute paths that were asked for.
+    /// The absolute source paths.
     pub paths: Vec<Vec<u8>>,
-    /// Free labels.
+    /// User-defined tags.
     pub tags: Vec<String>,
     /// Top node of the root directory.
     pub root: ChunkId,
-    /// How it was made.
+    /// Full, incremental or differential.
     pub kind: SnapshotKind,
     /// Snapshot it was built on.
     pub parent: Option<SnapshotId>,
-    /// Newest full snapshot below it; itself counts for a full one, which has none here.
+    /// The newest full snapshot that it descends from; `None` for a full snapshot.
     pub base: Option<SnapshotId>,
     /// Program and version that made it.
     pub program: String,
-    /// Client's clock when the scan began; files changed within two seconds of the scan are read again next time.
+    /// Client's clock when the scan began; files changed within two seconds of the scan are read
+    /// again next time.
     pub scan_start_ms: u64,
     /// Client's clock when the scan ended.
     pub scan_end_ms: u64,
-    /// Counts.
+    /// Statistics of the run.
     pub stats: SnapshotStats,
     /// Paths that could not be read, as many as fit.
     pub unreadable: Vec<UnreadablePath>,
 }
 
 impl SnapshotInfo {
-    /// Adds an unreadable path if there is room; it is counted either way. `room` is what this has used so far.
+    /// Appends an unreadable path if it fits. `room` tracks the bytes that the list uses so far.
     pub fn note_unreadable(list: &mut Vec<UnreadablePath>, room: &mut usize, path: &[u8], why: &str) {
         let why: String = why.chars().take(UNREADABLE_WHY_MAX / 4).collect();
         let bytes = path.len() + why.len() + 8;
@@ -116,7 +118,7 @@ impl SnapshotInfo {
         self.stats.unreadable > self.unreadable.len() as u64
     }
 
-    /// Whether a path could not be read, or one above or below it.
+    /// Returns whether `path`, an ancestor or a descendant was unreadable.
     pub fn lacks(&self, path: &RelPath) -> bool {
         self.unreadable.iter().any(|gap| {
             let gap = gap.path.split(|b| *b == b'/').filter(|part| !part.is_empty());
@@ -124,12 +126,12 @@ impl SnapshotInfo {
         })
     }
 
-    /// Seals it for the record of snapshot `id`. An error if it is too large, which takes absurdly many paths or tags.
+    /// Seals the description for snapshot `id`. Fails if too many paths or tags make it too large.
     pub fn seal(&self, keys: &RepoKeys, id: &SnapshotId, entropy: &dyn Entropy) -> Result<Vec<u8>> {
         self.seal_before(&[], keys, id, entropy)
     }
 
-    /// The same in the place of `former`: what a later release has said behind all that is known here stays.
+    /// Seals a replacement for `former`, preserving trailing fields written by a later release.
     pub fn seal_over(
         &self,
         former: &[u8],
@@ -166,7 +168,7 @@ impl SnapshotInfo {
         Self::open_all(keys, id, sealed).map(|(info, _)| info)
     }
 
-    /// With the bytes of fields that only later releases know.
+    /// Also returns the trailing bytes of fields that only later releases know.
     fn open_all(keys: &RepoKeys, id: &SnapshotId, sealed: &[u8]) -> Result<(Self, Vec<u8>)> {
         let corrupt = |why: &str| Error::corrupt(format!("description of snapshot {}", id.short()), why);
         if sealed.len() > SNAPSHOT_SEALED_BYTES_MAX {
@@ -230,7 +232,7 @@ mod tests {
         }
     }
 
-    /// An older program that changed a tag cut off what a newer one had added.
+    /// Changing a tag must not drop fields that a newer release added.
     #[test]
     fn fields_of_a_later_release_outlive_a_change_by_this_one() {
         let keys = MasterKey::new(&OsEntropy).keys(RepoId([1; 16]));

@@ -1,14 +1,14 @@
-//! Things that are dear to make, such as compressors, lent to one job after another instead of being made for each.
-//! Which job gets which one never shows in a result.
+//! A pool of objects that are expensive to create, such as compressors. Results never depend on
+//! which object a job gets.
 
 use std::sync::{Mutex, MutexGuard};
 
-/// As many things as were ever out at the same time; empty at first.
+/// An object pool. It starts empty and grows to the peak number of concurrent users.
 #[derive(Debug)]
 pub struct Spare<T>(Mutex<Vec<T>>);
 
 impl<T> Spare<T> {
-    /// Does `work` with a thing that nobody else has meanwhile, made by `make` if there is none.
+    /// Runs `work` with exclusive use of a pooled object, calling `make` if the pool is empty.
     pub fn lend<R>(&self, make: impl FnOnce() -> T, work: impl FnOnce(&mut T) -> R) -> R {
         let free = self.all().pop();
         let mut thing = free.unwrap_or_else(make);
@@ -17,18 +17,18 @@ impl<T> Spare<T> {
         done
     }
 
-    /// Takes a thing for good.
+    /// Removes an object from the pool.
     pub fn take(&self) -> Option<T> {
         self.all().pop()
     }
 
-    /// Adds one.
+    /// Adds an object to the pool.
     pub fn give(&self, thing: T) {
         self.all().push(thing);
     }
 
     fn all(&self) -> MutexGuard<'_, Vec<T>> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
 }
 

@@ -1,5 +1,6 @@
-//! Directories: entries sorted by name as a chunked tree. Building and reading both stream; a lookup reads one node a
-//! level. Names are checked when they are read, so that no stored tree can lead a restore out of its target.
+//! Directories: entries sorted by name, stored as a chunked tree. Building and reading both stream,
+//! and a lookup reads one node per level. Names are validated on read, so a stored tree cannot make
+//! a restore escape its target.
 
 use super::content::Content;
 use super::nodes::{ChunkSource, Form, Link, NewChunk, NodeBuilder, Nodes, Root, decode, encode, next_node};
@@ -18,7 +19,7 @@ use std::vec::IntoIter;
 pub struct Entry {
     /// Its name: not empty, not `.` or `..`, without `/` and NUL.
     pub name: Vec<u8>,
-    /// What it is.
+    /// File type and contents.
     pub node: Node,
     /// Its attributes.
     pub meta: Meta,
@@ -26,7 +27,7 @@ pub struct Entry {
     pub inconsistent: bool,
 }
 
-/// What an entry is.
+/// The type and contents of an entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Node {
     /// A regular file.
@@ -63,7 +64,7 @@ pub enum Node {
 }
 
 impl Node {
-    /// What a file system calls it.
+    /// Returns the corresponding file system type.
     pub fn kind(&self) -> FileKind {
         match self {
             Node::File { size, .. } => FileKind::File { size: *size },
@@ -77,7 +78,7 @@ impl Node {
     }
 }
 
-/// Whether a name may stand in a directory.
+/// Returns whether a name is valid in a directory.
 pub fn name_is_sound(name: &[u8]) -> bool {
     flaw(name).is_none()
 }
@@ -89,12 +90,12 @@ pub struct DirBuilder {
 }
 
 impl DirBuilder {
-    /// An empty directory.
+    /// Starts an empty directory.
     pub fn new(keys: RepoKeys) -> Self {
         DirBuilder { nodes: NodeBuilder::new(keys, Form::Dir), last: Vec::new() }
     }
-    /// Adds the next entry; an error if its name is unsound or out of order, or the entry too large. Finished nodes
-    /// are appended to `out`.
+    /// Adds the next entry and appends finished nodes to `out`. Fails if the name is invalid or out
+    /// of order, or if the entry is too large.
     pub fn push(&mut self, entry: &Entry, out: &mut Vec<NewChunk>) -> Result<()> {
         if !name_is_sound(&entry.name) || entry.name <= self.last {
             let name = String::from_utf8_lossy(&entry.name);
@@ -109,7 +110,7 @@ impl DirBuilder {
         self.nodes.push(&item, &entry.name, &entry.name, 1, out);
         Ok(())
     }
-    /// The finished directory.
+    /// Finishes the directory and returns its root.
     pub fn finish(self, out: &mut Vec<NewChunk>) -> Root {
         self.nodes.finish(out)
     }
@@ -125,7 +126,7 @@ pub struct DirIter {
 }
 
 impl DirIter {
-    /// From the first entry on.
+    /// Starts at the first entry.
     pub fn new(source: Arc<dyn ChunkSource>, root: ChunkId) -> Self {
         let leaf = Vec::new().into_iter();
         DirIter { source, root: Some(root), links: Vec::new(), leaf, last: Vec::new() }
@@ -143,7 +144,8 @@ impl DirIter {
             let link = self.links.iter().rev().find_map(|(_, links)| links.as_slice().first()).cloned();
             let Some((id, level)) = next_node(&mut self.root, &mut self.links) else { return Ok(None) };
             let (level, node) = read_node(&*self.source, &id, level).await?;
-            // A lookup goes by the names in links: it would miss what is listed here.
+            // Lookups follow the names in links, so a wrong name would hide entries that this
+            // iterator lists.
             if link.is_some_and(|link| Some(&link.first) != first_name(&node)) {
                 return Err(Error::corrupt("directory", "a part of it does not begin as its link says"));
             }

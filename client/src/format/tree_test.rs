@@ -187,7 +187,7 @@ fn a_tree_of_many_levels_reads_back() {
     assert_eq!(found.as_ref(), Some(&entries[3_210]));
 }
 
-/// Regression: 25 small nodes kept every reader of the snapshot busy for ever, `check` and the next backup among them.
+/// 25 small nodes with exponentially many paths must not keep a reader busy forever.
 #[test]
 fn countless_ways_to_an_empty_leaf_are_damage() {
     let node = |level: u8| {
@@ -203,7 +203,7 @@ fn countless_ways_to_an_empty_leaf_are_damage() {
     }
 }
 
-/// Regression: `check` was content with files that no lookup finds, and `copy` left them out without a word.
+/// Entries that no lookup can find must fail `check` instead of being silently omitted by `copy`.
 #[test]
 fn a_link_with_a_wrong_name_is_damage() {
     let (top, leaf) = (ChunkId([1; 32]), ChunkId([0; 32]));

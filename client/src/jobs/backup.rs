@@ -1,4 +1,4 @@
-//! A backup, said in a few words.
+//! The [`Backup`] builder.
 
 use crate::backup::rules::Exclude;
 use crate::backup::{Options, Summary};
@@ -16,16 +16,18 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A backup of files and directories of this machine, made by [`run`](Backup::run).
+/// A backup of local files and directories, started with [`run`](Backup::run).
 ///
-/// Unless told otherwise it is incremental: what the newest snapshot of the same host and paths proves unchanged is not read.
-/// Every snapshot is whole all the same, so that any of them can be removed without harm to the others.
+/// It is incremental by default: files that are unchanged since the newest snapshot of the same
+/// host and paths are not read. Every snapshot is still complete, so any one can be removed without
+/// affecting the others.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
 /// use farshore_client::Backup;
 ///
-/// let saved = Backup::new(&repository, ["/home/me", "/etc"]).tag("nightly").exclude("*.tmp").run().await?;
+/// let backup = Backup::new(&repository, ["/home/me", "/etc"]).tag("nightly").exclude("*.tmp");
+/// let saved = backup.run().await?;
 /// if saved.info.stats.unreadable > 0 {
 ///     eprintln!("{} paths could not be read", saved.info.stats.unreadable);
 /// }
@@ -44,7 +46,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Of these paths. Those that are not absolute begin at the current directory.
+    /// Prepares a backup of these paths. Relative paths start at the current directory.
     pub fn new<P: Into<PathBuf>>(repository: &Repository, paths: impl IntoIterator<Item = P>) -> Self {
         let now_ms = repository.host().clock.now_ms();
         let options = Options {
@@ -63,54 +65,57 @@ impl Backup {
         }
     }
 
-    /// Full, to read and compare every byte; differential, to build on the newest full one.
+    /// Sets the kind. A full backup reads every byte; a differential one builds on the newest full
+    /// one.
     pub fn kind(mut self, kind: SnapshotKind) -> Self {
         self.options.kind = kind;
         self
     }
 
-    /// Puts a label on the snapshot.
+    /// Adds a tag to the snapshot.
     pub fn tag(mut self, tag: impl Into<String>) -> Self {
         self.options.tags.push(tag.into());
         self
     }
 
-    /// Leaves out what this pattern matches, with everything below: `*.tmp`, `/home/*/cache`, `a/**/b`. One with `!` in front takes
-    /// back in what an earlier one has left out. The paths to back up themselves are never left out.
+    /// Excludes matching paths and everything below them: `*.tmp`, `/home/*/cache`, `a/**/b`. A
+    /// leading `!` re-includes what an earlier pattern excluded. The source paths themselves are
+    /// never excluded.
     pub fn exclude(mut self, pattern: impl Into<String>) -> Self {
         self.exclude.push(pattern.into());
         self
     }
 
-    /// Changes anything else that a backup can be told.
+    /// Changes any other option.
     pub fn options(mut self, change: impl FnOnce(&mut Options)) -> Self {
         change(&mut self.options);
         self
     }
 
-    /// Reads from here, and not from the file system.
+    /// Reads from `source` instead of the file system.
     pub fn source(mut self, source: Arc<dyn Source>) -> Self {
         self.source = Some(source);
         self
     }
 
-    /// Calls this for everything that happens.
+    /// Sends every event to `progress`.
     pub fn progress(mut self, progress: Arc<dyn Progress>) -> Self {
         self.progress = progress;
         self
     }
 
-    /// The same backup, and a stream of its progress, to be read while it runs.
+    /// Returns the backup and a progress stream to read while it runs.
     pub fn watched(self) -> (Self, Events) {
         let (progress, events) = events();
         (self.progress(progress), events)
     }
 
-    /// Makes the snapshot. Paths that cannot be read do not end it: they are counted and named in the summary.
+    /// Creates the snapshot. Unreadable paths do not abort it; the summary counts and lists them.
     ///
-    /// Cancel-safe: dropped before it is done, it leaves no snapshot, or a whole one if only clearing up was left to do, and the
-    /// repository as sound as it was. The next run does not send again what is stored by then. A checkpoint, made every three
-    /// minutes, keeps that for a month; what came after the last one is kept for two minutes at least.
+    /// Cancel-safe: a dropped backup leaves the repository consistent, with no snapshot, or a
+    /// complete one if only cleanup remained. The next run does not upload stored data again. A
+    /// checkpoint every three minutes keeps that data for a month; data after the last checkpoint
+    /// is kept for at least two minutes.
     pub async fn run(self) -> Result<Summary> {
         let Backup { repository, paths, exclude, mut options, source, progress } = self;
         for path in &paths {
@@ -124,7 +129,8 @@ impl Backup {
             options.rules.exclude.push(exclude.map_err(|e| Error::Invalid(e.to_string()))?);
         }
         let source = source.unwrap_or_else(|| {
-            // Threads of its own: a file server that hangs keeps them, and must not keep those that a restore needs.
+            // Use separate threads, so that a hung file server cannot block the threads that a
+            // restore needs.
             let source = RealSource::new(Arc::new(Processors::new()));
             let paths = &options.paths;
             Arc::new(if options.image { source.with_images(paths) } else { source.leading_to(paths) })
@@ -140,12 +146,12 @@ mod tests {
     use crate::testing::Planter;
     use std::time::Duration;
 
-    /// Regression: files of a server that hung took all threads for good, and nothing could be restored any more.
+    /// Reads from a hung file server must not occupy the shared compute pool.
     #[tokio::test]
     async fn files_have_threads_of_their_own() {
         let repository = Planter::new(1 << 20).await.repository().await;
         let compute = repository.host().compute.clone();
-        // As long as these are held nothing else is computed.
+        // Block every thread of the compute pool until these are dropped.
         let _gates: Vec<_> = (0..compute.width())
             .map(|_| {
                 let (gate, shut) = std::sync::mpsc::channel::<()>();

@@ -1,4 +1,4 @@
-//! A restore, said in a few words, and what it would read from where.
+//! The [`Restore`] builder, and the plan of what it would read from each region.
 
 use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
@@ -16,17 +16,20 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A restore into a directory of this machine, made by [`run`](Restore::run), or only planned by [`plan`](Restore::plan).
+/// A restore into a local directory, started with [`run`](Restore::run) or previewed with
+/// [`plan`](Restore::plan).
 ///
-/// The snapshot's absolute paths are made below the directory. Every byte is checked against the name it was stored under.
-/// What stands there already becomes what the snapshot says, and what of it is right is not fetched.
+/// The snapshot's absolute paths are recreated below the directory. Every chunk is verified against
+/// its id. Existing files are updated to match the snapshot, and their matching parts are not
+/// downloaded.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
 /// use farshore_client::Restore;
 ///
 /// let latest = repository.latest().await?;
-/// let restored = Restore::new(&repository, &latest, "/tmp/back").path("/home/me").include("*.jpg").run().await?;
+/// let restore = Restore::new(&repository, &latest, "/tmp/back").path("/home/me");
+/// let restored = restore.include("*.jpg").run().await?;
 /// assert_eq!(restored.problems, 0);
 /// # Ok(())
 /// # }
@@ -46,7 +49,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Of a whole snapshot into this directory, which is made if it is not there.
+    /// Prepares a restore of a whole snapshot into `dir`, which is created if necessary.
     pub fn new(repository: &Repository, snapshot: &Snapshot, dir: impl Into<PathBuf>) -> Self {
         Restore {
             repository: repository.clone(),
@@ -61,72 +64,75 @@ impl Restore {
         }
     }
 
-    /// Only what lies at this path of the snapshot. A directory's contents go straight into the target, without the path above.
+    /// Restores only this path of the snapshot. A directory's contents go directly into the target,
+    /// without the parent directories.
     pub fn path(mut self, path: impl AsRef<Path>) -> Self {
         self.path = Some(path.as_ref().into());
         self
     }
 
-    /// Only what this pattern, or another one given so, matches, with everything below.
+    /// Restores only paths that match an include pattern, and everything below them.
     pub fn include(mut self, pattern: impl Into<String>) -> Self {
         self.include.push(pattern.into());
         self
     }
 
-    /// Nothing that this pattern matches.
+    /// Skips paths that match this pattern.
     pub fn exclude(mut self, pattern: impl Into<String>) -> Self {
         self.exclude.push(pattern.into());
         self
     }
 
-    /// What becomes of what stands in the directory already.
+    /// Sets how existing files are treated.
     pub fn overwrite(mut self, overwrite: Overwrite) -> Self {
         self.options.overwrite = overwrite;
         self
     }
 
-    /// Goes on where a restore that was made so, too, has stopped: whole files are taken for right by length and time unless the machine was
-    /// started since, and those that it had only begun are kept.
+    /// Resumes an interrupted restore that also used this option. Partial files are kept. Complete
+    /// files are trusted by size and mtime, unless the machine has rebooted since.
     pub fn resume(mut self) -> Self {
         self.how.keep_begun = true;
         self.overwrite(Overwrite::Resume)
     }
 
-    /// Changes anything else that a restore can be told.
+    /// Changes any other option.
     pub fn options(mut self, change: impl FnOnce(&mut Options, &mut How)) -> Self {
         change(&mut self.options, &mut self.how);
         self
     }
 
-    /// Calls this for everything that happens.
+    /// Sends every event to `progress`.
     pub fn progress(mut self, progress: Arc<dyn Progress>) -> Self {
         self.progress = progress;
         self
     }
 
-    /// The same restore, and a stream of its progress, to be read while it runs.
+    /// Returns the restore and a progress stream to read while it runs.
     pub fn watched(self) -> (Self, Events) {
         let (progress, events) = events();
         (self.progress(progress), events)
     }
 
-    /// What it would do and read, and from where. Reads the snapshot's tree and no file; writes nothing but the empty directory.
+    /// Plans the restore. Reads the snapshot's tree but no file data, and creates only the empty
+    /// target directory.
     pub async fn plan(&self) -> Result<RestorePlan> {
         let planned = Restore { progress: Arc::new(Silent), how: How::default(), ..self.clone() };
         let summary = planned.options(|options, _| options.dry_run = true).run().await?;
         RestorePlan::new(self.repository.client(), summary).await
     }
 
-    /// Restores. A path that cannot be restored does not end it: it is counted in the summary, and told to whoever watches.
+    /// Runs the restore. A path that fails does not abort it; it is reported as progress and
+    /// counted in the summary.
     ///
-    /// Cancel-safe: dropped before it is done, it leaves whole files and no others, and the repository is not touched at all. The
-    /// next run finds out what is right already and fetches the rest.
+    /// Cancel-safe: a dropped restore leaves only complete files and never changes the repository.
+    /// The next run downloads only what is missing.
     pub async fn run(self) -> Result<Summary> {
         let Restore { repository, snapshot, dir, path, include, exclude, mut options, how, progress } = self;
         options.root = path.map(|path| path.into_os_string().into_vec()).or(options.root);
         options.select.include.extend(patterns(&include)?);
         options.select.exclude.extend(patterns(&exclude)?);
-        // Threads of its own, as for the files of a backup.
+        // Use separate threads, so that a hung file server cannot block the shared compute pool.
         let host = Host { compute: Arc::new(real::Processors::new()), ..repository.host().clone() };
         let target = RealTarget::open(&host, &dir, how).await;
         let target = target.map_err(|e| Error::local(format!("cannot use {}", dir.display()), e))?;
@@ -140,17 +146,17 @@ fn patterns(texts: &[String]) -> Result<Vec<Pattern>> {
 }
 
 impl Repository {
-    /// The newest snapshot. `resolve` finds others, and the newest of some.
+    /// Returns the newest snapshot. Use [`Repository::resolve`] for ids and filters.
     pub async fn latest(&self) -> Result<Snapshot> {
         Ok(self.resolve(b"latest", &Filter::default()).await?.0)
     }
 }
 
-/// What a restore would do, as things stand.
+/// What a restore would do now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RestorePlan {
-    /// Files and bytes that would be written, packs that would be read, and how many of these cannot be.
+    /// The dry run's counts: files and bytes to write, packs to read, and unreadable packs.
     pub summary: Summary,
     /// Every region of the cluster, and what would be read from it.
     pub sources: Vec<RestoreSource>,
@@ -160,17 +166,17 @@ pub struct RestorePlan {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RestoreSource {
-    /// Which.
+    /// The source region.
     pub region: Region,
     /// Bytes as they are stored, compressed and encrypted.
     pub bytes: u64,
-    /// What they cost, in millionths of the unit of the cluster's prices; `None` if nobody said where this machine is
-    /// ([`Client::near`]) or nobody knows the prices.
+    /// Transfer cost in millionths of the currency unit; `None` if this machine's region
+    /// ([`Client::near`]) or the prices are unknown.
     pub price_micros: Option<u64>,
 }
 
 impl RestorePlan {
-    /// From what a dry run has counted.
+    /// Builds a plan from the summary of a dry run.
     pub async fn new(client: &Client, summary: Summary) -> Result<Self> {
         let nodes = client.topology().await?.nodes;
         let upkeep: Option<Upkeep> = match (client.home(), client.operator()) {
@@ -196,7 +202,7 @@ impl RestorePlan {
         self.sources.iter().map(|from| from.bytes).sum()
     }
 
-    /// What all of them cost, if that is known.
+    /// Returns the total transfer cost, if known.
     pub fn price_micros(&self) -> Option<u64> {
         self.sources.iter().map(|from| from.price_micros).sum()
     }

@@ -1,4 +1,4 @@
-//! Clients and their grants, as an administrator asks for them.
+//! Administration of clients and their grants.
 
 use super::topology::Operator;
 use crate::error::{Error, Result};
@@ -12,19 +12,20 @@ use farshore_proto::status::ApiError;
 use farshore_proto::wire;
 use std::collections::BTreeMap;
 
-/// A client that was granted something.
+/// A client that has grants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KnownClient {
     /// The name in its certificate.
     pub name: Name,
-    /// What it was granted.
+    /// Its grants.
     pub grants: Grants,
     /// Names of the repositories among its grants.
     pub names: BTreeMap<RepoId, String>,
 }
 
 impl Operator {
-    /// Gives a client a role in a repository, or in the cluster. True if until now every client could do everything.
+    /// Grants a client a role in a repository or in the cluster. Returns true for the first grant,
+    /// which ends unrestricted access for all clients.
     pub async fn grant(&self, client: &Name, role: Role, repo: Option<RepoId>) -> Result<bool> {
         let request =
             wire::GrantRequest { client: client.to_string(), role: role.to_string(), repo: repo_bytes(repo) };
@@ -35,8 +36,8 @@ impl Operator {
         Ok(reply.await?.first)
     }
 
-    /// Takes a client's role in a repository, or everything it was granted: how many roles it had, and the nodes that may not
-    /// know it yet.
+    /// Revokes a client's role in a repository, or all its roles. Returns the number of revoked
+    /// roles and the nodes that may not have applied the change yet.
     pub async fn revoke(&self, client: &Name, repo: Option<RepoId>) -> Result<(u32, Vec<NodeId>)> {
         let request = wire::RevokeRequest { client: client.to_string(), repo: repo_bytes(repo) };
         let reply = self.conversation.call(move |channel| {
@@ -47,7 +48,8 @@ impl Operator {
         Ok((reply.count, reply.behind.into_iter().map(NodeId).collect()))
     }
 
-    /// Every client that was granted something, by name. None: every client may do everything.
+    /// Lists the clients that have grants, by name. If there are none, every client has full
+    /// access.
     pub async fn clients(&self) -> Result<Vec<KnownClient>> {
         let reply = self
             .conversation

@@ -1,4 +1,5 @@
-//! What operators ask and a node looks long for: it tells how far it is, and its last message is the answer.
+//! Operator queries (what-if, explain, verification) and the maintenance settings. Long scans
+//! stream their progress, and the last message carries the result.
 
 use super::conversation::{Attempt, Failure};
 use super::topology::Operator;
@@ -14,7 +15,8 @@ use std::time::Duration;
 use tonic::Streaming;
 
 impl Operator {
-    /// What would become of everything without these nodes. `told` hears how many packs were looked at, and of how many.
+    /// Computes the effect of losing these nodes. `told` receives the number of packs scanned and
+    /// the total.
     pub async fn what_if(
         &self,
         nodes: &[NodeId],
@@ -29,7 +31,7 @@ impl Operator {
         last.reply.ok_or_else(cut_short)
     }
 
-    /// What is known of one node, and why it is so.
+    /// Explains a node's state.
     pub async fn explain_node(&self, node: NodeId) -> Result<wire::NodeExplained> {
         let request = wire::ExplainNodeRequest { node: node.0 };
         let answers =
@@ -37,7 +39,7 @@ impl Operator {
         last(answers.await?, |_| {}).await?.found.ok_or_else(cut_short)
     }
 
-    /// What is known of the stripes whose id, or whose pack's id, begins so.
+    /// Explains the stripes whose id, or whose pack's id, starts with `prefix`.
     pub async fn explain_stripe(&self, prefix: &str, verify: bool) -> Result<wire::ExplainStripeReply> {
         let request = wire::ExplainStripeRequest { prefix: prefix.into(), verify };
         let reply = self.conversation.call(move |channel| {
@@ -49,7 +51,7 @@ impl Operator {
 }
 
 impl Operator {
-    /// Limits of the cluster's own work.
+    /// Returns the maintenance settings.
     pub async fn upkeep(&self) -> Result<Upkeep> {
         let reply = self
             .conversation
@@ -57,7 +59,7 @@ impl Operator {
         Upkeep::try_from(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 
-    /// Sets all limits of the cluster's own work.
+    /// Replaces the maintenance settings.
     pub async fn set_upkeep(&self, upkeep: Upkeep) -> Result<Upkeep> {
         let request = wire::Upkeep::from(upkeep);
         let reply = self.conversation.call(move |channel| {
@@ -67,7 +69,7 @@ impl Operator {
         Upkeep::try_from(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 
-    /// Records of what was read again after it was moved, the oldest first.
+    /// Lists the records of data that was re-read after a move, oldest first.
     pub async fn verifications(&self) -> Result<wire::ListVerificationsReply> {
         let reply = self.conversation.call(|channel| async move {
             admin(channel).list_verifications(wire::ListVerificationsRequest {}).await
@@ -75,8 +77,8 @@ impl Operator {
         Ok(reply.await?)
     }
 
-    /// What has become of the stripes of one record; with `read`, after every shard of theirs was read once more. `told`
-    /// hears how many were looked at, and of how many.
+    /// Checks the current state of a verification record's stripes. With `read`, re-reads all their
+    /// shards. `told` receives the number of stripes scanned and the total.
     pub async fn check_verification(
         &self,
         number: u64,
@@ -92,7 +94,7 @@ impl Operator {
     }
 }
 
-/// The last message; `each` hears of all of them.
+/// Returns the last message of a stream, calling `each` for every message.
 async fn last<T>(mut answers: Streaming<T>, mut each: impl FnMut(&T)) -> Result<T> {
     let patience = Duration::from_millis(ASKED_SILENCE_MS);
     let mut last = None;

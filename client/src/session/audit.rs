@@ -1,4 +1,5 @@
-//! Reading the audit chain, and checking it here rather than there: whoever serves it may be the one who altered it.
+//! Reads the audit log and verifies its hash chain on the client, because the node that serves it
+//! could have altered it.
 
 use super::topology::Operator;
 use crate::error::{Error, Result};
@@ -7,21 +8,22 @@ use farshore_core::id::AuditHash;
 use farshore_proto::channel::admin;
 use farshore_proto::wire;
 
-/// Some records, as they are stored.
+/// A page of stored audit records.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditPage {
-    /// Number and stored bytes of each.
+    /// Sequence number and stored bytes of each record.
     pub rows: Vec<(u64, Vec<u8>)>,
-    /// Where the chain ends, by the word of who answered.
+    /// The end of the chain, according to the answering node.
     pub head: AuditHead,
     /// Catalogue time, Unix milliseconds.
     pub catalogue_ms: u64,
-    /// Feature level that the cluster uses: below [`farshore_core::level::LEVEL_AUDIT`] nothing is recorded.
+    /// Feature level that the cluster uses: below [`farshore_core::level::LEVEL_AUDIT`] nothing is
+    /// recorded.
     pub feature_level: u32,
 }
 
 impl Operator {
-    /// Records from number `from` on, as many as fit an answer, but at most `limit` unless that is 0.
+    /// Reads one page of records starting at number `from`. A nonzero `limit` caps the count.
     pub async fn audit(&self, from: u64, limit: u32) -> Result<AuditPage> {
         let reply = self.conversation.call(move |channel| async move {
             admin(channel).list_audit(wire::ListAuditRequest { from, limit }).await
@@ -36,9 +38,9 @@ impl Operator {
         })
     }
 
-    /// Reads the whole chain from its first record, recomputes every hash, and hands each good record to `each`, unless only
-    /// later releases know the act. The inner error is the first record at which the chain is broken; `noted` is a head that it
-    /// must still go through.
+    /// Verifies the whole chain and passes each valid record to `each`, skipping event types of
+    /// later releases. The chain must pass through `noted`, a head saved earlier. The inner error
+    /// names the first broken record.
     pub async fn check_audit(
         &self,
         noted: Option<AuditHead>,
@@ -53,7 +55,7 @@ impl Operator {
                     Err(fault) => return Ok(Err(fault)),
                 }
             }
-            // Records may have come while we read, so the page that ends it is the one that brings nothing more.
+            // The log can grow while we read, so compare with the head of the latest page.
             if page.rows.is_empty() || check.head().seq >= page.head.seq {
                 return Ok(check.end(page.head));
             }

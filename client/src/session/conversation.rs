@@ -1,6 +1,7 @@
-//! One conversation with a cluster that any of its nodes may carry on: sticks to a node that works, moves on from one
-//! that does not, and gives up on the whole cluster only when its budget is spent. Repeating is harmless because
-//! every request carries its own ids.
+//! A connection to a cluster with failover between its nodes.
+//!
+//! It stays with a node that works, moves to the next on failure, and gives up when the retry
+//! budget is spent. Retries are safe because requests carry their own ids and are idempotent.
 
 use crate::api::Topology;
 use crate::error::Error;
@@ -22,31 +23,32 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-/// Addresses of a cluster and which of them to ask.
+/// A cluster's endpoints and the one currently in use.
 pub struct Conversation {
     net: Arc<dyn Net>,
     tls: Arc<Tls>,
     entropy: Arc<dyn Entropy>,
-    /// Who is listened to.
+    /// The peer identities that are accepted.
     expect: Expect,
     ring: Mutex<Ring>,
-    /// Some node has answered, at some time.
+    /// Whether any node has ever answered.
     answered: AtomicBool,
     began: Instant,
-    /// The one with everybody but this node. Kept, so that it stays with who answers there.
+    /// The connection that excludes the given node. Cached, so that it stays with the node that
+    /// works there.
     elsewhere: Mutex<Option<(NodeId, Arc<Conversation>)>>,
 }
 
-/// Addresses in the order they are asked, starting at `current`.
+/// The endpoints in failover order, starting at `current`.
 struct Ring {
     stops: Vec<Stop>,
     current: usize,
-    /// So many of the first were there from the start. They are never passed over.
+    /// Number of leading endpoints that were configured at the start. They are never skipped.
     own: usize,
 }
 
 impl Ring {
-    /// How many addresses a round has.
+    /// Returns the number of endpoints tried per round.
     fn round(&self) -> usize {
         self.stops.iter().filter(|stop| !stop.gone).count()
     }
@@ -56,7 +58,7 @@ struct Stop {
     addr: String,
     channel: Option<Channel>,
     answering: Answering,
-    /// The last topology does not name it.
+    /// The latest topology does not list this address.
     gone: bool,
 }
 
@@ -67,7 +69,7 @@ impl Stop {
 }
 
 impl Conversation {
-    /// Starts from the addresses of a profile. `Invalid` if there are none.
+    /// Starts with a profile's endpoints. Fails with `Invalid` if there are none.
     pub fn new(
         net: Arc<dyn Net>,
         tls: Arc<Tls>,
@@ -100,14 +102,16 @@ impl Conversation {
         }
     }
 
-    /// A conversation with any node but the one that answers now, whatever addresses that one has. `None` if no other address
-    /// is known or nobody has answered yet. Those of the profile are asked first: the others may be that node's word. So may it
-    /// be that some are gone: they come last.
+    /// Returns a connection that rejects the currently answering node at any address. `None` if no
+    /// other address is known or no node has answered yet.
+    ///
+    /// The profile's endpoints come first, because the others may come from the excluded node. That
+    /// node may also have falsely reported endpoints as gone, so those are still tried, last.
     pub fn elsewhere(&self) -> Option<Arc<Self>> {
         let (answering, stops) = {
             let ring = self.ring();
             let current = &ring.stops[ring.current];
-            let answering = (*current.answering.lock().expect("no holder of this lock panics"))?;
+            let answering = (*current.answering.lock().expect("lock poisoned"))?;
             let mut others: Vec<_> = ring.stops.iter().filter(|stop| stop.addr != current.addr).collect();
             others.sort_by_key(|stop| stop.gone);
             (answering, others.into_iter().map(|stop| Stop::at(&stop.addr)).collect::<Vec<_>>())
@@ -124,15 +128,15 @@ impl Conversation {
         kept.as_ref().map(|(_, others)| others.clone())
     }
 
-    /// Adds the nodes a topology names, so that the conversation survives the loss of every endpoint of the profile, and passes
-    /// over those it names no more. Whoever is not listened to is not added.
+    /// Adds a topology's nodes, so that the connection survives the loss of all profile endpoints,
+    /// and skips learned addresses that it no longer lists. An excluded node is not added.
     pub fn learn(&self, topology: &Topology) {
         if let Some((_, others)) = &*self.kept() {
             others.learn(topology);
         }
         let mut ring = self.ring();
         let Ring { stops, own, .. } = &mut *ring;
-        // They keep their places, since calls under way know them by number.
+        // Mark instead of removing, because running calls refer to endpoints by index.
         stops.iter_mut().skip(*own).for_each(|stop| stop.gone = true);
         let there = topology.nodes.iter().filter(|n| n.state.counts() && !n.addr.is_empty());
         for node in there.filter(|n| self.expect != Expect::AnyNodeBut(n.id)) {
@@ -143,9 +147,11 @@ impl Conversation {
         }
     }
 
-    /// Carries one call through. Asks the next node at once and pauses after each full round. As long as nobody has ever
-    /// answered, whoever is silent for a moment is waited for beside the next, so that a region that is gone costs no timeout
-    /// (as in RFC 8305). Cancel-safe.
+    /// Makes one call with failover. Tries the next node immediately and backs off after each full
+    /// round. Cancel-safe.
+    ///
+    /// Until the first answer, attempts are staggered in parallel as in RFC 8305, so an unreachable
+    /// region does not cost a timeout.
     pub async fn call<T, F>(&self, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -153,7 +159,8 @@ impl Conversation {
         self.carry_through(CATALOGUE_CALL_MS, ask).await
     }
 
-    /// The same for a call that has its node look through the whole catalogue: begun anew elsewhere, it would never end.
+    /// Like [`Self::call`], with a timeout for a full catalogue scan. With the normal timeout, the
+    /// scan would restart on each node and never finish.
     pub async fn call_long<T, F>(&self, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -161,7 +168,7 @@ impl Conversation {
         self.carry_through(LOOK_CALL_MS, ask).await
     }
 
-    /// The same for a call that has its node look up hundreds of rows.
+    /// Like [`Self::call`], with a timeout for looking up hundreds of rows.
     pub async fn call_patiently<T, F>(&self, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -216,7 +223,7 @@ impl Conversation {
                 tracing::debug!(%addr, why, "identity refused");
             }
             failed_in_round += 1;
-            // A node that only asks for a pause is asked again.
+            // Retry a busy node instead of failing over.
             let busy = matches!(&error, Attempt::Error(error) if error.retry() == Retry::Later);
             let stops = if busy { 1 } else { self.turn_from(at) };
             another = asked.is_empty() || failed_in_round + asked.len() < stops;
@@ -224,20 +231,22 @@ impl Conversation {
                 continue;
             }
             failed_in_round = 0;
-            // Waiting does not mend a certificate.
+            // Retrying cannot fix a certificate.
             let hopeless = matches!(error, Attempt::Distrust(_)) && distrusted.len() >= stops;
             if hopeless || !budget.pause(self.entropy.as_ref()).await {
-                // Who answers knows more than who is silent.
+                // A "no quorum" answer is more informative than a timeout.
                 let last = leaderless.map_or(error, |why| Attempt::Error(ApiError::NoQuorum(why)));
                 return Err(Failure::GaveUp { tried, last });
             }
         }
     }
 
-    /// How long the whole cluster is waited for. An address that never has answered is probably wrong.
+    /// Returns the total time to retry. It is short before the first answer, because the addresses
+    /// are then probably wrong.
     fn patience(&self) -> Duration {
         if !self.answered.load(Ordering::Relaxed) {
-            // A second word can be done without, and where one node is left each question would wait for it.
+            // Confirmation by a second node is optional. With one node left, every confirmation
+            // would wait this long.
             let is_second_word = matches!(self.expect, Expect::AnyNodeBut(_));
             return Duration::from_millis(if is_second_word { CONNECT_MS } else { FIRST_CONTACT_MS });
         }
@@ -245,7 +254,7 @@ impl Conversation {
         self.began.elapsed().clamp(least, most)
     }
 
-    /// Where to ask now.
+    /// Returns the index, address and channel of the current endpoint.
     fn stop(&self) -> (usize, String, Channel) {
         let mut ring = self.ring();
         let at = ring.current;
@@ -257,12 +266,14 @@ impl Conversation {
         (at, stop.addr.clone(), stop.channel.get_or_insert_with(fresh).clone())
     }
 
-    /// Nobody has answered yet, and not all are being asked.
+    /// Returns whether to start a parallel attempt: no node has answered yet and untried endpoints
+    /// remain.
     fn may_ask_beside(&self, tried: usize) -> bool {
         !self.answered.load(Ordering::Relaxed) && tried < self.ring().round()
     }
 
-    /// Turns to the address after this one, unless another call has done so already. Returns how many addresses a round has.
+    /// Advances past endpoint `at`, unless another call already has. Returns the number of
+    /// endpoints per round.
     fn turn_from(&self, at: usize) -> usize {
         let mut ring = self.ring();
         let Ring { stops, current, .. } = &mut *ring;
@@ -273,18 +284,18 @@ impl Conversation {
         ring.round()
     }
 
-    /// This one answers: it is asked from now on.
+    /// Makes an endpoint that answered the current one.
     fn stay(&self, at: usize) {
         self.ring().current = at;
         self.answered.store(true, Ordering::Relaxed);
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
-        self.ring.lock().expect("no holder of this lock panics")
+        self.ring.lock().expect("lock poisoned")
     }
 
     fn kept(&self) -> MutexGuard<'_, Option<(NodeId, Arc<Conversation>)>> {
-        self.elsewhere.lock().expect("no holder of this lock panics")
+        self.elsewhere.lock().expect("lock poisoned")
     }
 }
 
@@ -294,23 +305,23 @@ fn note(list: &mut Vec<String>, addr: &str) {
     }
 }
 
-/// How one attempt ended.
+/// Why one attempt failed.
 #[derive(Debug)]
 pub enum Attempt {
-    /// With an error of ours or of the transport.
+    /// An API or transport error.
     Error(ApiError),
-    /// The other end is not who it should be, or our own credentials are unusable.
+    /// The peer's identity was rejected, or our own credentials are unusable.
     Distrust(String),
 }
 
-/// How a whole call ended without success.
+/// Why a call failed for good.
 #[derive(Debug)]
 pub enum Failure {
-    /// A node answered, and asking again would not change the answer.
+    /// A node returned an error that retrying would not change.
     Answer(ApiError),
-    /// Nobody answered usefully in time.
+    /// No node gave a usable answer within the retry budget.
     GaveUp {
-        /// Addresses asked.
+        /// The addresses that were tried.
         tried: Vec<String>,
         /// How the last attempt ended.
         last: Attempt,
@@ -328,7 +339,8 @@ async fn attempt<T>(
     }
 }
 
-/// The channel leaves the TLS error below the status. A broken handshake may be a broken line; the rest is not.
+/// Finds a TLS identity error in the status's source chain. A failed handshake does not count,
+/// because it can be a network fault.
 fn distrust(status: &Status) -> Option<Attempt> {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
@@ -342,7 +354,7 @@ fn distrust(status: &Status) -> Option<Attempt> {
 }
 
 impl From<Failure> for Error {
-    /// What a failure means where a call has no better word for it.
+    /// The default mapping, for calls without a more specific error.
     fn from(failure: Failure) -> Error {
         match failure {
             Failure::Answer(answer) => answered(answer),
@@ -394,7 +406,7 @@ mod tests {
         Conversation::new(Arc::new(TcpNet), tls, Arc::new(OsEntropy), &endpoints).unwrap()
     }
 
-    /// Answers by the address that is being asked.
+    /// Makes a call whose answer depends on the current address.
     async fn ask(
         c: &Conversation,
         calls: &AtomicUsize,
@@ -452,7 +464,7 @@ mod tests {
     async fn two_first_calls_at_once_pass_over_no_address() {
         let c = conversation(&["a:1", "b:1", "c:1", "d:1"]);
         let began = tokio::time::Instant::now();
-        // Only the second answers; turned twice for one silence, the ring would reach it last.
+        // Only the second answers. If each call advanced the ring, it would be tried last.
         let call = || {
             c.call(|_| {
                 let addr = c.stop().1;
@@ -469,7 +481,7 @@ mod tests {
         assert_eq!(began.elapsed(), Duration::from_millis(CONTACT_STEP_MS));
     }
 
-    /// Regression: with addresses that are gone beside it, it was asked a second time at once.
+    /// Endpoints marked as gone must not trigger a duplicate attempt on the only remaining one.
     #[tokio::test(start_paused = true)]
     async fn the_only_address_that_is_left_is_waited_for() {
         let (c, calls) = (conversation(&["a:1", "b:1"]), AtomicUsize::new(0));
@@ -492,7 +504,7 @@ mod tests {
             "a:1" => Err(ApiError::NoQuorum("two of three are missing".into()).into()),
             _ => Err(Status::unavailable("refused")),
         };
-        // The longer a client has worked, the longer it waits.
+        // The retry budget grows with the client's running time.
         for (worked, least, most) in [(0, 25, 30), (40, 55, 60), (3_600, 55, 60)] {
             tokio::time::sleep(Duration::from_secs(worked)).await;
             let began = Instant::now();
@@ -517,7 +529,7 @@ mod tests {
             }
         });
         assert_eq!((looked.await.unwrap(), calls.load(Ordering::Relaxed)), (7, 2), "it was asked once");
-        // Regression: a hard disk took longer for the places of many chunks than it was given, on each node.
+        // Locating many chunks on a hard disk can exceed the normal timeout on every node.
         let found = c.call_patiently(|_| async {
             tokio::time::sleep(Duration::from_millis(ROWS_CALL_MS - 1)).await;
             Ok(Response::new(8))
@@ -565,7 +577,7 @@ mod tests {
         };
         assert_eq!(ask(&c, &calls, only("new:1")).await.unwrap(), 3);
         assert_eq!(calls.load(Ordering::Relaxed), 2);
-        // Regression: after weeks of work every address was asked that had ever been.
+        // Addresses that left the topology are skipped.
         let nodes = vec![node(4, "newer:1", NodeState::Up), node(5, "newest:1", NodeState::Up)];
         let topology = Topology { nodes, ..topology };
         c.learn(&topology);
@@ -573,10 +585,10 @@ mod tests {
         calls.store(0, Ordering::Relaxed);
         assert_eq!(ask(&c, &calls, only("newer:1")).await.unwrap(), 3);
         assert_eq!(calls.load(Ordering::Relaxed), 2, "new:1 is passed over");
-        // Whoever answers may have lied about that.
+        // The answering node may have lied about that, so `elsewhere` still tries them.
         *c.ring().stops[2].answering.lock().unwrap() = Some(NodeId(4));
         let others = c.elsewhere().unwrap();
-        // Regression: the node that was left out was added again.
+        // The excluded node must not be added back.
         c.learn(&topology);
         let others: Vec<_> = others.ring().stops.iter().map(|stop| stop.addr.clone()).collect();
         assert_eq!(others, ["a:1", "newest:1", "new:1"]);
@@ -591,12 +603,12 @@ mod tests {
         let others = c.elsewhere().unwrap();
         assert_eq!((others.expect, others.stop().1.as_str()), (Expect::AnyNodeBut(NodeId(1)), "b:1"));
         assert!(Arc::ptr_eq(&others, &c.elsewhere().unwrap()));
-        // Another node may have come to the same address.
+        // Another node may take over the same address.
         answers(2);
         assert_eq!(c.elsewhere().unwrap().expect, Expect::AnyNodeBut(NodeId(2)));
     }
 
-    /// Regression: with one node left, each question about keys took ten seconds longer.
+    /// With one node left, key lookups must not wait long for a second node.
     #[tokio::test(start_paused = true)]
     async fn who_never_answers_elsewhere_is_soon_given_up() {
         let (c, calls) = (conversation(&["a:1", "b:1"]), AtomicUsize::new(0));

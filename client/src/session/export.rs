@@ -1,4 +1,5 @@
-//! Having the leader export the catalogue now. It may take longer than any call of a client's conversation.
+//! Asks the leader to export the catalogue now. The call goes directly to the leader, because it
+//! can outlast the failover connection's timeouts.
 
 use crate::api::ClusterStatus;
 use crate::error::{Error, Result};
@@ -9,7 +10,7 @@ use farshore_proto::status::ApiError;
 use farshore_proto::wire;
 use std::time::Duration;
 
-/// Asks the leader that a status names.
+/// Sends the request to the leader named in `status`.
 pub async fn export(peers: &Peers, status: &ClusterStatus) -> Result<wire::ExportCatalogueReply> {
     let no_leader =
         || Error::NoQuorum { tried: Vec::new(), last: "no leader is known; ask again in a moment".into() };

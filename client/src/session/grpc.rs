@@ -1,5 +1,5 @@
-//! The catalogue over gRPC. Every answer is converted and checked here; an answer that does not fit its question is a
-//! protocol error and never an index out of range later.
+//! `CatalogueApi` over gRPC. Every reply is converted and validated here, so a reply that does not
+//! match its request is a protocol error instead of a later panic.
 
 use super::conversation::{Conversation, Failure};
 use crate::api::*;
@@ -25,7 +25,7 @@ use farshore_proto::wire;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The catalogue of a cluster, asked through whichever of its nodes answers.
+/// A cluster's catalogue, reached through any node that answers.
 pub struct GrpcCatalogue {
     conversation: Arc<Conversation>,
     peers: Arc<Peers>,
@@ -33,23 +33,24 @@ pub struct GrpcCatalogue {
     feature_level: Arc<AtomicU32>,
 }
 
-/// How fresh answers about the catalogue must be.
+/// The read consistency of catalogue calls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Freshness {
-    /// Everything that was acknowledged before the question; a leader with a majority confirms it.
+    /// Linearizable: a leader with a quorum confirms that the reply includes every acknowledged
+    /// write.
     #[default]
     Confirmed,
-    /// Whatever the replica knows that is asked: for the day on which no majority is left.
+    /// Possibly stale: the replica's local state. For use after the quorum is lost.
     AsFound,
 }
 
 impl GrpcCatalogue {
-    /// `peers` learns every node's address from each topology that comes in.
+    /// Creates the client. Every topology that it fetches updates the addresses in `peers`.
     pub fn new(conversation: Arc<Conversation>, peers: Arc<Peers>, freshness: Freshness) -> Self {
         GrpcCatalogue { conversation, peers, freshness, feature_level: Arc::default() }
     }
 
-    /// A request that says how fresh its answer must be.
+    /// Wraps a request with its read consistency.
     fn ask<T>(request: T, freshness: Freshness) -> tonic::Request<T> {
         match freshness {
             Freshness::Confirmed => tonic::Request::new(request),
@@ -65,7 +66,8 @@ impl GrpcCatalogue {
     }
 }
 
-/// One call, spelled out once: the request is cloned for each attempt (its blobs are shared, not copied).
+/// Makes one call with failover. The request is cloned per attempt; its blobs are shared, not
+/// copied.
 macro_rules! ask {
     ($self:ident, $client:ident . $method:ident, $request:expr) => {
         ask!($self, call, $client.$method, $request)
@@ -83,12 +85,12 @@ fn bytes(id: &[u8]) -> Bytes {
     Bytes::copy_from_slice(id)
 }
 
-/// An answer that could not be converted.
+/// Maps a reply conversion failure to a protocol error.
 fn odd(error: ApiError) -> Error {
     Error::Protocol(error.to_string())
 }
 
-/// Fails unless there is one answer per question.
+/// Fails unless the reply has one result per requested item.
 fn one_each(what: &str, asked: usize, answered: usize) -> Result<()> {
     if asked == answered {
         return Ok(());
@@ -96,7 +98,7 @@ fn one_each(what: &str, asked: usize, answered: usize) -> Result<()> {
     Err(Error::Protocol(format!("{asked} {what} were asked for and {answered} came")))
 }
 
-/// Too many of something in one call is the caller's mistake.
+/// Fails if the caller exceeded a batch limit.
 fn within(what: &str, count: usize, max: usize) -> Result<()> {
     if count <= max {
         Ok(())
@@ -105,7 +107,7 @@ fn within(what: &str, count: usize, max: usize) -> Result<()> {
     }
 }
 
-/// What a failed call under a session means.
+/// Maps the failure of a call that belongs to a session.
 fn in_session(session: SessionId) -> impl Fn(Failure) -> Error {
     move |failure| match failure {
         Failure::Answer(ApiError::NoSession(_)) => Error::SessionEnded(session),
@@ -266,7 +268,7 @@ impl CatalogueApi for GrpcCatalogue {
         let request = wire::ListPacksRequest { repo: bytes(repo.as_bytes()), from: from.0 };
         let reply = ask!(self, catalogue.list_packs, request).await?;
         let packs = packs_of(reply.packs, PAGE_ROWS_MAX, repo)?;
-        // A page that does not lead on would be asked for for ever.
+        // Ignore a cursor that does not advance, which would loop forever.
         let next = Some(PackNo(reply.next)).filter(|next| reply.next != 0 && *next > from);
         Ok(PackPage { packs, next })
     }
@@ -286,7 +288,8 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     fn elsewhere(&self) -> Option<Arc<dyn CatalogueApi>> {
-        // Whoever is content with what any replica knows has few left to ask.
+        // Stale reads are for a cluster without a quorum, where a second node is unlikely to
+        // answer.
         if self.freshness == Freshness::AsFound {
             return None;
         }
@@ -347,7 +350,7 @@ fn place_of(place: wire::ChunkPlace) -> Option<ChunkPlace> {
     })
 }
 
-/// A node's status reply with its details.
+/// Converts a status reply, including its details.
 pub fn detailed_status_of(mut reply: wire::StatusReply) -> Result<(ClusterStatus, StatusDetails), ApiError> {
     let failing = reply.nodes.iter().filter(|status| !status.store_error.is_empty());
     let store_error =
@@ -368,7 +371,7 @@ fn jobs_of(jobs: Vec<wire::LateJob>) -> Result<Vec<LateJob>, ApiError> {
     })
 }
 
-/// A node's word on the cluster.
+/// Converts a status reply.
 pub fn status_of(reply: wire::StatusReply) -> Result<ClusterStatus, ApiError> {
     let repair = reply.repair.unwrap_or_default();
     Ok(ClusterStatus {

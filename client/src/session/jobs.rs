@@ -1,4 +1,4 @@
-//! Jobs of agents, as the cluster knows them.
+//! Reports and lists agent jobs.
 
 use super::topology::Operator;
 use crate::error::{Error, Result};
@@ -11,22 +11,22 @@ use farshore_proto::convert::list;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire;
 
-/// A job, and whose it is.
+/// An agent job and its repository.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KnownJob {
-    /// Its repository.
+    /// Repository id.
     pub repo: RepoId,
-    /// Name of that.
+    /// Repository name.
     pub repo_name: String,
-    /// How it stands.
+    /// The job's state.
     pub job: JobRecord,
-    /// How long its promised backup is overdue, milliseconds; 0 if it is not.
+    /// How long its backup is overdue, in milliseconds; 0 if it is not.
     pub late_ms: u64,
 }
 
 impl Operator {
-    /// Says how a job stands. If it begins a run: the catalogue time until which somebody else has it, if somebody does; then
-    /// nothing was changed.
+    /// Reports a job's state. If the report starts a run and another agent holds the job, nothing
+    /// changes and the catalogue time at which that claim expires is returned.
     pub async fn report_job(&self, repo: RepoId, job: &Name, report: JobReport) -> Result<Option<u64>> {
         let request = wire::ReportJobRequest {
             repo: bytes::Bytes::copy_from_slice(repo.as_bytes()),
@@ -40,7 +40,7 @@ impl Operator {
         Ok(Some(reply.await?.taken_until_ms).filter(|until| *until > 0))
     }
 
-    /// Every job, by repository and name; of one repository if one is named.
+    /// Lists the jobs of all repositories or of one, sorted by repository and name.
     pub async fn jobs(&self, repo: Option<RepoId>) -> Result<Vec<KnownJob>> {
         let repo = repo.map(|repo| bytes::Bytes::copy_from_slice(repo.as_bytes())).unwrap_or_default();
         let request = wire::ListJobsRequest { repo };

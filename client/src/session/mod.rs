@@ -1,5 +1,5 @@
-//! Talking to a cluster: the catalogue through whichever node answers, shards with each node directly. The home of
-//! tonic in this crate.
+//! gRPC clients for a cluster: the catalogue and administration APIs with failover, and direct
+//! calls to individual nodes. The only user of tonic in this crate.
 
 pub mod access;
 pub mod ask;

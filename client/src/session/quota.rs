@@ -1,4 +1,4 @@
-//! What repositories may take of the cluster, as an administrator asks and says.
+//! Administration of repository quotas.
 
 use super::topology::Operator;
 use crate::error::{Error, Result};
@@ -7,21 +7,22 @@ use farshore_core::id::RepoId;
 use farshore_proto::channel::catalogue;
 use farshore_proto::wire;
 
-/// A repository and what it takes of the cluster.
+/// A repository with its quota and usage.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KnownRepository {
-    /// Which repository.
+    /// Repository id.
     pub id: RepoId,
-    /// Its name.
+    /// Repository name.
     pub name: String,
     /// Its limits, if it has any.
     pub quota: Quota,
-    /// Bytes of its shards on all nodes, garbage left out, and of those committed today; nothing if it has no limits, since nobody counts then.
+    /// Shard bytes on all nodes excluding garbage, and shard bytes committed today. `None` without
+    /// a quota, because usage is then not tracked.
     pub used: Option<(u64, u64)>,
 }
 
 impl Operator {
-    /// Every repository, by its id.
+    /// Lists all repositories, sorted by id.
     pub async fn repositories(&self) -> Result<Vec<KnownRepository>> {
         let (mut after, mut all) = (bytes::Bytes::new(), Vec::new());
         loop {
@@ -41,14 +42,14 @@ impl Operator {
                 });
             }
             match page.repos.last() {
-                // A page that does not lead on would be asked for for ever.
+                // Ignore a cursor that does not advance, which would loop forever.
                 Some(last) if page.more && last.id > after => after = last.id.clone(),
                 _ => return Ok(all),
             }
         }
     }
 
-    /// Limits what a repository may take of the cluster. A default quota lifts every limit.
+    /// Sets a repository's quota. The default quota removes all limits.
     pub async fn set_quota(&self, repo: RepoId, quota: Quota) -> Result<()> {
         let change = Some(RepoChange::SetQuota { quota }.into());
         let request =

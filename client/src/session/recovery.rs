@@ -1,5 +1,5 @@
-//! Talking to nodes that are stopped but for their shards, to have a lost catalogue rebuilt. No catalogue answers here,
-//! so the profile's endpoints are all there is to go by.
+//! Client for rebuilding a lost catalogue from nodes that serve only their shards. No topology is
+//! available, so only the profile's endpoints are used.
 
 use crate::error::{Error, Result};
 use farshore_core::host::{Host, Net};
@@ -23,33 +23,33 @@ pub struct Recovery {
     endpoints: Vec<String>,
 }
 
-/// A node that answers.
+/// A node that answered.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Found {
-    /// Where.
+    /// Its address.
     pub addr: String,
-    /// What it says of itself.
+    /// Its self-reported state.
     pub standing: wire::StandingReply,
 }
 
-/// What the operator has said.
+/// The operator's options for a rebuild.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Order {
-    /// Do it.
+    /// Performs the rebuild instead of a dry run.
     pub confirm: bool,
-    /// Also if more could be had, from exports that lead further or from nodes that were not asked.
+    /// Proceeds even if newer exports or nodes that were not asked could recover more.
     pub accept_less: bool,
 }
 
 impl Found {
-    /// Who it is.
+    /// Returns the node's id.
     pub fn node(&self) -> NodeId {
         NodeId(self.standing.node)
     }
 }
 
 impl Recovery {
-    /// The cluster of a profile.
+    /// Creates a client for a profile's cluster.
     pub fn new(host: &Host, profile: &Profile) -> Result<Self> {
         let tls = Tls::new(&profile.credentials(), host.clock.clone());
         let tls = Arc::new(tls.map_err(|e| Error::Credential(e.to_string()))?);
@@ -61,7 +61,7 @@ impl Recovery {
         recovery(connect(self.net.clone(), self.tls.clone(), addr.into(), expect))
     }
 
-    /// What each endpoint says of itself, or why it says nothing.
+    /// Asks every endpoint for its state. Returns each address with its reply or error.
     pub async fn standing(&self) -> Vec<(String, std::result::Result<Found, String>)> {
         let limit = Duration::from_millis(RECOVERY_CALL_MS);
         let asked = self.endpoints.iter().map(|addr| async move {
@@ -77,8 +77,8 @@ impl Recovery {
         futures_util::future::join_all(asked).await
     }
 
-    /// Has one node rebuild the catalogue from what all of them hold; if that is not confirmed only says what would come of
-    /// it. A confirmed one goes on even if nobody listens any more.
+    /// Asks node `at` to rebuild the catalogue from the data on `nodes`. Without `confirm` it only
+    /// reports the expected result. A confirmed rebuild continues if the client disconnects.
     pub async fn rebuild(
         &self,
         at: &Found,

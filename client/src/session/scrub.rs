@@ -1,4 +1,5 @@
-//! Asking nodes to re-read all their shards. Each node does its own; the sums are made here.
+//! On-demand scrubs and scrub status. Each node scrubs its own shards, and the client adds up the
+//! results.
 
 use farshore_core::id::{NodeId, ShardId, StripeId};
 use farshore_core::limits::{CATALOGUE_CALL_MS, SCRUB_NAMED_MAX, SCRUB_SILENCE_MS};
@@ -14,30 +15,30 @@ use std::time::Duration;
 pub struct ScrubResult {
     /// Shards read.
     pub checked: u64,
-    /// Shards there were to read.
+    /// Shards to read in total.
     pub total: u64,
-    /// Shards whose bytes are wrong.
+    /// Corrupt shards.
     pub bad: u64,
     /// Shards that should be there and are not.
     pub missing: u64,
-    /// The first of those on each node.
+    /// The first corrupt or missing shards of each node.
     pub named: Vec<NamedShard>,
     /// Nodes that did not finish, and why.
     pub failed: BTreeMap<NodeId, String>,
 }
 
-/// A shard that a scrub found bad or missing.
+/// A shard that a scrub found corrupt or missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NamedShard {
-    /// Whose it is.
+    /// The node that should store it.
     pub node: NodeId,
-    /// Which.
+    /// Shard id.
     pub shard: ShardId,
-    /// Recorded there and not held; else held and not whole.
+    /// True if it is missing, false if it is corrupt.
     pub missing: bool,
 }
 
-/// Has every one of these nodes scrub itself, all at a time, and waits for all of them.
+/// Scrubs these nodes concurrently and waits for all of them.
 pub async fn scrub(peers: &Peers, nodes: &[NodeId]) -> ScrubResult {
     let runs = nodes.iter().map(|node| async move { (*node, scrub_one(peers, *node).await) });
     let mut sum = ScrubResult::default();
@@ -64,7 +65,7 @@ fn named_of(node: NodeId, named: &wire::NamedShard) -> Option<NamedShard> {
     Some(NamedShard { node, shard: ShardId { stripe, index }, missing: named.missing })
 }
 
-/// How far each of these nodes is with re-reading its shards by itself, or why it does not say.
+/// Returns each node's background scrub progress, or the error from asking it.
 pub async fn standing(
     peers: &Peers,
     nodes: &[NodeId],
@@ -84,7 +85,7 @@ async fn standing_of(peers: &Peers, node: NodeId) -> Result<wire::ScrubStatusRep
     }
 }
 
-/// The error is for the person who asked, since a node that does not finish concerns nobody else.
+/// Scrubs one node. The error is plain text, because it is only displayed.
 async fn scrub_one(peers: &Peers, node: NodeId) -> Result<wire::ScrubProgress, String> {
     let silent = || "the node stopped reporting its scrub".to_string();
     let failed = |status| ApiError::from_status(status).to_string();

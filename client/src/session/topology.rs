@@ -1,5 +1,5 @@
-//! Who belongs to the cluster, as an operator asks for it: look at what changes would do, stage them, enact them. Each
-//! change names the epoch of the topology it was made for, so that two operators cannot both win.
+//! Topology administration: preview, stage and apply changes. Each change carries the topology
+//! epoch that it was planned for, so one of two concurrent changes is rejected.
 
 use super::conversation::Conversation;
 use crate::error::{Error, Result};
@@ -14,92 +14,94 @@ use farshore_proto::status::ApiError;
 use farshore_proto::wire;
 use std::sync::Arc;
 
-/// What changes would do.
+/// The predicted effect of topology changes.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TopologyPlan {
-    /// Epoch it was made for.
+    /// The topology epoch that it was planned for.
     pub epoch: u64,
     /// The changes.
     pub changes: Vec<Change>,
-    /// Packs looked at.
+    /// Packs scanned.
     pub packs: u64,
-    /// Shards that get another home.
+    /// Shards that move to another node.
     pub moves: u64,
-    /// Their bytes.
+    /// Bytes in those shards.
     pub moved_bytes: u64,
-    /// Bytes by link: from a region, to a region.
+    /// Traffic per link, as (source region, target region, bytes).
     pub links: Vec<(String, String, u64)>,
     /// Nodes, and bytes of shards on each before and after.
     pub nodes: Vec<(NodeRecord, u64, u64)>,
-    /// What becomes of the repositories' policies.
+    /// The effect on the repositories' policies.
     pub policies: Vec<PolicyOutlook>,
-    /// How safe the packs are.
+    /// Redundancy before the changes.
     pub before: PackStrength,
-    /// How safe they will be.
+    /// Redundancy after the changes.
     pub after: PackStrength,
     /// Why it would be refused; empty if it would not.
     pub refused: Vec<String>,
     /// What the moves would cost by the budgets' prices, in millionths of the currency unit.
     pub price_micros: u64,
-    /// Packs that could be read again if lost nodes came back which are removed. Such a change wants to be insisted on.
+    /// Packs that are recoverable only if the removed lost nodes return. Such a change needs
+    /// `accept_loss`.
     pub given_up: u64,
 }
 
-/// How safe all packs are together.
+/// The redundancy of all packs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PackStrength {
-    /// Packs at full strength.
+    /// Fully redundant packs.
     pub at_target: u64,
-    /// Good shards beyond k of the weakest pack.
+    /// Redundancy margin of the weakest pack: good shards beyond k.
     pub spare: Option<i64>,
-    /// The same after the worst loss of one region.
+    /// The margin after the worst-case loss of one region.
     pub spare_after_region: Option<i64>,
 }
 
-/// What becomes of one policy.
+/// The effect of topology changes on one policy.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PolicyOutlook {
-    /// What must be survived.
+    /// The failures that the policy must survive.
     pub survive: String,
-    /// Repositories that ask for it.
+    /// Number of repositories with this policy.
     pub repositories: u64,
-    /// What new packs are coded with now, or why they cannot be.
+    /// The scheme for new packs now, or why there is none.
     pub before: std::result::Result<PolicyCode, String>,
-    /// And then.
+    /// The scheme after the changes, or why there is none.
     pub after: std::result::Result<PolicyCode, String>,
 }
 
-/// A scheme, and the chance that a stripe of it is lost within a year, if the model knows such a scheme.
+/// An erasure scheme and its annual stripe loss probability, if the model covers the scheme.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct PolicyCode {
     /// k, m and spread.
     pub scheme: Scheme,
-    /// If nodes fail and nothing else does.
+    /// Loss probability with node failures only.
     pub loss_nodes: Option<f64>,
-    /// If whole regions do too.
+    /// Loss probability with region failures too.
     pub loss_regions: Option<f64>,
 }
 
-/// The operator's calls.
+/// The administration API.
 pub struct Operator {
     pub(super) conversation: Arc<Conversation>,
     entropy: Arc<dyn Entropy>,
 }
 
 impl Operator {
-    /// Through whichever node answers.
+    /// Creates a client that calls any node that answers.
     pub fn new(conversation: Arc<Conversation>, entropy: Arc<dyn Entropy>) -> Self {
         Operator { conversation, entropy }
     }
 
-    /// What changes would do, besides those that are staged, or `alone`. `added` are thought of as there.
+    /// Previews changes together with the staged ones, or without them if `alone`. `added` are
+    /// hypothetical new nodes.
     pub async fn plan(&self, changes: &[Change], alone: bool, added: &[NodeRecord]) -> Result<TopologyPlan> {
         let added = added.iter().cloned().map(Into::into).collect();
         let changes = to_wire(changes)?;
         self.planned(wire::PlanTopologyRequest { changes, alone, added, ..Default::default() }).await
     }
 
-    /// What emptying one region into another would do, and nothing else.
+    /// Previews a migration from one region to another, ignoring staged changes.
     pub async fn plan_migration(&self, from: &Region, to: &Region) -> Result<TopologyPlan> {
         let (migrate_from, migrate_to) = (from.to_string(), to.to_string());
         let request =
@@ -115,7 +117,7 @@ impl Operator {
         plan_of(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
 
-    /// Replaces what is staged; the answer is the new epoch.
+    /// Replaces the staged changes and returns the new epoch.
     pub async fn stage(&self, epoch: u64, changes: &[Change]) -> Result<u64> {
         let request = wire::StageTopologyRequest { request: self.token(), epoch, changes: to_wire(changes)? };
         let reply = self.conversation.call(move |channel| {
@@ -125,8 +127,9 @@ impl Operator {
         Ok(reply.await?.epoch)
     }
 
-    /// Enacts these changes, or what is staged; the answer is the new epoch. `accept_loss` gives up what only lost nodes have;
-    /// `recode` has packs coded anew that are too wide for the nodes that stay.
+    /// Applies these changes, or the staged ones, and returns the new epoch. `accept_loss` gives up
+    /// data that only lost nodes have. `recode` re-encodes packs that are too wide for the
+    /// remaining nodes.
     pub async fn apply(
         &self,
         epoch: u64,
@@ -149,8 +152,8 @@ impl Operator {
         Ok(reply.await?.epoch)
     }
 
-    /// Empties a region into another; while a `cold` migration is under way nothing is written. The answer is the new
-    /// epoch.
+    /// Starts migrating a region into another and returns the new epoch. A `cold` migration blocks
+    /// writes while it runs.
     pub async fn migrate(&self, epoch: u64, from: &Region, to: &Region, cold: bool) -> Result<u64> {
         let (from, to) = (from.to_string(), to.to_string());
         let request = wire::MigrateRequest { request: self.token(), epoch, from, to, cold };
@@ -161,7 +164,7 @@ impl Operator {
         Ok(reply.await?.epoch)
     }
 
-    /// Ends the migration of a region: what has moved stays where it is, and so does what has not.
+    /// Cancels a region's migration. Shards that have already moved are not moved back.
     pub async fn cancel_migration(&self, epoch: u64, from: &Region) -> Result<u64> {
         let request = wire::CancelMigrationRequest { request: self.token(), epoch, from: from.to_string() };
         let reply = self.conversation.call(move |channel| {
@@ -206,7 +209,6 @@ fn plan_of(reply: wire::PlanTopologyReply) -> std::result::Result<TopologyPlan, 
     })
 }
 
-/// A link as the wire gives it.
 pub(super) fn link_of(link: wire::LinkBytes) -> std::result::Result<(String, String, u64), ApiError> {
     Ok((link.from, link.to, link.bytes))
 }

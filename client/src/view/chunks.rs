@@ -1,5 +1,6 @@
-//! Chunks that are looked at, kept as plaintext up to a bound, those used last. Whoever wants a chunk that somebody else is
-//! fetching waits for it. Trees come from here too: listing a directory opens each of its nodes once, and not once a name.
+//! A bounded LRU cache of plaintext chunks. Concurrent readers of one chunk share a single fetch.
+//! Tree chunks are cached too, so listing a directory opens each node once instead of once per
+//! name.
 
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, unknown};
@@ -17,11 +18,11 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
 
-/// Chunks fetched ahead at most, however small they are.
+/// Maximum number of chunks to read ahead.
 const AHEAD_MAX: usize = 64;
 
 type Fetched = std::result::Result<Bytes, Arc<Error>>;
-/// What becomes of a chunk that is being fetched; `None` until it is known.
+/// The result of a fetch in progress; `None` until it completes.
 type Coming = watch::Receiver<Option<Fetched>>;
 
 /// Reads chunks through a bounded cache.
@@ -33,7 +34,7 @@ pub struct Chunks {
 
 #[derive(Default)]
 struct State {
-    /// With the time each was used last, in uses of the cache.
+    /// Cached chunks, each with the value of `uses` at its last access.
     kept: BTreeMap<ChunkId, (Bytes, u64)>,
     by_use: BTreeMap<u64, ChunkId>,
     uses: u64,
@@ -42,12 +43,12 @@ struct State {
 }
 
 impl Chunks {
-    /// Nothing kept yet. Trees are read through `trees`, contents of files through `reader`.
+    /// Creates an empty cache that reads trees through `trees` and file data through `reader`.
     pub fn new(reader: Arc<ChunkReader>, trees: Arc<dyn ChunkSource>) -> Self {
         Chunks { reader, trees, state: Arc::default() }
     }
 
-    /// Bytes `range` of a file of this length. What follows, up to `to`, is fetched if something has to be fetched anyway.
+    /// Reads `range` of a file of length `size`, and reads ahead up to offset `to`.
     pub async fn read(
         self: &Arc<Self>,
         content: &Content,
@@ -82,8 +83,8 @@ impl Chunks {
         Ok(pieces)
     }
 
-    /// What is kept or coming for each wanted chunk. What is neither is fetched from here on, all together. What is ahead is
-    /// fetched once half of it is not there yet, so that it comes in large pieces.
+    /// Returns a receiver for each wanted chunk and fetches the missing ones in one batch.
+    /// Read-ahead starts only when half of `ahead` is missing, to keep batches large.
     fn ask(&self, wanted: &[Placed], ahead: &[ChunkId]) -> Vec<Coming> {
         let mut begun = Fetching { state: self.state.clone(), order: Vec::new(), tell: BTreeMap::new() };
         let mut state = self.state();
@@ -100,10 +101,10 @@ impl Chunks {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of this lock panics")
+        self.state.lock().expect("lock poisoned")
     }
 
-    /// Bytes kept, and chunks on their way.
+    /// Returns the cached bytes and the number of chunks in flight.
     #[cfg(test)]
     pub fn filled(&self) -> (usize, usize) {
         let state = self.state();
@@ -168,7 +169,8 @@ impl State {
     }
 }
 
-/// Chunks that are being fetched. It goes on when nobody waits any more: what was asked for is asked for again soon.
+/// A batch fetch. It continues when no reader waits any more, because the chunks are likely to be
+/// requested again soon.
 struct Fetching {
     state: Arc<Mutex<State>>,
     order: Vec<ChunkId>,
@@ -187,17 +189,17 @@ impl Fetching {
             }
             Err(error) => Some(Arc::new(error)),
         };
-        // Without an error the plan has left them out.
+        // If planning succeeded, the remaining chunks are unknown to the catalogue.
         for id in std::mem::take(&mut self.order) {
             let why = why.clone().unwrap_or_else(|| Arc::new(unknown(&id)));
             self.told(id, Err(why));
         }
     }
 
-    /// Only the first word about a chunk counts.
+    /// Publishes a chunk's result. Only the first result counts.
     fn told(&mut self, id: ChunkId, fetched: Fetched) {
         let Some(tell) = self.tell.remove(&id) else { return };
-        let mut state = self.state.lock().expect("no holder of this lock panics");
+        let mut state = self.state.lock().expect("lock poisoned");
         state.coming.remove(&id);
         if let Ok(bytes) = &fetched {
             state.keep(id, bytes.clone());
@@ -209,7 +211,7 @@ impl Fetching {
 
 impl Drop for Fetching {
     fn drop(&mut self) {
-        // Cut off: whoever waits hears it, and whoever comes later asks anew.
+        // On cancellation, waiting readers get an error and later ones start a new fetch.
         if let Ok(mut state) = self.state.lock() {
             self.tell.keys().for_each(|id| {
                 state.coming.remove(id);

@@ -1,6 +1,8 @@
-//! A repository as a tree of directories that can be looked at while it changes: what `mount` shows, without a word about how
-//! a kernel asks for it. Above are the snapshots by time, id, host and label; below each lies its tree. Nothing is read before
-//! somebody asks for it, and what is kept is bounded by what is asked about.
+//! A read-only virtual file system over a live repository: what `farshore mount` shows, independent
+//! of FUSE.
+//!
+//! The top levels list snapshots by time, id, host and tag, and each snapshot's tree lies below.
+//! Data is read on demand, and memory is bounded by the chunk cache and the referenced inodes.
 
 mod chunks;
 mod inodes;
@@ -33,22 +35,22 @@ pub use inodes::ROOT;
 /// What to show and how.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Options {
-    /// Which snapshots.
+    /// The snapshots to show.
     pub filter: Filter,
-    /// Names of snapshots.
+    /// Template for the names of snapshot directories.
     pub template: TimeTemplate,
-    /// Whom the directories belong to that are in no snapshot: user and group.
+    /// User and group that own the virtual directories.
     pub owner: (u32, u32),
-    /// Everything belongs to root.
+    /// Reports root as the owner of everything.
     pub owner_root: bool,
 }
 
-/// What is known of an inode.
+/// The attributes of an inode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Attr {
-    /// Its number: as long as the view exists, the same name has the same number.
+    /// Inode number. It is stable for the lifetime of the view.
     pub ino: u64,
-    /// What it is.
+    /// File type.
     pub kind: FileKind,
     /// Permission bits with set-id and sticky.
     pub mode: u32,
@@ -64,7 +66,7 @@ pub struct Attr {
     pub ctime: FileTime,
     /// Last read.
     pub atime: FileTime,
-    /// It is in a snapshot, where nothing ever changes.
+    /// Whether it is inside a snapshot and therefore immutable.
     pub settled: bool,
 }
 
@@ -79,19 +81,19 @@ impl Attr {
     }
 }
 
-/// A repository to look at. Shared behind an `Arc`.
+/// A virtual file system over a repository. Share it behind an `Arc`.
 pub struct View {
     api: Arc<dyn CatalogueApi>,
     ring: Arc<KeyRing>,
     chunks: Arc<Chunks>,
     options: Options,
     inodes: Mutex<Inodes>,
-    /// The snapshots as they were when somebody last asked, and when that was.
+    /// The cached directory layout and the time when it was loaded.
     shelves: tokio::sync::Mutex<Option<(Arc<Shelves>, Instant)>>,
 }
 
 impl View {
-    /// Nothing looked at yet. Tree chunks come through `trees`.
+    /// Creates a view that reads tree chunks through `trees`.
     pub fn new(
         api: Arc<dyn CatalogueApi>,
         ring: Arc<KeyRing>,
@@ -103,19 +105,19 @@ impl View {
         View { api, ring, chunks, options, inodes: Mutex::default(), shelves: tokio::sync::Mutex::default() }
     }
 
-    /// What a directory has under a name, `None` if nothing. Counts as one reference to the inode.
+    /// Looks up a name in a directory. A hit adds one reference to the inode.
     pub async fn lookup(&self, parent: u64, name: &[u8]) -> Result<Option<Attr>> {
         let parent = self.inode(parent)?;
         let found = self.child(&parent, name).await?;
         Ok(found.map(|child| self.refer(child)))
     }
 
-    /// Takes back references; an inode without any is forgotten.
+    /// Drops references. An inode without any is removed.
     pub fn forget(&self, ino: u64, references: u64) {
         self.inodes().forget(ino, references);
     }
 
-    /// What is known of an inode.
+    /// Returns an inode's attributes.
     pub fn attr(&self, ino: u64) -> Result<Attr> {
         let inode = self.inode(ino)?;
         Ok(self.attr_of(ino, &inode))
@@ -129,7 +131,7 @@ impl View {
         })
     }
 
-    /// Begins to list a directory.
+    /// Opens a directory for listing.
     pub async fn open_dir(&self, ino: u64) -> Result<Listing> {
         let inode = self.inode(ino)?;
         let names = match &inode.what {
@@ -144,14 +146,14 @@ impl View {
         Ok(Listing { ino, inode, names, held: None, given: 0 })
     }
 
-    /// The next name of a listing with what it names, `None` at the end. It comes again until it is [taken](View::take), so
-    /// that nothing is lost when there is no room for it.
+    /// Returns the next entry of a listing, or `None` at the end. The same entry is returned until
+    /// it is [taken](View::take), so none is lost when the caller's buffer is full.
     pub async fn peek(&self, listing: &mut Listing) -> Result<Option<Listed>> {
         while listing.held.is_none() {
             let child = match &mut listing.names {
                 Names::Shelf { names } => {
                     let Some(name) = names.next() else { return Ok(None) };
-                    // Since forgotten, perhaps.
+                    // The snapshot may have been forgotten since the directory was opened.
                     self.child(&listing.inode, &name).await?.map(|child| (name, child))
                 }
                 Names::Tree(entries) => {
@@ -167,7 +169,7 @@ impl View {
         }))
     }
 
-    /// Goes on behind the name that was last peeked at. `refer` counts a reference to its inode.
+    /// Advances past the entry last returned by `peek`. `refer` adds a reference to its inode.
     pub fn take(&self, listing: &mut Listing, refer: bool) {
         if let Some(held) = listing.held.take() {
             listing.given += 1;
@@ -177,7 +179,7 @@ impl View {
         }
     }
 
-    /// Goes to the place in a listing where so many names have been taken. Backwards it reads from the start again.
+    /// Moves to the position after `given` entries. Seeking backwards restarts the listing.
     pub async fn seek(&self, listing: &mut Listing, given: u64) -> Result<()> {
         if listing.given > given {
             *listing = self.open_dir(listing.ino).await?;
@@ -188,8 +190,8 @@ impl View {
         Ok(())
     }
 
-    /// Bytes of a file from an offset on, in pieces; fewer than asked for only at its end. `ahead` says that whoever reads goes
-    /// on from where it was, so that what follows is fetched too.
+    /// Reads a byte range of a file, in pieces. The result is short only at the end of the file.
+    /// Set `ahead` for sequential reads, to enable read-ahead.
     pub async fn read(&self, ino: u64, offset: u64, len: u64, ahead: bool) -> Result<Vec<Bytes>> {
         let inode = self.inode(ino)?;
         let What::Entry(entry) = &inode.what else { return Err(not_a("file")) };
@@ -203,7 +205,7 @@ impl View {
     }
 
     fn inodes(&self) -> MutexGuard<'_, Inodes> {
-        self.inodes.lock().expect("no holder of this lock panics")
+        self.inodes.lock().expect("lock poisoned")
     }
 
     fn inode(&self, ino: u64) -> Result<Arc<Inode>> {
@@ -229,7 +231,8 @@ impl View {
         Ok(entry.map(|entry| parent.entry(entry)))
     }
 
-    /// The snapshots, asked for again when the last answer has become old. Whoever asks meanwhile waits for the same answer.
+    /// Returns the directory layout, reloading it when it is stale. Concurrent callers share one
+    /// reload.
     async fn shelves(&self) -> Result<Arc<Shelves>> {
         let mut kept = self.shelves.lock().await;
         if let Some((shelves, since)) = &*kept
@@ -241,7 +244,7 @@ impl View {
         let listed = list::snapshots(api, &self.ring, filter).await;
         let shelves = match (listed, &*kept) {
             (Ok(listing), _) => Arc::new(Shelves::new(listing.snapshots, &self.options.template)),
-            // What was there is better than nothing while the cluster does not answer.
+            // Serve the stale layout while the cluster is unreachable.
             (Err(error), Some((shelves, _))) => {
                 tracing::warn!(%error, "list snapshots");
                 shelves.clone()
@@ -286,7 +289,7 @@ impl View {
     }
 }
 
-/// A directory being listed. Holds one leaf of it.
+/// An open directory listing. It holds one tree leaf in memory.
 pub struct Listing {
     ino: u64,
     inode: Arc<Inode>,
@@ -296,11 +299,11 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Names taken so far.
+    /// Returns the number of entries taken so far.
     pub fn given(&self) -> u64 {
         self.given
     }
-    /// Numbers of the directory and of the one it is in.
+    /// Returns the inode numbers of `.` and `..`.
     pub fn dots(&self) -> (u64, u64) {
         (self.ino, self.inode.parent)
     }
@@ -316,12 +319,12 @@ struct Held {
     child: Inode,
 }
 
-/// One name of a directory.
+/// A directory entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed {
-    /// The name.
+    /// File name.
     pub name: Vec<u8>,
-    /// What it names.
+    /// Attributes of its inode.
     pub attr: Attr,
 }
 

@@ -1,4 +1,4 @@
-//! The directories above the snapshots: which there are and what each shows. Pure.
+//! The layout of the virtual directories above the snapshots. No I/O.
 
 use super::template::TimeTemplate;
 use crate::files::RelPath;
@@ -9,29 +9,30 @@ use std::sync::Arc;
 /// Name of the link to the newest snapshot.
 const LATEST: &[u8] = b"latest";
 
-/// What a name above the snapshots stands for.
+/// An entry of a virtual directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Place {
-    /// One more such directory.
+    /// A virtual subdirectory.
     Shelf(RelPath),
-    /// A link to the name beside it that was given last.
+    /// A symlink to the newest snapshot in the same directory.
     Latest(Vec<u8>),
     /// A snapshot.
     Snapshot(Arc<Snapshot>),
 }
 
-/// What one directory shows, by name.
+/// A virtual directory's entries, by name.
 pub type Shelf = BTreeMap<Vec<u8>, Place>;
 
-/// All of them, by path.
+/// All virtual directories, by path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shelves(BTreeMap<RelPath, Shelf>);
 
 impl Shelves {
-    /// Puts snapshots (oldest first) where they belong: `snapshots/TIME`, `ids/ID`, `hosts/HOST/TIME`, `tags/TAG/TIME`.
+    /// Lays out snapshots, given oldest first, as `snapshots/TIME`, `ids/ID`, `hosts/HOST/TIME` and
+    /// `tags/TAG/TIME`.
     pub fn new(snapshots: Vec<Snapshot>, template: &TimeTemplate) -> Self {
         let mut shelves = Shelves(BTreeMap::new());
-        // There even when nothing is in them.
+        // These exist even when empty.
         for name in ["snapshots", "ids", "hosts", "tags"] {
             shelves.make(&[name]);
         }
@@ -51,7 +52,7 @@ impl Shelves {
         shelves
     }
 
-    /// What the directory at a path shows; `None` if there is none.
+    /// Returns the virtual directory at a path.
     pub fn shelf(&self, path: &RelPath) -> Option<&Shelf> {
         self.0.get(path)
     }
@@ -60,7 +61,7 @@ impl Shelves {
         let mut at = RelPath::root();
         for part in path {
             let name = file_name(part);
-            // What is left to refuse is a name that is far too long.
+            // After `file_name`, this can only fail for an overlong name.
             let below = at.join(&name).unwrap_or_else(|_| at.clone());
             self.0.entry(at).or_default().insert(name, Place::Shelf(below.clone()));
             at = below;
@@ -69,7 +70,8 @@ impl Shelves {
         at
     }
 
-    /// Under a name that nothing else has here. The newest is last, so that the link points to it in the end.
+    /// Adds a snapshot under a unique name. The newest is added last, so `latest` ends up pointing
+    /// to it.
     fn put(&mut self, path: &[&str], name: &str, linked: bool, snapshot: &Arc<Snapshot>) {
         let at = self.make(path);
         let shelf = self.0.entry(at).or_default();
@@ -87,7 +89,7 @@ impl Shelves {
     }
 }
 
-/// Hosts and labels are any text; as in restic what cannot be a file name becomes `_`.
+/// Turns a host or tag into a file name. As in restic, invalid characters become `_`.
 fn file_name(text: &str) -> Vec<u8> {
     match text {
         "" | "." => b"_".to_vec(),

@@ -1,9 +1,9 @@
-//! How a snapshot's time becomes its name.
+//! Time templates for the names of snapshot directories.
 
 use farshore_core::units::civil;
 use std::str::FromStr;
 
-/// What stands for the parts of a time in a template of restic, and what in one of ours. The longer come first.
+/// Fields of restic's (Go's) time layout and their `strftime` equivalents, longest first.
 const RESTIC: [(&str, &str); 8] = [
     ("2006", "%Y"),
     ("Z07:00", "%:z"),
@@ -15,12 +15,12 @@ const RESTIC: [(&str, &str); 8] = [
     ("01", "%m"),
 ];
 
-/// A template for times, as `strftime` has them: `%Y %m %d %H %M %S`, `%z` (`+0200`), `%:z` (`+02:00`, or `Z`) and `%%`. One of
-/// restic (`2006-01-02_15-04-05`) is taken for what it means.
+/// A `strftime` template limited to `%Y %m %d %H %M %S`, `%z` (`+0200`), `%:z` (`+02:00`, or `Z`)
+/// and `%%`. A restic template such as `2006-01-02_15-04-05` is translated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TimeTemplate(String);
 
-/// A template that makes no names.
+/// The template does not produce valid file names.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0:?} makes no file names: {1}")]
 pub struct BadTemplate(String, &'static str);
@@ -55,8 +55,8 @@ impl FromStr for TimeTemplate {
 }
 
 impl TimeTemplate {
-    /// The name for a time in Unix milliseconds, as clocks showed it where they were so many minutes ahead of UTC. `None` if
-    /// the template has what it must not have.
+    /// Formats a time in Unix milliseconds at the given UTC offset. Returns `None` if the template
+    /// has an unsupported specifier, or if the time or offset is out of range.
     pub fn name(&self, unix_ms: u64, utc_offset_min: Option<i16>) -> Option<String> {
         let offset = i64::from(utc_offset_min.unwrap_or(0));
         let secs = (unix_ms / 1_000) as i64 + offset * 60;

@@ -1,4 +1,4 @@
-//! A view of snapshots planted by hand.
+//! Tests of the virtual file system on in-memory snapshots.
 
 use super::shelves::{Place, Shelves};
 use super::{Attr, Options, ROOT, View};
@@ -18,7 +18,8 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
 
 const MANY: usize = 3_000;
 
-/// `many` with many entries, `big` and `second` (one file), `lost` (whose chunk nobody has).
+/// Stores a large directory `many`, the hard links `big` and `second`, and `lost`, whose chunk is
+/// missing.
 async fn plant() -> (Planter, Vec<u8>) {
     let mut p = Planter::new(300_000).await;
     let mut many = Vec::new();
@@ -72,7 +73,7 @@ async fn ranges_of_a_file_read_only_the_chunks_they_lie_in() {
         let (from, to) = (from.min(size) as usize, (from + len).min(size) as usize);
         assert!(read == big[from..to], "{from}..{to}");
     }
-    // Another view has nothing yet. What it reads of its trees is paid for first.
+    // Use a fresh view, and load its tree chunks before counting requests.
     let view = p.repository().await.view(Options::default());
     let file = walk(&view, &[b"snapshots", snapshot_name(), b"big"]).await;
     view.read(file.ino, 1_500_000, 1, false).await.unwrap();
@@ -84,7 +85,7 @@ async fn ranges_of_a_file_read_only_the_chunks_they_lie_in() {
     let again = p.cluster.state().gets;
     view.read(file.ino, 500_000, 1_000, false).await.unwrap();
     assert_eq!(p.cluster.state().gets, again, "it is kept");
-    // Ahead means that the next read finds it there, or on its way.
+    // With read-ahead, the next read finds its chunks cached or in flight.
     view.read(file.ino, 600_000, 1_000, true).await.unwrap();
     view.read(file.ino, 660_000, 1_000, false).await.unwrap();
     let (bytes, _) = view.chunks.filled();
@@ -120,7 +121,7 @@ async fn a_listing_goes_on_where_there_was_no_room_and_can_be_sought() {
     let mut numbers = BTreeSet::new();
     for n in 0..MANY {
         let listed = view.peek(&mut listing).await.unwrap().unwrap();
-        // Looked at twice it is still the same.
+        // Peeking does not advance.
         assert_eq!(view.peek(&mut listing).await.unwrap().unwrap(), listed);
         assert_eq!(listed.name, format!("{n:05}").as_bytes());
         assert!(numbers.insert(listed.attr.ino));
@@ -158,7 +159,7 @@ async fn numbers_come_back_and_nothing_is_kept_that_nobody_refers_to() {
     assert_eq!(view.inodes().numbers().count(), 1);
     assert!(view.attr(big.ino).is_err() && view.attr(ROOT).is_ok());
     assert_eq!(walk(&view, &path).await, big);
-    // A listing that is read with attributes refers too.
+    // Listing with `refer` adds references too.
     let shelf = walk(&view, &path[..2]).await;
     let mut listing = view.open_dir(shelf.ino).await.unwrap();
     let before = view.inodes().numbers().count();
@@ -198,7 +199,7 @@ async fn names_above_the_snapshots_do_not_collide() {
     assert_eq!(none.shelf(&RelPath::root()).unwrap().len(), 4);
 }
 
-/// Regression: after a rotation the list of snapshots did not open any more, and a mount showed for ever what it had shown last.
+/// A mount must keep showing new snapshots after a key rotation.
 #[tokio::test]
 async fn what_is_saved_after_a_rotation_of_the_keys_appears() {
     let (mut p, _) = plant().await;
