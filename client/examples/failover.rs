@@ -10,9 +10,9 @@
 #![expect(clippy::disallowed_methods, reason = "this program drives processes and measures them")]
 
 use farshore_client::api::CatalogueApi;
-use farshore_client::session::GrpcCatalogue;
-use farshore_client::session::conversation::Conversation;
-use farshore_client::session::grpc::Freshness;
+use farshore_client::transport::GrpcCatalogue;
+use farshore_client::transport::failover::Conversation;
+use farshore_client::transport::grpc::Freshness;
 use farshore_core::host::{Host, random, real};
 use farshore_core::id::{RepoId, SessionId};
 use farshore_core::topology::{Name, NodeState};

@@ -389,5 +389,4 @@ impl SourceFile for SnapshotFile {
 }
 
 #[cfg(test)]
-#[path = "copy_test.rs"]
 mod tests;

@@ -265,5 +265,4 @@ impl Comparison<'_> {
 }
 
 #[cfg(test)]
-#[path = "diff_test.rs"]
 mod tests;

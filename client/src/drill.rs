@@ -7,7 +7,7 @@ use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::nowhere::Nowhere;
 use crate::files::{How, RealTarget, RelPath, Target};
-use crate::jobs::RestorePlan;
+use crate::builders::RestorePlan;
 use crate::list::Snapshot;
 use crate::progress::{Progress, Silent};
 use crate::restore::{self, Summary, Verified};

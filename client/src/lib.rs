@@ -84,7 +84,7 @@
 
 pub mod drill;
 
-mod jobs;
+mod builders;
 
 #[doc(hidden)]
 pub mod copy;
@@ -97,7 +97,7 @@ pub mod client;
 
 pub mod check;
 
-pub mod view;
+pub mod vfs;
 
 pub mod dump;
 
@@ -119,7 +119,7 @@ pub mod select;
 pub mod pattern;
 
 #[doc(hidden)]
-pub mod links;
+pub mod hardlinks;
 
 #[doc(hidden)]
 pub mod walk;
@@ -131,7 +131,7 @@ pub mod fetch;
 pub mod keyring;
 
 #[doc(hidden)]
-pub mod session;
+pub mod transport;
 
 #[doc(hidden)]
 pub mod api;
@@ -154,6 +154,7 @@ pub mod local;
 #[doc(hidden)]
 pub mod error;
 
+pub use builders::{Backup, Restore, RestorePlan, RestoreSource};
 #[doc(inline)]
 pub use client::{Client, Repository, SealedRepository};
 pub use crypto::{KdfParams, Secret};
@@ -170,9 +171,14 @@ pub use farshore_core::{
 #[doc(inline)]
 pub use farshore_proto::profile::Profile;
 pub use format::{Compression, SnapshotInfo, SnapshotStats};
-pub use jobs::{Backup, Restore, RestorePlan, RestoreSource};
 #[doc(inline)]
 pub use list::Snapshot;
+/// Another name for [`vfs`].
+#[doc(inline)]
+pub use vfs as view;
+
+#[doc(hidden)]
+pub use crate::aliases::repository::root::*;
 
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]

@@ -285,5 +285,4 @@ impl Repository {
 }
 
 #[cfg(test)]
-#[path = "keys_test.rs"]
 mod tests;

@@ -496,5 +496,4 @@ pub fn wrap_1(root: &MasterKey, secret: &Secret, kdf: KdfParams, entropy: &dyn E
 }
 
 #[cfg(test)]
-#[path = "slot_test.rs"]
 mod tests;

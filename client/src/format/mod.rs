@@ -17,18 +17,18 @@ pub mod nodes;
 
 pub mod sealed;
 
-pub mod spare;
+pub mod pool;
 
 #[cfg(test)]
-mod tree_test;
-
-#[cfg(test)]
-mod fixture_test;
+mod tests;
 
 pub use config::RepoConfig;
 pub use content::{Content, ContentBuilder, ContentChunk, ContentIter, Placed};
 pub use nodes::{ChunkSource, NewChunk};
+pub use pool::Spare;
 pub use sealed::{Compression, Opener, Sealer, unseal};
 pub use snapshot::{SnapshotInfo, SnapshotStats, UnreadablePath};
-pub use spare::Spare;
 pub use tree::{DirBuilder, DirIter, Entry, Node};
+
+#[doc(hidden)]
+pub use crate::aliases::repository::format::*;

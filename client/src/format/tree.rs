@@ -192,3 +192,6 @@ fn first_name(node: &Nodes<Entry>) -> Option<&Vec<u8>> {
 fn unsound() -> Error {
     Error::corrupt("directory", "an entry's name is unsound or out of order")
 }
+
+#[cfg(test)]
+mod tests;

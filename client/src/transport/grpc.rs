@@ -1,7 +1,7 @@
 //! `CatalogueApi` over gRPC. Every reply is converted and validated here, so a reply that does not
 //! match its request is a protocol error instead of a later panic.
 
-use super::conversation::{Conversation, Failure};
+use super::failover::{Conversation, Failure};
 use crate::api::*;
 use crate::error::{Error, Result};
 use async_trait::async_trait;

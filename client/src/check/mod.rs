@@ -806,5 +806,4 @@ async fn compare(
 }
 
 #[cfg(test)]
-#[path = "check_test.rs"]
 mod tests;

@@ -6,11 +6,11 @@
 
 mod chunks;
 mod inodes;
-mod shelves;
+mod layout;
 mod template;
 
 #[cfg(test)]
-mod view_test;
+mod tests;
 
 pub use template::{BadTemplate, TimeTemplate};
 
@@ -26,7 +26,7 @@ use bytes::Bytes;
 use chunks::Chunks;
 use farshore_core::limits::{VIEW_AHEAD_BYTES, VIEW_RELIST_MS};
 use inodes::{Inode, Inodes, What};
-use shelves::{Place, Shelves};
+use layout::{Place, Shelves};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::{Duration, Instant};
 

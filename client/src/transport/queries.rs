@@ -1,7 +1,7 @@
 //! Operator queries (what-if, explain, verification) and the maintenance settings. Long scans
 //! stream their progress, and the last message carries the result.
 
-use super::conversation::{Attempt, Failure};
+use super::failover::{Attempt, Failure};
 use super::topology::Operator;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::Upkeep;

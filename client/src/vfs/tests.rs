@@ -1,6 +1,6 @@
 //! Tests of the virtual file system on in-memory snapshots.
 
-use super::shelves::{Place, Shelves};
+use super::layout::{Place, Shelves};
 use super::{Attr, Options, ROOT, View};
 use crate::crypto::SlotNote;
 use crate::error::Error;

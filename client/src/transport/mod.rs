@@ -2,12 +2,12 @@
 //! calls to individual nodes. The only user of tonic in this crate.
 
 pub mod access;
-pub mod ask;
 pub mod audit;
-pub mod conversation;
 pub mod export;
+pub mod failover;
 pub mod grpc;
 pub mod jobs;
+pub mod queries;
 pub mod quota;
 pub mod recovery;
 pub mod scrub;
@@ -17,3 +17,6 @@ pub use grpc::GrpcCatalogue;
 pub use recovery::Recovery;
 pub use scrub::{NamedShard, ScrubResult};
 pub use topology::{Operator, TopologyPlan};
+
+#[doc(hidden)]
+pub use crate::aliases::repository::transport::*;

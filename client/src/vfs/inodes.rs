@@ -5,7 +5,7 @@ use crate::crypto::checksum;
 use crate::files::RelPath;
 use crate::format::Entry;
 use crate::format::nodes::encode;
-use crate::links::has_names;
+use crate::hardlinks::has_names;
 use crate::list::Snapshot;
 use std::collections::BTreeMap;
 use std::sync::Arc;

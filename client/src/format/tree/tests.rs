@@ -1,11 +1,11 @@
 //! Directories and contents as chunked trees: round trips, damage, and the cost of a change.
 
-use super::content::{CONTENT_INLINE_MAX, Content, ContentBuilder, ContentChunk, ContentIter};
-use super::nodes::{ChunkSource, Form, LEVELS_MAX, Link, NewChunk, Nodes, Root, decode, encode};
-use super::tree::{DirBuilder, DirIter, Entry, Node, lookup, name_is_sound};
+use super::{DirBuilder, DirIter, Entry, Node, lookup, name_is_sound};
 use crate::crypto::{MasterKey, RepoKeys};
 use crate::error::{Error, Result};
 use crate::files::{FileTime, Meta};
+use crate::format::content::{CONTENT_INLINE_MAX, Content, ContentBuilder, ContentChunk, ContentIter};
+use crate::format::nodes::{ChunkSource, Form, LEVELS_MAX, Link, NewChunk, Nodes, Root, decode, encode};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::real::OsEntropy;

@@ -103,5 +103,4 @@ impl PutOnly {
 }
 
 #[cfg(test)]
-#[path = "put_test.rs"]
 mod tests;

@@ -1,7 +1,7 @@
 //! Topology administration: preview, stage and apply changes. Each change carries the topology
 //! epoch that it was planned for, so one of two concurrent changes is rejected.
 
-use super::conversation::Conversation;
+use super::failover::Conversation;
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use farshore_core::erasure::Scheme;

@@ -5,10 +5,10 @@
 
 mod keyless;
 mod keys;
-mod put;
+mod put_only;
 
 pub use keys::{Access, Key, NewKey};
-pub use put::PutOnly;
+pub use put_only::PutOnly;
 
 use crate::api::{CatalogueApi, ClusterStatus, GarbageReport, StatusDetails, Topology};
 use crate::backup;
@@ -28,10 +28,10 @@ use crate::local;
 use crate::progress::{Event, Progress, Silent};
 use crate::restore;
 use crate::retention::{self, ForgetPlan, Keep};
-use crate::session::conversation::Conversation;
-pub use crate::session::grpc::Freshness;
-use crate::session::{GrpcCatalogue, Operator, ScrubResult, export, scrub};
-use crate::view::{self, View};
+use crate::transport::failover::Conversation;
+pub use crate::transport::grpc::Freshness;
+use crate::transport::{GrpcCatalogue, Operator, ScrubResult, export, scrub};
+use crate::vfs::{self, View};
 use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings, Upkeep};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
@@ -710,7 +710,7 @@ impl Repository {
     }
 
     /// Returns a virtual file system over all snapshots.
-    pub fn view(&self, options: view::Options) -> View {
+    pub fn view(&self, options: vfs::Options) -> View {
         let (api, ring) = (self.0.client.0.api.clone(), self.0.ring.clone());
         View::new(api, ring, self.0.reader.clone(), self.0.trees.clone(), options)
     }
