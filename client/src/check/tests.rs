@@ -1,10 +1,14 @@
 //! Tests of `check` on in-memory repositories.
 
+use super::packs::check_shard;
+use super::snapshots::PROBLEMS_MAX;
 use super::*;
-use crate::format::{Content, ContentChunk};
-use crate::progress::Silent;
+use crate::format::{Content, ContentChunk, Node};
+use crate::progress::{Event, Silent};
 use crate::testing::{Planter, entry};
 use farshore_core::catalogue::PackKind;
+use farshore_core::health::NodeHealth;
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 /// Stores a file that spans several packs.
@@ -93,7 +97,7 @@ async fn a_slow_node_is_asked_for_its_shards() {
     health.told_slow(p.cluster.node_ids());
     let pack = p.cluster.state().packs.values().next().unwrap().clone();
     for index in 0..pack.stripe.shards.len() as u8 {
-        assert!(shard(&*p.cluster, &health, &pack, index).await.is_ok());
+        assert!(check_shard(&*p.cluster, &health, &pack, index).await.is_ok());
     }
 }
 

@@ -3,7 +3,9 @@
 //! Every change is a compare-and-set on the whole slot list. A new slot is test-opened before and
 //! after the write, so that a bad slot cannot lock the owner out.
 
-use super::{Client, PutOnly, Repository, SealedRepository};
+use super::put_only::PutOnly;
+use super::repository::Repository;
+use super::{Client, SealedRepository};
 use crate::api::second_word;
 use crate::crypto::{
     Epochs, Held, KdfParams, MasterKey, PutKeys, RepoKeys, Secret, SlotInfo, SlotNote, Unlocked, WrongSecret,
@@ -67,7 +69,7 @@ impl Client {
         };
         let keys = RepoKeys::of(record.id, &epochs_of(&record, &unlocked)?);
         let config = RepoConfig::open(&keys, &record.sealed_config)?;
-        Ok(Access::Whole(self.repository(record, unlocked, keys, config)))
+        Ok(Access::Whole(Repository::new(self, record, unlocked, keys, config)))
     }
 
     /// Tries the record's slots on the compute pool, because key derivation is slow.

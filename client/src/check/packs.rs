@@ -1,0 +1,390 @@
+//! The pack pass of a check: counts degraded packs, then reads and verifies the selected ones.
+
+use super::report::{BadShard, DamagedPack, Report, Trouble};
+use super::subset::{Chooser, Subset, draw};
+use super::{Context, Options};
+use crate::api::{ChunkPlace, Topology};
+use crate::crypto::RepoKeys;
+use crate::error::{Error, Result};
+use crate::fetch::unknown;
+use crate::format::content::check_chunk_len;
+use crate::format::{Opener, Placed};
+use crate::progress::{Event, Progress};
+use bytes::{Bytes, BytesMut};
+use farshore_core::catalogue::{ChunkSpan, PackRecord};
+use farshore_core::gather::gather_pack;
+use farshore_core::health::{Doubt, NodeHealth};
+use farshore_core::host::{compute, random};
+use farshore_core::id::{NodeId, PackId, PackNo};
+use farshore_core::limits::{CHECK_PACKS_IN_FLIGHT, LOOKUP_CHUNKS_MAX};
+use farshore_core::pack::{read_table, tail_len};
+use farshore_core::peer::{ShardError, ShardIo};
+use farshore_core::shard::ShardRange;
+use futures_util::StreamExt;
+use std::collections::BTreeMap;
+
+/// Maximum re-reads of a pack that seems damaged while its record keeps changing.
+const READ_AGAIN_MAX: usize = 3;
+
+/// Results of the pack pass that the snapshot walk needs.
+#[derive(Default)]
+pub(super) struct PackFacts {
+    /// Packs that cannot be read.
+    lost: BTreeMap<PackNo, PackId>,
+    /// For each pack that was read: the offset and plaintext length of its chunks, sorted by
+    /// offset.
+    lengths: BTreeMap<PackNo, Vec<(u32, u32)>>,
+}
+
+impl PackFacts {
+    /// Returns why a restore could not use this chunk, if a reason is known.
+    pub(super) fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Option<String> {
+        let Some(place) = place else { return Some(unknown(&used.id).to_string()) };
+        if let Some(pack) = self.lost.get(&place.pack) {
+            return Some(format!("it lies in pack {}, which cannot be read", pack.short()));
+        }
+        let lengths = self.lengths.get(&place.pack)?;
+        let (_, len) = lengths[lengths.binary_search_by_key(&place.offset, |(offset, _)| *offset).ok()?];
+        check_chunk_len(used.len, len as usize).err().map(|error| error.to_string())
+    }
+}
+
+/// Counts all packs page by page, then reads the selected ones.
+pub(super) async fn check(
+    context: &Context,
+    options: Options,
+    report: &mut Report,
+    progress: &dyn Progress,
+) -> Result<PackFacts> {
+    let salt = random::<16>(context.host.entropy.as_ref());
+    let (mut facts, mut lowest) = (PackFacts::default(), u64::MAX);
+    let mut from = Some(PackNo(0));
+    while let Some(next) = from {
+        let page = context.api.list_packs(context.ring.keys().repo(), next).await?;
+        from = page.next;
+        for pack in &page.packs {
+            let held = pack.stripe.shards.iter().filter(|s| s.node.is_some()).count();
+            report.packs += 1;
+            report.pack_bytes += pack.len;
+            lowest = lowest.min(draw(&salt, pack));
+            report.under_target += u64::from(held < pack.stripe.scheme.n());
+            if held < pack.stripe.scheme.k() {
+                report.unreadable += 1;
+                facts.lost.insert(pack.no, pack.id);
+            }
+        }
+    }
+    let mut chooser = Chooser::new(options.read, report.pack_bytes, salt, lowest);
+    match options.read {
+        Subset::Nothing => {}
+        // Read to the end, then wrap around, until the share is used up or every pack was read.
+        Subset::From(start, _) => {
+            let (end, next) =
+                read(context, &mut chooser, (start, None), &mut facts, report, progress).await?;
+            report.next = next;
+            if end && chooser.left > 0 && start > PackNo(0) {
+                let range = (PackNo(0), Some(start));
+                report.next = read(context, &mut chooser, range, &mut facts, report, progress).await?.1;
+            }
+            report.next = Some(report.next.unwrap_or(PackNo(0)));
+        }
+        _ => drop(read(context, &mut chooser, (PackNo(0), None), &mut facts, report, progress).await?),
+    }
+    facts.lost.extend(report.damaged.iter().filter(|pack| !pack.readable).map(|pack| (pack.no, pack.id)));
+    Ok(facts)
+}
+
+/// Reads the selected packs in a range. Returns whether the end was reached and, if not, the first
+/// pack that was not visited.
+async fn read(
+    context: &Context,
+    chooser: &mut Chooser,
+    (start, end): (PackNo, Option<PackNo>),
+    facts: &mut PackFacts,
+    report: &mut Report,
+    progress: &dyn Progress,
+) -> Result<(bool, Option<PackNo>)> {
+    // A fresh tracker: node failures from before the check must not count as findings.
+    let health = NodeHealth::new();
+    let mut from = Some(start);
+    while let Some(next) = from {
+        let page = context.api.list_packs(context.ring.keys().repo(), next).await?;
+        from = page.next;
+        // Fetched after the packs, so that it has the address of every node they refer to.
+        let topology = context.api.topology().await?;
+        let mut chosen = Vec::new();
+        for pack in page.packs {
+            if end.is_some_and(|end| pack.no >= end) {
+                read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
+                return Ok((true, None));
+            }
+            let stop = matches!(chooser.subset, Subset::From(..)) && chooser.left == 0;
+            if stop {
+                let no = pack.no;
+                read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
+                return Ok((false, Some(no)));
+            }
+            if chooser.takes(&pack) {
+                chosen.push(pack);
+            }
+        }
+        read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
+    }
+    Ok((true, None))
+}
+
+async fn read_packs(
+    context: &Context,
+    health: &NodeHealth,
+    topology: &Topology,
+    chosen: Vec<PackRecord>,
+    facts: &mut PackFacts,
+    report: &mut Report,
+    progress: &dyn Progress,
+) -> Result<()> {
+    report.packs_read += chosen.len() as u64;
+    // By value: a closure over a reference would make the whole future `!Send`.
+    let mut reads = futures_util::stream::iter(chosen)
+        .map(|pack| settled(context, health, topology, pack))
+        .buffered(CHECK_PACKS_IN_FLIGHT);
+    while let Some(seen) = reads.next().await {
+        let Seen { no, shards, chunks, bytes, lengths, damage } = seen?;
+        facts.lengths.insert(no, lengths);
+        report.shards += shards;
+        report.chunks += chunks;
+        report.bytes += bytes;
+        progress.event(Event::Bytes { bytes });
+        report.damaged.extend(damage);
+    }
+    Ok(())
+}
+
+/// Checks one pack. Shards can move during the read, so damage only counts if the pack's record is
+/// still current.
+async fn settled(
+    context: &Context,
+    health: &NodeHealth,
+    topology: &Topology,
+    mut pack: PackRecord,
+) -> Result<Seen> {
+    let mut seen = deep(context, health, topology, &pack).await?;
+    for _ in 0..READ_AGAIN_MAX {
+        // Corruption was really observed, even if the shard has been repaired since.
+        let rotten =
+            |damage: &DamagedPack| damage.shards.iter().any(|shard| shard.trouble == Trouble::Corrupt);
+        if seen.damage.as_ref().is_none_or(rotten) {
+            break;
+        }
+        let page = context.api.list_packs(context.ring.keys().repo(), pack.no).await?;
+        match page.packs.into_iter().next().filter(|now| now.no == pack.no) {
+            Some(now) if now == pack => break,
+            Some(now) => pack = now,
+            // The pack was garbage-collected after it was listed.
+            None => return Ok(Seen { damage: None, ..seen }),
+        }
+        let topology = context.api.topology().await?;
+        seen = deep(context, health, &topology, &pack).await?;
+    }
+    Ok(seen)
+}
+
+/// The result of checking one pack.
+struct Seen {
+    no: PackNo,
+    lengths: Vec<(u32, u32)>,
+    shards: u64,
+    chunks: u64,
+    bytes: u64,
+    damage: Option<DamagedPack>,
+}
+
+/// Reads a pack's data shards, has the nodes verify its parity shards, and decrypts every chunk.
+async fn deep(
+    context: &Context,
+    health: &NodeHealth,
+    topology: &Topology,
+    pack: &PackRecord,
+) -> Result<Seen> {
+    let (mut data, mut bad) = (Vec::new(), Vec::new());
+    let io = context.shards.as_ref();
+    let reads = (0..pack.stripe.shards.len() as u8).map(|index| check_shard(io, health, pack, index));
+    for (index, read) in futures_util::future::join_all(reads).await.into_iter().enumerate() {
+        match read {
+            Ok(payload) => data.extend(payload),
+            Err((node, error)) => bad.push(describe(topology, index as u8, node, &error)),
+        }
+    }
+    let whole = if data.len() == pack.stripe.scheme.k() {
+        Ok(join(&data, pack.len))
+    } else {
+        again(context, health, pack).await
+    };
+    drop(data);
+    let (mut chunks, mut problems, mut lengths) = (0, Vec::new(), Vec::new());
+    match whole {
+        Ok(bytes) => {
+            let mut opened = take_apart(context, pack, bytes.clone()).await;
+            if let Some(error) = opened.later.take()
+                && context.ring.learn_for(&error).await
+            {
+                opened = take_apart(context, pack, bytes).await;
+            }
+            chunks = opened.spans.len() as u64;
+            (problems, lengths) = (opened.problems, opened.lengths);
+            compare(context, pack, &opened.spans, &mut problems).await?;
+        }
+        Err(why) => problems.push(why),
+    }
+    let damage = (!bad.is_empty() || !problems.is_empty()).then_some(DamagedPack {
+        no: pack.no,
+        id: pack.id,
+        readable: problems.is_empty(),
+        shards: bad,
+        problems,
+    });
+    Ok(Seen {
+        no: pack.no,
+        lengths,
+        shards: pack.stripe.shards.len() as u64,
+        chunks,
+        bytes: pack.len,
+        damage,
+    })
+}
+
+/// Reads a data shard and returns its payload, or verifies a parity shard and returns `None`.
+pub(super) async fn check_shard(
+    io: &dyn ShardIo,
+    health: &NodeHealth,
+    pack: &PackRecord,
+    index: u8,
+) -> Result<Option<Bytes>, (Option<NodeId>, Option<ShardError>)> {
+    let record = pack.stripe.shards.get(usize::from(index));
+    let (Some(node), Some(reference)) = (record.and_then(|r| r.node), pack.stripe.shard(pack.repo, index))
+    else {
+        return Err((None, None));
+    };
+    let failed = |error: ShardError| {
+        health.note(node, &error);
+        (Some(node), Some(error))
+    };
+    // Skip nodes known to be unreachable, to avoid one timeout per pack. Slow nodes are still
+    // checked.
+    if health.doubt(node) == Doubt::Unreachable {
+        return Err((
+            Some(node),
+            Some(ShardError::Unreachable(
+                node,
+                "it did not answer a moment ago and was not asked again".into(),
+            )),
+        ));
+    }
+    if usize::from(index) >= pack.stripe.scheme.k() {
+        return io.verify(node, reference).await.map(|()| None).map_err(failed);
+    }
+    let all = [ShardRange { offset: 0, len: pack.stripe.shard_len }];
+    let mut parts = io.get(node, reference, &all).await.map_err(failed)?;
+    Ok(parts.pop())
+}
+
+fn describe(topology: &Topology, index: u8, node: Option<NodeId>, error: &Option<ShardError>) -> BadShard {
+    BadShard {
+        index,
+        node: node.map(|node| topology.name_of(node)).unwrap_or_default(),
+        why: error.as_ref().map_or_else(|| "repair still owes it".into(), ToString::to_string),
+        trouble: match error {
+            None | Some(ShardError::Missing(..)) => Trouble::Missing,
+            Some(ShardError::Corrupt(..)) => Trouble::Corrupt,
+            Some(_) => Trouble::Unreachable,
+        },
+    }
+}
+
+/// Reconstructs a pack from parity when a data shard is bad.
+async fn again(context: &Context, health: &NodeHealth, pack: &PackRecord) -> Result<Bytes, String> {
+    let io = context.shards.as_ref();
+    gather_pack(io, &pack.stripe, pack.repo, pack.len, None, &|_| 0, health)
+        .await
+        .map(|gathered| gathered.bytes)
+        .map_err(|e| e.to_string())
+}
+
+fn join(data: &[Bytes], pack_len: u64) -> Bytes {
+    let mut whole = BytesMut::with_capacity(data.iter().map(Bytes::len).sum());
+    data.iter().for_each(|shard| whole.extend_from_slice(shard));
+    whole.truncate(pack_len as usize);
+    whole.freeze()
+}
+
+/// The result of parsing and decrypting a pack.
+struct Opened {
+    spans: Vec<ChunkSpan>,
+    /// Offset and plaintext length of each chunk that decrypts.
+    lengths: Vec<(u32, u32)>,
+    problems: Vec<String>,
+    /// Set if a chunk needs keys of a newer epoch.
+    later: Option<Error>,
+}
+
+async fn take_apart(context: &Context, pack: &PackRecord, bytes: Bytes) -> Opened {
+    let (keys, record) = (context.ring.keys().clone(), pack.clone());
+    compute(context.host.compute.as_ref(), move || open_pack(&keys, &record, &bytes)).await
+}
+
+/// Verifies the pack's id and chunk table and decrypts every chunk.
+fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
+    let mut problems = Vec::new();
+    if PackId::of(bytes) != pack.id {
+        problems.push("its bytes do not have its id, though its shards match the catalogue".into());
+    }
+    let tail = bytes.len().saturating_sub(tail_len(pack.chunks) as usize);
+    let table = match read_table(&bytes[tail..], pack.len) {
+        Ok(table) => table,
+        Err(error) => {
+            problems.push(error.to_string());
+            return Opened { spans: Vec::new(), lengths: Vec::new(), problems, later: None };
+        }
+    };
+    if table.kind != pack.kind || table.chunks.len() != pack.chunks as usize {
+        problems.push("its chunk table is not the one in the catalogue".into());
+    }
+    let (mut opener, mut later, mut lengths) = (Opener::new(), None, Vec::with_capacity(table.chunks.len()));
+    for span in &table.chunks {
+        let end = span.offset as usize + span.len as usize;
+        let opened = match bytes.get(span.offset as usize..end) {
+            Some(sealed) => opener.measure(keys, table.kind, &span.id, sealed),
+            None => Err(Error::corrupt("pack", "a chunk ends after it")),
+        };
+        let Err(error) = opened.map(|len| lengths.push((span.offset, len as u32))) else { continue };
+        problems.push(error.to_string());
+        if matches!(error, Error::LaterKeys { .. }) {
+            later = Some(error);
+        }
+    }
+    Opened { spans: table.chunks, lengths, problems, later }
+}
+
+/// Checks that each chunk that the catalogue places in this pack is where the pack's table says.
+async fn compare(
+    context: &Context,
+    pack: &PackRecord,
+    spans: &[ChunkSpan],
+    problems: &mut Vec<String>,
+) -> Result<()> {
+    for batch in spans.chunks(LOOKUP_CHUNKS_MAX) {
+        let ids: Vec<_> = batch.iter().map(|span| span.id).collect();
+        let located = context.api.locate(pack.repo, &ids).await?;
+        for (span, place) in batch.iter().zip(&located.places) {
+            match place {
+                // Dead chunks leave the catalogue before their pack is compacted.
+                None => {}
+                Some(place) if place.pack != pack.no => {}
+                Some(place) if (place.offset, place.len) == (span.offset, span.len) => {}
+                Some(_) => {
+                    problems.push(format!("chunk {} lies elsewhere than the catalogue says", span.id.short()))
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! The snapshot walk of a check: finds every file and directory that a restore could not read.
+
+use super::Context;
+use super::packs::PackFacts;
+use super::report::{BrokenSnapshot, Report};
+use crate::error::{Error, Result};
+use crate::files::RelPath;
+use crate::format::{ContentIter, Node, Placed};
+use crate::list::{Filter, Snapshot, Unreadable, absolute, records, snapshots};
+use crate::progress::{Event, Progress};
+use crate::walk::{Step, Walk};
+use farshore_core::id::ChunkId;
+use farshore_core::limits::LOOKUP_CHUNKS_MAX;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Problems listed per snapshot. Further ones are only counted.
+pub(super) const PROBLEMS_MAX: usize = 100;
+
+/// Walks every snapshot. Directories of an intact snapshot are not walked again, at the cost of one
+/// id in memory per directory.
+pub(super) async fn check(
+    context: &Context,
+    facts: &PackFacts,
+    report: &mut Report,
+    progress: &dyn Progress,
+) -> Result<()> {
+    let (mut sound, mut told) = (BTreeSet::new(), BTreeSet::new());
+    let listing = snapshots(context.api.as_ref(), &context.ring, &Filter::default()).await?;
+    for Unreadable { id, why, .. } in listing.unreadable {
+        report.snapshots += 1;
+        progress.event(Event::Problem { path: b"/", why: &why });
+        report.broken.push(BrokenSnapshot { id, problems: vec![(b"/".to_vec(), why)], count: 1 });
+    }
+    for snapshot in listing.snapshots {
+        report.snapshots += 1;
+        let mut look = Look::new(context, facts, &sound);
+        look.snapshot(&snapshot, report).await?;
+        let Look { visited, found, count, .. } = look;
+        if count == 0 {
+            sound.extend(visited);
+            continue;
+        }
+        // A snapshot that was forgotten during the check no longer needs its data.
+        let listed = records(context.api.as_ref(), context.ring.keys().repo(), false).await?;
+        if !listed.iter().any(|(record, _)| record.id == snapshot.id) {
+            report.snapshots -= 1;
+            continue;
+        }
+        if count > found.len() as u64 {
+            // The list was truncated, so a second walk reports every problem as it finds it.
+            // Directories shared between snapshots are reported once.
+            let mut again = Look { tell: Some(progress), visited: told, ..Look::new(context, facts, &sound) };
+            again.snapshot(&snapshot, &mut Report::default()).await?;
+            told = again.visited;
+        } else {
+            for (path, why) in &found {
+                progress.event(Event::Problem { path, why });
+            }
+        }
+        report.broken.push(BrokenSnapshot { id: snapshot.id, problems: found, count });
+    }
+    Ok(())
+}
+
+/// The walk of one snapshot.
+struct Look<'a> {
+    context: &'a Context,
+    facts: &'a PackFacts,
+    sound: &'a BTreeSet<ChunkId>,
+    visited: BTreeSet<ChunkId>,
+    /// Chunks pending lookup, each with the file that needs it.
+    asked: Vec<(Placed, Arc<RelPath>)>,
+    found: Vec<(Vec<u8>, String)>,
+    count: u64,
+    /// The last path with a problem.
+    last: Vec<u8>,
+    /// If set, receives every problem immediately.
+    tell: Option<&'a dyn Progress>,
+}
+
+impl<'a> Look<'a> {
+    fn new(context: &'a Context, facts: &'a PackFacts, sound: &'a BTreeSet<ChunkId>) -> Look<'a> {
+        Look {
+            context,
+            facts,
+            sound,
+            visited: BTreeSet::new(),
+            asked: vec![],
+            found: vec![],
+            count: 0,
+            last: vec![],
+            tell: None,
+        }
+    }
+
+    async fn snapshot(&mut self, snapshot: &Snapshot, report: &mut Report) -> Result<()> {
+        if self.sound.contains(&snapshot.info.root) || !self.visited.insert(snapshot.info.root) {
+            return Ok(());
+        }
+        report.dirs += 1;
+        let mut walk = Walk::new(self.context.trees.clone(), snapshot.info.root);
+        while let Some(step) = walk.next().await {
+            let (path, entry) = match step {
+                Step::Entry(path, entry) => (path, entry),
+                Step::Leave(_) => continue,
+                Step::Broken(path, error) => {
+                    self.passing(error, &path).await?;
+                    continue;
+                }
+            };
+            match entry.node {
+                Node::Dir { root } if self.sound.contains(&root) || !self.visited.insert(root) => walk.skip(),
+                Node::Dir { .. } => report.dirs += 1,
+                Node::File { size, content } => {
+                    report.files += 1;
+                    let chunks = ContentIter::new(self.context.trees.clone(), &content);
+                    self.file(Arc::new(path), size, chunks).await?;
+                }
+                _ => {}
+            }
+        }
+        self.look_up().await
+    }
+
+    async fn file(&mut self, path: Arc<RelPath>, size: u64, mut chunks: ContentIter) -> Result<()> {
+        loop {
+            match chunks.next_within(size).await {
+                Ok(Some(placed)) => self.asked.push((placed, path.clone())),
+                Ok(None) => break,
+                Err(error) => {
+                    self.passing(error, &path).await?;
+                    break;
+                }
+            }
+            if self.asked.len() >= LOOKUP_CHUNKS_MAX {
+                self.look_up().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn look_up(&mut self) -> Result<()> {
+        let asked = std::mem::take(&mut self.asked);
+        for batch in asked.chunks(LOOKUP_CHUNKS_MAX) {
+            let ids: Vec<_> = batch.iter().map(|(used, _)| used.id).collect();
+            let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
+            for ((used, path), place) in batch.iter().zip(&located.places) {
+                if let Some(why) = self.facts.problem(used, *place) {
+                    self.problem(path, why);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records damage as a problem. Other errors, such as an unreachable cluster, abort the check.
+    async fn passing(&mut self, error: Error, path: &RelPath) -> Result<()> {
+        match error {
+            Error::Corrupt { .. } | Error::Unreadable { .. } | Error::Protocol(_) => {
+                // Flush pending lookups first, to keep problems in walk order.
+                self.look_up().await?;
+                self.problem(path, error.to_string());
+                Ok(())
+            }
+            other => Err(other),
+        }
+    }
+
+    /// Records a problem, once per file. A file's problems are consecutive, so comparing with the
+    /// last path is enough.
+    fn problem(&mut self, path: &RelPath, why: String) {
+        let path = absolute(&RelPath::root(), path);
+        if self.last == path {
+            return;
+        }
+        if let Some(progress) = self.tell {
+            progress.event(Event::Problem { path: &path, why: &why });
+        }
+        self.last.clone_from(&path);
+        self.count += 1;
+        if self.found.len() < PROBLEMS_MAX {
+            self.found.push((path, why));
+        }
+    }
+}

@@ -1,0 +1,369 @@
+//! `Repository`: the operations on an unlocked repository. Key management is in `keys`.
+
+use super::Client;
+use crate::api::{CatalogueApi, GarbageReport};
+use crate::crypto::{RepoKeys, Unlocked};
+use crate::dump::{self, Dump};
+use crate::error::{Error, Result};
+use crate::fetch::{ChunkReader, Met, TreeReader, Watch};
+use crate::files::{Source, Target};
+use crate::format::RepoConfig;
+use crate::keyring::KeyRing;
+use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
+use crate::progress::{Event, Progress};
+use crate::retention::{self, ForgetPlan, Keep};
+use crate::vfs::{self, View};
+use crate::{backup, check, diff, find, restore};
+use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings};
+use farshore_core::erasure::Scheme;
+use farshore_core::host::Host;
+use farshore_core::id::{RepoId, SnapshotId};
+use farshore_core::mutant::{Mutant, mutant};
+use farshore_core::policy::Policy;
+use farshore_core::topology::Name;
+use std::sync::Arc;
+
+/// An unlocked repository: one owner's backups, encrypted with keys that no node has. Cheap to
+/// clone.
+///
+/// The [`Backup`](crate::Backup) and [`Restore`](crate::Restore) builders are the easiest way to
+/// write and read it.
+#[derive(Clone)]
+pub struct Repository(pub(super) Arc<Opened>);
+
+pub(super) struct Opened {
+    client: Client,
+    record: RepoRecord,
+    pub(super) ring: Arc<KeyRing>,
+    config: RepoConfig,
+    pub(super) watch: Arc<Watch>,
+    pub(super) reader: Arc<ChunkReader>,
+    pub(super) trees: Arc<TreeReader>,
+}
+
+impl Repository {
+    pub(super) fn new(
+        client: &Client,
+        record: RepoRecord,
+        unlocked: Unlocked,
+        keys: RepoKeys,
+        config: RepoConfig,
+    ) -> Repository {
+        let parts = &client.0;
+        let watch = Arc::new(Watch::new(parts.shards.clone()));
+        let ring = KeyRing::new(parts.api.clone(), record.name.clone(), keys.clone(), unlocked);
+        let ring = Arc::new(ring);
+        let reader = ChunkReader::new(
+            parts.host.clone(),
+            parts.api.clone(),
+            watch.clone(),
+            keys,
+            parts.health.clone(),
+        );
+        let reader =
+            Arc::new(reader.at(parts.costs.clone()).through(parts.down.clone()).learning(ring.clone()));
+        let trees = Arc::new(TreeReader::new(reader.clone()));
+        let client = client.clone();
+        Repository(Arc::new(Opened { client, record, ring, config, watch, reader, trees }))
+    }
+
+    /// Returns the repository's id.
+    pub fn id(&self) -> RepoId {
+        self.0.record.id
+    }
+    /// Returns the repository's name.
+    pub fn name(&self) -> &Name {
+        &self.0.record.name
+    }
+    /// Returns the redundancy policy as of when the repository was opened.
+    pub fn policy(&self) -> Policy {
+        self.0.record.policy
+    }
+    /// Returns the client that opened it.
+    pub fn client(&self) -> &Client {
+        &self.0.client
+    }
+    /// Returns the host interface.
+    pub fn host(&self) -> &Host {
+        self.0.client.host()
+    }
+    /// Returns the chunking, packing and compression settings.
+    pub fn config(&self) -> &RepoConfig {
+        &self.0.config
+    }
+    pub(crate) fn trees(&self) -> Arc<TreeReader> {
+        self.0.trees.clone()
+    }
+    pub(crate) fn reader(&self) -> Arc<ChunkReader> {
+        self.0.reader.clone()
+    }
+    pub(crate) fn catalogue(&self) -> &dyn CatalogueApi {
+        self.0.client.0.api.as_ref()
+    }
+    /// Returns the keys known so far.
+    pub(crate) fn repo_keys(&self) -> RepoKeys {
+        self.0.ring.keys().clone()
+    }
+    /// Reloads the keys, so that new data is sealed in the newest epoch.
+    pub(crate) async fn newest_keys(&self) -> Result<RepoKeys> {
+        self.0.ring.present().await?;
+        Ok(self.repo_keys())
+    }
+    pub(super) fn keys_of(&self) -> &RepoKeys {
+        self.0.ring.keys()
+    }
+    /// Returns read statistics since the repository was opened: bytes, bad shards and unreachable
+    /// nodes.
+    pub fn met(&self) -> Met {
+        self.0.watch.met()
+    }
+
+    /// Lists the snapshots, oldest first. Unreadable ones are skipped and reported to
+    /// [`Client::telling`].
+    pub async fn snapshots(&self, filter: &Filter) -> Result<Vec<Snapshot>> {
+        let listing = self.list(filter).await?;
+        if let Some(text) = listing.notice() {
+            self.0.client.0.notices.event(Event::Notice { text: &text });
+        }
+        Ok(listing.snapshots)
+    }
+
+    /// Lists the snapshots, including unreadable ones.
+    pub async fn list(&self, filter: &Filter) -> Result<Listing> {
+        list::snapshots(self.catalogue(), &self.0.ring, filter).await
+    }
+
+    /// Resolves `latest`, an id or an id prefix among the snapshots that match the filter. Also
+    /// returns the path after a colon, if any.
+    pub async fn resolve(&self, spec: &[u8], filter: &Filter) -> Result<(Snapshot, Option<Vec<u8>>)> {
+        let Spec { snapshot, path } = Spec::parse(spec);
+        if snapshot == list::LATEST {
+            return Ok((list::pick(&self.snapshots(filter).await?, &snapshot)?.clone(), path));
+        }
+        let api = self.0.client.0.api.as_ref();
+        Ok((self.0.ring.with_keys(|| list::resolve(api, self.keys_of(), &snapshot, filter)).await?, path))
+    }
+
+    /// Lists the entries below a path of a snapshot, calling `each` for every one.
+    pub async fn ls(
+        &self,
+        snapshot: &Snapshot,
+        path: &[u8],
+        recursive: bool,
+        each: &mut (dyn FnMut(ListedEntry) + Send),
+    ) -> Result<()> {
+        list::ls(self.0.trees.clone(), snapshot, path, recursive, each).await
+    }
+
+    /// Compares two directories of snapshots, calling `each` for every difference; see
+    /// [`diff::diff`].
+    pub async fn diff(
+        &self,
+        sides: (diff::Side<'_>, diff::Side<'_>),
+        attributes: bool,
+        each: &mut (dyn FnMut(diff::Difference) + Send),
+    ) -> Result<diff::Totals> {
+        diff::diff(self.0.trees.clone(), sides, attributes, each).await
+    }
+
+    /// Returns a finder that searches snapshots for paths.
+    pub fn finder(&self, wanted: find::Wanted) -> find::Finder {
+        find::Finder::new(self.0.trees.clone(), wanted)
+    }
+
+    /// Lists the snapshots in the trash.
+    pub async fn trash(&self, filter: &Filter) -> Result<Listing> {
+        list::trash(self.catalogue(), &self.0.ring, filter).await
+    }
+
+    /// Lists the checkpoints of unfinished backups, which no other listing includes.
+    pub async fn checkpoints(&self, filter: &Filter) -> Result<Listing> {
+        list::checkpoints(self.catalogue(), &self.0.ring, filter).await
+    }
+
+    /// Moves snapshots to the trash and returns how many were moved. Unknown ids are skipped. A
+    /// batch fails as a whole if one snapshot is locked; `bypass` ignores governance locks.
+    pub async fn forget(&self, snapshots: &[SnapshotId], bypass: bool) -> Result<u32> {
+        let change = |snapshots| RepoChange::Forget { snapshots, bypass };
+        self.0.client.change_each(self.id(), snapshots, change).await
+    }
+
+    /// Plans what a retention policy would forget among the snapshots that match the filter.
+    pub async fn plan_forget(&self, keep: &Keep, filter: &Filter) -> Result<ForgetPlan> {
+        let snapshots = self.snapshots(filter).await?;
+        let (settings, now_ms) = self.settings().await?;
+        retention::plan(self.keys_of(), keep, snapshots, &settings, now_ms)
+    }
+
+    /// Stores or removes the retention policy that the cluster applies automatically, grouped by
+    /// host and paths.
+    pub async fn store_policy(&self, keep: Option<&Keep>) -> Result<()> {
+        let policy = keep.map(|keep| keep.hashed(self.keys_of()));
+        if let Some(policy) = &policy {
+            policy.check().map_err(|e| Error::Invalid(e.to_string()))?;
+        }
+        self.set_retention(policy.map(|policy| policy.to_string())).await
+    }
+
+    /// Returns the stored retention policy, if any.
+    pub async fn stored_policy(&self) -> Result<Option<farshore_core::retention::Policy>> {
+        retention::stored(&self.settings().await?.0)
+    }
+
+    /// Restores snapshots from the trash.
+    pub async fn undelete(&self, snapshots: &[SnapshotId]) -> Result<u32> {
+        let change = |snapshots| RepoChange::Undelete { snapshots };
+        self.0.client.change_each(self.id(), snapshots, change).await
+    }
+
+    /// Permanently removes snapshots from the trash. `early` includes those whose trash period has
+    /// not ended.
+    pub async fn purge(&self, snapshots: &[SnapshotId], early: bool) -> Result<u32> {
+        let change = |snapshots| RepoChange::Purge { snapshots, early };
+        self.0.client.change_each(self.id(), snapshots, change).await
+    }
+
+    /// Locks a snapshot or extends its lock. `bypass` allows shortening a governance lock.
+    pub async fn lock_snapshot(&self, snapshot: SnapshotId, lock: Lock, bypass: bool) -> Result<()> {
+        self.change(RepoChange::LockSnapshot { snapshot, lock, bypass }).await.map(drop)
+    }
+
+    /// Sets or extends the lock that applies to every snapshot from its commit. `bypass` allows
+    /// shortening or removing a governance lock.
+    pub async fn lock(&self, lock: Option<RepoLock>, bypass: bool) -> Result<()> {
+        self.change(RepoChange::Lock { lock, bypass }).await.map(drop)
+    }
+
+    /// Sets how long forgotten snapshots stay in the trash, milliseconds; `None` for the default.
+    pub async fn set_trash(&self, trash_ms: Option<u64>) -> Result<()> {
+        self.change(RepoChange::SetTrash { trash_ms }).await.map(drop)
+    }
+
+    /// Sets the stored retention policy from its text form; `None` removes it.
+    pub async fn set_retention(&self, policy: Option<String>) -> Result<()> {
+        self.change(RepoChange::SetRetention { policy }).await.map(drop)
+    }
+
+    /// Sets the redundancy policy; see [`Client::set_policy`].
+    pub async fn set_policy(&self, policy: Policy) -> Result<Scheme> {
+        self.0.client.set_policy(self.id(), policy).await
+    }
+
+    /// Records that all data of a snapshot has just been read and verified.
+    pub async fn mark_verified(&self, snapshot: SnapshotId) -> Result<()> {
+        self.change(RepoChange::MarkVerified { snapshot }).await.map(drop)
+    }
+
+    /// Returns the repository's settings and the catalogue time in Unix milliseconds.
+    pub async fn settings(&self) -> Result<(RepoSettings, u64)> {
+        self.0.client.0.api.settings(self.id()).await
+    }
+
+    /// Reports the repository's garbage. Unless `dry_run`, first collects what can be collected
+    /// now.
+    pub async fn prune(&self, dry_run: bool) -> Result<GarbageReport> {
+        self.0.client.prune(self.id(), dry_run).await
+    }
+
+    pub(super) async fn change(&self, change: RepoChange) -> Result<u32> {
+        self.0.client.0.api.change_repository(self.id(), change).await
+    }
+
+    /// Runs a backup; [`Backup`](crate::Backup) is the simpler interface. Cancellation works as for
+    /// [`Backup::run`](crate::Backup::run).
+    #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
+    pub async fn backup(
+        &self,
+        options: &backup::Options,
+        source: Arc<dyn Source>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Summary> {
+        let parts = &self.0.client.0;
+        // Reload the record. The policy may have changed more than once since the repository was
+        // opened, and packs encoded for an outdated one would be rejected. The reload also selects
+        // the newest key epoch and fails if our key was removed.
+        let (mut repo, _) = self.0.ring.present().await?;
+        if mutant(Mutant::StalePolicy) {
+            repo.policy = self.policy();
+        }
+        let context = backup::Context {
+            host: parts.host.clone(),
+            catalogue: parts.api.clone(),
+            shards: self.0.watch.clone(),
+            health: parts.health.clone(),
+            repo,
+            keys: self.keys_of().clone(),
+            config: self.0.config,
+            chunks: self.0.trees.clone(),
+            own_list: None,
+            source,
+            progress,
+        };
+        backup::run(&context, options).await
+    }
+
+    /// Restores a snapshot into a target; [`Restore`](crate::Restore) is the simpler interface.
+    pub async fn restore(
+        &self,
+        snapshot: &Snapshot,
+        options: &restore::Options,
+        target: &dyn Target,
+        progress: &dyn Progress,
+    ) -> Result<restore::Summary> {
+        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        restore::run(&context, snapshot, options, target, progress).await
+    }
+
+    /// Reads back what a restore with these options has written, and compares it with the snapshot.
+    pub async fn verify(
+        &self,
+        snapshot: &Snapshot,
+        options: &restore::Options,
+        target: &dyn Target,
+        progress: &dyn Progress,
+    ) -> Result<restore::Verified> {
+        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        restore::verify::run(&context, snapshot, options, target, progress).await
+    }
+
+    /// Compares the selected part of a snapshot with the files in `target`, to see whether the
+    /// backup contains them.
+    pub async fn compare(
+        &self,
+        snapshot: &Snapshot,
+        options: &restore::Options,
+        target: &dyn Target,
+        progress: &dyn Progress,
+    ) -> Result<restore::Compared> {
+        let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
+        restore::against::run(&context, snapshot, options, target, progress).await
+    }
+
+    /// Prepares a dump of `path`, which is relative to `root`.
+    pub async fn dump(&self, snapshot: &Snapshot, root: Option<&[u8]>, path: &[u8]) -> Result<Dump> {
+        let (reader, trees) = (self.0.reader.clone(), self.0.trees.clone());
+        let context = dump::Context { reader, trees, compute: self.host().compute.clone() };
+        Dump::open(context, snapshot, root, path).await
+    }
+
+    /// Returns a virtual file system over all snapshots.
+    pub fn view(&self, options: vfs::Options) -> View {
+        let (api, ring) = (self.0.client.0.api.clone(), self.0.ring.clone());
+        View::new(api, ring, self.0.reader.clone(), self.0.trees.clone(), options)
+    }
+
+    /// Checks the repository. See [`check::Report::verdict`] for the outcome.
+    pub async fn check(&self, options: check::Options, progress: &dyn Progress) -> Result<check::Report> {
+        let parts = &self.0.client.0;
+        let context = check::Context {
+            host: parts.host.clone(),
+            api: parts.api.clone(),
+            shards: self.0.watch.clone(),
+            ring: self.0.ring.clone(),
+            trees: self.0.trees.clone(),
+        };
+        // Reload the keys, so that data from a newer epoch is not reported as damaged.
+        context.ring.present().await?;
+        check::run(&context, options, progress).await
+    }
+}
