@@ -1,7 +1,7 @@
 //! The local machine's files and settings: the profile, host name, user name and UTC offset.
 #![expect(
     clippy::disallowed_methods,
-    reason = "this file is the seam to the operator's own files and environment"
+    reason = "this module is the interface to the user's local files and environment"
 )]
 
 use crate::error::{Error, Result};
@@ -9,6 +9,8 @@ use farshore_core::limits::TEXT_FILE_BYTES_MAX;
 use farshore_core::text::decode_string;
 use farshore_core::units::Bytes;
 use farshore_proto::profile::Profile;
+use jiff::Timestamp;
+use jiff::tz::{self, TimeZone};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -47,30 +49,20 @@ pub fn user_name() -> String {
     std::env::var("USER").or_else(|_| std::env::var("LOGNAME")).unwrap_or_else(|_| "root".into())
 }
 
-/// Returns the local time zone's UTC offset at an instant, in minutes; `None` if it cannot be
-/// determined. Retention counts days in the zone where a snapshot was made.
+/// Returns the local time zone's UTC offset at an instant, in minutes. An unknown zone counts as
+/// UTC. Retention counts days in the zone where a snapshot was made.
 pub fn utc_offset_min(unix_ms: u64) -> Option<i16> {
     i16::try_from(utc_offset_secs((unix_ms / 1_000) as i64)? / 60).ok()
 }
 
 /// Like [`utc_offset_min`], in seconds. Also accepts instants before 1970.
-#[allow(clippy::useless_conversion, reason = "the C types are narrower on some processors")]
 pub fn utc_offset_secs(unix_secs: i64) -> Option<i64> {
-    let seconds: libc::time_t = unix_secs.try_into().ok()?;
-    let mut local = std::mem::MaybeUninit::<libc::tm>::zeroed();
-    #[expect(unsafe_code, reason = "the standard library knows no time zones")]
-    // SAFETY: all pointers are to values of this frame, zeros are a `tm`, and the result is read
-    // only if the second call has filled it in.
-    let offset_s = unsafe {
-        // Looks which zone holds by now: the other call does so once in a process, and agents
-        // travel.
-        libc::mktime(local.as_mut_ptr());
-        if libc::localtime_r(&raw const seconds, local.as_mut_ptr()).is_null() {
-            return None;
-        }
-        local.assume_init().tm_gmtoff
-    };
-    Some(offset_s.into())
+    // jiff caches the system zone for minutes, but an agent must follow a change at once.
+    tz::reset_system_time_zone_cache();
+    // Instants outside jiff's range, the years -9999 to 9999, get the offset at its nearer end.
+    let secs = unix_secs.clamp(Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
+    let offset = TimeZone::system().to_offset(Timestamp::from_second(secs).ok()?);
+    Some(offset.seconds().into())
 }
 
 #[cfg(test)]

@@ -38,8 +38,9 @@ impl Shelves {
         }
         for snapshot in snapshots {
             let info = &snapshot.info;
-            let time = template.name(info.time_ms, info.utc_offset_min).unwrap_or_default();
             let id = snapshot.id.short();
+            // A time after the year 9999 cannot be formatted.
+            let time = template.name(info.time_ms, info.utc_offset_min).unwrap_or_else(|| id.clone());
             let (host, tags) = (info.host.clone(), info.tags.clone());
             let snapshot = Arc::new(snapshot);
             shelves.put(&["snapshots"], &time, true, &snapshot);

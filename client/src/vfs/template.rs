@@ -1,7 +1,13 @@
 //! Time templates for the names of snapshot directories.
 
-use farshore_core::units::civil;
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, datetime};
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::Offset;
 use std::str::FromStr;
+
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+const SPECIFIERS: [&str; 9] = ["%Y", "%m", "%d", "%H", "%M", "%S", "%z", "%:z", "%%"];
 
 /// Fields of restic's (Go's) time layout and their `strftime` equivalents, longest first.
 const RESTIC: [(&str, &str); 8] = [
@@ -58,34 +64,26 @@ impl TimeTemplate {
     /// Formats a time in Unix milliseconds at the given UTC offset. Returns `None` if the template
     /// has an unsupported specifier, or if the time or offset is out of range.
     pub fn name(&self, unix_ms: u64, utc_offset_min: Option<i16>) -> Option<String> {
-        let offset = i64::from(utc_offset_min.unwrap_or(0));
-        let secs = (unix_ms / 1_000) as i64 + offset * 60;
-        let (year, month, day) = civil(secs.div_euclid(86_400));
-        let second = secs.rem_euclid(86_400);
-        let (sign, ahead) = (if offset < 0 { '-' } else { '+' }, offset.abs());
-        let mut name = String::new();
-        let mut rest = self.0.chars();
-        while let Some(letter) = rest.next() {
-            if letter != '%' {
-                name.push(letter);
-                continue;
-            }
-            name += &match rest.next()? {
-                'Y' => format!("{year:04}"),
-                'm' => format!("{month:02}"),
-                'd' => format!("{day:02}"),
-                'H' => format!("{:02}", second / 3_600),
-                'M' => format!("{:02}", second / 60 % 60),
-                'S' => format!("{:02}", second % 60),
-                'z' => format!("{sign}{:02}{:02}", ahead / 60, ahead % 60),
-                ':' if rest.next()? != 'z' => return None,
-                ':' if offset == 0 => "Z".into(),
-                ':' => format!("{sign}{:02}:{:02}", ahead / 60, ahead % 60),
-                '%' => "%".into(),
-                _ => return None,
-            };
+        let offset = Offset::from_seconds(i32::from(utc_offset_min.unwrap_or(0)) * 60).ok()?;
+        let secs = (unix_ms / 1_000) as i64 + i64::from(offset.seconds());
+        let local = EPOCH.checked_add(SignedDuration::from_secs(secs)).ok()?;
+        let mut time = BrokenDownTime::from(local);
+        time.set_offset(Some(offset));
+        time.to_string(self.strftime_format(offset)?).ok()
+    }
+
+    /// Returns the format string for jiff, which prints `%:z` as `+00:00` where we need `Z`.
+    /// `None` if the template has an unsupported specifier.
+    fn strftime_format(&self, offset: Offset) -> Option<String> {
+        let (mut format, mut rest) = (String::new(), self.0.as_str());
+        while let Some(at) = rest.find('%') {
+            let (text, tail) = rest.split_at(at);
+            let specifier = SPECIFIERS.into_iter().find(|specifier| tail.starts_with(specifier))?;
+            format += text;
+            format += if specifier == "%:z" && offset == Offset::UTC { "Z" } else { specifier };
+            rest = &tail[specifier.len()..];
         }
-        Some(name)
+        Some(format + rest)
     }
 }
 
@@ -100,13 +98,15 @@ mod tests {
             ("%Y-%m-%dT%H:%M:%S%:z", Some(0), "2023-11-14T22:13:20Z"),
             ("%Y-%m-%dT%H:%M:%S%:z", Some(-90), "2023-11-14T20:43:20-01:30"),
             ("%Y%m%d_%H%M%S%z%%", Some(120), "20231115_001320+0200%"),
+            ("%z %%:z \u{e9}", None, "+0000 %:z \u{e9}"),
+            ("%z", Some(-30), "-0030"),
             ("2006-01-02_15-04-05", None, "2023-11-14_22-13-20"),
             ("2006-01-02T15:04:05Z07:00", Some(60), "2023-11-14T23:13:20+01:00"),
         ] {
             let parsed: TimeTemplate = template.parse().unwrap();
             assert_eq!(parsed.name(at, offset).unwrap(), name);
         }
-        for bad in ["", "%", "%q", "%:", "a/b", "%Y/%m", "..", "latest"] {
+        for bad in ["", "%", "%q", "%j", "%:", "a/b", "%Y/%m", "..", "latest"] {
             assert!(bad.parse::<TimeTemplate>().is_err(), "{bad}");
         }
     }
