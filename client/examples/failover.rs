@@ -11,7 +11,7 @@
 
 use farshore_client::api::CatalogueApi;
 use farshore_client::transport::GrpcCatalogue;
-use farshore_client::transport::failover::Conversation;
+use farshore_client::transport::failover::FailoverConnection;
 use farshore_client::transport::grpc::Freshness;
 use farshore_core::host::{Host, random, real};
 use farshore_core::id::{RepoId, SessionId};
@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 /// Background writers, in addition to the measured one.
 const WRITERS: usize = 4;
 /// Pause after a restart, so that rounds do not overlap.
-const REST: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(3);
 
 #[tokio::main]
 async fn main() {
@@ -47,7 +47,7 @@ async fn main() {
     for round in 1..=rounds {
         cluster.wait_until_whole(&writer).await;
         load.lock().expect("lock poisoned").clear();
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(PAUSE).await;
         let leader = writer.leader().await;
         cluster.kill(&leader);
         let killed = Instant::now();
@@ -101,11 +101,11 @@ impl Writer {
         let profile = Profile::parse(&text).expect("a profile");
         let host = real::client_host();
         let tls = Arc::new(Tls::new(&profile.credentials(), host.clock.clone()).expect("credentials"));
-        let conversation =
-            Conversation::new(host.net.clone(), tls.clone(), host.entropy.clone(), &profile.endpoints);
+        let connection =
+            FailoverConnection::new(host.net.clone(), tls.clone(), host.entropy.clone(), &profile.endpoints);
         let peers = Arc::new(Peers::new(host.net.clone(), tls));
-        let conversation = Arc::new(conversation.expect("endpoints"));
-        let api = Arc::new(GrpcCatalogue::new(conversation, peers, Freshness::Confirmed));
+        let connection = Arc::new(connection.expect("endpoints"));
+        let api = Arc::new(GrpcCatalogue::new(connection, peers, Freshness::Confirmed));
         let seen = Arc::new(AtomicU64::new(api.topology().await.expect("topology").applied));
         let name: Name = "dev".parse().expect("a name");
         let repo = api.get_repository(&name).await.expect("run `farshore init` first").id;
@@ -185,7 +185,7 @@ impl Cluster {
 
     /// Describes the configured election timeouts.
     fn election(&self) -> String {
-        let tuning = tuned(&self.dir);
+        let tuning = election_settings(&self.dir);
         if tuning.is_empty() { "the defaults (docs/operations.md)".into() } else { tuning }
     }
 
@@ -234,7 +234,7 @@ impl Drop for Cluster {
 }
 
 /// Returns the election settings from a node's configuration file.
-fn tuned(dir: &Path) -> String {
+fn election_settings(dir: &Path) -> String {
     let nodes = std::fs::read_dir(dir.join("nodes")).expect("read the nodes' directories");
     let first = nodes.flatten().next().expect("a node");
     let text = std::fs::read_to_string(first.path().join("node.toml")).expect("read node.toml");

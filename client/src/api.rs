@@ -20,6 +20,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::aliases::repository::api::*;
+
 /// The cluster's members, as seen by one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topology {
@@ -401,7 +404,7 @@ pub trait CatalogueApi: Send + Sync {
         LEVEL_FIRST
     }
     /// Returns a handle that avoids the node that currently answers, or `None` if no other node is
-    /// known. See [`second_word`].
+    /// known. See [`await_confirmation`].
     fn elsewhere(&self) -> Option<Arc<dyn CatalogueApi>> {
         None
     }
@@ -410,7 +413,7 @@ pub trait CatalogueApi: Send + Sync {
 /// Awaits a second node's answer, for cases where a single, possibly compromised node is not
 /// trusted. Returns `None` if no other node can answer: honest nodes can also be unreachable or cut
 /// off from the quorum.
-pub async fn second_word<T>(answer: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+pub async fn await_confirmation<T>(answer: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     match tokio::time::timeout(Duration::from_millis(SECOND_WORD_MS), answer).await {
         Err(_) | Ok(Err(Error::Unreachable { .. } | Error::NoQuorum { .. } | Error::Credential(_))) => {
             tracing::warn!("no second node can tell, so that the word of one has to do");

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
 /// Read-ahead per file, in bytes.
-const AHEAD_BYTES: u64 = 16 << 20;
+const READ_AHEAD_BYTES: u64 = 16 << 20;
 /// Directory entries per listing page.
 const LIST_PAGE: usize = 256;
 
@@ -101,13 +101,13 @@ impl Repository {
             parent: begun.map_or(Parent::Newest(GroupBy::default()), Parent::Snapshot),
             ..backup::Options::default()
         };
-        let (lost, mut ends) = mpsc::channel(1);
+        let (abort, mut ends) = mpsc::channel(1);
         let (trees, reader) = (from.trees(), from.reader());
         let source = SnapshotSource {
             trees,
             reader,
             snapshot: snapshot.clone(),
-            lost: Lost(lost),
+            abort: Abort(abort),
             marked: Arc::default(),
         };
         let summary = tokio::select! {
@@ -131,7 +131,7 @@ struct SnapshotSource {
     trees: Arc<dyn ChunkSource>,
     reader: Arc<ChunkReader>,
     snapshot: Snapshot,
-    lost: Lost,
+    abort: Abort,
     marked: Arc<Marked>,
 }
 
@@ -148,12 +148,12 @@ impl Marked {
 /// Aborts the copy when the source cluster is unreachable or refuses us. The backup would otherwise
 /// treat the error as an unreadable path and continue.
 #[derive(Clone)]
-struct Lost(mpsc::Sender<Arc<Error>>);
+struct Abort(mpsc::Sender<Arc<Error>>);
 
-impl Lost {
+impl Abort {
     /// Converts a per-path error to an I/O error. On a cluster-wide error, signals the abort and
     /// never returns.
-    async fn sift<T>(&self, answer: Result<T, impl Into<Arc<Error>>>) -> io::Result<T> {
+    async fn check<T>(&self, answer: Result<T, impl Into<Arc<Error>>>) -> io::Result<T> {
         let error: Arc<Error> = match answer {
             Ok(value) => return Ok(value),
             Err(error) => error.into(),
@@ -169,7 +169,7 @@ impl Lost {
 
 impl SnapshotSource {
     async fn dir(&self, path: &[u8]) -> io::Result<ChunkId> {
-        match self.lost.sift(find(self.trees.as_ref(), &self.snapshot, path).await).await? {
+        match self.abort.check(find(self.trees.as_ref(), &self.snapshot, path).await).await? {
             Spot::Dir(root) => Ok(root),
             Spot::Entry(_) => Err(io::ErrorKind::NotADirectory.into()),
         }
@@ -179,7 +179,7 @@ impl SnapshotSource {
         let path = RelPath::from_path(path).map_err(io::Error::other)?;
         let (dir, name) = path.split().ok_or(io::ErrorKind::IsADirectory)?;
         let root = self.dir(dir.as_bytes()).await?;
-        let entry = self.lost.sift(lookup(self.trees.as_ref(), root, name).await).await?;
+        let entry = self.abort.check(lookup(self.trees.as_ref(), root, name).await).await?;
         entry.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -196,7 +196,7 @@ impl SnapshotSource {
             zero_chunk: None,
             held: None,
             seen: Fingerprint::of(*size, &entry.meta),
-            lost: self.lost.clone(),
+            abort: self.abort.clone(),
         };
         let first = file.places(want as u64).await?;
         Ok((file, first))
@@ -237,7 +237,7 @@ impl Source for SnapshotSource {
         Ok(Box::new(SnapshotListing {
             dir: path.to_vec(),
             entries,
-            lost: self.lost.clone(),
+            abort: self.abort.clone(),
             marked: self.marked.clone(),
         }))
     }
@@ -256,7 +256,7 @@ impl Source for SnapshotSource {
         }
         let places = begun.iter().flatten().flat_map(|(_, places)| places);
         let ids: Vec<ChunkId> = places.map(|place| place.id).collect();
-        let read = match self.lost.sift(self.reader.read(PackKind::Data, &ids).await).await {
+        let read = match self.abort.check(self.reader.read(PackKind::Data, &ids).await).await {
             Ok(read) => read,
             Err(error) => {
                 let why = error.to_string();
@@ -278,7 +278,7 @@ impl Source for SnapshotSource {
 struct SnapshotListing {
     dir: Vec<u8>,
     entries: DirIter,
-    lost: Lost,
+    abort: Abort,
     marked: Arc<Marked>,
 }
 
@@ -287,7 +287,7 @@ impl Listing for SnapshotListing {
     async fn next(&mut self) -> io::Result<Vec<Listed>> {
         let mut page = Vec::with_capacity(LIST_PAGE);
         while page.len() < LIST_PAGE {
-            let Some(entry) = self.lost.sift(self.entries.next().await).await? else { break };
+            let Some(entry) = self.abort.check(self.entries.next().await).await? else { break };
             if entry.inconsistent {
                 self.marked.paths().insert(join(&self.dir, &entry.name));
             }
@@ -309,13 +309,13 @@ struct SnapshotFile {
     /// The chunk after a hole, taken from `chunks` but not read yet.
     held: Option<Placed>,
     seen: Fingerprint,
-    lost: Lost,
+    abort: Abort,
 }
 
 impl SnapshotFile {
     async fn next_place(&mut self) -> io::Result<Option<Placed>> {
         match self.held.take() {
-            None => self.lost.sift(self.chunks.next_within(self.seen.size).await).await,
+            None => self.abort.check(self.chunks.next_within(self.seen.size).await).await,
             held => Ok(held),
         }
     }
@@ -334,7 +334,7 @@ impl SnapshotFile {
     async fn take(&mut self, places: &[Placed], read: &Read) -> io::Result<()> {
         for place in places {
             let came = read.get(&place.id).ok_or_else(|| io::Error::other("a chunk of it did not come"))?;
-            let bytes = self.lost.sift(came.clone()).await?;
+            let bytes = self.abort.check(came.clone()).await?;
             check_chunk_len(place.len, bytes.len()).map_err(io::Error::other)?;
             if is_zero(&bytes) {
                 self.zero_chunk = Some(place.id);
@@ -358,12 +358,12 @@ impl SnapshotFile {
 impl SourceFile for SnapshotFile {
     async fn read(&mut self, want: usize) -> io::Result<Bytes> {
         while self.pending.len() < want {
-            let places = self.places(AHEAD_BYTES).await?;
+            let places = self.places(READ_AHEAD_BYTES).await?;
             if places.is_empty() {
                 break;
             }
             let ids: Vec<ChunkId> = places.iter().map(|place| place.id).collect();
-            let read = self.lost.sift(self.reader.read(PackKind::Data, &ids).await).await?;
+            let read = self.abort.check(self.reader.read(PackKind::Data, &ids).await).await?;
             self.take(&places, &read.into_iter().collect()).await?;
         }
         Ok(self.pending.split_to(want.min(self.pending.len())).freeze())

@@ -3,11 +3,11 @@
 //!
 //! A drill uses the real restore path. Every chunk is decoded and verified against its keyed hash.
 
+use crate::builders::RestorePlan;
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::nowhere::Nowhere;
 use crate::files::{How, RealTarget, RelPath, Target};
-use crate::builders::RestorePlan;
 use crate::list::Snapshot;
 use crate::progress::{Progress, Silent};
 use crate::restore::{self, Summary, Verified};
@@ -47,7 +47,7 @@ pub struct Report {
 }
 
 /// Minimum restored bytes for extrapolating the duration.
-const TELLING_BYTES: u64 = 1 << 20;
+const EXTRAPOLATE_BYTES_MIN: u64 = 1 << 20;
 
 impl Report {
     /// Returns whether there was anything but directories to restore. A backup of an unmounted
@@ -101,7 +101,7 @@ pub async fn run(
     };
     let whole = match (chosen.select.sample, &options.root) {
         (None, None) => Some(took),
-        _ if restored.bytes < TELLING_BYTES => None,
+        _ if restored.bytes < EXTRAPOLATE_BYTES_MIN => None,
         _ => Some(took.mul_f64(snapshot.info.stats.total_bytes as f64 / restored.bytes as f64)),
     };
     Ok(Report { plan, restored, took, whole, verified })

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Maximum number of remembered directories without a match. Most recur unchanged in the next
 /// snapshot and can be skipped.
-const BARREN_MAX: usize = 65_536;
+const NO_MATCH_DIRS_MAX: usize = 65_536;
 
 /// Search criteria.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,18 +37,18 @@ pub struct Finder {
     source: Arc<dyn ChunkSource>,
     wanted: Wanted,
     selector: Selector,
-    barren: BTreeSet<(RelPath, ChunkId)>,
+    no_match: BTreeSet<(RelPath, ChunkId)>,
 }
 
 impl Finder {
     /// Creates a finder.
     pub fn new(source: Arc<dyn ChunkSource>, wanted: Wanted) -> Self {
-        Finder { source, selector: wanted.select.compile(), wanted, barren: BTreeSet::new() }
+        Finder { source, selector: wanted.select.compile(), wanted, no_match: BTreeSet::new() }
     }
 
     /// Calls `each` for every matching entry, in path order. An unreadable directory does not stop
     /// the search; its error is returned at the end.
-    pub async fn look(
+    pub async fn search(
         &mut self,
         snapshot: &Snapshot,
         each: &mut (dyn FnMut(ListedEntry) + Send),
@@ -62,8 +62,8 @@ impl Finder {
                 Step::Entry(path, entry) => {
                     let admitted = self.wanted.admits_time(&entry) && self.selector.admits(&path);
                     if let Node::Dir { root } = entry.node {
-                        let barren = self.barren.contains(&(path.clone(), root));
-                        if barren || !self.selector.may_contain(&path) {
+                        let no_match = self.no_match.contains(&(path.clone(), root));
+                        if no_match || !self.selector.may_contain(&path) {
                             walk.skip();
                         } else {
                             inside.push((path.clone(), root, false));
@@ -76,9 +76,9 @@ impl Finder {
                 }
                 Step::Leave(_) => {
                     if let Some((path, root, false)) = inside.pop()
-                        && self.barren.len() < BARREN_MAX
+                        && self.no_match.len() < NO_MATCH_DIRS_MAX
                     {
-                        self.barren.insert((path, root));
+                        self.no_match.insert((path, root));
                     }
                 }
                 Step::Broken(_, error) => {

@@ -6,6 +6,9 @@ use crate::format::Node;
 use crate::format::nodes::encode;
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
+pub use crate::aliases::repository::hardlinks::*;
+
 /// The first path of an inode, and the number of its links not seen yet.
 struct FirstName {
     path: RelPath,
@@ -19,14 +22,14 @@ type Identity = (u64, u64, [u8; 16]);
 /// Tracks inodes with several links. An entry is removed once all its links were seen, so only
 /// links that lead outside the walked tree accumulate.
 #[derive(Default)]
-pub struct Links {
+pub struct HardLinks {
     by_inode: BTreeMap<Identity, FirstName>,
 }
 
-impl Links {
+impl HardLinks {
     /// Returns the first path of this inode if it was seen before; otherwise records it.
     pub fn first_name(&mut self, path: &RelPath, meta: &Meta, node: &Node) -> Option<RelPath> {
-        if !has_names(meta, node) {
+        if !may_have_links(meta, node) {
             return None;
         }
         let attributes = encode(&(meta.mode, meta.uid, meta.gid, meta.mtime));
@@ -46,6 +49,6 @@ impl Links {
 
 /// Returns whether an entry may have other hard links. A directory's link count does not indicate
 /// any.
-pub fn has_names(meta: &Meta, node: &Node) -> bool {
+pub fn may_have_links(meta: &Meta, node: &Node) -> bool {
     meta.nlink > 1 && !matches!(node, Node::Dir { .. })
 }

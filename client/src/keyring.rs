@@ -1,13 +1,16 @@
 //! The keys of an unlocked repository. When a reader meets data from a newer key epoch, the ring
 //! reloads the repository's record once to get the new keys.
 
-use crate::api::{CatalogueApi, second_word};
+use crate::api::{CatalogueApi, await_confirmation};
 use crate::crypto::{Epochs, RepoKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
 use farshore_core::catalogue::RepoRecord;
 use farshore_core::topology::Name;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+
+#[doc(hidden)]
+pub use crate::aliases::repository::keyring::*;
 
 /// Keys of one opened repository. Shared behind an `Arc`.
 pub struct KeyRing {
@@ -18,13 +21,13 @@ pub struct KeyRing {
     unlocked: Mutex<Unlocked>,
     /// The highest epoch that a reload did not find. It stops a node from causing endless reloads
     /// by marking data with nonexistent epochs.
-    in_vain: AtomicU32,
+    missing_epoch: AtomicU32,
 }
 
 impl KeyRing {
     /// Creates a ring from an opened slot and its keys.
     pub fn new(api: Arc<dyn CatalogueApi>, name: Name, keys: RepoKeys, unlocked: Unlocked) -> Self {
-        KeyRing { api, name, keys, unlocked: Mutex::new(unlocked), in_vain: AtomicU32::new(0) }
+        KeyRing { api, name, keys, unlocked: Mutex::new(unlocked), missing_epoch: AtomicU32::new(0) }
     }
     /// Returns the keys. All clones share newly loaded epochs.
     pub fn keys(&self) -> &RepoKeys {
@@ -40,9 +43,9 @@ impl KeyRing {
 
     /// Reloads the repository's record and loads any new epochs. Returns the record and our slot's
     /// current content.
-    pub async fn present(&self) -> Result<(RepoRecord, Unlocked)> {
-        let shown = shown(self.api.as_ref(), &self.name).await?;
-        newest(shown, |record| self.learn_from(record))
+    pub async fn reload(&self) -> Result<(RepoRecord, Unlocked)> {
+        let records = fetch_records(self.api.as_ref(), &self.name).await?;
+        newest(records, |record| self.learn_from(record))
     }
 
     /// Loads a record's epochs. Returns the newest epoch's number and our reopened slot.
@@ -63,12 +66,12 @@ impl KeyRing {
         if self.keys.epoch() >= *epoch {
             return true;
         }
-        if self.in_vain.load(Ordering::Relaxed) >= u32::from(*epoch) {
+        if self.missing_epoch.load(Ordering::Relaxed) >= u32::from(*epoch) {
             return false;
         }
-        match self.present().await {
+        match self.reload().await {
             Ok(_) if self.keys.epoch() < *epoch => {
-                self.in_vain.fetch_max(u32::from(*epoch), Ordering::Relaxed);
+                self.missing_epoch.fetch_max(u32::from(*epoch), Ordering::Relaxed);
             }
             Ok(_) => {}
             // A failed reload says nothing about the epoch, so the next caller tries again.
@@ -88,10 +91,10 @@ impl KeyRing {
 
 /// Fetches a repository's record from one node and, if possible, from a second one. A compromised
 /// node could serve the record from before a key was removed. [`newest`] chooses between them.
-pub async fn shown(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord>> {
+pub async fn fetch_records(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord>> {
     let mut records = vec![api.get_repository(name).await?];
     if let Some(others) = api.elsewhere() {
-        records.extend(second_word(others.get_repository(name)).await?);
+        records.extend(await_confirmation(others.get_repository(name)).await?);
     }
     Ok(records)
 }
@@ -99,11 +102,11 @@ pub async fn shown(api: &dyn CatalogueApi, name: &Name) -> Result<Vec<RepoRecord
 /// Picks the record with the newest key epoch; on a tie, the one fetched last. `open` returns a
 /// record's epoch and the value to return with it.
 pub fn newest<T>(
-    shown: Vec<RepoRecord>,
+    records: Vec<RepoRecord>,
     open: impl Fn(&RepoRecord) -> Result<(u16, T)>,
 ) -> Result<(RepoRecord, T)> {
     let open = |record: RepoRecord| open(&record).map(|(epoch, opened)| (epoch, record, opened));
-    let opened = shown.into_iter().map(open).collect::<Result<Vec<_>>>()?;
+    let opened = records.into_iter().map(open).collect::<Result<Vec<_>>>()?;
     let newest = opened.into_iter().max_by_key(|(epoch, ..)| *epoch);
     let (_, record, opened) = newest.expect("a first node has answered");
     Ok((record, opened))

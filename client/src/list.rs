@@ -66,7 +66,7 @@ impl Listing {
             return pick(&self.snapshots, name).map(|snapshot| snapshot.id);
         }
         let unreadable = self.unreadable.iter().map(|snapshot| snapshot.id);
-        the_one(self.snapshots.iter().map(|snapshot| snapshot.id).chain(unreadable), name)
+        match_prefix(self.snapshots.iter().map(|snapshot| snapshot.id).chain(unreadable), name)
     }
 
     /// Returns a notice about the unreadable snapshots, which would seem lost if silently omitted.
@@ -110,33 +110,30 @@ impl Filter {
 pub async fn snapshots(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     let mut listed = records(api, ring.keys().repo(), false).await?;
     listed.retain(|(record, _)| !record.label.partial);
-    Ok(opened(ring, &listed, filter).await)
+    Ok(open_listing(ring, &listed, filter).await)
 }
 
 /// Lists the snapshots in the trash.
 pub async fn trash(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
-    Ok(opened(ring, &records(api, ring.keys().repo(), true).await?, filter).await)
+    Ok(open_listing(ring, &records(api, ring.keys().repo(), true).await?, filter).await)
 }
 
 /// Lists the checkpoints of unfinished backups. Like snapshots, they keep their data alive.
 pub async fn checkpoints(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     let mut listed = records(api, ring.keys().repo(), false).await?;
     listed.retain(|(record, _)| record.label.partial);
-    Ok(opened(ring, &listed, filter).await)
+    Ok(open_listing(ring, &listed, filter).await)
 }
 
 /// Opens the descriptions. One that fails does not hide the other snapshots.
-async fn opened(ring: &KeyRing, listed: &[Listed], filter: &Filter) -> Listing {
-    let (listing, later) = sorted(ring.keys(), listed, filter);
+async fn open_listing(ring: &KeyRing, listed: &[Listed], filter: &Filter) -> Listing {
+    let (listing, later) = open_sorted(ring.keys(), listed, filter);
     // The keys may have been rotated since they were loaded.
-    match later && ring.present().await.is_ok() {
-        true => sorted(ring.keys(), listed, filter).0,
-        false => listing,
-    }
+    if later && ring.reload().await.is_ok() { open_sorted(ring.keys(), listed, filter).0 } else { listing }
 }
 
 /// Opens and sorts the snapshots. Also returns whether newer keys might open more.
-fn sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing, bool) {
+fn open_sorted(keys: &RepoKeys, listed: &[Listed], filter: &Filter) -> (Listing, bool) {
     let (mut all, mut later) = (Listing::default(), false);
     for listed in listed {
         match open(keys, listed) {
@@ -228,11 +225,11 @@ pub fn pick<'a>(snapshots: &'a [Snapshot], name: &str) -> Result<&'a Snapshot> {
     if name == LATEST {
         return snapshots.last().ok_or_else(missing);
     }
-    let id = the_one(snapshots.iter().map(|snapshot| snapshot.id), name)?;
+    let id = match_prefix(snapshots.iter().map(|snapshot| snapshot.id), name)?;
     snapshots.iter().find(|snapshot| snapshot.id == id).ok_or_else(missing)
 }
 
-fn the_one(ids: impl Iterator<Item = SnapshotId>, name: &str) -> Result<SnapshotId> {
+fn match_prefix(ids: impl Iterator<Item = SnapshotId>, name: &str) -> Result<SnapshotId> {
     let prefix = id_prefix(name)?;
     let fits: Vec<SnapshotId> = ids.filter(|id| id.to_string().starts_with(&prefix)).collect();
     match fits[..] {

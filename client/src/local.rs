@@ -31,12 +31,13 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 /// Reads to the end, and fails rather than read more than `limit` bytes.
 pub fn read_bounded(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    match source.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64 > limit {
-        true => {
-            Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than {}", Bytes(limit))))
-        }
-        false => Ok(bytes),
+    if source.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64 > limit {
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it is larger than {}", Bytes(limit)),
+        ));
     }
+    Ok(bytes)
 }
 
 /// Returns this machine's host name.

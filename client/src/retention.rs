@@ -124,7 +124,7 @@ impl ForgetPlan {
         rows.filter(|(_, verdict)| !verdict.kept()).map(|(snapshot, _)| snapshot.id).collect()
     }
     /// Describes the policy.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         self.policy.words(&|tag| self.tag(tag))
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(removed(&keep("", "", &["y", ""]), &all), [2]);
         let plan = planned(&keep("last=1", "", &["y,x"]), &all, &RepoSettings::default());
         assert_eq!(plan.reasons(&plan.groups[0].rows[2].1), ["has tags [y, x]"]);
-        assert_eq!(plan.words(), "keep 1 latest snapshots and all snapshots with tags [y, x]");
+        assert_eq!(plan.describe(), "keep 1 latest snapshots and all snapshots with tags [y, x]");
         let nobody = planned(&keep("", "", &["z"]), &all, &RepoSettings::default());
         assert!(nobody.groups[0].emptied && !plan.groups[0].emptied);
     }
@@ -423,7 +423,7 @@ mod tests {
 
     /// A longer governance lock must not hide a compliance lock.
     #[test]
-    fn the_hardest_lock_that_holds_is_shown() {
+    fn the_strictest_active_lock_is_shown() {
         let mut held = snapshot(1, "a", &[]);
         let own = Lock { mode: LockMode::Governance, until_ms: 2_000 * DAY };
         held.marks.lock = Some(own);

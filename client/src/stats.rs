@@ -84,21 +84,21 @@ impl Repository {
     /// Counts the stored size of the distinct chunks that these snapshots need. Memory grows by
     /// about fifty bytes per chunk.
     pub async fn stored_for(&self, snapshots: &[Snapshot]) -> Result<Stored> {
-        let trees = Arc::new(Noting { trees: self.trees(), met: Mutex::default() });
+        let trees = Arc::new(RecordingSource { trees: self.trees(), seen: Mutex::default() });
         for snapshot in snapshots {
-            if trees.has_met(&snapshot.info.root) {
+            if trees.has_seen(&snapshot.info.root) {
                 continue;
             }
             let mut walk = Walk::new(trees.clone(), snapshot.info.root);
             while let Some(step) = walk.next().await {
                 match step {
-                    Step::Entry(_, Entry { node: Node::Dir { root }, .. }) if trees.has_met(&root) => {
+                    Step::Entry(_, Entry { node: Node::Dir { root }, .. }) if trees.has_seen(&root) => {
                         walk.skip()
                     }
                     Step::Entry(_, Entry { node: Node::File { content, .. }, .. }) => {
                         let mut chunks = ContentIter::new(trees.clone(), &content);
                         while let Some(placed) = chunks.next().await? {
-                            trees.meet(placed.id);
+                            trees.record(placed.id);
                         }
                     }
                     Step::Entry(..) | Step::Leave(_) => {}
@@ -106,11 +106,11 @@ impl Repository {
                 }
             }
         }
-        let met: Vec<ChunkId> = std::mem::take(&mut *trees.met()).into_iter().collect();
-        let mut stored = Stored { blobs: met.len() as u64, ..Stored::default() };
+        let seen: Vec<ChunkId> = std::mem::take(&mut *trees.seen()).into_iter().collect();
+        let mut stored = Stored { blobs: seen.len() as u64, ..Stored::default() };
         // Packs, and how much of each is needed.
         let mut packs = BTreeMap::<PackNo, (u64, PackRecord)>::new();
-        for ids in met.chunks(LOOKUP_CHUNKS_MAX) {
+        for ids in seen.chunks(LOOKUP_CHUNKS_MAX) {
             let found = self.catalogue().locate(self.id(), ids).await?;
             for (id, place) in ids.iter().zip(&found.places) {
                 let place = place.as_ref().ok_or_else(|| unknown(id))?;
@@ -136,27 +136,27 @@ fn held(pack: &PackRecord) -> u64 {
 }
 
 /// A chunk source that records the id of every chunk read.
-struct Noting {
+struct RecordingSource {
     trees: Arc<TreeReader>,
-    met: Mutex<BTreeSet<ChunkId>>,
+    seen: Mutex<BTreeSet<ChunkId>>,
 }
 
-impl Noting {
-    fn met(&self) -> MutexGuard<'_, BTreeSet<ChunkId>> {
-        self.met.lock().expect("lock poisoned")
+impl RecordingSource {
+    fn seen(&self) -> MutexGuard<'_, BTreeSet<ChunkId>> {
+        self.seen.lock().expect("lock poisoned")
     }
-    fn has_met(&self, id: &ChunkId) -> bool {
-        self.met().contains(id)
+    fn has_seen(&self, id: &ChunkId) -> bool {
+        self.seen().contains(id)
     }
-    fn meet(&self, id: ChunkId) {
-        self.met().insert(id);
+    fn record(&self, id: ChunkId) {
+        self.seen().insert(id);
     }
 }
 
 #[async_trait]
-impl ChunkSource for Noting {
+impl ChunkSource for RecordingSource {
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes> {
-        self.meet(*id);
+        self.record(*id);
         self.trees.chunk(id).await
     }
 }

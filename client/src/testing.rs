@@ -105,7 +105,7 @@ impl MemoryCluster {
 
     /// Returns a compromised node: a copy of the current state that neither receives nor replicates
     /// later changes.
-    pub fn turned(self: &Arc<Self>) -> Arc<Self> {
+    pub fn compromised(self: &Arc<Self>) -> Arc<Self> {
         let state = State { elsewhere: Some(self.clone()), ..self.state().clone() };
         Arc::new(MemoryCluster { nodes: self.nodes.clone(), state: Mutex::new(state) })
     }

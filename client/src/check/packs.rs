@@ -1,7 +1,7 @@
 //! The pack pass of a check: counts degraded packs, then reads and verifies the selected ones.
 
 use super::report::{BadShard, DamagedPack, Report, Trouble};
-use super::subset::{Chooser, Subset, draw};
+use super::subset::{PackSelector, Subset, sample_key};
 use super::{Context, Options};
 use crate::api::{ChunkPlace, Topology};
 use crate::crypto::RepoKeys;
@@ -66,7 +66,7 @@ pub(super) async fn check(
             let held = pack.stripe.shards.iter().filter(|s| s.node.is_some()).count();
             report.packs += 1;
             report.pack_bytes += pack.len;
-            lowest = lowest.min(draw(&salt, pack));
+            lowest = lowest.min(sample_key(&salt, pack));
             report.under_target += u64::from(held < pack.stripe.scheme.n());
             if held < pack.stripe.scheme.k() {
                 report.unreadable += 1;
@@ -74,21 +74,21 @@ pub(super) async fn check(
             }
         }
     }
-    let mut chooser = Chooser::new(options.read, report.pack_bytes, salt, lowest);
+    let mut selector = PackSelector::new(options.read, report.pack_bytes, salt, lowest);
     match options.read {
         Subset::Nothing => {}
         // Read to the end, then wrap around, until the share is used up or every pack was read.
         Subset::From(start, _) => {
             let (end, next) =
-                read(context, &mut chooser, (start, None), &mut facts, report, progress).await?;
+                read(context, &mut selector, (start, None), &mut facts, report, progress).await?;
             report.next = next;
-            if end && chooser.left > 0 && start > PackNo(0) {
+            if end && selector.left > 0 && start > PackNo(0) {
                 let range = (PackNo(0), Some(start));
-                report.next = read(context, &mut chooser, range, &mut facts, report, progress).await?.1;
+                report.next = read(context, &mut selector, range, &mut facts, report, progress).await?.1;
             }
             report.next = Some(report.next.unwrap_or(PackNo(0)));
         }
-        _ => drop(read(context, &mut chooser, (PackNo(0), None), &mut facts, report, progress).await?),
+        _ => drop(read(context, &mut selector, (PackNo(0), None), &mut facts, report, progress).await?),
     }
     facts.lost.extend(report.damaged.iter().filter(|pack| !pack.readable).map(|pack| (pack.no, pack.id)));
     Ok(facts)
@@ -98,7 +98,7 @@ pub(super) async fn check(
 /// pack that was not visited.
 async fn read(
     context: &Context,
-    chooser: &mut Chooser,
+    selector: &mut PackSelector,
     (start, end): (PackNo, Option<PackNo>),
     facts: &mut PackFacts,
     report: &mut Report,
@@ -118,13 +118,13 @@ async fn read(
                 read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
                 return Ok((true, None));
             }
-            let stop = matches!(chooser.subset, Subset::From(..)) && chooser.left == 0;
+            let stop = matches!(selector.subset, Subset::From(..)) && selector.left == 0;
             if stop {
                 let no = pack.no;
                 read_packs(context, &health, &topology, chosen, facts, report, progress).await?;
                 return Ok((false, Some(no)));
             }
-            if chooser.takes(&pack) {
+            if selector.takes(&pack) {
                 chosen.push(pack);
             }
         }
@@ -145,10 +145,10 @@ async fn read_packs(
     report.packs_read += chosen.len() as u64;
     // By value: a closure over a reference would make the whole future `!Send`.
     let mut reads = futures_util::stream::iter(chosen)
-        .map(|pack| settled(context, health, topology, pack))
+        .map(|pack| check_current(context, health, topology, pack))
         .buffered(CHECK_PACKS_IN_FLIGHT);
-    while let Some(seen) = reads.next().await {
-        let Seen { no, shards, chunks, bytes, lengths, damage } = seen?;
+    while let Some(result) = reads.next().await {
+        let PackResult { no, shards, chunks, bytes, lengths, damage } = result?;
         facts.lengths.insert(no, lengths);
         report.shards += shards;
         report.chunks += chunks;
@@ -161,18 +161,18 @@ async fn read_packs(
 
 /// Checks one pack. Shards can move during the read, so damage only counts if the pack's record is
 /// still current.
-async fn settled(
+async fn check_current(
     context: &Context,
     health: &NodeHealth,
     topology: &Topology,
     mut pack: PackRecord,
-) -> Result<Seen> {
-    let mut seen = deep(context, health, topology, &pack).await?;
+) -> Result<PackResult> {
+    let mut result = check_pack(context, health, topology, &pack).await?;
     for _ in 0..READ_AGAIN_MAX {
         // Corruption was really observed, even if the shard has been repaired since.
-        let rotten =
+        let is_corrupt =
             |damage: &DamagedPack| damage.shards.iter().any(|shard| shard.trouble == Trouble::Corrupt);
-        if seen.damage.as_ref().is_none_or(rotten) {
+        if result.damage.as_ref().is_none_or(is_corrupt) {
             break;
         }
         let page = context.api.list_packs(context.ring.keys().repo(), pack.no).await?;
@@ -180,16 +180,16 @@ async fn settled(
             Some(now) if now == pack => break,
             Some(now) => pack = now,
             // The pack was garbage-collected after it was listed.
-            None => return Ok(Seen { damage: None, ..seen }),
+            None => return Ok(PackResult { damage: None, ..result }),
         }
         let topology = context.api.topology().await?;
-        seen = deep(context, health, &topology, &pack).await?;
+        result = check_pack(context, health, &topology, &pack).await?;
     }
-    Ok(seen)
+    Ok(result)
 }
 
 /// The result of checking one pack.
-struct Seen {
+struct PackResult {
     no: PackNo,
     lengths: Vec<(u32, u32)>,
     shards: u64,
@@ -199,12 +199,12 @@ struct Seen {
 }
 
 /// Reads a pack's data shards, has the nodes verify its parity shards, and decrypts every chunk.
-async fn deep(
+async fn check_pack(
     context: &Context,
     health: &NodeHealth,
     topology: &Topology,
     pack: &PackRecord,
-) -> Result<Seen> {
+) -> Result<PackResult> {
     let (mut data, mut bad) = (Vec::new(), Vec::new());
     let io = context.shards.as_ref();
     let reads = (0..pack.stripe.shards.len() as u8).map(|index| check_shard(io, health, pack, index));
@@ -217,21 +217,21 @@ async fn deep(
     let whole = if data.len() == pack.stripe.scheme.k() {
         Ok(join(&data, pack.len))
     } else {
-        again(context, health, pack).await
+        reconstruct(context, health, pack).await
     };
     drop(data);
     let (mut chunks, mut problems, mut lengths) = (0, Vec::new(), Vec::new());
     match whole {
         Ok(bytes) => {
-            let mut opened = take_apart(context, pack, bytes.clone()).await;
+            let mut opened = open_on_pool(context, pack, bytes.clone()).await;
             if let Some(error) = opened.later.take()
                 && context.ring.learn_for(&error).await
             {
-                opened = take_apart(context, pack, bytes).await;
+                opened = open_on_pool(context, pack, bytes).await;
             }
             chunks = opened.spans.len() as u64;
             (problems, lengths) = (opened.problems, opened.lengths);
-            compare(context, pack, &opened.spans, &mut problems).await?;
+            compare_with_catalogue(context, pack, &opened.spans, &mut problems).await?;
         }
         Err(why) => problems.push(why),
     }
@@ -242,7 +242,7 @@ async fn deep(
         shards: bad,
         problems,
     });
-    Ok(Seen {
+    Ok(PackResult {
         no: pack.no,
         lengths,
         shards: pack.stripe.shards.len() as u64,
@@ -301,7 +301,7 @@ fn describe(topology: &Topology, index: u8, node: Option<NodeId>, error: &Option
 }
 
 /// Reconstructs a pack from parity when a data shard is bad.
-async fn again(context: &Context, health: &NodeHealth, pack: &PackRecord) -> Result<Bytes, String> {
+async fn reconstruct(context: &Context, health: &NodeHealth, pack: &PackRecord) -> Result<Bytes, String> {
     let io = context.shards.as_ref();
     gather_pack(io, &pack.stripe, pack.repo, pack.len, None, &|_| 0, health)
         .await
@@ -326,7 +326,7 @@ struct Opened {
     later: Option<Error>,
 }
 
-async fn take_apart(context: &Context, pack: &PackRecord, bytes: Bytes) -> Opened {
+async fn open_on_pool(context: &Context, pack: &PackRecord, bytes: Bytes) -> Opened {
     let (keys, record) = (context.ring.keys().clone(), pack.clone());
     compute(context.host.compute.as_ref(), move || open_pack(&keys, &record, &bytes)).await
 }
@@ -365,7 +365,7 @@ fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
 }
 
 /// Checks that each chunk that the catalogue places in this pack is where the pack's table says.
-async fn compare(
+async fn compare_with_catalogue(
     context: &Context,
     pack: &PackRecord,
     spans: &[ChunkSpan],

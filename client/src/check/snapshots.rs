@@ -25,7 +25,7 @@ pub(super) async fn check(
     report: &mut Report,
     progress: &dyn Progress,
 ) -> Result<()> {
-    let (mut sound, mut told) = (BTreeSet::new(), BTreeSet::new());
+    let (mut intact, mut reported) = (BTreeSet::new(), BTreeSet::new());
     let listing = snapshots(context.api.as_ref(), &context.ring, &Filter::default()).await?;
     for Unreadable { id, why, .. } in listing.unreadable {
         report.snapshots += 1;
@@ -34,11 +34,11 @@ pub(super) async fn check(
     }
     for snapshot in listing.snapshots {
         report.snapshots += 1;
-        let mut look = Look::new(context, facts, &sound);
-        look.snapshot(&snapshot, report).await?;
-        let Look { visited, found, count, .. } = look;
+        let mut first = SnapshotWalk::new(context, facts, &intact);
+        first.snapshot(&snapshot, report).await?;
+        let SnapshotWalk { visited, found, count, .. } = first;
         if count == 0 {
-            sound.extend(visited);
+            intact.extend(visited);
             continue;
         }
         // A snapshot that was forgotten during the check no longer needs its data.
@@ -50,9 +50,13 @@ pub(super) async fn check(
         if count > found.len() as u64 {
             // The list was truncated, so a second walk reports every problem as it finds it.
             // Directories shared between snapshots are reported once.
-            let mut again = Look { tell: Some(progress), visited: told, ..Look::new(context, facts, &sound) };
+            let mut again = SnapshotWalk {
+                sink: Some(progress),
+                visited: reported,
+                ..SnapshotWalk::new(context, facts, &intact)
+            };
             again.snapshot(&snapshot, &mut Report::default()).await?;
-            told = again.visited;
+            reported = again.visited;
         } else {
             for (path, why) in &found {
                 progress.event(Event::Problem { path, why });
@@ -64,38 +68,38 @@ pub(super) async fn check(
 }
 
 /// The walk of one snapshot.
-struct Look<'a> {
+struct SnapshotWalk<'a> {
     context: &'a Context,
     facts: &'a PackFacts,
-    sound: &'a BTreeSet<ChunkId>,
+    intact: &'a BTreeSet<ChunkId>,
     visited: BTreeSet<ChunkId>,
     /// Chunks pending lookup, each with the file that needs it.
-    asked: Vec<(Placed, Arc<RelPath>)>,
+    pending: Vec<(Placed, Arc<RelPath>)>,
     found: Vec<(Vec<u8>, String)>,
     count: u64,
     /// The last path with a problem.
     last: Vec<u8>,
     /// If set, receives every problem immediately.
-    tell: Option<&'a dyn Progress>,
+    sink: Option<&'a dyn Progress>,
 }
 
-impl<'a> Look<'a> {
-    fn new(context: &'a Context, facts: &'a PackFacts, sound: &'a BTreeSet<ChunkId>) -> Look<'a> {
-        Look {
+impl<'a> SnapshotWalk<'a> {
+    fn new(context: &'a Context, facts: &'a PackFacts, intact: &'a BTreeSet<ChunkId>) -> SnapshotWalk<'a> {
+        SnapshotWalk {
             context,
             facts,
-            sound,
+            intact,
             visited: BTreeSet::new(),
-            asked: vec![],
+            pending: vec![],
             found: vec![],
             count: 0,
             last: vec![],
-            tell: None,
+            sink: None,
         }
     }
 
     async fn snapshot(&mut self, snapshot: &Snapshot, report: &mut Report) -> Result<()> {
-        if self.sound.contains(&snapshot.info.root) || !self.visited.insert(snapshot.info.root) {
+        if self.intact.contains(&snapshot.info.root) || !self.visited.insert(snapshot.info.root) {
             return Ok(());
         }
         report.dirs += 1;
@@ -105,12 +109,14 @@ impl<'a> Look<'a> {
                 Step::Entry(path, entry) => (path, entry),
                 Step::Leave(_) => continue,
                 Step::Broken(path, error) => {
-                    self.passing(error, &path).await?;
+                    self.record_or_abort(error, &path).await?;
                     continue;
                 }
             };
             match entry.node {
-                Node::Dir { root } if self.sound.contains(&root) || !self.visited.insert(root) => walk.skip(),
+                Node::Dir { root } if self.intact.contains(&root) || !self.visited.insert(root) => {
+                    walk.skip()
+                }
                 Node::Dir { .. } => report.dirs += 1,
                 Node::File { size, content } => {
                     report.files += 1;
@@ -126,14 +132,14 @@ impl<'a> Look<'a> {
     async fn file(&mut self, path: Arc<RelPath>, size: u64, mut chunks: ContentIter) -> Result<()> {
         loop {
             match chunks.next_within(size).await {
-                Ok(Some(placed)) => self.asked.push((placed, path.clone())),
+                Ok(Some(placed)) => self.pending.push((placed, path.clone())),
                 Ok(None) => break,
                 Err(error) => {
-                    self.passing(error, &path).await?;
+                    self.record_or_abort(error, &path).await?;
                     break;
                 }
             }
-            if self.asked.len() >= LOOKUP_CHUNKS_MAX {
+            if self.pending.len() >= LOOKUP_CHUNKS_MAX {
                 self.look_up().await?;
             }
         }
@@ -141,8 +147,8 @@ impl<'a> Look<'a> {
     }
 
     async fn look_up(&mut self) -> Result<()> {
-        let asked = std::mem::take(&mut self.asked);
-        for batch in asked.chunks(LOOKUP_CHUNKS_MAX) {
+        let pending = std::mem::take(&mut self.pending);
+        for batch in pending.chunks(LOOKUP_CHUNKS_MAX) {
             let ids: Vec<_> = batch.iter().map(|(used, _)| used.id).collect();
             let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
             for ((used, path), place) in batch.iter().zip(&located.places) {
@@ -155,7 +161,7 @@ impl<'a> Look<'a> {
     }
 
     /// Records damage as a problem. Other errors, such as an unreachable cluster, abort the check.
-    async fn passing(&mut self, error: Error, path: &RelPath) -> Result<()> {
+    async fn record_or_abort(&mut self, error: Error, path: &RelPath) -> Result<()> {
         match error {
             Error::Corrupt { .. } | Error::Unreadable { .. } | Error::Protocol(_) => {
                 // Flush pending lookups first, to keep problems in walk order.
@@ -174,7 +180,7 @@ impl<'a> Look<'a> {
         if self.last == path {
             return;
         }
-        if let Some(progress) = self.tell {
+        if let Some(progress) = self.sink {
             progress.event(Event::Problem { path: &path, why: &why });
         }
         self.last.clone_from(&path);

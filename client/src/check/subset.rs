@@ -60,7 +60,7 @@ impl std::str::FromStr for Subset {
 }
 
 /// Selects the packs to read, one at a time in pack order.
-pub(super) struct Chooser {
+pub(super) struct PackSelector {
     pub(super) subset: Subset,
     /// Bytes of all packs.
     total: u64,
@@ -71,14 +71,14 @@ pub(super) struct Chooser {
     lowest: u64,
 }
 
-impl Chooser {
+impl PackSelector {
     pub(super) fn new(subset: Subset, total: u64, salt: [u8; 16], lowest: u64) -> Self {
         let left = match subset {
             Subset::From(_, Share::Bytes(bytes)) => bytes,
             Subset::From(_, Share::Percent(percent)) => (total as f64 * percent / 100.0).ceil() as u64,
             _ => 0,
         };
-        Chooser { subset, total, left, salt, lowest }
+        PackSelector { subset, total, left, salt, lowest }
     }
 
     pub(super) fn takes(&mut self, pack: &PackRecord) -> bool {
@@ -92,8 +92,8 @@ impl Chooser {
                     Share::Percent(percent) => percent / 100.0,
                     Share::Bytes(bytes) => bytes as f64 / self.total.max(1) as f64,
                 };
-                let drawn = draw(&self.salt, pack);
-                drawn == self.lowest || (drawn as f64) < wanted * u64::MAX as f64
+                let key = sample_key(&self.salt, pack);
+                key == self.lowest || (key as f64) < wanted * u64::MAX as f64
             }
             Subset::From(..) => {
                 let takes = self.left > 0;
@@ -105,7 +105,7 @@ impl Chooser {
 }
 
 /// Returns a pack's pseudo-random sample key for this salt.
-pub(super) fn draw(salt: &[u8; 16], pack: &PackRecord) -> u64 {
+pub(super) fn sample_key(salt: &[u8; 16], pack: &PackRecord) -> u64 {
     first_bytes(&checksum(&[salt, pack.id.as_bytes()]))
 }
 

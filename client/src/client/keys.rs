@@ -6,10 +6,10 @@
 use super::put_only::PutOnly;
 use super::repository::Repository;
 use super::{Client, SealedRepository};
-use crate::api::second_word;
+use crate::api::await_confirmation;
 use crate::crypto::{
-    Epochs, Held, KdfParams, MasterKey, PutKeys, RepoKeys, Secret, SlotInfo, SlotNote, Unlocked, WrongSecret,
-    describe, is_ring, open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
+    Epochs, KdfParams, MasterKey, PutKeys, RepoKeys, Secret, SlotContent, SlotInfo, SlotNote, Unlocked,
+    WrongSecret, describe, is_ring, open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
 };
 use crate::error::{Error, Result};
 use crate::format::RepoConfig;
@@ -73,7 +73,7 @@ impl Client {
     }
 
     /// Tries the record's slots on the compute pool, because key derivation is slow.
-    async fn open_with<K: Held + Send + 'static>(
+    async fn open_with<K: SlotContent + Send + 'static>(
         &self,
         record: &RepoRecord,
         secret: Secret,
@@ -85,7 +85,7 @@ impl Client {
     }
 
     /// Builds and test-opens a slot that wraps `held`. `root` is the repository's root key.
-    pub(super) async fn new_slot<K: Held + PartialEq + Send + 'static>(
+    pub(super) async fn new_slot<K: SlotContent + PartialEq + Send + 'static>(
         &self,
         repo: RepoId,
         root: &MasterKey,
@@ -96,7 +96,7 @@ impl Client {
             (root.clone(), held.clone(), new.clone(), self.0.host.entropy.clone());
         let made = move || {
             let slot = wrap(repo, &root, &held, &new.secret, new.kdf, &new.note, entropy.as_ref());
-            opened_once(repo, slot, &held, &new.secret)
+            test_open(repo, slot, &held, &new.secret)
         };
         compute(self.0.host.compute.as_ref(), made).await
     }
@@ -111,13 +111,13 @@ impl Client {
         let (root, new, entropy) = (root.clone(), new.clone(), self.0.host.entropy.clone());
         let made = move || {
             let slot = wrap_1(&root, &new.secret, new.kdf, entropy.as_ref());
-            opened_once(repo, slot, &root, &new.secret)
+            test_open(repo, slot, &root, &new.secret)
         };
         compute(self.0.host.compute.as_ref(), made).await
     }
 }
 
-fn opened_once<K: Held + PartialEq>(
+fn test_open<K: SlotContent + PartialEq>(
     repo: RepoId,
     slot: Option<Vec<u8>>,
     held: &K,
@@ -129,12 +129,12 @@ fn opened_once<K: Held + PartialEq>(
     let opened = open_slots_of(repo, std::slice::from_ref(&slot), secret);
     match opened.ok().filter(|opened: &Unlocked<K>| opened.root == *held) {
         Some(opened) => Ok((slot, opened)),
-        None => Err(unopened("right after it was made")),
+        None => Err(slot_error("right after it was made")),
     }
 }
 
 /// The error for a new slot that fails its test open.
-fn unopened(when: &str) -> Error {
+fn slot_error(when: &str) -> Error {
     Error::corrupt(
         "the new key slot",
         format!("it does not open {when}: this machine or the cluster is failing"),
@@ -144,25 +144,25 @@ fn unopened(when: &str) -> Error {
 impl Repository {
     /// Lists the repository's keys.
     pub async fn keys(&self) -> Result<Vec<Key>> {
-        let (record, unlocked) = self.0.ring.present().await?;
+        let (record, unlocked) = self.0.ring.reload().await?;
         let slots = describe(record.id, &unlocked.root, &record.key_slots);
         Ok(slots.into_iter().map(|slot| Key { current: slot.id == unlocked.slot, slot }).collect())
     }
 
     /// Adds a key.
     pub async fn add_key(&self, new: &NewKey) -> Result<SlotInfo> {
-        let (record, unlocked) = self.0.ring.present().await?;
+        let (record, unlocked) = self.0.ring.reload().await?;
         self.add(&record, &unlocked.root, &unlocked.root, new).await
     }
 
     /// Adds a put-only key, which can add snapshots but cannot read or change anything.
     pub async fn add_put_only_key(&self, new: &NewKey) -> Result<SlotInfo> {
-        let (record, unlocked) = self.0.ring.present().await?;
+        let (record, unlocked) = self.0.ring.reload().await?;
         let put = PutKeys::of(self.keys_of(), self.config().plain());
         self.add(&record, &unlocked.root, &put, new).await
     }
 
-    async fn add<K: Held + PartialEq + Send + 'static>(
+    async fn add<K: SlotContent + PartialEq + Send + 'static>(
         &self,
         record: &RepoRecord,
         root: &MasterKey,
@@ -182,7 +182,7 @@ impl Repository {
 
     /// Atomically replaces the key in use with a new one, and switches this handle to it.
     pub async fn change_key(&self, new: &NewKey) -> Result<SlotInfo> {
-        let (record, unlocked) = self.0.ring.present().await?;
+        let (record, unlocked) = self.0.ring.reload().await?;
         let root = &unlocked.root;
         let (slot, _) = self.client().new_slot(record.id, root, root, new).await?;
         let mut slots = record.key_slots.clone();
@@ -196,7 +196,7 @@ impl Repository {
     /// Removes the key with this id prefix. The key in use cannot be removed, so one always
     /// remains.
     pub async fn remove_key(&self, id: &str) -> Result<SlotInfo> {
-        let (record, unlocked) = self.0.ring.present().await?;
+        let (record, unlocked) = self.0.ring.reload().await?;
         let known = describe(record.id, &unlocked.root, &record.key_slots);
         let fits: Vec<&SlotInfo> = known.iter().filter(|slot| slot.id.to_string().starts_with(id)).collect();
         let gone = match fits.as_slice() {
@@ -226,7 +226,7 @@ impl Repository {
     /// Returns the epoch number, counted from 0, and the keys that open it, which are the same as
     /// before.
     pub async fn rotate_keys(&self, note: &SlotNote) -> Result<(u16, Vec<SlotInfo>)> {
-        let (record, unlocked) = self.0.ring.present().await?;
+        let (record, unlocked) = self.0.ring.reload().await?;
         let (repo, entropy) = (record.id, self.host().entropy.as_ref());
         let (root, secret) = (MasterKey::new(entropy), MasterKey::new(entropy));
         let epochs = epochs_of(&record, &unlocked)?.and_another(secret);
@@ -246,11 +246,11 @@ impl Repository {
             again.filter(|again| Epochs::open(repo, &again.root, slots).as_ref() == Ok(&epochs))
         };
         if opens(&slots).is_none() {
-            return Err(unopened("right after it was made"));
+            return Err(slot_error("right after it was made"));
         }
         self.set_slots(&record, slots).await?;
-        let (written, _) = self.0.ring.present().await?;
-        let now = opens(&written.key_slots).ok_or_else(|| unopened("as it was stored"))?;
+        let (written, _) = self.0.ring.reload().await?;
+        let now = opens(&written.key_slots).ok_or_else(|| slot_error("as it was stored"))?;
         self.0.ring.use_slot(now);
         Ok((epochs.newest(), describe(repo, &root, &written.key_slots)))
     }
@@ -261,13 +261,13 @@ impl Repository {
         // A compromised node could acknowledge a key removal without committing it, so repeat the
         // change through another node. The change is idempotent.
         if let Some(others) = self.client().0.api.elsewhere() {
-            second_word(others.change_repository(self.id(), change)).await?;
+            await_confirmation(others.change_repository(self.id(), change)).await?;
         }
         Ok(())
     }
 
     /// Writes `slots`, which include one for `new`, then reads that slot back and opens it.
-    async fn write_slots<K: Held + PartialEq + Send + 'static>(
+    async fn write_slots<K: SlotContent + PartialEq + Send + 'static>(
         &self,
         seen: &RepoRecord,
         slots: Vec<Vec<u8>>,
@@ -278,11 +278,13 @@ impl Repository {
         self.set_slots(seen, slots).await?;
         let written = self.client().0.api.get_repository(self.name()).await?;
         let opened = self.client().open_with::<K>(&written, new.secret.clone()).await;
-        let opened =
-            opened.ok().filter(|opened| opened.root == *held).ok_or_else(|| unopened("as it was stored"))?;
+        let opened = opened
+            .ok()
+            .filter(|opened| opened.root == *held)
+            .ok_or_else(|| slot_error("as it was stored"))?;
         let known = describe(written.id, root, &written.key_slots);
         let info = known.into_iter().find(|slot| slot.id == opened.slot);
-        Ok((info.ok_or_else(|| unopened("as it was stored"))?, opened))
+        Ok((info.ok_or_else(|| slot_error("as it was stored"))?, opened))
     }
 }
 

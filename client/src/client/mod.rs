@@ -20,7 +20,7 @@ use crate::fetch::{Avoid, Costs, Line};
 use crate::format::RepoConfig;
 use crate::local;
 use crate::progress::{Progress, Silent};
-use crate::transport::failover::Conversation;
+use crate::transport::failover::FailoverConnection;
 pub use crate::transport::grpc::Freshness;
 use crate::transport::{GrpcCatalogue, Operator, ScrubResult, export, scrub};
 use farshore_core::catalogue::{RepoRecord, Upkeep};
@@ -118,11 +118,11 @@ impl Client {
         let tls = Tls::new(&profile.credentials(), host.clock.clone());
         let tls = Arc::new(tls.map_err(|e| Error::Credential(e.to_string()))?);
         let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
-        let conversation =
-            Conversation::new(host.net.clone(), tls, host.entropy.clone(), &profile.endpoints)?;
-        let conversation = Arc::new(conversation);
-        let operator = Arc::new(Operator::new(conversation.clone(), host.entropy.clone()));
-        let api = Arc::new(GrpcCatalogue::new(conversation, peers.clone(), freshness));
+        let connection =
+            FailoverConnection::new(host.net.clone(), tls, host.entropy.clone(), &profile.endpoints)?;
+        let connection = Arc::new(connection);
+        let operator = Arc::new(Operator::new(connection.clone(), host.entropy.clone()));
+        let api = Arc::new(GrpcCatalogue::new(connection, peers.clone(), freshness));
         let topology = api.topology().await?;
         if topology.cluster != profile.cluster {
             return Err(Error::Credential("the profile belongs to another cluster".into()));
@@ -202,10 +202,10 @@ impl Client {
     /// Returns a client with upload and download rate limits.
     #[must_use]
     pub fn limited(&self, up: Option<Limits>, down: Option<Limits>) -> Client {
-        let line = |limits| Arc::new(Line::new(limits, self.0.host.clock.clone(), local::utc_offset_min));
-        let (inner, down) = (self.0.shards.clone(), down.map(line));
-        let shards: Arc<dyn ShardIo> = match up.map(line) {
-            Some(line) => Arc::new(Sending { inner, line }),
+        let limiter = |limits| Arc::new(Line::new(limits, self.0.host.clock.clone(), local::utc_offset_min));
+        let (inner, down) = (self.0.shards.clone(), down.map(limiter));
+        let shards: Arc<dyn ShardIo> = match up.map(limiter) {
+            Some(limiter) => Arc::new(Sending { inner, line: limiter }),
             None => inner,
         };
         Client(Arc::new(Parts { shards, down, ..self.0.as_ref().clone() }))
@@ -214,7 +214,7 @@ impl Client {
     /// Returns a client that reports notices, such as an unreadable snapshot, to `notices`.
     /// Repositories opened earlier are not affected.
     #[must_use]
-    pub fn telling(&self, notices: Arc<dyn Progress>) -> Client {
+    pub fn with_notices(&self, notices: Arc<dyn Progress>) -> Client {
         Client(Arc::new(Parts { notices, ..self.0.as_ref().clone() }))
     }
 
@@ -265,7 +265,7 @@ impl Client {
     }
 
     /// Returns each node's background scrub progress, or the error from asking it.
-    pub async fn scrub_standing(
+    pub async fn scrub_status(
         &self,
         nodes: &[NodeId],
     ) -> Result<BTreeMap<NodeId, std::result::Result<ScrubStatusReply, String>>> {
@@ -273,7 +273,7 @@ impl Client {
         let direct = direct.ok_or_else(|| Error::Invalid("this cluster cannot be asked".into()))?;
         // Fetching the topology refreshes the node addresses.
         self.topology().await?;
-        Ok(scrub::standing(&direct.peers, nodes).await)
+        Ok(scrub::status(&direct.peers, nodes).await)
     }
 
     /// Returns the administration API.
@@ -328,7 +328,7 @@ impl Client {
         config: RepoConfig,
         for_old: bool,
     ) -> Result<Repository> {
-        let name = named(name)?;
+        let name = parse_name(name)?;
         match self.0.api.get_repository(&name).await {
             Err(Error::RepositoryMissing(_)) => {}
             Ok(_) => return Err(Error::RepositoryExists(name.to_string())),
@@ -351,7 +351,7 @@ impl Client {
 
     /// Finds a repository by name.
     pub async fn find_repository(&self, name: &str) -> Result<SealedRepository> {
-        self.0.api.get_repository(&named(name)?).await.map(SealedRepository)
+        self.0.api.get_repository(&parse_name(name)?).await.map(SealedRepository)
     }
 
     /// Unlocks a repository with a passphrase.
@@ -372,6 +372,6 @@ fn no_such_region(region: &Region, nodes: &[NodeRecord]) -> Error {
     Error::Invalid(format!("no node is in region {region}; there are: {regions}"))
 }
 
-fn named(name: &str) -> Result<Name> {
+fn parse_name(name: &str) -> Result<Name> {
     name.parse().map_err(|e: farshore_core::topology::BadName| Error::Invalid(e.to_string()))
 }

@@ -12,7 +12,7 @@ use crate::crypto::{PutKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::RepoConfig;
-use crate::keyring::{newest, shown};
+use crate::keyring::{fetch_records, newest};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
 use farshore_core::catalogue::{RepoRecord, SnapshotKind};
@@ -66,8 +66,8 @@ impl PutOnly {
         }
         let parts = &self.client.0;
         // Policy and keys may have changed since the repository was opened.
-        let shown = shown(parts.api.as_ref(), self.name()).await?;
-        let (repo, put) = newest(shown, |repo| match reopen(repo.id, &repo.key_slots, &self.unlocked) {
+        let records = fetch_records(parts.api.as_ref(), self.name()).await?;
+        let (repo, put) = newest(records, |repo| match reopen(repo.id, &repo.key_slots, &self.unlocked) {
             Ok(opened) => Ok((opened.root.epoch(), opened.root)),
             Err(WrongSecret) => Err(Error::WrongPassword(self.name().to_string())),
         })?;

@@ -106,7 +106,7 @@ impl Repository {
     }
     /// Reloads the keys, so that new data is sealed in the newest epoch.
     pub(crate) async fn newest_keys(&self) -> Result<RepoKeys> {
-        self.0.ring.present().await?;
+        self.0.ring.reload().await?;
         Ok(self.repo_keys())
     }
     pub(super) fn keys_of(&self) -> &RepoKeys {
@@ -114,12 +114,12 @@ impl Repository {
     }
     /// Returns read statistics since the repository was opened: bytes, bad shards and unreachable
     /// nodes.
-    pub fn met(&self) -> Met {
+    pub fn read_stats(&self) -> Met {
         self.0.watch.met()
     }
 
     /// Lists the snapshots, oldest first. Unreadable ones are skipped and reported to
-    /// [`Client::telling`].
+    /// [`Client::with_notices`].
     pub async fn snapshots(&self, filter: &Filter) -> Result<Vec<Snapshot>> {
         let listing = self.list(filter).await?;
         if let Some(text) = listing.notice() {
@@ -282,7 +282,7 @@ impl Repository {
         // Reload the record. The policy may have changed more than once since the repository was
         // opened, and packs encoded for an outdated one would be rejected. The reload also selects
         // the newest key epoch and fails if our key was removed.
-        let (mut repo, _) = self.0.ring.present().await?;
+        let (mut repo, _) = self.0.ring.reload().await?;
         if mutant(Mutant::StalePolicy) {
             repo.policy = self.policy();
         }
@@ -363,7 +363,7 @@ impl Repository {
             trees: self.0.trees.clone(),
         };
         // Reload the keys, so that data from a newer epoch is not reported as damaged.
-        context.ring.present().await?;
+        context.ring.reload().await?;
         check::run(&context, options, progress).await
     }
 }

@@ -44,7 +44,7 @@ async fn a_copy_that_lacks_something_is_completed_by_the_next_one() {
 
 /// Losing the source cluster must not leave a nearly empty copy as the latest snapshot.
 #[tokio::test]
-async fn a_copy_ends_when_nobody_answers_any_more() {
+async fn a_copy_aborts_when_the_source_is_unreachable() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
     let content = p.content(&[7; 3_000], 1_000).await;
     let root = p.dir(vec![entry(b"a", Node::File { size: 3_000, content })]).await;
@@ -79,7 +79,7 @@ async fn snapshots_of_one_recorded_time_are_all_copied() {
 
 /// Writing a disk does not change its device node, so an image must not be skipped as unchanged.
 #[tokio::test]
-async fn the_image_of_a_disk_is_copied_though_its_times_stand_still() {
+async fn a_disk_image_is_copied_although_its_mtime_is_unchanged() {
     let (mut p, there) = (Planter::new(10_000).await, Planter::new(10_000).await);
     for day in 1..3 {
         let content = p.content(&[day; 3_000], 3_000).await;

@@ -44,7 +44,7 @@ fn epoch_of(salt: &[u8; SALT_BYTES], mark: [u8; 2]) -> Option<u16> {
 type Message<'a> = &'a dyn Fn(&EpochKeys, &[u8; SALT_BYTES]) -> [u8; 32];
 
 /// Seals in place with the newest epoch's keys, or with those of our put-only run.
-fn seal_now(
+fn seal_current(
     keys: &RepoKeys,
     salt: [u8; SALT_BYTES],
     mut aad: Vec<u8>,
@@ -126,7 +126,7 @@ pub fn seal_chunk(
     salt: [u8; SALT_BYTES],
     buffer: &mut Vec<u8>,
 ) {
-    seal_now(keys, salt, chunk_aad(keys, id, kind), buffer, &|keys, salt| chunk_key(keys, id, salt));
+    seal_current(keys, salt, chunk_aad(keys, id, kind), buffer, &|keys, salt| chunk_key(keys, id, salt));
 }
 
 /// Opens a sealed chunk into a reusable buffer and returns the plaintext.
@@ -150,7 +150,7 @@ pub fn seal_blob(keys: &RepoKeys, entropy: &dyn Entropy, what: &[u8], plain: &[u
     let mut buffer = Vec::with_capacity(plain.len() + SEAL_BYTES + RUN_BYTES);
     buffer.extend_from_slice(&salt);
     buffer.extend_from_slice(plain);
-    seal_now(keys, salt, blob_aad(keys, what), &mut buffer, &blob_key);
+    seal_current(keys, salt, blob_aad(keys, what), &mut buffer, &blob_key);
     buffer
 }
 
@@ -265,7 +265,7 @@ mod tests {
     /// A cloned machine can repeat random bytes. Reusing a key would leak the difference between
     /// two plaintexts and allow forgery.
     #[test]
-    fn texts_sealed_with_the_same_chance_have_keys_of_their_own() {
+    fn repeated_randomness_does_not_reuse_a_key() {
         struct Same;
         impl Entropy for Same {
             fn fill(&self, bytes: &mut [u8]) {

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_sides_agree_and_nobody_else_does() {
+    fn only_the_two_parties_derive_the_key() {
         let [own, other] = [[1; 32], [2; 32]].map(|secret| Private::of("test", &secret));
         let bound = [9; 32];
         let (key, ours) = agree([3; 32], &own.public(), &bound).unwrap();
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn points_that_agree_with_everybody_are_refused() {
+    fn low_order_points_are_refused() {
         let one = std::array::from_fn(|at| u8::from(at == 0));
         for small in [[0; 32], one] {
             assert!(agree([3; 32], &small, &[9; 32]).is_none());

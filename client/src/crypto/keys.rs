@@ -178,7 +178,7 @@ impl RepoKeys {
     pub fn learn(&self, epochs: &Epochs) -> Result<(), BrokenSeal> {
         let mut known = self.epochs.write().unwrap_or_else(PoisonError::into_inner);
         let all: Vec<Epoch> = epochs.secrets().iter().map(Epoch::of).collect();
-        if known.iter().zip(&all).any(|(known, told)| known.keys.seal != told.keys.seal) {
+        if known.iter().zip(&all).any(|(known, new)| known.keys.seal != new.keys.seal) {
             return Err(BrokenSeal::Altered);
         }
         // An older record may arrive after a newer one, so never shrink the list.

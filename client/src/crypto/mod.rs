@@ -21,9 +21,12 @@ pub use recovery::BadRecoveryKey;
 pub use ring::{Epochs, is_ring};
 pub use secret::{KdfParams, Secret, SlotKind};
 pub use slot::{
-    Held, SlotId, SlotInfo, SlotNote, Unlocked, Unwrappable, WrongSecret, describe, open_slots,
+    SlotContent, SlotId, SlotInfo, SlotNote, Unlocked, Unwrappable, WrongSecret, describe, open_slots,
     open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
 };
+
+#[doc(hidden)]
+pub use crate::aliases::repository::crypto::*;
 
 /// Why sealed bytes could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -4,7 +4,7 @@
 use super::exchange::agree;
 use super::keys::{EpochKeys, MasterKey, RepoKeys, wipe};
 use super::ring::Epochs;
-use super::slot::Held;
+use super::slot::SlotContent;
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::RepoId;
 use std::fmt;
@@ -71,7 +71,7 @@ impl PutKeys {
     }
 }
 
-impl Held for PutKeys {
+impl SlotContent for PutKeys {
     const PUT_ONLY: bool = true;
 
     fn write(&self, out: &mut Vec<u8>) {

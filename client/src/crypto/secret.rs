@@ -74,7 +74,7 @@ pub enum SlotKind {
 
 impl SlotKind {
     /// Returns the name used in tables and JSON.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             SlotKind::Passphrase => "passphrase",
             SlotKind::KeyFile => "key-file",
@@ -155,7 +155,7 @@ fn derive(context: &str, secret: &[u8], salt: &[u8; 16]) -> [u8; 32] {
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Secret({})", self.kind.word())
+        write!(f, "Secret({})", self.kind.as_str())
     }
 }
 impl Drop for Secret {

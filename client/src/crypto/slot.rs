@@ -19,6 +19,9 @@ use farshore_core::limits::{KEY_SLOT_BYTES_MAX, KEY_SLOTS_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+#[doc(hidden)]
+pub use crate::aliases::repository::crypto::*;
+
 /// Slot version written before feature level 5. It stays readable.
 const VERSION_1: u8 = 1;
 /// Current slot version.
@@ -90,7 +93,7 @@ pub struct SlotInfo {
 }
 
 /// The key material that a slot wraps.
-pub trait Held: Clone {
+pub trait SlotContent: Clone {
     /// Whether slots with this content are put-only.
     const PUT_ONLY: bool;
     /// Appends the encoded content and reserves space for the tag.
@@ -99,7 +102,7 @@ pub trait Held: Clone {
     fn read(plain: &[u8]) -> Option<Self>;
 }
 
-impl Held for MasterKey {
+impl SlotContent for MasterKey {
     const PUT_ONLY: bool = false;
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -174,7 +177,7 @@ impl SlotKey {
 /// Builds a slot that wraps `held` under `secret`. Deliberately slow for a passphrase, so run it
 /// through `compute`. Returns `None` if the costs are out of bounds or a name in the note is too
 /// long.
-pub fn wrap<K: Held>(
+pub fn wrap<K: SlotContent>(
     repo: RepoId,
     root: &MasterKey,
     held: &K,
@@ -198,7 +201,7 @@ fn head_of(kind: u8, kdf: KdfParams, salt: &[u8; 16], key: &SlotKey) -> Vec<u8> 
     head
 }
 
-fn wrap_own<K: Held>(
+fn wrap_own<K: SlotContent>(
     repo: RepoId,
     root: &MasterKey,
     held: &K,
@@ -216,7 +219,7 @@ fn wrap_own<K: Held>(
 }
 
 /// Wraps `held` to a slot's public key, authenticated by the slot's `vouch` value.
-fn wrap_for<K: Held>(
+fn wrap_for<K: SlotContent>(
     repo: RepoId,
     slot: &Slot<'_>,
     held: &K,
@@ -234,7 +237,7 @@ fn head_aad(repo: RepoId, head: &[u8]) -> Vec<u8> {
 }
 
 /// Seals a slot's content. A root key has a fixed length; put-only content gets a length prefix.
-fn seal_held<K: Held>(key: &[u8; 32], aad: &[u8], held: &K, entropy: &dyn Entropy) -> Vec<u8> {
+fn seal_held<K: SlotContent>(key: &[u8; 32], aad: &[u8], held: &K, entropy: &dyn Entropy) -> Vec<u8> {
     let salt = random(entropy);
     let mut wrapped = vec![0; SALT_BYTES];
     held.write(&mut wrapped);
@@ -317,7 +320,7 @@ pub fn open_slots(repo: RepoId, slots: &[Vec<u8>], secret: &Secret) -> Result<Un
 
 /// Tries each slot that matches the content type and the kind of secret. Skips malformed and too
 /// expensive slots. Deliberately slow, so run it through `compute`.
-pub fn open_slots_of<K: Held>(
+pub fn open_slots_of<K: SlotContent>(
     repo: RepoId,
     slots: &[Vec<u8>],
     secret: &Secret,
@@ -338,7 +341,7 @@ pub fn open_slots_of<K: Held>(
     Err(WrongSecret)
 }
 
-fn open_slot<K: Held>(repo: RepoId, slot: &Slot<'_>, key: &SlotKey) -> Option<K> {
+fn open_slot<K: SlotContent>(repo: RepoId, slot: &Slot<'_>, key: &SlotKey) -> Option<K> {
     let (mut key, aad, sealed) = match (slot.version, slot.wrapped) {
         _ if slot.put_only != K::PUT_ONLY => return None,
         (VERSION_1, Wrapped::Own(sealed)) => (key.0, slot.head.to_vec(), sealed),
@@ -407,9 +410,10 @@ pub fn rewrap(
             return wrap_own(repo, root, root, &by.key, head, note, entropy).ok_or(foreign);
         }
         let Some((note, Some(vouch))) = known else { return Err(Unwrappable::Old(id)) };
-        let front = match slot.put_only {
-            true => wrap_for(repo, &slot, put, &vouch, entropy),
-            false => wrap_for(repo, &slot, root, &vouch, entropy),
+        let front = if slot.put_only {
+            wrap_for(repo, &slot, put, &vouch, entropy)
+        } else {
+            wrap_for(repo, &slot, root, &vouch, entropy)
         };
         seal_note(repo, root, front.ok_or(foreign)?, &note, &vouch, entropy).ok_or(foreign)
     };
@@ -417,7 +421,7 @@ pub fn rewrap(
 }
 
 /// Opens a previously opened slot again and returns its current content.
-pub fn reopen<K: Held>(
+pub fn reopen<K: SlotContent>(
     repo: RepoId,
     slots: &[Vec<u8>],
     before: &Unlocked<K>,
@@ -464,9 +468,10 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
         FORM_FOR | FORM_BY_ANYBODY => rest.split_first_chunk().map(|(theirs, rest)| (Some(theirs), rest))?,
         _ => return None,
     };
-    let (len, rest) = match put_only {
-        true => rest.split_first_chunk().map(|(len, rest)| (usize::from(u16::from_le_bytes(*len)), rest))?,
-        false => (WRAPPED_BYTES, rest),
+    let (len, rest) = if put_only {
+        rest.split_first_chunk().map(|(len, rest)| (usize::from(u16::from_le_bytes(*len)), rest))?
+    } else {
+        (WRAPPED_BYTES, rest)
     };
     let (sealed, note) = rest.split_at_checked(len)?;
     let wrapped = match theirs {

@@ -116,7 +116,7 @@ async fn paths_are_found_by_pattern_case_and_time() {
         for snapshot in all.iter().rev() {
             let mut each =
                 |found: crate::list::ListedEntry| paths.push(String::from_utf8(found.path).unwrap());
-            finder.look(snapshot, &mut each).await.unwrap();
+            finder.search(snapshot, &mut each).await.unwrap();
         }
         paths
     };

@@ -90,9 +90,10 @@ pub struct Placed {
 /// Checks a chunk's plaintext length against what its file's entry records. Everything that reads
 /// or checks files uses this, so `check` fails exactly where a restore would.
 pub fn check_chunk_len(recorded: u32, found: usize) -> Result<()> {
-    match recorded as usize == found {
-        true => Ok(()),
-        false => Err(Error::corrupt("file", "a chunk has another length than its entry says")),
+    if recorded as usize == found {
+        Ok(())
+    } else {
+        Err(Error::corrupt("file", "a chunk has another length than its entry says"))
     }
 }
 
@@ -174,9 +175,10 @@ impl ContentIter {
     /// Checks that the leaf's length matches the weight in its link, which seeking relies on.
     fn check_weight(&self, weight: Option<u64>) -> Result<()> {
         let found: u64 = self.leaf.as_slice().iter().map(|chunk| u64::from(chunk.len)).sum();
-        match weight.is_none_or(|weight| weight == found) {
-            true => Ok(()),
-            false => Err(Error::corrupt("content of a file", "a part of it is not as long as its link says")),
+        if weight.is_none_or(|weight| weight == found) {
+            Ok(())
+        } else {
+            Err(Error::corrupt("content of a file", "a part of it is not as long as its link says"))
         }
     }
 

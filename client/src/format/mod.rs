@@ -25,7 +25,7 @@ mod tests;
 pub use config::RepoConfig;
 pub use content::{Content, ContentBuilder, ContentChunk, ContentIter, Placed};
 pub use nodes::{ChunkSource, NewChunk};
-pub use pool::Spare;
+pub use pool::Pool;
 pub use sealed::{Compression, Opener, Sealer, unseal};
 pub use snapshot::{SnapshotInfo, SnapshotStats, UnreadablePath};
 pub use tree::{DirBuilder, DirIter, Entry, Node};

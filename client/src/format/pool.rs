@@ -3,17 +3,20 @@
 
 use std::sync::{Mutex, MutexGuard};
 
+#[doc(hidden)]
+pub use crate::aliases::repository::pool::*;
+
 /// An object pool. It starts empty and grows to the peak number of concurrent users.
 #[derive(Debug)]
-pub struct Spare<T>(Mutex<Vec<T>>);
+pub struct Pool<T>(Mutex<Vec<T>>);
 
-impl<T> Spare<T> {
+impl<T> Pool<T> {
     /// Runs `work` with exclusive use of a pooled object, calling `make` if the pool is empty.
     pub fn lend<R>(&self, make: impl FnOnce() -> T, work: impl FnOnce(&mut T) -> R) -> R {
         let free = self.all().pop();
-        let mut thing = free.unwrap_or_else(make);
-        let done = work(&mut thing);
-        self.all().push(thing);
+        let mut object = free.unwrap_or_else(make);
+        let done = work(&mut object);
+        self.all().push(object);
         done
     }
 
@@ -23,8 +26,8 @@ impl<T> Spare<T> {
     }
 
     /// Adds an object to the pool.
-    pub fn give(&self, thing: T) {
-        self.all().push(thing);
+    pub fn give(&self, object: T) {
+        self.all().push(object);
     }
 
     fn all(&self) -> MutexGuard<'_, Vec<T>> {
@@ -32,8 +35,8 @@ impl<T> Spare<T> {
     }
 }
 
-impl<T> Default for Spare<T> {
+impl<T> Default for Pool<T> {
     fn default() -> Self {
-        Spare(Mutex::default())
+        Pool(Mutex::default())
     }
 }

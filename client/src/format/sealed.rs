@@ -78,9 +78,10 @@ impl Sealer {
         salt: [u8; SALT_BYTES],
     ) -> Vec<u8> {
         let len = u32::try_from(plain.len()).expect("a chunk is at most CHUNK_BYTES_MAX long").to_le_bytes();
-        let (flag, body) = match self.compress(plain) {
-            true => (FLAG_ZSTD, [&len[..], &self.scratch]),
-            false => (FLAG_RAW, [&[][..], plain]),
+        let (flag, body) = if self.compress(plain) {
+            (FLAG_ZSTD, [&len[..], &self.scratch])
+        } else {
+            (FLAG_RAW, [&[][..], plain])
         };
         let body_len = body[0].len() + body[1].len();
         let mut buffer = if self.padded {
@@ -235,9 +236,10 @@ fn decrypt<'a>(
 }
 
 fn check_name(keys: &RepoKeys, kind: PackKind, id: &ChunkId, plain: &[u8]) -> Result<()> {
-    match keys.chunk_id(kind, plain) == *id {
-        true => Ok(()),
-        false => Err(corrupt(id, "its contents do not match its id")),
+    if keys.chunk_id(kind, plain) == *id {
+        Ok(())
+    } else {
+        Err(corrupt(id, "its contents do not match its id"))
     }
 }
 

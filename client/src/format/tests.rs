@@ -191,11 +191,11 @@ fn key_slots_of_version_2_are_read_and_written_as_ever() {
     let secrets = [Secret::passphrase("passphrase"), key_file, recovery_key];
     for secret in &secrets {
         // This fixture has a version 1 note, which lacks the vouch value needed for rewrapping.
-        let slot = fixtures.readable(secret.kind().word(), &[]);
+        let slot = fixtures.readable(secret.kind().as_str(), &[]);
         assert!(open_slots(REPO, std::slice::from_ref(&slot), secret).unwrap().root == master());
         assert_eq!(describe(REPO, &master(), &[slot])[0].note, Some(note.clone()));
         let slot = wrap(REPO, &master(), &master(), secret, KdfParams::CHEAPEST, &note, &Counting).unwrap();
-        let slot = fixtures.kept(&format!("{}, note 2", secret.kind().word()), &slot);
+        let slot = fixtures.kept(&format!("{}, note 2", secret.kind().as_str()), &slot);
         assert!(open_slots(REPO, std::slice::from_ref(&slot), secret).unwrap().root == master());
         assert_eq!(describe(REPO, &master(), &[slot])[0].note, Some(note.clone()));
     }

@@ -29,7 +29,7 @@ impl Operator {
     pub async fn grant(&self, client: &Name, role: Role, repo: Option<RepoId>) -> Result<bool> {
         let request =
             wire::GrantRequest { client: client.to_string(), role: role.to_string(), repo: repo_bytes(repo) };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { access(channel).grant(request).await }
         });
@@ -40,7 +40,7 @@ impl Operator {
     /// roles and the nodes that may not have applied the change yet.
     pub async fn revoke(&self, client: &Name, repo: Option<RepoId>) -> Result<(u32, Vec<NodeId>)> {
         let request = wire::RevokeRequest { client: client.to_string(), repo: repo_bytes(repo) };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { access(channel).revoke(request).await }
         });
@@ -52,7 +52,7 @@ impl Operator {
     /// access.
     pub async fn clients(&self) -> Result<Vec<KnownClient>> {
         let reply = self
-            .conversation
+            .connection
             .call(|channel| async move { access(channel).list_clients(wire::ListClientsRequest {}).await });
         let clients = list(reply.await?.clients, CLIENTS_MAX, "clients", known_client);
         clients.map_err(|e| Error::Protocol(e.to_string()))

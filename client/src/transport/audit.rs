@@ -25,7 +25,7 @@ pub struct AuditPage {
 impl Operator {
     /// Reads one page of records starting at number `from`. A nonzero `limit` caps the count.
     pub async fn audit(&self, from: u64, limit: u32) -> Result<AuditPage> {
-        let reply = self.conversation.call(move |channel| async move {
+        let reply = self.connection.call(move |channel| async move {
             admin(channel).list_audit(wire::ListAuditRequest { from, limit }).await
         });
         let reply = reply.await?;

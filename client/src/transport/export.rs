@@ -15,8 +15,8 @@ pub async fn export(peers: &Peers, status: &ClusterStatus) -> Result<wire::Expor
     let no_leader =
         || Error::NoQuorum { tried: Vec::new(), last: "no leader is known; ask again in a moment".into() };
     let leader = status.leader.filter(|_| !status.stale).ok_or_else(no_leader)?;
-    let line = peers.channel(leader).ok_or_else(no_leader)?;
-    let mut client = admin(line);
+    let channel = peers.channel(leader).ok_or_else(no_leader)?;
+    let mut client = admin(channel);
     let call = client.export_catalogue(wire::ExportCatalogueRequest {});
     match tokio::time::timeout(Duration::from_millis(EXPORT_CALL_MS), call).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),

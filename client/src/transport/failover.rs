@@ -23,8 +23,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
+#[doc(hidden)]
+pub use crate::aliases::repository::failover::*;
+
 /// A cluster's endpoints and the one currently in use.
-pub struct Conversation {
+pub struct FailoverConnection {
     net: Arc<dyn Net>,
     tls: Arc<Tls>,
     entropy: Arc<dyn Entropy>,
@@ -36,12 +39,12 @@ pub struct Conversation {
     began: Instant,
     /// The connection that excludes the given node. Cached, so that it stays with the node that
     /// works there.
-    elsewhere: Mutex<Option<(NodeId, Arc<Conversation>)>>,
+    elsewhere: Mutex<Option<(NodeId, Arc<FailoverConnection>)>>,
 }
 
 /// The endpoints in failover order, starting at `current`.
 struct Ring {
-    stops: Vec<Stop>,
+    endpoints: Vec<Endpoint>,
     current: usize,
     /// Number of leading endpoints that were configured at the start. They are never skipped.
     own: usize,
@@ -50,11 +53,11 @@ struct Ring {
 impl Ring {
     /// Returns the number of endpoints tried per round.
     fn round(&self) -> usize {
-        self.stops.iter().filter(|stop| !stop.gone).count()
+        self.endpoints.iter().filter(|endpoint| !endpoint.gone).count()
     }
 }
 
-struct Stop {
+struct Endpoint {
     addr: String,
     channel: Option<Channel>,
     answering: Answering,
@@ -62,13 +65,13 @@ struct Stop {
     gone: bool,
 }
 
-impl Stop {
+impl Endpoint {
     fn at(addr: &str) -> Self {
-        Stop { addr: addr.into(), channel: None, answering: Answering::default(), gone: false }
+        Endpoint { addr: addr.into(), channel: None, answering: Answering::default(), gone: false }
     }
 }
 
-impl Conversation {
+impl FailoverConnection {
     /// Starts with a profile's endpoints. Fails with `Invalid` if there are none.
     pub fn new(
         net: Arc<dyn Net>,
@@ -79,8 +82,8 @@ impl Conversation {
         if endpoints.is_empty() {
             return Err(Error::Invalid("the profile names no endpoint; add the address of a node".into()));
         }
-        let stops = endpoints.iter().map(|addr| Stop::at(addr)).collect();
-        Ok(Self::begin(net, tls, entropy, Expect::AnyNode, stops))
+        let endpoints = endpoints.iter().map(|addr| Endpoint::at(addr)).collect();
+        Ok(Self::begin(net, tls, entropy, Expect::AnyNode, endpoints))
     }
 
     fn begin(
@@ -88,14 +91,14 @@ impl Conversation {
         tls: Arc<Tls>,
         entropy: Arc<dyn Entropy>,
         expect: Expect,
-        stops: Vec<Stop>,
+        endpoints: Vec<Endpoint>,
     ) -> Self {
-        Conversation {
+        FailoverConnection {
             net,
             tls,
             entropy,
             expect,
-            ring: Mutex::new(Ring { own: stops.len(), stops, current: 0 }),
+            ring: Mutex::new(Ring { own: endpoints.len(), endpoints, current: 0 }),
             answered: AtomicBool::new(false),
             began: Instant::now(),
             elsewhere: Mutex::default(),
@@ -108,21 +111,22 @@ impl Conversation {
     /// The profile's endpoints come first, because the others may come from the excluded node. That
     /// node may also have falsely reported endpoints as gone, so those are still tried, last.
     pub fn elsewhere(&self) -> Option<Arc<Self>> {
-        let (answering, stops) = {
+        let (answering, endpoints) = {
             let ring = self.ring();
-            let current = &ring.stops[ring.current];
+            let current = &ring.endpoints[ring.current];
             let answering = (*current.answering.lock().expect("lock poisoned"))?;
-            let mut others: Vec<_> = ring.stops.iter().filter(|stop| stop.addr != current.addr).collect();
-            others.sort_by_key(|stop| stop.gone);
-            (answering, others.into_iter().map(|stop| Stop::at(&stop.addr)).collect::<Vec<_>>())
+            let mut others: Vec<_> =
+                ring.endpoints.iter().filter(|endpoint| endpoint.addr != current.addr).collect();
+            others.sort_by_key(|endpoint| endpoint.gone);
+            (answering, others.into_iter().map(|endpoint| Endpoint::at(&endpoint.addr)).collect::<Vec<_>>())
         };
         let mut kept = self.kept();
         if kept.as_ref().is_none_or(|(but, _)| *but != answering) {
-            if stops.is_empty() {
+            if endpoints.is_empty() {
                 return None;
             }
             let (net, tls, entropy) = (self.net.clone(), self.tls.clone(), self.entropy.clone());
-            let others = Self::begin(net, tls, entropy, Expect::AnyNodeBut(answering), stops);
+            let others = Self::begin(net, tls, entropy, Expect::AnyNodeBut(answering), endpoints);
             *kept = Some((answering, Arc::new(others)));
         }
         kept.as_ref().map(|(_, others)| others.clone())
@@ -135,14 +139,14 @@ impl Conversation {
             others.learn(topology);
         }
         let mut ring = self.ring();
-        let Ring { stops, own, .. } = &mut *ring;
+        let Ring { endpoints, own, .. } = &mut *ring;
         // Mark instead of removing, because running calls refer to endpoints by index.
-        stops.iter_mut().skip(*own).for_each(|stop| stop.gone = true);
+        endpoints.iter_mut().skip(*own).for_each(|endpoint| endpoint.gone = true);
         let there = topology.nodes.iter().filter(|n| n.state.counts() && !n.addr.is_empty());
         for node in there.filter(|n| self.expect != Expect::AnyNodeBut(n.id)) {
-            match stops.iter_mut().find(|stop| stop.addr == node.addr) {
-                Some(stop) => stop.gone = false,
-                None => stops.push(Stop::at(&node.addr)),
+            match endpoints.iter_mut().find(|endpoint| endpoint.addr == node.addr) {
+                Some(endpoint) => endpoint.gone = false,
+                None => endpoints.push(Endpoint::at(&node.addr)),
             }
         }
     }
@@ -156,7 +160,7 @@ impl Conversation {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.carry_through(CATALOGUE_CALL_MS, ask).await
+        self.call_with_timeout(CATALOGUE_CALL_MS, ask).await
     }
 
     /// Like [`Self::call`], with a timeout for a full catalogue scan. With the normal timeout, the
@@ -165,7 +169,7 @@ impl Conversation {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.carry_through(LOOK_CALL_MS, ask).await
+        self.call_with_timeout(LOOK_CALL_MS, ask).await
     }
 
     /// Like [`Self::call`], with a timeout for looking up hundreds of rows.
@@ -173,38 +177,38 @@ impl Conversation {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.carry_through(ROWS_CALL_MS, ask).await
+        self.call_with_timeout(ROWS_CALL_MS, ask).await
     }
 
-    async fn carry_through<T, F>(&self, limit_ms: u64, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
+    async fn call_with_timeout<T, F>(&self, limit_ms: u64, ask: impl Fn(Channel) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut budget = Budget::new(self.patience());
+        let mut budget = Budget::new(self.retry_budget());
         let mut tried = Vec::<String>::new();
         let mut distrusted = Vec::<String>::new();
         let (mut failed_in_round, mut leaderless) = (0, None);
         let (mut asked, mut another, mut latest) = (FuturesUnordered::new(), true, 0);
         loop {
             if another {
-                let (at, addr, channel) = self.stop();
+                let (at, addr, channel) = self.current();
                 latest = at;
                 let call = attempt(limit_ms, ask(channel));
                 asked.push(async move { (at, addr, call.await) });
             }
-            let silence = tokio::time::sleep(Duration::from_millis(CONTACT_STEP_MS));
+            let stagger = tokio::time::sleep(Duration::from_millis(CONTACT_STEP_MS));
             let (at, addr, outcome) = tokio::select! {
                 biased;
                 Some(ended) = asked.next() => ended,
-                () = silence, if self.may_ask_beside(failed_in_round + asked.len()) => {
-                    self.turn_from(latest);
+                () = stagger, if self.may_hedge(failed_in_round + asked.len()) => {
+                    self.advance_from(latest);
                     another = true;
                     continue;
                 }
             };
             let error = match outcome {
                 Ok(reply) => {
-                    self.stay(at);
+                    self.stick_to(at);
                     return Ok(reply);
                 }
                 Err(error) => error,
@@ -225,14 +229,14 @@ impl Conversation {
             failed_in_round += 1;
             // Retry a busy node instead of failing over.
             let busy = matches!(&error, Attempt::Error(error) if error.retry() == Retry::Later);
-            let stops = if busy { 1 } else { self.turn_from(at) };
-            another = asked.is_empty() || failed_in_round + asked.len() < stops;
-            if failed_in_round < stops {
+            let round = if busy { 1 } else { self.advance_from(at) };
+            another = asked.is_empty() || failed_in_round + asked.len() < round;
+            if failed_in_round < round {
                 continue;
             }
             failed_in_round = 0;
             // Retrying cannot fix a certificate.
-            let hopeless = matches!(error, Attempt::Distrust(_)) && distrusted.len() >= stops;
+            let hopeless = matches!(error, Attempt::Distrust(_)) && distrusted.len() >= round;
             if hopeless || !budget.pause(self.entropy.as_ref()).await {
                 // A "no quorum" answer is more informative than a timeout.
                 let last = leaderless.map_or(error, |why| Attempt::Error(ApiError::NoQuorum(why)));
@@ -243,49 +247,49 @@ impl Conversation {
 
     /// Returns the total time to retry. It is short before the first answer, because the addresses
     /// are then probably wrong.
-    fn patience(&self) -> Duration {
+    fn retry_budget(&self) -> Duration {
         if !self.answered.load(Ordering::Relaxed) {
             // Confirmation by a second node is optional. With one node left, every confirmation
             // would wait this long.
-            let is_second_word = matches!(self.expect, Expect::AnyNodeBut(_));
-            return Duration::from_millis(if is_second_word { CONNECT_MS } else { FIRST_CONTACT_MS });
+            let is_confirmation = matches!(self.expect, Expect::AnyNodeBut(_));
+            return Duration::from_millis(if is_confirmation { CONNECT_MS } else { FIRST_CONTACT_MS });
         }
         let [least, most] = [RETRY_LEAST_MS, RETRY_BUDGET_MS].map(Duration::from_millis);
         self.began.elapsed().clamp(least, most)
     }
 
     /// Returns the index, address and channel of the current endpoint.
-    fn stop(&self) -> (usize, String, Channel) {
+    fn current(&self) -> (usize, String, Channel) {
         let mut ring = self.ring();
         let at = ring.current;
-        let stop = &mut ring.stops[at];
+        let endpoint = &mut ring.endpoints[at];
         let fresh = || {
-            let (net, tls, answering) = (self.net.clone(), self.tls.clone(), stop.answering.clone());
-            connect_noting(net, tls, stop.addr.clone(), self.expect, answering)
+            let (net, tls, answering) = (self.net.clone(), self.tls.clone(), endpoint.answering.clone());
+            connect_noting(net, tls, endpoint.addr.clone(), self.expect, answering)
         };
-        (at, stop.addr.clone(), stop.channel.get_or_insert_with(fresh).clone())
+        (at, endpoint.addr.clone(), endpoint.channel.get_or_insert_with(fresh).clone())
     }
 
     /// Returns whether to start a parallel attempt: no node has answered yet and untried endpoints
     /// remain.
-    fn may_ask_beside(&self, tried: usize) -> bool {
+    fn may_hedge(&self, tried: usize) -> bool {
         !self.answered.load(Ordering::Relaxed) && tried < self.ring().round()
     }
 
     /// Advances past endpoint `at`, unless another call already has. Returns the number of
     /// endpoints per round.
-    fn turn_from(&self, at: usize) -> usize {
+    fn advance_from(&self, at: usize) -> usize {
         let mut ring = self.ring();
-        let Ring { stops, current, .. } = &mut *ring;
+        let Ring { endpoints, current, .. } = &mut *ring;
         if *current == at {
-            let mut after = (at + 1..stops.len()).chain(0..at);
-            *current = after.find(|next| !stops[*next].gone).unwrap_or(at);
+            let mut after = (at + 1..endpoints.len()).chain(0..at);
+            *current = after.find(|next| !endpoints[*next].gone).unwrap_or(at);
         }
         ring.round()
     }
 
     /// Makes an endpoint that answered the current one.
-    fn stay(&self, at: usize) {
+    fn stick_to(&self, at: usize) {
         self.ring().current = at;
         self.answered.store(true, Ordering::Relaxed);
     }
@@ -294,7 +298,7 @@ impl Conversation {
         self.ring.lock().expect("lock poisoned")
     }
 
-    fn kept(&self) -> MutexGuard<'_, Option<(NodeId, Arc<Conversation>)>> {
+    fn kept(&self) -> MutexGuard<'_, Option<(NodeId, Arc<FailoverConnection>)>> {
         self.elsewhere.lock().expect("lock poisoned")
     }
 }
@@ -383,6 +387,7 @@ fn answered(answer: ApiError) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
     use farshore_core::host::WallClock;
     use farshore_core::host::real::{OsEntropy, SystemClock, TcpNet};
     use farshore_core::id::ClusterId;
@@ -391,7 +396,7 @@ mod tests {
     use farshore_proto::tls::Credentials;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    fn conversation(endpoints: &[&str]) -> Conversation {
+    fn connection(endpoints: &[&str]) -> FailoverConnection {
         let validity = Validity::days(SystemClock.now_ms(), 1);
         let authority = Authority::create(ClusterId([1; 16]), validity).unwrap();
         let own = authority.issue_client(&"me".parse().unwrap(), validity).unwrap();
@@ -403,18 +408,18 @@ mod tests {
         };
         let tls = Arc::new(Tls::new(&credentials, Arc::new(SystemClock)).unwrap());
         let endpoints: Vec<String> = endpoints.iter().map(|e| e.to_string()).collect();
-        Conversation::new(Arc::new(TcpNet), tls, Arc::new(OsEntropy), &endpoints).unwrap()
+        FailoverConnection::new(Arc::new(TcpNet), tls, Arc::new(OsEntropy), &endpoints).unwrap()
     }
 
     /// Makes a call whose answer depends on the current address.
     async fn ask(
-        c: &Conversation,
+        c: &FailoverConnection,
         calls: &AtomicUsize,
         answer: impl Fn(&str) -> Result<u8, Status>,
     ) -> Result<u8, Failure> {
         c.call(|_| {
             calls.fetch_add(1, Ordering::Relaxed);
-            let answer = answer(&c.stop().1).map(Response::new);
+            let answer = answer(&c.current().1).map(Response::new);
             async move { answer }
         })
         .await
@@ -422,7 +427,7 @@ mod tests {
 
     #[tokio::test]
     async fn moves_on_from_dead_nodes_and_stays_with_a_good_one() {
-        let (c, calls) = (conversation(&["a:1", "b:1", "c:1"]), AtomicUsize::new(0));
+        let (c, calls) = (connection(&["a:1", "b:1", "c:1"]), AtomicUsize::new(0));
         let only_c = |addr: &str| if addr == "c:1" { Ok(7) } else { Err(Status::unavailable("dead")) };
         assert_eq!(ask(&c, &calls, only_c).await.unwrap(), 7);
         assert_eq!(calls.swap(0, Ordering::Relaxed), 3, "no pause, one attempt each");
@@ -436,13 +441,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_silent_at_first_contact_is_waited_for_beside_the_next() {
-        let c = conversation(&["a:1", "b:1", "c:1"]);
+    async fn first_contact_tries_endpoints_in_parallel() {
+        let c = connection(&["a:1", "b:1", "c:1"]);
         let (began, silent) = (tokio::time::Instant::now(), AtomicUsize::new(0));
         // The first two never answer.
         let first_to_answer = || async {
             c.call(|_| {
-                let addr = c.stop().1;
+                let addr = c.current().1;
                 silent.fetch_add(usize::from(addr != "c:1"), Ordering::Relaxed);
                 async move {
                     if addr != "c:1" {
@@ -462,12 +467,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn two_first_calls_at_once_pass_over_no_address() {
-        let c = conversation(&["a:1", "b:1", "c:1", "d:1"]);
+        let c = connection(&["a:1", "b:1", "c:1", "d:1"]);
         let began = tokio::time::Instant::now();
         // Only the second answers. If each call advanced the ring, it would be tried last.
         let call = || {
             c.call(|_| {
-                let addr = c.stop().1;
+                let addr = c.current().1;
                 async move {
                     if addr != "b:1" {
                         std::future::pending::<()>().await;
@@ -484,8 +489,8 @@ mod tests {
     /// Endpoints marked as gone must not trigger a duplicate attempt on the only remaining one.
     #[tokio::test(start_paused = true)]
     async fn the_only_address_that_is_left_is_waited_for() {
-        let (c, calls) = (conversation(&["a:1", "b:1"]), AtomicUsize::new(0));
-        c.ring().stops[1].gone = true;
+        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
+        c.ring().endpoints[1].gone = true;
         let slow = c.call(|_| {
             calls.fetch_add(1, Ordering::Relaxed);
             async {
@@ -497,8 +502,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_answers_without_a_quorum_is_believed_over_the_silent() {
-        let (c, calls) = (conversation(&["a:1", "b:1"]), AtomicUsize::new(0));
+    async fn no_quorum_is_reported_instead_of_unreachable() {
+        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
         ask(&c, &calls, |_| Ok(1)).await.unwrap();
         let half = |addr: &str| match addr {
             "a:1" => Err(ApiError::NoQuorum("two of three are missing".into()).into()),
@@ -518,8 +523,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_looks_through_the_catalogue_is_waited_for() {
-        let (c, calls) = (conversation(&["a:1", "b:1"]), AtomicUsize::new(0));
+    async fn catalogue_scans_get_a_longer_timeout() {
+        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
         ask(&c, &calls, |_| Ok(1)).await.unwrap();
         let looked = c.call_long(|_| {
             calls.fetch_add(1, Ordering::Relaxed);
@@ -539,7 +544,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refusal_is_final_and_a_busy_node_is_asked_again() {
-        let (c, calls) = (conversation(&["a:1", "b:1"]), AtomicUsize::new(0));
+        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
         let denied = ask(&c, &calls, |_| Err(ApiError::Denied("no grant".into()).into())).await;
         assert!(matches!(denied, Err(Failure::Answer(ApiError::Denied(_)))));
         assert_eq!(calls.swap(0, Ordering::Relaxed), 1);
@@ -553,7 +558,7 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_of_the_topology_outlive_the_profile() {
-        let (c, calls) = (conversation(&["a:1"]), AtomicUsize::new(0));
+        let (c, calls) = (connection(&["a:1"]), AtomicUsize::new(0));
         let node = |id: u64, addr: &str, state| NodeRecord {
             id: NodeId(id),
             name: format!("n{id}").parse().unwrap(),
@@ -586,22 +591,22 @@ mod tests {
         assert_eq!(ask(&c, &calls, only("newer:1")).await.unwrap(), 3);
         assert_eq!(calls.load(Ordering::Relaxed), 2, "new:1 is passed over");
         // The answering node may have lied about that, so `elsewhere` still tries them.
-        *c.ring().stops[2].answering.lock().unwrap() = Some(NodeId(4));
+        *c.ring().endpoints[2].answering.lock().unwrap() = Some(NodeId(4));
         let others = c.elsewhere().unwrap();
         // The excluded node must not be added back.
         c.learn(&topology);
-        let others: Vec<_> = others.ring().stops.iter().map(|stop| stop.addr.clone()).collect();
+        let others: Vec<_> = others.ring().endpoints.iter().map(|endpoint| endpoint.addr.clone()).collect();
         assert_eq!(others, ["a:1", "newest:1", "new:1"]);
     }
 
     #[tokio::test]
     async fn elsewhere_anybody_answers_but_the_node_that_answers_here() {
-        let c = conversation(&["a:1", "b:1"]);
+        let c = connection(&["a:1", "b:1"]);
         assert!(c.elsewhere().is_none(), "nobody has answered yet");
-        let answers = |node| *c.ring().stops[0].answering.lock().unwrap() = Some(NodeId(node));
+        let answers = |node| *c.ring().endpoints[0].answering.lock().unwrap() = Some(NodeId(node));
         answers(1);
         let others = c.elsewhere().unwrap();
-        assert_eq!((others.expect, others.stop().1.as_str()), (Expect::AnyNodeBut(NodeId(1)), "b:1"));
+        assert_eq!((others.expect, others.current().1.as_str()), (Expect::AnyNodeBut(NodeId(1)), "b:1"));
         assert!(Arc::ptr_eq(&others, &c.elsewhere().unwrap()));
         // Another node may take over the same address.
         answers(2);
@@ -610,9 +615,9 @@ mod tests {
 
     /// With one node left, key lookups must not wait long for a second node.
     #[tokio::test(start_paused = true)]
-    async fn who_never_answers_elsewhere_is_soon_given_up() {
-        let (c, calls) = (conversation(&["a:1", "b:1"]), AtomicUsize::new(0));
-        *c.ring().stops[0].answering.lock().unwrap() = Some(NodeId(1));
+    async fn an_unreachable_second_node_times_out_quickly() {
+        let (c, calls) = (connection(&["a:1", "b:1"]), AtomicUsize::new(0));
+        *c.ring().endpoints[0].answering.lock().unwrap() = Some(NodeId(1));
         let (others, began) = (c.elsewhere().unwrap(), Instant::now());
         ask(&others, &calls, |_| Err(Status::unavailable("dead"))).await.unwrap_err();
         assert!(began.elapsed() < Duration::from_millis(FIRST_CONTACT_MS / 2), "{:?}", began.elapsed());

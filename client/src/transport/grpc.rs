@@ -1,7 +1,7 @@
 //! `CatalogueApi` over gRPC. Every reply is converted and validated here, so a reply that does not
 //! match its request is a protocol error instead of a later panic.
 
-use super::failover::{Conversation, Failure};
+use super::failover::{FailoverConnection, Failure};
 use crate::api::*;
 use crate::error::{Error, Result};
 use async_trait::async_trait;
@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A cluster's catalogue, reached through any node that answers.
 pub struct GrpcCatalogue {
-    conversation: Arc<Conversation>,
+    connection: Arc<FailoverConnection>,
     peers: Arc<Peers>,
     freshness: Freshness,
     feature_level: Arc<AtomicU32>,
@@ -46,8 +46,8 @@ pub enum Freshness {
 
 impl GrpcCatalogue {
     /// Creates the client. Every topology that it fetches updates the addresses in `peers`.
-    pub fn new(conversation: Arc<Conversation>, peers: Arc<Peers>, freshness: Freshness) -> Self {
-        GrpcCatalogue { conversation, peers, freshness, feature_level: Arc::default() }
+    pub fn new(connection: Arc<FailoverConnection>, peers: Arc<Peers>, freshness: Freshness) -> Self {
+        GrpcCatalogue { connection, peers, freshness, feature_level: Arc::default() }
     }
 
     /// Wraps a request with its read consistency.
@@ -59,7 +59,7 @@ impl GrpcCatalogue {
     }
 
     fn learn(&self, topology: &Topology) {
-        self.conversation.learn(topology);
+        self.connection.learn(topology);
         for node in &topology.nodes {
             self.peers.set(node.id, &node.addr);
         }
@@ -74,7 +74,7 @@ macro_rules! ask {
     };
     ($self:ident, $how:ident, $client:ident . $method:ident, $request:expr) => {{
         let (request, freshness) = ($request, $self.freshness);
-        $self.conversation.$how(move |channel| {
+        $self.connection.$how(move |channel| {
             let request = GrpcCatalogue::ask(request.clone(), freshness);
             async move { $client(channel).$method(request).await }
         })
@@ -86,12 +86,12 @@ fn bytes(id: &[u8]) -> Bytes {
 }
 
 /// Maps a reply conversion failure to a protocol error.
-fn odd(error: ApiError) -> Error {
+fn protocol_error(error: ApiError) -> Error {
     Error::Protocol(error.to_string())
 }
 
 /// Fails unless the reply has one result per requested item.
-fn one_each(what: &str, asked: usize, answered: usize) -> Result<()> {
+fn check_reply_len(what: &str, asked: usize, answered: usize) -> Result<()> {
     if asked == answered {
         return Ok(());
     }
@@ -99,7 +99,7 @@ fn one_each(what: &str, asked: usize, answered: usize) -> Result<()> {
 }
 
 /// Fails if the caller exceeded a batch limit.
-fn within(what: &str, count: usize, max: usize) -> Result<()> {
+fn check_batch_len(what: &str, count: usize, max: usize) -> Result<()> {
     if count <= max {
         Ok(())
     } else {
@@ -120,7 +120,7 @@ impl CatalogueApi for GrpcCatalogue {
     async fn topology(&self) -> Result<Topology> {
         let reply = ask!(self, catalogue.get_topology, wire::GetTopologyRequest {}).await?;
         self.feature_level.store(reply.feature_level, Ordering::Relaxed);
-        let topology = topology_of(reply).map_err(odd)?;
+        let topology = topology_of(reply).map_err(protocol_error)?;
         self.learn(&topology);
         Ok(topology)
     }
@@ -133,7 +133,7 @@ impl CatalogueApi for GrpcCatalogue {
             Failure::Answer(ApiError::Exists(_)) => Error::RepositoryExists(name),
             other => other.into(),
         })?;
-        reply.try_into().map_err(odd)
+        reply.try_into().map_err(protocol_error)
     }
 
     async fn get_repository(&self, name: &Name) -> Result<RepoRecord> {
@@ -143,7 +143,7 @@ impl CatalogueApi for GrpcCatalogue {
             Failure::Answer(ApiError::NotFound(_)) => Error::RepositoryMissing(name.to_string()),
             other => other.into(),
         })?;
-        reply.try_into().map_err(odd)
+        reply.try_into().map_err(protocol_error)
     }
 
     async fn open_session(&self, id: SessionId, repo: RepoId, seen: u64) -> Result<OpenedSession> {
@@ -171,7 +171,7 @@ impl CatalogueApi for GrpcCatalogue {
         repo: RepoId,
         ids: &[ChunkId],
     ) -> Result<Vec<Option<Ordinal>>> {
-        within("chunks", ids.len(), LOOKUP_CHUNKS_MAX)?;
+        check_batch_len("chunks", ids.len(), LOOKUP_CHUNKS_MAX)?;
         let request = wire::LookupChunksRequest {
             session: bytes(session.as_bytes()),
             repo: bytes(repo.as_bytes()),
@@ -179,18 +179,19 @@ impl CatalogueApi for GrpcCatalogue {
         };
         let reply = ask!(self, call_patiently, catalogue.lookup_chunks, request).await;
         let reply = reply.map_err(in_session(session))?;
-        one_each("chunks", ids.len(), reply.ordinals_plus_one.len())?;
+        check_reply_len("chunks", ids.len(), reply.ordinals_plus_one.len())?;
         Ok(reply.ordinals_plus_one.into_iter().map(|n| n.checked_sub(1).map(Ordinal)).collect())
     }
 
     async fn commit_packs(&self, session: SessionId, packs: Vec<PackCommit>) -> Result<Vec<PackCommitted>> {
-        within("packs", packs.len(), COMMIT_PACKS_MAX)?;
+        check_batch_len("packs", packs.len(), COMMIT_PACKS_MAX)?;
         let asked: Vec<_> = packs.iter().map(|p| (p.id, p.chunks.len())).collect();
         let packs = packs.into_iter().map(Into::into).collect();
         let request = wire::CommitPacksRequest { session: bytes(session.as_bytes()), packs };
         let reply = ask!(self, catalogue.commit_packs, request).await.map_err(in_session(session))?;
-        let done = list(reply.packs, COMMIT_PACKS_MAX, "packs", PackCommitted::try_from).map_err(odd)?;
-        one_each("packs", asked.len(), done.len())?;
+        let done =
+            list(reply.packs, COMMIT_PACKS_MAX, "packs", PackCommitted::try_from).map_err(protocol_error)?;
+        check_reply_len("packs", asked.len(), done.len())?;
         if done.iter().zip(&asked).any(|(d, (id, chunks))| d.id != *id || d.ordinals.len() != *chunks) {
             return Err(Error::Protocol("the committed packs are not the ones sent".into()));
         }
@@ -221,8 +222,8 @@ impl CatalogueApi for GrpcCatalogue {
         let request = wire::ListSnapshotsRequest { repo: bytes(repo.as_bytes()), after, trash };
         let reply = ask!(self, catalogue.list_snapshots, request).await?;
         let marks = reply.snapshots.iter().map(|s| s.marks.map(Into::into).unwrap_or_default()).collect();
-        let snapshots =
-            list(reply.snapshots, PAGE_ROWS_MAX, "snapshots", SnapshotRecord::try_from).map_err(odd)?;
+        let snapshots = list(reply.snapshots, PAGE_ROWS_MAX, "snapshots", SnapshotRecord::try_from)
+            .map_err(protocol_error)?;
         Ok(SnapshotPage { more: reply.more && !snapshots.is_empty(), snapshots, marks })
     }
 
@@ -236,12 +237,12 @@ impl CatalogueApi for GrpcCatalogue {
         let request = wire::GetSettingsRequest { repo: bytes(repo.as_bytes()) };
         let reply = ask!(self, catalogue.get_settings, request).await?;
         let now_ms = reply.catalogue_ms;
-        Ok((reply.try_into().map_err(odd)?, now_ms))
+        Ok((reply.try_into().map_err(protocol_error)?, now_ms))
     }
 
     async fn collect_garbage(&self, repo: RepoId, dry_run: bool) -> Result<GarbageReport> {
         let request = wire::CollectGarbageRequest { repo: bytes(repo.as_bytes()), dry_run };
-        let reply = self.conversation.call_long(move |channel| {
+        let reply = self.connection.call_long(move |channel| {
             let request = request.clone();
             async move { admin(channel).collect_garbage(request).await }
         });
@@ -249,12 +250,12 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn locate(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Located> {
-        within("chunks", ids.len(), LOOKUP_CHUNKS_MAX)?;
+        check_batch_len("chunks", ids.len(), LOOKUP_CHUNKS_MAX)?;
         let ids: Vec<_> = ids.iter().map(|id| bytes(id.as_bytes())).collect();
         let asked = ids.len();
         let request = wire::LocateChunksRequest { repo: bytes(repo.as_bytes()), ids };
         let reply = ask!(self, call_patiently, catalogue.locate_chunks, request).await?;
-        one_each("chunks", asked, reply.places.len())?;
+        check_reply_len("chunks", asked, reply.places.len())?;
         let packs = packs_of(reply.packs, LOOKUP_CHUNKS_MAX, repo)?;
         let packs: std::collections::BTreeMap<_, _> = packs.into_iter().map(|p| (p.no, p)).collect();
         let places: Vec<_> = reply.places.into_iter().map(place_of).collect();
@@ -275,12 +276,12 @@ impl CatalogueApi for GrpcCatalogue {
 
     async fn status(&self) -> Result<ClusterStatus> {
         let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
-        status_of(reply).map_err(odd)
+        status_of(reply).map_err(protocol_error)
     }
 
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
         let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
-        detailed_status_of(reply).map_err(odd)
+        detailed_status_of(reply).map_err(protocol_error)
     }
 
     fn feature_level(&self) -> u32 {
@@ -293,7 +294,7 @@ impl CatalogueApi for GrpcCatalogue {
         if self.freshness == Freshness::AsFound {
             return None;
         }
-        let others = self.conversation.elsewhere()?;
+        let others = self.connection.elsewhere()?;
         Some(Arc::new(GrpcCatalogue::new(others, self.peers.clone(), self.freshness)))
     }
 }
@@ -334,7 +335,7 @@ fn topology_of(reply: wire::Topology) -> Result<Topology, ApiError> {
 }
 
 fn packs_of(packs: Vec<wire::Pack>, max: usize, repo: RepoId) -> Result<Vec<PackRecord>> {
-    let packs = list(packs, max, "packs", PackRecord::try_from).map_err(odd)?;
+    let packs = list(packs, max, "packs", PackRecord::try_from).map_err(protocol_error)?;
     if packs.iter().any(|pack| pack.repo != repo) {
         return Err(Error::Protocol("a pack of another repository came back".into()));
     }

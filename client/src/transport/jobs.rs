@@ -33,7 +33,7 @@ impl Operator {
             job: job.to_string(),
             report: Some(report.into()),
         };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { catalogue(channel).report_job(request).await }
         });
@@ -44,7 +44,7 @@ impl Operator {
     pub async fn jobs(&self, repo: Option<RepoId>) -> Result<Vec<KnownJob>> {
         let repo = repo.map(|repo| bytes::Bytes::copy_from_slice(repo.as_bytes())).unwrap_or_default();
         let request = wire::ListJobsRequest { repo };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { catalogue(channel).list_jobs(request).await }
         });

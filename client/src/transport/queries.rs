@@ -15,19 +15,19 @@ use std::time::Duration;
 use tonic::Streaming;
 
 impl Operator {
-    /// Computes the effect of losing these nodes. `told` receives the number of packs scanned and
+    /// Computes the effect of losing these nodes. `progress` receives the number of packs scanned and
     /// the total.
     pub async fn what_if(
         &self,
         nodes: &[NodeId],
-        mut told: impl FnMut(u64, u64),
+        mut progress: impl FnMut(u64, u64),
     ) -> Result<wire::WhatIfReply> {
         let request = wire::WhatIfRequest { nodes: nodes.iter().map(|node| node.0).collect() };
-        let answers = self.conversation.call(move |channel| {
+        let answers = self.connection.call(move |channel| {
             let request = request.clone();
             async move { admin(channel).what_if(request).await }
         });
-        let last = last(answers.await?, |so_far| told(so_far.looked, so_far.total)).await?;
+        let last = last(answers.await?, |so_far| progress(so_far.looked, so_far.total)).await?;
         last.reply.ok_or_else(cut_short)
     }
 
@@ -35,14 +35,14 @@ impl Operator {
     pub async fn explain_node(&self, node: NodeId) -> Result<wire::NodeExplained> {
         let request = wire::ExplainNodeRequest { node: node.0 };
         let answers =
-            self.conversation.call(move |channel| async move { admin(channel).explain_node(request).await });
+            self.connection.call(move |channel| async move { admin(channel).explain_node(request).await });
         last(answers.await?, |_| {}).await?.found.ok_or_else(cut_short)
     }
 
     /// Explains the stripes whose id, or whose pack's id, starts with `prefix`.
     pub async fn explain_stripe(&self, prefix: &str, verify: bool) -> Result<wire::ExplainStripeReply> {
         let request = wire::ExplainStripeRequest { prefix: prefix.into(), verify };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { admin(channel).explain_stripe(request).await }
         });
@@ -54,7 +54,7 @@ impl Operator {
     /// Returns the maintenance settings.
     pub async fn upkeep(&self) -> Result<Upkeep> {
         let reply = self
-            .conversation
+            .connection
             .call(|channel| async move { admin(channel).get_upkeep(wire::GetUpkeepRequest {}).await });
         Upkeep::try_from(reply.await?).map_err(|e| Error::Protocol(e.to_string()))
     }
@@ -62,7 +62,7 @@ impl Operator {
     /// Replaces the maintenance settings.
     pub async fn set_upkeep(&self, upkeep: Upkeep) -> Result<Upkeep> {
         let request = wire::Upkeep::from(upkeep);
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { admin(channel).set_upkeep(request).await }
         });
@@ -71,35 +71,35 @@ impl Operator {
 
     /// Lists the records of data that was re-read after a move, oldest first.
     pub async fn verifications(&self) -> Result<wire::ListVerificationsReply> {
-        let reply = self.conversation.call(|channel| async move {
+        let reply = self.connection.call(|channel| async move {
             admin(channel).list_verifications(wire::ListVerificationsRequest {}).await
         });
         Ok(reply.await?)
     }
 
     /// Checks the current state of a verification record's stripes. With `read`, re-reads all their
-    /// shards. `told` receives the number of stripes scanned and the total.
+    /// shards. `progress` receives the number of stripes scanned and the total.
     pub async fn check_verification(
         &self,
         number: u64,
         read: bool,
-        mut told: impl FnMut(u64, u64),
+        mut progress: impl FnMut(u64, u64),
     ) -> Result<wire::VerificationCheck> {
         let request = wire::CheckVerificationRequest { number, read };
         let answers = self
-            .conversation
+            .connection
             .call(move |channel| async move { admin(channel).check_verification(request).await });
-        let last = last(answers.await?, |so_far| told(so_far.looked, so_far.total)).await?;
+        let last = last(answers.await?, |so_far| progress(so_far.looked, so_far.total)).await?;
         last.found.ok_or_else(cut_short)
     }
 }
 
 /// Returns the last message of a stream, calling `each` for every message.
 async fn last<T>(mut answers: Streaming<T>, mut each: impl FnMut(&T)) -> Result<T> {
-    let patience = Duration::from_millis(ASKED_SILENCE_MS);
+    let idle_timeout = Duration::from_millis(ASKED_SILENCE_MS);
     let mut last = None;
     loop {
-        let next = tokio::time::timeout(patience, answers.message()).await.map_err(|_| cut_short())?;
+        let next = tokio::time::timeout(idle_timeout, answers.message()).await.map_err(|_| cut_short())?;
         match next.map_err(|status| failed(ApiError::from_status(status)))? {
             Some(message) => {
                 each(&message);

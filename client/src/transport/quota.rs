@@ -27,7 +27,7 @@ impl Operator {
         let (mut after, mut all) = (bytes::Bytes::new(), Vec::new());
         loop {
             let request = wire::ListRepositoriesRequest { after: after.clone() };
-            let reply = self.conversation.call(move |channel| {
+            let reply = self.connection.call(move |channel| {
                 let request = request.clone();
                 async move { catalogue(channel).list_repositories(request).await }
             });
@@ -54,7 +54,7 @@ impl Operator {
         let change = Some(RepoChange::SetQuota { quota }.into());
         let request =
             wire::ChangeRepositoryRequest { repo: bytes::Bytes::copy_from_slice(repo.as_bytes()), change };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { catalogue(channel).change_repository(request).await }
         });

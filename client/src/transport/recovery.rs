@@ -62,7 +62,7 @@ impl Recovery {
     }
 
     /// Asks every endpoint for its state. Returns each address with its reply or error.
-    pub async fn standing(&self) -> Vec<(String, std::result::Result<Found, String>)> {
+    pub async fn probe(&self) -> Vec<(String, std::result::Result<Found, String>)> {
         let limit = Duration::from_millis(RECOVERY_CALL_MS);
         let asked = self.endpoints.iter().map(|addr| async move {
             let mut client = self.client(addr, Expect::AnyNode);
@@ -84,7 +84,7 @@ impl Recovery {
         at: &Found,
         nodes: &[Found],
         order: Order,
-        mut tell: impl FnMut(&str),
+        mut progress: impl FnMut(&str),
     ) -> Result<wire::RebuildResult> {
         let seed = |found: &Found| wire::RecoverySeed { node: found.standing.node, addr: found.addr.clone() };
         let request = wire::RebuildRequest {
@@ -94,18 +94,19 @@ impl Recovery {
             accept_less: order.accept_less,
         };
         let silent = || Error::Protocol("the node that rebuilds fell silent; start again".into());
-        let patience = Duration::from_millis(REBUILD_SILENCE_MS);
+        let idle_timeout = Duration::from_millis(REBUILD_SILENCE_MS);
         let mut client = self.client(&at.addr, Expect::Node(at.node()));
-        let begun = tokio::time::timeout(patience, client.rebuild(request)).await.map_err(|_| silent())?;
+        let begun =
+            tokio::time::timeout(idle_timeout, client.rebuild(request)).await.map_err(|_| silent())?;
         let mut reports = begun.map_err(answered)?.into_inner();
         loop {
-            let report = tokio::time::timeout(patience, reports.message()).await.map_err(|_| silent())?;
+            let report = tokio::time::timeout(idle_timeout, reports.message()).await.map_err(|_| silent())?;
             let report = report.map_err(answered)?.ok_or_else(silent)?;
             if let Some(result) = report.result {
                 return Ok(result);
             }
             if !report.doing.is_empty() {
-                tell(&report.doing);
+                progress(&report.doing);
             }
         }
     }

@@ -10,6 +10,9 @@ use farshore_proto::wire;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::aliases::repository::scrub::*;
+
 /// What a scrub found, over all nodes asked.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScrubResult {
@@ -66,15 +69,15 @@ fn named_of(node: NodeId, named: &wire::NamedShard) -> Option<NamedShard> {
 }
 
 /// Returns each node's background scrub progress, or the error from asking it.
-pub async fn standing(
+pub async fn status(
     peers: &Peers,
     nodes: &[NodeId],
 ) -> BTreeMap<NodeId, Result<wire::ScrubStatusReply, String>> {
-    let looks = nodes.iter().map(|node| async move { (*node, standing_of(peers, *node).await) });
-    futures_util::future::join_all(looks).await.into_iter().collect()
+    let calls = nodes.iter().map(|node| async move { (*node, status_of_node(peers, *node).await) });
+    futures_util::future::join_all(calls).await.into_iter().collect()
 }
 
-async fn standing_of(peers: &Peers, node: NodeId) -> Result<wire::ScrubStatusReply, String> {
+async fn status_of_node(peers: &Peers, node: NodeId) -> Result<wire::ScrubStatusReply, String> {
     let channel = peers.channel(node).ok_or("the node has no address")?;
     let mut client = admin(channel);
     let call = client.scrub_status(wire::ScrubStatusRequest {});
@@ -90,13 +93,13 @@ async fn scrub_one(peers: &Peers, node: NodeId) -> Result<wire::ScrubProgress, S
     let silent = || "the node stopped reporting its scrub".to_string();
     let failed = |status| ApiError::from_status(status).to_string();
     let channel = peers.channel(node).ok_or("the node has no address")?;
-    let patience = Duration::from_millis(SCRUB_SILENCE_MS);
+    let idle_timeout = Duration::from_millis(SCRUB_SILENCE_MS);
     let mut client = admin(channel);
     let begin = client.scrub(wire::ScrubRequest {});
     let mut reports =
-        tokio::time::timeout(patience, begin).await.map_err(|_| silent())?.map_err(failed)?.into_inner();
+        tokio::time::timeout(idle_timeout, begin).await.map_err(|_| silent())?.map_err(failed)?.into_inner();
     loop {
-        match tokio::time::timeout(patience, reports.message())
+        match tokio::time::timeout(idle_timeout, reports.message())
             .await
             .map_err(|_| silent())?
             .map_err(failed)?

@@ -1,7 +1,7 @@
 //! Topology administration: preview, stage and apply changes. Each change carries the topology
 //! epoch that it was planned for, so one of two concurrent changes is rejected.
 
-use super::failover::Conversation;
+use super::failover::FailoverConnection;
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use farshore_core::erasure::Scheme;
@@ -83,14 +83,14 @@ pub struct PolicyCode {
 
 /// The administration API.
 pub struct Operator {
-    pub(super) conversation: Arc<Conversation>,
+    pub(super) connection: Arc<FailoverConnection>,
     entropy: Arc<dyn Entropy>,
 }
 
 impl Operator {
     /// Creates a client that calls any node that answers.
-    pub fn new(conversation: Arc<Conversation>, entropy: Arc<dyn Entropy>) -> Self {
-        Operator { conversation, entropy }
+    pub fn new(connection: Arc<FailoverConnection>, entropy: Arc<dyn Entropy>) -> Self {
+        Operator { connection, entropy }
     }
 
     /// Previews changes together with the staged ones, or without them if `alone`. `added` are
@@ -110,7 +110,7 @@ impl Operator {
     }
 
     async fn planned(&self, request: wire::PlanTopologyRequest) -> Result<TopologyPlan> {
-        let reply = self.conversation.call_long(move |channel| {
+        let reply = self.connection.call_long(move |channel| {
             let request = request.clone();
             async move { admin(channel).plan_topology(request).await }
         });
@@ -120,7 +120,7 @@ impl Operator {
     /// Replaces the staged changes and returns the new epoch.
     pub async fn stage(&self, epoch: u64, changes: &[Change]) -> Result<u64> {
         let request = wire::StageTopologyRequest { request: self.token(), epoch, changes: to_wire(changes)? };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { admin(channel).stage_topology(request).await }
         });
@@ -145,7 +145,7 @@ impl Operator {
             accept_loss,
             recode,
         };
-        let reply = self.conversation.call_long(move |channel| {
+        let reply = self.connection.call_long(move |channel| {
             let request = request.clone();
             async move { admin(channel).apply_topology(request).await }
         });
@@ -157,7 +157,7 @@ impl Operator {
     pub async fn migrate(&self, epoch: u64, from: &Region, to: &Region, cold: bool) -> Result<u64> {
         let (from, to) = (from.to_string(), to.to_string());
         let request = wire::MigrateRequest { request: self.token(), epoch, from, to, cold };
-        let reply = self.conversation.call_long(move |channel| {
+        let reply = self.connection.call_long(move |channel| {
             let request = request.clone();
             async move { admin(channel).migrate(request).await }
         });
@@ -167,7 +167,7 @@ impl Operator {
     /// Cancels a region's migration. Shards that have already moved are not moved back.
     pub async fn cancel_migration(&self, epoch: u64, from: &Region) -> Result<u64> {
         let request = wire::CancelMigrationRequest { request: self.token(), epoch, from: from.to_string() };
-        let reply = self.conversation.call(move |channel| {
+        let reply = self.connection.call(move |channel| {
             let request = request.clone();
             async move { admin(channel).cancel_migration(request).await }
         });

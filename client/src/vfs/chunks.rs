@@ -23,10 +23,10 @@ const AHEAD_MAX: usize = 64;
 
 type Fetched = std::result::Result<Bytes, Arc<Error>>;
 /// The result of a fetch in progress; `None` until it completes.
-type Coming = watch::Receiver<Option<Fetched>>;
+type Pending = watch::Receiver<Option<Fetched>>;
 
 /// Reads chunks through a bounded cache.
-pub struct Chunks {
+pub struct ChunkCache {
     reader: Arc<ChunkReader>,
     trees: Arc<dyn ChunkSource>,
     state: Arc<Mutex<State>>,
@@ -35,17 +35,17 @@ pub struct Chunks {
 #[derive(Default)]
 struct State {
     /// Cached chunks, each with the value of `uses` at its last access.
-    kept: BTreeMap<ChunkId, (Bytes, u64)>,
+    cached: BTreeMap<ChunkId, (Bytes, u64)>,
     by_use: BTreeMap<u64, ChunkId>,
     uses: u64,
     bytes: usize,
-    coming: BTreeMap<ChunkId, Coming>,
+    pending: BTreeMap<ChunkId, Pending>,
 }
 
-impl Chunks {
+impl ChunkCache {
     /// Creates an empty cache that reads trees through `trees` and file data through `reader`.
     pub fn new(reader: Arc<ChunkReader>, trees: Arc<dyn ChunkSource>) -> Self {
-        Chunks { reader, trees, state: Arc::default() }
+        ChunkCache { reader, trees, state: Arc::default() }
     }
 
     /// Reads `range` of a file of length `size`, and reads ahead up to offset `to`.
@@ -65,16 +65,18 @@ impl Chunks {
             if placed.len == 0 || placed.len as usize > CHUNK_BYTES_MAX || end > size {
                 return Err(wrong());
             }
-            match placed.offset < range.end {
-                true => wanted.push(placed),
-                false if ahead.len() < AHEAD_MAX => ahead.push(placed.id),
-                false => break,
+            if placed.offset < range.end {
+                wanted.push(placed);
+            } else if ahead.len() < AHEAD_MAX {
+                ahead.push(placed.id);
+            } else {
+                break;
             }
         }
-        let coming = self.ask(&wanted, &ahead);
+        let pending = self.request(&wanted, &ahead);
         let mut pieces = Vec::new();
-        for (placed, coming) in wanted.iter().zip(coming) {
-            let bytes = arrived(coming, &placed.id).await.map_err(|e| Error::at(&"contents", e))?;
+        for (placed, pending) in wanted.iter().zip(pending) {
+            let bytes = wait_for(pending, &placed.id).await.map_err(|e| Error::at(&"contents", e))?;
             check_chunk_len(placed.len, bytes.len())?;
             let from = range.start.saturating_sub(placed.offset) as usize;
             let to = (range.end - placed.offset).min(u64::from(placed.len)) as usize;
@@ -85,17 +87,17 @@ impl Chunks {
 
     /// Returns a receiver for each wanted chunk and fetches the missing ones in one batch.
     /// Read-ahead starts only when half of `ahead` is missing, to keep batches large.
-    fn ask(&self, wanted: &[Placed], ahead: &[ChunkId]) -> Vec<Coming> {
-        let mut begun = Fetching { state: self.state.clone(), order: Vec::new(), tell: BTreeMap::new() };
+    fn request(&self, wanted: &[Placed], ahead: &[ChunkId]) -> Vec<Pending> {
+        let mut fetch = Fetch { state: self.state.clone(), order: Vec::new(), senders: BTreeMap::new() };
         let mut state = self.state();
-        let all = wanted.iter().map(|placed| state.answer(&placed.id, &mut begun)).collect();
+        let all = wanted.iter().map(|placed| state.subscribe(&placed.id, &mut fetch)).collect();
         let lacking: Vec<&ChunkId> = ahead.iter().filter(|id| !state.has(id)).collect();
         if lacking.len() * 2 >= ahead.len() {
-            lacking.into_iter().for_each(|id| drop(state.answer(id, &mut begun)));
+            lacking.into_iter().for_each(|id| drop(state.subscribe(id, &mut fetch)));
         }
         drop(state);
-        if !begun.order.is_empty() {
-            task::spawn(begun.run(self.reader.clone()));
+        if !fetch.order.is_empty() {
+            task::spawn(fetch.run(self.reader.clone()));
         }
         all
     }
@@ -108,12 +110,12 @@ impl Chunks {
     #[cfg(test)]
     pub fn filled(&self) -> (usize, usize) {
         let state = self.state();
-        (state.bytes, state.coming.len())
+        (state.bytes, state.pending.len())
     }
 }
 
 #[async_trait]
-impl ChunkSource for Chunks {
+impl ChunkSource for ChunkCache {
     async fn chunk(&self, id: &ChunkId) -> Result<Bytes> {
         if let Some(bytes) = self.state().used(id) {
             return Ok(bytes);
@@ -126,11 +128,11 @@ impl ChunkSource for Chunks {
 
 impl State {
     fn has(&self, id: &ChunkId) -> bool {
-        self.kept.contains_key(id) || self.coming.contains_key(id)
+        self.cached.contains_key(id) || self.pending.contains_key(id)
     }
 
     fn used(&mut self, id: &ChunkId) -> Option<Bytes> {
-        let (bytes, last) = self.kept.get_mut(id)?;
+        let (bytes, last) = self.cached.get_mut(id)?;
         self.by_use.remove(last);
         self.uses += 1;
         *last = self.uses;
@@ -145,45 +147,45 @@ impl State {
         self.uses += 1;
         self.bytes += bytes.len();
         self.by_use.insert(self.uses, id);
-        self.kept.insert(id, (bytes, self.uses));
+        self.cached.insert(id, (bytes, self.uses));
         while self.bytes > VIEW_CACHE_BYTES
             && let Some((_, oldest)) = self.by_use.pop_first()
         {
-            let gone = self.kept.remove(&oldest);
+            let gone = self.cached.remove(&oldest);
             self.bytes -= gone.map_or(0, |(bytes, _)| bytes.len());
         }
     }
 
-    fn answer(&mut self, id: &ChunkId, begun: &mut Fetching) -> Coming {
+    fn subscribe(&mut self, id: &ChunkId, fetch: &mut Fetch) -> Pending {
         if let Some(bytes) = self.used(id) {
             return watch::channel(Some(Ok(bytes))).1;
         }
-        if let Some(coming) = self.coming.get(id) {
-            return coming.clone();
+        if let Some(pending) = self.pending.get(id) {
+            return pending.clone();
         }
-        let (tell, coming) = watch::channel(None);
-        self.coming.insert(*id, coming.clone());
-        begun.order.push(*id);
-        begun.tell.insert(*id, tell);
-        coming
+        let (sender, pending) = watch::channel(None);
+        self.pending.insert(*id, pending.clone());
+        fetch.order.push(*id);
+        fetch.senders.insert(*id, sender);
+        pending
     }
 }
 
 /// A batch fetch. It continues when no reader waits any more, because the chunks are likely to be
 /// requested again soon.
-struct Fetching {
+struct Fetch {
     state: Arc<Mutex<State>>,
     order: Vec<ChunkId>,
-    tell: BTreeMap<ChunkId, watch::Sender<Option<Fetched>>>,
+    senders: BTreeMap<ChunkId, watch::Sender<Option<Fetched>>>,
 }
 
-impl Fetching {
+impl Fetch {
     async fn run(mut self, reader: Arc<ChunkReader>) {
         let why = match reader.plan(&self.order).await {
             Ok(plan) => {
                 let mut reading = reader.start(PackKind::Data, plan);
                 while let Some(fetched) = reading.next().await {
-                    fetched.into_iter().for_each(|(id, fetched)| self.told(id, fetched));
+                    fetched.into_iter().for_each(|(id, fetched)| self.publish(id, fetched));
                 }
                 None
             }
@@ -192,35 +194,35 @@ impl Fetching {
         // If planning succeeded, the remaining chunks are unknown to the catalogue.
         for id in std::mem::take(&mut self.order) {
             let why = why.clone().unwrap_or_else(|| Arc::new(unknown(&id)));
-            self.told(id, Err(why));
+            self.publish(id, Err(why));
         }
     }
 
     /// Publishes a chunk's result. Only the first result counts.
-    fn told(&mut self, id: ChunkId, fetched: Fetched) {
-        let Some(tell) = self.tell.remove(&id) else { return };
+    fn publish(&mut self, id: ChunkId, fetched: Fetched) {
+        let Some(sender) = self.senders.remove(&id) else { return };
         let mut state = self.state.lock().expect("lock poisoned");
-        state.coming.remove(&id);
+        state.pending.remove(&id);
         if let Ok(bytes) = &fetched {
             state.keep(id, bytes.clone());
         }
         drop(state);
-        tell.send_replace(Some(fetched));
+        sender.send_replace(Some(fetched));
     }
 }
 
-impl Drop for Fetching {
+impl Drop for Fetch {
     fn drop(&mut self) {
         // On cancellation, waiting readers get an error and later ones start a new fetch.
         if let Ok(mut state) = self.state.lock() {
-            self.tell.keys().for_each(|id| {
-                state.coming.remove(id);
+            self.senders.keys().for_each(|id| {
+                state.pending.remove(id);
             });
         }
     }
 }
 
-async fn arrived(mut coming: Coming, id: &ChunkId) -> Fetched {
-    let fetched = coming.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
+async fn wait_for(mut pending: Pending, id: &ChunkId) -> Fetched {
+    let fetched = pending.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
     fetched.ok().flatten().unwrap_or_else(|| Err(Arc::new(unknown(id))))
 }

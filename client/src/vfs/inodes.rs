@@ -5,7 +5,7 @@ use crate::crypto::checksum;
 use crate::files::RelPath;
 use crate::format::Entry;
 use crate::format::nodes::encode;
-use crate::hardlinks::has_names;
+use crate::hardlinks::may_have_links;
 use crate::list::Snapshot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ pub const ROOT: u64 = 1;
 
 /// The kind of an inode.
 #[derive(Clone, Debug)]
-pub enum What {
+pub enum InodeKind {
     /// A virtual directory above the snapshots.
-    Shelf(RelPath),
+    VirtualDir(RelPath),
     /// A symlink to the newest snapshot in the same directory.
     Latest(Vec<u8>),
     /// The root of a snapshot.
@@ -33,7 +33,7 @@ pub struct Inode {
     pub ino: u64,
     /// The directory it was found in.
     pub parent: u64,
-    pub what: What,
+    pub kind: InodeKind,
     /// Unique hash of the inode's location.
     key: [u8; 16],
     /// Key of the root of the snapshot it is in.
@@ -42,29 +42,35 @@ pub struct Inode {
 
 impl Inode {
     fn root() -> Self {
-        Inode { ino: ROOT, parent: ROOT, what: What::Shelf(RelPath::root()), key: [0; 16], top: [0; 16] }
+        Inode {
+            ino: ROOT,
+            parent: ROOT,
+            kind: InodeKind::VirtualDir(RelPath::root()),
+            key: [0; 16],
+            top: [0; 16],
+        }
     }
 
     /// Creates a virtual directory, a `latest` link or a snapshot's root.
-    pub fn above(parent: &Inode, name: &[u8], what: What) -> Self {
-        let key = match &what {
+    pub fn above(parent: &Inode, name: &[u8], kind: InodeKind) -> Self {
+        let key = match &kind {
             // A name can later refer to another snapshot, which needs different inodes.
-            What::Snapshot(snapshot) => checksum(&[snapshot.id.as_bytes(), &parent.key, name]),
+            InodeKind::Snapshot(snapshot) => checksum(&[snapshot.id.as_bytes(), &parent.key, name]),
             _ => checksum(&[b"name", &parent.key, name]),
         };
-        Inode { ino: 0, parent: parent.ino, what, key, top: key }
+        Inode { ino: 0, parent: parent.ino, kind, key, top: key }
     }
 
     /// Creates the inode for an entry of this directory. Hard links share one inode.
     pub fn entry(&self, entry: Entry) -> Inode {
-        let key = if has_names(&entry.meta, &entry.node) {
+        let key = if may_have_links(&entry.meta, &entry.node) {
             let (dev, ino) = (entry.meta.dev.to_le_bytes(), entry.meta.ino.to_le_bytes());
             // Include the contents, because an inode number can be reused during a backup.
             checksum(&[b"file", &self.top, &dev, &ino, &encode(&entry.node)])
         } else {
             checksum(&[b"name", &self.key, &entry.name])
         };
-        Inode { ino: 0, parent: self.ino, what: What::Entry(Box::new(entry)), key, top: self.top }
+        Inode { ino: 0, parent: self.ino, kind: InodeKind::Entry(Box::new(entry)), key, top: self.top }
     }
 }
 
@@ -104,7 +110,7 @@ impl Inodes {
             self.by_number.entry(inode.ino).or_insert_with(|| (Arc::new(inode.clone()), 0));
         *references += 1;
         // The target of `latest` changes over time.
-        if let What::Latest(_) = inode.what {
+        if let InodeKind::Latest(_) = inode.kind {
             *known = Arc::new(inode);
         }
         known.clone()

@@ -13,7 +13,7 @@ const LATEST: &[u8] = b"latest";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Place {
     /// A virtual subdirectory.
-    Shelf(RelPath),
+    VirtualDir(RelPath),
     /// A symlink to the newest snapshot in the same directory.
     Latest(Vec<u8>),
     /// A snapshot.
@@ -21,20 +21,20 @@ pub enum Place {
 }
 
 /// A virtual directory's entries, by name.
-pub type Shelf = BTreeMap<Vec<u8>, Place>;
+pub type VirtualDir = BTreeMap<Vec<u8>, Place>;
 
 /// All virtual directories, by path.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Shelves(BTreeMap<RelPath, Shelf>);
+pub struct Layout(BTreeMap<RelPath, VirtualDir>);
 
-impl Shelves {
+impl Layout {
     /// Lays out snapshots, given oldest first, as `snapshots/TIME`, `ids/ID`, `hosts/HOST/TIME` and
     /// `tags/TAG/TIME`.
     pub fn new(snapshots: Vec<Snapshot>, template: &TimeTemplate) -> Self {
-        let mut shelves = Shelves(BTreeMap::new());
+        let mut layout = Layout(BTreeMap::new());
         // These exist even when empty.
         for name in ["snapshots", "ids", "hosts", "tags"] {
-            shelves.make(&[name]);
+            layout.make(&[name]);
         }
         for snapshot in snapshots {
             let info = &snapshot.info;
@@ -43,18 +43,18 @@ impl Shelves {
             let time = template.name(info.time_ms, info.utc_offset_min).unwrap_or_else(|| id.clone());
             let (host, tags) = (info.host.clone(), info.tags.clone());
             let snapshot = Arc::new(snapshot);
-            shelves.put(&["snapshots"], &time, true, &snapshot);
-            shelves.put(&["ids"], &id, false, &snapshot);
-            shelves.put(&["hosts", &host], &time, true, &snapshot);
+            layout.put(&["snapshots"], &time, true, &snapshot);
+            layout.put(&["ids"], &id, false, &snapshot);
+            layout.put(&["hosts", &host], &time, true, &snapshot);
             for tag in tags {
-                shelves.put(&["tags", &tag], &time, true, &snapshot);
+                layout.put(&["tags", &tag], &time, true, &snapshot);
             }
         }
-        shelves
+        layout
     }
 
     /// Returns the virtual directory at a path.
-    pub fn shelf(&self, path: &RelPath) -> Option<&Shelf> {
+    pub fn dir(&self, path: &RelPath) -> Option<&VirtualDir> {
         self.0.get(path)
     }
 
@@ -64,7 +64,7 @@ impl Shelves {
             let name = file_name(part);
             // After `file_name`, this can only fail for an overlong name.
             let below = at.join(&name).unwrap_or_else(|_| at.clone());
-            self.0.entry(at).or_default().insert(name, Place::Shelf(below.clone()));
+            self.0.entry(at).or_default().insert(name, Place::VirtualDir(below.clone()));
             at = below;
         }
         self.0.entry(at.clone()).or_default();
@@ -75,17 +75,17 @@ impl Shelves {
     /// to it.
     fn put(&mut self, path: &[&str], name: &str, linked: bool, snapshot: &Arc<Snapshot>) {
         let at = self.make(path);
-        let shelf = self.0.entry(at).or_default();
+        let dir = self.0.entry(at).or_default();
         let mut free = file_name(name);
         for number in 1.. {
-            if !shelf.contains_key(&free) {
+            if !dir.contains_key(&free) {
                 break;
             }
             free = file_name(&format!("{name}-{number}"));
         }
-        shelf.insert(free.clone(), Place::Snapshot(snapshot.clone()));
+        dir.insert(free.clone(), Place::Snapshot(snapshot.clone()));
         if linked {
-            shelf.insert(LATEST.to_vec(), Place::Latest(free));
+            dir.insert(LATEST.to_vec(), Place::Latest(free));
         }
     }
 }

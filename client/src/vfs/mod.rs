@@ -23,10 +23,10 @@ use crate::format::{ChunkSource, DirIter, Node};
 use crate::keyring::KeyRing;
 use crate::list::{self, Filter, Snapshot};
 use bytes::Bytes;
-use chunks::Chunks;
+use chunks::ChunkCache;
 use farshore_core::limits::{VIEW_AHEAD_BYTES, VIEW_RELIST_MS};
-use inodes::{Inode, Inodes, What};
-use layout::{Place, Shelves};
+use inodes::{Inode, InodeKind, Inodes};
+use layout::{Layout, Place};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::{Duration, Instant};
 
@@ -85,11 +85,11 @@ impl Attr {
 pub struct View {
     api: Arc<dyn CatalogueApi>,
     ring: Arc<KeyRing>,
-    chunks: Arc<Chunks>,
+    chunks: Arc<ChunkCache>,
     options: Options,
     inodes: Mutex<Inodes>,
     /// The cached directory layout and the time when it was loaded.
-    shelves: tokio::sync::Mutex<Option<(Arc<Shelves>, Instant)>>,
+    layout: tokio::sync::Mutex<Option<(Arc<Layout>, Instant)>>,
 }
 
 impl View {
@@ -101,8 +101,8 @@ impl View {
         trees: Arc<dyn ChunkSource>,
         options: Options,
     ) -> Self {
-        let chunks = Arc::new(Chunks::new(reader, trees));
-        View { api, ring, chunks, options, inodes: Mutex::default(), shelves: tokio::sync::Mutex::default() }
+        let chunks = Arc::new(ChunkCache::new(reader, trees));
+        View { api, ring, chunks, options, inodes: Mutex::default(), layout: tokio::sync::Mutex::default() }
     }
 
     /// Looks up a name in a directory. A hit adds one reference to the inode.
@@ -125,8 +125,8 @@ impl View {
 
     /// Extended attributes of an inode, sorted by name.
     pub fn xattrs(&self, ino: u64) -> Result<Vec<Xattr>> {
-        Ok(match &self.inode(ino)?.what {
-            What::Entry(entry) => entry.meta.xattrs.clone(),
+        Ok(match &self.inode(ino)?.kind {
+            InodeKind::Entry(entry) => entry.meta.xattrs.clone(),
             _ => Vec::new(),
         })
     }
@@ -134,24 +134,24 @@ impl View {
     /// Opens a directory for listing.
     pub async fn open_dir(&self, ino: u64) -> Result<Listing> {
         let inode = self.inode(ino)?;
-        let names = match &inode.what {
-            What::Shelf(path) => {
-                let shelves = self.shelves().await?;
-                let shelf = shelves.shelf(path).ok_or_else(gone)?;
-                let names: Vec<Vec<u8>> = shelf.keys().cloned().collect();
-                Names::Shelf { names: names.into_iter() }
+        let names = match &inode.kind {
+            InodeKind::VirtualDir(path) => {
+                let layout = self.layout().await?;
+                let dir = layout.dir(path).ok_or_else(gone)?;
+                let names: Vec<Vec<u8>> = dir.keys().cloned().collect();
+                Names::VirtualDir { names: names.into_iter() }
             }
             _ => Names::Tree(Box::new(DirIter::new(self.chunks.clone(), directory(&inode)?))),
         };
-        Ok(Listing { ino, inode, names, held: None, given: 0 })
+        Ok(Listing { ino, inode, names, peeked: None, given: 0 })
     }
 
     /// Returns the next entry of a listing, or `None` at the end. The same entry is returned until
     /// it is [taken](View::take), so none is lost when the caller's buffer is full.
     pub async fn peek(&self, listing: &mut Listing) -> Result<Option<Listed>> {
-        while listing.held.is_none() {
+        while listing.peeked.is_none() {
             let child = match &mut listing.names {
-                Names::Shelf { names } => {
+                Names::VirtualDir { names } => {
                     let Some(name) = names.next() else { return Ok(None) };
                     // The snapshot may have been forgotten since the directory was opened.
                     self.child(&listing.inode, &name).await?.map(|child| (name, child))
@@ -161,20 +161,20 @@ impl View {
                     Some((entry.name.clone(), listing.inode.entry(entry)))
                 }
             };
-            listing.held = child.map(|(name, child)| Held { name, child });
+            listing.peeked = child.map(|(name, child)| Peeked { name, child });
         }
-        Ok(listing.held.as_ref().map(|held| {
-            let ino = self.inodes().number(&held.child);
-            Listed { name: held.name.clone(), attr: self.attr_of(ino, &held.child) }
+        Ok(listing.peeked.as_ref().map(|peeked| {
+            let ino = self.inodes().number(&peeked.child);
+            Listed { name: peeked.name.clone(), attr: self.attr_of(ino, &peeked.child) }
         }))
     }
 
     /// Advances past the entry last returned by `peek`. `refer` adds a reference to its inode.
     pub fn take(&self, listing: &mut Listing, refer: bool) {
-        if let Some(held) = listing.held.take() {
+        if let Some(peeked) = listing.peeked.take() {
             listing.given += 1;
             if refer {
-                self.refer(held.child);
+                self.refer(peeked.child);
             }
         }
     }
@@ -194,7 +194,7 @@ impl View {
     /// Set `ahead` for sequential reads, to enable read-ahead.
     pub async fn read(&self, ino: u64, offset: u64, len: u64, ahead: bool) -> Result<Vec<Bytes>> {
         let inode = self.inode(ino)?;
-        let What::Entry(entry) = &inode.what else { return Err(not_a("file")) };
+        let InodeKind::Entry(entry) = &inode.kind else { return Err(not_a("file")) };
         let Node::File { size, content } = &entry.node else { return Err(not_a("file")) };
         let end = offset.saturating_add(len).min(*size);
         if offset >= end {
@@ -218,13 +218,15 @@ impl View {
     }
 
     async fn child(&self, parent: &Inode, name: &[u8]) -> Result<Option<Inode>> {
-        if let What::Shelf(path) = &parent.what {
-            let shelves = self.shelves().await?;
-            let place = shelves.shelf(path).and_then(|shelf| shelf.get(name));
+        if let InodeKind::VirtualDir(path) = &parent.kind {
+            let layout = self.layout().await?;
+            let place = layout.dir(path).and_then(|dir| dir.get(name));
             return Ok(place.map(|place| match place {
-                Place::Shelf(path) => Inode::above(parent, name, What::Shelf(path.clone())),
-                Place::Latest(target) => Inode::above(parent, name, What::Latest(target.clone())),
-                Place::Snapshot(snapshot) => Inode::above(parent, name, What::Snapshot(snapshot.clone())),
+                Place::VirtualDir(path) => Inode::above(parent, name, InodeKind::VirtualDir(path.clone())),
+                Place::Latest(target) => Inode::above(parent, name, InodeKind::Latest(target.clone())),
+                Place::Snapshot(snapshot) => {
+                    Inode::above(parent, name, InodeKind::Snapshot(snapshot.clone()))
+                }
             }));
         }
         let entry = lookup(self.chunks.as_ref(), directory(parent)?, name).await?;
@@ -233,26 +235,26 @@ impl View {
 
     /// Returns the directory layout, reloading it when it is stale. Concurrent callers share one
     /// reload.
-    async fn shelves(&self) -> Result<Arc<Shelves>> {
-        let mut kept = self.shelves.lock().await;
-        if let Some((shelves, since)) = &*kept
+    async fn layout(&self) -> Result<Arc<Layout>> {
+        let mut kept = self.layout.lock().await;
+        if let Some((layout, since)) = &*kept
             && since.elapsed() < Duration::from_millis(VIEW_RELIST_MS)
         {
-            return Ok(shelves.clone());
+            return Ok(layout.clone());
         }
         let (api, filter) = (self.api.as_ref(), &self.options.filter);
         let listed = list::snapshots(api, &self.ring, filter).await;
-        let shelves = match (listed, &*kept) {
-            (Ok(listing), _) => Arc::new(Shelves::new(listing.snapshots, &self.options.template)),
+        let layout = match (listed, &*kept) {
+            (Ok(listing), _) => Arc::new(Layout::new(listing.snapshots, &self.options.template)),
             // Serve the stale layout while the cluster is unreachable.
-            (Err(error), Some((shelves, _))) => {
+            (Err(error), Some((layout, _))) => {
                 tracing::warn!(%error, "list snapshots");
-                shelves.clone()
+                layout.clone()
             }
             (Err(error), None) => return Err(error),
         };
-        *kept = Some((shelves.clone(), Instant::now()));
-        Ok(shelves)
+        *kept = Some((layout.clone(), Instant::now()));
+        Ok(layout)
     }
 
     fn attr_of(&self, ino: u64, inode: &Inode) -> Attr {
@@ -270,13 +272,13 @@ impl View {
             settled: false,
         };
         let of = |snapshot: &Snapshot| FileTime::from_ms(snapshot.info.time_ms as i64);
-        let mut attr = match &inode.what {
-            What::Shelf(_) => plain(FileKind::Dir, 0o555, FileTime::default()),
-            What::Latest(target) => {
+        let mut attr = match &inode.kind {
+            InodeKind::VirtualDir(_) => plain(FileKind::Dir, 0o555, FileTime::default()),
+            InodeKind::Latest(target) => {
                 plain(FileKind::Symlink { target: target.clone() }, 0o777, FileTime::default())
             }
-            What::Snapshot(snapshot) => plain(FileKind::Dir, 0o555, of(snapshot)),
-            What::Entry(entry) => {
+            InodeKind::Snapshot(snapshot) => plain(FileKind::Dir, 0o555, of(snapshot)),
+            InodeKind::Entry(entry) => {
                 let Meta { mode, uid, gid, nlink, mtime, ctime, atime, .. } = entry.meta;
                 let (kind, atime) = (entry.node.kind(), atime.unwrap_or(mtime));
                 Attr { ino, kind, mode, uid, gid, nlink, mtime, ctime, atime, settled: true }
@@ -294,7 +296,7 @@ pub struct Listing {
     ino: u64,
     inode: Arc<Inode>,
     names: Names,
-    held: Option<Held>,
+    peeked: Option<Peeked>,
     given: u64,
 }
 
@@ -310,11 +312,11 @@ impl Listing {
 }
 
 enum Names {
-    Shelf { names: std::vec::IntoIter<Vec<u8>> },
+    VirtualDir { names: std::vec::IntoIter<Vec<u8>> },
     Tree(Box<DirIter>),
 }
 
-struct Held {
+struct Peeked {
     name: Vec<u8>,
     child: Inode,
 }
@@ -329,9 +331,9 @@ pub struct Listed {
 }
 
 fn directory(inode: &Inode) -> Result<farshore_core::id::ChunkId> {
-    match &inode.what {
-        What::Snapshot(snapshot) => Ok(snapshot.info.root),
-        What::Entry(entry) => match entry.node {
+    match &inode.kind {
+        InodeKind::Snapshot(snapshot) => Ok(snapshot.info.root),
+        InodeKind::Entry(entry) => match entry.node {
             Node::Dir { root } => Ok(root),
             _ => Err(not_a("directory")),
         },

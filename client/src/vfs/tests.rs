@@ -1,6 +1,6 @@
 //! Tests of the virtual file system on in-memory snapshots.
 
-use super::layout::{Place, Shelves};
+use super::layout::{Layout, Place};
 use super::{Attr, Options, ROOT, View};
 use crate::crypto::SlotNote;
 use crate::error::Error;
@@ -113,7 +113,7 @@ async fn many_readers_of_one_range_fetch_it_once() {
 }
 
 #[tokio::test]
-async fn a_listing_goes_on_where_there_was_no_room_and_can_be_sought() {
+async fn a_listing_can_be_peeked_and_repositioned() {
     let (p, _) = plant().await;
     let view = p.repository().await.view(Options::default());
     let many = walk(&view, &[b"hosts", b"here", snapshot_name(), b"many"]).await;
@@ -139,7 +139,7 @@ async fn a_listing_goes_on_where_there_was_no_room_and_can_be_sought() {
 }
 
 #[tokio::test]
-async fn numbers_come_back_and_nothing_is_kept_that_nobody_refers_to() {
+async fn inode_numbers_are_stable_and_unreferenced_inodes_are_freed() {
     let (p, _) = plant().await;
     let view = p.repository().await.view(Options { owner: (7, 8), ..Options::default() });
     let path: [&[u8]; 3] = [b"snapshots", snapshot_name(), b"big"];
@@ -160,8 +160,8 @@ async fn numbers_come_back_and_nothing_is_kept_that_nobody_refers_to() {
     assert!(view.attr(big.ino).is_err() && view.attr(ROOT).is_ok());
     assert_eq!(walk(&view, &path).await, big);
     // Listing with `refer` adds references too.
-    let shelf = walk(&view, &path[..2]).await;
-    let mut listing = view.open_dir(shelf.ino).await.unwrap();
+    let dir = walk(&view, &path[..2]).await;
+    let mut listing = view.open_dir(dir.ino).await.unwrap();
     let before = view.inodes().numbers().count();
     while view.peek(&mut listing).await.unwrap().is_some() {
         view.take(&mut listing, true);
@@ -181,10 +181,10 @@ async fn names_above_the_snapshots_do_not_collide() {
     let mut two = one.clone();
     two.id.0[0] = 0xbb;
     two.info.host = "../up".into();
-    let shelves = Shelves::new(vec![one, two.clone()], &"%Y".parse().unwrap());
+    let layout = Layout::new(vec![one, two.clone()], &"%Y".parse().unwrap());
     let names = |path: &[u8]| -> Vec<String> {
-        let shelf = shelves.shelf(&RelPath::from_path(path).unwrap()).unwrap();
-        shelf.keys().map(|name| String::from_utf8(name.clone()).unwrap()).collect()
+        let dir = layout.dir(&RelPath::from_path(path).unwrap()).unwrap();
+        dir.keys().map(|name| String::from_utf8(name.clone()).unwrap()).collect()
     };
     assert_eq!(names(b"/"), ["hosts", "ids", "snapshots", "tags"]);
     assert_eq!(names(b"/snapshots"), ["1970", "1970-1", "latest"]);
@@ -192,11 +192,11 @@ async fn names_above_the_snapshots_do_not_collide() {
     assert_eq!(names(b"/tags"), ["_", "__", "a_b"]);
     assert_eq!(names(b"/tags/__"), ["1970", "1970-1", "latest"]);
     assert_eq!(names(b"/ids"), ["aaaaaaaa", "bbaaaaaa"]);
-    let shelf = shelves.shelf(&RelPath::from_path(b"/snapshots").unwrap()).unwrap();
-    assert_eq!(shelf[&b"latest"[..]], Place::Latest(b"1970-1".to_vec()));
-    assert!(matches!(&shelf[&b"1970-1"[..]], Place::Snapshot(found) if found.id == two.id));
-    let none = Shelves::new(vec![], &Default::default());
-    assert_eq!(none.shelf(&RelPath::root()).unwrap().len(), 4);
+    let dir = layout.dir(&RelPath::from_path(b"/snapshots").unwrap()).unwrap();
+    assert_eq!(dir[&b"latest"[..]], Place::Latest(b"1970-1".to_vec()));
+    assert!(matches!(&dir[&b"1970-1"[..]], Place::Snapshot(found) if found.id == two.id));
+    let none = Layout::new(vec![], &Default::default());
+    assert_eq!(none.dir(&RelPath::root()).unwrap().len(), 4);
 }
 
 /// A mount must keep showing new snapshots after a key rotation.

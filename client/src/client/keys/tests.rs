@@ -65,10 +65,10 @@ async fn keys_come_and_go() {
 }
 
 #[tokio::test]
-async fn whoever_looked_before_another_changed_the_keys_is_refused() {
+async fn a_change_based_on_stale_slots_is_refused() {
     let planter = Planter::new(1 << 20).await;
     let (one, two) = (planter.repository().await, planter.repository().await);
-    let (seen, _) = one.0.ring.present().await.unwrap();
+    let (seen, _) = one.0.ring.reload().await.unwrap();
     let added = two.add_key(&new_key(Secret::passphrase("two"))).await.unwrap();
     let why = one.set_slots(&seen, seen.key_slots.clone()).await.unwrap_err();
     assert!(why.to_string().contains("have changed"), "{why}");
@@ -84,7 +84,7 @@ async fn a_key_removed_by_way_of_a_node_that_lies_is_gone() {
     let planter = Planter::new(1 << 20).await;
     let honest = planter.repository().await;
     let thief = honest.add_key(&new_key(Secret::passphrase("thief"))).await.unwrap();
-    let client = Client::from_parts(host(), planter.cluster.turned(), planter.cluster.clone());
+    let client = Client::from_parts(host(), planter.cluster.compromised(), planter.cluster.clone());
     let fooled = client.open_repository("r", "secret").await.unwrap();
     fooled.remove_key(&thief.id.to_string()).await.unwrap();
     assert_eq!(honest.keys().await.unwrap().len(), 1);
@@ -99,10 +99,10 @@ async fn a_key_removed_by_way_of_a_node_that_lies_is_gone() {
 async fn the_newest_keys_count_whichever_node_shows_them() {
     let planter = Planter::new(1 << 20).await;
     let (early, new) = (planter.repository().await, planter.repository().await);
-    let hostile = planter.cluster.turned();
+    let hostile = planter.cluster.compromised();
     new.rotate_keys(&note()).await.unwrap();
     planter.cluster.state().elsewhere = Some(hostile);
-    let (record, unlocked) = early.0.ring.present().await.unwrap();
+    let (record, unlocked) = early.0.ring.reload().await.unwrap();
     assert_eq!(epochs_of(&record, &unlocked).unwrap().newest(), 1);
 }
 
@@ -129,7 +129,7 @@ async fn a_new_epoch_is_opened_by_every_key_and_by_nothing_that_was_kept() {
         repository.add_key(&new_key(secret.clone())).await.unwrap();
     }
     let thief = open(&repository, secrets[0].clone()).await.unwrap();
-    let (_, kept) = thief.0.ring.present().await.unwrap();
+    let (_, kept) = thief.0.ring.reload().await.unwrap();
     let before = repository.keys().await.unwrap();
     assert_eq!(repository.keys_of().epoch(), 0);
 
@@ -146,10 +146,10 @@ async fn a_new_epoch_is_opened_by_every_key_and_by_nothing_that_was_kept() {
     let gone = before[1].slot.id.to_string();
     repository.remove_key(&gone).await.unwrap();
     assert_eq!(repository.rotate_keys(&note()).await.unwrap().0, 2);
-    let (record, now) = repository.0.ring.present().await.unwrap();
+    let (record, now) = repository.0.ring.reload().await.unwrap();
     let slots = &record.key_slots;
     assert!(open_slots(record.id, slots, &secrets[0]).is_err() && reopen(record.id, slots, &kept).is_err());
-    let thief = thief.0.ring.present().await.unwrap_err();
+    let thief = thief.0.ring.reload().await.unwrap_err();
     assert_eq!(thief.exit_code(), 12);
     assert!(Epochs::open(record.id, &kept.root, slots).is_err());
     assert!(Epochs::open(record.id, &now.root, slots).is_ok());
@@ -162,9 +162,9 @@ async fn a_new_epoch_is_opened_by_every_key_and_by_nothing_that_was_kept() {
 }
 
 #[tokio::test]
-async fn a_key_that_nobody_vouches_for_or_too_many_keep_a_new_epoch_from_beginning() {
+async fn an_unauthenticated_slot_or_a_full_list_blocks_rotation() {
     let repository = Planter::new(1 << 20).await.repository().await;
-    let (record, _) = repository.0.ring.present().await.unwrap();
+    let (record, _) = repository.0.ring.reload().await.unwrap();
     let foreign = new_key(Secret::passphrase("thief"));
     let root = MasterKey::new(&OsEntropy);
     let (slot, _) = repository.client().new_slot(record.id, &root, &root, &foreign).await.unwrap();
@@ -182,7 +182,7 @@ async fn a_key_that_nobody_vouches_for_or_too_many_keep_a_new_epoch_from_beginni
 }
 
 #[tokio::test]
-async fn who_opened_before_a_rotation_reads_what_was_written_after_it() {
+async fn a_handle_opened_before_a_rotation_reads_newer_data() {
     let mut planter = Planter::new(1 << 20).await;
     let (old, new) = (planter.repository().await, planter.repository().await);
     let before = planter.chunk(PackKind::Data, b"before").await;

@@ -174,12 +174,12 @@ impl Bench {
             Err(error) => return (Err(error), Vec::new()),
         };
         let done = put.backup(options, source, Some(&self.path("src/cache")), notices.clone()).await;
-        let said = std::mem::take(&mut *notices.0.lock().unwrap());
-        (done, said)
+        let notices = std::mem::take(&mut *notices.0.lock().unwrap());
+        (done, notices)
     }
     async fn backup(&self) -> (backup::Summary, Vec<String>) {
-        let (done, said) = self.run(&self.options()).await;
-        (done.unwrap(), said)
+        let (done, notices) = self.run(&self.options()).await;
+        (done.unwrap(), notices)
     }
     /// Asserts that the owner's restore of the latest snapshot matches the source.
     async fn restores(&self, owner: &Repository) {
@@ -206,17 +206,17 @@ impl Bench {
 #[tokio::test]
 async fn it_adds_within_its_grant_reads_only_what_has_changed_and_others_read_it() {
     let bench = bench().await;
-    let (first, said) = bench.backup().await;
-    assert!(said.len() == 1 && said[0].contains("everything is read once"), "{said:?}");
+    let (first, notices) = bench.backup().await;
+    assert!(notices.len() == 1 && notices[0].contains("everything is read once"), "{notices:?}");
     assert_eq!((first.info.kind, first.info.parent), (SnapshotKind::Full, None));
     assert!(first.info.stats.bytes_read > 900_000);
 
     // The cache lies inside the source tree and must be excluded.
-    let (second, said) = bench.backup().await;
+    let (second, notices) = bench.backup().await;
     assert_eq!((second.info.kind, second.info.parent), (SnapshotKind::Incremental, first.snapshot));
     let stats = second.info.stats;
-    assert_eq!((stats.bytes_read, stats.data_added, stats.files_unmodified), (0, 0, 41), "{said:?}");
-    assert_eq!(said, [""; 0]);
+    assert_eq!((stats.bytes_read, stats.data_added, stats.files_unmodified), (0, 0, 41), "{notices:?}");
+    assert_eq!(notices, [""; 0]);
 
     bench.write("src/dir/7", b"changed");
     for read in [7, 0] {
@@ -254,7 +254,7 @@ fn excluded(bench: &Bench) -> backup::rules::Rules {
 }
 
 #[tokio::test]
-async fn a_lost_or_damaged_list_costs_one_full_read() {
+async fn a_lost_or_damaged_tree_cache_costs_one_full_read() {
     let bench = bench().await;
     bench.backup().await;
     let list = bench.list();
@@ -266,8 +266,8 @@ async fn a_lost_or_damaged_list_costs_one_full_read() {
             Some(bytes) => fs::write(&list, bytes).unwrap(),
             None => fs::remove_file(&list).unwrap(),
         }
-        let (run, said) = bench.backup().await;
-        assert!(said.len() == 1 && said[0].contains(says), "{said:?}");
+        let (run, notices) = bench.backup().await;
+        assert!(notices.len() == 1 && notices[0].contains(says), "{notices:?}");
         let stats = run.info.stats;
         assert!(stats.bytes_read > 900_000 && stats.data_added == 0, "all is read, and all is there");
         assert_eq!(bench.backup().await.0.info.stats.bytes_read, 0);
@@ -319,7 +319,7 @@ async fn it_opens_nothing_follows_a_rotation_and_ends_with_its_removal() {
 #[tokio::test]
 async fn what_one_node_alone_calls_saved_is_not_and_its_old_keys_are_not_used() {
     let bench = bench().await;
-    let hostile = bench.cluster.turned();
+    let hostile = bench.cluster.compromised();
     let thief = bench.owner.client().open_repository("r", "secret").await.unwrap();
     let note = SlotNote { user: "ann".into(), host: "office".into(), created_ms: 9 };
     bench.owner.rotate_keys(&note).await.unwrap();

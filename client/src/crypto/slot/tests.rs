@@ -170,7 +170,7 @@ fn another_root_key_is_wrapped_for_all_who_had_the_one_before() {
 }
 
 #[test]
-fn nothing_is_wrapped_for_whom_the_keys_do_not_vouch() {
+fn unauthenticated_slots_are_not_rewrapped() {
     let (root, next) = (MasterKey::new(&OsEntropy), MasterKey::new(&OsEntropy));
     let mine = Secret::passphrase("mine");
     let own = slot(&root, &mine);
@@ -255,7 +255,7 @@ fn a_slot_that_can_only_add_gives_what_it_holds_and_no_root_key() {
 }
 
 #[test]
-fn whoever_sees_a_slot_cannot_put_a_key_of_his_own_into_it() {
+fn a_slots_public_key_is_not_enough_to_rewrap_it() {
     let (root, mine, secret) = (MasterKey::new(&OsEntropy), MasterKey::new(&OsEntropy), &secrets()[1]);
     let good = slot(&root, secret);
     let seen = decode(&good).unwrap();
