@@ -6,17 +6,13 @@
 //! epoch is always tried too. Put-only runs use another marker and append their public key after
 //! the tag.
 
-use super::BrokenSeal;
-use super::keys::{EpochKeys, RepoKeys, kind_byte, message_key};
+use super::aead::{BrokenSeal, message_key, open, seal};
+pub use super::aead::{SALT_BYTES, SEAL_BYTES};
+use super::keys::{EpochKeys, RepoKeys, kind_byte};
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::{ChunkId, sum_parts};
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-/// Length of the random salt that precedes every sealed message.
-pub const SALT_BYTES: usize = 16;
-/// Sealing overhead: the leading salt and the trailing tag.
-pub const SEAL_BYTES: usize = SALT_BYTES + 16;
 /// Extra overhead with a put-only key: the run's public key, at the end.
 pub const RUN_BYTES: usize = 32;
 
@@ -184,28 +180,6 @@ fn blob_aad(keys: &RepoKeys, what: &[u8]) -> Vec<u8> {
 
 fn salt_of(sealed: &[u8]) -> Result<[u8; SALT_BYTES], BrokenSeal> {
     sealed.first_chunk().copied().ok_or(BrokenSeal::Altered)
-}
-
-/// The nonce is zero because each key is used for one message only.
-fn cipher(key: &[u8; 32]) -> (LessSafeKey, Nonce) {
-    let key = UnboundKey::new(&AES_256_GCM, key).expect("the key is 32 bytes long");
-    (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
-}
-
-pub(super) fn seal(key: &[u8; 32], aad: &[u8], salt: [u8; SALT_BYTES], buffer: &mut Vec<u8>) {
-    let (cipher, nonce) = cipher(key);
-    let (front, plain) = buffer.split_at_mut(SALT_BYTES);
-    front.copy_from_slice(&salt);
-    let tag = cipher
-        .seal_in_place_separate_tag(nonce, Aad::from(aad), plain)
-        .expect("a chunk is far below the length limit of the cipher");
-    buffer.extend_from_slice(tag.as_ref());
-}
-
-pub(super) fn open<'a>(key: &[u8; 32], aad: &[u8], sealed: &'a mut [u8]) -> Result<&'a mut [u8], BrokenSeal> {
-    let (cipher, nonce) = cipher(key);
-    let body = sealed.get_mut(SALT_BYTES..).ok_or(BrokenSeal::Altered)?;
-    cipher.open_in_place(nonce, Aad::from(aad), body).map_err(|_| BrokenSeal::Altered)
 }
 
 #[cfg(test)]

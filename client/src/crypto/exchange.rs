@@ -1,8 +1,8 @@
 //! X25519 key agreement with an ephemeral sender key, for sealing to a recipient's public key. The
 //! only module that uses x25519-dalek.
 
-use super::keys::wipe;
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
+use zeroize::Zeroize;
 
 /// An X25519 private key. Zeroized on drop.
 pub(super) struct Private([u8; 32]);
@@ -23,7 +23,7 @@ impl Private {
 }
 impl Drop for Private {
     fn drop(&mut self) {
-        wipe(&mut self.0);
+        self.0.zeroize();
     }
 }
 
@@ -46,7 +46,7 @@ fn mix(mut shared: [u8; 32], sender: &[u8; 32], receiver: &[u8; 32], bound: &[u8
     }
     let mut hasher = blake3::Hasher::new_derive_key("farshore 2026 exchanged key");
     hasher.update(&shared).update(sender).update(receiver).update(bound);
-    wipe(&mut shared);
+    shared.zeroize();
     Some(*hasher.finalize().as_bytes())
 }
 

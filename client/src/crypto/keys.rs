@@ -3,49 +3,19 @@
 //! The keys for chunk ids, chunk boundaries and groups come from the first secret and never change.
 //! Sealing keys come from each epoch's secret.
 
-use super::BrokenSeal;
+use super::aead::BrokenSeal;
 use super::exchange::Private;
-use super::put::Run;
+pub use super::master::MasterKey;
 use super::ring::Epochs;
 use farshore_core::catalogue::PackKind;
-use farshore_core::host::{Entropy, random};
 use farshore_core::id::{ChunkId, RepoId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use zeroize::Zeroize;
 
 /// Maximum number of cached put-only run keys. Deriving one costs as much as sealing a few KiB.
 const RUNS_MAX: usize = 1_024;
-
-/// A root key or an epoch's secret. Zeroized on drop; copies made by moves are not.
-#[derive(Clone, PartialEq, Eq)]
-pub struct MasterKey(pub(super) [u8; 32]);
-
-impl MasterKey {
-    /// Generates a random key.
-    pub fn new(entropy: &dyn Entropy) -> Self {
-        MasterKey(random(entropy))
-    }
-    /// Derives the keys of a repository whose only secret is this one.
-    pub fn keys(&self, repo: RepoId) -> RepoKeys {
-        RepoKeys::of(repo, &Epochs::first(self.clone()))
-    }
-}
-impl fmt::Debug for MasterKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("MasterKey")
-    }
-}
-impl Drop for MasterKey {
-    fn drop(&mut self) {
-        wipe(&mut self.0);
-    }
-}
-
-pub(super) fn wipe(key: &mut [u8; 32]) {
-    key.fill(0);
-    std::hint::black_box(key);
-}
 
 /// The keys of one repository, by purpose. Cloned into compute jobs; each clone is zeroized on
 /// drop.
@@ -97,8 +67,16 @@ impl EpochKeys {
 }
 impl Drop for EpochKeys {
     fn drop(&mut self) {
-        [&mut self.seal, &mut self.meta].into_iter().for_each(wipe);
+        [&mut self.seal, &mut self.meta].into_iter().for_each(Zeroize::zeroize);
     }
+}
+
+/// The sealing state of one put-only run.
+pub(super) struct Run {
+    pub epoch: u16,
+    /// Attached to every sealed message, so that a reader can derive the run's keys.
+    pub public: [u8; 32],
+    pub keys: Arc<EpochKeys>,
 }
 
 impl fmt::Debug for RepoKeys {
@@ -108,12 +86,19 @@ impl fmt::Debug for RepoKeys {
 }
 impl Drop for RepoKeys {
     fn drop(&mut self) {
-        [&mut self.id, &mut self.gear, &mut self.group].into_iter().for_each(wipe);
+        [&mut self.id, &mut self.gear, &mut self.group].into_iter().for_each(Zeroize::zeroize);
     }
 }
 
 /// One pseudo-random 64-bit value per byte, for the chunker's rolling hash.
 pub type GearTable = [u64; 256];
+
+impl MasterKey {
+    /// Derives the keys of a repository whose only secret is this one.
+    pub fn keys(&self, repo: RepoId) -> RepoKeys {
+        RepoKeys::of(repo, &Epochs::first(self.clone()))
+    }
+}
 
 impl RepoKeys {
     /// Derives a repository's keys from its epochs.
@@ -247,15 +232,6 @@ pub(super) fn kind_byte(kind: PackKind) -> u8 {
         PackKind::Data => 1,
         PackKind::Tree => 2,
     }
-}
-
-/// Derives a single-use key from the parts that make a message unique.
-pub(super) fn message_key(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
-    let mut hasher = blake3::Hasher::new_keyed(key);
-    parts.iter().for_each(|part| {
-        hasher.update(part);
-    });
-    *hasher.finalize().as_bytes()
 }
 
 #[cfg(test)]

@@ -3,17 +3,27 @@
 //!
 //! Modules are listed top-down: each uses only those after it.
 
-pub mod chunk;
-mod exchange;
-pub mod keys;
-pub mod put;
-pub mod recovery;
-pub mod ring;
-pub mod secret;
 pub mod slot;
 
-use crate::error::Error;
+pub mod secret;
 
+pub mod recovery;
+
+pub mod put;
+
+pub mod chunk;
+
+pub mod keys;
+
+pub mod ring;
+
+mod exchange;
+
+mod master;
+
+mod aead;
+
+pub use aead::BrokenSeal;
 pub use chunk::{SEAL_BYTES, open_blob, open_chunk, open_owners_blob, seal_blob, seal_chunk};
 pub use keys::{GearTable, MasterKey, RepoKeys};
 pub use put::PutKeys;
@@ -27,28 +37,6 @@ pub use slot::{
 
 #[doc(hidden)]
 pub use crate::aliases::repository::crypto::*;
-
-/// Why sealed bytes could not be opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum BrokenSeal {
-    /// They were altered or truncated, belong to another repository, or were sealed with another
-    /// key.
-    #[error("seal is broken: the bytes were altered or belong elsewhere")]
-    Altered,
-    /// They were sealed in an epoch newer than the known ones.
-    #[error("it is sealed with keys of epoch {0}, which are not known here")]
-    Later(u16),
-}
-
-impl BrokenSeal {
-    /// Converts this to a client error about `what`.
-    pub fn of(self, what: impl Into<String>) -> Error {
-        match self {
-            BrokenSeal::Altered => Error::corrupt(what, self),
-            BrokenSeal::Later(epoch) => Error::LaterKeys { what: what.into(), epoch },
-        }
-    }
-}
 
 /// Computes an unkeyed checksum that nodes can verify too: the first 16 bytes of the BLAKE3 hash.
 pub fn checksum(parts: &[&[u8]]) -> [u8; 16] {

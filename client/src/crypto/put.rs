@@ -2,13 +2,14 @@
 //! seal to the newest epoch's public key and cannot read the repository. See decision 0015.
 
 use super::exchange::agree;
-use super::keys::{EpochKeys, MasterKey, RepoKeys, wipe};
+use super::keys::{EpochKeys, RepoKeys, Run};
+use super::master::{MasterKey, SlotContent};
 use super::ring::Epochs;
-use super::slot::SlotContent;
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::RepoId;
 use std::fmt;
 use std::sync::Arc;
+use zeroize::Zeroize;
 
 /// First byte of what a put-only slot wraps.
 const VERSION: u8 = 1;
@@ -109,14 +110,8 @@ impl fmt::Debug for PutKeys {
 }
 impl Drop for PutKeys {
     fn drop(&mut self) {
-        [&mut self.id, &mut self.gear, &mut self.group, &mut self.public].into_iter().for_each(wipe);
+        [&mut self.id, &mut self.gear, &mut self.group, &mut self.public]
+            .into_iter()
+            .for_each(Zeroize::zeroize);
     }
-}
-
-/// The sealing state of one put-only run.
-pub(super) struct Run {
-    pub epoch: u16,
-    /// Attached to every sealed message, so that a reader can derive the run's keys.
-    pub public: [u8; 32],
-    pub keys: Arc<EpochKeys>,
 }

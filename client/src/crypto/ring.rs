@@ -3,12 +3,12 @@
 //! After the first rotation the ring is stored as one entry in the key slot list, sealed under the
 //! root key. One compare-and-set therefore updates the slots and the ring together.
 
-use super::BrokenSeal;
-use super::chunk::{SALT_BYTES, SEAL_BYTES, open, seal};
-use super::keys::{MasterKey, message_key};
+use super::aead::{BrokenSeal, SALT_BYTES, SEAL_BYTES, message_key, open, seal};
+use super::master::MasterKey;
 use farshore_core::host::{Entropy, random};
 use farshore_core::id::RepoId;
 use farshore_core::limits::KEY_SLOT_BYTES_MAX;
+use zeroize::Zeroize;
 
 /// Prefix of the entry: the slot version, and a kind that no slot uses.
 const HEAD: [u8; 2] = [2, 0];
@@ -76,8 +76,7 @@ fn open_entry(repo: RepoId, root: &MasterKey, bytes: &[u8]) -> Option<Epochs> {
     let whole = !secrets.is_empty() && secrets.len().is_multiple_of(32) && secrets.len() <= 32 * EPOCHS_MAX;
     let epochs = secrets.chunks_exact(32).filter_map(|secret| Some(MasterKey(secret.try_into().ok()?)));
     let epochs = Epochs(epochs.collect());
-    sealed.fill(0);
-    std::hint::black_box(&mut sealed);
+    sealed.zeroize();
     whole.then_some(epochs)
 }
 

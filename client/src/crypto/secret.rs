@@ -3,11 +3,11 @@
 //! Slots come from nodes and are untrusted. Their cost parameters are checked before any work is
 //! done, so that a hostile slot cannot exhaust a client's memory or time.
 
-use super::keys::wipe;
 use super::recovery::{self, BadRecoveryKey};
 use argon2::{Algorithm, Argon2, Params, Version};
 use farshore_core::host::{Entropy, random};
 use std::fmt;
+use zeroize::Zeroize;
 
 /// Maximum argon2 memory of a slot, in KiB.
 pub const KDF_MEMORY_KIB_MAX: u32 = 1 << 20;
@@ -160,8 +160,7 @@ impl fmt::Debug for Secret {
 }
 impl Drop for Secret {
     fn drop(&mut self) {
-        self.bytes.fill(0);
-        std::hint::black_box(&mut self.bytes);
+        self.bytes.zeroize();
     }
 }
 
@@ -171,7 +170,7 @@ pub(super) struct SlotKey(pub(super) [u8; 32]);
 
 impl Drop for SlotKey {
     fn drop(&mut self) {
-        wipe(&mut self.0);
+        self.0.zeroize();
     }
 }
 

@@ -7,9 +7,10 @@
 //! wrapping also includes a vouch value, derived from the secret and stored in the sealed note.
 //! Without it, a node could insert a key of its own.
 
-use super::chunk::{SALT_BYTES, SEAL_BYTES, open, seal};
+use super::aead::{SALT_BYTES, SEAL_BYTES, message_key, open, seal};
 use super::exchange::{Private, agree};
-use super::keys::{MasterKey, message_key, wipe};
+use super::master::MasterKey;
+pub use super::master::SlotContent;
 use super::put::{PUT_KEYS_BYTES_MAX, PutKeys};
 use super::ring::is_ring;
 use super::secret::{KdfParams, Secret, SlotKey, SlotKind};
@@ -18,6 +19,7 @@ use farshore_core::id::{RepoId, hex};
 use farshore_core::limits::{KEY_SLOT_BYTES_MAX, KEY_SLOTS_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use zeroize::Zeroize;
 
 #[doc(hidden)]
 pub use crate::aliases::repository::crypto::*;
@@ -90,29 +92,6 @@ pub struct SlotInfo {
     /// Whether the root key authenticates the slot; `None` unless it has version 2. `false` means
     /// that no holder of the root key wrote it.
     pub vouched: Option<bool>,
-}
-
-/// The key material that a slot wraps.
-pub trait SlotContent: Clone {
-    /// Whether slots with this content are put-only.
-    const PUT_ONLY: bool;
-    /// Appends the encoded content and reserves space for the tag.
-    fn write(&self, out: &mut Vec<u8>);
-    /// Decodes the content.
-    fn read(plain: &[u8]) -> Option<Self>;
-}
-
-impl SlotContent for MasterKey {
-    const PUT_ONLY: bool = false;
-
-    fn write(&self, out: &mut Vec<u8>) {
-        // Reserve space for the tag: a reallocation would leave a copy of the key in freed memory.
-        out.reserve_exact(32 + 16);
-        out.extend_from_slice(&self.0);
-    }
-    fn read(plain: &[u8]) -> Option<Self> {
-        plain.try_into().ok().map(MasterKey)
-    }
 }
 
 /// An opened slot.
@@ -212,7 +191,7 @@ fn wrap_own<K: SlotContent>(
 ) -> Option<Vec<u8>> {
     let mut own = blake3::derive_key("farshore 2026 key slot wrap", &key.0);
     let wrapped = seal_held(&own, &head_aad(repo, &slot), held, entropy);
-    wipe(&mut own);
+    own.zeroize();
     slot.push(FORM_OWN);
     slot.extend_from_slice(&wrapped);
     seal_note(repo, root, slot, note, &key.vouch(), entropy)
@@ -228,7 +207,7 @@ fn wrap_for<K: SlotContent>(
 ) -> Option<Vec<u8>> {
     let (mut key, ours) = agree(random(entropy), slot.public?, vouch)?;
     let wrapped = seal_held(&key, &head_aad(repo, slot.head), held, entropy);
-    wipe(&mut key);
+    key.zeroize();
     Some([slot.head, &[FORM_FOR], ours.as_slice(), &wrapped].concat())
 }
 
@@ -356,9 +335,8 @@ fn open_slot<K: SlotContent>(repo: RepoId, slot: &Slot<'_>, key: &SlotKey) -> Op
     let mut wrapped = sealed.to_vec();
     let message = message_key(&key, &[sealed.get(..SALT_BYTES)?]);
     let held = open(&message, &aad, &mut wrapped).ok().and_then(|plain| K::read(plain));
-    wipe(&mut key);
-    wrapped.fill(0);
-    std::hint::black_box(&mut wrapped);
+    key.zeroize();
+    wrapped.zeroize();
     held
 }
 
