@@ -16,8 +16,8 @@ const CHUNK_BYTES: u32 = 700;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let of = |name| env::var(name).expect("the cluster is named by the environment");
-    let count: u64 = env::args().nth(1).and_then(|text| text.parse().ok()).expect("say how many chunks");
+    let of = |name| env::var(name).expect("source the env file of `farshore dev` first");
+    let count: u64 = env::args().nth(1).and_then(|text| text.parse().ok()).expect("usage: crowd CHUNKS");
     let client = Client::from_profile(of("FARSHORE_PROFILE")).await?;
     let sealed = client.find_repository(&of("FARSHORE_REPOSITORY")).await?;
     let mut api = None;
@@ -52,7 +52,7 @@ async fn main() -> Result<()> {
         api.renew_session(session).await?;
         println!("{} chunks", (begin + PACKS_AT_ONCE) * CHUNKS_PER_PACK);
     }
-    println!("They stay until this ends, since nothing of an open session is garbage.");
+    println!("The chunks stay until this program exits, because an open session protects them.");
     loop {
         api.renew_session(session).await?;
         tokio::time::sleep(std::time::Duration::from_secs(20)).await;

@@ -186,7 +186,7 @@ impl Cluster {
     /// Describes the configured election timeouts.
     fn election(&self) -> String {
         let tuning = election_settings(&self.dir);
-        if tuning.is_empty() { "the defaults (docs/operations.md)".into() } else { tuning }
+        if tuning.is_empty() { "the defaults (docs/reference/node-config.md)".into() } else { tuning }
     }
 
     fn kill(&mut self, name: &str) {

@@ -22,7 +22,7 @@ pub async fn restore_latest(repository: &Repository, into: &Path) -> Result<u64>
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let of = |name| env::var(name).expect("the cluster is named by the environment");
+    let of = |name| env::var(name).expect("source the env file of `farshore dev` first");
     let into = env::args_os().nth(1).expect("name a directory to restore into");
     let client = Client::from_profile(of("FARSHORE_PROFILE")).await?;
     let repository = client.open_repository(&of("FARSHORE_REPOSITORY"), &of("FARSHORE_PASSWORD")).await?;

@@ -36,7 +36,7 @@ pub async fn back_up_until(
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let of = |name| env::var(name).expect("the cluster is named by the environment");
+    let of = |name| env::var(name).expect("source the env file of `farshore dev` first");
     let client = Client::from_profile(of("FARSHORE_PROFILE")).await?;
     let repository = client.open_repository(&of("FARSHORE_REPOSITORY"), &of("FARSHORE_PASSWORD")).await?;
     let paths = env::args_os().skip(1).map(PathBuf::from).collect();
@@ -49,7 +49,7 @@ async fn main() -> Result<()> {
     };
     match back_up_until(&repository, paths, stop, show).await? {
         Some(id) => println!("snapshot {} saved", id.short()),
-        None => println!("stopped; the next run goes on"),
+        None => println!("stopped; the next run resumes"),
     }
     Ok(())
 }

@@ -416,7 +416,7 @@ pub trait CatalogueApi: Send + Sync {
 pub async fn await_confirmation<T>(answer: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     match tokio::time::timeout(Duration::from_millis(SECOND_WORD_MS), answer).await {
         Err(_) | Ok(Err(Error::Unreachable { .. } | Error::NoQuorum { .. } | Error::Credential(_))) => {
-            tracing::warn!("no second node can tell, so that the word of one has to do");
+            tracing::warn!("no second node is available to confirm the answer; trusting one node");
             Ok(None)
         }
         Ok(answer) => answer.map(Some),

@@ -187,7 +187,7 @@ impl SnapshotSource {
     async fn begin(&self, path: &[u8], want: usize) -> io::Result<(SnapshotFile, Vec<Placed>)> {
         let entry = self.entry(path).await?;
         let Node::File { size, content } = &entry.node else {
-            return Err(io::Error::other("it is no regular file"));
+            return Err(io::Error::other("it is not a regular file"));
         };
         let mut file = SnapshotFile {
             chunks: ContentIter::new(self.trees.clone(), content),
@@ -333,7 +333,8 @@ impl SnapshotFile {
 
     async fn take(&mut self, places: &[Placed], read: &Read) -> io::Result<()> {
         for place in places {
-            let came = read.get(&place.id).ok_or_else(|| io::Error::other("a chunk of it did not come"))?;
+            let came =
+                read.get(&place.id).ok_or_else(|| io::Error::other("one of its chunks was not fetched"))?;
             let bytes = self.abort.check(came.clone()).await?;
             check_chunk_len(place.len, bytes.len()).map_err(io::Error::other)?;
             if is_zero(&bytes) {

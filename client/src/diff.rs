@@ -119,7 +119,9 @@ async fn root_of(source: &dyn ChunkSource, side: Side<'_>) -> Result<ChunkId> {
     let path = side.path.unwrap_or_default();
     match find(source, side.snapshot, path).await? {
         Spot::Dir(root) => Ok(root),
-        Spot::Entry(_) => Err(Error::Invalid(format!("{} is no directory", String::from_utf8_lossy(path)))),
+        Spot::Entry(_) => {
+            Err(Error::Invalid(format!("{} is not a directory", String::from_utf8_lossy(path))))
+        }
     }
 }
 

@@ -122,7 +122,7 @@ async fn open_target(repository: &Repository, options: &Options) -> Result<Optio
         };
     }
     if !target.is_empty().await.map_err(failed)? {
-        let why = "is not empty, and what stands there would not be read from the cluster: name another directory, or give --name";
+        let why = "is not empty, and existing files would be reused instead of read from the cluster: name another directory, or give --name";
         return Err(Error::Invalid(format!("{} {why}", dir.display())));
     }
     Ok(Some(target))

@@ -23,7 +23,7 @@ pub enum Error {
     WrongPassword(String),
     /// The key is put-only, and the operation reads or changes the repository.
     #[error(
-        "this key of repository {0:?} can only add snapshots (farshore backup): whatever reads or changes anything needs \
+        "this key of repository {0:?} can only add snapshots (farshore backup): reading or changing the repository needs \
          another key"
     )]
     PutOnly(String),
@@ -59,7 +59,9 @@ pub enum Error {
         last: String,
     },
     /// Too few nodes accept shards to meet the repository's write floor.
-    #[error("below the write floor: {0}; nothing is lost, run the backup again when more nodes take shards")]
+    #[error(
+        "below the write floor: {0}; nothing is lost, run the backup again when more nodes accept shards"
+    )]
     BelowFloor(String),
     /// Chunks that a snapshot refers to were garbage-collected. A backup handles this by uploading
     /// them again.
@@ -67,7 +69,7 @@ pub enum Error {
     ChunksGone(Vec<Ordinal>),
     /// One node says that a snapshot is saved, and another denies it.
     #[error(
-        "one node of the cluster says that snapshot {} is saved, and another denies it ({why}); either may be in hostile hands: \
+        "one node of the cluster says that snapshot {} is saved, and another denies it ({why}); either may be compromised: \
          put other nodes first among the profile's endpoints, then run the backup again",
         .snapshot.short()
     )]
@@ -87,7 +89,7 @@ pub enum Error {
     #[error("no snapshot matches {0:?}; list them with `farshore snapshots`")]
     SnapshotMissing(String),
     /// An id prefix matches several snapshots.
-    #[error("snapshot id {spec:?} fits several: {}; give more digits", .fits.iter().map(SnapshotId::short).collect::<Vec<_>>().join(", "))]
+    #[error("snapshot id {spec:?} matches several snapshots: {}; give more digits", .fits.iter().map(SnapshotId::short).collect::<Vec<_>>().join(", "))]
     SnapshotAmbiguous {
         /// The prefix.
         spec: String,
@@ -160,7 +162,9 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// A node's reply violates the protocol.
-    #[error("the cluster's answer makes no sense: {0}; are all nodes and this client of the same version?")]
+    #[error(
+        "unexpected reply from the cluster: {0}; check that all nodes and this client run the same version"
+    )]
     Protocol(String),
 }
 

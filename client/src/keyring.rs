@@ -75,7 +75,7 @@ impl KeyRing {
             }
             Ok(_) => {}
             // A failed reload says nothing about the epoch, so the next caller tries again.
-            Err(error) => tracing::warn!(%error, "later keys cannot be had"),
+            Err(error) => tracing::warn!(%error, "cannot load newer keys"),
         }
         self.keys.epoch() >= *epoch
     }

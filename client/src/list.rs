@@ -75,7 +75,7 @@ impl Listing {
         let ids: Vec<String> = self.unreadable.iter().take(NAMED_MAX).map(|s| s.id.short()).collect();
         let more = if self.unreadable.len() > NAMED_MAX { " and others" } else { "" };
         let ids = ids.join(", ");
-        Some(format!("snapshots passed over, since they cannot be read: {ids}{more}; {}", first.why))
+        Some(format!("snapshots skipped because they cannot be read: {ids}{more}; {}", first.why))
     }
 }
 
@@ -243,7 +243,7 @@ fn id_prefix(name: &str) -> Result<String> {
     let prefix = name.to_ascii_lowercase();
     if prefix.len() < SHORT_ID_DIGITS_MIN || !prefix.bytes().all(|b| b.is_ascii_hexdigit()) {
         let what =
-            format!("{name:?} is no snapshot id: give `latest` or at least {SHORT_ID_DIGITS_MIN} digits");
+            format!("{name:?} is not a snapshot id: give `latest` or at least {SHORT_ID_DIGITS_MIN} digits");
         return Err(Error::Invalid(what));
     }
     Ok(prefix)

@@ -10,7 +10,7 @@ use farshore_core::text::decode_string;
 use farshore_core::units::Bytes;
 use farshore_proto::profile::Profile;
 use jiff::Timestamp;
-use jiff::tz::{self, TimeZone};
+use jiff::tz::{TimeZone, reset_system_time_zone_cache};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -59,7 +59,7 @@ pub fn utc_offset_min(unix_ms: u64) -> Option<i16> {
 /// Like [`utc_offset_min`], in seconds. Also accepts instants before 1970.
 pub fn utc_offset_secs(unix_secs: i64) -> Option<i64> {
     // jiff caches the system zone for minutes, but an agent must follow a change at once.
-    tz::reset_system_time_zone_cache();
+    reset_system_time_zone_cache();
     // Instants outside jiff's range, the years -9999 to 9999, get the offset at its nearer end.
     let secs = unix_secs.clamp(Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
     let offset = TimeZone::system().to_offset(Timestamp::from_second(secs).ok()?);

@@ -31,7 +31,7 @@ impl Default for GroupBy {
 
 /// The text is not a valid [`GroupBy`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is nothing to group by: give some of host, paths, tags, separated by commas, or nothing")]
+#[error("{0:?} is not a field to group by: give any of host, paths, tags, separated by commas, or nothing")]
 pub struct BadGroupBy(String);
 
 impl FromStr for GroupBy {
@@ -382,8 +382,8 @@ mod tests {
         let plan = planned(&keep("last=1", "", &["y,x"]), &all, &RepoSettings::default());
         assert_eq!(plan.reasons(&plan.groups[0].rows[2].1), ["has tags [y, x]"]);
         assert_eq!(plan.describe(), "keep 1 latest snapshots and all snapshots with tags [y, x]");
-        let nobody = planned(&keep("", "", &["z"]), &all, &RepoSettings::default());
-        assert!(nobody.groups[0].emptied && !plan.groups[0].emptied);
+        let unmatched = planned(&keep("", "", &["z"]), &all, &RepoSettings::default());
+        assert!(unmatched.groups[0].emptied && !plan.groups[0].emptied);
     }
 
     #[test]

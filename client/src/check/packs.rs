@@ -41,7 +41,7 @@ impl PackFacts {
     pub(super) fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Option<String> {
         let Some(place) = place else { return Some(unknown(&used.id).to_string()) };
         if let Some(pack) = self.lost.get(&place.pack) {
-            return Some(format!("it lies in pack {}, which cannot be read", pack.short()));
+            return Some(format!("it is stored in pack {}, which cannot be read", pack.short()));
         }
         let lengths = self.lengths.get(&place.pack)?;
         let (_, len) = lengths[lengths.binary_search_by_key(&place.offset, |(offset, _)| *offset).ok()?];
@@ -273,10 +273,7 @@ pub(super) async fn check_shard(
     if health.doubt(node) == Doubt::Unreachable {
         return Err((
             Some(node),
-            Some(ShardError::Unreachable(
-                node,
-                "it did not answer a moment ago and was not asked again".into(),
-            )),
+            Some(ShardError::Unreachable(node, "skipped because it did not answer a recent request".into())),
         ));
     }
     if usize::from(index) >= pack.stripe.scheme.k() {
@@ -291,7 +288,7 @@ fn describe(topology: &Topology, index: u8, node: Option<NodeId>, error: &Option
     BadShard {
         index,
         node: node.map(|node| topology.name_of(node)).unwrap_or_default(),
-        why: error.as_ref().map_or_else(|| "repair still owes it".into(), ToString::to_string),
+        why: error.as_ref().map_or_else(|| "it is pending repair".into(), ToString::to_string),
         trouble: match error {
             None | Some(ShardError::Missing(..)) => Trouble::Missing,
             Some(ShardError::Corrupt(..)) => Trouble::Corrupt,
@@ -335,7 +332,7 @@ async fn open_on_pool(context: &Context, pack: &PackRecord, bytes: Bytes) -> Ope
 fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
     let mut problems = Vec::new();
     if PackId::of(bytes) != pack.id {
-        problems.push("its bytes do not have its id, though its shards match the catalogue".into());
+        problems.push("its hash does not match its id, although its shards match the catalogue".into());
     }
     let tail = bytes.len().saturating_sub(tail_len(pack.chunks) as usize);
     let table = match read_table(&bytes[tail..], pack.len) {
@@ -381,7 +378,7 @@ async fn compare_with_catalogue(
                 Some(place) if place.pack != pack.no => {}
                 Some(place) if (place.offset, place.len) == (span.offset, span.len) => {}
                 Some(_) => {
-                    problems.push(format!("chunk {} lies elsewhere than the catalogue says", span.id.short()))
+                    problems.push(format!("chunk {} is not where the catalogue says", span.id.short()))
                 }
             }
         }

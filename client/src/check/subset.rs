@@ -33,7 +33,7 @@ pub enum Share {
 /// The text is not a valid [`Subset`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no part of a repository: give N/PARTS such as 1/10, a share such as 2.5%, or a size such as 50G"
+    "{0:?} is not a valid subset: give N/PARTS such as 1/10, a percentage such as 2.5%, or a size such as 50G"
 )]
 pub struct BadSubset(String);
 

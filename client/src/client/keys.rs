@@ -123,13 +123,16 @@ fn test_open<K: SlotContent + PartialEq>(
     held: &K,
     secret: &Secret,
 ) -> Result<(Vec<u8>, Unlocked<K>)> {
-    let out_of_bounds =
-        || Error::Invalid("the costs, the user or the host of this key are out of bounds".into());
+    let out_of_bounds = || {
+        Error::Invalid(
+            "this key's derivation costs are out of bounds, or its user or host name is too long".into(),
+        )
+    };
     let slot = slot.ok_or_else(out_of_bounds)?;
     let opened = open_slots_of(repo, std::slice::from_ref(&slot), secret);
     match opened.ok().filter(|opened: &Unlocked<K>| opened.root == *held) {
         Some(opened) => Ok((slot, opened)),
-        None => Err(slot_error("right after it was made")),
+        None => Err(slot_error("right after creation")),
     }
 }
 
@@ -206,7 +209,7 @@ impl Repository {
                     "no key has the id {id:?}; list them with `farshore key list`"
                 )));
             }
-            _ => return Err(Error::Invalid(format!("key id {id:?} fits several; give more digits"))),
+            _ => return Err(Error::Invalid(format!("key id {id:?} matches several keys; give more digits"))),
         };
         if gone.id == unlocked.slot {
             return Err(Error::Invalid(format!(
@@ -231,7 +234,7 @@ impl Repository {
         let (root, secret) = (MasterKey::new(entropy), MasterKey::new(entropy));
         let epochs = epochs_of(&record, &unlocked)?.and_another(secret);
         let epochs = epochs.ok_or_else(|| {
-            Error::Invalid("the keys of this repository were rotated as often as they may be".into())
+            Error::Invalid("this repository has reached the maximum number of key rotations".into())
         })?;
         let old: Vec<_> = record.key_slots.iter().filter(|bytes| !is_ring(bytes)).cloned().collect();
         if old.len() >= KEY_SLOTS_MAX {
@@ -246,11 +249,11 @@ impl Repository {
             again.filter(|again| Epochs::open(repo, &again.root, slots).as_ref() == Ok(&epochs))
         };
         if opens(&slots).is_none() {
-            return Err(slot_error("right after it was made"));
+            return Err(slot_error("right after creation"));
         }
         self.set_slots(&record, slots).await?;
         let (written, _) = self.0.ring.reload().await?;
-        let now = opens(&written.key_slots).ok_or_else(|| slot_error("as it was stored"))?;
+        let now = opens(&written.key_slots).ok_or_else(|| slot_error("after it was stored"))?;
         self.0.ring.use_slot(now);
         Ok((epochs.newest(), describe(repo, &root, &written.key_slots)))
     }
@@ -281,10 +284,10 @@ impl Repository {
         let opened = opened
             .ok()
             .filter(|opened| opened.root == *held)
-            .ok_or_else(|| slot_error("as it was stored"))?;
+            .ok_or_else(|| slot_error("after it was stored"))?;
         let known = describe(written.id, root, &written.key_slots);
         let info = known.into_iter().find(|slot| slot.id == opened.slot);
-        Ok((info.ok_or_else(|| slot_error("as it was stored"))?, opened))
+        Ok((info.ok_or_else(|| slot_error("after it was stored"))?, opened))
     }
 }
 

@@ -131,7 +131,10 @@ impl Client {
         let client = Self::assemble(host, api, shards, Some(Direct { peers, operator }));
         // Try nodes that the cluster considers down last, to avoid waiting for their timeouts.
         for node in topology.nodes.iter().filter(|node| !node.state.answers()) {
-            client.0.health.note(node.id, &ShardError::Unreachable(node.id, "the cluster misses it".into()));
+            client
+                .0
+                .health
+                .note(node.id, &ShardError::Unreachable(node.id, "the cluster reports it as down".into()));
         }
         client.0.health.told_slow(topology.slow);
         Ok(client)
@@ -258,7 +261,8 @@ impl Client {
     /// Scrubs all shards on every reachable node and waits for the result.
     pub async fn scrub(&self) -> Result<ScrubResult> {
         let direct = self.0.direct.as_ref();
-        let direct = direct.ok_or_else(|| Error::Invalid("this cluster cannot be asked to scrub".into()))?;
+        let direct = direct
+            .ok_or_else(|| Error::Invalid("scrubbing needs a gRPC connection to the cluster".into()))?;
         let nodes = self.topology().await?.nodes;
         let asked: Vec<_> = nodes.iter().filter(|n| n.state.answers()).map(|n| n.id).collect();
         Ok(scrub::scrub(&direct.peers, &asked).await)
@@ -270,7 +274,8 @@ impl Client {
         nodes: &[NodeId],
     ) -> Result<BTreeMap<NodeId, std::result::Result<ScrubStatusReply, String>>> {
         let direct = self.0.direct.as_ref();
-        let direct = direct.ok_or_else(|| Error::Invalid("this cluster cannot be asked".into()))?;
+        let direct = direct
+            .ok_or_else(|| Error::Invalid("scrub status needs a gRPC connection to the cluster".into()))?;
         // Fetching the topology refreshes the node addresses.
         self.topology().await?;
         Ok(scrub::status(&direct.peers, nodes).await)
@@ -279,13 +284,14 @@ impl Client {
     /// Returns the administration API.
     pub fn operator(&self) -> Result<&Operator> {
         let direct = self.0.direct.as_ref().map(|direct| direct.operator.as_ref());
-        direct.ok_or_else(|| Error::Invalid("the topology of this cluster cannot be changed".into()))
+        direct.ok_or_else(|| Error::Invalid("administration needs a gRPC connection to the cluster".into()))
     }
 
     /// Asks the leader to export the whole catalogue now, and waits.
     pub async fn export_catalogue(&self) -> Result<farshore_proto::wire::ExportCatalogueReply> {
         let direct = self.0.direct.as_ref();
-        let direct = direct.ok_or_else(|| Error::Invalid("this cluster cannot be asked to export".into()))?;
+        let direct = direct
+            .ok_or_else(|| Error::Invalid("exporting needs a gRPC connection to the cluster".into()))?;
         // Fetching the topology refreshes the node addresses.
         self.topology().await?;
         export::export(&direct.peers, &self.status().await?).await

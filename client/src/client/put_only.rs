@@ -59,7 +59,7 @@ impl PutOnly {
         let builds_on_last = options.parent == Parent::Newest(GroupBy::default());
         if options.kind == SnapshotKind::Differential || !builds_on_last {
             return Err(Error::Invalid(
-                "a key that can only add knows nothing but the last run of the same host and paths: leave out --parent, \
+                "a key that can only add snapshots always builds on the last run of the same host and paths: leave out --parent, \
                  --group-by and --kind differential"
                     .into(),
             ));
@@ -72,7 +72,7 @@ impl PutOnly {
             Err(WrongSecret) => Err(Error::WrongPassword(self.name().to_string())),
         })?;
         let keys = put.run(repo.id, &*parts.host.entropy);
-        let keys = keys.ok_or_else(|| Error::corrupt("the key slot", "it names a key that nobody has"))?;
+        let keys = keys.ok_or_else(|| Error::corrupt("the key slot", "its public key is invalid"))?;
         let group = keys.group(&options.host_name, &options.paths);
         let (list, why) = OwnList::open(parts.host.clone(), &put, repo.id, &group, cache).await;
         if let (Some(why), false) = (why, options.kind == SnapshotKind::Full) {

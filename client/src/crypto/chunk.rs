@@ -55,7 +55,7 @@ fn seal_current(
         return buffer.extend_from_slice(&run.public);
     }
     let salt = if epoch > 0 { marked(salt, EPOCH_MARK, epoch) } else { salt };
-    let key = keys.with(epoch, |keys| message(keys, &salt)).expect("epochs only ever come");
+    let key = keys.with(epoch, |keys| message(keys, &salt)).expect("epochs are never removed");
     seal(&key, &aad, salt, buffer);
 }
 

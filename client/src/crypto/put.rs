@@ -41,7 +41,7 @@ impl PutKeys {
         assert!(settings.len() <= SETTINGS_BYTES_MAX, "settings are a few numbers");
         let RepoKeys { id, gear, group, .. } = keys;
         let epoch = keys.epoch();
-        let public = keys.public(epoch).expect("epochs only ever come");
+        let public = keys.public(epoch).expect("epochs are never removed");
         PutKeys { id: *id, gear: *gear, group: *group, epoch, public, settings }
     }
     /// Returns the epoch that these keys seal for, counted from 0.

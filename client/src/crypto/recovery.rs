@@ -42,7 +42,7 @@ pub enum BadRecoveryKey {
     #[error("the recovery key is mistyped in group {}", .0.iter().map(usize::to_string).collect::<Vec<_>>().join(", "))]
     Mistyped(Vec<usize>),
     /// It was made by a later release.
-    #[error("this recovery key is of a later form than this program knows; use a newer one")]
+    #[error("this recovery key was written by a later release; upgrade this client")]
     Newer,
 }
 

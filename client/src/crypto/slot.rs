@@ -136,11 +136,11 @@ enum Wrapped<'a> {
     For(&'a [u8; 32], &'a [u8]),
     /// To the public key without a vouch value. Any node could forge this form, so it is never
     /// opened.
-    ByAnybody,
+    Unauthenticated,
 }
 
 const FORM_OWN: u8 = 1;
-const FORM_BY_ANYBODY: u8 = 2;
+const FORM_UNAUTHENTICATED: u8 = 2;
 const FORM_FOR: u8 = 3;
 
 impl SlotKey {
@@ -222,7 +222,7 @@ fn seal_held<K: SlotContent>(key: &[u8; 32], aad: &[u8], held: &K, entropy: &dyn
     held.write(&mut wrapped);
     seal(&message_key(key, &[&salt]), aad, salt, &mut wrapped);
     if K::PUT_ONLY {
-        let len = u16::try_from(wrapped.len()).expect("a slot has room for what is wrapped");
+        let len = u16::try_from(wrapped.len()).expect("the wrapped content fits in a slot");
         wrapped.splice(..0, len.to_le_bytes());
     }
     wrapped
@@ -330,7 +330,7 @@ fn open_slot<K: SlotContent>(repo: RepoId, slot: &Slot<'_>, key: &SlotKey) -> Op
         (_, Wrapped::For(theirs, sealed)) => {
             (key.private().agreed(theirs, &key.vouch())?, head_aad(repo, slot.head), sealed)
         }
-        (_, Wrapped::ByAnybody) => return None,
+        (_, Wrapped::Unauthenticated) => return None,
     };
     let mut wrapped = sealed.to_vec();
     let message = message_key(&key, &[sealed.get(..SALT_BYTES)?]);
@@ -345,15 +345,15 @@ fn open_slot<K: SlotContent>(repo: RepoId, slot: &Slot<'_>, key: &SlotKey) -> Op
 pub enum Unwrappable {
     /// A slot of version 1 has no public key.
     #[error(
-        "key {0} has the form of an earlier release, which only its own secret can renew: have its holder run `farshore key \
+        "key {0} uses the format of an earlier release and can only be upgraded with its own secret: have its holder run `farshore key \
          passwd`, or remove it"
     )]
     Old(SlotId),
     /// No holder of the root key wrote this slot, or it was altered.
-    #[error("key {0} was not made by anybody who has the keys of this repository, or was altered: remove it")]
+    #[error("key {0} was not created by a key holder of this repository, or was altered: remove it")]
     Foreign(SlotId),
     /// A later release wrote this slot.
-    #[error("key {0} is of a later release: use that one")]
+    #[error("key {0} was written by a later release: upgrade this client")]
     Newer(SlotId),
     /// The slot in use has been removed.
     #[error("the key in use is not a key of the repository any more")]
@@ -443,7 +443,9 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
     let (form, rest) = rest.split_first().filter(|_| version == VERSION)?;
     let (theirs, rest) = match *form {
         FORM_OWN => (None, rest),
-        FORM_FOR | FORM_BY_ANYBODY => rest.split_first_chunk().map(|(theirs, rest)| (Some(theirs), rest))?,
+        FORM_FOR | FORM_UNAUTHENTICATED => {
+            rest.split_first_chunk().map(|(theirs, rest)| (Some(theirs), rest))?
+        }
         _ => return None,
     };
     let (len, rest) = if put_only {
@@ -454,7 +456,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Slot<'_>> {
     let (sealed, note) = rest.split_at_checked(len)?;
     let wrapped = match theirs {
         None => Wrapped::Own(sealed),
-        Some(_) if *form == FORM_BY_ANYBODY => Wrapped::ByAnybody,
+        Some(_) if *form == FORM_UNAUTHENTICATED => Wrapped::Unauthenticated,
         Some(theirs) => Wrapped::For(theirs, sealed),
     };
     let note = (bytes.get(..bytes.len() - note.len())?, note);

@@ -83,7 +83,7 @@ impl RepoConfig {
         };
         let config: Self = postcard::from_bytes(rest).map_err(|_| corrupt("it does not decode"))?;
         let config = RepoConfig { padded: version == CONFIG_VERSION, ..config };
-        if config.is_sound() { Ok(config) } else { Err(corrupt("its sizes make no sense")) }
+        if config.is_sound() { Ok(config) } else { Err(corrupt("its sizes are invalid")) }
     }
     /// Seals the settings for the repository's record.
     pub fn seal(&self, keys: &RepoKeys, entropy: &dyn Entropy) -> Vec<u8> {

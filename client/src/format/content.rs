@@ -93,7 +93,7 @@ pub fn check_chunk_len(recorded: u32, found: usize) -> Result<()> {
     if recorded as usize == found {
         Ok(())
     } else {
-        Err(Error::corrupt("file", "a chunk has another length than its entry says"))
+        Err(Error::corrupt("file", "a chunk's length differs from the length in its entry"))
     }
 }
 
@@ -160,7 +160,7 @@ impl ContentIter {
             Some(placed) => placed.len > 0 && placed.offset + u64::from(placed.len) <= size,
             None => self.offset == size,
         };
-        if sound { Ok(next) } else { Err(Error::corrupt("file", "its chunks do not make up its length")) }
+        if sound { Ok(next) } else { Err(Error::corrupt("file", "its chunks do not add up to its length")) }
     }
     /// Returns the file offset of the next chunk.
     pub fn offset(&self) -> u64 {
@@ -178,7 +178,7 @@ impl ContentIter {
         if weight.is_none_or(|weight| weight == found) {
             Ok(())
         } else {
-            Err(Error::corrupt("content of a file", "a part of it is not as long as its link says"))
+            Err(Error::corrupt("content of a file", "a node's length differs from the length in its link"))
         }
     }
 

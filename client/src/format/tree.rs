@@ -99,7 +99,7 @@ impl DirBuilder {
     pub fn push(&mut self, entry: &Entry, out: &mut Vec<NewChunk>) -> Result<()> {
         if !name_is_sound(&entry.name) || entry.name <= self.last {
             let name = String::from_utf8_lossy(&entry.name);
-            return Err(Error::Invalid(format!("directory entry {name:?} is unsound or out of order")));
+            return Err(Error::Invalid(format!("directory entry {name:?} is invalid or out of order")));
         }
         let item = encode(entry);
         if item.len() > CHUNK_BYTES_MAX / 2 {
@@ -147,7 +147,10 @@ impl DirIter {
             // Lookups follow the names in links, so a wrong name would hide entries that this
             // iterator lists.
             if link.is_some_and(|link| Some(&link.first) != first_name(&node)) {
-                return Err(Error::corrupt("directory", "a part of it does not begin as its link says"));
+                return Err(Error::corrupt(
+                    "directory",
+                    "a node's first name differs from the name in its link",
+                ));
             }
             match node {
                 Nodes::Leaf(entries) => self.leaf = entries.into_iter(),
@@ -190,7 +193,7 @@ fn first_name(node: &Nodes<Entry>) -> Option<&Vec<u8>> {
 }
 
 fn unsound() -> Error {
-    Error::corrupt("directory", "an entry's name is unsound or out of order")
+    Error::corrupt("directory", "an entry's name is invalid or out of order")
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Sends the request to the leader named in `status`.
 pub async fn export(peers: &Peers, status: &ClusterStatus) -> Result<wire::ExportCatalogueReply> {
     let no_leader =
-        || Error::NoQuorum { tried: Vec::new(), last: "no leader is known; ask again in a moment".into() };
+        || Error::NoQuorum { tried: Vec::new(), last: "no leader is known; try again in a moment".into() };
     let leader = status.leader.filter(|_| !status.stale).ok_or_else(no_leader)?;
     let channel = peers.channel(leader).ok_or_else(no_leader)?;
     let mut client = admin(channel);
@@ -21,7 +21,9 @@ pub async fn export(peers: &Peers, status: &ClusterStatus) -> Result<wire::Expor
     match tokio::time::timeout(Duration::from_millis(EXPORT_CALL_MS), call).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(failed)) => Err(refused(ApiError::from_status(failed))),
-        Err(_) => Err(Error::Protocol("the leader is still exporting; it goes on by itself".into())),
+        Err(_) => Err(Error::Protocol(
+            "the leader is still exporting; the export continues in the background".into(),
+        )),
     }
 }
 

@@ -462,7 +462,7 @@ mod tests {
         assert_eq!(first_to_answer().await, "c:1");
         assert_eq!(began.elapsed(), Duration::from_millis(2 * CONTACT_STEP_MS));
         assert_eq!(first_to_answer().await, "c:1");
-        assert_eq!(silent.load(Ordering::Relaxed), 2, "it stays with who answered");
+        assert_eq!(silent.load(Ordering::Relaxed), 2, "it stays with the node that answered");
     }
 
     #[tokio::test(start_paused = true)]
@@ -514,7 +514,7 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(worked)).await;
             let began = Instant::now();
             let Err(Failure::GaveUp { last, .. }) = ask(&c, &calls, half).await else {
-                panic!("nobody leads")
+                panic!("there is no leader")
             };
             assert!(matches!(last, Attempt::Error(ApiError::NoQuorum(why)) if why.contains("missing")));
             let waited = began.elapsed().as_secs();
@@ -589,7 +589,7 @@ mod tests {
         assert_eq!(ask(&c, &calls, only("a:1")).await.unwrap(), 3);
         calls.store(0, Ordering::Relaxed);
         assert_eq!(ask(&c, &calls, only("newer:1")).await.unwrap(), 3);
-        assert_eq!(calls.load(Ordering::Relaxed), 2, "new:1 is passed over");
+        assert_eq!(calls.load(Ordering::Relaxed), 2, "new:1 is skipped");
         // The answering node may have lied about that, so `elsewhere` still tries them.
         *c.ring().endpoints[2].answering.lock().unwrap() = Some(NodeId(4));
         let others = c.elsewhere().unwrap();
@@ -602,7 +602,7 @@ mod tests {
     #[tokio::test]
     async fn elsewhere_anybody_answers_but_the_node_that_answers_here() {
         let c = connection(&["a:1", "b:1"]);
-        assert!(c.elsewhere().is_none(), "nobody has answered yet");
+        assert!(c.elsewhere().is_none(), "no node has answered yet");
         let answers = |node| *c.ring().endpoints[0].answering.lock().unwrap() = Some(NodeId(node));
         answers(1);
         let others = c.elsewhere().unwrap();

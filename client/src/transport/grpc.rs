@@ -95,7 +95,7 @@ fn check_reply_len(what: &str, asked: usize, answered: usize) -> Result<()> {
     if asked == answered {
         return Ok(());
     }
-    Err(Error::Protocol(format!("{asked} {what} were asked for and {answered} came")))
+    Err(Error::Protocol(format!("requested {asked} {what} but received {answered}")))
 }
 
 /// Fails if the caller exceeded a batch limit.
@@ -260,7 +260,7 @@ impl CatalogueApi for GrpcCatalogue {
         let packs: std::collections::BTreeMap<_, _> = packs.into_iter().map(|p| (p.no, p)).collect();
         let places: Vec<_> = reply.places.into_iter().map(place_of).collect();
         if places.iter().flatten().any(|place| !packs.contains_key(&place.pack)) {
-            return Err(Error::Protocol("a chunk lies in a pack that is not described".into()));
+            return Err(Error::Protocol("a chunk refers to a pack that is missing from the reply".into()));
         }
         Ok(Located { places, packs })
     }
@@ -430,7 +430,7 @@ fn repair_of(repair: wire::RepairStatus) -> Result<RepairStatus, ApiError> {
         recent_bytes: repair.recent_bytes,
         recent_ms: repair.recent_ms,
         failed_ago_ms: repair.failed_ago_ms,
-        urgent: list(repair.urgent, PAGE_ROWS_MAX, "tasks of repair", urgent)?,
+        urgent: list(repair.urgent, PAGE_ROWS_MAX, "repair tasks", urgent)?,
         links: list(repair.links, NODES_LISTED_MAX * NODES_LISTED_MAX, "links", super::topology::link_of)?,
         singly_bytes: repair.singly_bytes,
         liars: list(repair.liars, NODES_LISTED_MAX, "nodes", |id| Ok(NodeId(id)))?,

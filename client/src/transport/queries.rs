@@ -15,8 +15,8 @@ use std::time::Duration;
 use tonic::Streaming;
 
 impl Operator {
-    /// Computes the effect of losing these nodes. `progress` receives the number of packs scanned and
-    /// the total.
+    /// Computes the effect of losing these nodes. `progress` receives the number of packs scanned
+    /// and the total.
     pub async fn what_if(
         &self,
         nodes: &[NodeId],
@@ -111,7 +111,7 @@ async fn last<T>(mut answers: Streaming<T>, mut each: impl FnMut(&T)) -> Result<
 }
 
 fn cut_short() -> Error {
-    Error::Protocol("the node that was asked stopped before it had answered; ask again".into())
+    Error::Protocol("the node stopped before it finished its reply; try again".into())
 }
 
 fn failed(error: ApiError) -> Error {
@@ -131,6 +131,6 @@ mod tests {
         let no_record = failed(ApiError::NotFound("there is no record 99".into()));
         assert_eq!((no_record.exit_code(), &*no_record.to_string()), (1, "there is no record 99"));
         assert_eq!(failed(ApiError::Denied("no grant".into())).exit_code(), 16);
-        assert_eq!(failed(ApiError::Unreachable("the line broke".into())).exit_code(), 13);
+        assert_eq!(failed(ApiError::Unreachable("connection reset".into())).exit_code(), 13);
     }
 }

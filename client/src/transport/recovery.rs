@@ -93,7 +93,7 @@ impl Recovery {
             confirm: order.confirm,
             accept_less: order.accept_less,
         };
-        let silent = || Error::Protocol("the node that rebuilds fell silent; start again".into());
+        let silent = || Error::Protocol("the rebuilding node stopped responding; start again".into());
         let idle_timeout = Duration::from_millis(REBUILD_SILENCE_MS);
         let mut client = self.client(&at.addr, Expect::Node(at.node()));
         let begun =

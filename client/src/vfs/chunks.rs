@@ -56,7 +56,7 @@ impl ChunkCache {
         range: Range<u64>,
         to: u64,
     ) -> Result<Vec<Bytes>> {
-        let wrong = || Error::corrupt("file", "its chunks do not make up its length");
+        let wrong = || Error::corrupt("file", "its chunks do not add up to its length");
         let mut iter = ContentIter::at(self.clone(), content, range.start).await?;
         let (mut wanted, mut ahead) = (Vec::<Placed>::new(), Vec::new());
         while iter.offset() < to {

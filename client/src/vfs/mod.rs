@@ -342,9 +342,9 @@ fn directory(inode: &Inode) -> Result<farshore_core::id::ChunkId> {
 }
 
 fn gone() -> Error {
-    Error::Invalid("nothing is known of this inode".into())
+    Error::Invalid("unknown inode".into())
 }
 
 fn not_a(what: &str) -> Error {
-    Error::Invalid(format!("this is no {what}"))
+    Error::Invalid(format!("not a {what}"))
 }

@@ -28,7 +28,7 @@ pub struct TimeTemplate(String);
 
 /// The template does not produce valid file names.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0:?} makes no file names: {1}")]
+#[error("{0:?} is not a valid time template: {1}")]
 pub struct BadTemplate(String, &'static str);
 
 impl Default for TimeTemplate {
@@ -51,10 +51,12 @@ impl FromStr for TimeTemplate {
         let bad = |why| Err(BadTemplate(text.into(), why));
         let template = TimeTemplate(template);
         match template.name(0, None) {
-            None => bad("it may have %Y %m %d %H %M %S %z %:z and %%"),
+            None => bad("only %Y %m %d %H %M %S %z %:z and %% are supported"),
             Some(name) if name.is_empty() || name == "." || name == ".." => bad("it is empty"),
-            Some(name) if name.contains(['/', '\0']) => bad("there may be no slash in it"),
-            Some(name) if name == "latest" => bad("that is the name of the link beside"),
+            Some(name) if name.contains(['/', '\0']) => bad("it must not contain a slash"),
+            Some(name) if name == "latest" => {
+                bad("that name is reserved for the link to the newest snapshot")
+            }
             Some(_) => Ok(template),
         }
     }

@@ -263,7 +263,7 @@ fn a_slots_public_key_is_not_enough_to_rewrap_it() {
     let forged = seal_note(REPO, &mine, front, &note(), &[0; 32], &OsEntropy).unwrap();
     assert!(decode(&forged).is_some() && open_slots(REPO, std::slice::from_ref(&forged), secret).is_err());
     let mut of_before = forged;
-    of_before[HEAD_BYTES] = FORM_BY_ANYBODY;
+    of_before[HEAD_BYTES] = FORM_UNAUTHENTICATED;
     assert!(decode(&of_before).is_some() && open_slots(REPO, &[of_before], secret).is_err());
     // A holder of the root key can rewrap the slot.
     let (_, vouch) = open_note(REPO, &root, &seen).unwrap();
