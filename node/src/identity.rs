@@ -1,27 +1,28 @@
-//! Whose data directory this is. A node that starts on the disk of another node, or of another cluster, would answer
-//! for shards and votes that are not its own; it refuses instead.
+//! The `identity` file, which records the node and cluster that own a data directory. A node
+//! refuses to start on another's directory, because it would serve shards and votes that are not
+//! its own.
 
 use farshore_core::host::{Disk, Entropy, publish, random};
 use farshore_core::id::{ClusterId, NodeId, sum_parts};
 use std::io;
 
-/// Where the identity lives below the data directory.
+/// Path of the file, relative to the data directory.
 pub const IDENTITY_FILE: &str = "identity";
 const IDENTITY_TEMP: &str = "identity.new";
 const MAGIC: [u8; 8] = *b"FSNODE\0\x02";
-/// Of the first release: it ends behind the node.
+/// Magic of version 1, which has no incarnation or bootstrap id.
 const MAGIC_1: [u8; 8] = *b"FSNODE\0\x01";
-/// Magic, cluster, node, incarnation, formation, checksum.
+/// Magic, cluster, node, incarnation, bootstrap id, checksum.
 const LEN: usize = 8 + ClusterId::LEN + 3 * 8 + SUM;
 const LEN_1: usize = 8 + ClusterId::LEN + 8 + SUM;
 const SUM: usize = 16;
 
-/// Who a data directory belongs to.
+/// The owner of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
 }
 
@@ -31,36 +32,37 @@ pub enum IdentityError {
     /// The disk failed.
     #[error("read or write `{IDENTITY_FILE}` in the data directory: {0}")]
     Io(#[from] io::Error),
-    /// The file is not what this or any release writes.
+    /// The file is corrupt or has an unknown version.
     #[error("`{IDENTITY_FILE}` in the data directory is damaged or from a newer release")]
     Damaged,
-    /// The directory is another node's.
+    /// The directory belongs to another node or cluster.
     #[error("the data directory belongs to {found}, but this is {own}")]
     Foreign {
-        /// Who the directory belongs to.
+        /// The directory's owner.
         found: Identity,
-        /// Who wanted to use it.
+        /// The node that tried to use it.
         own: Identity,
     },
 }
 
-/// What opening a data directory found.
+/// Whether a data directory was new when it was claimed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Opened {
-    /// It was nobody's and is ours now.
+    /// It had no owner.
     Fresh,
-    /// It was ours.
+    /// It already belonged to this node.
     Ours,
 }
 
-/// A data directory that is ours.
+/// The contents of the `identity` file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Claim {
-    /// Who owns it.
+    /// The directory's owner.
     pub owner: Identity,
-    /// Drawn when the directory was new. The cluster remembers it: a directory that was emptied since has another one.
+    /// A random number generated when the directory was first claimed. The catalogue records it to
+    /// detect a wiped directory.
     pub incarnation: u64,
-    /// Which founding of the cluster it takes part in; 0 until it has met one.
+    /// The bootstrap id of the node's cluster, or 0 if it has none yet.
     pub formation: u64,
 }
 
@@ -71,13 +73,13 @@ impl std::fmt::Display for Identity {
 }
 
 impl Identity {
-    /// Whether the directory was ever claimed by anybody.
+    /// Whether the directory has an owner.
     pub async fn is_claimed(disk: &dyn Disk) -> Result<bool, IdentityError> {
         Ok(disk.len(IDENTITY_FILE).await?.is_some())
     }
 
-    /// Claims the directory or checks that it was claimed by us. Written whole or not at all, and before anything
-    /// else, so that no state ever lies in a directory without an owner.
+    /// Claims the directory, or checks that this node owns it. The file is written atomically and
+    /// before any other, so a directory never holds state without an owner.
     pub async fn claim(
         self,
         disk: &dyn Disk,
@@ -92,7 +94,7 @@ impl Identity {
                     return Err(IdentityError::Foreign { found: found.owner, own: self });
                 }
                 found if found.incarnation != 0 => return Ok((found, Opened::Ours)),
-                // Of the first release, which drew no number.
+                // Version 1 has no incarnation, so generate one.
                 _ => (fresh(), Opened::Ours),
             },
         };
@@ -102,7 +104,7 @@ impl Identity {
 }
 
 impl Claim {
-    /// The same directory, from now on part of this founding. Durable when this returns.
+    /// Durably sets the bootstrap id.
     pub async fn join(self, formation: u64, disk: &dyn Disk) -> Result<Claim, IdentityError> {
         let claim = Claim { formation, ..self };
         claim.write(disk).await?;
@@ -150,8 +152,8 @@ impl Claim {
     }
 }
 
-/// Leaves whatever founding the directory takes part in. For a node that has given up its replica: it takes up the founding of
-/// whoever leads it next, and a cluster whose every replica was lost may have none.
+/// Clears the bootstrap id of a node that has discarded its replica. The node adopts the id of its
+/// next leader, and a cluster that lost every replica may have none.
 pub async fn leave_founding(disk: &dyn Disk) -> Result<(), IdentityError> {
     if Identity::is_claimed(disk).await? {
         let claim = Claim::decode(&disk.read(IDENTITY_FILE, 0, LEN + 1).await?)?;
@@ -188,7 +190,8 @@ mod tests {
         }
     }
 
-    /// A cluster whose every replica was lost may have no founding, and would have been refused by whoever kept his.
+    /// A cluster that lost every replica may have no bootstrap id. A node that kept its old one
+    /// would reject that cluster.
     #[tokio::test]
     async fn whoever_leaves_a_founding_keeps_all_else() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,6 +1,4 @@
-//! A node on the worst day. Two ways to begin, both by an operator's hand and with the node stopped:
-//! [`Rescue::start`] serves the shards alone, so that a lost catalogue can be rebuilt (`recover/`);
-//! [`recover_quorum`] makes the one replica that survives go on without its lost majority (`raft/reseat.rs`).
+//! Disaster recovery.
 
 use crate::catalogue::Catalogue;
 use crate::config::Config;
@@ -30,14 +28,14 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-/// A node that serves its shards and nothing else.
+/// A node in recovery mode, which serves only its shards.
 pub struct Rescue {
     ground: Arc<Ground>,
     listening: Listening,
 }
 
 impl Rescue {
-    /// Opens the shards, looks at what is left of the replica, and waits for orders.
+    /// Opens the shard store, inspects the local replica, and starts serving the recovery RPCs.
     pub async fn start(host: Host, config: Config, credentials: Credentials) -> Result<Self, StartError> {
         let tls = Arc::new(Tls::new(&credentials, host.clock.clone())?);
         let id = own_id(&tls, &config)?;
@@ -72,26 +70,27 @@ impl Rescue {
         Ok(Rescue { ground, listening: listen(listener, tls, routes) })
     }
 
-    /// What its services share, for checks from outside.
+    /// The state that its RPC services share.
     pub fn ground(&self) -> &Arc<Ground> {
         &self.ground
     }
 
-    /// Ends once the operator has said that the recovery is over. Cancel-safe.
+    /// Waits until the operator ends the recovery. Cancel-safe.
     pub async fn finished(&self) {
         let mut finished = self.ground.finished.subscribe();
-        // An error means that the ground is gone, which is an end too.
+        // An error means that the sender was dropped, which also ends the recovery.
         let _ = finished.wait_for(|finished| *finished).await;
     }
 
-    /// Lets running calls end and closes everything. A rebuild that is under way is cut off, and may be repeated.
+    /// Waits for running calls and shuts down. A running rebuild is cancelled and can be repeated.
     pub async fn stop(self) {
         drop(self.ground.running.lock().expect("no holder of this lock panics").take());
         self.listening.stop().await;
     }
 }
 
-/// As at a start, but never for an empty directory: claimed here, it would no longer be noticed as emptied.
+/// Claims the data directory as a normal start does, but rejects an empty one. Claiming it would
+/// hide from the next start that it was wiped.
 async fn claim_what_is_there(host: &Host, identity: Identity) -> Result<Claim, StartError> {
     let disk = host.disk.as_ref();
     let claimed = Identity::is_claimed(disk).await?;
@@ -102,31 +101,31 @@ async fn claim_what_is_there(host: &Host, identity: Identity) -> Result<Claim, S
     Ok(claim)
 }
 
-/// Why a replica does not go on alone.
+/// Why a quorum recovery was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
-    /// What a start would meet too.
+    /// An error that a normal start would also hit.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The replica is no foundation.
+    /// The replica cannot be used.
     #[error("this replica cannot go on: {0}")]
     Reseat(#[from] ReseatError),
-    /// It has never taken part in the catalogue.
+    /// This node has no replica.
     #[error("this node has no replica of the catalogue; choose a node that has one")]
     Pristine,
-    /// It would end at its start, and the cluster with it.
+    /// This node is retired. As the only voter it would stop at startup, and the cluster with it.
     #[error("the cluster has retired this node, which may lead it no more; choose another")]
     Retired,
-    /// There is no majority to lose.
+    /// This node is already the only voter.
     #[error("this node is the only voter; start it as usual")]
     Alone,
-    /// What lies here is no replica.
+    /// The store holds an interrupted rebuild.
     #[error(
         "a rebuild of the catalogue was interrupted on this node: repeat it (`farshore node recover`, then \
          `farshore cluster rebuild-catalogue`)"
     )]
     HalfRebuilt,
-    /// It has met bytes that are not what was written, and would end on them again.
+    /// The replica is marked as corrupt.
     #[error(
         "this node's replica of the catalogue is damaged: choose a node whose replica is whole, or, if there is none, \
          `farshore cluster rebuild-catalogue`"
@@ -138,7 +137,7 @@ pub enum QuorumError {
          again with `--i-have-lost-the-other-voters {1}`"
     )]
     Unconfirmed(String, ClusterId),
-    /// Another node lives. It may belong to a majority that this replica has never heard of.
+    /// Another node is running. It may belong to a quorum that this replica does not know of.
     #[error(
         "node {0} answers at {1}: while a majority of the voters can be had, start the nodes; if it cannot, stop all of \
          them first, and choose the voter with the latest log"
@@ -146,8 +145,9 @@ pub enum QuorumError {
     NodeAnswers(NodeId, String),
 }
 
-/// Makes this stopped node's replica the only voter of a new era. Without the right confirmation it only says where the
-/// replica stands.
+/// Makes this stopped node's replica the only voter of a new era. Returns the replica's previous
+/// state and the new era. Unless `confirmed` is the cluster's id, the error only describes the
+/// replica.
 pub async fn recover_quorum(
     host: Host,
     config: Config,
@@ -182,7 +182,8 @@ pub async fn recover_quorum(
     let seeds = config.peers.iter().map(|seed| (seed.id, seed.addr.as_str()));
     let known = nodes.iter().map(|node| (node.id, node.addr.as_str()));
     refuse_if_any_answers(&host, &tls, everybody(id, seeds, &found, known)).await?;
-    // `identity` lies beside the replica: whoever has lost both and still has its shards has drawn another number since.
+    // The `identity` file is stored beside the replica. A node that lost both but kept its shards
+    // has a new incarnation.
     reseat::take_in_all(kv.clone(), host.disk.clone(), &catalogue).await?;
     recover::forget_directories(&catalogue).map_err(StartError::from)?;
     catalogue.flush().await.map_err(StartError::from)?;
@@ -195,8 +196,8 @@ pub async fn recover_quorum(
     Ok((found, seat.era))
 }
 
-/// Whether there is a replica here, and a majority that it has lost. One that was interrupted is the only voter already,
-/// and does not start before it has been through all of it.
+/// Checks that there is a replica and that it is not already the only voter. An interrupted
+/// recovery is exempt: it may have made the node the only voter, and it has to be repeated.
 fn may_go_on(found: &Found, unfinished: Option<Unfinished>, own: NodeId) -> Result<(), QuorumError> {
     if found.pristine {
         return Err(QuorumError::Pristine);
@@ -207,8 +208,8 @@ fn may_go_on(found: &Found, unfinished: Option<Unfinished>, own: NodeId) -> Resu
     Ok(())
 }
 
-/// Every other node that anything here knows of, wherever it was said to listen. The replica's own word is not enough: the
-/// others may have changed the membership, and have a majority, since it last heard of them.
+/// Every address of every other node in the configuration, the membership or the catalogue. The
+/// membership alone is not enough: the other nodes may have changed it and have a quorum.
 fn everybody<'a>(
     own: NodeId,
     seeds: impl Iterator<Item = (NodeId, &'a str)>,
@@ -220,7 +221,7 @@ fn everybody<'a>(
     all.map(|(node, addr)| (node, addr.to_owned())).collect()
 }
 
-/// Whoever runs may have what this replica lacks.
+/// Fails if any of `nodes` is running, since it may have entries that this replica lacks.
 async fn refuse_if_any_answers(
     host: &Host,
     tls: &Arc<Tls>,
@@ -238,10 +239,10 @@ async fn refuse_if_any_answers(
     }
 }
 
-/// Why a node's replica is not given up.
+/// Why a node may not discard its replica.
 #[derive(Debug, thiserror::Error)]
 pub enum RejoinError {
-    /// What a start would meet too.
+    /// An error that a normal start would also hit.
     #[error(transparent)]
     Start(#[from] StartError),
     /// The replica's store is in use.
@@ -253,13 +254,13 @@ pub enum RejoinError {
          this again with `--i-give-up-this-replica {1}`; the shards stay"
     )]
     Unconfirmed(String, ClusterId),
-    /// A voter that forgets its votes could vote twice.
+    /// The node is still a voter. A voter that forgets its vote could vote twice in one term.
     #[error(
         "this node has a vote, and the others must take it back before anything is forgotten that was promised with it: \
          {0}. Once a majority of the voters is up, run this again"
     )]
     Votes(String),
-    /// Nobody can say whether it has a vote.
+    /// No node could confirm whether this one is a voter.
     #[error(
         "no node confirms that this one has no vote: the others must be running and have a leader before this one can \
          learn the catalogue anew. If they have, add the node that leads to the `[[peers]]` of this one's configuration"
@@ -267,9 +268,11 @@ pub enum RejoinError {
     NobodyConfirms,
 }
 
-/// Whether a stopped node may forget its replica: a leader must confirm that it has no vote, or take it from it. Answers what
-/// is given up. The caller moves the replica's files away, and then calls [`recover::forget`]; if it never comes to that, the
-/// replica still knows all it has promised.
+/// Checks that a stopped node may discard its replica: a leader must confirm that it is no voter,
+/// or remove it from the voters. Returns a description of the replica.
+///
+/// The caller then moves the replica's files away and calls [`recover::forget`]. Until then the
+/// replica is intact.
 pub async fn may_rejoin(
     host: Host,
     config: Config,
@@ -303,7 +306,7 @@ pub async fn may_rejoin(
             },
             None => RejoinError::NobodyConfirms,
         };
-        // A leader that was started a moment ago is still to be elected.
+        // Nodes that have just started may still be electing a leader.
         if Instant::now() >= deadline {
             return Err(refusal);
         }
@@ -311,10 +314,10 @@ pub async fn may_rejoin(
     }
 }
 
-/// A leader that confirms is waited for this long.
+/// How long to wait for a leader's confirmation.
 const REJOIN_WAIT_MS: u64 = 2 * RECOVERY_CALL_MS;
 
-/// Where a replica stands, for the operator who compares survivors.
+/// Describes a replica, so that the operator can compare the survivors.
 fn words(found: &Found) -> String {
     let voters: Vec<String> = found.voters.iter().map(NodeId::to_string).collect();
     format!(

@@ -1,7 +1,9 @@
-//! A node whose own replica of the catalogue is damaged: bytes at rest are not what was written. It goes on with nothing
-//! of it, not even with what still looks right. It gives up its vote, since it can no longer keep what it has promised
-//! with it; puts the damaged store away; and learns the catalogue anew from the others, as a newcomer does. Its shards
-//! are served all the while.
+//! Replaces this node's corrupt catalogue replica. No part of it is reused, even if it looks
+//! intact.
+//!
+//! The node first has the leader remove it from the membership, since it can no longer honour its
+//! votes and acknowledgements. It then moves the corrupt store aside and resyncs like a joining
+//! node. It serves its shards while it waits for the leader.
 
 use crate::config::Config;
 use crate::identity::{Claim, IdentityError};
@@ -25,19 +27,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why a damaged replica is not given up. Waiting for the others is no error.
+/// Why a corrupt replica could not be discarded. The lack of a leader is not an error.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The shards cannot be served meanwhile.
+    /// The shard store cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Nor at this address.
+    /// The listen address cannot be bound.
     #[error("listen on {0}: {1}")]
     Listen(String, io::Error),
-    /// The damaged store cannot be put away.
+    /// The corrupt store cannot be moved aside.
     #[error(transparent)]
     Kv(#[from] KvError),
-    /// The directory cannot leave the founding it takes part in.
+    /// The bootstrap id cannot be cleared.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The disk failed.
@@ -45,11 +47,12 @@ pub enum RestoreError {
     Io(io::Error),
 }
 
-/// Between two rounds of asking the others.
+/// Delay between two rounds of asking the other nodes.
 const ASK_PAUSE: Duration = Duration::from_secs(2);
 
-/// Gives up the vote and the damaged replica. Returns once this node may start as one that has never had any, with what its
-/// directory is then; waits for a leader for as long as there is none. Cancel-safe: whatever was done is done again.
+/// Leaves the Raft membership and discards the corrupt replica, so that the node can start with an
+/// empty one. Returns the updated claim. Waits indefinitely for a leader. Cancel-safe: every step
+/// is idempotent.
 pub async fn restore(
     host: &Host,
     config: &Config,
@@ -79,17 +82,17 @@ pub async fn restore(
     Ok(claim)
 }
 
-/// Puts the replica's store away and forgets all that it was part of.
+/// Moves the replica's store aside and resets the bootstrap id and the high-water mark.
 pub(crate) async fn put_away(host: &Host, claim: Claim) -> Result<Claim, RestoreError> {
     host.kv.put_away().await?;
-    // It takes up the founding of whoever leads it next, who may have none after a rebuild.
+    // The node will adopt the bootstrap id of its next leader, which may have none after a rebuild.
     let claim = claim.join(0, host.disk.as_ref()).await?;
     reseat::forget_promises(host.disk.clone()).await.map_err(RestoreError::Io)?;
     Ok(claim)
 }
 
-/// Every other node, wherever it was said to listen: the configuration may name nobody who is left, and what the replica says
-/// may be old. Closes the replica, whose store is to be put away.
+/// Every address of every other node, from the configuration and the replica, since either may be
+/// stale. Closes the replica, so that its store can be moved.
 pub(crate) fn others(config: &Config, replica: Option<Replica>, own: NodeId) -> BTreeSet<(NodeId, String)> {
     let seeds = config.peers.iter().chain(config.bootstrap.iter().flatten());
     let seeds = seeds.map(|seed| (seed.id, seed.addr.clone()));
@@ -97,7 +100,8 @@ pub(crate) fn others(config: &Config, replica: Option<Replica>, own: NodeId) -> 
     seeds.chain(known.map(|node| (node.id, node.addr))).filter(|(node, _)| *node != own).collect()
 }
 
-/// Asks everybody until one who leads has taken this node out of the replicas. Whoever does not lead names who does.
+/// Asks each node in turn, following redirects, until the leader has removed this node from the
+/// membership.
 pub(crate) async fn give_up_vote(
     host: &Host,
     tls: &Arc<Tls>,
@@ -120,7 +124,7 @@ pub(crate) async fn give_up_vote(
     Err(last)
 }
 
-/// `None` if it was done; otherwise who leads.
+/// Returns `None` if this node was removed, or else the leader to ask.
 async fn ask(line: Channel, passport: &Passport, node: NodeId) -> Result<Option<NodeRecord>, ApiError> {
     let mut client = channel::raft(line);
     let call = client.give_up_vote(passport.stamp(node, GiveUpVoteRequest {}));

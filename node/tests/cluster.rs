@@ -1,5 +1,5 @@
-//! The life of a small cluster, with nothing simulated: it forms, takes a backup, meets rot, loses a node, heals, and
-//! comes back from its disks.
+//! Integration tests on a small cluster of real nodes: bootstrap, backup, corruption, node loss,
+//! repair and restart.
 
 #[path = "support/access.rs"]
 mod access;
@@ -39,7 +39,7 @@ const SESSION: SessionId = SessionId([9; 16]);
 
 const REGIONS: [&str; 4] = ["x/a", "x/b", "x/c", "x/a"];
 
-/// Three voters in three regions, and a fourth node that was not there when the cluster was formed.
+/// Three voters in three regions, and a fourth node that joins after the bootstrap.
 async fn formed() -> Cluster {
     form(Cluster::new(&REGIONS)).await
 }
@@ -62,7 +62,7 @@ async fn form(mut cluster: Cluster) -> Cluster {
     cluster
 }
 
-/// One pack on the three first nodes, committed with a snapshot of its two chunks.
+/// Stores one pack on the first three nodes and commits a snapshot of its two chunks.
 async fn backed_up(cluster: &Cluster, client: &mut Client, tag: u8) -> RepoId {
     let repo = client.create_repo().await;
     client.open_session(repo, SESSION).await;
@@ -71,7 +71,7 @@ async fn backed_up(cluster: &Cluster, client: &mut Client, tag: u8) -> RepoId {
     let ordinals = client.commit(SESSION, vec![commit]).await;
     assert_eq!(ordinals.len(), 2);
 
-    // A lookup is answered by any replica that knows the session, so it may lag behind the commit for a moment.
+    // Any replica that knows the session answers a lookup, so it may briefly lag behind the commit.
     eventually(10, "one chunk is there, and the other never was", || async {
         let ids = vec![raw(&[tag; 32]), raw(&[tag + 50; 32])];
         let lookup =
@@ -108,7 +108,7 @@ fn snapshot(repo: RepoId, ordinals: &[u64]) -> wire::CommitSnapshotRequest {
     }
 }
 
-/// The pack of this chunk is whole, spread as it should be, and reads back.
+/// Whether the pack with this chunk is fully redundant and reads back correctly.
 async fn is_well(client: &Client, repo: RepoId, tag: u8) -> bool {
     let mut client = client.again();
     let Some(pack) = client.locate(repo, tag).await else { return false };
@@ -125,14 +125,14 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
     let mut cluster = formed().await;
     let mut client = cluster.client("backup", 1);
     let repo = backed_up(&cluster, &mut client, 1).await;
-    // On a machine with too much to do a node may be suspect for a moment.
+    // On a busy machine a node may briefly be suspect.
     eventually(10, "the new pack is well", || is_well(&client, repo, 1)).await;
     strangers_are_refused(&cluster, &client, repo).await;
     attack::repair_is_not_forestalled(&cluster, &client, repo).await;
     attack::a_node_does_not_wait_behind_clients(&cluster, repo).await;
     every_node_knows_what_time_it_is(&cluster, repo).await;
 
-    // Rot: one byte on one disk. The scrub of that node finds it, the cluster mends it.
+    // Bit rot: one byte flips on one disk. The node's scrub finds it, and the cluster repairs it.
     let pack = client.locate(repo, 1).await.unwrap();
     flip_byte(&shard_file(&cluster.dir(1), &pack, 1));
     let scrubbed = client.scrub().await;
@@ -148,7 +148,7 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
     })
     .await;
 
-    // Loss: a file vanishes behind the node's back.
+    // Lost file: a shard is deleted without the node's knowledge.
     let pack = client.locate(repo, 1).await.unwrap();
     let index = (0u8..).zip(&pack.stripe.shards).find(|(_, s)| s.node == Some(cluster.id(1))).unwrap().0;
     harness::remove_file(&shard_file(&cluster.dir(1), &pack, index));
@@ -160,7 +160,8 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
     })
     .await;
 
-    // Death: whichever node of region a holds a shard goes without a word, and its neighbour takes over.
+    // Crash: the node of region a that holds a shard dies, and the other node of that region takes
+    // over.
     let pack = client.locate(repo, 1).await.unwrap();
     let dead =
         [0, 3].into_iter().find(|at| pack.stripe.shards.iter().any(|s| s.node == Some(cluster.id(*at))));
@@ -183,7 +184,7 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
     .await;
     eventually(10, "the rebuilt pack is well", || is_well(&client, repo, 1)).await;
 
-    // Return: the node comes back, is up again, and deletes what it no longer should hold.
+    // Return: the node comes back up and deletes its obsolete shard.
     cluster.start(dead, None).await;
     eventually(15, "the node is back and swept", || async {
         let status = client.again().status().await;
@@ -217,7 +218,8 @@ async fn strangers_are_refused(cluster: &Cluster, client: &Client, repo: RepoId)
     assert!(matches!(ApiError::from_status(denied), ApiError::Denied(_)));
 }
 
-/// Also while nothing is committed: locks were reckoned from the last commit, and a follower knew of no broken promise.
+/// Lock expiry and overdue jobs depend on the time, which must advance on every node even without
+/// commits.
 async fn every_node_knows_what_time_it_is(cluster: &Cluster, repo: RepoId) {
     let repo = raw(repo.as_bytes());
     let report = Some(JobReport::Planned { promised_ms: Some(1) }.into());
@@ -259,7 +261,7 @@ async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused(
     renewed(SESSION).await.expect("an open session is renewed through any node");
     let unknown = renewed(nobody).await.unwrap_err();
     assert!(matches!(ApiError::from_status(unknown), ApiError::NoSession(_)));
-    // Two sessions, of which one is renewed and the other is not.
+    // Only one of two sessions is renewed.
     let forgotten = SessionId([2; 16]);
     client.again().open_session(repo, forgotten).await;
     eventually(12, "the forgotten session runs out", || async {
@@ -276,7 +278,7 @@ async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused(
     assert!(matches!(foreign, Err(StartError::Identity(IdentityError::Foreign { .. }))), "{foreign:?}");
 
     for at in 0..4 {
-        // The first node is told to form the cluster again and must know better.
+        // The first node is told to bootstrap again and must ignore that.
         cluster.start(at, (at == 0).then_some(&[0, 1, 2][..])).await;
     }
     let client = cluster.client("backup", 3);
@@ -298,7 +300,7 @@ async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused(
     .await;
 }
 
-/// It used to start as if it had never been there: without memory of its votes, and reporting every shard it held lost.
+/// Otherwise the node would forget its votes and report all of its shards as lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_known_node_does_not_start_on_an_empty_directory() {
     let mut cluster = formed().await;
@@ -311,8 +313,8 @@ async fn a_known_node_does_not_start_on_an_empty_directory() {
     a_node_tells_all_that_it_lacks(cluster).await;
 }
 
-/// Put back to an older state it asked the catalogue of then, and of a lost disk it told as much as fits among its suspects: the
-/// rest came days later.
+/// A node reports every missing shard promptly, even after a rollback of its directory or an
+/// overflow of its report queue.
 async fn a_node_tells_all_that_it_lacks(mut cluster: Cluster) {
     let old = cluster.dir(2).with_extension("old");
     harness::copy_dir(&cluster.dir(2), &old);
@@ -331,7 +333,7 @@ async fn a_node_tells_all_that_it_lacks(mut cluster: Cluster) {
     let back = cluster.try_start(2, &old, None).await.unwrap();
     cluster.put(2, back);
     let shared = cluster.node(2).shared();
-    // Nobody asks for it before, which would tell the node, too.
+    // Wait for the repair before reading, since a read would also reveal the missing shard.
     eventually(30, "the shard of after the copy is made anew", || async {
         shared.store.stats().shards == 1 && is_well(&client, repo, 1).await
     })
@@ -351,7 +353,7 @@ async fn a_node_tells_all_that_it_lacks(mut cluster: Cluster) {
     .await;
 }
 
-/// Found by the simulator (storm, seed 16): what no snapshot will ever need was counted as bad by every scrub for ever.
+/// Otherwise every scrub would count a shard that no snapshot needs as corrupt, forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_spoilt_shard_that_nobody_recorded_is_cleared_away_and_a_good_one_stays() {
     let cluster = formed().await;
@@ -364,7 +366,7 @@ async fn a_spoilt_shard_that_nobody_recorded_is_cleared_away_and_a_good_one_stay
     flip_byte(&spoilt);
     assert_eq!(client.scrub().await.bad, 1, "its session may yet record it");
     assert_eq!(cluster.node(1).store().stats().shards, 1);
-    // One that could not be read for a moment is read once more before anything is done about it.
+    // A shard is verified again before it is deleted, in case the read error was transient.
     flip_byte(&spoilt);
     eventually(10, "it is found to be whole again", || async {
         let (shard, entry) = cluster.node(1).store().list(None, 1).unwrap().remove(0);
@@ -377,7 +379,7 @@ async fn a_spoilt_shard_that_nobody_recorded_is_cleared_away_and_a_good_one_stay
     flip_byte(&spoilt);
     let close = wire::CloseSessionRequest { session: raw(SESSION.as_bytes()) };
     client.catalogue.close_session(close).await.unwrap();
-    // It may be gone already, if the node looks at what the first scrub found only now.
+    // The shard may already be gone, if the node has only now processed the first scrub's report.
     client.scrub().await;
     eventually(10, "the spoilt shard is gone", || async { cluster.node(1).store().stats().shards == 0 })
         .await;
@@ -386,7 +388,7 @@ async fn a_spoilt_shard_that_nobody_recorded_is_cleared_away_and_a_good_one_stay
     assert_eq!(cluster.node(2).store().stats().shards, 1, "a good one may yet be recorded");
 }
 
-/// A disk that takes more than a second for every call: no reader waits for it any more, and it is tried again later.
+/// A disk that takes over a second per read is reported as slow to all nodes, until it recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_half_dead_disk_is_found_and_told_to_everybody() {
     let cluster = formed().await;
@@ -427,7 +429,7 @@ async fn a_half_dead_disk_is_found_and_told_to_everybody() {
     told(false).await;
 }
 
-/// A pack that was made of others was recorded although its first shards had been taken for left over and deleted.
+/// The shards of a compacted pack must not be deleted as orphans before the pack is recorded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_node_has_made_stays_until_nobody_will_record_it() {
     let cluster = formed().await;
@@ -442,7 +444,7 @@ async fn what_a_node_has_made_stays_until_nobody_will_record_it() {
     let mut put = store.begin_put(info.header(0, hash), None).await.unwrap();
     put.write(payload).await.unwrap();
     put.finish().await.unwrap();
-    // Garbage is looked for every half second.
+    // Garbage collection runs every 500 ms.
     while began.elapsed() < Duration::from_secs(2) {
         let shards = store.stats().shards;
         assert!(shards == 1 || began.elapsed() > Duration::from_millis(2_500));

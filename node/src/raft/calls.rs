@@ -1,4 +1,5 @@
-//! Commands and confirmed reads from any node: found out who leads, passed on in one hop, tried again until a deadline.
+//! Proposals and linearizable reads from any node. Each call is forwarded to the leader in one hop
+//! and retried until its deadline.
 
 use super::Consensus;
 use super::network::within;
@@ -23,19 +24,20 @@ use tokio::time::Instant;
 use tonic::Status;
 use tracing::Instrument;
 
-/// Pause before asking again when nobody leads or the leader did not take the command.
+/// Delay before a retry when there is no leader or the leader did not accept the command.
 const RETRY_PAUSE: Duration = Duration::from_millis(150);
 
-/// Why a command was not carried out, or a read not confirmed. A refusal by the catalogue is no error but a reply.
+/// Why a proposal or a linearizable read failed. A command that the catalogue refuses is a
+/// [`Reply`], not an error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConsensusError {
-    /// No leader with a majority was found in time. The command may still be carried out later.
+    /// No leader with a quorum was found in time. The command may still be applied later.
     #[error("no leader with a majority in time: {0}")]
     NoQuorum(String),
-    /// The command is too large or not understood by the leader.
+    /// The command is too large, or the leader cannot decode it.
     #[error("{0}")]
     Invalid(String),
-    /// This replica has stopped and takes part in nothing any more.
+    /// This replica has stopped permanently.
     #[error("this node's catalogue replica has stopped: {0}")]
     Stopped(String),
 }
@@ -44,7 +46,7 @@ impl From<ConsensusError> for ApiError {
     fn from(error: ConsensusError) -> Self {
         let text = error.to_string();
         match error {
-            // The kind says the rest, and it may be said once a hop.
+            // Pass only the cause, or every hop would repeat the prefix.
             ConsensusError::NoQuorum(why) => ApiError::NoQuorum(why),
             ConsensusError::Invalid(_) => ApiError::Invalid(text),
             ConsensusError::Stopped(_) => ApiError::Internal(text),
@@ -52,22 +54,22 @@ impl From<ConsensusError> for ApiError {
     }
 }
 
-/// Why one attempt failed, for the loop around it.
+/// Why one attempt failed.
 enum Attempt {
-    /// Perhaps another attempt succeeds; why not this one.
+    /// A transient failure, with its cause.
     Again(String),
-    /// No attempt will.
+    /// A permanent failure.
     Give(ConsensusError),
 }
 
 impl Consensus {
-    /// Has the cluster carry out a command of this node's own.
+    /// Commits a command on behalf of this node.
     pub async fn propose(&self, command: Command) -> Result<Reply, ConsensusError> {
         self.propose_as(Actor::Node(self.inner.own), command).await
     }
 
-    /// Has the cluster carry out a command on behalf of whoever asked for it. Commands are made so that repeating one is
-    /// harmless, which a lost answer makes us do.
+    /// Commits a command on behalf of `actor`. A lost answer causes a retry, so commands must be
+    /// idempotent.
     pub async fn propose_as(&self, actor: Actor, command: Command) -> Result<Reply, ConsensusError> {
         let asked = Asked { actor, command };
         let body = seal_message(COMMAND_VERSION, &asked);
@@ -86,8 +88,8 @@ impl Consensus {
         .await
     }
 
-    /// The index that a read must have applied in order to see all that was acknowledged before this call; returns
-    /// once this node's replica has applied it.
+    /// Raft's ReadIndex: returns an index that covers everything acknowledged before this call,
+    /// once the local replica has applied it.
     pub async fn read_index(&self) -> Result<u64, ConsensusError> {
         let deadline = self.deadline();
         let index = self.until(deadline, || async {
@@ -103,7 +105,8 @@ impl Consensus {
         Ok(index)
     }
 
-    /// Like [`Consensus::read_index`], in one attempt, only if this node leads.
+    /// Like [`Consensus::read_index`], but makes one attempt and fails unless this node is the
+    /// leader.
     pub async fn read_index_leading(&self) -> Result<u64, ConsensusError> {
         let deadline = self.deadline();
         let index = self.confirm_here(deadline).await.map_err(Attempt::into_error)?;
@@ -129,7 +132,8 @@ impl Consensus {
         }
     }
 
-    /// One attempt to carry out an encoded command that another node has passed on, only if this node leads.
+    /// Makes one attempt to commit an encoded command that `from` has forwarded. Fails unless this
+    /// node is the leader.
     pub async fn propose_for(&self, from: NodeId, body: &[u8]) -> Result<Reply, ConsensusError> {
         check_size(body.len())?;
         let asked =
@@ -141,8 +145,8 @@ impl Consensus {
         self.propose_in_this_term(asked).await
     }
 
-    /// One attempt to carry out a command, only if this node leads: for what the leader decides by itself, which a
-    /// node that leads no more must not decide, nor one that leads again.
+    /// Makes one attempt to commit a command in the current term, for decisions that only the
+    /// leader may take. Fails if this node was deposed meanwhile, even if it was re-elected.
     pub async fn propose_leading(&self, command: Command) -> Result<Reply, ConsensusError> {
         self.propose_in_this_term(Asked { actor: Actor::Node(self.inner.own), command }).await
     }
@@ -159,17 +163,17 @@ impl Consensus {
         self.propose_here(asked, deadline).await.map_err(Attempt::into_error)
     }
 
-    /// One attempt to confirm that this node leads; the index a read must have applied.
+    /// Makes one attempt to confirm that this node is the leader. Returns the read index.
     pub async fn confirm_once(&self) -> Result<u64, ConsensusError> {
         self.confirm_here(self.deadline()).await.map_err(Attempt::into_error)
     }
 
-    /// When a call that begins now has to end.
+    /// The deadline of a call that starts now.
     pub(super) fn deadline(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.inner.tuning.call_ms)
     }
 
-    /// Repeats an attempt until it succeeds, cannot succeed, or time is up.
+    /// Retries `attempt` until it succeeds, fails permanently, or the deadline passes.
     async fn until<T, F: Future<Output = Result<T, Attempt>>>(
         &self,
         deadline: Instant,
@@ -189,12 +193,13 @@ impl Consensus {
             if Instant::now() + RETRY_PAUSE >= deadline {
                 return Err(ConsensusError::NoQuorum(format!("{why}{}", self.missing())));
             }
-            // A new leader ends the pause early; otherwise the pause keeps a broken cluster from being flooded.
+            // The delay keeps retries from flooding a broken cluster. A leader change ends it
+            // early.
             let _ = tokio::time::timeout(RETRY_PAUSE, leadership.changed()).await;
         }
     }
 
-    /// Which voters are silent, as a clause for an error.
+    /// Names the unreachable voters, as a suffix for an error message.
     fn missing(&self) -> String {
         let span = Duration::from_millis(self.inner.tuning.election_max_ms * 2);
         let silent = |node: &NodeId| *node != self.inner.own && !self.inner.heard.within(*node, span);
@@ -205,7 +210,8 @@ impl Consensus {
 
     async fn propose_here(&self, asked: Asked, deadline: Instant) -> Result<Reply, Attempt> {
         let Asked { actor, command } = asked;
-        // A command that is new must not come into the log before every node can read it: an older one would stop.
+        // A new command must not enter the log before every node can decode it, or older nodes
+        // would stop.
         let level = self.catalogue().view().map_err(|e| Attempt::Again(e.to_string()))?.level();
         if command.level() > level {
             return Ok(Reply::Refused(Refusal::LevelNeeded(command.level(), level)));
@@ -217,7 +223,7 @@ impl Consensus {
             time => time.unwrap_or(0),
         };
         let proposal = Proposal { time_ms, actor, command };
-        // What cannot be read back would stop every replica.
+        // An entry that cannot be decoded would stop every replica.
         let payload = Payload::seal(&proposal).and_then(|payload| payload.open().map(|_| payload));
         let payload = payload.map_err(|e| Attempt::Give(ConsensusError::Invalid(e.to_string())))?;
         let written = tokio::time::timeout_at(deadline, self.inner.replica.client_write(payload)).await;
@@ -265,9 +271,13 @@ impl Consensus {
         }
     }
 
-    /// openraft waits for a voter no longer than one heartbeat, and a line that is far or full takes longer. An entry has as long
-    /// as the call: once it is committed, nobody else led when the question came, and all that was acknowledged lies before it.
-    /// Every replica has to write it, so one serves all who asked before it was begun.
+    /// Confirms leadership by committing a no-op, for links that are too slow for openraft's own
+    /// check.
+    ///
+    /// openraft waits only one heartbeat interval for a voter, whereas an entry may take the whole
+    /// call timeout. Its commit proves that no other node was leader when the read arrived, and
+    /// every acknowledged command precedes it. Every replica has to write the entry, so all reads
+    /// that arrived before it was proposed share it.
     async fn confirm_by_entry(&self, asked: Instant, deadline: Instant) -> Result<u64, Attempt> {
         let failed = || Attempt::Again("the leader reached no majority".into());
         let last = tokio::time::timeout_at(deadline, self.inner.confirming.lock()).await;
@@ -286,7 +296,8 @@ impl Consensus {
         Ok(index)
     }
 
-    /// Has an entry committed that changes nothing, if this node leads. Whether that succeeds in time.
+    /// Commits a no-op if this node is the leader. Returns whether that succeeded before the
+    /// deadline.
     pub(super) async fn commit_nothing(&self, deadline: Instant) -> bool {
         let nothing = self.propose_leading(Command::Recheck { packs: Vec::new() });
         matches!(tokio::time::timeout_at(deadline, nothing).await, Ok(Ok(Reply::Done)))
@@ -300,7 +311,8 @@ impl Consensus {
         Ok(answer.index)
     }
 
-    /// Gives up on a leader as soon as another is known: a dead one may keep a call waiting for long.
+    /// Abandons the call as soon as the leader changes. A call to a dead leader may hang until its
+    /// timeout.
     async fn while_led_by<T>(
         &self,
         leader: NodeId,
@@ -328,7 +340,7 @@ impl Consensus {
 }
 
 impl Attempt {
-    /// What the caller of a single attempt is told.
+    /// The error for a caller that makes only one attempt.
     fn into_error(self) -> ConsensusError {
         match self {
             Attempt::Again(why) => ConsensusError::NoQuorum(why),
@@ -343,17 +355,21 @@ impl Attempt {
     }
 }
 
-/// Whether it matters to a command when it was given. To those that make the cluster it does not, and they come before
-/// there is anybody whose clock could be asked.
+/// Whether a command needs a timestamp. Those that bootstrap the cluster do not, and they run
+/// before the voters' clocks are known.
 fn needs_time(command: &Command) -> bool {
     use Command::{AdmitNode, FormCluster, PutNode, SetNodeState};
     !matches!(command, FormCluster { .. } | PutNode { .. } | AdmitNode { .. } | SetNodeState { .. })
 }
 
-/// What a node says about copies, it may say about its own only: a mistaken or lying one must not erase what others
-/// hold. Where a rebuilt shard or an export lies, and which packs are garbage, is the leader's own word and never passed
-/// on, and an era begins by an operator's hand at a stopped node. Nor may it speak in the name of another node; that a client
-/// has asked is its word, as everything is that a client does through it.
+/// Whether node `from` may forward this command to the leader.
+///
+/// - A node may report only on its own shards, so that a faulty one cannot erase the records of
+///   others.
+/// - Only the leader decides shard placement, exports, garbage collection and the feature level.
+/// - Only an operator begins an era, on a stopped node.
+/// - A node may not act as another node. It may act for any client, since clients work through
+///   nodes.
 fn may_pass_on(from: NodeId, asked: &Asked) -> bool {
     if matches!(asked.actor, Actor::Node(node) if node != from) {
         return false;
@@ -370,7 +386,7 @@ fn may_pass_on(from: NodeId, asked: &Asked) -> bool {
         | Command::RecordExport { .. }
         | Command::RaiseLevel { .. }
         | Command::BeginEra { .. } => false,
-        // An administrator's, or the leader's own for those that its configuration names.
+        // Only an administrator's are forwarded. The leader proposes its configured grants itself.
         Command::Grant { .. } | Command::Revoke { .. } => matches!(asked.actor, Actor::Client(_)),
         _ => true,
     }
@@ -380,7 +396,7 @@ fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// The proposal adds a version byte and a time to the command.
+/// Upper bound for the version byte and timestamp that a proposal adds to a command.
 const PROPOSAL_BYTES: usize = 16;
 
 fn check_size(command: usize) -> Result<(), ConsensusError> {

@@ -1,5 +1,5 @@
-//! Whole replicas over loopback TLS: they elect, pass commands on, survive their leader, catch up by log and by image,
-//! and say whom they miss.
+//! Complete replicas over loopback TLS: elections, forwarding, leader failure, catching up by log
+//! and by snapshot, and recovery.
 #![expect(clippy::disallowed_methods, reason = "tests stand outside the seams")]
 
 use super::image::{Frozen, Moved, seal_note};
@@ -62,7 +62,7 @@ fn tuning() -> RaftTuning {
     }
 }
 
-/// What outlives a node: its key, its stores and its address.
+/// The state that survives a node's restart: its key, stores and address.
 struct Seat {
     id: NodeId,
     tls: Arc<Tls>,
@@ -91,7 +91,8 @@ async fn seats(n: usize, net: Arc<dyn Net>) -> Vec<Seat> {
             key_pem: issued.key_pem,
         };
         let tls = Arc::new(Tls::new(&credentials, Arc::new(SystemClock)).unwrap());
-        // Nobody else takes a loopback port between the two listens, unless by very bad luck.
+        // The port is released here and bound again later. Another process is unlikely to take it
+        // meanwhile.
         let addr = TcpNet.listen("127.0.0.1:0").await.unwrap().local_addr();
         let (kv, disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
         seats.push(Seat { id: issued.id, tls, addr, kv, disk, net: net.clone() });
@@ -100,7 +101,7 @@ async fn seats(n: usize, net: Arc<dyn Net>) -> Vec<Seat> {
 }
 
 impl Seat {
-    /// Opens its stores and starts its replica, which listens to nobody yet.
+    /// Opens the stores and starts the replica, without listening.
     async fn open(&self, all: &[Seat], tuning: RaftTuning) -> Result<Consensus, RaftStoreError> {
         let host = Host {
             disk: Arc::new(self.disk.clone()),
@@ -120,7 +121,7 @@ impl Seat {
     }
     async fn start(&self, all: &[Seat], tuning: RaftTuning) -> Node {
         let raft = self.open(all, tuning).await.unwrap();
-        // No heartbeats here: they would bring the clocks of the others.
+        // These tests send no node heartbeats, so supply the other clocks directly.
         all.iter().for_each(|seat| raft.heard_clock(seat.id, SystemClock.now_ms()));
         let service = Arc::new(RaftService::new(raft.clone(), Arc::new(NoHeartbeats)));
         let listener: Box<dyn Listener> = TcpNet.listen(&self.addr).await.unwrap();
@@ -183,7 +184,7 @@ async fn a_cluster_outlives_its_leader_and_takes_back_the_laggard_by_image() {
     assert!(nodes[0].raft.bootstrap(&voters).await.unwrap());
     assert!(!nodes[0].raft.bootstrap(&voters).await.unwrap(), "a cluster is formed once");
 
-    // Every node takes commands, whoever leads, and reads what was acknowledged anywhere.
+    // Every node accepts commands and reads what any node has acknowledged.
     let form = Command::FormCluster { cluster: ClusterId([7; 16]) };
     assert_eq!(nodes[2].raft.propose(form).await.unwrap(), Reply::Done);
     for (n, node) in nodes.iter().enumerate() {
@@ -198,7 +199,7 @@ async fn a_cluster_outlives_its_leader_and_takes_back_the_laggard_by_image() {
     let refused = follower(&nodes.iter().collect::<Vec<_>>()).raft.admit(seats[3].id, &seats[3].addr).await;
     assert!(matches!(refused, Err(MembershipError::Later(_))), "{refused:?}");
 
-    // The leader dies; the rest goes on.
+    // The leader dies, and the others continue.
     let dead = nodes.iter().position(|node| node.raft.is_leader()).unwrap();
     nodes.remove(dead).kill().await;
     let rest: Vec<&Node> = nodes.iter().collect();
@@ -206,7 +207,7 @@ async fn a_cluster_outlives_its_leader_and_takes_back_the_laggard_by_image() {
         assert_eq!(follower(&rest).put(&seats[0], n).await.unwrap(), Reply::Done);
     }
 
-    // The dead one comes back with its old stores, too far behind for the log.
+    // The old leader returns with its stores, too far behind to catch up from the log.
     let back = seats[dead].start(&seats, tuning()).await;
     let target = rest[0].raft.read_index().await.unwrap();
     eventually("the old leader caught up", || back.raft.standing().applied >= target).await;
@@ -246,7 +247,7 @@ async fn a_learner_that_gave_up_its_replica_learns_it_anew_from_the_same_leader(
     assert!(leader.raft.reconcile(&leader.raft.catalogue().view().unwrap().nodes().unwrap()).await.unwrap());
     eventually("the learner has all", || learner.picture() == leader.picture()).await;
     learner.kill().await;
-    // The leader remembers what it had; it has nothing of that any more.
+    // The learner loses its stores, but the leader still remembers its match index.
     (seats[1].kv, seats[1].disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
     let anew = seats[1].start(&seats, tuning()).await;
     eventually("it has all again", || anew.picture() == leader.picture()).await;
@@ -279,7 +280,7 @@ async fn a_voter_whose_replica_is_damaged_is_taken_out_and_comes_back() {
     }
     let standing = leader.raft.standing();
     assert!(standing.voters.len() == 2 && standing.learners.is_empty(), "{standing:?}");
-    // It is invited as a learner; until it has learnt, two go on voting, and not one alone.
+    // The node is added as a learner. Both remaining voters keep their votes while it catches up.
     let known = leader.raft.catalogue().view().unwrap().nodes().unwrap();
     assert!(leader.raft.reconcile(&known).await.unwrap());
     assert!(!leader.raft.reconcile(&known).await.unwrap());
@@ -294,7 +295,7 @@ async fn a_voter_whose_replica_is_damaged_is_taken_out_and_comes_back() {
     assert_eq!(leader.raft.standing().voters.len(), 3);
 }
 
-/// It led on for ever, and nobody could ask it for anything.
+/// Otherwise it would stay leader forever, and no node could send it a command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_most_follow_and_nobody_can_call_makes_way() {
     another_leads_on(Arc::new(TcpNet)).await;
@@ -328,7 +329,8 @@ async fn another_leads_on(net: Arc<dyn Net>) {
     tokio::time::timeout(Duration::from_secs(30), another).await.expect("another leads");
 }
 
-/// The other could not be elected without it, and so nobody led, again and again.
+/// The other voter cannot win an election alone, so yielding would only leave the cluster without a
+/// leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_voters_the_leader_stays() {
     let seats = seats(2, Arc::new(TcpNet)).await;
@@ -341,8 +343,8 @@ async fn of_two_voters_the_leader_stays() {
     assert!(!leader.makes_way(Duration::from_millis(500), |_| false).await);
 }
 
-/// Found by the simulator, day seed 4: openraft reads these rows when it starts, and what it says of a bad one is text. The
-/// node tried to start again and again, and never gave its replica up.
+/// openraft reads these rows at startup and reports a corrupt one as plain text. Unless that counts
+/// as damage, the node restarts forever and never discards its replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_record_that_openraft_meets_as_it_starts_is_damage() {
     let seats = seats(1, Arc::new(TcpNet)).await;
@@ -389,7 +391,7 @@ async fn without_a_majority_the_silent_are_named_and_a_deposed_time_is_bounded()
     assert!(matches!(nodes[0].raft.propose(form).await, Err(ConsensusError::Stopped(_))));
 }
 
-/// Two of three voters die for good, after they have acknowledged something that the third never heard of.
+/// Two of three voters are lost after committing entries that the third never received.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_of_three_goes_on_alone_and_the_others_cannot_undo_it() {
     let mut seats = seats(3, Arc::new(TcpNet)).await;
@@ -435,7 +437,7 @@ async fn the_last_of_three_goes_on_alone_and_the_others_cannot_undo_it() {
     assert_eq!(view.node(seats[0].id).unwrap().unwrap().name.as_str(), "n0", "what it never knew is not");
     assert_eq!(alone.raft.era(), Some(9));
 
-    // A lost voter turns up with all it had. It takes nothing from the new era, gives nothing to it, and stops.
+    // A lost voter returns with its old state. It exchanges nothing with the new era and stops.
     let ghost = seats[0].start(&seats, tuning()).await;
     let before = ghost.picture();
     let why = tokio::time::timeout(Duration::from_secs(20), ghost.raft.stopped()).await.unwrap();
@@ -444,7 +446,7 @@ async fn the_last_of_three_goes_on_alone_and_the_others_cannot_undo_it() {
     ghost.kill().await;
     alone.put(last, 3).await.unwrap();
 
-    // With an empty replica it is one of many.
+    // With an empty replica it joins as a learner.
     (seats[0].kv, seats[0].disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
     let taken_in = seats[0].start(&seats, tuning()).await;
     eventually("it has learnt the catalogue", || taken_in.picture() == alone.picture()).await;
@@ -472,7 +474,7 @@ async fn an_interrupted_recovery_is_noticed_and_looking_leaves_no_trace() {
     let whole = || is_whole(kv.clone(), &disk, &catalogue);
     assert!(whole().await.unwrap());
     let seat = NewSeat { own: NodeId(1), members: Default::default(), era: 1, now_ms: 0 };
-    // The mark's two slots are made, then the disk fails.
+    // The disk fails after the marker file and the mark's two slots are written.
     disk.tear_after(3);
     reseat(kv.clone(), Arc::new(disk.clone()), &catalogue, &seat).await.unwrap_err();
     assert!(!whole().await.unwrap());
@@ -490,7 +492,7 @@ async fn a_recovery_that_stopped_short_of_its_last_step_is_finished_by_repeating
     let seat = |era| NewSeat { own: NodeId(1), members: Default::default(), era, now_ms: 0 };
     let dyn_disk = || Arc::new(disk.clone());
     reseat(kv.clone(), dyn_disk(), &catalogue, &seat(5)).await.unwrap();
-    // Everything is stored, but the file is still there.
+    // Everything is stored, but the marker file was not removed.
     disk.put("raft/unfinished", Some(b"farshore recovery under way\n".to_vec()));
     assert!(!is_whole(kv.clone(), &disk, &catalogue).await.unwrap());
     assert_eq!(unfinished(&disk).await.unwrap(), Some(Unfinished::Quorum));
@@ -537,7 +539,7 @@ async fn a_rebuilt_catalogue_is_given_a_clean_log_wherever_the_attempt_before_wa
     }
 }
 
-/// A message stream of an image that ends after `parts` messages.
+/// A snapshot stream that ends after `parts` messages.
 fn image_of(node: &Node, vote: Vote, parts: usize) -> impl Stream<Item = SnapshotPart> + Send + 'static {
     let frozen = Frozen::of(node.raft.catalogue()).unwrap();
     let open = seal_message(MESSAGE_VERSION, &(vote, frozen.meta().unwrap()));
@@ -560,7 +562,7 @@ async fn strangers_liars_and_garbage_change_nothing() {
     };
     let code = |status: Status| status.code();
 
-    // A node may speak only for itself, and must speak sense.
+    // Forged and malformed messages are rejected.
     let vote = leader.raft.replica().metrics().borrow().vote;
     let forged =
         AppendEntriesRequest::<Types> { vote, prev_log_id: None, entries: vec![], leader_commit: None };
@@ -578,7 +580,7 @@ async fn strangers_liars_and_garbage_change_nothing() {
         assert_eq!(client.propose(message).await.map_err(code).unwrap_err(), Code::InvalidArgument);
     }
 
-    // Images that break off, lie about their hash or come from nobody's leader install nothing.
+    // A snapshot that is truncated, has a wrong hash or is not sent by its leader is not installed.
     let mut client = dial(&seats[0], &seats[1]);
     for parts in 0..3 {
         let broken = client.install_snapshot(image_of(&leader, vote, parts)).await;
@@ -597,18 +599,18 @@ async fn strangers_liars_and_garbage_change_nothing() {
     assert_eq!(other.picture().0, 0);
     assert_eq!(other.raft.standing().stopped, None);
 
-    // The same image, whole and from its leader, is installed.
+    // The same snapshot is installed when it is complete and sent by its leader.
     client.install_snapshot(image_of(&leader, vote, 9)).await.unwrap();
     eventually("the image is live", || other.picture() == leader.picture()).await;
 }
 
-/// A network on which every byte takes its time, and every answer some more.
+/// A network with limited bandwidth and extra latency on responses.
 struct SlowNet {
     bytes_per_ms: usize,
     answer_ms: usize,
 }
 
-/// Passes on what comes, each piece after so many milliseconds.
+/// Copies a stream, delaying each read of `n` bytes by `ms(n)` milliseconds.
 async fn carry(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -641,7 +643,7 @@ impl Net for SlowNet {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_command_gets_through_a_slow_link_without_an_election() {
-    // Three megabytes at two a second: fifteen heartbeats long, and longer than the longest election timeout.
+    // 3 MB at 2 MB/s takes 15 heartbeat intervals, which exceeds the election timeout.
     let seats = seats(3, Arc::new(SlowNet { bytes_per_ms: 2_000, answer_ms: 0 })).await;
     let mut nodes = Vec::new();
     for seat in &seats {
@@ -670,7 +672,7 @@ async fn a_large_command_gets_through_a_slow_link_without_an_election() {
     assert_eq!(leader.raft.standing().leadership.term, term, "nobody stood for election meanwhile");
 }
 
-/// With the leader behind a line that was far or full nothing could be read, though everything was committed.
+/// Reads must work when the leader is behind a slow or congested link.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_answers_take_longer_than_a_heartbeat_is_read_from() {
     let seats = seats(3, Arc::new(SlowNet { bytes_per_ms: 100_000, answer_ms: 150 })).await;

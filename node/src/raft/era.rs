@@ -1,9 +1,12 @@
-//! Eras of the log. A catalogue that has lost its majority, or all of its replicas, goes on from one replica or from an
-//! export; what other replicas have beyond that is no longer part of it. The new beginning is a new *era*, and replicas of
-//! different eras exchange nothing: not a vote, not an entry, not a confirmed index. One that meets a later era than
-//! its own stops, since an operator has decided to go on without it.
+//! Eras: the recovery epochs of the Raft log.
 //!
-//! The era is the upper half of the Raft term, so that it is stored wherever a vote is, and an old term never wins.
+//! A catalogue that has lost its quorum or all of its replicas continues from one replica or from
+//! an export. That begins a new era and abandons any later entries on other replicas. Replicas of
+//! different eras exchange no votes, entries or read indexes. A replica that learns of a later era
+//! stops, since an operator has decided to continue without it.
+//!
+//! The era is the upper 32 bits of the Raft term. It is therefore stored with every vote, and a
+//! term of an old era never wins.
 
 use farshore_proto::status::ApiError;
 use std::sync::Arc;
@@ -20,36 +23,38 @@ pub fn first_term(era: u32) -> u64 {
     u64::from(era) << 32 | 1
 }
 
-/// The era that follows those seen. The time goes into it, so that two recoveries that do not know of each other come to
-/// different ones.
+/// The era after `highest_seen`. It is at least the current Unix time in seconds, so that two
+/// independent recoveries choose different eras.
 pub fn next_era(highest_seen: u32, now_ms: u64) -> u32 {
     let seconds = u32::try_from(now_ms / 1_000).unwrap_or(u32::MAX);
     seconds.max(highest_seen.saturating_add(1))
 }
 
-/// Whether the recovery that began this era was a moment ago. Clusters that were never recovered are in era 0.
+/// Whether the recovery that began this era is less than `span_ms` ago. Era 0 began without a
+/// recovery.
 pub fn is_recent(era: u32, now_ms: u64, span_ms: u64) -> bool {
     era > 0 && now_ms < (u64::from(era) * 1_000).saturating_add(span_ms)
 }
 
-/// Whether this replica was left behind by a recovery. Clones share it.
+/// Signals that a recovery has superseded this replica's era. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Behind(Arc<watch::Sender<Option<u32>>>);
 
 impl Behind {
-    /// This replica, of era `own`, has heard of era `other`.
+    /// Records that this replica, in era `own`, has seen era `other`.
     pub fn hear(&self, own: u32, other: u32) {
         if other > own {
             self.0.send_if_modified(|known| known.replace(other) != Some(other));
         }
     }
-    /// The same, from the answer to a call.
+    /// Like [`Self::hear`], for the error returned by a call.
     pub fn hear_status(&self, own: u32, status: &Status) {
         if let ApiError::LeftBehind(era) = ApiError::from_status(status.clone()) {
             self.hear(own, era);
         }
     }
-    /// Ends once this replica was left behind, with the reason. Cancel-safe.
+    /// Waits until this replica's era is superseded, and returns a message for the operator.
+    /// Cancel-safe.
     pub async fn left(&self) -> String {
         let mut heard = self.0.subscribe();
         let era = heard.wait_for(Option::is_some).await.ok().and_then(|era| *era);
@@ -61,8 +66,8 @@ impl Behind {
     }
 }
 
-/// Whether a replica of era `own` may listen to one of era `theirs`. A replica that has no log, or a release that knows
-/// no eras, says none and is taken as it is.
+/// Checks that a replica in era `own` may accept a message from era `theirs`. `None` always passes:
+/// it stands for a replica without a log, or a release that predates eras.
 pub fn check(own: Option<u32>, theirs: Option<u32>, behind: &Behind) -> Result<(), ApiError> {
     let (Some(own), Some(theirs)) = (own, theirs) else { return Ok(()) };
     behind.hear(own, theirs);

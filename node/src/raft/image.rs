@@ -1,5 +1,5 @@
-//! The catalogue as openraft's snapshot: a frozen view at the sender, staged rows at the receiver. Neither side ever
-//! holds more than a page in memory, and a stream that breaks installs nothing.
+//! Raft snapshots of the catalogue: a frozen view on the sender, staged rows on the receiver.
+//! Neither side holds more than one page in memory, and a broken stream installs nothing.
 
 use super::types::{
     LogId, MESSAGE_VERSION, SnapshotMeta, StorageError, StoredMembership, Vote, open_message, seal_message,
@@ -29,13 +29,13 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tonic::Streaming;
 
-/// A catalogue on its way between replicas.
+/// openraft's snapshot data.
 pub enum Image {
-    /// Nothing; what openraft asks for before it receives one in its own way, which we never use.
+    /// No data. A placeholder where openraft needs a value that is never read.
     Empty,
-    /// This replica's catalogue as it was at one applied entry.
+    /// This replica's catalogue as of one applied entry.
     Frozen(Frozen),
-    /// Rows of another replica's catalogue, staged and checked, not yet installed.
+    /// Another replica's catalogue, staged and verified but not yet installed.
     Received(Box<Received>),
 }
 
@@ -45,14 +45,14 @@ pub struct Frozen {
     writer: ImageWriter,
 }
 
-/// Staged rows that count and hash have shown to be complete.
+/// Staged rows whose count and hash were verified.
 pub struct Received {
     reader: ImageReader,
     rows: u64,
     hash: StateHash,
 }
 
-/// Version byte of the notes that the catalogue keeps for us.
+/// Version byte of the notes in which the catalogue stores Raft's metadata.
 const NOTE_VERSION: u8 = 1;
 
 /// Encodes a note.
@@ -67,7 +67,8 @@ pub fn open_note<T: for<'a> Deserialize<'a> + Default>(note: Option<Vec<u8>>) ->
         .map_err(|_| CatalogueError::Torn("a note of the Raft replica does not decode"))
 }
 
-/// What an image says about itself: it follows from the notes inside, so that both sides come to the same.
+/// Builds a snapshot's metadata from the notes inside it, so that sender and receiver derive the
+/// same value.
 fn describe(applied: Option<LogId>, membership: StoredMembership) -> SnapshotMeta {
     let snapshot_id = applied.map_or_else(|| "empty".into(), |id| format!("{}-{}", id.leader_id, id.index));
     SnapshotMeta { last_log_id: applied, last_membership: membership, snapshot_id }
@@ -79,13 +80,13 @@ impl Frozen {
         Ok(Frozen { writer: ImageWriter::begin(catalogue)? })
     }
 
-    /// What the image says about itself.
+    /// The snapshot's metadata.
     pub fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
         let applied: Option<LogId> = open_note(self.writer.note(NoteKey::Applied)?)?;
         Ok(describe(applied, open_note(self.writer.note(NoteKey::Membership)?)?))
     }
 
-    /// Copies the image into the staging area of a catalogue in this process.
+    /// Copies the snapshot into the staging area of a catalogue in this process.
     pub fn stage(mut self, catalogue: &Catalogue) -> Result<Received, CatalogueError> {
         let mut reader = ImageReader::begin(catalogue)?;
         while let Some(page) = self.writer.next_page()? {
@@ -94,8 +95,8 @@ impl Frozen {
         Received::check(reader, self.writer.rows(), self.writer.state_hash())
     }
 
-    /// The image as a stream of messages, each made when the last has been taken. If this replica cannot read its own
-    /// catalogue, the reason goes to `failed` and the stream ends short, which the receiver refuses.
+    /// Streams the snapshot, reading each page on demand. On a read error, the error goes to
+    /// `failed` and the stream ends early, which the receiver rejects.
     pub fn parts(
         self,
         open: Bytes,
@@ -139,7 +140,8 @@ impl Sending {
             Err(e) => {
                 self.closed = true;
                 if let Some(failed) = self.failed.take() {
-                    // Nobody listens if the call has just ended by itself; then the next one meets the error again.
+                    // The receiver is gone if the call has just ended. The next call then hits the
+                    // same error.
                     let _ = failed.send(StorageIOError::read_snapshot(None, &e).into());
                 }
                 None
@@ -153,7 +155,7 @@ impl Received {
         reader.check(rows, hash)?;
         Ok(Received { reader, rows, hash })
     }
-    /// What the staged rows say about themselves.
+    /// The metadata of the staged snapshot.
     pub fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
         let applied: Option<LogId> = open_note(self.reader.note(NoteKey::Applied)?)?;
         Ok(describe(applied, open_note(self.reader.note(NoteKey::Membership)?)?))
@@ -164,37 +166,41 @@ impl Received {
     }
 }
 
-/// Who gets catalogue images from this node. Whoever has one needs the log behind it next, so until he has caught up no log is
-/// cut: else a replica that learns more slowly than the log grows would be sent one image after the other.
+/// Tracks the replicas that this node sends snapshots to, and delays log compaction until they have
+/// caught up.
+///
+/// A receiver needs the log entries that follow its snapshot. Without the delay, a slow replica
+/// would be sent one snapshot after another.
 #[derive(Clone, Default)]
 pub struct Images(Arc<Receivers>);
 
-/// Whether a replica needs no image any more.
+/// Says whether a replica has caught up with the log.
 type CaughtUp = dyn Fn(NodeId) -> bool + Send + Sync;
 
 #[derive(Default)]
 struct Receivers {
-    /// Images on their way, by receiver; none once the last one has arrived.
+    /// Number of running transfers to each receiver. 0 while it catches up after the last one.
     under_way: Mutex<BTreeMap<NodeId, u32>>,
     caught_up: OnceLock<Box<CaughtUp>>,
 }
 
-/// One image on its way.
+/// Counts one transfer as running until it is dropped.
 pub struct Sent(Images, NodeId);
 
 impl Images {
-    /// Says who has caught up.
+    /// Sets the function that says whether a replica has caught up.
     pub fn judge(&self, caught_up: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
-        // It is said once, at the start.
+        // Set once, at startup.
         let _ = self.0.caught_up.set(Box::new(caught_up));
     }
-    /// An image begins to move.
+    /// Registers a transfer to a replica.
     pub fn begin(&self, to: NodeId) -> Sent {
         *self.receivers().entry(to).or_default() += 1;
         Sent(self.clone(), to)
     }
-    /// Returns once every receiver has caught up, or [`RAFT_LOG_HELD_MS`] after the last image moved, of which none counts
-    /// for longer than [`RAFT_IMAGES_MS`]: the log must not fill the disk.
+    /// Waits until every receiver has caught up, but at most [`RAFT_LOG_HELD_MS`] after the last
+    /// transfer ended. Transfers count for at most [`RAFT_IMAGES_MS`], so that the log cannot fill
+    /// the disk.
     pub async fn arrived(&self) {
         let begun = Instant::now();
         let mut moved = begun;
@@ -229,7 +235,7 @@ impl Drop for Sent {
     }
 }
 
-/// When a stream last made progress, and whether it ever did.
+/// When a stream last made progress.
 #[derive(Clone)]
 pub struct Moved(Arc<(Mutex<Instant>, Notify)>);
 
@@ -240,16 +246,16 @@ impl Default for Moved {
 }
 
 impl Moved {
-    /// Progress was made.
+    /// Records progress.
     pub fn note(&self) {
         *self.0.0.lock().expect("no holder of this lock panics") = Instant::now();
         self.0.1.notify_one();
     }
-    /// Ends once there was any progress.
+    /// Waits for the first progress.
     pub async fn begun(&self) {
         self.0.1.notified().await;
     }
-    /// Ends once no progress was made for `span`. Cancel-safe: it only sleeps.
+    /// Waits until there was no progress for `span`. Cancel-safe.
     pub async fn stalled(&self, span: Duration) {
         loop {
             let deadline = *self.0.0.lock().expect("no holder of this lock panics") + span;
@@ -275,18 +281,18 @@ fn page_from_wire(page: SnapshotPage) -> Result<ImagePage, ApiError> {
     page.rows.into_iter().map(row).collect()
 }
 
-/// The messages of an image as they arrive, each within its deadline.
+/// An incoming snapshot stream. Each message has its own timeout.
 pub struct ImageParts {
     stream: Streaming<SnapshotPart>,
 }
 
 impl ImageParts {
-    /// Messages of one call.
+    /// Wraps the request stream of one call.
     pub fn new(stream: Streaming<SnapshotPart>) -> Self {
         ImageParts { stream }
     }
 
-    /// The first message: the era, who leads, and what the image says about itself.
+    /// Reads the first message: the era, the leader's vote and the snapshot's metadata.
     pub async fn open(&mut self) -> Result<(Option<u32>, Vote, SnapshotMeta), ApiError> {
         let (era, part) = self.message().await?;
         match part {
@@ -312,9 +318,10 @@ impl ImageParts {
         Ok((era_from_wire(era_plus_one), part.ok_or_else(early)?))
     }
 
-    /// Stages every page; nothing is live yet.
+    /// Stages and verifies all pages. The live catalogue does not change.
     pub async fn stage(mut self, catalogue: &Catalogue) -> Result<Received, ApiError> {
-        // What a former image replaced may be much, and the sender lose patience: then the next call goes on with it.
+        // Deleting the previous generation may outlast the sender's timeout. Its next call resumes
+        // the work.
         while catalogue.drop_old_generation(IMAGE_ROWS_READ).map_err(refused)? > 0 {
             tokio::task::yield_now().await;
         }
@@ -332,7 +339,8 @@ impl ImageParts {
     }
 }
 
-/// A bad image is the sender's fault; anything else is ours.
+/// Maps a staging error to an API error: an invalid snapshot is the sender's fault, a store failure
+/// is ours.
 pub fn refused(error: CatalogueError) -> ApiError {
     match error {
         CatalogueError::Staging => ApiError::TooBusy(error.to_string()),

@@ -1,6 +1,6 @@
-//! The Raft log and vote in checked records. An entry is a promise: it is acknowledged only once it is durable and the
-//! mark (`mark.rs`) says so outside the engine. A log with a hole, a bad record or a lost tail is an error, never a
-//! shorter log.
+//! The Raft log and vote, stored as checksummed records. An entry is acknowledged only after it is
+//! durable and the high-water mark (`mark.rs`) covers it. A gap, a corrupt record or a lost tail is
+//! an error and is never treated as a shorter log.
 
 use super::mark::{Mark, MarkError, Promise};
 use super::types::{Entry, LogId, StorageError, Types, Vote};
@@ -22,39 +22,39 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Entries by index, big-endian. The catalogue's store keeps tables 16 to 31 for Raft.
+/// Log entries, keyed by big-endian index. Tables 16 to 31 of the catalogue's store are reserved
+/// for Raft.
 const LOG: Table = 16;
 /// Vote, purge point and commit point.
 const META: Table = 17;
 const VOTE: &[u8] = b"vote";
 const PURGED: &[u8] = b"purged";
 const COMMITTED: &[u8] = b"committed";
-/// Format of the records of both tables: postcard of openraft's types.
+/// Record format of both tables: openraft's types in postcard.
 const VERSION: u8 = 1;
 
-/// Entries read or removed in one go.
+/// Number of entries read or deleted in one batch.
 const PAGE: usize = 256;
-/// The log is read at most about this much at a time, and so is what one replication sends; a single larger entry still
-/// goes alone.
+/// Approximate size limit of one read, and so of one append. A single larger entry is still read.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Why this replica must not take part.
+/// Why the Raft store cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftStoreError {
-    /// Less is in the store than this replica has promised.
+    /// The store has lost an entry or a vote that the high-water mark records.
     #[error(
         "this node has promised {mark:?} but its store holds {found:?}: an acknowledged part of the log is gone"
     )]
     LogLost {
-        /// What was promised.
+        /// What the mark records.
         mark: Box<Promise>,
-        /// What is there.
+        /// What the store holds.
         found: Box<Promise>,
     },
-    /// Entries are missing inside the log.
+    /// The log has a gap at this index.
     #[error("log entry {0} is missing although later ones are there")]
     Hole(u64),
-    /// The mark is gone although the log is not empty.
+    /// The mark is missing although the log is not empty.
     #[error("the file {} is gone although the log is not", super::mark::MARK_FILE)]
     MarkLost,
     /// The mark cannot be read.
@@ -66,22 +66,22 @@ pub enum RaftStoreError {
     /// The disk failed.
     #[error("write the Raft mark: {0}")]
     Io(#[from] io::Error),
-    /// A record is whole but not what this release writes.
+    /// A record has a valid checksum but an unknown format.
     #[error("{0} has a format this release does not know")]
     Format(&'static str),
-    /// Entries should go that the catalogue does not have.
+    /// A purge would remove entries that the catalogue has not applied.
     #[error("log entries up to {0} were to be purged before the catalogue had them")]
     NotApplied(u64),
     /// openraft could not start.
     #[error("start Raft: {0}")]
     Start(String),
-    /// It could not start because a record is corrupt that it wanted to read.
+    /// openraft could not start because it read a corrupt record.
     #[error("start Raft: {0}")]
     Corrupt(String),
 }
 
 impl RaftStoreError {
-    /// Whether log or mark are not what was written. What they have promised can only be given up, never guessed.
+    /// Whether the log or the mark is corrupt. Such a replica can only be discarded.
     pub fn is_damage(&self) -> bool {
         match self {
             RaftStoreError::Store(error) => error.is_damage(),
@@ -96,7 +96,7 @@ impl RaftStoreError {
     }
 }
 
-/// The first and last entries that must be there, and what was purged before them.
+/// The range of entries that the log must hold, and the last purged entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Ends {
     purged: Option<LogId>,
@@ -112,33 +112,33 @@ impl Ends {
     }
 }
 
-/// Reads entries; many replication tasks hold one.
+/// Read access to the log. Each replication task holds a clone.
 #[derive(Clone)]
 pub struct LogReader {
     records: Records,
     ends: Arc<Mutex<Ends>>,
-    /// Term of the last vote; openraft tells of it only a while after it was stored.
+    /// Term of the last stored vote. openraft's metrics show it only after a delay.
     voted: Arc<AtomicU64>,
-    /// Bytes of entries that were stored since [`LogReader::has_grown`] last said yes.
+    /// Bytes appended since [`LogReader::has_grown`] last returned true.
     grown: Arc<AtomicU64>,
 }
 
-/// The log of this replica. Its one owner is openraft's core task, which waits for each write before the next, so
-/// that the order of acknowledgements needs no lock.
+/// This replica's log. openraft's core task owns it and awaits each write, so acknowledgements stay
+/// in order without a lock.
 pub struct LogStore {
     reader: LogReader,
     mark: Mark,
-    /// Nothing is purged that is not in here.
+    /// A purge waits until this catalogue has applied the entries.
     state: Option<Catalogue>,
-    /// Whose it is.
+    /// This node's id, for [`LogStore::resigned`].
     own: Option<NodeId>,
 }
 
-/// Between two looks whether an image has been installed.
+/// Poll interval while waiting for a snapshot to be installed.
 const INSTALL_POLL: Duration = Duration::from_millis(5);
 
 impl LogStore {
-    /// Opens the log, reads every record of it once, and compares it with the mark.
+    /// Opens the log, verifies every record, and checks the log against the high-water mark.
     pub async fn open(kv: Arc<dyn Kv>, disk: Arc<dyn Disk>) -> Result<Self, RaftStoreError> {
         let records = Records::new(kv);
         let purged: Option<LogId> = meta(&records, PURGED)?;
@@ -163,15 +163,18 @@ impl LogStore {
         Ok(LogStore { reader, mark, state: None, own: None })
     }
 
-    /// From now on a purge waits until this catalogue has what goes. openraft purges what an image replaces without
-    /// waiting for the image: a crash in between would leave neither the entries nor their effect.
+    /// Makes each purge wait until this catalogue has applied the entries. openraft purges the
+    /// entries that a snapshot replaces without waiting for its installation, so a crash in between
+    /// would lose both.
     pub fn never_ahead_of(self, state: Catalogue) -> Self {
         LogStore { state: Some(state), ..self }
     }
 
-    /// From now on a vote by which this node itself was elected is told as one that it has only asked for. openraft takes
-    /// up an office it finds in its store as if nothing had happened, and then answers reads before it knows again
-    /// what it had committed. As a mere candidate it has to be elected anew, and knows once its first entry is committed.
+    /// Reports a stored vote that elected this node as uncommitted, so that the node restarts as a
+    /// candidate.
+    ///
+    /// openraft would otherwise resume leadership and serve reads before it knows its commit index
+    /// again. After a new election it knows the index as soon as its first entry is committed.
     pub fn resigned(self, own: NodeId) -> Self {
         LogStore { own: Some(own), ..self }
     }
@@ -180,7 +183,8 @@ impl LogStore {
         let Some(state) = &self.state else { return Ok(()) };
         let deadline = Instant::now() + Duration::from_millis(RAFT_INSTALL_MS);
         while state.applied() < index {
-            // An install that failed has stopped the replica already, which hears of it only after this.
+            // Time out: a failed installation has stopped the replica, but openraft notices only
+            // after the purge returns.
             if Instant::now() >= deadline {
                 return Err(RaftStoreError::NotApplied(index));
             }
@@ -189,17 +193,18 @@ impl LogStore {
         Ok(())
     }
 
-    /// The vote that this replica has promised last.
+    /// The last vote in the high-water mark.
     pub fn vote(&self) -> Option<Vote> {
         self.mark.promise().vote
     }
 
-    /// Whether this replica has never taken part in anything.
+    /// Whether this replica has never stored a vote or a log entry.
     pub fn is_pristine(&self) -> bool {
         self.reader.ends().last.is_none() && self.mark.promise() == Promise::default()
     }
 
-    /// Whether a store has never had a log, or has lost all of it. Changes nothing, unlike opening it.
+    /// Whether a store has no log, vote or purge point. Unlike [`LogStore::open`], this writes
+    /// nothing.
     pub(super) fn holds_nothing(kv: Arc<dyn Kv>) -> Result<bool, RaftStoreError> {
         let records = Records::new(kv);
         let vote: Option<Vote> = meta(&records, VOTE)?;
@@ -208,7 +213,7 @@ impl LogStore {
         Ok(vote.is_none() && purged.is_none() && entries.is_empty())
     }
 
-    /// Forgets log, vote and purge point of a stopped replica, so that another log begins in their place.
+    /// Deletes the log, vote and purge point of a stopped replica.
     pub(super) async fn wipe(kv: Arc<dyn Kv>) -> Result<(), RaftStoreError> {
         let records = Records::new(kv);
         for table in [LOG, META] {
@@ -228,7 +233,7 @@ impl LogStore {
         self.reader.ends().last
     }
 
-    /// Reads this log, also after openraft has taken it over.
+    /// A reader that stays valid after openraft takes ownership of the store.
     pub(super) fn reader(&self) -> LogReader {
         self.reader.clone()
     }
@@ -270,7 +275,8 @@ impl LogStore {
             return Ok(());
         }
         self.reader.records.flush().await?;
-        // Only now may the mark name the entry: a mark ahead of the log would accuse a healthy replica after a crash.
+        // Advance the mark last. After a crash, a mark ahead of the log would make a healthy
+        // replica look corrupt.
         Ok(self.mark.set_log(Some(last)).await?)
     }
     async fn cut_tail(&mut self, since: LogId) -> Result<(), RaftStoreError> {
@@ -282,10 +288,11 @@ impl LogStore {
             }
             _ => ends.purged,
         };
-        // The promise is taken back first: a crash in between leaves a longer log than promised, which is harmless.
+        // Lower the mark first. A crash then leaves a log that is longer than the mark, which is
+        // harmless.
         self.mark.set_log(last).await?;
         self.reader.set_ends(Ends { last, ..ends });
-        // From the end backwards, so that a crash between two batches leaves no hole.
+        // Delete from the end, so that a crash between two batches leaves no gap.
         let mut to = old.index + 1;
         let floor = since.index.max(ends.first);
         while to > floor {
@@ -302,7 +309,8 @@ impl LogStore {
         }
         self.wait_applied(upto.index).await?;
         let last = ends.last.filter(|last| last.index > upto.index).or(Some(upto));
-        // Readers stop asking for the head before it goes; the purge point is in the first batch for the same reason.
+        // Move the bounds first, so that readers stop asking for these entries. Likewise, the first
+        // batch holds the purge point.
         self.reader.set_ends(Ends { purged: Some(upto), first: upto.index + 1, last });
         let mut batch = vec![put(META, PURGED, VERSION, &encode(&upto))];
         let end = ends.last.map_or(ends.first, |last| last.index.min(upto.index) + 1);
@@ -313,9 +321,9 @@ impl LogStore {
             }
         }
         self.reader.records.write(batch)?;
-        // What is purged was applied, and the engine keeps the order of batches: it is durable together with the state.
+        // The engine keeps batches in order, so the applied state is durable whenever the purge is.
         self.reader.records.flush().await?;
-        // An image may have replaced more than this replica had ever acknowledged; from now on it has.
+        // A snapshot may reach beyond the last acknowledged entry. The mark must then cover it.
         match self.mark.promise().log {
             Some(promised) if promised.index >= upto.index => Ok(()),
             _ => Ok(self.mark.set_log(Some(upto)).await?),
@@ -331,7 +339,7 @@ impl LogReader {
         *self.ends.lock().expect("no holder of this lock panics") = ends;
     }
 
-    /// The first record met that is not what was written.
+    /// The first corrupt record that was read, if any.
     pub fn damage(&self) -> Option<String> {
         self.records.damage()
     }
@@ -341,7 +349,7 @@ impl LogReader {
         self.voted.load(Ordering::Relaxed)
     }
 
-    /// Whether more than so many bytes were stored since this last said yes.
+    /// Whether more than `bytes` were appended since this last returned true.
     pub fn has_grown(&self, bytes: u64) -> bool {
         let has_grown = self.grown.load(Ordering::Relaxed) > bytes;
         if has_grown {
@@ -355,22 +363,23 @@ impl LogReader {
         self.ends().first
     }
 
-    /// Some entries from `from` on, about a megabyte; none at the end of the log. What was purged is left out.
+    /// About 1 MiB of entries starting at `from`, skipping purged ones. Empty at the end of the
+    /// log.
     pub fn page(&self, from: u64) -> Result<Vec<Entry>, RaftStoreError> {
         self.read_some(from, u64::MAX, READ_BYTES_MAX)
     }
 
-    /// All entries of `from..to` that the log has: every index between its ends, or an error.
+    /// The entries of `from..to` that lie within the log's bounds. A gap is an error.
     fn read(&self, from: u64, to: u64) -> Result<Vec<Entry>, RaftStoreError> {
         self.read_some(from, to, usize::MAX)
     }
 
-    /// As [`LogReader::read`], but stops after the entry with which `bytes_max` is reached.
+    /// Like [`LogReader::read`], but stops after the entry that reaches `bytes_max`.
     fn read_some(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, RaftStoreError> {
         loop {
             let ends = self.ends();
             let read = self.read_within(ends, from, to, bytes_max);
-            // The log may be cut or purged meanwhile; then what was missed was meant to go.
+            // Retry if a concurrent truncation or purge has moved the bounds.
             if read.is_ok() || self.ends() == ends {
                 return read;
             }
@@ -400,7 +409,7 @@ impl LogReader {
         Ok(entries)
     }
 
-    /// Whether the store still holds what was promised.
+    /// Whether the store still holds the entry and the vote in the mark.
     fn keeps(&self, mark: Promise, vote: Option<Vote>) -> Result<bool, RaftStoreError> {
         let vote_kept = mark.vote.is_none_or(|promised| vote.is_some_and(|vote| vote >= promised));
         let ends = self.ends();
@@ -440,7 +449,7 @@ fn meta<T: for<'a> Deserialize<'a>>(records: &Records, key: &[u8]) -> Result<Opt
     decode("a Raft state record", version, &payload).map(Some)
 }
 
-/// The entry in a row that must be the one at `index`.
+/// Decodes a row and checks that it is the entry at `index`.
 fn entry(row: &Row, index: u64) -> Result<Entry, RaftStoreError> {
     if row.key != key(index) {
         return Err(RaftStoreError::Hole(index));
@@ -449,7 +458,7 @@ fn entry(row: &Row, index: u64) -> Result<Entry, RaftStoreError> {
     if entry.log_id.index == index { Ok(entry) } else { Err(RaftStoreError::Format("a log entry")) }
 }
 
-/// Finishes a purge that a crash has cut short.
+/// Finishes a purge that a crash interrupted.
 fn sweep_purged(records: &Records, purged: Option<LogId>) -> Result<(), RaftStoreError> {
     let Some(purged) = purged else { return Ok(()) };
     loop {
@@ -462,7 +471,8 @@ fn sweep_purged(records: &Records, purged: Option<LogId>) -> Result<(), RaftStor
     }
 }
 
-/// Reads the whole log, so that a damaged one is found before this replica votes with it.
+/// Reads the whole log and returns its bounds, so that corruption is found before this replica
+/// votes.
 fn survey(records: &Records, purged: Option<LogId>) -> Result<Ends, RaftStoreError> {
     let first = purged.map_or(0, |purged| purged.index + 1);
     let mut ends = Ends { purged, first, last: purged };
@@ -539,7 +549,8 @@ impl RaftLogStorage<Types> for LogStore {
         let resigned = |vote: Vote| Vote { committed: false, ..vote };
         Ok(vote.map(|vote| if led(&vote) && !mutant(Mutant::LeadOn) { resigned(vote) } else { vote }))
     }
-    /// Not flushed: it only spares work after a restart, and the state it points to is in the same journal.
+    /// Not flushed: it only saves work after a restart, and the state it refers to is in the same
+    /// journal.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         self.put_meta(COMMITTED, &committed).map_err(|e| write_error(e.into()))
     }
@@ -551,8 +562,8 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // openraft 0.9 waits for the callback before it goes on, so the write is finished here and no task is needed
-        // to keep the order of callbacks.
+        // openraft 0.9 waits for the callback anyway, so writing inline costs nothing and keeps the
+        // callbacks in order.
         self.store_entries(entries.into_iter().collect()).await.map_err(write_error)?;
         callback.log_io_completed(Ok(()));
         Ok(())

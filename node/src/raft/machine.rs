@@ -1,7 +1,9 @@
-//! The catalogue as openraft's state machine. Each batch of committed entries becomes one atomic transaction together
-//! with the note of how far the log was applied, so that a crash never applies half a batch or one twice.
+//! The catalogue as openraft's state machine. Each batch of committed entries is applied in one
+//! atomic transaction together with the applied index, so a crash never applies a batch partly or
+//! twice.
 //!
-//! Nothing here may panic or guess: an entry that cannot be applied as every other replica does stops this replica.
+//! An entry that this replica cannot apply stops it. Skipping the entry would make the replicas
+//! diverge.
 
 use super::image::{Frozen, Image, Images, open_note, seal_note};
 use super::passport::Passport;
@@ -15,21 +17,23 @@ use farshore_core::limits::PAGE_ROWS_MAX;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
 
-/// Entries applied in one transaction at most.
+/// Maximum number of entries in one transaction.
 const TX_ENTRIES_MAX: usize = 64;
-/// A transaction ends with the entry with which it comes to this many bytes of commands: what it changes is held in
-/// memory until it is stored, several times as long.
+/// A transaction ends with the entry that reaches this many bytes of commands. Its changes stay in
+/// memory until the commit and are several times as large.
 const TX_BYTES_MAX: usize = 4 << 20;
 
 /// The state machine of one replica.
 pub struct Machine {
     catalogue: Catalogue,
-    /// Learns at once who was admitted or retired: a caller that it does not know yet passes for a newcomer.
+    /// Updated as soon as a node is admitted or retired. Until then, the caller would pass as a
+    /// joining node.
     passport: Option<Passport>,
-    /// An image was made or installed since the start. None is kept: a frozen view would hold everything in memory and on
-    /// disk that was written since. Whoever needs one is given the state as it is then, which is never older.
+    /// Whether a snapshot was built or installed since startup. None is kept, because a frozen view
+    /// pins all later writes in memory and on disk. A receiver gets the current state, which is
+    /// never older.
     has_image: bool,
-    /// Images on their way to others.
+    /// Snapshots that are being sent to other replicas.
     images: Images,
     sweeping: Option<Owned>,
 }
@@ -44,7 +48,7 @@ enum ApplyError {
 }
 
 impl Machine {
-    /// A state machine over this catalogue.
+    /// Creates the state machine and starts deleting leftover catalogue generations.
     pub fn new(catalogue: Catalogue) -> Self {
         let mut machine = Machine::of(catalogue);
         machine.sweep();
@@ -53,24 +57,24 @@ impl Machine {
     fn of(catalogue: Catalogue) -> Self {
         Machine { catalogue, passport: None, has_image: false, images: Images::default(), sweeping: None }
     }
-    /// Lets the log be cut only when these images have arrived.
+    /// Delays log compaction until the receivers of these snapshots have caught up.
     #[must_use]
     pub fn waiting_for(self, images: Images) -> Self {
         Machine { images, ..self }
     }
-    /// Tells this passport what the catalogue says of other nodes, before anybody hears that it was applied.
+    /// Keeps `identity` up to date. It sees a node change before the command's reply is sent.
     #[must_use]
     pub fn telling(self, passport: Passport) -> Self {
         Machine { passport: Some(passport), ..self }
     }
 
-    /// Applies entries to a stopped replica's catalogue, as they were applied when they were new.
+    /// Applies log entries to the catalogue of a stopped replica, exactly as a running one would.
     pub fn replay(catalogue: &Catalogue, entries: &[Entry]) -> Result<(), String> {
         let machine = Machine::of(catalogue.clone());
         machine.apply_all(entries).map(drop).map_err(|(at, why)| format!("log entry {}: {why}", at.index))
     }
 
-    /// Removes what no live catalogue needs any more, page by page, beside everything else.
+    /// Deletes the previous catalogue generation in the background, page by page.
     fn sweep(&mut self) {
         let catalogue = self.catalogue.clone();
         self.sweeping = Some(Owned::spawn(async move {
@@ -78,14 +82,14 @@ impl Machine {
                 match catalogue.drop_old_generation(PAGE_ROWS_MAX) {
                     Ok(0) => return,
                     Ok(_) => tokio::task::yield_now().await,
-                    // Only space is at stake; the next start tries again.
+                    // This only wastes space, and the next start retries.
                     Err(e) => return tracing::warn!(error = %e, "drop the former catalogue"),
                 }
             }
         }));
     }
 
-    /// Applies all entries, or says at which one this replica got stuck.
+    /// Applies all entries, or returns the entry that failed.
     fn apply_all(&self, entries: &[Entry]) -> Result<Vec<Reply>, (LogId, ApplyError)> {
         let mut replies = Vec::with_capacity(entries.len());
         let mut rest = entries;
@@ -127,7 +131,7 @@ impl Machine {
     }
 }
 
-/// How many of the first entries go into one transaction.
+/// How many entries from the front go into one transaction.
 fn batch_len(entries: &[Entry]) -> usize {
     let (mut len, mut bytes) = (0, 0);
     while len < entries.len().min(TX_ENTRIES_MAX) && bytes < TX_BYTES_MAX {
@@ -140,7 +144,7 @@ fn batch_len(entries: &[Entry]) -> usize {
     len
 }
 
-/// Whether the command may change which nodes there are, or what is known of them.
+/// Whether the command may change the set of nodes or their records.
 fn concerns_nodes(command: &Command) -> bool {
     matches!(
         command,
@@ -148,7 +152,7 @@ fn concerns_nodes(command: &Command) -> bool {
     )
 }
 
-/// Every replica must come to the same reply, whatever the entry holds. Says too whether it concerned nodes.
+/// Applies one entry deterministically. Sets `nodes` if it may have changed the nodes.
 fn apply_one(tx: &mut Tx, entry: &Entry, nodes: &mut bool) -> Result<Reply, ApplyError> {
     let index = entry.log_id.index;
     match &entry.payload {
@@ -163,14 +167,14 @@ fn apply_one(tx: &mut Tx, entry: &Entry, nodes: &mut bool) -> Result<Reply, Appl
 }
 
 fn apply_command(tx: &mut Tx, index: u64, payload: &Payload, nodes: &mut bool) -> Result<Reply, ApplyError> {
-    // The leader understood it, and others carry it out: this replica must not go on without it.
+    // Other replicas apply this entry, so this one must stop if it cannot decode it.
     let proposal = payload.open()?;
     *nodes |= concerns_nodes(&proposal.command);
     Ok(tx.apply(index, &proposal)?)
 }
 
 fn pass(tx: &mut Tx, index: u64) -> Result<Reply, ApplyError> {
-    // Entry 0 is the first membership; the catalogue starts out as having applied it.
+    // Entry 0 is the initial membership. A new catalogue already counts it as applied.
     if index > 0 {
         tx.pass(index)?;
     }
@@ -197,7 +201,8 @@ impl RaftStateMachine<Types> for Machine {
         self.apply_all(&entries).map_err(|(at, e)| StorageIOError::apply(at, &e).into())
     }
 
-    /// What the image would be is read here, between two batches, and not when the builder runs.
+    /// Reads the snapshot's metadata here, between two batches, because the builder runs
+    /// concurrently.
     async fn get_snapshot_builder(&mut self) -> Builder {
         self.has_image = true;
         Builder(self.freeze().map(|image| image.meta), self.images.clone())
@@ -224,7 +229,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Says up to where the catalogue holds what the log does, whereupon openraft cuts the log. It asks for no more than that.
+/// Builds a snapshot without data. openraft needs only the metadata to purge the log.
 pub struct Builder(Result<SnapshotMeta, CatalogueError>, Images);
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -245,7 +250,7 @@ mod tests {
     use farshore_core::limits::{RAFT_IMAGES_MS, RAFT_LOG_HELD_MS};
     use openraft::CommittedLeaderId;
 
-    /// A replica that learns more slowly than the log grows was sent one image after the other.
+    /// Otherwise a slow replica would be sent one snapshot after another.
     #[tokio::test(start_paused = true)]
     async fn the_log_is_cut_only_when_images_have_arrived() {
         let images = Images::default();
@@ -264,7 +269,7 @@ mod tests {
         assert!(!build().await);
         drop(other);
         assert!(build().await);
-        // It has an image, and has to catch up.
+        // The receiver has its snapshot but has not caught up with the log.
         let behind = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
         let is_behind = behind.clone();
         images.judge(move |_| !is_behind.load(std::sync::atomic::Ordering::Relaxed));

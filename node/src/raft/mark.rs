@@ -1,9 +1,12 @@
-//! The high-water mark: what this replica has promised, kept outside the engine that holds the promise.
+//! The high-water mark: the last log entry that this replica acknowledged and the last vote it
+//! cast, stored outside the key-value engine.
 //!
-//! An engine may lose the end of its journal without an error (docs/decisions/0001). A voter that forgot an entry it
-//! acknowledged, or a vote it gave, can undo what the cluster has promised. So the last acknowledged log id and the
-//! last vote are also written to a small file, synced before the acknowledgement leaves, and compared at start.
-//! Two slots are written in turn, so that a torn write leaves the one before it.
+//! An engine may silently lose the end of its journal (docs/decisions/0001). A voter that forgets
+//! an acknowledged entry or a vote breaks Raft's safety. So both are also written to a small file,
+//! which is synced before the acknowledgement is sent and compared with the log at startup.
+//!
+//! The file has two slots that are written in turn, so a torn write leaves the previous slot
+//! intact.
 
 use super::types::{LogId, Vote};
 use crate::kv::record::{open_record, seal_record};
@@ -12,27 +15,27 @@ use openraft::CommittedLeaderId;
 use std::io;
 use std::sync::Arc;
 
-/// Where the mark lives below the data directory.
+/// Path of the mark, relative to the data directory.
 pub const MARK_FILE: &str = "raft/mark";
 /// Length of a slot.
 const SLOT_BYTES: usize = 64;
-/// Distance between the slots: no device writes both in one go.
+/// Distance between the slots, so that they never share a device sector.
 const SLOT_STEP: u64 = 4096;
-/// Stands for the table in the slot's checksum; no table of the store has it.
+/// Table number used in a slot's checksum. No table of the store has this number.
 const SLOT_TABLE: u8 = 255;
 const SLOT_VERSION: u8 = 1;
 
-/// Set in the flags byte of a slot.
+/// Bits of a slot's flags byte.
 const HAS_LOG: u8 = 1;
 const HAS_VOTE: u8 = 2;
 const VOTE_COMMITTED: u8 = 4;
 
-/// What this replica has promised.
+/// What this replica has acknowledged to others and must never forget.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Promise {
     /// Last log entry acknowledged as durable.
     pub log: Option<LogId>,
-    /// Last vote given.
+    /// Last vote cast.
     pub vote: Option<Vote>,
 }
 
@@ -42,15 +45,15 @@ pub enum MarkError {
     /// The disk failed.
     #[error("read {MARK_FILE}: {0}")]
     Io(#[from] io::Error),
-    /// The file is there and neither slot is whole.
+    /// The file exists, but neither slot is valid.
     #[error("both slots of {MARK_FILE} are damaged")]
     Damaged,
-    /// A later release wrote it: nothing is wrong with it.
+    /// A later release wrote the file. It is not corrupt.
     #[error("{MARK_FILE} has version {0}, which this program does not know; update it")]
     Newer(u8),
 }
 
-/// The mark on disk.
+/// The high-water mark file.
 pub struct Mark {
     disk: Arc<dyn Disk>,
     sequence: u64,
@@ -66,7 +69,7 @@ impl Mark {
         let mut newest = None;
         for slot in [0, 1] {
             let bytes = disk.read(MARK_FILE, slot * SLOT_STEP, SLOT_BYTES).await?;
-            // The other slot may be ours, and an older promise.
+            // Do not fall back to the other slot: it may be readable but out of date.
             if let Some(version) = later(slot, &bytes) {
                 return Err(MarkError::Newer(version));
             }
@@ -74,7 +77,7 @@ impl Mark {
         }
         match newest {
             Some((sequence, promise)) => Ok(Some(Mark { disk, sequence, promise })),
-            // Power failed while it was made, and nothing is promised before it is.
+            // Power failed while the file was being created, before anything was acknowledged.
             None if disk.len(MARK_FILE).await?.is_none_or(|len| len < SLOT_STEP + SLOT_BYTES as u64) => {
                 Ok(None)
             }
@@ -82,28 +85,29 @@ impl Mark {
         }
     }
 
-    /// Makes the file of a replica that has promised nothing yet.
+    /// Creates the file for a replica that has acknowledged nothing yet.
     pub async fn create(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let mut mark = Mark { disk, sequence: 0, promise: Promise::default() };
-        // Both slots, so that a later damaged one is always noticed as damage.
+        // Write both slots, so that the file has its full length and later corruption is
+        // recognised.
         mark.write(Promise::default()).await?;
         mark.write(Promise::default()).await?;
         mark.disk.sync_dir(dir_of(MARK_FILE)).await?;
         Ok(mark)
     }
 
-    /// What was promised.
+    /// The last acknowledged entry and vote.
     pub fn promise(&self) -> Promise {
         self.promise
     }
 
-    /// Sets the last acknowledged entry, durable on return. Called before an acknowledgement leaves, after the entry
-    /// itself is durable; and with a lower entry before a truncation, never after it.
+    /// Durably records the last acknowledged entry. Call it after an entry is durable and before it
+    /// is acknowledged. For a truncation, call it with the lower entry first.
     pub async fn set_log(&mut self, log: Option<LogId>) -> io::Result<()> {
         self.write(Promise { log, ..self.promise }).await
     }
 
-    /// Sets the last vote, durable on return.
+    /// Durably records the last vote.
     pub async fn set_vote(&mut self, vote: Vote) -> io::Result<()> {
         self.write(Promise { vote: Some(vote), ..self.promise }).await
     }
@@ -118,7 +122,7 @@ impl Mark {
     }
 }
 
-/// Keeps the slot that was written last.
+/// Picks the slot with the higher sequence number.
 trait Newest {
     fn max_by_sequence(self, other: Self) -> Self;
 }
@@ -179,7 +183,8 @@ pub fn decode(slot: u64, bytes: &[u8]) -> Option<(u64, Promise)> {
     Some((u64::from_le_bytes(*sequence), promise))
 }
 
-/// The version of a whole slot of a later release. Every version keeps this length, and the checksum at its end.
+/// The version of a valid slot written by a later release. Every version keeps this length and ends
+/// with the checksum.
 fn later(slot: u64, bytes: &[u8]) -> Option<u8> {
     let (version, _) = open_record(SLOT_TABLE, &[slot as u8], bytes.get(..SEALED_BYTES)?).ok()?;
     Some(version).filter(|version| *version > SLOT_VERSION)

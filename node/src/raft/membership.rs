@@ -1,6 +1,6 @@
-//! Who has a replica and who votes. Only the leader changes it, one step at a time, each step an entry of the log.
+//! Raft membership changes. The leader makes them one step at a time, each through the log.
 //!
-//! Every node of the catalogue is at least a learner. Which of them should vote is decided in `voters.rs`.
+//! Every node in the catalogue is at least a learner. `voters.rs` decides which ones vote.
 
 use super::Consensus;
 use super::types::Metrics;
@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Why membership did not change.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
-    /// This node does not lead, or another change is under way: ask again later.
+    /// This node is not the leader, or the change has to wait. Retry later.
     #[error("membership cannot change now: {0}")]
     Later(String),
-    /// The change makes no sense.
+    /// The change is invalid.
     #[error("membership change refused: {0}")]
     Refused(String),
     /// The replica has stopped.
@@ -26,44 +26,45 @@ pub enum MembershipError {
     Stopped(String),
 }
 
-/// One step towards the membership that the catalogue asks for.
+/// One step towards the membership that the catalogue's nodes call for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// These nodes become learners, or get another address.
+    /// Adds these nodes as learners, or updates their addresses.
     SetNodes(BTreeMap<NodeId, String>),
-    /// These learners lose their replica.
+    /// Removes these learners.
     RemoveLearners(BTreeSet<NodeId>),
-    /// These nodes vote, and no others.
+    /// Replaces the set of voters.
     SetVoters(BTreeSet<NodeId>),
 }
 
-/// What a plan looks at.
+/// The current Raft membership, as input to [`plan`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Members {
-    /// Every replica and the address the log has for it.
+    /// Every replica, with its address in the log.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Those that vote.
+    /// The replicas that vote.
     pub voters: BTreeSet<NodeId>,
-    /// While a change of voters is under way: those that will vote. Until it ends, both majorities are needed.
+    /// During joint consensus, the new voters. Until it ends, a commit needs a majority of both
+    /// sets.
     pub joining: Option<BTreeSet<NodeId>>,
-    /// Learners whose log is nearly complete.
+    /// Replicas whose log is nearly up to date.
     pub fresh: BTreeSet<NodeId>,
 }
 
-/// The next step from `members` towards what the catalogue's nodes ask for, if any. Pure.
+/// The next step from `members` towards the membership that `nodes` call for, if any. Pure.
 pub fn plan(members: &Members, nodes: &[NodeRecord]) -> Option<Step> {
     plan_for(&[], members, nodes)
 }
 
-/// The same for a cluster whose repositories have these policies.
+/// Like [`plan`], for a cluster whose repositories have these policies.
 fn plan_for(policies: &[Policy], members: &Members, nodes: &[NodeRecord]) -> Option<Step> {
-    // Whoever led when the change began may not have lived to end it.
+    // Finish a joint configuration first. The leader that began it may have crashed.
     if let Some(voters) = &members.joining {
         return Some(Step::SetVoters(voters.clone()));
     }
     let wanted = |node: &&NodeRecord| node.state != NodeState::Retired;
     let stale = |node: &&NodeRecord| members.nodes.get(&node.id) != Some(&node.addr);
-    // A lost node is not invited anew: it has to come back first.
+    // A lost node is not added again until it is back.
     let known = |node: &&NodeRecord| members.nodes.contains_key(&node.id) || node.state.counts();
     let set: BTreeMap<NodeId, String> =
         nodes.iter().filter(wanted).filter(known).filter(stale).map(|n| (n.id, n.addr.clone())).collect();
@@ -92,8 +93,8 @@ fn leader_must_stay(leader: NodeId, step: &Step, members: &Members, nodes: &[Nod
     removes_leader && members.joining.is_none() && absent > 0 && voters <= voters / 2 + 1 + absent
 }
 
-/// Whether a step gives up votes while it keeps an absent voter. The smaller set would have no
-/// voter to spare, and another one may have failed unnoticed.
+/// Whether a step shrinks the voter set but keeps an absent voter. The smaller set could not
+/// tolerate another failure, and one may already have happened unnoticed.
 fn shrinks_around_absence(step: &Step, members: &Members, nodes: &[NodeRecord]) -> bool {
     let Step::SetVoters(next) = step else { return false };
     let keeps_absent = nodes.iter().filter(is_absent).any(|node| next.contains(&node.id));
@@ -105,13 +106,12 @@ fn is_absent(node: &&NodeRecord) -> bool {
 }
 
 impl Consensus {
-    /// Whether this replica has ever taken part in anything.
+    /// Whether this replica has ever stored a vote or a log entry.
     pub async fn has_begun(&self) -> Result<bool, MembershipError> {
         self.inner.replica.is_initialized().await.map_err(|e| MembershipError::Stopped(e.to_string()))
     }
 
-    /// Makes these nodes the first voters, if this replica has never taken part in anything. False if it has: a
-    /// cluster is formed once.
+    /// Makes these nodes the initial voters. Returns false if the replica is already initialised.
     pub async fn bootstrap(&self, voters: &[(NodeId, String)]) -> Result<bool, MembershipError> {
         let replica = &self.inner.replica;
         if self.has_begun().await? {
@@ -127,12 +127,13 @@ impl Consensus {
         }
     }
 
-    /// Makes a node known to the log as a learner, or gives it another address. Leader only.
+    /// Adds a node as a learner, or updates its address. Leader only.
     pub async fn admit(&self, node: NodeId, addr: &str) -> Result<(), MembershipError> {
         self.enact(Step::SetNodes(BTreeMap::from([(node, addr.to_string())]))).await
     }
 
-    /// Takes the next step towards what the catalogue's nodes ask for. True if one was taken: call again. Leader only.
+    /// Takes the next step towards the membership that `nodes` call for. Returns true if it took
+    /// one, so the caller should call again. Leader only.
     pub async fn reconcile(&self, nodes: &[NodeRecord]) -> Result<bool, MembershipError> {
         if !self.is_leader() {
             return Err(MembershipError::Later("this node does not lead".into()));
@@ -156,13 +157,13 @@ impl Consensus {
         self.enact(step).await.map(|()| true)
     }
 
-    /// Makes a node no replica at all, so that nothing it has promised counts any more. Only then is it sure to be taken for
-    /// one that knows nothing when it comes back. Leader only.
+    /// Removes a node from the membership, so that its votes and acknowledgements no longer count.
+    /// Only then may it safely return with an empty replica. Leader only.
     pub async fn expel(&self, node: NodeId) -> Result<(), MembershipError> {
         if !self.is_leader() {
             return Err(MembershipError::Later("this node does not lead".into()));
         }
-        // One that leads no more does not know who was given a vote since.
+        // A deposed leader would not know of later changes to the voters.
         self.confirm_once().await.map_err(|error| MembershipError::Later(error.to_string()))?;
         let members = members_of(&self.inner.replica.metrics().borrow(), self.inner.tuning.keep_logs);
         if members.joining.is_some() {
@@ -191,7 +192,7 @@ impl Consensus {
             Step::RemoveLearners(nodes) => ChangeMembers::RemoveNodes(ids(nodes)),
             Step::SetVoters(nodes) => ChangeMembers::ReplaceAllVoters(ids(nodes)),
         };
-        // A former voter stays as a learner: its shards may still be there.
+        // A former voter stays as a learner, because it may still hold shards.
         let changed = self.inner.replica.change_membership(change, true);
         match tokio::time::timeout_at(self.deadline(), changed).await {
             Ok(Ok(_)) => Ok(()),
@@ -269,8 +270,8 @@ mod tests {
         assert_eq!(plan(&behind, &nodes), None);
     }
 
-    /// The leader of the first step of a change died before the second: nobody took it, since the lost voter had an heir
-    /// already, and the lost one kept its place in one of two majorities for ever.
+    /// If the leader crashes in a joint configuration, the next one must finish the change.
+    /// Otherwise the lost voter stays in one of the two quorums forever.
     #[test]
     fn a_change_that_was_begun_is_ended_first() {
         let nodes = [node(1, "a/a", Up), node(2, "a/b", Lost), node(3, "a/c", Up), node(4, "a/b", Up)];

@@ -1,7 +1,10 @@
-//! Consensus: the one way a command becomes part of the catalogue, and the one way a reader learns how fresh its own
-//! replica must be. Every node has a replica; any of them takes commands and passes them on to the leader.
+//! Raft consensus for the catalogue: commits commands and serves linearizable reads. Every node has
+//! a replica. Any replica accepts a command and forwards it to the leader.
 //!
-//! The flow: propose → leader stamps the time → log (durable, marked) → quorum → `machine` applies → reply.
+//! The flow: propose → the leader stamps the time → the log and its high-water mark are synced → a
+//! quorum acknowledges → `machine` applies → reply.
+//!
+//! In this module, "snapshot" means a Raft snapshot of the catalogue, never a backup snapshot.
 
 pub mod reseat;
 
@@ -64,21 +67,22 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::Instant;
 
-/// How a replica keeps time and how much log it keeps. The defaults suit regions a quarter of a second apart.
+/// Raft timeouts and log retention. The defaults suit regions that are 250 ms apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftTuning {
-    /// The leader tells every replica this often that it lives, in milliseconds. Also the deadline of one append, so
-    /// it must be above the longest round trip.
+    /// Interval of the leader's heartbeats, in milliseconds. It is also the timeout of one append,
+    /// so it must exceed the longest round trip.
     pub heartbeat_ms: u64,
-    /// Shortest silence after which a voter stands for election, in milliseconds.
+    /// Minimum election timeout, in milliseconds.
     pub election_min_ms: u64,
-    /// Longest such silence, in milliseconds.
+    /// Maximum election timeout, in milliseconds.
     pub election_max_ms: u64,
-    /// A catalogue image is taken after this many entries, so that the log before it can go.
+    /// Number of entries after which a snapshot is taken, so that the log before it can be purged.
     pub snapshot_logs: u64,
-    /// Entries kept although an image has them, so that a replica slightly behind needs no image.
+    /// Number of entries kept behind a snapshot, so that a slightly lagging replica can catch up
+    /// from the log.
     pub keep_logs: u64,
-    /// Deadline of a command or of a confirmed read, the search for a leader included, in milliseconds.
+    /// Timeout of a command or a linearizable read, including leader discovery, in milliseconds.
     pub call_ms: u64,
 }
 
@@ -90,7 +94,7 @@ impl Default for RaftTuning {
             election_max_ms: 2_000,
             snapshot_logs: 5_000,
             keep_logs: 1_000,
-            // The answer that there is no quorum has to come before the caller's patience ends.
+            // The "no quorum" error must reach the caller before the caller's own timeout.
             call_ms: CATALOGUE_CALL_MS * 3 / 4,
         }
     }
@@ -113,40 +117,40 @@ impl RaftTuning {
     }
 }
 
-/// Most entries in one append; their bytes are bounded by the log reader.
+/// Maximum number of entries in one append. The log reader limits their total size.
 pub const APPEND_ENTRIES_MAX: u64 = 256;
 
-/// Who leads, as this node sees it.
+/// The current leader, as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Leadership {
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// Its term.
+    /// The current term.
     pub term: u64,
     /// Whether this node is the leader.
     pub own: bool,
 }
 
-/// Where this replica stands.
+/// The Raft state of this replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Standing {
-    /// Who leads.
+    /// The current leader and term.
     pub leadership: Leadership,
     /// Index of the last entry of the log.
     pub last_log: u64,
     /// Index of the last entry applied to the catalogue.
     pub applied: u64,
-    /// Highest index that a leader has confirmed to this node, for a read, since it started.
+    /// Highest read index that a leader has confirmed to this node since it started.
     pub confirmed: u64,
     /// Replicas that vote.
     pub voters: BTreeSet<NodeId>,
-    /// Replicas that only follow.
+    /// Replicas that follow the log but do not vote.
     pub learners: BTreeSet<NodeId>,
     /// Why the replica has stopped, if it has.
     pub stopped: Option<String>,
 }
 
-/// This node's replica of the catalogue's log. Clones share it.
+/// This node's Raft replica. Clones share it.
 #[derive(Clone)]
 pub struct Consensus {
     inner: Arc<Inner>,
@@ -166,18 +170,19 @@ struct Inner {
     log: LogReader,
     tuning: RaftTuning,
     leadership: watch::Receiver<Leadership>,
-    /// Commands this node has under way; more wait.
+    /// Backpressure: limits the number of proposals in flight on this node.
     proposals: Semaphore,
     confirmed: AtomicU64,
-    /// When the last entry that confirmed reads was begun, and what had been applied after it.
+    /// When the last read-confirming entry was proposed, and the applied index after it.
     confirming: Mutex<Option<(Instant, u64)>>,
-    /// One catalogue image is received at a time.
+    /// Admits one incoming snapshot at a time.
     receiving: Semaphore,
     _watcher: Owned,
 }
 
 impl Consensus {
-    /// Opens log and mark, refuses if a promise was lost, and takes part from then on.
+    /// Opens the log and starts the replica. Fails if the log has lost an acknowledged entry or
+    /// vote.
     pub async fn start(
         host: &Host,
         own: NodeId,
@@ -207,7 +212,7 @@ impl Consensus {
         let reader = log.reader();
         let machine = Machine::new(catalogue.clone()).telling(passport.clone()).waiting_for(images.clone());
         let replica = Replica::new(own.0, Arc::new(tuning.config()?), network, log, machine).await;
-        // What openraft says of an error of ours is text; the stores remember what they have met.
+        // openraft reduces our errors to text, so ask the stores whether they found corruption.
         let failed = |why: String| match catalogue.damage().or_else(|| reader.damage()) {
             Some(_) => RaftStoreError::Corrupt(why),
             None => RaftStoreError::Start(why),
@@ -215,7 +220,7 @@ impl Consensus {
         let replica = replica.map_err(|e| failed(e.to_string()))?;
         let (metrics, keep_logs) = (replica.metrics(), tuning.keep_logs);
         images.judge(move |node| has_caught_up(&metrics.borrow(), node, keep_logs));
-        // openraft says where it stands only after it has written something; until then it would say term 0.
+        // openraft publishes its metrics only after its first write. Until then they show term 0.
         let stands = |now: &Metrics| now.vote.leader_id >= promised || now.running_state.is_err();
         let stood = replica.metrics().wait_for(stands).await.map(drop);
         stood.map_err(|e| failed(e.to_string()))?;
@@ -244,8 +249,8 @@ impl Consensus {
         Ok(Consensus { inner: Arc::new(inner) })
     }
 
-    /// Receives an image from the leader of `vote` and installs it, whole or not at all. Answers with this replica's
-    /// vote: a higher one tells the sender that it leads no more.
+    /// Receives a snapshot from the leader named in `vote` and installs it atomically. Returns this
+    /// replica's vote; a higher one tells the sender that it was deposed.
     pub async fn receive_image(
         &self,
         vote: Vote,
@@ -256,7 +261,7 @@ impl Consensus {
         if own > vote {
             return Ok(own);
         }
-        // The sender tries again; two images at a time would only slow each other down.
+        // The sender retries. Two concurrent snapshots would only slow each other down.
         let busy = || ApiError::TooBusy("another image is being received".into());
         let _one = self.inner.receiving.try_acquire().map_err(|_| busy())?;
         let received = parts.stage(&self.inner.catalogue).await?;
@@ -272,12 +277,14 @@ impl Consensus {
     pub fn leader(&self) -> Option<NodeId> {
         self.inner.leadership.borrow().leader
     }
-    /// The leader, if it was heard of within three times the longest silence that is borne: only who votes forgets one.
+    /// The leader, if it was in contact within three election timeouts. A learner holds no
+    /// elections, so it would otherwise remember a dead leader forever.
     pub fn living_leader(&self) -> Option<NodeId> {
         self.leader().filter(|leader| self.silence(*leader) == Some(Duration::ZERO))
     }
-    /// How long a node has been silent; `None` if it was never heard of. Voters without a leader hear each other stand for
-    /// election, and what may lie between two elections is no silence.
+    /// Time since the last contact with a node, or `None` if there was none. Up to three election
+    /// timeouts count as zero, because voters without a leader are in contact only during
+    /// elections.
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         let borne = Duration::from_millis(3 * self.inner.tuning.election_max_ms);
         if node == self.inner.own || self.inner.heard.within(node, borne) {
@@ -285,44 +292,50 @@ impl Consensus {
         }
         self.inner.heard.silence(node)
     }
-    /// Whether this node leads, as far as it knows; only [`Consensus::read_index`] makes sure.
+    /// Whether this node believes that it is the leader. Only [`Consensus::read_index`] confirms
+    /// it.
     pub fn is_leader(&self) -> bool {
         self.inner.leadership.borrow().own
     }
-    /// Follows who leads.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
-    /// What this node and others say of themselves in calls to each other.
+    /// The identity that this node sends with calls to other replicas, and checks theirs against.
     pub fn passport(&self) -> &Passport {
         &self.inner.passport
     }
-    /// This node.
+    /// This node's id.
     pub fn own(&self) -> NodeId {
         self.inner.own
     }
-    /// Notes a sign of life of another node.
+    /// Records contact with another node.
     pub fn heard(&self, node: NodeId) {
         self.inner.heard.note(node);
     }
-    /// Notes a call from a node to whoever leads. Whether it goes on calling and cannot be called.
+    /// Records a call that `node` made to this leader. Returns whether the node keeps calling
+    /// although calls to it fail.
     pub fn came(&self, node: NodeId) -> bool {
         self.inner.ways.came(node)
     }
-    /// Whether a node has called this one, as its leader, within this time.
+    /// Whether `node` has called this leader within `span`.
     pub fn calls(&self, node: NodeId, span: Duration) -> bool {
         self.inner.ways.calls(node, span)
     }
-    /// Whether this leader makes way, as most voters have followed it for long and not called it: `calls` says who has. For a
-    /// while it says nothing to anybody, and they elect one that can be called.
+    /// Makes this leader yield if it cannot be reached, and returns whether it is yielding.
+    ///
+    /// It counts as unreachable when most voters have answered it for `long` but have not called
+    /// it; `calls` says which ones have. It then stops sending appends for a while, so that they
+    /// elect another leader.
     pub async fn makes_way(&self, long: Duration, calls: impl Fn(NodeId) -> bool) -> bool {
         let (ways, mut silent) = (&self.inner.ways, self.standing().voters);
-        // More than these can elect another without this one.
+        // More than this many voters can elect a leader without this node.
         let half = silent.len() / 2;
         silent.retain(|node| *node != self.inner.own && !calls(*node));
         if silent.len() > half && ways.may_hush() {
             let borne = Duration::from_millis(self.inner.tuning.election_max_ms);
-            // Over a far line a heartbeat is answered too late to be noticed. An entry is waited for, by whoever follows.
+            // On a high-latency link a heartbeat times out before its answer arrives. An append
+            // with an entry has a longer timeout.
             self.commit_nothing(Instant::now() + borne).await;
             silent.retain(|node| ways.answers(*node, long, borne));
             if silent.len() > half {
@@ -334,20 +347,22 @@ impl Consensus {
         }
         ways.is_hushed()
     }
-    /// Notes what another node's calendar shows, in milliseconds since 1970; 0 says nothing.
+    /// Records another node's wall clock, in Unix milliseconds. 0 means unknown.
     pub fn heard_clock(&self, node: NodeId, clock_ms: u64) {
         if clock_ms > 0 {
             self.inner.time.hear(node, clock_ms, Instant::now());
         }
     }
-    /// How far a node's calendar is ahead of `time` ([`Consensus::time_ms`]), in milliseconds; `None` if it has not said.
+    /// How far a node's wall clock is ahead of `time` ([`Consensus::time_ms`]), in milliseconds.
+    /// `None` if the node has not reported its clock.
     pub fn clock_offset_ms(&self, node: NodeId, time: u64) -> Option<i64> {
         if node == self.inner.own {
             return Some(i64::try_from(self.inner.host.clock.now_ms()).ok()?.saturating_sub_unsigned(time));
         }
         self.inner.time.offset_ms(node, time, Instant::now())
     }
-    /// Catalogue time of a command that is stamped now, in milliseconds since 1970; `None` while none can be.
+    /// The catalogue time that a command would get now, in Unix milliseconds. `None` while too few
+    /// clocks are known.
     pub fn time_ms(&self) -> Option<u64> {
         let reached_ms = self.inner.catalogue.time_ms();
         let voters = self.standing().voters;
@@ -355,57 +370,59 @@ impl Consensus {
         let stamp = self.inner.time.stamp(&Asked { own, voters: &voters, reached_ms, now: Instant::now() });
         stamp.map(|stamp| stamp.max(reached_ms))
     }
-    /// Whether a newer catalogue is on its way here: what was committed since the old one is not known yet.
+    /// Whether a snapshot is being received. Until it is installed, the local catalogue is stale.
     pub fn is_learning(&self) -> bool {
         self.inner.receiving.available_permits() == 0
     }
-    /// Era of this replica's log; `None` while it has taken part in nothing.
+    /// The era of this replica's log, or `None` if it has neither a vote nor an entry.
     pub fn era(&self) -> Option<u32> {
         let metrics = self.inner.replica.metrics();
         let metrics = metrics.borrow();
         let term = metrics.vote.leader_id.term.max(self.inner.log.voted());
         (term > 0 || metrics.last_log_index.is_some()).then(|| era_of(term))
     }
-    /// Whether the recovery that began this era is not as long ago as this, by catalogue time: this node's own calendar may be
-    /// far ahead. If that of the recovery was, the span has to pass while this node runs.
+    /// Whether the recovery that began this era is less than `span_ms` ago.
+    ///
+    /// This uses catalogue time, since the local wall clock may be far ahead. If the clock of the
+    /// recovering node was far ahead, the span has to elapse while this process runs.
     pub fn was_recovered_within(&self, span_ms: u64) -> bool {
         let passed = self.inner.time.passed(self.inner.catalogue.time_ms(), Instant::now());
         era::is_recent(self.era().unwrap_or(0), self.time_ms().unwrap_or(0).max(passed), span_ms)
     }
-    /// Refuses a message of another era; one of a later era ends this replica.
+    /// Rejects a message from another era. A message from a later era also stops this replica.
     pub fn check_era(&self, theirs: Option<u32>) -> Result<(), ApiError> {
         era::check(self.era(), theirs, &self.inner.behind)
     }
-    /// Notes what an answer to a call of ours tells about eras.
+    /// Stops this replica if the answer to one of its calls names a later era.
     pub fn heard_of_era(&self, answer: &ApiError) {
         if let (ApiError::LeftBehind(theirs), Some(own)) = (answer, self.era()) {
             self.inner.behind.hear(own, *theirs);
         }
     }
-    /// Some entries of this replica's log from `from` on; `None` if that one was purged.
+    /// One page of log entries starting at `from`, or `None` if that entry was purged.
     pub fn entries(&self, from: u64) -> Result<Option<Vec<Entry>>, RaftStoreError> {
         let entries = self.inner.log.page(from)?;
         let reaches = entries.first().is_none_or(|first| first.log_id.index == from);
         Ok((reaches && self.inner.log.first() <= from).then_some(entries))
     }
-    /// Has the log cut if it has grown by more than so many bytes: openraft counts entries, whatever their size. The last ones
-    /// stay as ever ([`RaftTuning::keep_logs`]).
+    /// Triggers log compaction if the log has grown by more than `bytes`. openraft itself counts
+    /// entries and ignores their size. The last [`RaftTuning::keep_logs`] entries stay.
     pub async fn cut_log_beyond(&self, bytes: u64) {
         if self.inner.log.has_grown(bytes) {
-            // A replica that has stopped says so itself.
+            // This fails only if the replica has stopped, which `stopped` reports.
             let _ = self.inner.replica.trigger().snapshot().await;
         }
     }
-    /// openraft's handle, for the service between nodes.
+    /// openraft's handle, for the Raft RPC service.
     pub(crate) fn replica(&self) -> &Replica {
         &self.inner.replica
     }
-    /// The catalogue this replica applies to.
+    /// The catalogue that this replica applies its log to.
     pub fn catalogue(&self) -> &Catalogue {
         &self.inner.catalogue
     }
 
-    /// Where this replica stands.
+    /// The current Raft state of this replica.
     pub fn standing(&self) -> Standing {
         let metrics = self.inner.replica.metrics();
         let metrics = metrics.borrow();
@@ -421,8 +438,10 @@ impl Consensus {
         }
     }
 
-    /// Ends once the replica has stopped for good, with the reason: a store that is damaged or takes nothing more, or
-    /// [`Consensus::shutdown`]. openraft does not see all of it: rows of an image are staged before it is told of them.
+    /// Waits until the replica has stopped permanently and returns the reason: a corrupt or failed
+    /// store, a later era, or [`Consensus::shutdown`].
+    ///
+    /// The catalogue is watched separately, because snapshot rows are staged outside openraft.
     pub async fn stopped(&self) -> String {
         let mut metrics = self.inner.replica.metrics();
         tokio::select! {
@@ -437,12 +456,12 @@ impl Consensus {
         }
     }
 
-    /// What in this replica is not what was written, if anything was met.
+    /// The first corruption found in this replica's catalogue or log, if any.
     pub fn damage(&self) -> Option<String> {
         self.inner.catalogue.damage().or_else(|| self.inner.log.damage())
     }
 
-    /// Stops taking part. Everything acknowledged is durable already.
+    /// Stops the replica. Everything it has acknowledged is already durable.
     pub async fn shutdown(&self) {
         if let Err(e) = self.inner.replica.shutdown().await {
             tracing::error!(error = %e, "shut down Raft");
@@ -459,7 +478,8 @@ fn leadership_of(own: NodeId, metrics: &Metrics) -> Leadership {
     }
 }
 
-/// Whether a replica needs nothing that is cut off the log next. One that this node does not lead is nothing to it.
+/// Whether a replica no longer needs the entries that the next purge removes. True for a replica
+/// that this node does not replicate to.
 fn has_caught_up(metrics: &Metrics, node: NodeId, keep_logs: u64) -> bool {
     let Some(matched) = metrics.replication.as_ref().and_then(|replication| replication.get(&node.0)) else {
         return true;

@@ -1,8 +1,10 @@
-//! Raft messages to other nodes. Every call has a deadline; a node that cannot be reached is left alone for a moment.
+//! Sends Raft messages to other nodes. Every call has a timeout, and an unreachable node is retried
+//! after a backoff.
 //!
-//! openraft drops an append that takes longer than a heartbeat interval and sends it again. A large command would
-//! never get through a slow link that way, so an append runs in its own task: the next attempt that starts at the same
-//! entry joins it, and an empty append goes along so that the follower knows its leader lives.
+//! openraft cancels and resends an append that takes longer than a heartbeat interval, so a large
+//! command would never cross a slow link. Each append therefore runs in its own task. A retry that
+//! starts at the same entry waits for that task, and sends an empty append as a heartbeat
+//! meanwhile.
 
 use super::era::{self, Behind, era_of};
 use super::image::{Image, Images, Moved};
@@ -40,63 +42,65 @@ type Appended = AppendEntriesResponse<u64>;
 type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 type ImageError = StreamingError<Types, Fatal<u64>>;
 
-/// When each node was last heard of, in either direction; names the missing when there is no quorum.
+/// The time of the last contact with each node, in either direction. A "no quorum" error uses it to
+/// name the unreachable voters.
 #[derive(Clone, Default)]
 pub struct Heard(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
 
 impl Heard {
-    /// Notes a sign of life.
+    /// Records contact with a node.
     pub fn note(&self, node: NodeId) {
         self.0.lock().expect("no holder of this lock panics").insert(node, Instant::now());
     }
-    /// How long the node has been silent, if it was ever heard of.
+    /// Time since the last contact with the node, if there was any.
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         self.0.lock().expect("no holder of this lock panics").get(&node).map(Instant::elapsed)
     }
-    /// Whether the node was heard of within `span`.
+    /// Whether there was contact with the node within `span`.
     pub fn within(&self, node: NodeId, span: Duration) -> bool {
         self.silence(node).is_some_and(|silence| silence <= span)
     }
 }
 
-/// Ways that go in one direction only: a router lets nobody in, or a name leads to where its node was. Clones share it.
+/// Detects nodes that can be reached in one direction only, for example behind a firewall or a
+/// stale DNS name. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Ways(Arc<Mutex<Known>>);
 
 #[derive(Default)]
 struct Known {
     calls: BTreeMap<NodeId, Calls>,
-    /// Until when this node says nothing as a leader, and for how long it speaks then.
+    /// When this leader's current mute period ends, and the backoff before the next may begin.
     hushed: Option<(Instant, Duration)>,
 }
 
-/// Between this node and another.
+/// Recent calls between this node and one peer.
 #[derive(Default)]
 struct Calls {
-    /// From there.
+    /// Calls from the peer.
     came: Option<Row>,
-    /// To there, and in vain.
+    /// Calls to the peer that failed in transport.
     vain: Option<Row>,
-    /// To there, and answered.
+    /// Calls to the peer that it answered.
     answered: Option<Row>,
-    /// It has gone on calling while calls to it were in vain, and none was answered since.
+    /// The peer kept calling while calls to it failed, and it has answered none since.
     is_deaf: bool,
 }
 
-/// The first and the last of several calls without a long pause between them.
+/// The times of the first and the last call in a series without a long gap.
 #[derive(Clone, Copy)]
 struct Row(Instant, Instant);
 
 const LONG: Duration = Duration::from_millis(ONE_WAY_MS);
 
 impl Row {
-    /// With one more, if it comes soon enough.
+    /// Adds a call made now. Starts a new series if the gap reaches `max_gap`.
     fn more(row: Option<Row>, soon: Duration) -> Option<Row> {
         let now = Instant::now();
         let first = row.filter(|row| now - row.1 < soon).map_or(now, |row| row.0);
         Some(Row(first, now))
     }
-    /// Whether it went on for so long, and the last came so lately.
+    /// Whether the series spans at least `long` and its last call is more recent than `lately`.
     fn lasts(self, long: Duration, lately: Duration) -> bool {
         self.1 - self.0 >= long && self.1.elapsed() < lately
     }
@@ -106,7 +110,8 @@ impl Ways {
     fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().expect("no holder of this lock panics")
     }
-    /// Notes a call from a node. Whether it goes on calling while calls to it are in vain.
+    /// Records a call from `node`. Returns whether the node keeps calling although calls to it
+    /// fail.
     pub fn came(&self, node: NodeId) -> bool {
         let mut known = self.known();
         let calls = known.calls.entry(node).or_default();
@@ -119,47 +124,48 @@ impl Ways {
         calls.is_deaf = is_deaf;
         is_deaf
     }
-    /// Whether a node has called within this time.
+    /// Whether `node` has called within `span`.
     pub fn calls(&self, node: NodeId, span: Duration) -> bool {
         let came = self.known().calls.get(&node).and_then(|calls| calls.came);
         came.is_some_and(|row| row.1.elapsed() < span)
     }
-    /// Notes what came of a call to a node.
+    /// Records the outcome of a call to `node`.
     fn went<T>(&self, node: NodeId, answer: &Result<T, Status>) {
         let mut known = self.known();
         let calls = known.calls.entry(node).or_default();
         match answer {
-            // It may only take long.
+            // A timeout proves nothing: the node may only be slow.
             Err(status) if status.code() == Code::DeadlineExceeded => {}
-            // What went wrong on the way has a cause; what was answered has none.
+            // A transport error has a source. An error that the peer returned has none.
             Err(status) if status.source().is_some() => calls.vain = Row::more(calls.vain, LONG),
             _ => (calls.vain, calls.answered) = (None, Row::more(calls.answered, LONG / 2)),
         }
     }
-    /// Whether a node has answered for so long, and did so lately.
+    /// Whether `node` has been answering for at least `long`, most recently within `lately`.
     pub fn answers(&self, node: NodeId, long: Duration, lately: Duration) -> bool {
         let answered = self.known().calls.get(&node).and_then(|calls| calls.answered);
         answered.is_some_and(|row| row.lasts(long, lately))
     }
-    /// Has this node say nothing as a leader for a while, and then speak, each time for longer: that nobody calls it may have
-    /// other reasons, and nobody must lose its leader again and again.
+    /// Stops this leader's appends for `span`. The backoff before the next mute period doubles each
+    /// time: the lack of calls may have another cause, and the cluster must not keep losing its
+    /// leader.
     pub fn hush(&self, span: Duration) {
         let mut known = self.known();
         let longest = Duration::from_millis(MAKE_WAY_REST_MS);
         let rest = known.hushed.map_or(span, |(_, rest)| (2 * rest).min(longest));
         known.hushed = Some((Instant::now() + span, rest));
     }
-    /// Whether it says nothing.
+    /// Whether this leader's appends are suspended.
     pub fn is_hushed(&self) -> bool {
         self.known().hushed.is_some_and(|(until, _)| Instant::now() < until)
     }
-    /// Whether it has spoken for long enough.
+    /// Whether the backoff after the last mute period has elapsed.
     pub fn may_hush(&self) -> bool {
         self.known().hushed.is_none_or(|(until, rest)| until.elapsed() >= rest)
     }
 }
 
-/// Makes links; openraft asks for one per node and task.
+/// openraft's network factory. openraft asks for one [`Link`] per node and task.
 pub struct Network {
     pub(super) images: Images,
     pub(super) peers: Arc<Peers>,
@@ -167,7 +173,7 @@ pub struct Network {
     pub(super) heard: Heard,
     pub(super) behind: Behind,
     pub(super) ways: Ways,
-    /// Pause before an unreachable node is tried again.
+    /// Backoff before an unreachable node is retried.
     pub(super) pause: Duration,
 }
 
@@ -176,7 +182,8 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Link {
         let target = NodeId(target);
-        // The membership's address may be older than what the catalogue says; it only serves to get started.
+        // The address in the membership may be older than the catalogue's, so it is only a
+        // fallback.
         if self.peers.addr(target).is_none() {
             self.peers.set(target, &node.addr);
         }
@@ -194,7 +201,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The way to one node.
+/// The Raft client for one node.
 pub struct Link {
     target: NodeId,
     images: Images,
@@ -207,7 +214,7 @@ pub struct Link {
     flight: Option<Flight>,
 }
 
-/// An append under way.
+/// An append that is running in its own task.
 struct Flight {
     vote: Vote,
     prev: Option<LogId>,
@@ -217,7 +224,7 @@ struct Flight {
 }
 
 impl Flight {
-    /// Whether this append is a prefix of that one.
+    /// Whether the running append is a prefix of `append`.
     fn serves(&self, append: &Append) -> bool {
         self.vote == append.vote
             && self.prev == append.prev_log_id
@@ -258,7 +265,7 @@ impl Link {
         }
     }
 
-    /// Waits for the append under way, starting it if there is none that serves.
+    /// Waits for the running append if it is a prefix of `append`. Otherwise starts a new one.
     async fn fly(&mut self, append: Append, ttl: Duration) -> Result<Appended, Status> {
         let joined = self.flight.as_ref().is_some_and(|flight| flight.serves(&append));
         if !joined {
@@ -273,7 +280,7 @@ impl Link {
             tokio::select! {
                 biased;
                 landed = &mut flight.answer => landed,
-                // Only news that the leader is deposed may cut the waiting short.
+                // The heartbeat ends the wait only if it shows that this leader was deposed.
                 deposed = deposed(beat) => return Ok(deposed),
             }
         } else {
@@ -291,7 +298,7 @@ impl Link {
         let (send, answer) = oneshot::channel();
         let call = self.append(append, Duration::from_millis(RAFT_APPEND_MS));
         let task = Owned::spawn(async move {
-            // Nobody listens any more if the link was dropped or another append took over.
+            // The receiver is gone if the link was dropped or another append replaced this one.
             let _ = send.send(call.await);
         });
         Some(Flight { vote: append.vote, prev: append.prev_log_id, last, answer, _task: task })
@@ -308,7 +315,7 @@ impl Link {
         let (failed, failure) = oneshot::channel();
         let parts = image.parts(open, era_of(vote.leader_id.term), moved.clone(), failed);
         let parts = self.passport.stamp(self.target, parts);
-        // An image that does not move holds nothing up: its receiver is not there.
+        // Delay log compaction only once the transfer starts. The receiver may be down.
         let hold = async {
             moved.begun().await;
             let _sent = self.images.begin(self.target);
@@ -331,9 +338,11 @@ impl Link {
 }
 
 impl Link {
-    /// An image may be under way for longer than an election takes, and openraft tells its receiver nothing else
-    /// meanwhile: it would stand for election and depose the leader that sends. Ends only with the vote of a newer leader.
-    /// Cancel-safe: a beat that is cut off is not missed.
+    /// Sends heartbeats during a snapshot transfer, and returns only with the vote of a newer
+    /// leader.
+    ///
+    /// A transfer may outlast the election timeout, and openraft sends its receiver nothing else
+    /// meanwhile. The receiver would start an election and depose the sender. Cancel-safe.
     async fn beat_until_deposed(&self, vote: Vote) -> Vote {
         let beat = Append { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         loop {
@@ -345,7 +354,7 @@ impl Link {
     }
 }
 
-/// Ends only if the answer tells of a newer leader. Cancel-safe: the answer is not needed otherwise.
+/// Returns only if the answer names a newer leader. Cancel-safe.
 async fn deposed(beat: impl Future<Output = Result<Appended, Status>>) -> Appended {
     match beat.await {
         Ok(higher @ Appended::HigherVote(_)) => higher,
@@ -353,18 +362,19 @@ async fn deposed(beat: impl Future<Output = Result<Appended, Status>>) -> Append
     }
 }
 
-/// A message that speaks for the holder of `vote`.
+/// Encodes a message and tags it with the era of `vote`.
 fn message<T: Serialize>(vote: Vote, body: &T) -> RaftMessage {
     let era_plus_one = era_to_wire(Some(era_of(vote.leader_id.term)));
     RaftMessage { body: seal_message(MESSAGE_VERSION, body), era_plus_one }
 }
 
-/// A vote of a later era than ours, in an answer, is none that we may follow: it would carry an old log into that era.
+/// Rejects an answer that carries a vote from a later era. Adopting that vote would carry an old
+/// log into the new era.
 fn same_era(own: u32, theirs: &Vote, behind: &Behind) -> Result<(), Status> {
     era::check(Some(own), Some(era_of(theirs.leader_id.term).max(own)), behind).map_err(Status::from)
 }
 
-/// Bounds a call on our side too: the far side may never see the deadline in the header.
+/// Enforces a timeout locally, since the peer may never see the deadline header.
 pub(super) async fn within<T>(
     ttl: Duration,
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
@@ -379,7 +389,7 @@ fn answered<T: for<'a> Deserialize<'a>>(answer: RaftMessage) -> Result<T, Status
     open_message(MESSAGE_VERSION, &answer.body).map_err(|e| Status::internal(e.to_string()))
 }
 
-/// A slow answer is worth another try at once; anything else wants a pause first.
+/// Tells openraft to retry at once after a timeout, and to back off after any other error.
 fn call_error(status: Status) -> CallError {
     match status.code() {
         Code::DeadlineExceeded => RPCError::Network(NetworkError::new(&status)),
@@ -445,7 +455,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// It asked so many others in between that each of its calls began a new row, and it counted as there.
+    /// A node that tries many peers in turn calls each one rarely. A gap between its calls must not
+    /// make it count as reachable again.
     #[tokio::test(start_paused = true)]
     async fn whoever_cannot_be_called_is_deaf_however_seldom_it_calls() {
         let (ways, node) = (Ways::default(), NodeId(1));

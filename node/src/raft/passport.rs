@@ -1,11 +1,17 @@
-//! What every call between replicas says of its sender, and what a replica refuses because of it.
+//! Fencing between replicas: the identity header on every call, and the checks made on it.
 //!
-//! A certificate says which node calls. It does not say whether the node still has its memory, nor whether both take part in
-//! the same founding of the cluster. So each call carries three numbers: the formation, which is the same for all that were
-//! founded or admitted together; the number that the sender's data directory drew when it was new; and the number that the
-//! sender knows of the receiver. A node whose directory was emptied has another number than the catalogue remembers: it is
-//! refused, and learns from the first call that it has to end. Nothing that was founded a second time reaches what was
-//! founded before.
+//! A certificate says which node is calling. It does not show whether that node still has its data,
+//! or whether both nodes belong to the same bootstrap of the cluster. So each call carries three
+//! numbers:
+//!
+//! - the bootstrap id (`formation`), shared by all nodes that were bootstrapped or admitted
+//!   together;
+//! - the sender's incarnation, a random number generated with its data directory;
+//! - the receiver's incarnation, as the sender knows it.
+//!
+//! A node whose directory was wiped has a different incarnation than the catalogue records. Its
+//! calls are rejected, and it stops on the first call it receives. Nodes from separate bootstraps
+//! reject each other.
 
 use crate::catalogue::{CatalogueError, View};
 use crate::identity::Claim;
@@ -19,44 +25,47 @@ use tokio::sync::watch;
 use tonic::Request;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-/// Header of every call between replicas: formation, sender's number, receiver's number, each as 16 hexadecimal digits.
+/// Name of the header. Its value is the bootstrap id and the two incarnations, each as 16
+/// hexadecimal digits.
 const HEADER: &str = "farshore-passport";
 
-/// What the operator of an emptied node reads.
+/// The error of a node whose data directory was wiped.
 const EMPTIED: &str = "the cluster knows this node with another data directory: is a disk not mounted? If it is lost, join \
                        as a new node with a new key (docs/operations.md, A lost disk)";
 
-/// What the operator of a retired node reads.
+/// The message with which a retired node stops.
 pub const RETIRED: &str = "the cluster has retired this node; its data directory is not needed any more";
 
-/// What a call is for, as far as the formation goes.
+/// The kind of a call, which decides how the bootstrap id is checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// Its sender leads or wants to: whoever has met no founding yet takes up that of its first such caller.
+    /// From a leader or candidate. A node without a bootstrap id adopts that of its first such
+    /// caller.
     Lead,
-    /// Its sender asks for something: a newcomer that has met no founding may.
+    /// A request to the leader. A joining node may send it without a bootstrap id.
     Ask,
 }
 
-/// A node's own numbers, what it knows of others', and whether it still may take part. Clones share it.
+/// This node's incarnation and bootstrap id, the incarnations of its peers, and whether it was
+/// fenced off. Clones share the state.
 #[derive(Clone)]
 pub struct Passport(Arc<Inner>);
 
 struct Inner {
     claim: Mutex<Claim>,
     disk: Arc<dyn Disk>,
-    /// One founding is taken up at a time.
+    /// Serialises the adoption of a bootstrap id.
     joining: tokio::sync::Mutex<()>,
     book: Mutex<Book>,
     ousted: watch::Sender<Option<Ousted>>,
 }
 
-/// Why a node takes part no more.
+/// Why this node has left the cluster.
 #[derive(Clone)]
 enum Ousted {
-    /// Nothing is wrong: the cluster needs it no more.
+    /// The cluster has retired it. This is not an error.
     Retired,
-    /// Something is, in these words.
+    /// It was fenced off, for this reason.
     Unfit(String),
 }
 
@@ -69,14 +78,14 @@ impl Ousted {
     }
 }
 
-/// What the catalogue says of others.
+/// What the catalogue records about the nodes.
 #[derive(Default)]
 struct Book {
     incarnations: BTreeMap<NodeId, u64>,
     retired: BTreeSet<NodeId>,
 }
 
-/// The header's three numbers.
+/// The parsed identity header.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Said {
@@ -85,15 +94,16 @@ pub struct Said {
     to: u64,
 }
 
-/// The formation of these founders. Founding twice with the same list is one founding, and a harmless one.
+/// The bootstrap id for these initial voters. It is deterministic, so bootstrapping with the same
+/// list is idempotent.
 pub fn formation_of(cluster: ClusterId, founders: &BTreeSet<NodeId>) -> u64 {
     let ids: Vec<[u8; 8]> = founders.iter().map(|id| id.0.to_be_bytes()).collect();
-    // 0 means none.
+    // Set the low bit, because 0 means "none".
     u64::from_be_bytes(sum_parts(&[b"farshore formation", cluster.as_bytes(), ids.concat().as_slice()])) | 1
 }
 
 impl Passport {
-    /// That of the node whose data directory this is.
+    /// Creates the identity of the node that owns this data directory.
     pub fn new(claim: Claim, disk: Arc<dyn Disk>) -> Self {
         Passport(Arc::new(Inner {
             claim: Mutex::new(claim),
@@ -104,19 +114,19 @@ impl Passport {
         }))
     }
 
-    /// The number of our own data directory.
+    /// The incarnation of this node's data directory.
     pub fn incarnation(&self) -> u64 {
         self.claim().incarnation
     }
-    /// The founding we take part in; 0 if we have met none.
+    /// This node's bootstrap id, or 0 if it has none yet.
     pub fn formation(&self) -> u64 {
         self.claim().formation
     }
-    /// The number that the catalogue knows of another node.
+    /// The incarnation that the catalogue records for `node`.
     pub fn known(&self, node: NodeId) -> Option<u64> {
         self.book().incarnations.get(&node).copied()
     }
-    /// Notes what the catalogue knows now of all nodes, ourselves among them.
+    /// Reloads the incarnations and the retired nodes from the catalogue.
     pub fn learn(&self, view: &View) -> Result<(), CatalogueError> {
         let nodes = view.nodes()?.into_iter();
         let retired = nodes.filter(|node| node.state == NodeState::Retired).map(|node| node.id);
@@ -130,20 +140,20 @@ impl Passport {
         }
         *self.book() = Book { incarnations, retired };
     }
-    /// Ends this node's part if the catalogue says that it is retired. Not with the command that retires it: whoever waits
-    /// for its answer is given a moment.
+    /// Stops this node if the catalogue says that it is retired. This is separate from applying the
+    /// command, so that the command's reply can still be sent.
     pub fn leave_if_retired(&self) {
         let own = self.claim().owner.node;
         if self.has_retired(own) {
             self.retire();
         }
     }
-    /// Whether the catalogue says that this node has left for good.
+    /// Whether the catalogue says that `node` is retired.
     pub fn has_retired(&self, node: NodeId) -> bool {
         self.book().retired.contains(&node)
     }
 
-    /// Takes up a founding, durably, if none was taken up before.
+    /// Durably adopts a bootstrap id. Fails if this node already has a different one.
     pub async fn join(&self, formation: u64) -> Result<(), ApiError> {
         let _one = self.0.joining.lock().await;
         let claim = *self.claim();
@@ -160,11 +170,11 @@ impl Passport {
         Ok(())
     }
 
-    /// This node can no longer take part.
+    /// Fences this node off: it rejects all further calls from replicas.
     pub fn oust(&self, why: String) {
         self.leave(Ousted::Unfit(why));
     }
-    /// The cluster has retired this node.
+    /// Records that the cluster has retired this node.
     pub fn retire(&self) {
         self.leave(Ousted::Retired);
     }
@@ -181,24 +191,24 @@ impl Passport {
             first
         });
     }
-    /// The cluster's leader knows this number for us.
+    /// Fences this node off if the leader records a different incarnation for it. 0 means unknown.
     pub fn told(&self, incarnation: u64) {
         if incarnation != 0 && incarnation != self.incarnation() {
             self.oust(EMPTIED.into());
         }
     }
-    /// Ends once this node can no longer take part, with the reason. Cancel-safe.
+    /// Waits until this node is fenced off or retired, and returns the reason. Cancel-safe.
     pub async fn ousted(&self) -> String {
         let mut ousted = self.0.ousted.subscribe();
         let why = ousted.wait_for(Option::is_some).await.map(|why| why.clone());
         why.ok().flatten().map(|why| why.words().to_owned()).unwrap_or_default()
     }
-    /// Whether that reason is that the cluster has retired it.
+    /// Whether this node has stopped because it was retired.
     pub fn is_retired(&self) -> bool {
         matches!(*self.0.ousted.borrow(), Some(Ousted::Retired))
     }
 
-    /// A call to a node, with what it has to know of us.
+    /// Builds a request to `to` that carries the identity header.
     pub fn stamp<T>(&self, to: NodeId, message: T) -> Request<T> {
         let claim = *self.claim();
         let said =
@@ -208,7 +218,8 @@ impl Passport {
         request
     }
 
-    /// Refuses a caller that has lost its memory, or that was founded apart from us.
+    /// Rejects a caller that is retired, has lost its data directory, or belongs to another
+    /// bootstrap.
     pub async fn check(
         &self,
         from: NodeId,
@@ -218,15 +229,16 @@ impl Passport {
         if let Some(why) = self.0.ousted.borrow().clone() {
             return Err(ApiError::Denied(why.words().into()));
         }
-        // Whatever it says, or does not say: its certificate is good for years.
+        // Check this even without a header: a retired node's certificate stays valid for years.
         if self.has_retired(from) {
             return Err(ApiError::Denied(format!("node {from}: {RETIRED}")));
         }
-        // A release before the first that says it.
+        // Early releases do not send the header.
         let Some(header) = metadata.get(HEADER) else { return Ok(()) };
         let said = header.to_str().ok().and_then(Said::parse);
         let said = said.ok_or_else(|| ApiError::Invalid(format!("{HEADER} cannot be read")))?;
-        // The catalogue that we have knows better than a caller who was left behind when it was rebuilt.
+        // If our own catalogue confirms our incarnation, it is the caller's catalogue that predates
+        // a rebuild.
         let Claim { owner, incarnation, .. } = *self.claim();
         let is_confirmed = self.known(owner.node) == Some(incarnation);
         if said.to != 0 && said.to != incarnation && !is_confirmed {

@@ -1,4 +1,5 @@
-//! Who is refused: the emptied, the twice founded; and who may come: the newcomer, the old release.
+//! Wiped, retired and separately bootstrapped nodes are rejected. Joining nodes and old releases
+//! are accepted.
 
 use super::super::testkit::SlotDisk;
 use super::*;
@@ -30,7 +31,8 @@ async fn whoever_lost_its_memory_is_refused_and_told() {
     assert!(refused(asked(&emptied, &a, Purpose::Lead).await));
     assert!(emptied.ousted().await.contains("another data directory") && !emptied.is_retired());
     assert_eq!(emptied.formation(), 0, "it takes up nothing any more");
-    // After a rebuild somebody comes with the old catalogue: he is the one who is behind.
+    // After a rebuild, a caller with the old catalogue must not fence off a node that the new one
+    // confirms.
     let (rebuilt, straggler) = (passport(3, 32, 7), passport(4, 41, 7));
     rebuilt.note(BTreeMap::from([(NodeId(3), 32)]), BTreeSet::new());
     straggler.note(BTreeMap::from([(NodeId(3), 31), (NodeId(4), 41)]), BTreeSet::new());
@@ -62,7 +64,7 @@ async fn the_retired_are_refused_and_end() {
     a.note(BTreeMap::new(), BTreeSet::from([NodeId(2)]));
     b.note(BTreeMap::new(), BTreeSet::from([NodeId(2)]));
     assert!(refused(asked(&a, &b, Purpose::Lead).await));
-    // A thief with its key says nothing of himself, as old releases do.
+    // Omitting the header, as old releases do, does not help a retired node.
     assert!(refused(a.check(NodeId(2), &MetadataMap::new(), Purpose::Ask).await));
     b.leave_if_retired();
     assert!(b.ousted().await.contains("retired") && b.is_retired());

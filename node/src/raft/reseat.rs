@@ -1,8 +1,9 @@
-//! A new beginning for a stopped replica: it alone votes, all others learn, in a later era. The one way out when a
-//! majority is lost for good, and the end of a rebuild from an export. Nothing here runs by itself.
+//! Forces a new cluster from one stopped replica: it becomes the only voter of a new era, and all
+//! other nodes become learners. This recovers from a permanent loss of quorum and completes a
+//! rebuild from exports. Only an operator triggers it.
 //!
-//! Everything the replica has becomes part of the catalogue, also entries that no majority had: they may have been
-//! acknowledged, and nobody is left to say otherwise.
+//! The replica's whole log is applied, including entries that it does not know to be committed.
+//! They may have been acknowledged, and no quorum is left to say otherwise.
 
 use super::era::{era_of, first_term, next_era};
 use super::image::open_note;
@@ -20,62 +21,63 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-/// Version byte of an entry in an increment of an export.
+/// Version byte of a log entry in an incremental export.
 const ENTRY_VERSION: u8 = 1;
 
-/// An entry as an increment of an export carries it.
+/// Encodes a log entry for an incremental export.
 pub fn seal_entry(entry: &Entry) -> Bytes {
     seal_message(ENTRY_VERSION, entry)
 }
 
-/// Reads what [`seal_entry`] made.
+/// Decodes the output of [`seal_entry`].
 pub fn open_entry(bytes: &[u8]) -> Result<Entry, PayloadError> {
     open_message(ENTRY_VERSION, bytes)
 }
 
-/// Why a replica cannot begin anew.
+/// Why a new cluster cannot be forced from a replica.
 #[derive(Debug, thiserror::Error)]
 pub enum ReseatError {
-    /// Its log is damaged or short of what it promised: it is no foundation.
+    /// The log cannot be used, for example because it is corrupt or ends before the high-water
+    /// mark.
     #[error(transparent)]
     Log(#[from] RaftStoreError),
-    /// Its catalogue is.
+    /// The catalogue cannot be read.
     #[error(transparent)]
     Catalogue(#[from] CatalogueError),
-    /// The new entries cannot be written.
+    /// The new entries cannot be encoded.
     #[error(transparent)]
     Payload(#[from] PayloadError),
 }
 
-/// What a stopped replica holds.
+/// A summary of a stopped replica.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Found {
-    /// Its era.
+    /// The latest era in its log or vote.
     pub era: u32,
-    /// Term of its last log entry; survivors are compared by this first.
+    /// Term of its last log entry. Surviving replicas are compared by this first.
     pub last_term: u64,
-    /// Index of its last log entry, and by this second.
+    /// Index of its last log entry. Surviving replicas are compared by this second.
     pub last_index: u64,
-    /// Last entry that is in its catalogue.
+    /// Index of the last entry applied to its catalogue.
     pub applied: u64,
-    /// Catalogue time of that, Unix milliseconds.
+    /// Catalogue time at that entry, in Unix milliseconds.
     pub time_ms: u64,
-    /// Who votes, as far as it knows.
+    /// The voters in its latest membership.
     pub voters: BTreeSet<NodeId>,
-    /// Every replica it knows of and where it listens.
+    /// Every replica in that membership, with its address.
     pub members: BTreeMap<NodeId, String>,
-    /// It has never taken part in anything.
+    /// Whether it has never stored a vote or a log entry.
     pub pristine: bool,
 }
 
-/// Looks at a stopped replica, after the same checks as at a start. Changes nothing.
+/// Summarises a stopped replica, after the same checks as at startup. Changes nothing.
 pub async fn inspect(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
 ) -> Result<Found, ReseatError> {
-    // Opening a log that was never there would make its mark, and the mark is what tells a new node from one that has
-    // lost its replica.
+    // Opening a log that never existed would create its mark. The mark is what distinguishes a node
+    // that has lost its replica from a new one.
     let marked = has_mark(disk.as_ref()).await.map_err(RaftStoreError::Io)?;
     if !marked && LogStore::holds_nothing(kv.clone())? {
         let (applied, time_ms) = (catalogue.applied(), catalogue.time_ms());
@@ -99,7 +101,7 @@ pub async fn inspect(
     })
 }
 
-/// The last membership of the log, committed or not, or else the one in the catalogue.
+/// The last membership in the log, committed or not. Falls back to the one in the catalogue.
 fn last_membership(log: &LogStore, catalogue: &Catalogue) -> Result<StoredMembership, ReseatError> {
     let mut found: StoredMembership = open_note(catalogue.note(NoteKey::Membership)?)?;
     let reader = log.reader();
@@ -116,22 +118,22 @@ fn last_membership(log: &LogStore, catalogue: &Catalogue) -> Result<StoredMember
     }
 }
 
-/// How the log goes on.
+/// The membership and the era with which the log continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Seat {
-    /// Who votes from now on.
+    /// The only voter from now on.
     pub own: NodeId,
-    /// Every node that has or gets a replica, `own` included, and where it listens.
+    /// Every node that has or will get a replica, including `own`, with its address.
     pub members: BTreeMap<NodeId, String>,
-    /// The new era, later than any the cluster has been in.
+    /// The new era. It is later than every era that was seen.
     pub era: u32,
-    /// For the catalogue's time.
+    /// Timestamp of the command that begins the era, in Unix milliseconds.
     pub now_ms: u64,
 }
 
 impl Seat {
-    /// In the era after those that were seen. It is the time of the recovery, and other clocks judge by it how long ago that
-    /// was: one that runs behind must not put it before what the catalogue has lived to see.
+    /// Chooses the era after `eras_seen`. Nodes read the era as the time of the recovery, so a slow
+    /// clock must not date it before the catalogue's time.
     pub fn after(
         eras_seen: u32,
         clock_ms: u64,
@@ -144,7 +146,7 @@ impl Seat {
     }
 }
 
-/// Carries out what the log has and the catalogue has not. The recovery has begun with it.
+/// Marks a recovery as begun, and applies the log entries that the catalogue lacks.
 pub async fn take_in_all(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
@@ -161,8 +163,8 @@ pub async fn take_in_all(
     }
 }
 
-/// Makes the replica the only voter of a new era. Durable on return; a crash in between leaves a replica that can be
-/// given a seat again, and that does not start before ([`is_whole`]).
+/// Durably makes the replica the only voter of a new era, and returns the last log index. After a
+/// crash the replica refuses to start ([`is_whole`]) until the call is repeated.
 pub async fn reseat(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
@@ -175,8 +177,8 @@ pub async fn reseat(
     Ok(last)
 }
 
-/// The same for a catalogue that was just rebuilt: no log belongs to it. Whatever log, vote and promises are here are of
-/// a replica that is gone, or of an attempt that was interrupted.
+/// Like [`reseat`], for a catalogue that was just rebuilt. Discards the log, vote and mark first:
+/// they belong to the lost replica or to an interrupted attempt.
 pub async fn reseat_rebuilt(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
@@ -184,7 +186,7 @@ pub async fn reseat_rebuilt(
     seat: &Seat,
 ) -> Result<u64, ReseatError> {
     begin(disk.as_ref(), Unfinished::Rebuild).await?;
-    // The rows before the mark: a log without its mark could not be opened.
+    // Wipe the log before the mark, because a log without its mark cannot be opened.
     LogStore::wipe(kv.clone()).await?;
     forget_promises(disk.clone()).await.map_err(RaftStoreError::Io)?;
     let last = append_seat(kv, disk.clone(), catalogue, seat).await?;
@@ -192,16 +194,16 @@ pub async fn reseat_rebuilt(
     Ok(last)
 }
 
-/// What a recovery was to come to that has begun to change a replica and has not ended.
+/// The kind of an interrupted recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unfinished {
-    /// The replica goes on alone; it is as good as before.
+    /// A quorum recovery. The replica is still usable as its starting point.
     Quorum,
-    /// A rebuilt catalogue; it is made again.
+    /// A rebuild from exports. It has to start over.
     Rebuild,
 }
 
-/// Lies in the data directory while a replica is given a new seat.
+/// Exists in the data directory while a recovery is changing the replica.
 const UNFINISHED_FILE: &str = "raft/unfinished";
 const UNFINISHED_QUORUM: &[u8] = b"farshore recovery under way\n";
 const UNFINISHED_REBUILD: &[u8] = b"farshore rebuild under way\n";
@@ -219,8 +221,8 @@ async fn end(disk: &dyn Disk) -> Result<(), RaftStoreError> {
     Ok(disk.sync_dir(dir_of(UNFINISHED_FILE)).await?)
 }
 
-/// Which recovery was interrupted here. A torn file was written before anything else was changed, and says no more than
-/// that one had begun.
+/// The recovery that was interrupted here, if any. A torn marker file counts as a quorum recovery,
+/// since it is written before anything else changes.
 pub async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Unfinished>> {
     if disk.len(UNFINISHED_FILE).await?.is_none() {
         return Ok(None);
@@ -230,7 +232,8 @@ pub async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Unfinished>> {
     Ok(Some(if rebuild { Unfinished::Rebuild } else { Unfinished::Quorum }))
 }
 
-/// Whether this replica may start: no recovery was interrupted in it. A catalogue without any log is half of one.
+/// Whether this replica may start, that is, no recovery was interrupted. A catalogue without a log
+/// is an interrupted rebuild.
 pub async fn is_whole(
     kv: Arc<dyn Kv>,
     disk: &dyn Disk,
@@ -252,7 +255,8 @@ async fn append_seat(
     if let Some(applied) = open_note::<Option<LogId>>(catalogue.note(NoteKey::Applied)?)?
         && log.last().is_none_or(|last| last.index < applied.index)
     {
-        // No log leads to a catalogue that was rebuilt, or changed by a recovery, as after an image.
+        // The catalogue is ahead of the log after a rebuild or a recovery. Purge as after
+        // installing a snapshot.
         log.drop_head(applied).await?;
     }
     let term = first_term(seat.era);
@@ -267,13 +271,14 @@ async fn append_seat(
     let entries = entries.into_iter().zip(next..);
     let entries =
         entries.map(|(payload, index)| Entry { log_id: LogId::new(leader, index), payload }).collect();
-    // The vote first: entries of a term that was never voted for would be followed by entries of an older one.
+    // Store the vote first. Otherwise a crash could let entries of an older term follow these.
     log.store_vote(&Vote::new(term, seat.own.0)).await?;
     log.store_entries(entries).await?;
     Ok(next + 1)
 }
 
-/// The highest era that the mark tells of, also when the log is gone; 0 if there is no readable mark.
+/// The latest era in the high-water mark, which may outlive the log. 0 if there is no readable
+/// mark.
 pub async fn era_of_mark(disk: Arc<dyn Disk>) -> u32 {
     match Mark::open(disk).await {
         Ok(Some(mark)) => {
@@ -285,16 +290,16 @@ pub async fn era_of_mark(disk: Arc<dyn Disk>) -> u32 {
     }
 }
 
-/// Whether this directory has ever had a replica, even if it is gone.
+/// Whether this directory has ever held a replica, even one that is now lost.
 pub async fn has_mark(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.len(MARK_FILE).await?.is_some())
 }
 
-/// Lies in the data directory from the moment that damage was met until the replica's promises are forgotten.
+/// Exists in the data directory from the detection of corruption until the mark is reset.
 const DAMAGED_FILE: &str = "raft/damaged";
 const DAMAGED: &[u8] = b"farshore replica is damaged\n";
 
-/// Notes durably that the replica here is damaged, so that no later start takes it for a whole one.
+/// Durably records that the replica is corrupt, so that no later start uses it.
 pub async fn note_damage(disk: &dyn Disk, why: &str) -> io::Result<()> {
     tracing::error!(
         why,
@@ -303,13 +308,13 @@ pub async fn note_damage(disk: &dyn Disk, why: &str) -> io::Result<()> {
     disk.write_slot(DAMAGED_FILE, 0, DAMAGED).await
 }
 
-/// Whether damage was noted here.
+/// Whether [`note_damage`] has marked the replica as corrupt.
 pub async fn is_damaged(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.len(DAMAGED_FILE).await?.is_some())
 }
 
-/// Forgets all promises of a replica that is gone or was given up: whatever it acknowledged was acknowledged in an era
-/// that has ended, or it could not take part again. What comes in its place is not damaged.
+/// Resets the high-water mark and clears the corruption marker of a lost or discarded replica. This
+/// is safe only if its era has ended or it was removed from the voters.
 pub async fn forget_promises(disk: Arc<dyn Disk>) -> io::Result<()> {
     disk.remove(MARK_FILE).await?;
     disk.sync_dir(dir_of(MARK_FILE)).await?;

@@ -1,5 +1,5 @@
-//! openraft's own suite for log and state machine, on both stores, and what it does not ask: that a log which lost a
-//! promise, an entry or its mark is refused, and that everything survives a restart.
+//! Runs openraft's storage suite on both engines. Also checks that a log which lost an entry, a
+//! vote or its mark is rejected, and that all state survives a restart.
 
 use super::image::Image;
 use super::log::{LogStore, RaftStoreError};
@@ -49,8 +49,9 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for OnFjall {
     }
 }
 
-/// Runs the parts of openraft's suite side by side, since some of them sleep, and without
-/// `get_initial_state_membership_from_log_and_sm`, which appends entries with a hole between them: our log refuses that.
+/// Makes each case of openraft's suite a test of its own, since some of them sleep. Omits
+/// `get_initial_state_membership_from_log_and_sm`, which appends entries with a gap that our log
+/// rejects.
 macro_rules! suite {
     ($($part:ident)*) => {
         suite!(in_memory InMemory (), $($part)*);
@@ -106,7 +107,7 @@ fn form(time_ms: u64) -> Payload {
     payload(time_ms, Command::FormCluster { cluster: ClusterId([1; 16]) })
 }
 
-/// A store whose rows outlive the log that is opened over it, and its disk.
+/// A store and a disk on which a log can be reopened.
 struct Place {
     kv: Arc<dyn Kv>,
     disk: SlotDisk,
@@ -127,7 +128,7 @@ impl Place {
         log.blocking_append((0..10).map(|i| blank(1, i))).await.unwrap();
         place
     }
-    /// The engine forgets these entries without an error.
+    /// Makes the engine lose these entries silently.
     fn forget(&self, indexes: std::ops::Range<u64>) {
         self.kv.write(indexes.map(|i| KvOp::Delete(16, i.to_be_bytes().to_vec())).collect()).unwrap();
     }
@@ -147,7 +148,8 @@ async fn a_log_opens_again_as_it_was() {
     assert_eq!(log.try_get_log_entries(..).await.unwrap(), (0..10).map(|i| blank(1, i)).collect::<Vec<_>>());
 }
 
-/// Decision 0004: openraft would lead on at once, and answer reads before it knows what it had committed.
+/// openraft would resume leadership and serve reads before it knows its commit index
+/// (docs/decisions/0004).
 #[tokio::test]
 async fn an_office_found_in_the_store_is_told_as_a_candidacy() {
     let place = Place::with_ten().await;
@@ -159,7 +161,7 @@ async fn an_office_found_in_the_store_is_told_as_a_candidacy() {
     assert_eq!(place.log().await.unwrap().vote(), Some(elected), "what is promised stays");
 }
 
-/// The file of the mark was there, and too short to hold both slots: nothing was promised yet.
+/// A mark file that is too short for both slots predates every acknowledgement.
 #[tokio::test]
 async fn a_mark_whose_making_was_cut_short_is_made_anew() {
     for len in [0, 1, 40] {
@@ -181,7 +183,8 @@ async fn a_lost_tail_is_noticed() {
     assert!(matches!(place.log().await, Err(RaftStoreError::LogLost { .. })));
 }
 
-/// Rot in the newest journal is cut off like a torn end (docs/decisions/0003); the mark tells it from one.
+/// Corruption in the newest journal is truncated like a torn write (docs/decisions/0003). The mark
+/// distinguishes the two.
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "damages the engine's journal")]
 async fn only_acknowledged_entries_are_missed_after_a_journal_was_cut() {
@@ -199,7 +202,7 @@ async fn only_acknowledged_entries_are_missed_after_a_journal_was_cut() {
     drop(log);
     let journal = dir.path().join("catalogue/0.jnl");
     let whole = std::fs::read(&journal).unwrap();
-    // The beginning of a batch that was never acknowledged, and rubbish.
+    // Append the start of an unacknowledged batch, then garbage.
     std::fs::write(&journal, [&whole[..], &whole[..40], &[7; 5000]].concat()).unwrap();
     assert_eq!(last(&mut open().await.unwrap()).await, Some(id(1, 9)));
     assert_eq!(std::fs::read(&journal).unwrap(), whole);
@@ -207,7 +210,7 @@ async fn only_acknowledged_entries_are_missed_after_a_journal_was_cut() {
         let mut rotten = whole.clone();
         rotten[at] ^= 0x10;
         std::fs::write(&journal, rotten).unwrap();
-        // Also when it is opened again, with a journal that has nothing wrong any more.
+        // The second open sees a valid, truncated journal and must also fail.
         for _ in 0..2 {
             let refused = open().await.err();
             assert!(matches!(refused, Some(RaftStoreError::LogLost { .. })), "byte {at}: {refused:?}");
@@ -278,7 +281,7 @@ async fn truncation_takes_the_promise_back_first() {
     drop(log);
     assert_eq!(last(&mut place.log().await.unwrap()).await, Some(id(2, 5)));
 
-    // Power fails as the promise is taken back: nothing was cut, and the log is whole.
+    // Power fails while the mark is lowered. Nothing was truncated, so the log is intact.
     let place = Place::with_ten().await;
     let mut log = place.log().await.unwrap();
     place.disk.tear_after(0);
@@ -333,7 +336,8 @@ async fn a_torn_slot_falls_back_and_two_bad_ones_are_refused() {
     assert!(matches!(place.log().await, Err(RaftStoreError::Mark(MarkError::Damaged))));
 }
 
-/// A node that went back to its former program gave up its replica, and all of them at once lost the catalogue.
+/// Otherwise a downgraded node would discard its replica, and downgrading all nodes would lose the
+/// catalogue.
 #[tokio::test]
 async fn a_mark_of_a_later_release_is_no_damage() {
     let place = Place::with_ten().await;
@@ -366,7 +370,7 @@ async fn replication_reads_are_bounded_but_never_empty() {
     assert_eq!(log.limited_get_log_entries(4, 8).await.unwrap().len(), 4);
 }
 
-/// Regression: it counted what it could not decode as refused, while others carried it out.
+/// Treating such an entry as refused would diverge from the replicas that apply it.
 #[tokio::test]
 async fn what_is_not_understood_stops_the_replica() {
     let mut machine = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
@@ -378,7 +382,7 @@ async fn what_is_not_understood_stops_the_replica() {
     }
 }
 
-/// Regression: it learnt that at the next heartbeat, and until then an emptied node passed for a newcomer.
+/// Until the update, a node with a wiped directory would pass as a joining node.
 #[tokio::test]
 async fn the_passport_knows_whom_a_command_admits_once_it_is_applied() {
     let of = |node, incarnation| {
@@ -423,7 +427,7 @@ async fn applied_state_survives_a_restart_on_fjall() {
         let mut machine = Machine::new(catalogue.clone());
         machine.apply([members(0), command(1, form(7))]).await.unwrap();
         log.save_vote(&Vote::new_committed(4, 2)).await.unwrap();
-        // The sweeper holds the store until it has found nothing to do.
+        // The background sweep holds the store open until it finds nothing to do.
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         catalogue.view().unwrap().state_hash()
     };
@@ -473,8 +477,8 @@ fn stored_bytes_never_change() {
     assert_eq!(form(9).0[..5], [1, 9, 0, 1, 0], "version, time, a node, its id, first command");
 }
 
-/// openraft orders install and purge without waiting in between; a crash there left a log without its head and a
-/// catalogue that never got it, so that the replica could not start again.
+/// openraft does not wait between installing and purging. A crash there must not lose both the
+/// entries and the snapshot.
 #[tokio::test]
 async fn a_log_is_not_purged_before_the_image_that_replaces_it_is_installed() {
     let mut from = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());

@@ -1,4 +1,4 @@
-//! A disk in memory for the tests of this module, with the damage they need.
+//! An in-memory disk for this module's tests, with fault injection.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -7,21 +7,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-/// Files by name. Clones share them. Only what the mark needs works.
+/// Files by name, shared between clones. Implements only the calls that the mark needs.
 #[derive(Clone, Default)]
 pub struct SlotDisk(Arc<Mutex<Slots>>);
 
 #[derive(Default)]
 struct Slots {
     files: BTreeMap<String, Vec<u8>>,
-    /// Slot writes from this one on store only half of their bytes and fail.
+    /// After this many more writes, each write stores half of its bytes and fails.
     tear_after: Option<usize>,
-    /// Start and length of every write.
+    /// Offset and length of every write.
     writes: Vec<(u64, usize)>,
 }
 
 impl SlotDisk {
-    /// The file as it is now.
+    /// The current contents of a file.
     pub fn file(&self, name: &str) -> Option<Vec<u8>> {
         self.0.lock().unwrap().files.get(name).cloned()
     }
@@ -32,7 +32,7 @@ impl SlotDisk {
             None => files.remove(name),
         };
     }
-    /// Where the last slot was written.
+    /// The offset of the last write.
     pub fn last_write(&self) -> u64 {
         self.0.lock().unwrap().writes.last().unwrap().0
     }

@@ -1,9 +1,10 @@
-//! Catalogue time, as the leader stamps it: what the clocks of a majority of the voters have reached. One clock that is
-//! wrong, the leader's own included, neither ends a retention lock early nor holds all of them up; and until enough
-//! clocks are known, time only passes as fast as it does for this process.
+//! Catalogue time: the leader stamps each command with the time that a majority of the voters'
+//! clocks has reached. One wrong clock, even the leader's, can neither expire a retention lock
+//! early nor hold time back. While too few clocks are known, time advances with this process's
+//! monotonic clock.
 //!
-//! The clocks come with the heartbeats. A report is a little older than it says, so that time is stamped late by the
-//! way of a message, never early.
+//! Nodes report their clocks in heartbeats. Network delay makes a timestamp slightly late, never
+//! early.
 
 use farshore_core::id::NodeId;
 use farshore_core::limits::NODES_MAX;
@@ -13,11 +14,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a node said of its clock counts for so long: heartbeats come every second, and a node that has fallen silent with
-/// a wrong clock must not be the second one that says so.
+/// How long a reported clock counts. Heartbeats come every second, and the wrong clock of a node
+/// that has since gone down must not help form a majority.
 pub const CLOCK_KEPT: Duration = Duration::from_secs(10);
 
-/// A time, and when it was that.
+/// A wall-clock time and the monotonic instant at which it was read.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     ms: u64,
@@ -25,7 +26,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// What time it is by now, if that clock is right about how fast time passes.
+    /// Extrapolates the reading to `now`.
     fn by(self, now: Instant) -> u64 {
         let passed = now.saturating_duration_since(self.at).as_millis();
         self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
@@ -34,38 +35,38 @@ impl Reading {
 
 #[derive(Default)]
 struct Known {
-    /// What nodes have said of their clocks.
+    /// The last clock that each node reported.
     clocks: BTreeMap<NodeId, Reading>,
-    /// Catalogue time when it was last found to be further than could be told by waiting.
+    /// Catalogue time when it last ran ahead of the extrapolation.
     anchor: Option<Reading>,
 }
 
 impl Known {
-    /// From where on time passes as it does for this process, now that the catalogue's is `reached`.
+    /// The reading to extrapolate catalogue time from. It moves to `reached` if that is later.
     fn anchor(&mut self, reached: Reading) -> Reading {
         let kept = self.anchor.filter(|anchor| anchor.by(reached.at) >= reached.ms);
         *self.anchor.insert(kept.unwrap_or(reached))
     }
 }
 
-/// The clocks a leader knows of.
+/// The voters' clocks, as the leader knows them.
 #[derive(Default)]
 pub struct TimeKeeper(Mutex<Known>);
 
-/// What is known of time when a command is to be stamped.
+/// The inputs for a timestamp.
 pub struct Asked<'a> {
-    /// This node, and what its calendar shows, in milliseconds since 1970.
+    /// This node and its wall clock, in Unix milliseconds.
     pub own: (NodeId, u64),
     /// Replicas that vote.
     pub voters: &'a BTreeSet<NodeId>,
     /// Catalogue time so far; 0 if no command was stamped yet.
     pub reached_ms: u64,
-    /// Now, on the clock that never jumps.
+    /// The current monotonic time.
     pub now: Instant,
 }
 
 impl TimeKeeper {
-    /// A node has said what its calendar shows.
+    /// Records a node's wall clock.
     pub fn hear(&self, node: NodeId, clock_ms: u64, now: Instant) {
         let mut known = self.0.lock().expect("no holder of this lock panics");
         if known.clocks.len() < NODES_MAX || known.clocks.contains_key(&node) {
@@ -73,23 +74,23 @@ impl TimeKeeper {
         }
     }
 
-    /// How far a node's calendar is ahead of catalogue time (or behind, if negative), in milliseconds, as of its last
-    /// report.
+    /// How far a node's wall clock is ahead of catalogue time, in milliseconds, going by its last
+    /// report. Negative if it is behind.
     pub fn offset_ms(&self, node: NodeId, reached_ms: u64, now: Instant) -> Option<i64> {
         let known = self.0.lock().expect("no holder of this lock panics");
         let clock = known.clocks.get(&node)?.by(now);
         Some(i64::try_from(clock).ok()?.saturating_sub_unsigned(reached_ms))
     }
 
-    /// What catalogue time would be if it had gone on with this process: after a recovery on a machine whose clock was far
-    /// ahead it stands still until the other clocks are there.
+    /// Catalogue time, extrapolated with the monotonic clock. After a recovery on a machine whose
+    /// clock was far ahead, catalogue time itself stands still until the other clocks catch up.
     pub fn passed(&self, reached_ms: u64, now: Instant) -> u64 {
         let mut known = self.0.lock().expect("no holder of this lock panics");
         known.anchor(Reading { ms: reached_ms, at: now }).by(now)
     }
 
-    /// The time to stamp a command with; the catalogue keeps the later of this and its own. `None` if there is none yet:
-    /// nothing was ever stamped, and too few clocks are known.
+    /// The timestamp for a command. The catalogue keeps the later of this and its own time. `None`
+    /// if no command was ever stamped and too few clocks are known.
     pub fn stamp(&self, asked: &Asked) -> Option<u64> {
         let mut known = self.0.lock().expect("no holder of this lock panics");
         let anchor = known.anchor(Reading { ms: asked.reached_ms, at: asked.now });
@@ -153,7 +154,7 @@ mod tests {
         let (three, keeper, t0) = (voters(3), TimeKeeper::default(), Instant::now());
         assert_eq!(keeper.stamp(&ask(&three, 9 * DAY, 0, t0)), None, "there is no time yet");
         assert_eq!(keeper.stamp(&ask(&three, 9 * DAY, DAY, t0)), Some(DAY));
-        // Its own stamps do not let it creep.
+        // Feeding its own timestamps back must not make time drift.
         let mut reached = DAY;
         for step in 1..=10_000u64 {
             let now = t0 + Duration::from_millis(step / 10);
@@ -163,7 +164,8 @@ mod tests {
         assert_eq!(keeper.stamp(&ask(&voters(1), 9 * DAY, reached, t0)), Some(9 * DAY), "it is the majority");
     }
 
-    /// Catalogue time stood at the day of such a recovery, and nothing was deleted until that day had come.
+    /// Catalogue time stands still after such a recovery. That must not block garbage collection
+    /// until the other clocks catch up.
     #[test]
     fn a_recovery_by_a_clock_far_ahead_is_recent_for_as_long_as_any_other() {
         let (keeper, t0, reached) = (TimeKeeper::default(), Instant::now(), 9_000 * DAY);
@@ -177,7 +179,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(512))]
-        /// Whatever a minority says, and in whatever order: time stays within what the right clocks show.
+        /// No sequence of reports from a minority moves time beyond the correct clocks.
         #[test]
         fn a_minority_of_wrong_clocks_is_never_believed(
             n in 1u64..8, wrong in proptest::collection::vec((any::<u64>(), 0u64..5_000), 1..40), pick: u64,

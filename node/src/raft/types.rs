@@ -1,7 +1,8 @@
-//! openraft's generics, spelled out here and nowhere else, and the runtime it runs on.
+//! openraft's generic types, instantiated in one place, and its async runtime.
 //!
-//! The runtime spawns through the host's seam and draws its random election timeouts from the running task's own
-//! stream, so that a simulated run is repeatable and a simulated crash ends every task of a node.
+//! The runtime spawns through the host interface and takes election timeouts from the running
+//! task's random stream. A simulated run is therefore deterministic, and a simulated crash ends
+//! every task of a node.
 
 use super::image::Image;
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 openraft::declare_raft_types!(
-    /// What Farshore puts into openraft's generics.
+    /// Farshore's type configuration for openraft.
     pub Types:
         D = Payload,
         R = Reply,
@@ -31,32 +32,33 @@ openraft::declare_raft_types!(
 pub type Replica = openraft::Raft<Types>;
 /// Position of an entry: the leader that wrote it, and its index.
 pub type LogId = openraft::LogId<u64>;
-/// Whom a replica follows.
+/// A term and the node that a replica voted for in it.
 pub type Vote = openraft::Vote<u64>;
-/// What an entry carries.
+/// The content of a log entry.
 pub type EntryPayload = openraft::EntryPayload<Types>;
 /// One entry of the log.
 pub type Entry = openraft::Entry<Types>;
-/// Voters and learners, and the entry that named them.
+/// Voters and learners, with the id of the entry that set them.
 pub type StoredMembership = openraft::StoredMembership<u64, openraft::BasicNode>;
-/// What a catalogue image says about itself.
+/// The metadata of a Raft snapshot.
 pub type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
-/// A catalogue image and what it says about itself.
+/// A Raft snapshot with its metadata.
 pub type Snapshot = openraft::Snapshot<Types>;
-/// Ends the replica: it must not go on with a store that lies.
+/// A storage failure. It stops the replica.
 pub type StorageError = openraft::StorageError<u64>;
-/// What openraft tells about itself.
+/// openraft's report of its own state.
 pub type Metrics = openraft::RaftMetrics<u64, openraft::BasicNode>;
 
-/// An encoded [`Proposal`]: version byte, then postcard. The log keeps commands encoded, so that a replica never has
-/// to understand an entry in order to store it or pass it on.
+/// An encoded [`Proposal`]: a version byte, then postcard. The log keeps commands encoded, so a
+/// replica can store and forward an entry without decoding it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Payload(pub Bytes);
 
 /// Why an encoded command cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PayloadError {
-    /// Written by a newer release. A replica that meets one must stop: to skip what others apply would fork it.
+    /// Written by a newer release. The replica must stop, because skipping the entry would make it
+    /// diverge.
     #[error("command has version {0}, this node knows up to {COMMAND_VERSION}: upgrade this node")]
     Newer(u8),
     /// Not a command, or one that only a later release knows.
@@ -76,7 +78,7 @@ pub fn seal_message<T: Serialize>(version: u8, value: &T) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Decodes what [`seal_message`] made; every byte must be used up.
+/// Decodes the output of [`seal_message`]. Trailing bytes are an error.
 pub fn open_message<T: for<'a> Deserialize<'a>>(version: u8, bytes: &[u8]) -> Result<T, PayloadError> {
     match bytes.split_first() {
         Some((v, body)) if *v == version => match postcard::take_from_bytes(body) {
@@ -104,24 +106,25 @@ impl Payload {
     }
 }
 
-/// openraft's runtime over the host's seam.
+/// openraft's async runtime, on top of the host interface.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ScopedRuntime;
 
-/// Counter behind random numbers of tasks outside any scope, which exist only in production.
+/// Random state for tasks outside any scope. Such tasks exist only in production.
 static UNSCOPED: AtomicU64 = AtomicU64::new(0);
 
 /// Odd, so that the counter visits every value; see SplitMix64 in `host::task`.
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl ScopedRuntime {
-    /// Seeds what tasks outside any scope draw from. Called once as a replica starts.
+    /// Seeds the random state for tasks outside any scope. Called once when a replica starts.
     pub fn seed(entropy: &dyn Entropy) {
         UNSCOPED.fetch_xor(u64::from_le_bytes(farshore_core::host::random(entropy)), Ordering::Relaxed);
     }
 }
 
-/// Random numbers of the running task. They only spread election timeouts; nothing secret comes from here.
+/// The running task's random numbers. They only spread election timeouts and are not fit for
+/// secrets.
 pub struct TaskRng;
 
 impl rand08::RngCore for TaskRng {

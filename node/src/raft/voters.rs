@@ -14,32 +14,34 @@ use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Fewest voters wanted once there are so many nodes, and most: more would only make every commit wait for more of them.
+/// Minimum and maximum number of voters, given enough nodes. More voters would only slow down
+/// commits.
 const VOTERS: (usize, usize) = (3, 7);
 
 /// A node that may vote.
 struct Candidate<'a> {
     id: NodeId,
     grade: Grade,
-    /// `None` for a founder that the catalogue does not know yet.
+    /// `None` for an initial voter that is not in the catalogue yet.
     region: Option<&'a Region>,
     zone: &'a str,
     witness: bool,
     votes: bool,
 }
 
-/// How fit a voter is.
+/// How suitable a node is as a voter, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Grade {
-    /// It answers, or is expected back.
+    /// Up, or expected to come back.
     Fit,
-    /// It answers and is to leave.
+    /// Draining.
     Leaving,
-    /// It keeps its place only where nobody can take it.
+    /// Lost. It keeps its vote only if no other node can take it.
     Lost,
 }
 
-/// The voters to be had at last. `fresh` are the replicas whose log is nearly complete: nobody else is given a vote.
+/// The target set of voters. `fresh` are the replicas whose log is nearly up to date; only they can
+/// gain a vote.
 pub fn choose_voters(
     nodes: &[NodeRecord],
     voters: &BTreeSet<NodeId>,
@@ -48,7 +50,7 @@ pub fn choose_voters(
     choose_voters_for(&[], nodes, voters, fresh)
 }
 
-/// The same for a cluster whose repositories have these policies.
+/// Like [`choose_voters`], for a cluster whose repositories have these policies.
 pub fn choose_voters_for(
     policies: &[Policy],
     nodes: &[NodeRecord],
@@ -61,11 +63,12 @@ pub fn choose_voters_for(
     // Of equal sets the last wins, which is the one without a limit per provider.
     let shapes = sizes.flat_map(|size| (1..=size / 2).chain([size]).map(move |limit| (size, limit)));
     let sets = shapes.map(|(size, per_provider)| best_of(&candidates, size, per_provider));
-    // More voters than usual only if they survive more. Of equals the larger, whose commits are on more disks.
+    // Exceed the usual size only to survive more. On a tie prefer the larger set, which puts
+    // commits on more disks.
     let best = sets
         .max_by_key(|set| (goals_met(policies, set), Reverse(set.len().max(usual)), spare(set), set.len()));
     let chosen = best.unwrap_or_default();
-    // Before a cluster is formed there is nothing to choose from.
+    // There are no candidates before the cluster is bootstrapped.
     if chosen.is_empty() { voters.clone() } else { chosen.into_iter().map(|c| c.id).collect() }
 }
 
@@ -92,8 +95,9 @@ fn goals_met(policies: &[Policy], set: &[&Candidate]) -> [usize; 4] {
     ]
 }
 
-/// The voters after one step towards [`choose_voters`], if one is needed: one voter gives its vote to another, or the
-/// number changes. A step never has fewer of the living among its voters than before, but to make the number smaller.
+/// The voters after one step towards [`choose_voters`], or `None` if no step is needed. A step
+/// replaces one voter or changes the size of the set. Only a step that shrinks the set reduces the
+/// number of live voters.
 pub fn next_voters(
     nodes: &[NodeRecord],
     voters: &BTreeSet<NodeId>,
@@ -102,7 +106,7 @@ pub fn next_voters(
     next_voters_for(&[], nodes, voters, fresh)
 }
 
-/// The same for a cluster whose repositories have these policies.
+/// Like [`next_voters`], for a cluster whose repositories have these policies.
 pub fn next_voters_for(
     policies: &[Policy],
     nodes: &[NodeRecord],
@@ -116,7 +120,8 @@ pub fn next_voters_for(
     };
     let worst = voters.difference(&wanted).max_by_key(|id| grade_of(id)).copied();
     let heir = wanted.difference(voters).next().copied();
-    // Two wait for a third that is expected, one that learns its replica anew perhaps: one alone would be worse than both.
+    // Two healthy voters wait for an expected third, which may be resyncing. Shrinking to one would
+    // be worse.
     let expected = nodes.iter().filter(|node| grade(node.state) == Grade::Fit).count();
     let both_fit = voters.len() == 2 && voters.iter().all(|id| grade_of(id) == Grade::Fit);
     if both_fit && wanted.len() == 1 && expected > 2 {
@@ -130,19 +135,19 @@ pub fn next_voters_for(
             next.insert(heir);
             Some(next)
         }
-        // From three to five in one step: four voters survive no more than three do.
+        // Resize in one step: four voters tolerate no more failures than three.
         _ => Some(wanted),
     }
 }
 
-/// Whether the cluster would have enough voters without this node. `voters` are those of today.
+/// Whether the cluster would have enough voters without `leaving`. `voters` are the current voters.
 pub fn can_spare(nodes: &[NodeRecord], voters: &BTreeSet<NodeId>, leaving: NodeId) -> bool {
     if !voters.contains(&leaving) {
         return true;
     }
     let rest: Vec<NodeRecord> = nodes.iter().filter(|node| node.id != leaving).cloned().collect();
     let others = voters.iter().copied().filter(|id| *id != leaving).collect::<BTreeSet<_>>();
-    // Whoever answers now will have caught up when its turn comes.
+    // Assume that every node that is up will have caught up by then.
     let fresh = rest.iter().filter(|node| node.state == NodeState::Up).map(|node| node.id).collect();
     choose_voters(&rest, &others, &fresh).len() >= voters.len().min(VOTERS.0)
 }
@@ -155,8 +160,8 @@ fn grade(state: NodeState) -> Grade {
     }
 }
 
-/// An odd number: one voter per region, as far as the bounds allow. Regions that are lost count until an operator removes
-/// their nodes; those that are being emptied do not.
+/// The usual number of voters: one per region, odd, and within [`VOTERS`]. A lost region counts
+/// until an operator removes its nodes. A draining region does not count.
 fn most_voters(nodes: &[NodeRecord]) -> usize {
     let stays = |node: &&NodeRecord| !matches!(node.state, NodeState::Draining | NodeState::Retired);
     let regions: BTreeSet<&str> = nodes.iter().filter(stays).map(|node| node.region.as_str()).collect();
@@ -182,7 +187,7 @@ fn candidates<'a>(
         witness: node.is_witness(),
         votes: voters.contains(&node.id),
     });
-    // A founder that the catalogue has not heard of yet: nothing is known against it.
+    // An initial voter that is not in the catalogue yet is assumed to be healthy.
     let unknown = voters.iter().filter(|id| nodes.iter().all(|node| node.id != **id)).map(|id| Candidate {
         id: *id,
         grade: Grade::Fit,
@@ -204,7 +209,7 @@ fn best_of<'c, 'a>(
     let mut left: BTreeMap<NodeId, &Candidate> = candidates.iter().map(|c| (c.id, c)).collect();
     while chosen.len() < size {
         let rank = |c: &Candidate| {
-            // Unknown nodes share no domain with anybody.
+            // An unknown node shares no failure domain with any other.
             let shared = |same: &dyn Fn(&Candidate) -> bool| {
                 chosen.iter().filter(|other| c.region.is_some() && same(other)).count()
             };
@@ -221,7 +226,7 @@ fn best_of<'c, 'a>(
     chosen
 }
 
-/// How many voters more may be lost before the majority is; negative if it is.
+/// How many more voters can be lost without losing the quorum. Negative if it is already lost.
 fn spare(chosen: &[&Candidate]) -> isize {
     let living = chosen.iter().filter(|c| c.grade < Grade::Lost).count();
     living as isize - (chosen.len() / 2 + 1) as isize

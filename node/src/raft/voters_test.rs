@@ -1,4 +1,4 @@
-//! The choice of voters against exhaustive search, and the rules one by one.
+//! Checks each rule for choosing voters, and compares the choice with an exhaustive search.
 
 use super::*;
 use NodeState::*;
@@ -18,7 +18,7 @@ fn node(id: u64, region: &str, state: NodeState) -> NodeRecord {
 fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
-/// Everybody is up to date.
+/// The chosen voters when every replica is up to date.
 fn chosen(nodes: &[NodeRecord], voters: &[u64]) -> Vec<u64> {
     let fresh = nodes.iter().map(|node| node.id).collect();
     choose_voters(nodes, &ids(voters), &fresh).into_iter().map(|id| id.0).collect()
@@ -31,7 +31,7 @@ fn a_lost_voter_is_replaced_in_its_region_or_else_in_another() {
     assert_eq!(chosen(&nodes, &[1, 2, 3]), [1, 3, 4]);
     nodes.remove(3);
     assert_eq!(chosen(&nodes, &[1, 2, 3]), [1, 3, 5]);
-    // The region comes back, and with it the spread.
+    // The region comes back and gets its vote again.
     nodes.push(node(6, "b/b", Up));
     assert_eq!(chosen(&nodes, &[1, 3, 5]), [1, 3, 6]);
     let behind = choose_voters(&nodes, &ids(&[1, 3, 5]), &ids(&[1, 3, 5]));
@@ -83,7 +83,7 @@ fn no_provider_has_a_majority_however_many_regions_it_has() {
     assert_eq!(two_regions, all, "what a policy names comes first");
 }
 
-/// With more voters than needed, a draining node kept its vote and was never retired.
+/// With more voters than needed, a draining node would keep its vote and never retire.
 #[test]
 fn no_more_voters_are_added_than_a_policy_needs() {
     let state = |id| if id == 7 { Draining } else { Up };
@@ -121,7 +121,7 @@ fn founders_that_were_not_heard_of_yet_stay() {
     assert_eq!(chosen(&[], &[1, 2, 3]), [1, 2, 3]);
 }
 
-/// What a set costs, worse first; it shares no code with the choice.
+/// The cost of a set, most important criterion first. Independent of the code under test.
 fn cost(before: &BTreeSet<NodeId>, set: &[&NodeRecord]) -> Vec<usize> {
     let count = |of: &dyn Fn(&NodeRecord) -> bool| set.iter().filter(|n| of(n)).count();
     let squares = |domain: &dyn Fn(&NodeRecord) -> String| {
@@ -181,7 +181,7 @@ fn any_node(id: u64) -> impl Strategy<Value = NodeRecord> {
     )
 }
 
-/// Nodes, who votes, and who is up to date.
+/// Generates the nodes, the voters, and the up-to-date replicas.
 fn world() -> impl Strategy<Value = (Vec<NodeRecord>, BTreeSet<NodeId>, BTreeSet<NodeId>)> {
     (1..9u64).prop_flat_map(|count| {
         let nodes = (1..=count).map(any_node).collect::<Vec<_>>();
@@ -222,7 +222,7 @@ proptest! {
         let regions: BTreeSet<_> =
             nodes.iter().filter(|n| !matches!(n.state, Draining | Retired)).map(|n| &n.region).collect();
         let most = match regions.len() { 0..=4 => 3, 5 | 6 => 5, _ => 7 };
-        // What it survives, then as many further losses as possible, then as large as possible, then least cost.
+        // Rank by goals survived, then by spare voters, then by size, then by cost.
         let badness = |set: &Vec<&NodeRecord>| {
             let fails = [Policy::ONE_PROVIDER, Policy::default()].map(|goal| !survives(&goal, set));
             let spare = set.iter().filter(|n| n.state != Lost).count() as i32 - (set.len() as i32 / 2 + 1);
@@ -251,7 +251,7 @@ proptest! {
         let all = odd_sets(&nodes.iter().collect::<Vec<_>>());
         let domains = policy.whole_domains();
         prop_assert_eq!(survives(&domains, &set), all.iter().any(|set| survives(&domains, set)));
-        // The status reports by this function.
+        // The cluster status uses this function.
         prop_assert_eq!(quorum_survives(&policy, set.len(), set.iter().map(|n| &n.region)), survives(&policy, &set));
     }
 
@@ -275,7 +275,7 @@ proptest! {
             steps += 1;
             prop_assert!(steps < 12, "no end: {voters:?} to {wanted:?}, now {now:?}");
         }
-        // Two that are well wait for a third.
+        // Two healthy voters wait for a third.
         let fit: Vec<_> = nodes.iter().filter(|n| matches!(n.state, Up | Suspect | Down)).map(|n| n.id).collect();
         let waits = now.len() == 2 && fit.len() > 2 && now.iter().all(|id| fit.contains(id));
         prop_assert!(now.len() == wanted.len() || (waits && wanted.len() == 1), "{now:?}, not {wanted:?}");

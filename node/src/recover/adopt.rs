@@ -1,11 +1,11 @@
-//! What the shards know and the catalogue does not, since it is as old as the last export.
+//! Updates a rebuilt catalogue with the changes since the last export that the shards reveal.
 //!
-//! Packs that were committed, or only sent, after it: their shards say what they are, and each pack ends in its chunk
-//! table, so they are taken in as if they were committed now. No snapshot depends on it, since those that came after the
-//! last export are lost: the next backup finds most of its chunks there and need not send them again.
+//! Packs uploaded since then are adopted, using their shard headers and the chunk table at the end
+//! of each pack. No snapshot refers to them, because snapshots newer than the export are lost. The
+//! next backup deduplicates against them and need not upload their chunks again.
 //!
-//! Shards that repairs and drains have moved after it: where they lie is recorded, or they would be taken for orphans while
-//! the catalogue looks for them where they were.
+//! Shards that a repair or a drain has moved since then get their new location recorded. Otherwise
+//! they would be collected as orphans while the catalogue points to their old nodes.
 
 use super::Ground;
 use super::inventory::{Remote, Sighting, fetch, sight};
@@ -28,20 +28,20 @@ use farshore_core::pack::{PackTable, read_table};
 use farshore_core::shard::hash_shard;
 use std::collections::BTreeSet;
 
-/// What was taken in, and what was not.
+/// The result of [`adopt`].
 #[derive(Default)]
 pub struct Adopted {
-    /// Packs that can be read and that the catalogue did not know.
+    /// Number of readable packs that the catalogue did not list.
     pub unknown: u64,
-    /// Those of them that it knows now.
+    /// How many of those packs were added.
     pub adopted: u64,
-    /// Shards of known packs that lie elsewhere than recorded.
+    /// Number of shards of known packs whose location was updated.
     pub moved: u64,
-    /// What was passed over, with the reason.
+    /// What was skipped, with the reason.
     pub passed_over: Vec<String>,
 }
 
-/// Takes in what can be taken in.
+/// Adds unknown packs to the catalogue and records the location of moved shards.
 pub async fn adopt(
     ground: &Ground,
     catalogue: &Catalogue,
@@ -72,12 +72,12 @@ pub async fn adopt(
     Ok(Adopted { unknown: unknown.len() as u64, adopted, moved, passed_over })
 }
 
-/// What the nodes hold, compared with what the catalogue says.
+/// The differences between the nodes' shards and the catalogue.
 #[derive(Default)]
 struct Stock {
-    /// Stripes it does not know, of repositories that it knows.
+    /// Unknown stripes of known repositories.
     unknown: Traces,
-    /// Shards that were recorded where they lie.
+    /// Number of shards whose location was updated.
     moved: u64,
     passed_over: Vec<String>,
 }
@@ -88,7 +88,7 @@ impl Stock {
     }
 }
 
-/// Goes through all shards, records those that were moved, and keeps what is unknown.
+/// Lists all shards, records the location of moved ones, and collects the unknown stripes.
 async fn take_stock(
     catalogue: &Catalogue,
     own: NodeId,
@@ -115,7 +115,7 @@ async fn take_stock(
                 moves.extend(fit);
                 stranded += usize::from(fit.is_none());
             }
-            // Each placement raises the generation by one.
+            // Each placement increments the generation.
             let generations = pack.stripe.generation..;
             placing.extend(moves.into_iter().zip(generations).map(|((index, node), generation)| {
                 Command::PlaceShard { pack: pack.no, generation, index, node }
@@ -126,7 +126,7 @@ async fn take_stock(
         } else if view.repo(trace.repo)?.is_none() {
             no_repo += usize::from(trace.repo != EXPORT_REPO);
         } else if view.pack_by_id(trace.repo, trace.pack)?.is_some() {
-            // Known under another coding.
+            // The catalogue has this pack in another encoding.
         } else if stock.unknown.len() < EXPORT_STRIPES_MAX {
             stock.unknown.insert(stripe, trace);
         } else {
@@ -147,14 +147,16 @@ async fn take_stock(
     Ok(stock)
 }
 
-/// Shards whose recorded holder answers and has none, with those who list what was recorded.
+/// Finds shards that are missing on their recorded node, each with the nodes that list it under the
+/// recorded hash.
 fn moved(pack: &PackRecord, trace: &Trace, answers: &dyn Fn(NodeId) -> bool) -> Vec<(u8, Vec<NodeId>)> {
     let mut moved = Vec::new();
     for (index, claims) in &trace.shards {
         let Some(record) = pack.stripe.shards.get(usize::from(*index)) else { continue };
         let sound = claims.iter().filter(|(hash, _)| *hash == record.hash).map(|(_, node)| *node);
         let sound: Vec<NodeId> = sound.collect();
-        // Somebody who is silent may have it still; who lists anything has a copy that scrub will judge.
+        // An unreachable node may still have the shard. If the node lists it with any hash, scrub
+        // will check it.
         let gone =
             record.node.is_none_or(|node| answers(node) && claims.iter().all(|(_, other)| *other != node));
         if gone && !sound.is_empty() {
@@ -164,7 +166,7 @@ fn moved(pack: &PackRecord, trace: &Trace, answers: &dyn Fn(NodeId) -> bool) -> 
     moved
 }
 
-/// Carries placements out. Answers how many could not be.
+/// Applies the queued placements. Returns how many failed.
 fn place(catalogue: &Catalogue, own: NodeId, placing: &mut Vec<Command>, moved: &mut u64) -> usize {
     let placing = std::mem::take(placing);
     let count = placing.len();
@@ -178,7 +180,8 @@ fn place(catalogue: &Catalogue, own: NodeId, placing: &mut Vec<Command>, moved: 
     0
 }
 
-/// Commits one pack under a session of its own. Whether it was refused shows in the catalogue.
+/// Commits one pack in a session of its own. The caller checks the catalogue to see whether it was
+/// accepted.
 async fn commit(
     ground: &Ground,
     catalogue: &Catalogue,
@@ -210,15 +213,15 @@ async fn commit(
     append(catalogue, ground.own.id, commands)
 }
 
-/// How the key ring begins in the list of key slots (docs/format.md, "Keys").
+/// The first bytes of the key ring among the key slots (docs/reference/format/repository.md).
 const RING_HEAD: [u8; 2] = [2, 0];
-/// Its bytes beside the secrets, of which it has one for each epoch.
+/// Size of the key ring without its secrets. It has one secret per key epoch.
 const RING_BYTES: usize = 35;
 const SECRET_BYTES: usize = 32;
 const EPOCHS_MAX: usize = 64;
 
-/// Whether a chunk is sealed in an epoch of keys that the recovered repository does not know: nobody could open it, and the
-/// next backup would count on it.
+/// Whether a chunk is encrypted under a key epoch that the recovered repository lacks. The next
+/// backup would deduplicate against a chunk that cannot be decrypted.
 fn is_sealed_later(bytes: &[u8], chunks: &[ChunkSpan], slots: &[Vec<u8>]) -> bool {
     let rings = slots.iter().filter(|slot| slot.starts_with(&RING_HEAD));
     let known = rings.map(|ring| ring.len().saturating_sub(RING_BYTES) / SECRET_BYTES).max().unwrap_or(1);
@@ -229,7 +232,7 @@ fn is_sealed_later(bytes: &[u8], chunks: &[ChunkSpan], slots: &[Vec<u8>]) -> boo
     chunks.iter().filter_map(epoch).any(|epoch| (known..EPOCHS_MAX).contains(&epoch))
 }
 
-/// Carries out commands as entries behind the last one that was replayed.
+/// Applies commands as log entries after the last applied one.
 fn append(
     catalogue: &Catalogue,
     own: NodeId,
@@ -248,15 +251,16 @@ fn append(
     Machine::replay(catalogue, &entries)
 }
 
-/// The pack as its client would have committed it. Shards that were not seen have hashes too: they are coded anew.
-/// Those on nodes that do not count are made again.
+/// Builds the commit that the pack's client would have sent. The pack is re-encoded to get the
+/// hashes of missing shards. A shard on a node outside `nodes` is recorded as missing, so repair
+/// rebuilds it.
 fn describe(seen: &Sighting, bytes: Bytes, nodes: &BTreeSet<NodeId>) -> Option<PackCommit> {
     let PackTable { kind, chunks } = read_table(&bytes, bytes.len() as u64).ok()?;
     let (info, record) = (seen.info, seen.record());
     let shards = Codec::new(info.scheme).encode_pack(bytes.clone());
     let shard = |((payload, index), seen): ((Bytes, u8), &ShardRecord)| {
         let (hash, _) = hash_shard(info.shard(index), &payload);
-        // Who claims a shard with another hash holds something else.
+        // A node that reports a different hash does not hold this shard.
         ShardRecord { node: seen.node.filter(|node| seen.hash == hash && nodes.contains(node)), hash }
     };
     Some(PackCommit {
@@ -287,7 +291,7 @@ mod tests {
 
     const REPO: RepoId = RepoId([4; 16]);
 
-    /// The next backup counted on chunks that nobody could open any more.
+    /// Otherwise the next backup would deduplicate against chunks that cannot be decrypted.
     #[test]
     fn what_is_sealed_with_keys_that_are_lost_is_not_taken_in() {
         let chunk = ChunkSpan { id: ChunkId([1; 32]), offset: 0, len: 16 };
@@ -367,16 +371,17 @@ mod tests {
         let mut map = Map::default();
         for pack in 0..10 {
             map.hold(3, &info(REPO, pack), 2, hash(2));
-            // Nodes 1 and 2 were drained; node 4 has taken the shards over, and 5 once had one that is another's.
+            // Nodes 1 and 2 were drained onto node 4. Node 5 lists a shard with a wrong hash.
             map.hold(4, &info(REPO, pack), 0, hash(0));
             map.hold(4, &info(REPO, pack), 1, hash(1));
             map.hold(5, &info(REPO, pack), 2, hash(7));
         }
-        // Pack 0 is where it was; node 9 has joined since.
+        // Pack 0 has not moved. Node 9 joined after the export.
         (0..2).for_each(|index| map.hold(u64::from(index) + 1, &info(REPO, 0), index, hash(index)));
         map.shards.get_mut(&NodeId(4)).unwrap().remove(&info(REPO, 9).shard(0));
         map.hold(9, &info(REPO, 9), 0, hash(0));
-        // One pack was committed since, one is of a repository that was made since.
+        // One pack was committed after the export. Another belongs to a repository created after
+        // it.
         map.hold(1, &info(REPO, 77), 0, hash(0));
         map.hold(1, &info(RepoId([8; 16]), 78), 0, hash(0));
         let stock = take_stock(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();
@@ -386,7 +391,7 @@ mod tests {
         assert_eq!((stock.moved, stock.unknown.len()), (17, 1));
         assert_eq!(stock.passed_over.len(), 2, "{:?}", stock.passed_over);
 
-        // Known packs cost no look into a file.
+        // Headers are read only for unknown packs.
         listing::headers(&map, &stock.unknown).await;
         assert_eq!(map.headers_read.load(Ordering::Relaxed), 1);
         let again = take_stock(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();

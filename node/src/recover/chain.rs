@@ -1,4 +1,5 @@
-//! Which exports to build from. Pure: from what the parts say of themselves to one base and the increments on top of it.
+//! Chooses the exports to rebuild from: one base and the increments on top of it. Pure functions of
+//! the part headers.
 
 use crate::catalogue::part::{ExportTag, export_tag};
 use crate::catalogue::{PartHeader, StateHash};
@@ -6,36 +7,37 @@ use farshore_core::id::{ExportId, StripeId};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
-/// An export as far as it was found.
+/// An export, assembled from the parts that were found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Export {
-    /// Which.
+    /// The export's id.
     pub id: ExportId,
-    /// A whole catalogue.
+    /// Whether it is a full copy of the catalogue and not an increment.
     pub base: bool,
-    /// Last log entry before it.
+    /// Index of the last log entry before it.
     pub from: u64,
-    /// Last log entry in it.
+    /// Index of its last log entry.
     pub to: u64,
-    /// Catalogue time after it.
+    /// Catalogue time at `to`, in Unix milliseconds.
     pub time_ms: u64,
-    /// State hash after it.
+    /// The catalogue's state hash at `to`.
     pub state_hash: StateHash,
-    /// Snapshots after it.
+    /// Number of backup snapshots at `to`.
     pub snapshots: u64,
-    /// Packs after it.
+    /// Number of packs at `to`.
     pub packs: u64,
-    /// Era in which it was made.
+    /// The era in which it was written.
     pub era: u32,
-    /// Which export it goes on from, as far as it says so.
+    /// The tag of the export that it continues, if it names one.
     pub after: ExportTag,
-    /// Its parts in order, if it is complete.
+    /// The stripes of its parts, in order.
     pub parts: Vec<StripeId>,
-    /// Why it is not.
+    /// `Ok` if all parts were found and agree. Otherwise the reason.
     pub complete: Result<(), String>,
 }
 
-/// Puts parts together. A part found twice (coded twice, say) counts once.
+/// Groups parts into exports. A part that was found twice, for example in two encodings, counts
+/// once.
 pub fn assemble(parts: impl IntoIterator<Item = (PartHeader, StripeId)>) -> Vec<Export> {
     let mut found = BTreeMap::<ExportId, Vec<(PartHeader, StripeId)>>::new();
     for (header, stripe) in parts {
@@ -73,40 +75,42 @@ fn export_of(mut parts: Vec<(PartHeader, StripeId)>) -> Export {
     }
 }
 
-/// A base and what is replayed on top, as positions in the list of exports.
+/// A base export and the increments to replay on it, as indexes into the list of exports.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chain {
-    /// The base.
+    /// The base export.
     pub base: usize,
-    /// Increments in order. They may overlap; entries that are there already are skipped.
+    /// The increments, in order. They may overlap; entries that are already applied are skipped.
     pub increments: Vec<usize>,
 }
 
 impl Chain {
-    /// The export it ends with.
+    /// The last export of the chain.
     pub fn last<'a>(&self, exports: &'a [Export]) -> &'a Export {
         &exports[self.increments.last().copied().unwrap_or(self.base)]
     }
 }
 
 impl Export {
-    /// How far it leads: an entry of a later era is later, whatever its index.
+    /// The era and index that the export reaches. A later era sorts higher, regardless of the
+    /// index.
     pub fn end(&self) -> (u32, u64) {
         (self.era, self.to)
     }
 }
 
-/// Which increments may be replayed on which state.
+/// The end of each export, by tag. Decides which increment may follow which export.
 struct Links(BTreeMap<ExportTag, (u32, u64)>);
 
 impl Links {
-    /// Every export that was seen counts, complete or not: it is only to say where another goes on from.
+    /// Includes incomplete exports, since they only serve to locate the start of another.
     fn of(exports: &[Export]) -> Self {
         Links(exports.iter().map(|export| (export_tag(export.id), export.end())).collect())
     }
 
-    /// Within an era there is one log, so that increments may overlap. What a later era names as its beginning is common
-    /// history; anything else that it shares with an earlier era are indices that were given out twice.
+    /// Within one era there is one log, so increments may overlap. Across eras, only the export
+    /// that the increment names as its predecessor is common history. Beyond that, the same index
+    /// may hold different entries.
     fn may_follow(&self, next: &Export, before: &Export) -> bool {
         if next.base || next.to <= before.to {
             return false;
@@ -119,22 +123,23 @@ impl Links {
     }
 }
 
-/// The best way to one export.
+/// The best chain that ends at one export.
 #[derive(Clone, Copy)]
 struct Way {
-    /// The one before it; `None` for a base.
+    /// The previous export, or `None` for a base.
     before: Option<usize>,
     base: usize,
     steps: usize,
 }
 
-/// The chain that leads furthest in the latest era; among equals the one with the newest base, and then the one of the
-/// fewest increments. `None` if there is no base to use.
+/// Chooses the chain that reaches furthest in the latest era. Ties go to the newest base, then to
+/// the fewest increments. `None` if there is no usable base.
 pub fn choose(exports: &[Export], unusable: &BTreeMap<ExportId, String>) -> Option<Chain> {
     let links = Links::of(exports);
     let usable = |at: &usize| exports[*at].complete.is_ok() && !unusable.contains_key(&exports[*at].id);
     let mut order: Vec<usize> = (0..exports.len()).filter(usable).collect();
-    // Every step leads to a later end, so whatever an export may follow has been settled before it.
+    // Each step reaches a later end, so this order visits an export after all of its possible
+    // predecessors.
     order.sort_by_key(|at| exports[*at].end());
     let newness = |way: &Way| (exports[way.base].end(), Reverse(way.steps));
     let mut ways = BTreeMap::<usize, Way>::new();
@@ -187,7 +192,7 @@ mod tests {
     fn whole(id: u8, base: bool, from: u64, to: u64) -> Export {
         assemble([(header(id, base, from, to, 0, true), stripe(id, 0))]).remove(0)
     }
-    /// Of a later era, after the export with this id.
+    /// An increment of a later era that continues the export `after`.
     fn later(id: u8, era: u32, from: u64, to: u64, after: u8) -> Export {
         let after = export_tag(ExportId([after; 16]));
         Export { era, after, ..whole(id, false, from, to) }
@@ -238,7 +243,8 @@ mod tests {
         assert_eq!(chosen(&[1, 3]), None);
     }
 
-    /// A recovery took up entry 12 of era 0 again as entry 13 of era 5, and the lost replicas had gone on to 40.
+    /// A recovery continued from entry 12 of era 0 in era 5, while the lost replicas had reached
+    /// entry 40.
     #[test]
     fn an_abandoned_history_is_no_way_to_the_later_era_and_never_preferred_to_it() {
         let exports = [
@@ -273,17 +279,17 @@ mod tests {
         );
     }
 
-    /// How far eras follow each other: the one before, and the last entry taken over from it.
+    /// For each era, its parent era and the last entry inherited from it.
     type Eras = Vec<(usize, u64)>;
 
-    /// Who wrote entry `index` of the history of an era.
+    /// The era that wrote entry `index` of the history of `era`.
     fn writer(eras: &Eras, era: usize, index: u64) -> usize {
         match eras.get(era.wrapping_sub(1)) {
             Some((before, kept)) if index <= *kept => writer(eras, *before, index),
             _ => era,
         }
     }
-    /// Both have the same entries up to this one.
+    /// Whether two eras have the same entries up to `upto`.
     fn agree(eras: &Eras, a: u32, b: u32, upto: u64) -> bool {
         (1..=upto).all(|index| writer(eras, a as usize, index) == writer(eras, b as usize, index))
     }
@@ -298,7 +304,7 @@ mod tests {
                 .zip(1u8..)
                 .map(|((base, from, len), id)| whole(id, *base, if *base { 0 } else { *from }, from + len))
                 .collect();
-            // Everything that can be reached, step by step.
+            // Compute every reachable index by brute force.
             let mut reached: BTreeSet<u64> = exports.iter().filter(|e| e.base).map(|e| e.to).collect();
             for _ in 0..exports.len() {
                 let more: Vec<u64> = exports
@@ -317,7 +323,8 @@ mod tests {
                     prop_assert!(exports[*step].from <= at && exports[*step].to > at);
                     at = exports[*step].to;
                 }
-                // Going as far as possible at each step, which is right within one era, ends there from no newer base.
+                // A greedy search is optimal within one era. It must not reach this end from a
+                // newer base.
                 let greedy = |base: &Export| {
                     let mut to = base.to;
                     while let Some(next) =
@@ -341,7 +348,7 @@ mod tests {
             let mut exports: Vec<Export> = Vec::new();
             for ((era, base, from, len), id) in made.into_iter().zip(1u8..) {
                 let (era, to) = (era.min(eras.len()) as u32, from + len);
-                // What a leader exports goes on from an export that its own history knows of.
+                // A leader's increment continues an export from its own history.
                 let known = |e: &&Export| e.to == from && agree(&eras, e.era, era, e.to);
                 let after = exports.iter().filter(|_| !base).find(known).map(|e| export_tag(e.id));
                 exports.push(match (base, after) {

@@ -1,4 +1,5 @@
-//! What the nodes hold: which stripes there are, what they code, and where their shards lie.
+//! Finds the stripes that the nodes hold, reads export headers from them, and groups them into
+//! exports.
 
 use super::chain::{self, Export};
 use super::listing::{self, Listed, Listing, Trace, Traces, Walk, info_of};
@@ -18,18 +19,18 @@ use farshore_proto::wire;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A stripe of which shards were seen.
+/// A stripe of which at least one shard was found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sighting {
-    /// What it codes.
+    /// The pack that the stripe encodes.
     pub info: PackInfo,
-    /// By shard index: who claims to hold it, and with which hash.
+    /// For each shard index, the nodes that list the shard and the hash that each reports.
     pub shards: BTreeMap<u8, Vec<(ShardHash, NodeId)>>,
 }
 
 impl Sighting {
-    /// As the catalogue would record it. If nodes disagree about a shard, the one that more of them hold is taken; what
-    /// is read is compared with the pack's id in any case.
+    /// The stripe as the catalogue would record it. If nodes disagree on a shard's hash, the most
+    /// common one wins. A whole pack is verified against its id when it is read.
     pub fn record(&self) -> StripeRecord {
         let shard = |index: u8| {
             let claims = self.shards.get(&index).map(Vec::as_slice).unwrap_or_default();
@@ -48,13 +49,13 @@ impl Sighting {
             shards: (0..self.info.scheme.n() as u8).map(shard).collect(),
         }
     }
-    /// Whether enough shards were seen.
+    /// Whether enough shards were found to decode the pack.
     pub fn is_readable(&self) -> bool {
         self.shards.len() >= self.info.scheme.k()
     }
 }
 
-/// What the nodes say of stripes, put together with what the stripes code.
+/// Joins the listed stripes with their shard headers. Drops stripes without a header.
 pub fn sight(traces: Traces, headers: &BTreeMap<StripeId, ShardHeader>) -> Sightings {
     let seen = |(stripe, trace): (StripeId, Trace)| {
         let info = info_of(headers.get(&stripe)?);
@@ -63,11 +64,11 @@ pub fn sight(traces: Traces, headers: &BTreeMap<StripeId, ShardHeader>) -> Sight
     traces.into_iter().filter_map(seen).collect()
 }
 
-/// The listing of the nodes under recovery, of exports or of everything else.
+/// Lists the shards of nodes in recovery mode over the network.
 pub struct Remote<'a> {
-    /// How to reach them.
+    /// Provides the connections to the nodes.
     pub ground: &'a Ground,
-    /// Only shards of exports.
+    /// Whether to list the shards of exports instead of all others.
     pub exports: bool,
 }
 
@@ -104,7 +105,7 @@ impl Listing for Remote<'_> {
     }
 }
 
-/// A page or some headers take this long at most.
+/// Timeout for one page of shards or one batch of headers.
 const PAGE_LIMIT: Duration = Duration::from_millis(RECOVERY_CALL_MS * 6);
 
 fn listed(row: wire::ListedShard) -> Result<Listed, ApiError> {
@@ -117,15 +118,15 @@ fn listed(row: wire::ListedShard) -> Result<Listed, ApiError> {
     })
 }
 
-/// The stripes of exports that these nodes hold.
+/// The export stripes found on the nodes.
 pub struct Inventory {
-    /// Those of which it is known what they code.
+    /// The stripes whose header could be read.
     pub sightings: Sightings,
-    /// What else there is, or may be, that could lead further.
+    /// Reasons why a more recent export may have been missed.
     pub doubts: Vec<String>,
 }
 
-/// Looks for the stripes of exports.
+/// Finds the export stripes on `nodes`.
 pub async fn exports(ground: &Ground, nodes: &[NodeId]) -> Inventory {
     let listing = Remote { ground, exports: true };
     let mut walk = Walk::new(&listing, nodes);
@@ -149,22 +150,23 @@ pub async fn exports(ground: &Ground, nodes: &[NodeId]) -> Inventory {
     Inventory { sightings, doubts }
 }
 
-/// Exports, and parts that cannot be read.
+/// The exports that were found, and counts of unreadable parts.
 pub struct Assembled {
-    /// What the parts that can be read say of themselves.
+    /// The exports, assembled from the readable part headers.
     pub exports: Vec<Export>,
-    /// Parts of which enough shards were listed, or would be together with the nodes that are silent.
+    /// Number of parts that cannot be read now but may have enough shards, counting the unreachable
+    /// nodes.
     pub unread: u64,
-    /// Parts of which too few shards are left for anybody.
+    /// Number of parts that are permanently unreadable.
     pub gone: u64,
 }
 
-/// Reads what each part says of itself, and puts the exports together. A part that cannot be read is tried again, since
-/// the export it belongs to may be the newest.
+/// Reads the header of each part and groups the parts into exports. Retries unreadable parts, since
+/// they may belong to the newest export.
 pub async fn assemble(ground: &Ground, sightings: &Sightings, silent: usize) -> Assembled {
     let (mut parts, mut gone) = (Vec::new(), 0);
     let (mut left, few): (Vec<_>, Vec<_>) = sightings.iter().partition(|(_, seen)| seen.is_readable());
-    // Some were being made, or being deleted, when the end came.
+    // Parts that were being written or deleted when the cluster failed have too few shards.
     let missed = few.iter().filter(|(_, seen)| seen.shards.len() + silent >= seen.info.scheme.k()).count();
     gone += (few.len() - missed) as u64;
     let mut pauses = patience::pauses();
@@ -189,7 +191,7 @@ pub async fn assemble(ground: &Ground, sightings: &Sightings, silent: usize) -> 
     Assembled { exports: chain::assemble(parts), unread: (left.len() + missed) as u64, gone }
 }
 
-/// What a part begins with.
+/// Reads the header of an export part.
 async fn head(ground: &Ground, seen: &Sighting) -> Result<PartHeader, String> {
     let len = seen.info.pack_len.min(PART_HEADER_BYTES as u64);
     let (io, head) = (ground.shards.as_ref(), [PackRange { offset: 0, len }]);
@@ -200,7 +202,7 @@ async fn head(ground: &Ground, seen: &Sighting) -> Result<PartHeader, String> {
     PartHeader::peek(bytes).map(|(header, _)| header).map_err(|why| why.to_string())
 }
 
-/// Reads a whole pack, compared with its id.
+/// Reads a whole pack and verifies it against its id.
 pub async fn fetch(ground: &Ground, seen: &Sighting) -> Result<Bytes, String> {
     let record = seen.record();
     let PackInfo { repo, pack, pack_len, .. } = seen.info;

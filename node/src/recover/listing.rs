@@ -1,5 +1,5 @@
-//! Going through the shards of many nodes at once, stripe by stripe. Every node lists its own in the same order, so no
-//! more than a page of each is held, and for each stripe it is known who has which shard, and who has none.
+//! Merges the shard lists of many nodes, stripe by stripe. Every node lists its shards in the same
+//! order, so only one page per node is held in memory.
 
 use super::patience::insist;
 use async_trait::async_trait;
@@ -8,23 +8,24 @@ use farshore_core::limits::{HEADERS_READ_MAX, LISTED_HELD_MAX, LISTED_SHARDS_MAX
 use farshore_core::shard::{PackInfo, ShardHeader};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A shard as the index of its node has it.
+/// A shard in a node's index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Listed {
-    /// Which.
+    /// The shard's id.
     pub id: ShardId,
     /// Repository it belongs to.
     pub repo: RepoId,
-    /// Pack it codes.
+    /// The pack that its stripe encodes.
     pub pack: PackId,
     /// Root hash over its payload.
     pub hash: ShardHash,
 }
 
-/// What the nodes say of their shards: over the network in life, a map in unit tests.
+/// A source of shard lists: the network in production, a map in unit tests.
 #[async_trait]
 pub trait Listing: Send + Sync {
-    /// Up to `limit` shards after `after`, ascending, and where to go on; `None` at the end.
+    /// Returns up to `limit` shards after `after` in ascending order, and the cursor for the next
+    /// page. The cursor is `None` at the end.
     async fn page(
         &self,
         node: NodeId,
@@ -35,21 +36,21 @@ pub trait Listing: Send + Sync {
     async fn headers(&self, node: NodeId, shards: &[ShardId]) -> Result<Vec<ShardHeader>, String>;
 }
 
-/// Who lists the shards of a stripe.
+/// The nodes that list shards of one stripe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Trace {
     /// Repository it belongs to.
     pub repo: RepoId,
-    /// Pack it codes.
+    /// The pack that the stripe encodes.
     pub pack: PackId,
-    /// By shard index: who claims to hold it, and with which hash.
+    /// For each shard index, the nodes that list the shard and the hash that each reports.
     pub shards: BTreeMap<u8, Vec<(ShardHash, NodeId)>>,
 }
 
-/// Traces by their stripe.
+/// The listed stripes, by id.
 pub type Traces = BTreeMap<StripeId, Trace>;
 
-/// A walk through the shards of some nodes.
+/// An iterator over the stripes on a set of nodes.
 pub struct Walk<'a> {
     listing: &'a dyn Listing,
     cursors: Vec<Cursor>,
@@ -65,7 +66,7 @@ struct Cursor {
 }
 
 impl<'a> Walk<'a> {
-    /// From the first stripe.
+    /// Starts at the first stripe.
     pub fn new(listing: &'a dyn Listing, nodes: &[NodeId]) -> Self {
         let limit = (LISTED_HELD_MAX / nodes.len().max(1)).clamp(1, LISTED_SHARDS_MAX);
         let cursor = |node: &NodeId| {
@@ -75,7 +76,7 @@ impl<'a> Walk<'a> {
         Walk { listing, cursors: nodes.iter().map(cursor).collect(), limit }
     }
 
-    /// The next stripe of which anybody has a shard.
+    /// The next stripe of which any node has a shard.
     pub async fn next(&mut self) -> Option<(StripeId, Trace)> {
         self.fill().await;
         let first = self.cursors.iter().filter_map(|cursor| cursor.rows.front()).min_by_key(|row| row.id)?;
@@ -85,20 +86,21 @@ impl<'a> Walk<'a> {
             for cursor in &mut self.cursors {
                 while let Some(row) = cursor.rows.front().copied().filter(|row| row.id.stripe == stripe) {
                     cursor.rows.pop_front();
-                    // A stripe is made from these two; who says otherwise holds something else.
+                    // The stripe id is derived from these two, so a row that disagrees is not one
+                    // of its shards.
                     if (row.repo, row.pack) == (trace.repo, trace.pack) {
                         trace.shards.entry(row.id.index).or_default().push((row.hash, cursor.node));
                     }
                 }
             }
-            // What a node has of one stripe may lie on two of its pages.
+            // A node's shards of one stripe may span two pages.
             if !self.fill().await {
                 return Some((stripe, trace));
             }
         }
     }
 
-    /// Whether everything this node has up to the current stripe was listed.
+    /// Whether `node` has listed all of its shards up to the current stripe.
     pub fn lists(&self, node: NodeId) -> bool {
         self.cursors.iter().any(|cursor| cursor.node == node && cursor.failed.is_none())
     }
@@ -108,7 +110,8 @@ impl<'a> Walk<'a> {
         self.cursors.iter().filter_map(|cursor| Some((cursor.node, cursor.failed.as_deref()?)))
     }
 
-    /// Asks those of whom nothing is left. False if there are none.
+    /// Fetches the next page for every node whose page is used up. Returns false if there is no
+    /// such node.
     async fn fill(&mut self) -> bool {
         let empty = self.cursors.iter_mut().filter(|cursor| cursor.rows.is_empty() && !cursor.ended);
         let filled = empty.map(|cursor| cursor.fill(self.listing, self.limit));
@@ -148,7 +151,7 @@ impl Cursor {
     }
 }
 
-/// One header for each stripe, from whoever has one that fits; stripes of which nobody has are left out.
+/// Reads one matching header for each stripe. Omits stripes for which no node returns one.
 pub async fn headers(listing: &dyn Listing, traces: &Traces) -> BTreeMap<StripeId, ShardHeader> {
     let mut found = BTreeMap::<StripeId, ShardHeader>::new();
     for turn in 0..HEADER_TURNS_MAX {
@@ -176,13 +179,13 @@ pub async fn headers(listing: &dyn Listing, traces: &Traces) -> BTreeMap<StripeI
     found
 }
 
-/// What the stripe of a shard codes.
+/// The pack that a shard's stripe encodes.
 pub fn info_of(header: &ShardHeader) -> PackInfo {
     let ShardHeader { cluster, repo, pack, pack_len, scheme, .. } = *header;
     PackInfo { cluster, repo, pack, pack_len, scheme }
 }
 
-/// So many holders of a stripe are asked for a header, one after the other.
+/// Maximum number of a stripe's shards that are tried in turn for a header.
 const HEADER_TURNS_MAX: usize = 8;
 
 async fn read_headers(listing: &dyn Listing, node: NodeId, shards: &[ShardId]) -> Vec<ShardHeader> {
@@ -216,7 +219,7 @@ mod tests {
         }
     }
 
-    /// Node 1 has all of every stripe, node 2 only the first shard of each.
+    /// Node 1 has every shard. Node 2 has only the first shard of each stripe.
     fn map() -> Map {
         let mut map = Map::default();
         for pack in 0..20 {

@@ -1,5 +1,6 @@
-//! A chain of exports becomes a catalogue: the base is staged like an image, then the log entries are replayed. After each
-//! export the state must hash to what it was when the export was made.
+//! Loads a chain of exports into a catalogue. The base is staged like a Raft snapshot, then the log
+//! entries of the increments are replayed. After each export, the state hash must match the one it
+//! records.
 
 use super::chain::{Chain, Export};
 use super::inventory::fetch;
@@ -11,11 +12,11 @@ use crate::raft::reseat::open_entry;
 use farshore_core::id::{ExportId, StripeId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 
-/// Why an export cannot be used, and which.
+/// An export that cannot be used, and the reason.
 pub type Unusable = (ExportId, String);
 
-/// Loads a chain into an empty catalogue, or one that holds an earlier attempt. The inner error names an export to do
-/// without; the outer one means that the store fails.
+/// Loads a chain into a catalogue that is empty or holds an earlier attempt. The inner error names
+/// an export to exclude. The outer error means that the store failed.
 pub async fn load(
     ground: &Ground,
     catalogue: &Catalogue,
@@ -38,7 +39,7 @@ pub async fn load(
     Ok(Ok(()))
 }
 
-/// Where parts come from.
+/// Reads export parts from the nodes.
 struct Parts<'a> {
     ground: &'a Ground,
     sightings: &'a Sightings,
@@ -47,7 +48,7 @@ struct Parts<'a> {
 impl Parts<'_> {
     async fn read(&self, export: &Export, stripe: &StripeId) -> Result<Part, String> {
         let seen = self.sightings.get(stripe).ok_or("a part has gone")?;
-        // Compared with the pack's id, so that what comes is right or wrong for good.
+        // `fetch` verifies the pack's id, so a decoding error below is permanent.
         let bytes = insist(|| fetch(self.ground, seen)).await?;
         let part = Part::decode(bytes).map_err(|why| why.to_string())?;
         let header = &part.header;
@@ -57,7 +58,7 @@ impl Parts<'_> {
     }
 }
 
-/// Makes a base the live catalogue.
+/// Installs a base export as the live catalogue.
 async fn stage(
     parts: &Parts<'_>,
     catalogue: &Catalogue,

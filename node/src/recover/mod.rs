@@ -1,8 +1,9 @@
-//! A catalogue rebuilt from the shards of stopped nodes, when no replica is left. One node does it for all; the operator
-//! has stopped every node but for its shards (`farshore node recover`) and says so. Read [`rebuild`]: it is the flow.
+//! Rebuilds the catalogue from its exports when no replica is left. The operator runs `farshore
+//! node recover` on every node, so that it serves only its shards. One node then runs [`rebuild`],
+//! which is the whole flow.
 //!
-//! What comes back is the newest export of which every part can be read, and on top of it the log entries of the exports
-//! after it, replayed as they were applied when they were new and compared with the state hash they then had.
+//! The result is the newest fully readable base export plus the incremental exports after it. Their
+//! log entries are replayed, and the state hash is verified after each export.
 
 pub mod adopt;
 
@@ -50,120 +51,121 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::sync::watch;
 
-/// Why a catalogue is not rebuilt. Each says what to do next.
+/// Why the catalogue was not rebuilt.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// There is something as good or better to go on from.
+    /// A node still has a replica that is at least as recent as the exports.
     #[error(
         "node {0} still has a replica of the catalogue ({1}), which knows as much as any export or more: end `farshore node \
          recover` on every node, then go on from it with `farshore node recover-quorum`; or, to give it up, move `catalogue` \
          and `raft` out of its data directory"
     )]
     Alive(String, String),
-    /// What is left of one is older than the exports.
+    /// A node still has a replica, but it is older than the exports.
     #[error(
         "node {0} has an old replica of the catalogue, up to {1}, and the exports lead to {2}: stop it, move `catalogue` \
          and `raft` out of its data directory, then start `farshore node recover` again"
     )]
     Stale(String, String, String),
-    /// A replica that nobody can go on from, and that must not be overwritten by itself.
+    /// A node has an unusable replica. Only the operator may discard it.
     #[error(
         "node {0} has a replica that is of no use as it is ({1}): if that cannot be mended and there is no whole one \
          elsewhere, stop it, move `catalogue` and `raft` out of its data directory, then start `farshore node recover` again"
     )]
     Damaged(String, String),
-    /// Two of them would each begin a life of their own.
+    /// Another node has rebuilt the catalogue or is doing so. A second rebuild would split the
+    /// cluster.
     #[error(
         "the catalogue was rebuilt on node {0}, or is being: run the command again while that node answers"
     )]
     Elsewhere(String),
-    /// The cluster is not as dead as it was said to be.
+    /// A node is running normally, so a catalogue may still exist.
     #[error(
         "node {0} is running: a catalogue is rebuilt only when no node has one. Stop it and start it with \
          `farshore node recover`; if the others have a leader, `farshore node rejoin` is what this node needs"
     )]
     Running(NodeId),
-    /// Somebody takes this for another cluster.
+    /// The request names another cluster.
     #[error("this node belongs to cluster {0}")]
     Foreign(ClusterId),
-    /// The asked node's own store cannot take a catalogue.
+    /// This node's store is not empty or cannot be opened.
     #[error(
         "this node cannot take the catalogue: {0}; stop it, move `catalogue` and `raft` out of its data directory, then \
          start `farshore node recover` again"
     )]
     Occupied(String),
-    /// It would end at its start, and the cluster with it.
+    /// This node is retired. As the only voter it would stop at startup, and the cluster with it.
     #[error(
         "the cluster had retired node {0}, which may lead it no more: stop it, and run the command again, so that another \
          node builds the catalogue"
     )]
     Retired(String),
-    /// One at a time.
+    /// A rebuild is already running on this node.
     #[error("a rebuild is under way on this node and goes on by itself; ask again in a while")]
     Busy,
-    /// Nothing irreversible was done.
+    /// A more recent catalogue may be recoverable. Nothing irreversible was done.
     #[error(
         "more could be had than the catalogue up to log entry {0} of era {1}, and nothing was changed:\n{2}\nBring the \
          nodes that are missing under recovery and name them in the profile; to do without, repeat with `--accept-less`"
     )]
     Less(u64, u32, String),
-    /// Nothing to build from.
+    /// No usable export was found.
     #[error("no export of the catalogue can be read from the {0} nodes that answer: {1}")]
     NoExport(usize, String),
     /// The catalogue's store failed.
     #[error(transparent)]
     Catalogue(#[from] CatalogueError),
-    /// The log could not be begun.
+    /// The new Raft log could not be written.
     #[error(transparent)]
     Reseat(#[from] ReseatError),
     /// The disk failed.
     #[error("write the node's marks: {0}")]
     Io(#[from] io::Error),
-    /// Or what it says of its owner is damaged.
+    /// The identity file cannot be read or written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
 
-/// What is left of a node's own replica.
+/// The state of a node's own replica when recovery mode starts.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Remains {
-    /// Highest era it has been part of.
+    /// The latest era it was part of.
     pub era: u32,
-    /// Its last log entry; 0 if there is no replica.
+    /// Index of its last log entry, or 0 if there is no usable replica.
     pub last: u64,
-    /// Nothing is lost if a rebuilt catalogue is put here.
+    /// Whether a rebuilt catalogue can be stored here without losing anything.
     pub free: bool,
-    /// The same for people.
+    /// A description for the operator.
     pub words: String,
 }
 
-/// A node that is stopped but for its shards.
+/// The state of a node in recovery mode, which serves only its shards.
 pub struct Ground {
-    /// Its cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// This node as it describes itself.
+    /// This node's record, from its configuration.
     pub own: NodeRecord,
-    /// The seams.
+    /// The host interface: disk, network, clock and entropy.
     pub host: Host,
-    /// Its shards.
+    /// This node's shard store.
     pub store: Arc<ShardStore>,
-    /// The other nodes under recovery.
+    /// The addresses of the nodes in recovery mode.
     pub peers: Arc<Peers>,
-    /// Their shards.
+    /// Access to the shards on those nodes.
     pub shards: Arc<dyn ShardIo>,
-    /// Which of them failed a moment ago.
+    /// Recent read failures, by node.
     pub reached: NodeHealth,
-    /// What was left of the replica here when this node was started.
+    /// The state of the local replica when this node started.
     pub remains: Remains,
-    /// The replica's store, if it opens; and what was rebuilt in it.
+    /// The local replica's store, if it opens, and the result of a finished rebuild.
     pub replica: Mutex<(Option<Replica>, Option<Rebuilt>)>,
-    /// A confirmed rebuild. It does not end with the call that ordered it.
+    /// The task of a confirmed rebuild. It outlives the call that started it.
     pub running: std::sync::Mutex<Option<Owned>>,
-    /// Set once the operator has said that the recovery is over.
+    /// Set when the operator ends the recovery.
     pub finished: watch::Sender<bool>,
 }
 
-/// The store of a replica that takes part in nothing.
+/// The store of a replica that is not running.
 #[derive(Clone)]
 pub struct Replica {
     kv: Arc<dyn Kv>,
@@ -171,17 +173,18 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// The nodes it knows of, as far as they can be read.
+    /// The nodes in its catalogue. Empty if they cannot be read.
     pub fn nodes(&self) -> Vec<NodeRecord> {
         self.catalogue.view().and_then(|view| view.nodes()).unwrap_or_default()
     }
-    /// Whether a rebuild has left something in it that no start accepts.
+    /// Whether its catalogue has applied anything. In an otherwise free store, that is an
+    /// unfinished rebuild.
     pub fn is_half_built(&self) -> bool {
         self.catalogue.applied() > 0
     }
 }
 
-/// Opens what is left of the replica here, and says what it is.
+/// Opens the local replica and classifies its state.
 pub async fn remains(host: &Host) -> (Remains, Option<Replica>) {
     let era = reseat::era_of_mark(host.disk.clone()).await;
     let broken = |why: String| (Remains { era, last: 0, free: false, words: why }, None);
@@ -195,7 +198,7 @@ pub async fn remains(host: &Host) -> (Remains, Option<Replica>) {
     };
     let (applied, disk) = (catalogue.applied(), host.disk.as_ref());
     let damaged = match tokio::try_join!(reseat::unfinished(disk), reseat::is_damaged(disk)) {
-        // Whatever log is here was to be a part of it.
+        // Any log here belongs to the interrupted rebuild.
         Ok((Some(Unfinished::Rebuild), _)) => {
             return (free(era, HALF_REBUILT), Some(Replica { kv, catalogue }));
         }
@@ -205,7 +208,7 @@ pub async fn remains(host: &Host) -> (Remains, Option<Replica>) {
     let remains = match reseat::inspect(kv.clone(), host.disk.clone(), &catalogue).await {
         Ok(found) if found.pristine && applied == 0 => free(era, "none"),
         Ok(found) if found.pristine => free(era, HALF_REBUILT),
-        // The promises outlived what was promised.
+        // The store is empty, and only the high-water mark is left.
         Err(ReseatError::Log(RaftStoreError::LogLost { found, .. })) if *found == Default::default() => {
             free(era, "none; only its promises are left")
         }
@@ -217,7 +220,7 @@ pub async fn remains(host: &Host) -> (Remains, Option<Replica>) {
             let words = format!("log up to entry {last} of term {}", found.last_term);
             Remains { era: era.max(found.era), last, free: false, words }
         }
-        // It may be damaged or of a later release: the error says which.
+        // The log may be corrupt or from a later release. The error says which.
         Err(why) => Remains { era, last: 0, free: false, words: format!("its log does not open: {why}") },
     };
     (remains, Some(Replica { kv, catalogue }))
@@ -229,53 +232,55 @@ fn free(era: u32, words: &str) -> Remains {
     Remains { era, last: 0, free: true, words: words.into() }
 }
 
-/// What was, or would be, rebuilt.
+/// The result of a rebuild or of its dry run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rebuilt {
-    /// It was done.
+    /// False for a dry run.
     pub done: bool,
-    /// Last log entry of the base.
+    /// Last log entry of the base export.
     pub base_to: u64,
-    /// Catalogue time after it.
+    /// Catalogue time at `base_to`, in Unix milliseconds.
     pub base_ms: u64,
     /// Last log entry recovered.
     pub to: u64,
-    /// Catalogue time after it.
+    /// Catalogue time at `to`, in Unix milliseconds.
     pub time_ms: u64,
-    /// Increments on top of the base.
+    /// Number of incremental exports replayed on top of the base.
     pub increments: u32,
-    /// Snapshots in it.
+    /// Number of backup snapshots in the recovered catalogue.
     pub snapshots: u64,
-    /// Packs in it.
+    /// Number of packs in the recovered catalogue.
     pub packs: u64,
-    /// Repositories in it; known only once it was done.
+    /// Number of repositories. 0 in a dry run.
     pub repos: u64,
-    /// Era in which the log goes on.
+    /// The era in which the log continues.
     pub era: u32,
     /// Nodes that were not reached.
     pub silent: Vec<String>,
-    /// Exports that cannot be used, with the reason.
+    /// Exports and shards that were skipped, each with the reason.
     pub passed_over: Vec<String>,
-    /// Packs that the recovered catalogue does not know although they can be read.
+    /// Number of readable packs that the exports do not list.
     pub unknown_packs: u64,
-    /// Those of them that were taken in.
+    /// How many of those packs were added to the catalogue.
     pub adopted_packs: u64,
-    /// Shards of known packs that were recorded where they lie now.
+    /// Number of shards of known packs whose location was updated.
     pub moved_shards: u64,
 }
 
-/// What the operator has said.
+/// The operator's options for a rebuild.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Order {
-    /// Do it.
+    /// Perform the rebuild. Otherwise it is a dry run.
     pub confirm: bool,
-    /// Also if more could be had.
+    /// Proceed even if a more recent catalogue may be recoverable.
     pub accept_less: bool,
 }
 
-/// Rebuilds the catalogue on this node from the exports that the named nodes hold; if that is not confirmed it only says
-/// what it would come to. Nothing becomes live before the last step, so that an interrupted rebuild is simply repeated;
-/// one that was done is told again.
+/// Rebuilds the catalogue on this node from the exports that `nodes` hold, or reports what it would
+/// recover.
+///
+/// Nothing takes effect before the last step, so an interrupted rebuild can be repeated. After a
+/// finished rebuild, the call returns the same result again.
 pub async fn rebuild(
     ground: &Ground,
     nodes: &[(NodeId, String)],
@@ -300,7 +305,7 @@ pub async fn rebuild(
 
     tell(format!("reading what {} nodes hold of exports", answering.len()));
     let Inventory { sightings, mut doubts } = inventory::exports(ground, &answering).await;
-    // The operator has just had an answer from these.
+    // These nodes answered the operator's command just before this call.
     let named = nodes.iter().filter_map(|(node, _)| silent.get(node));
     doubts.extend(named.map(|why| format!("{why}, although it did a moment ago")));
     let assembled = inventory::assemble(ground, &sightings, silent.len()).await;
@@ -363,7 +368,7 @@ pub async fn rebuild(
     (result.unknown_packs, result.adopted_packs) = (adopted.unknown, adopted.adopted);
     result.moved_shards = adopted.moved;
     result.passed_over.extend(adopted.passed_over);
-    // That may have taken long.
+    // Check again, since adoption may have taken a long time.
     refuse_others(ground, &answering).await?;
 
     forget_directories(&store.catalogue)?;
@@ -399,8 +404,10 @@ fn finished_snapshots(view: &View) -> Result<u64, CatalogueError> {
     Ok(count)
 }
 
-/// Has every node admitted anew: `identity` lies beside the replica, so whoever has lost both has drawn another number since.
-/// It counts as an entry that is in no log: the log does not lead here from the last export, so the next one must be a whole one.
+/// Clears the recorded incarnations, so that every node is admitted again. The `identity` file is
+/// stored beside the replica, so a node that lost both has a new incarnation.
+///
+/// The change takes a log index but is in no log. The next export is therefore a full one.
 pub fn forget_directories(catalogue: &Catalogue) -> Result<(), CatalogueError> {
     let Some(last) = open_note::<Option<LogId>>(catalogue.note(NoteKey::Applied)?)? else { return Ok(()) };
     let own = LogId::new(last.leader_id, last.index + 1);
@@ -411,15 +418,15 @@ pub fn forget_directories(catalogue: &Catalogue) -> Result<(), CatalogueError> {
     tx.commit()
 }
 
-/// Makes a node that has no replica any more one that has promised nothing and belongs to no founding. Its bucket may have gone
-/// on without it.
+/// Resets the high-water mark and the bootstrap id of a node whose replica was discarded. Also
+/// resets its storage ownership marker, since its bucket may have changed meanwhile.
 pub async fn forget(host: &Host) -> Result<(), RecoverError> {
     forget_place(host.disk.as_ref()).await?;
     leave_founding(host.disk.as_ref()).await?;
     Ok(reseat::forget_promises(host.disk.clone()).await?)
 }
 
-/// There must not be two that rebuild.
+/// Fails if another node is rebuilding.
 fn refuse_if_elsewhere<'a>(
     own: NodeId,
     mut found: impl Iterator<Item = &'a wire::StandingReply>,
@@ -428,8 +435,8 @@ fn refuse_if_elsewhere<'a>(
     other.map_or(Ok(()), |node| Err(RecoverError::Elsewhere(node.name.clone())))
 }
 
-/// The best replica that is left anywhere comes before exports that know no more than it, and one that is damaged is for the
-/// operator to judge. `exported` is how far the exports lead.
+/// Fails if any node still has a replica. The error says whether the best one is unusable, older
+/// than the exports, or preferable to them. `exported` is the era and index that the exports reach.
 fn refuse_if_occupied<'a>(
     found: impl Iterator<Item = &'a wire::StandingReply>,
     exported: Option<(u32, u64)>,
@@ -446,13 +453,13 @@ fn refuse_if_occupied<'a>(
     }
 }
 
-/// As [`refuse_if_running`], for all that are not under recovery.
+/// Applies [`refuse_if_running`] to all known nodes that are not in recovery mode.
 async fn refuse_others(ground: &Ground, answering: &[NodeId]) -> Result<(), RecoverError> {
     let others = ground.peers.known().into_iter().filter(|node| !answering.contains(node));
     refuse_if_running(ground, others).await
 }
 
-/// Every node that is to have a replica, and where it listens.
+/// Every node that should have a replica, with its address.
 pub fn members(view: &View, own: &NodeRecord) -> Result<BTreeMap<NodeId, String>, CatalogueError> {
     let nodes = view.nodes()?.into_iter().filter(|node| node.state != NodeState::Retired);
     let mut members: BTreeMap<NodeId, String> = nodes.map(|node| (node.id, node.addr)).collect();
@@ -460,12 +467,12 @@ pub fn members(view: &View, own: &NodeRecord) -> Result<BTreeMap<NodeId, String>
     Ok(members)
 }
 
-/// Whether the catalogue says that this node has left for good.
+/// Whether the catalogue says that `node` is retired.
 pub fn is_retired(view: &View, node: NodeId) -> Result<bool, CatalogueError> {
     Ok(view.node(node)?.is_some_and(|node| node.state == NodeState::Retired))
 }
 
-/// What every node in the book says of itself.
+/// Asks every known node for its recovery status.
 async fn ask_all(ground: &Ground) -> Vec<(NodeId, Result<wire::StandingReply, String>)> {
     let limit = Duration::from_millis(RECOVERY_CALL_MS);
     let asked = ground.peers.known().into_iter().map(|node| async move {
@@ -482,7 +489,8 @@ async fn ask_all(ground: &Ground) -> Vec<(NodeId, Result<wire::StandingReply, St
     futures_util::future::join_all(asked).await
 }
 
-/// A node that takes part in a catalogue has a better one than any that is rebuilt, and would stop on hearing of it.
+/// Fails if any of `nodes` is running normally. Its catalogue is better than a rebuilt one, and the
+/// new era would stop it.
 async fn refuse_if_running(ground: &Ground, nodes: impl Iterator<Item = NodeId>) -> Result<(), RecoverError> {
     let limit = Duration::from_millis(RECOVERY_CALL_MS);
     let asked = nodes.filter_map(|node| Some((node, ground.peers.channel(node)?)));
@@ -510,7 +518,7 @@ fn of(exports: &[Export], chain: &Chain) -> Rebuilt {
     }
 }
 
-/// Exports that lead further than the chain, and others that would be part of it if they could be used.
+/// Describes the exports that reach beyond the chain, and the other exports that failed to load.
 fn left_out(
     exports: &[Export],
     chain: &Chain,
@@ -532,7 +540,7 @@ fn why_not(export: &Export, unusable: &BTreeMap<ExportId, String>) -> String {
     format!("export {} up to log entry {} of era {}: {why}", export.id.short(), export.to, export.era)
 }
 
-/// Nodes that the recovered catalogue knows and nobody has named.
+/// Describes the nodes that are in the recovered catalogue but were not asked.
 fn not_asked(
     view: &View,
     answering: &[NodeId],
@@ -544,5 +552,5 @@ fn not_asked(
     Ok(nodes.map(|node| format!("{}: {} at {} was not asked", node.id, node.name, node.addr)).collect())
 }
 
-/// A sighting by its stripe.
+/// The stripes that were found, by id.
 pub type Sightings = BTreeMap<farshore_core::id::StripeId, Sighting>;

@@ -1,15 +1,16 @@
-//! Asking again: on the worst day a node that hiccups must not cost what it holds.
+//! Retries with exponential backoff, so that a transient failure of a node loses no data in a
+//! rebuild.
 
 use farshore_core::limits::{RECOVERY_PAUSE_MS, RECOVERY_TRIES};
 use std::future::Future;
 use std::time::Duration;
 
-/// Pauses between attempts, each twice as long as the one before.
+/// The delays between attempts. Each is twice the previous one.
 pub fn pauses() -> impl Iterator<Item = Duration> {
     (0..RECOVERY_TRIES - 1).map(|nth| Duration::from_millis(RECOVERY_PAUSE_MS << nth))
 }
 
-/// Attempts something until it succeeds or has failed often enough; answers the last failure.
+/// Makes up to [`RECOVERY_TRIES`] attempts. Returns the first success or the last error.
 pub async fn insist<T, E, F>(mut attempt: impl FnMut() -> F) -> Result<T, E>
 where
     F: Future<Output = Result<T, E>>,

@@ -1,4 +1,4 @@
-//! What a rebuild makes of what it finds before it does anything.
+//! Tests of the checks before a rebuild, and of the state that a rebuild leaves.
 
 use super::*;
 use crate::catalogue::StateHash;
@@ -80,7 +80,7 @@ fn a_replica_elsewhere_is_found_before_anything_is_loaded() {
     );
 }
 
-/// Any replica was said to know more than the exports, however old it was, and the operator went on from it.
+/// The operator must not be told to continue from a replica that is older than the exports.
 #[test]
 fn an_old_replica_is_told_from_one_that_knows_as_much_as_the_exports() {
     let node = |name: &str, era, replica_applied| wire::StandingReply {
@@ -100,7 +100,7 @@ fn an_old_replica_is_told_from_one_that_knows_as_much_as_the_exports() {
     for end in [(5, 12), (5, 11), (0, 100)] {
         let alive = refused(&[old.clone(), new.clone()], end);
         assert!(matches!(&alive, RecoverError::Alive(name, _) if name == "new"), "{alive}");
-        // It holds the store that the next command opens.
+        // That command holds the store that the next one has to open.
         assert!(alive.to_string().contains("end `farshore node recover` on every node"), "{alive}");
     }
     assert!(matches!(refused(&[node("bad", 9, 0), old], (5, 9)), RecoverError::Stale(..)));
@@ -117,7 +117,7 @@ fn host(dir: &std::path::Path) -> Host {
     }
 }
 
-/// They know nobody yet.
+/// An empty address book.
 fn peers(host: &Host) -> Arc<Peers> {
     let validity = Validity::days(SystemClock.now_ms(), 1);
     let authority = Authority::create(CLUSTER, validity).unwrap();
@@ -132,7 +132,7 @@ fn peers(host: &Host) -> Arc<Peers> {
     Arc::new(Peers::new(host.net.clone(), Arc::new(tls)))
 }
 
-/// A catalogue that has come to entry 7 and has no log.
+/// A catalogue at entry 7 without a log.
 async fn half_built(host: &Host) -> Replica {
     let kv = host.kv.open(KvRole::Catalogue).await.unwrap();
     let catalogue = Catalogue::open(kv.clone()).unwrap();
@@ -156,7 +156,7 @@ async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it
     assert!(!whole.free && whole.last == 9, "{whole:?}");
     drop(replica);
 
-    // All of its log is there, but not the last step.
+    // The log is complete, but the marker file was not removed.
     host.disk.write_slot("raft/unfinished", 0, b"farshore rebuild under way\n").await.unwrap();
     let (half, replica) = remains(&host).await;
     assert!(half.free && half.last == 0 && half.words == HALF_REBUILT, "{half:?}");
@@ -168,12 +168,12 @@ async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it
     assert_eq!((whole.free, whole.era, whole.last), (false, 6, 9), "{whole:?}");
     drop(replica);
 
-    // What went on alone is a replica, finished or not.
+    // A quorum recovery leaves a usable replica even if it was interrupted.
     host.disk.write_slot("raft/unfinished", 0, b"farshore recovery under way\n").await.unwrap();
     assert!(!remains(&host).await.0.free);
 }
 
-/// The note of the damage outlived the rebuild, and the only voter waited for a leader to take its vote.
+/// If the corruption marker survived, the only voter would wait forever for a leader to remove it.
 #[tokio::test]
 async fn a_rebuilt_replica_is_not_the_damaged_one_that_it_replaces() {
     let dir = tempfile::tempdir().unwrap();
@@ -185,13 +185,13 @@ async fn a_rebuilt_replica_is_not_the_damaged_one_that_it_replaces() {
     drop((kv, catalogue));
     assert!(!reseat::is_damaged(host.disk.as_ref()).await.unwrap());
     assert_eq!(remains(&host).await.0.last, 9);
-    // Whatever can still be read of one that is damaged, nobody goes on from it.
+    // A replica that is marked as corrupt is unusable even if it can be read.
     reseat::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
     let damaged = Remains { era: 5, last: 0, free: false, words: "damaged".into() };
     assert_eq!(remains(&host).await.0, damaged);
 }
 
-/// An operator who reads of damage gives a sound replica up.
+/// An operator who is told of damage would discard an intact replica.
 #[tokio::test]
 async fn a_replica_of_a_later_release_is_to_be_updated_and_is_not_called_damaged() {
     let dir = tempfile::tempdir().unwrap();
@@ -203,7 +203,7 @@ async fn a_replica_of_a_later_release_is_to_be_updated_and_is_not_called_damaged
     assert!(!later.words.contains("damaged"), "{later:?}");
 }
 
-/// It kept its founding, and refused whoever led the rebuilt cluster, which had none.
+/// With its old bootstrap id, the node would reject the leader of a rebuilt cluster that has none.
 #[tokio::test]
 async fn a_replica_that_is_given_up_belongs_to_no_founding() {
     let dir = tempfile::tempdir().unwrap();
@@ -244,7 +244,7 @@ fn applied(commands: impl IntoIterator<Item = Command>, time_ms: u64) -> Catalog
     catalogue
 }
 
-/// `identity` was lost with the replica, and the rebuilt catalogue refused every node under its new number.
+/// Nodes may have lost their `identity` file with the replica, and return with a new incarnation.
 #[test]
 fn a_rebuilt_catalogue_admits_nodes_under_the_number_they_say_next() {
     let admit = |incarnation| Command::AdmitNode { node: node(1), incarnation, level: FEATURE_LEVEL };
@@ -259,7 +259,7 @@ fn a_rebuilt_catalogue_admits_nodes_under_the_number_they_say_next() {
     assert_eq!(again(3), Reply::Done);
 }
 
-/// For a day after a recovery nothing is collected, and a machine whose clock ran behind made that day be over at once.
+/// Garbage collection pauses for a day after a recovery. A slow clock must not shorten that pause.
 #[test]
 fn a_clock_that_runs_behind_does_not_date_a_recovery_back() {
     let (behind_ms, now_ms) = (1_600_000_000_000, 1_700_000_000_000);
@@ -270,7 +270,8 @@ fn a_clock_that_runs_behind_does_not_date_a_recovery_back() {
     assert_eq!(ahead.era, 1_700_000_009);
 }
 
-/// Nor does it end that day for its own node, which deleted what a better replica might have known.
+/// A fast clock must not end the pause either, or its node would delete shards that a better
+/// replica may list.
 #[tokio::test]
 async fn a_clock_that_runs_ahead_does_not_end_the_rest_after_a_recovery() {
     const DAY_MS: u64 = 24 * 3_600_000;
@@ -284,7 +285,7 @@ async fn a_clock_that_runs_ahead_does_not_end_the_rest_after_a_recovery() {
     let host = Host { clock: Arc::new(Ahead), ..host(dir.path()) };
     let (kv, now_ms) = (Arc::new(MemoryKv::new()), SystemClock.now_ms());
     let catalogue = applied([Command::FormCluster { cluster: CLUSTER }], now_ms);
-    // The first node goes on alone, and the second follows it.
+    // The first node becomes the only voter, and the second its learner.
     let members = [1, 2].map(|id| (NodeId(id), node(id).addr)).into();
     let seat = Seat::after(0, now_ms, &catalogue, NodeId(1), members);
     reseat::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
@@ -295,7 +296,8 @@ async fn a_clock_that_runs_ahead_does_not_end_the_rest_after_a_recovery() {
     assert!(follower.was_recovered_within(DAY_MS) && !follower.was_recovered_within(0));
 }
 
-/// Given the only vote it ended as soon as it was started, and no other node could lead.
+/// A retired node stops at startup, so as the only voter it would leave the cluster without a
+/// leader.
 #[test]
 fn a_retired_node_is_known_before_it_is_given_the_only_vote() {
     let admit = |id| Command::AdmitNode { node: node(id), incarnation: id, level: FEATURE_LEVEL };

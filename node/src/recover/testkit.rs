@@ -1,4 +1,4 @@
-//! For the tests of this module: nodes in a map.
+//! An in-memory shard listing for this module's tests.
 
 use super::listing::{Listed, Listing};
 use async_trait::async_trait;
@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What nodes hold, and how they misbehave.
+/// The shards of each node, with fault injection.
 #[derive(Default)]
 pub struct Map {
     pub shards: BTreeMap<NodeId, BTreeMap<ShardId, ShardHeader>>,
-    /// Calls that fail before one succeeds.
+    /// Number of calls that fail before one succeeds.
     pub hiccups: Mutex<usize>,
     pub dead: BTreeSet<NodeId>,
     pub headers_read: AtomicUsize,
 }
 
 impl Map {
-    /// A node holds this shard.
+    /// Puts a shard on a node.
     pub fn hold(&mut self, node: u64, info: &PackInfo, index: u8, hash: ShardHash) {
         let header = info.header(index, hash);
         self.shards.entry(NodeId(node)).or_default().insert(header.id, header);
@@ -46,7 +46,7 @@ impl Listing for Map {
         self.answers(node)?;
         let held = self.shards[&node].values().filter(|header| after.is_none_or(|after| header.id > after));
         let listed = |h: &ShardHeader| Listed { id: h.id, repo: h.repo, pack: h.pack, hash: h.hash };
-        // Pages shorter than asked for, so that stripes lie on two of them.
+        // Return short pages, so that stripes span two pages.
         let rows: Vec<Listed> = held.take(limit.min(3)).map(listed).collect();
         let next = rows.last().map(|row| row.id);
         Ok((rows, next))

@@ -1,5 +1,6 @@
-//! Every call there is, made by a client of every role, against what docs/format.md says of it. A call without a sample
-//! here, or without a line there, fails. `FARSHORE_WRITE_CALLS=1` writes the table anew.
+//! Makes every RPC with every role and compares the outcome with the documented access table. An
+//! RPC without a sample here or a row there fails the test. `FARSHORE_WRITE_CALLS=1` regenerates
+//! the table.
 #![expect(clippy::disallowed_methods, reason = "the table lies in the source tree")]
 
 use super::harness::{Client, Cluster, eventually, raw, scheme};
@@ -21,7 +22,7 @@ use tonic::Status;
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/format.md");
 const BEGIN: &str = "<!-- calls: written by node/tests/support/access.rs -->\n";
 const END: &str = "<!-- end of calls -->";
-/// Of these a grant for any repository is enough: they concern no other, or answer nothing that is one's alone.
+/// Calls that a grant on any repository allows, because they reveal nothing of another repository.
 const ANYWHERE: [&str; 6] = [
     "Catalogue/GetTopology",
     "Catalogue/RenewSession",
@@ -31,7 +32,7 @@ const ANYWHERE: [&str; 6] = [
     "Access/ListClients",
 ];
 
-/// What calls are about.
+/// The objects that the sample calls refer to.
 struct World {
     repo: RepoId,
     shard: wire::ShardRef,
@@ -42,7 +43,7 @@ fn refused<T>(answer: Result<T, Status>) -> bool {
     matches!(answer.map_err(ApiError::from_status), Err(ApiError::Denied(_)))
 }
 
-/// Changes of a repository differ in what they take. Those that would spoil it for later ones come last.
+/// Repository changes, which need different rights. Destructive ones come last.
 fn changes() -> Vec<(&'static str, RepoChange)> {
     let (snapshot, snapshots) = (SnapshotId([3; 32]), vec![SnapshotId([3; 32])]);
     let lock = Lock { mode: LockMode::Governance, until_ms: 1 };
@@ -69,7 +70,8 @@ fn changes() -> Vec<(&'static str, RepoChange)> {
     ]
 }
 
-/// Makes the call and says whether it was refused. What would be allowed and makes no sense fails otherwise, which is enough.
+/// Makes the call and returns whether it was denied. A permitted call may fail with any other
+/// error.
 async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
     let Client { mut catalogue, mut admin, mut raft, way, .. } = client.again();
     let (mut shards, mut access) = (channel::shards(way.clone()), channel::access(way));
@@ -109,7 +111,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             refused(catalogue.lookup_chunks(wire::LookupChunksRequest { session, repo, ids: vec![] }).await)
         }
         "Catalogue/CommitPacks" => {
-            // Under the session that `OpenSession` has opened by then, if it was allowed.
+            // Uses the session that `OpenSession` has opened, if it was permitted.
             refused(catalogue.commit_packs(wire::CommitPacksRequest { session, packs: vec![] }).await)
         }
         "Catalogue/CommitSnapshot" => refused(catalogue.commit_snapshot(snapshot(world.repo, &[])).await),
@@ -190,7 +192,7 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
     }
 }
 
-/// Every call, those that change a repository by what they change.
+/// Every RPC, with one entry for each kind of repository change.
 fn calls() -> Vec<String> {
     let each = |route: &&str| match *route {
         "Catalogue/ChangeRepository" => {
@@ -236,12 +238,13 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
         let route = call.split(':').next().unwrap();
         let (_, who) = RULES.iter().find(|(known, _)| *known == route).unwrap();
         let mut may = Vec::new();
-        // Whoever may do the most comes last: what is purged is nobody's to be refused any more.
+        // The most privileged role goes last, since its purge would change the outcome for the
+        // others.
         for (role, client) in clients.iter().rev() {
             may.insert(
                 0,
                 match (route.starts_with("Recovery/"), who) {
-                    // Not served by a node at work; one under recovery knows administrators only.
+                    // Only a node in recovery mode serves these, so take the rule from the table.
                     (true, Who::Clients(right) | Who::Both(right)) => role.may(*right),
                     _ => !is_refused(client, &call, &world).await,
                 },
@@ -272,7 +275,7 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
     assert_eq!(table.lines().count(), written.lines().count(), "lines in docs/format.md");
 }
 
-/// Also shards, which name their repository themselves: the request may say what it likes.
+/// This includes shard reads: the shard's own repository counts, not the one in the request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_administrator_of_one_repository_is_nobody_in_another() {
     let (cluster, operator, world) = world().await;
@@ -300,7 +303,7 @@ async fn an_administrator_of_one_repository_is_nobody_in_another() {
     }
 }
 
-/// Through connections that are open and a session that is, at every node.
+/// It applies on every node, including to open connections and sessions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revocation_works_at_once_and_everywhere() {
     let (mut cluster, operator, world) = world().await;
@@ -322,7 +325,8 @@ async fn a_revocation_works_at_once_and_everywhere() {
     let last = wire::RevokeRequest { client: "operator".into(), ..Default::default() };
     assert!(refused(channel::access(operator.way.clone()).revoke(last).await), "somebody has to be left");
 
-    // Whoever cannot ask the others does not know what was granted since, and leaves the answer to them.
+    // A node without a quorum cannot know of newer grants, so it reports "no quorum" and not
+    // "denied".
     (0..3).for_each(|at| cluster.crash(at));
     let cut_off = laptops[3].again().catalogue.get_topology(wire::GetTopologyRequest {}).await;
     assert!(matches!(cut_off.map_err(ApiError::from_status), Err(ApiError::NoQuorum(_))));

@@ -1,4 +1,4 @@
-//! What somebody with bad intentions, or too many machines, tries.
+//! Quotas and limits under misbehaving or very many clients.
 
 use super::harness::{Client, Cluster, eventually, pack_bytes, raw, scheme};
 use super::{SESSION, backed_up, formed, is_well};
@@ -39,12 +39,12 @@ async fn a_quota_holds_under_64_writers_at_once() {
     let homes = [0, 1, 2].map(|at| cluster.id(at));
     let mut packs = Vec::new();
     for tag in 0..64u8 {
-        // Other bytes, and chunks that no other pack has.
+        // Give each pack distinct contents and chunk ids.
         let mut pack = client.upload(repo, SESSION, &pack_bytes(tag + 20, LEN), &homes).await;
         (0u8..).zip(&mut pack.chunks).for_each(|(n, chunk)| chunk.id = ChunkId([tag + 100 + n * 64; 32]));
         packs.push(pack);
     }
-    // What is there already counts, and room for 20 packs more.
+    // The quota covers the existing pack and 20 more.
     let taken = |len: usize| scheme().shard_len(len as u64) * scheme().n() as u64;
     let bytes = Some(taken(300_000) + 20 * taken(LEN));
     set(&client, repo, Quota { bytes, daily_bytes: None, sessions: None }).await;
@@ -52,7 +52,7 @@ async fn a_quota_holds_under_64_writers_at_once() {
     let refused: Vec<&ApiError> = answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
     assert_eq!(refused.len(), 44);
     assert!(refused.iter().all(|why| matches!(why, ApiError::Denied(text) if text.contains("quota tenant"))));
-    // What was taken is there, and asking for it again is harmless.
+    // Committing an accepted pack again is idempotent.
     let first = answers.iter().position(Result::is_ok).unwrap();
     commit(&client, SESSION, &packs[first]).await.unwrap();
 
@@ -67,14 +67,14 @@ async fn a_quota_holds_under_64_writers_at_once() {
     commit(&client, SESSION, &packs[more]).await.unwrap();
 }
 
-/// What is said to be a pack of 100 bytes, and one of its shards.
+/// The description of a 100-byte pack, and one shard for it.
 fn small(repo: RepoId, pack: PackId) -> (PackInfo, Bytes) {
     let info = PackInfo { cluster: ClusterId([5; 16]), repo, pack, pack_len: 100, scheme: scheme() };
     (info, vec![7; scheme().shard_len(100) as usize].into())
 }
 
-/// With what a list of packs tells, other bytes are laid where repair would put a shard: for as long as their session is kept
-/// open, it could not be rebuilt there.
+/// A client must not upload other data under a recorded pack's id. That would block repair to the
+/// node while the session stays open.
 pub async fn repair_is_not_forestalled(cluster: &Cluster, client: &Client, repo: RepoId) {
     let knows = || async { cluster.node(3).view().unwrap().counts().packs == 1 };
     eventually(10, "the node that holds nothing knows the pack", knows).await;
@@ -85,10 +85,10 @@ pub async fn repair_is_not_forestalled(cluster: &Cluster, client: &Client, repo:
     assert!(matches!(&answer, Err(ShardError::Refused(_, why)) if why.contains("recorded")), "{answer:?}");
 }
 
-/// Behind a night's backups the catalogue was not exported before the morning.
+/// Uploads from nodes, such as catalogue exports, must not queue behind client uploads.
 pub async fn a_node_does_not_wait_behind_clients(cluster: &Cluster, repo: RepoId) {
     let (info, payload) = small(repo, PackId([8; 32]));
-    // Not that of the payload: what is sent whole is read, and refused.
+    // The hash is wrong, so a refusal shows that the upload was processed.
     let header = info.header(0, ShardHash([8; 32]));
     let open = wire::PutOpen { header: raw(&header.encode()), session: raw(SESSION.as_bytes()) };
     let open = wire::PutRequest { part: Some(wire::put_request::Part::Open(open)) };
@@ -106,7 +106,7 @@ pub async fn a_node_does_not_wait_behind_clients(cluster: &Cluster, repo: RepoId
     assert!(matches!(answer, Ok(Err(ShardError::Refused(..)))), "{answer:?}");
 }
 
-/// Connections that say nothing, or one byte now and then, from as many as a thousand: a backup goes on beside them.
+/// Backups succeed while 1,000 connections stall in the TLS handshake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_idle_and_slow_connections_stop_nobody() {
     let cluster = formed().await;
@@ -115,7 +115,7 @@ async fn a_thousand_idle_and_slow_connections_stop_nobody() {
         let mut idle = Vec::new();
         loop {
             for at in 0..1_000 {
-                // The hello of TLS, a byte at a time.
+                // Send only the first byte of a TLS hello.
                 let mut stream = TcpNet.dial(&addrs[at % addrs.len()]).await.unwrap();
                 let _ = stream.write_all(&[22]).await;
                 idle.push(stream);
@@ -127,7 +127,7 @@ async fn a_thousand_idle_and_slow_connections_stop_nobody() {
         }
     });
     tokio::time::sleep(Duration::from_secs(3)).await;
-    // New connections, made while the others are held open.
+    // Open new connections while the stalled ones are held.
     for tag in 1..4 {
         let mut client = cluster.client("backup", usize::from(tag) % 3);
         match tag {

@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Two data shards and one parity, each in a region of its own.
+/// Two data shards and one parity shard, each in a different region.
 pub fn scheme() -> Scheme {
     Scheme::new(2, 1, 1).unwrap()
 }
@@ -44,24 +44,24 @@ pub struct Cluster {
     authority: Authority,
     root: tempfile::TempDir,
     pub slots: Vec<Slot>,
-    /// Long, since tests on a busy machine are slow and renew nothing.
+    /// Long by default, since tests do not renew sessions and may run slowly.
     pub session_lease: Duration,
 }
 
-/// A node that may be running.
+/// A node's identity and settings, and the node itself while it runs.
 pub struct Slot {
     pub identity: IssuedNode,
     pub addr: String,
-    /// Bytes it offers; 0 makes it a witness.
+    /// Capacity in bytes. 0 makes the node a witness.
     pub capacity: u64,
     pub region: &'static str,
-    /// How much longer its disk takes.
+    /// Extra latency of its disk.
     pub delay: Delay,
     running: Option<(Scope, Node)>,
 }
 
 impl Cluster {
-    /// Identities and addresses for one node per region named.
+    /// Creates identities and addresses for one node per entry of `regions`.
     pub fn new(regions: &[&'static str]) -> Self {
         let authority = Authority::create(ClusterId([5; 16]), validity()).unwrap();
         let slots = regions.iter().map(|region| Slot {
@@ -93,7 +93,7 @@ impl Cluster {
         at.iter().map(|i| Seed { id: self.id(*i), addr: self.slots[*i].addr.clone() }).collect()
     }
 
-    /// Starts a node; `first` makes it form the cluster with these voters.
+    /// Starts a node. With `first`, it bootstraps the cluster with these voters.
     pub async fn start(&mut self, at: usize, first: Option<&[usize]>) {
         let dir = self.dir(at);
         let bootstrap = first.map(|voters| self.seeds(voters));
@@ -101,7 +101,7 @@ impl Cluster {
         self.slots[at].running = Some(running);
     }
 
-    /// Starts the identity of one slot on any directory.
+    /// Starts the node of slot `at` on `dir`.
     pub async fn try_start(
         &self,
         at: usize,
@@ -111,19 +111,19 @@ impl Cluster {
         self.launch(at, dir, Config { bootstrap, ..self.config(at) }).await
     }
 
-    /// Starts the identity of one slot on any directory, knowing nobody.
+    /// Starts the node of slot `at` on `dir`, without configured peers.
     pub async fn start_alone(&self, at: usize, dir: &Path) -> Result<(Scope, Node), StartError> {
         self.launch(at, dir, Config { peers: Vec::new(), ..self.config(at) }).await
     }
 
-    /// Starts a node that gives an address at which nobody answers.
+    /// Starts a node that advertises an unreachable address.
     pub async fn start_behind_a_router(&mut self, at: usize) {
         let config = Config { advertise: Some(free_addr()), ..self.config(at) };
         let running = self.launch(at, &self.dir(at), config).await.unwrap();
         self.slots[at].running = Some(running);
     }
 
-    /// Puts a node that was started elsewhere into its slot.
+    /// Stores a separately started node in its slot.
     pub fn put(&mut self, at: usize, running: (Scope, Node)) {
         self.slots[at].running = Some(running);
     }
@@ -137,24 +137,24 @@ impl Cluster {
         Ok((scope, starting.await.unwrap()?))
     }
 
-    /// Ends a node as a crash would: every task at once, nothing said to anybody.
+    /// Simulates a crash by killing all of a node's tasks at once.
     pub fn crash(&mut self, at: usize) {
         let (scope, node) = self.slots[at].running.take().unwrap();
         scope.kill();
         drop(node);
     }
 
-    /// Gives a machine another address.
+    /// Gives a slot a new address.
     pub fn move_away(&mut self, at: usize) {
         self.slots[at].addr = free_addr();
     }
 
-    /// Gives a machine a new key, with which it is another node.
+    /// Gives a slot a new key, and so a new node id.
     pub fn renew_key(&mut self, at: usize) {
         self.slots[at].identity = self.authority.issue_node(validity()).unwrap();
     }
 
-    /// Ends a node in order.
+    /// Stops a node gracefully.
     pub async fn stop(&mut self, at: usize) {
         let (scope, node) = self.slots[at].running.take().unwrap();
         node.stop().await;
@@ -178,14 +178,15 @@ impl Cluster {
             peers: self.seeds(&others),
             timing: Timing {
                 heartbeat: Duration::from_millis(150),
-                // Long enough for a busy machine: whoever is silent gets neither shards nor votes.
+                // Long enough for a busy machine, since a suspect node gets neither shards nor
+                // votes.
                 suspect_after: Duration::from_millis(2_000),
                 down_after: Duration::from_millis(2_600),
                 grace: Duration::from_millis(1_000),
                 maintain_every: Duration::from_millis(200),
                 collect_every: Duration::from_millis(500),
                 session_lease: self.session_lease,
-                // These tests count shards.
+                // Disable exports, since these tests count shards.
                 export_every: Duration::ZERO,
                 ..Timing::default()
             },
@@ -217,7 +218,7 @@ impl Cluster {
         self.caller(&self.credentials(&issued.cert_pem, &issued.key_pem), at)
     }
 
-    /// Whoever talks to node `at` with the certificate of node `who`.
+    /// A client of node `at` that uses the certificate of node `who`.
     pub fn peer(&self, who: usize, at: usize) -> Client {
         let identity = &self.slots[who].identity;
         self.caller(&self.credentials(&identity.cert_pem, &identity.key_pem), at)
@@ -246,7 +247,8 @@ fn validity() -> Validity {
 }
 
 fn free_addr() -> String {
-    // Below the ports of outgoing connections: one might take the port of a node that is not running at the moment.
+    // Stay below the ephemeral ports, or an outgoing connection could take the port of a stopped
+    // node.
     let drawn = || 12_000 + OsEntropy.below(20_000) as u16;
     let free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).ok();
     let listener = (0..200).find_map(|_| free(drawn())).unwrap();
@@ -264,7 +266,7 @@ fn host(dir: &Path, delay: &Delay) -> Host {
     }
 }
 
-/// What a backup client does, without the backup.
+/// A minimal client that makes the RPCs of a backup directly.
 #[derive(Clone)]
 pub struct Client {
     cluster: ClusterId,
@@ -272,12 +274,12 @@ pub struct Client {
     pub admin: AdminClient<Channel>,
     pub raft: RaftClient<Channel>,
     pub shards: Arc<GrpcShards>,
-    /// To the node it talks to.
+    /// The connection to its node.
     pub way: Channel,
 }
 
 impl Client {
-    /// A second caller on the same connections.
+    /// Clones the client. The clone shares the connections.
     pub fn again(&self) -> Client {
         self.clone()
     }
@@ -307,7 +309,7 @@ impl Client {
         assert!(self.catalogue.open_session(request).await.unwrap().into_inner().opened > 0);
     }
 
-    /// Codes a pack, uploads its shards to these nodes, and returns what must be committed.
+    /// Encodes a pack, uploads its shards to these nodes, and returns the commit for it.
     pub async fn upload(&self, repo: RepoId, session: SessionId, pack: &Bytes, to: &[NodeId]) -> PackCommit {
         let info = PackInfo {
             cluster: self.cluster,
@@ -336,7 +338,7 @@ impl Client {
         }
     }
 
-    /// Whether a session is still open, by way of a lookup under it.
+    /// Checks whether a session is open by making a lookup in it.
     pub async fn is_open(&mut self, repo: RepoId, session: SessionId) -> bool {
         let ids = vec![raw(&[0; 32])];
         let lookup =
@@ -355,7 +357,7 @@ impl Client {
         reply.packs.into_iter().flat_map(|pack| pack.ordinals).collect()
     }
 
-    /// The pack as it can be had now: located, k shards fetched and verified, decoded.
+    /// Locates the pack with this chunk, fetches its shards, and decodes and verifies it.
     pub async fn read_pack(&mut self, repo: RepoId, chunk: u8) -> Option<Bytes> {
         let pack = self.locate(repo, chunk).await?;
         let mut present = Vec::new();
@@ -413,7 +415,7 @@ pub fn state_of(status: &StatusReply, node: NodeId) -> NodeState {
     NodeState::ALL.into_iter().find(|s| s.word() == found.state).unwrap()
 }
 
-/// Asks until the answer is yes.
+/// Polls `ask` until it returns true. Panics after `seconds`.
 pub async fn eventually<F: Future<Output = bool>>(seconds: u64, what: &str, mut ask: impl FnMut() -> F) {
     let deadline = Instant::now() + Duration::from_secs(seconds);
     while !ask().await {
@@ -422,12 +424,12 @@ pub async fn eventually<F: Future<Output = bool>>(seconds: u64, what: &str, mut 
     }
 }
 
-/// Where a node keeps a shard.
+/// The path of a shard's file.
 pub fn shard_file(dir: &Path, pack: &PackRecord, index: u8) -> PathBuf {
     dir.join(file_name(ShardId { stripe: pack.stripe.id, index }))
 }
 
-/// The only shard that a node keeps.
+/// The path of a node's only shard file.
 pub fn only_shard_file(dir: &Path) -> PathBuf {
     let dirs = std::fs::read_dir(dir.join("shards")).unwrap().map(|entry| entry.unwrap().path());
     let files = dirs.filter(|path| path.is_dir()).flat_map(|dir| std::fs::read_dir(dir).unwrap());
@@ -447,13 +449,13 @@ pub fn flip_byte(file: &Path) {
     std::fs::write(file, bytes).unwrap();
 }
 
-/// Copies a directory with all that is in it.
+/// Copies a directory recursively.
 pub fn copy_dir(from: &Path, to: &Path) {
     let copied = std::process::Command::new("cp").arg("-a").args([from, to]).status();
     assert!(copied.unwrap().success());
 }
 
-/// Removes a file behind its node's back.
+/// Removes a file without its node's knowledge.
 pub fn remove_file(file: &Path) {
     std::fs::remove_file(file).unwrap();
 }

@@ -1,5 +1,5 @@
-//! Every kind of damage, found in every way it can be: each is noticed, named, counted and mended, and no reader is given a
-//! wrong byte meanwhile.
+//! Every kind of shard corruption against every way of detecting it. Each case is reported, counted
+//! and repaired, and no reader gets wrong data.
 
 #![expect(clippy::disallowed_methods, reason = "this test damages files behind the nodes' backs")]
 
@@ -16,11 +16,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const SESSION: SessionId = SessionId([9; 16]);
-/// The node whose disk suffers.
+/// The node whose shards are corrupted.
 const VICTIM: usize = 1;
 const LEN: usize = 40_000;
 
-/// Different in every byte from pack to pack, so that no two shards are alike.
+/// Pack contents that differ throughout for each tag, so that no two shards are equal.
 fn contents(tag: u8) -> Bytes {
     let next = |i: u32| (i.wrapping_mul(2_654_435_761).wrapping_mul(u32::from(tag) * 2 + 1) >> 13) as u8;
     let mut bytes: Vec<u8> = (1..=LEN as u32).map(next).collect();
@@ -28,7 +28,7 @@ fn contents(tag: u8) -> Bytes {
     bytes.into()
 }
 
-/// What happens to a shard's file. The second file is that of another shard.
+/// Corrupts a shard's file. The second path is the file of another shard.
 type Damage = fn(&Path, &Path);
 
 const KINDS: [(&str, Damage); 8] = [
@@ -53,7 +53,7 @@ const KINDS: [(&str, Damage); 8] = [
     ("another shard in its place", |file, other| _ = fs::copy(other, file).unwrap()),
     ("wrong header", |file, _| edit(file, |bytes| bytes[..64].fill(0x5a))),
     ("missing", |file, _| fs::remove_file(file).unwrap()),
-    // The file system answers with an error, as for a sector that is gone.
+    // Reads fail with an I/O error, as for a bad sector.
     ("unreadable", |file, _| {
         fs::remove_file(file).unwrap();
         fs::create_dir(file).unwrap();
@@ -66,7 +66,8 @@ fn edit(file: &Path, how: impl FnOnce(&mut Vec<u8>)) {
     fs::write(file, bytes).unwrap();
 }
 
-/// Three regions of two nodes; one pack for each kind of damage, and as many more whose shards serve as the other file.
+/// Three regions of two nodes. Stores two packs for each kind of damage; the second provides the
+/// other file.
 async fn stored() -> (Cluster, Client, RepoId) {
     let mut cluster = Cluster::new(&["x/a", "x/b", "x/c", "x/a", "x/b", "x/c"]);
     for at in [1, 2, 3, 4, 5] {
@@ -106,7 +107,7 @@ fn other_of(tag: u8) -> u8 {
     tag + 20
 }
 
-/// A pack, and the index of the shard of its that the victim holds.
+/// A pack, and the index of the victim's shard of it.
 async fn held(cluster: &Cluster, client: &Client, repo: RepoId, tag: u8) -> Option<(PackRecord, u8)> {
     let pack = client.again().locate(repo, tag).await?;
     let victim = cluster.id(VICTIM);
@@ -114,7 +115,8 @@ async fn held(cluster: &Cluster, client: &Client, repo: RepoId, tag: u8) -> Opti
     Some((pack, index))
 }
 
-/// Damages one shard of the victim in each way; what was damaged, the shards that were swapped along included.
+/// Applies each of `kinds` to one of the victim's shards. Returns the affected shards, including
+/// both of a swapped pair.
 async fn damage(
     cluster: &Cluster,
     client: &Client,
@@ -135,8 +137,7 @@ async fn damage(
     damaged
 }
 
-/// Waits until every pack is whole again, on other copies than the damaged ones, with a shard on the victim for the next
-/// round.
+/// Waits until every damaged shard is replaced, then checks that all packs read back correctly.
 async fn mended(client: &Client, repo: RepoId, damaged: &[(PackRecord, u8, &str)]) {
     for (pack, _, kind) in damaged {
         eventually(60, &format!("{kind}: the stripe is whole again"), || async {
@@ -174,7 +175,7 @@ async fn a_scrub_finds_and_names_every_kind_of_damage() {
     let damaged = damage(&cluster, &client, repo, &all()).await;
     let mut victim = cluster.client("operator", VICTIM);
     let report = victim.scrub().await;
-    // A directory in its place is no file: the shard is gone.
+    // A directory in place of the file counts as a missing shard.
     let is_gone = |kind: &str| ["missing", "unreadable"].contains(&kind);
     let missing = damaged.iter().filter(|(.., kind)| is_gone(kind)).count() as u64;
     let named: BTreeSet<_> = report.named.iter().map(|n| (n.stripe.to_vec(), n.index, n.missing)).collect();
@@ -208,21 +209,21 @@ async fn a_reader_notices_every_kind_of_damage_and_is_given_no_wrong_byte() {
         let noticed = matches!(read, Err(ShardError::Corrupt(..) | ShardError::Missing(..)));
         assert!(noticed, "{kind}: {:?}", read.map(|pieces| pieces.len()));
     }
-    // Whoever restores gets the right bytes all the same.
+    // A restore still gets the correct data.
     for tag in tags() {
         assert!(client.again().read_pack(repo, tag).await == Some(contents(tag)), "pack {tag}");
     }
     mended(&client, repo, &damaged).await;
 }
 
-/// The audit reads no payload, since a node with a million shards shall start soon; so it finds what a directory and a header
-/// can show.
+/// The startup check reads no payloads, so that a node with a million shards starts quickly. It
+/// finds only what directory entries and headers reveal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_audit_at_start_finds_what_shows_without_reading_payloads() {
     let (mut cluster, client, repo) = stored().await;
     cluster.stop(VICTIM).await;
     let damaged = damage(&cluster, &client, repo, &["one byte cut off", "missing", "unreadable"]).await;
     cluster.start(VICTIM, None).await;
-    // Nobody reads and nobody scrubs: the audit alone has told.
+    // There is no read or scrub, so only the startup check can have reported the damage.
     mended(&client, repo, &damaged).await;
 }

@@ -1,5 +1,5 @@
-//! Who belongs to a cluster, with real nodes: witnesses, votes that move between regions, nodes that are emptied, removed
-//! or come back without their memory, and clusters that shall not be founded twice.
+//! Membership with real nodes: witnesses, voter placement, draining and removal, wiped data
+//! directories, and repeated bootstraps.
 
 use super::harness::{Client, Cluster, eventually, pack_bytes, raw, remove_file, scheme, state_of};
 use farshore_core::catalogue::{Command, Refusal, Reply};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const SESSION: SessionId = SessionId([9; 16]);
 
-/// All nodes of the cluster run, founded by some of them, and everybody is known.
+/// Starts all nodes with these initial voters and waits until all are up.
 async fn formed(mut cluster: Cluster, founders: &[usize]) -> (Cluster, Client) {
     for at in (0..cluster.slots.len()).rev() {
         let first = (at == founders[0]).then_some(founders);
@@ -35,7 +35,7 @@ async fn formed(mut cluster: Cluster, founders: &[usize]) -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// Positions of the voters, as a node sees them.
+/// The slot numbers of the voters, as node `at` sees them.
 fn voters(cluster: &Cluster, at: usize) -> BTreeSet<usize> {
     let voters = cluster.node(at).consensus().standing().voters;
     (0..cluster.slots.len()).filter(|n| voters.contains(&cluster.id(*n))).collect()
@@ -68,12 +68,13 @@ async fn apply(
     reply.map(|reply| reply.into_inner().epoch).map_err(ApiError::from_status)
 }
 
-/// Two regions and a witness: whichever region dies, the other goes on; and the witness never gets a shard.
+/// With two regions and a witness, the quorum survives the loss of a region. The witness accepts no
+/// shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_witness_keeps_the_quorum_of_two_regions() {
     let mut cluster = Cluster::new(&["x/a", "x/a", "x/b", "x/b", "y/w"]);
     cluster.slots[4].capacity = 0;
-    // The founders sit two and one; the witness was not among them.
+    // Two initial voters are in one region and one in the other. The witness is not among them.
     let (mut cluster, mut client) = formed(cluster, &[0, 1, 2]).await;
     eventually(20, "each region and the witness have one vote", || async {
         let voters = voters(&cluster, 4);
@@ -112,14 +113,14 @@ async fn a_witness_keeps_the_quorum_of_two_regions() {
     assert!(!client.status().await.stale);
 }
 
-/// The vote of a lost region goes to another region, and comes back with the region.
+/// A lost region's vote moves to another region, and moves back when the region returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_vote_of_a_lost_region_goes_elsewhere_and_comes_back() {
     let (mut cluster, client) = formed(Cluster::new(&["x/a", "x/b", "x/c", "x/a"]), &[0, 1, 2]).await;
     cluster.crash(2);
     eventually(25, "the second node of region a votes", || async { voters(&cluster, 1) == [0, 1, 3].into() })
         .await;
-    // One more may go now, which could not before.
+    // The quorum now tolerates one more failure.
     cluster.crash(0);
     eventually(20, "two of the three still commit", || async {
         let again = cluster.client("operator", 1);
@@ -146,7 +147,7 @@ async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins()
     let commit = client.upload(repo, SESSION, &pack_bytes(1, 300_000), &homes).await;
     client.commit(SESSION, vec![commit]).await;
 
-    // Region c has one node, and the packs want one shard in each region.
+    // Region c has one node, and each pack needs a shard in every region.
     let last = [change("drain", cluster.id(2))];
     let seen = plan(&client, &last).await;
     assert!(seen.refused.iter().any(|why| why.contains("find no other node")), "{:?}", seen.refused);
@@ -164,7 +165,7 @@ async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins()
         |at: usize| seen.nodes.iter().find(|n| n.node.as_ref().unwrap().id == cluster.id(at).0).unwrap();
     assert!(row(0).before > 0 && row(0).after == 0 && row(3).after == row(0).before);
 
-    // Staged by one, changed by another meanwhile: the first does not enact what it has not seen.
+    // A second admin restages the change, so the first admin's apply is rejected as stale.
     let stage =
         wire::StageTopologyRequest { request: raw(&[2; 16]), epoch: seen.epoch, changes: first.to_vec() };
     let staged = client.admin.clone().stage_topology(stage).await.unwrap().into_inner().epoch;
@@ -173,7 +174,7 @@ async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins()
     client.admin.clone().stage_topology(other).await.unwrap();
     let late = apply(&client, 4, staged, None).await;
     assert!(matches!(&late, Err(ApiError::Exists(why)) if why.contains("epoch")), "{late:?}");
-    // A node that is silent for a moment cannot take what the drained one has.
+    // Retry, since a briefly unreachable node cannot accept the drained node's shards.
     eventually(20, "it is taken", || async { apply(&client, 5, staged + 1, None).await.is_ok() }).await;
     assert_eq!(apply(&client, 5, staged + 1, None).await, Ok(staged + 2), "asking again is harmless");
     let lost = apply(&client, 6, staged + 1, Some(&first)).await;
@@ -192,7 +193,7 @@ async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins()
     let why = tokio::time::timeout(Duration::from_secs(10), cluster.node(0).failed()).await.unwrap();
     assert!(cluster.node(0).is_retired(), "{why}");
 
-    // A lost node is removed for good, even if it held shards; a living one that holds some is not.
+    // A lost node can be removed even if it held shards. A live node that holds shards cannot.
     cluster.crash(4);
     eventually(25, "it is lost", || async {
         let mut admin = client.admin.clone();
@@ -203,13 +204,13 @@ async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins()
     let gone = [change("remove", cluster.id(4))];
     let seen = plan(&client, &gone).await;
     apply(&client, 7, seen.epoch, Some(&gone)).await.unwrap();
-    // If the lost one had the shard, it is made anew in a moment.
+    // If the lost node held the shard, wait for its repair.
     let held = [change("remove", cluster.id(3))];
     eventually(15, "removing the one that has its shards is refused", || async {
         plan(&client, &held).await.refused.iter().any(|why| why.contains("holds shards"))
     })
     .await;
-    // It was refused whatever it asked, and never heard why.
+    // A removed node that comes back must learn that it is retired.
     cluster.start(4, None).await;
     let why = tokio::time::timeout(Duration::from_secs(15), cluster.node(4).failed()).await.unwrap();
     assert!(cluster.node(4).is_retired(), "{why}");
@@ -223,8 +224,8 @@ async fn wait_for_state(client: &Client, node: NodeId, wanted: NodeState) {
     .await;
 }
 
-/// Regression: it was planned for nothing, and the node deleted it a while after it was back. So a pack was lost for good although
-/// enough of its shards were there.
+/// A returning node's obsolete shard must be reused if the pack is otherwise unreadable. Deleting
+/// it would lose the pack.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_returned_node_still_has_makes_a_lost_pack_readable() {
     let regions = ["x/a", "x/b", "x/c", "x/d", "x/e", "x/f", "x/g"];
@@ -259,7 +260,7 @@ async fn what_a_returned_node_still_has_makes_a_lost_pack_readable() {
     .await;
 }
 
-/// Its packs were weighed as if it were where it had been, and one region held too much of them for ever.
+/// Otherwise one region would keep too many shards of the node's packs forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_node_holds_is_spread_anew_when_it_comes_back_in_another_region() {
     let (mut cluster, mut client) =
@@ -283,7 +284,8 @@ async fn what_a_node_holds_is_spread_anew_when_it_comes_back_in_another_region()
     .await;
 }
 
-/// Nobody could be asked when it started; so it learns it from the first who calls.
+/// The node has no peers to ask at startup, so it learns of the mismatch from the first incoming
+/// call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_directory_is_refused_although_nobody_could_be_asked() {
     let (mut cluster, mut client) = formed(Cluster::new(&["x/a", "x/b", "x/c"]), &[0, 1, 2]).await;
@@ -302,7 +304,8 @@ async fn a_node_that_lost_its_directory_is_refused_although_nobody_could_be_aske
     })
     .await;
 
-    // That one is lost after all. In the other nothing was promised, so that it only has to lose its owner's name.
+    // Treat the original directory as lost. The empty one holds no Raft state, so removing its
+    // identity file frees it for a new node.
     cluster.stop(2).await;
     cluster.renew_key(2);
     remove_file(&empty.join("identity"));
@@ -329,7 +332,7 @@ async fn a_cluster_is_founded_once() {
     let again = cluster.node(1).consensus().propose(form).await.unwrap();
     assert_eq!(again, Reply::Refused(Refusal::AlreadyFormed));
 
-    // Two strangers to it want to found another with one of its nodes.
+    // Two new nodes try to bootstrap a second cluster with a member of the first.
     let formed = cluster.node(1).view().unwrap();
     let founders = [3, 4, 1];
     let seeds = founders
@@ -343,7 +346,7 @@ async fn a_cluster_is_founded_once() {
     assert!(!cluster.node(4).consensus().has_begun().await.unwrap());
     assert!(cluster.node(1).view().unwrap().applied() >= formed.applied());
 
-    // While the one that knows cannot be asked, nothing is founded at all.
+    // While that member is unreachable, the bootstrap waits.
     three.1.stop().await;
     three.0.kill();
     cluster.crash(1);
@@ -355,7 +358,7 @@ async fn a_cluster_is_founded_once() {
     assert!(!three.1.consensus().has_begun().await.unwrap());
 }
 
-/// It said that it lived, so its vote and its shards counted for ever.
+/// Its heartbeats still arrive, but they must not keep its vote and its shards counted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_nobody_can_call_is_given_up() {
     let (mut cluster, client) = formed(Cluster::new(&["x/a", "x/b", "x/c"]), &[0, 1, 2]).await;
@@ -363,19 +366,20 @@ async fn a_node_that_nobody_can_call_is_given_up() {
     cluster.start_behind_a_router(2).await;
     wait_for_state(&client, cluster.id(2), NodeState::Lost).await;
 
-    // Its operator corrects the address and starts it again at once.
+    // The operator corrects the address and restarts the node.
     cluster.stop(2).await;
     cluster.start(2, None).await;
     wait_for_state(&client, cluster.id(2), NodeState::Up).await;
 
-    // Without its shards it is given up, too. It goes on calling, or its leader would think that nobody can.
+    // A node that loses its shard storage also becomes lost. It keeps calling, or the leader would
+    // consider itself unreachable.
     remove_file(&cluster.dir(2).join("shards/here"));
     wait_for_state(&client, cluster.id(2), NodeState::Lost).await;
     let leader = (0..2).map(|at| cluster.node(at).consensus()).find(|node| node.is_leader()).unwrap();
     assert!(leader.calls(cluster.id(2), Duration::from_secs(3)));
 }
 
-/// What the catalogue knew of addresses went before the configuration, and they never found each other.
+/// Configured addresses must override the stale ones in the catalogue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_all_moved_while_they_were_down_find_each_other() {
     let (mut cluster, client) = formed(Cluster::new(&["x/a", "x/b", "x/c"]), &[0, 1, 2]).await;

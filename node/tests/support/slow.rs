@@ -1,4 +1,4 @@
-//! A disk that is about to die: every byte is there, and comes late.
+//! A disk that returns correct data slowly.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Reads take so many milliseconds longer.
+/// Extra latency of each read, in milliseconds.
 #[derive(Clone, Default)]
 pub struct Delay(Arc<AtomicU64>);
 
