@@ -1,14 +1,14 @@
-//! A Farshore storage node: keeps shards, takes part in the catalogue's consensus, answers clients and heals what is
-//! lost.
+//! A Farshore storage node: stores shards, replicates the catalogue with Raft, serves clients and
+//! repairs lost shards.
 //!
-//! Read downwards: a module uses only those below it. A node links no decryption code and never sees a plaintext, a
-//! name or a key of a client.
+//! The modules are listed top-down, and each uses only those below it. A node links no decryption
+//! code and never sees a client's plaintext, file names or keys.
 
-pub mod rescue;
+pub mod recovery;
 
 pub mod run;
 
-pub mod restore;
+pub mod replica_reset;
 
 pub mod listen;
 
@@ -16,7 +16,7 @@ pub mod bootstrap;
 
 pub mod rpc;
 
-pub mod recover;
+pub mod catalogue_rebuild;
 
 pub mod maintain;
 
@@ -45,4 +45,4 @@ pub(crate) mod testkit;
 
 mod aliases;
 #[doc(hidden)]
-pub use bootstrap as form;
+pub use aliases::consensus::root::*;

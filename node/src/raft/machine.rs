@@ -5,8 +5,8 @@
 //! An entry that this replica cannot apply stops it. Skipping the entry would make the replicas
 //! diverge.
 
-use super::image::{Frozen, Image, Images, open_note, seal_note};
-use super::passport::Passport;
+use super::peer_identity::Passport;
+use super::snapshot::{Frozen, Image, Images, open_note, seal_note};
 use super::types::{
     Entry, LogId, Payload, PayloadError, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types,
 };

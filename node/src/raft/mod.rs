@@ -6,7 +6,7 @@
 //!
 //! In this module, "snapshot" means a Raft snapshot of the catalogue, never a backup snapshot.
 
-pub mod reseat;
+pub mod force_new_cluster;
 
 pub mod membership;
 
@@ -16,11 +16,11 @@ pub mod calls;
 
 pub mod network;
 
-pub mod passport;
+pub mod peer_identity;
 
 pub mod machine;
 
-pub mod image;
+pub mod snapshot;
 
 pub mod log;
 
@@ -28,15 +28,12 @@ pub mod mark;
 
 pub mod era;
 
-pub mod timekeeper;
+pub mod clock;
 
 pub mod types;
 
 #[cfg(test)]
-mod cluster_test;
-
-#[cfg(test)]
-mod store_test;
+mod tests;
 
 #[cfg(test)]
 mod testkit;
@@ -44,14 +41,17 @@ mod testkit;
 pub use calls::ConsensusError;
 pub use log::RaftStoreError;
 
+#[doc(hidden)]
+pub use crate::aliases::consensus::raft::*;
+
 use crate::catalogue::Catalogue;
+use crate::raft::clock::{Asked, TimeKeeper};
 use crate::raft::era::{Behind, era_of};
-use crate::raft::image::{Image, ImageParts, Images, refused};
 use crate::raft::log::{LogReader, LogStore};
 use crate::raft::machine::Machine;
 use crate::raft::network::{Heard, Network, Ways};
-use crate::raft::passport::Passport;
-use crate::raft::timekeeper::{Asked, TimeKeeper};
+use crate::raft::peer_identity::Passport;
+use crate::raft::snapshot::{Image, ImageParts, Images, refused};
 use crate::raft::types::{Entry, Metrics, Replica, ScopedRuntime, Snapshot, SnapshotMeta, Vote};
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv};

@@ -7,8 +7,8 @@
 //! meanwhile.
 
 use super::era::{self, Behind, era_of};
-use super::image::{Image, Images, Moved};
-use super::passport::Passport;
+use super::peer_identity::Passport;
+use super::snapshot::{Image, Images, Moved};
 use super::types::{LogId, MESSAGE_VERSION, Snapshot, Types, Vote, open_message, seal_message};
 use farshore_core::host::task::Owned;
 use farshore_core::id::NodeId;

@@ -4,7 +4,7 @@
 //! task's random stream. A simulated run is therefore deterministic, and a simulated crash ends
 //! every task of a node.
 
-use super::image::Image;
+use super::snapshot::Image;
 use bytes::Bytes;
 use farshore_core::catalogue::command::COMMAND_VERSION;
 use farshore_core::catalogue::{Proposal, Reply};

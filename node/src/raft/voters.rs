@@ -233,5 +233,4 @@ fn spare(chosen: &[&Candidate]) -> isize {
 }
 
 #[cfg(test)]
-#[path = "voters_test.rs"]
 mod tests;

@@ -291,5 +291,4 @@ impl Said {
 }
 
 #[cfg(test)]
-#[path = "passport_test.rs"]
 mod tests;

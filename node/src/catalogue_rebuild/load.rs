@@ -4,11 +4,11 @@
 
 use super::chain::{Chain, Export};
 use super::inventory::fetch;
-use super::patience::insist;
+use super::retry::insist;
 use super::{Ground, Sightings};
 use crate::catalogue::{Catalogue, CatalogueError, ImageReader, Part};
+use crate::raft::force_new_cluster::open_entry;
 use crate::raft::machine::Machine;
-use crate::raft::reseat::open_entry;
 use farshore_core::id::{ExportId, StripeId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 

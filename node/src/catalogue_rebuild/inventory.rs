@@ -169,7 +169,7 @@ pub async fn assemble(ground: &Ground, sightings: &Sightings, silent: usize) -> 
     // Parts that were being written or deleted when the cluster failed have too few shards.
     let missed = few.iter().filter(|(_, seen)| seen.shards.len() + silent >= seen.info.scheme.k()).count();
     gone += (few.len() - missed) as u64;
-    let mut pauses = patience::pauses();
+    let mut pauses = retry::pauses();
     loop {
         let mut failed = Vec::new();
         for (stripe, seen) in left {

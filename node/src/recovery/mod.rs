@@ -1,15 +1,15 @@
 //! Disaster recovery.
 
 use crate::catalogue::Catalogue;
+use crate::catalogue_rebuild::{self, Ground};
 use crate::config::Config;
 use crate::identity::{Claim, Identity};
 use crate::listen::{Listening, listen};
 use crate::maintain::scrub::suspects::Reports;
 use crate::raft::RaftStoreError;
-use crate::raft::passport::Passport;
-use crate::raft::reseat::{self, Found, ReseatError, Seat, Unfinished};
-use crate::recover::{self, Ground};
-use crate::restore::{self, RestoreError};
+use crate::raft::force_new_cluster::{self, Found, ReseatError, Seat, Unfinished};
+use crate::raft::peer_identity::Passport;
+use crate::replica_reset::{self, RestoreError};
 use crate::rpc;
 use crate::run::{StartError, check_cluster, own_id, own_record};
 use crate::store::{ShardStore, StoreError, StoreOptions};
@@ -43,7 +43,7 @@ impl Rescue {
         let options = StoreOptions { capacity: config.capacity, reserve: DISK_RESERVE_BYTES };
         let (store, audit) = ShardStore::open(&host, config.cluster, options).await?;
         tracing::info!(?audit, "shards audited");
-        let (remains, replica) = recover::remains(&host).await;
+        let (remains, replica) = catalogue_rebuild::remains(&host).await;
         tracing::info!(?remains, "looked for a replica");
 
         let listener = host.net.listen(&config.listen).await;
@@ -158,21 +158,24 @@ pub async fn recover_quorum(
     let id = own_id(&tls, &config)?;
     let identity = Identity { cluster: config.cluster, node: id };
     claim_what_is_there(&host, identity).await?;
-    if reseat::is_damaged(host.disk.as_ref()).await.map_err(|e| StartError::from(RestoreError::Io(e)))? {
+    if force_new_cluster::is_damaged(host.disk.as_ref())
+        .await
+        .map_err(|e| StartError::from(RestoreError::Io(e)))?
+    {
         return Err(QuorumError::Damaged);
     }
     let kv = host.kv.open(KvRole::Catalogue).await.map_err(StartError::from)?;
     let catalogue = Catalogue::open(kv.clone()).map_err(StartError::from)?;
     check_cluster(&catalogue, &config)?;
-    let unfinished = reseat::unfinished(host.disk.as_ref()).await.map_err(RaftStoreError::Io);
+    let unfinished = force_new_cluster::unfinished(host.disk.as_ref()).await.map_err(RaftStoreError::Io);
     let unfinished = unfinished.map_err(StartError::from)?;
     if unfinished == Some(Unfinished::Rebuild) {
         return Err(QuorumError::HalfRebuilt);
     }
-    let found = reseat::inspect(kv.clone(), host.disk.clone(), &catalogue).await?;
+    let found = force_new_cluster::inspect(kv.clone(), host.disk.clone(), &catalogue).await?;
     may_go_on(&found, unfinished, id)?;
     let view = catalogue.view().map_err(StartError::from)?;
-    if recover::is_retired(&view, id).map_err(StartError::from)? {
+    if catalogue_rebuild::is_retired(&view, id).map_err(StartError::from)? {
         return Err(QuorumError::Retired);
     }
     if confirmed != Some(config.cluster.to_string().as_str()) {
@@ -184,14 +187,14 @@ pub async fn recover_quorum(
     refuse_if_any_answers(&host, &tls, everybody(id, seeds, &found, known)).await?;
     // The `identity` file is stored beside the replica. A node that lost both but kept its shards
     // has a new incarnation.
-    reseat::take_in_all(kv.clone(), host.disk.clone(), &catalogue).await?;
-    recover::forget_directories(&catalogue).map_err(StartError::from)?;
+    force_new_cluster::take_in_all(kv.clone(), host.disk.clone(), &catalogue).await?;
+    catalogue_rebuild::forget_directories(&catalogue).map_err(StartError::from)?;
     catalogue.flush().await.map_err(StartError::from)?;
     let view = catalogue.view().map_err(StartError::from)?;
     let own = own_record(id, &config, &config.listen);
-    let members = recover::members(&view, &own).map_err(StartError::from)?;
+    let members = catalogue_rebuild::members(&view, &own).map_err(StartError::from)?;
     let seat = Seat::after(found.era, host.clock.now_ms(), &catalogue, id, members);
-    reseat::reseat(kv, host.disk.clone(), &catalogue, &seat).await?;
+    force_new_cluster::reseat(kv, host.disk.clone(), &catalogue, &seat).await?;
     tracing::warn!(?found, ?seat, "this node goes on alone, by an operator's order");
     Ok((found, seat.era))
 }
@@ -271,7 +274,7 @@ pub enum RejoinError {
 /// Checks that a stopped node may discard its replica: a leader must confirm that it is no voter,
 /// or remove it from the voters. Returns a description of the replica.
 ///
-/// The caller then moves the replica's files away and calls [`recover::forget`]. Until then the
+/// The caller then moves the replica's files away and calls [`catalogue_rebuild::forget`]. Until then the
 /// replica is intact.
 pub async fn may_rejoin(
     host: Host,
@@ -286,8 +289,8 @@ pub async fn may_rejoin(
     if let Err(KvError::InUse) = host.kv.open(KvRole::Catalogue).await {
         return Err(RejoinError::Running);
     }
-    let (remains, replica) = recover::remains(&host).await;
-    let others = restore::others(&config, replica, id);
+    let (remains, replica) = catalogue_rebuild::remains(&host).await;
+    let others = replica_reset::others(&config, replica, id);
     if confirmed != Some(config.cluster.to_string().as_str()) {
         return Err(RejoinError::Unconfirmed(remains.words, config.cluster));
     }
@@ -300,7 +303,7 @@ pub async fn may_rejoin(
         let answers = futures_util::future::join_all(asked).await;
         let refusal = match answers.into_iter().flatten().max() {
             Some(false) => return Ok(remains.words),
-            Some(true) => match restore::give_up_vote(&host, &tls, &others, &passport).await {
+            Some(true) => match replica_reset::give_up_vote(&host, &tls, &others, &passport).await {
                 Ok(()) => return Ok(remains.words),
                 Err(why) => RejoinError::Votes(why),
             },

@@ -2,17 +2,19 @@
 //! and by snapshot, and recovery.
 #![expect(clippy::disallowed_methods, reason = "tests stand outside the seams")]
 
-use super::image::{Frozen, Moved, seal_note};
-use super::mark::MARK_FILE;
-use super::membership::MembershipError;
-use super::passport::Passport;
-use super::reseat::{Seat as NewSeat, Unfinished, inspect, is_whole, reseat, reseat_rebuilt, unfinished};
-use super::testkit::SlotDisk;
-use super::types::{LogId, MESSAGE_VERSION, Types, Vote, seal_message};
-use super::{Consensus, ConsensusError, RaftStoreError, RaftTuning};
 use crate::catalogue::{Catalogue, NoteKey};
 use crate::identity::{Claim, Identity};
 use crate::kv::memory::MemoryKv;
+use crate::raft::force_new_cluster::{
+    Seat as NewSeat, Unfinished, inspect, is_whole, reseat, reseat_rebuilt, unfinished,
+};
+use crate::raft::mark::MARK_FILE;
+use crate::raft::membership::MembershipError;
+use crate::raft::peer_identity::Passport;
+use crate::raft::snapshot::{Frozen, Moved, seal_note};
+use crate::raft::testkit::SlotDisk;
+use crate::raft::types::{LogId, MESSAGE_VERSION, Types, Vote, seal_message};
+use crate::raft::{Consensus, ConsensusError, RaftStoreError, RaftTuning};
 use crate::rpc::raft::{HeartbeatSink, RaftService};
 use async_trait::async_trait;
 use farshore_core::catalogue::{Command, Reply, RepoRecord, SnapshotKind, SnapshotRecord};

@@ -5,13 +5,13 @@
 //! votes and acknowledgements. It then moves the corrupt store aside and resyncs like a joining
 //! node. It serves its shards while it waits for the leader.
 
+use crate::catalogue_rebuild::{self, Replica};
 use crate::config::Config;
 use crate::identity::{Claim, IdentityError};
 use crate::listen::listen;
 use crate::maintain::scrub::suspects::Reports;
-use crate::raft::passport::Passport;
-use crate::raft::reseat;
-use crate::recover::{self, Replica};
+use crate::raft::force_new_cluster;
+use crate::raft::peer_identity::Passport;
 use crate::rpc;
 use crate::store::{ShardStore, StoreError, StoreOptions};
 use farshore_core::host::{Host, KvError};
@@ -67,7 +67,7 @@ pub async fn restore(
         rpc::shard_routes(config.cluster, store.clone(), Arc::new(Reports::default()), &config.admins);
     let listening = listen(listener, tls.clone(), routes);
 
-    let (_, replica) = recover::remains(host).await;
+    let (_, replica) = catalogue_rebuild::remains(host).await;
     let others = others(config, replica, claim.owner.node);
     let passport = Passport::new(claim, host.disk.clone());
     while let Err(why) = give_up_vote(host, tls, &others, &passport).await {
@@ -87,7 +87,7 @@ pub(crate) async fn put_away(host: &Host, claim: Claim) -> Result<Claim, Restore
     host.kv.put_away().await?;
     // The node will adopt the bootstrap id of its next leader, which may have none after a rebuild.
     let claim = claim.join(0, host.disk.as_ref()).await?;
-    reseat::forget_promises(host.disk.clone()).await.map_err(RestoreError::Io)?;
+    force_new_cluster::forget_promises(host.disk.clone()).await.map_err(RestoreError::Io)?;
     Ok(claim)
 }
 

@@ -15,23 +15,23 @@ pub mod listing;
 
 pub mod chain;
 
-pub mod patience;
+pub mod retry;
 
 #[cfg(test)]
 mod testkit;
 
 #[cfg(test)]
-mod recover_test;
+mod tests;
 
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey, View};
+use crate::catalogue_rebuild::chain::{Chain, Export, choose};
+use crate::catalogue_rebuild::inventory::{Inventory, Sighting};
 use crate::identity::{IdentityError, leave_founding};
 use crate::raft::RaftStoreError;
 use crate::raft::era::era_of;
-use crate::raft::image::{open_note, seal_note};
-use crate::raft::reseat::{self, ReseatError, Seat, Unfinished};
+use crate::raft::force_new_cluster::{self, ReseatError, Seat, Unfinished};
+use crate::raft::snapshot::{open_note, seal_note};
 use crate::raft::types::LogId;
-use crate::recover::chain::{Chain, Export, choose};
-use crate::recover::inventory::{Inventory, Sighting};
 use crate::store::{ShardStore, forget_place};
 use farshore_core::health::NodeHealth;
 use farshore_core::host::task::Owned;
@@ -186,7 +186,7 @@ impl Replica {
 
 /// Opens the local replica and classifies its state.
 pub async fn remains(host: &Host) -> (Remains, Option<Replica>) {
-    let era = reseat::era_of_mark(host.disk.clone()).await;
+    let era = force_new_cluster::era_of_mark(host.disk.clone()).await;
     let broken = |why: String| (Remains { era, last: 0, free: false, words: why }, None);
     let kv = match host.kv.open(KvRole::Catalogue).await {
         Ok(kv) => kv,
@@ -197,15 +197,16 @@ pub async fn remains(host: &Host) -> (Remains, Option<Replica>) {
         Err(why) => return broken(format!("its catalogue does not open: {why}")),
     };
     let (applied, disk) = (catalogue.applied(), host.disk.as_ref());
-    let damaged = match tokio::try_join!(reseat::unfinished(disk), reseat::is_damaged(disk)) {
-        // Any log here belongs to the interrupted rebuild.
-        Ok((Some(Unfinished::Rebuild), _)) => {
-            return (free(era, HALF_REBUILT), Some(Replica { kv, catalogue }));
-        }
-        Ok((Some(Unfinished::Quorum) | None, damaged)) => damaged,
-        Err(why) => return broken(format!("its files cannot be read: {why}")),
-    };
-    let remains = match reseat::inspect(kv.clone(), host.disk.clone(), &catalogue).await {
+    let damaged =
+        match tokio::try_join!(force_new_cluster::unfinished(disk), force_new_cluster::is_damaged(disk)) {
+            // Any log here belongs to the interrupted rebuild.
+            Ok((Some(Unfinished::Rebuild), _)) => {
+                return (free(era, HALF_REBUILT), Some(Replica { kv, catalogue }));
+            }
+            Ok((Some(Unfinished::Quorum) | None, damaged)) => damaged,
+            Err(why) => return broken(format!("its files cannot be read: {why}")),
+        };
+    let remains = match force_new_cluster::inspect(kv.clone(), host.disk.clone(), &catalogue).await {
         Ok(found) if found.pristine && applied == 0 => free(era, "none"),
         Ok(found) if found.pristine => free(era, HALF_REBUILT),
         // The store is empty, and only the high-water mark is left.
@@ -380,7 +381,7 @@ pub async fn rebuild(
     let clock_ms = ground.host.clock.now_ms();
     let seat = Seat::after(eras.max().unwrap_or(0), clock_ms, &store.catalogue, ground.own.id, members);
     result.era = seat.era;
-    reseat::reseat_rebuilt(store.kv, ground.host.disk.clone(), &store.catalogue, &seat).await?;
+    force_new_cluster::reseat_rebuilt(store.kv, ground.host.disk.clone(), &store.catalogue, &seat).await?;
     result.done = true;
     replica.1 = Some(result.clone());
     tracing::warn!(?result, "catalogue rebuilt from exports");
@@ -423,7 +424,7 @@ pub fn forget_directories(catalogue: &Catalogue) -> Result<(), CatalogueError> {
 pub async fn forget(host: &Host) -> Result<(), RecoverError> {
     forget_place(host.disk.as_ref()).await?;
     leave_founding(host.disk.as_ref()).await?;
-    Ok(reseat::forget_promises(host.disk.clone()).await?)
+    Ok(force_new_cluster::forget_promises(host.disk.clone()).await?)
 }
 
 /// Fails if another node is rebuilding.

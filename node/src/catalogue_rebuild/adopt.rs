@@ -10,10 +10,10 @@
 use super::Ground;
 use super::inventory::{Remote, Sighting, fetch, sight};
 use super::listing::{self, Listing, Trace, Traces, Walk};
-use super::patience::insist;
+use super::retry::insist;
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey};
-use crate::raft::image::open_note;
 use crate::raft::machine::Machine;
+use crate::raft::snapshot::open_note;
 use crate::raft::types::{Entry, EntryPayload, LogId, Payload};
 use bytes::Bytes;
 use farshore_core::catalogue::{
@@ -279,7 +279,7 @@ mod tests {
     use super::super::testkit::Map;
     use super::*;
     use crate::kv::memory::MemoryKv;
-    use crate::raft::image::seal_note;
+    use crate::raft::snapshot::seal_note;
     use farshore_core::catalogue::{PackKind, RepoRecord};
     use farshore_core::erasure::Scheme;
     use farshore_core::id::{ChunkId, ClusterId, PackId, RepoId, ShardHash};

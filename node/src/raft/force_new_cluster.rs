@@ -6,10 +6,10 @@
 //! They may have been acknowledged, and no quorum is left to say otherwise.
 
 use super::era::{era_of, first_term, next_era};
-use super::image::open_note;
 use super::log::{LogStore, RaftStoreError};
 use super::machine::Machine;
 use super::mark::{MARK_FILE, Mark, MarkError};
+use super::snapshot::open_note;
 use super::types::{Entry, LogId, Payload, PayloadError, StoredMembership, Vote, open_message, seal_message};
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey};
 use bytes::Bytes;

@@ -1,19 +1,19 @@
 //! Runs openraft's storage suite on both engines. Also checks that a log which lost an entry, a
 //! vote or its mark is rejected, and that all state survives a restart.
 
-use super::image::Image;
-use super::log::{LogStore, RaftStoreError};
-use super::machine::Machine;
-use super::mark::{MARK_FILE, MarkError};
-use super::passport::{Passport, Purpose};
-use super::testkit::SlotDisk;
-use super::types::{Entry, LogId, Payload, Snapshot, StorageError, Types, Vote};
 use crate::catalogue::Catalogue;
 use crate::identity::{Claim, Identity};
 use crate::kv::RealKv;
 use crate::kv::memory::MemoryKv;
 use crate::kv::record::seal_record;
 use crate::kv::testkit::Watched;
+use crate::raft::log::{LogStore, RaftStoreError};
+use crate::raft::machine::Machine;
+use crate::raft::mark::{MARK_FILE, MarkError};
+use crate::raft::peer_identity::{Passport, Purpose};
+use crate::raft::snapshot::Image;
+use crate::raft::testkit::SlotDisk;
+use crate::raft::types::{Entry, LogId, Payload, Snapshot, StorageError, Types, Vote};
 use farshore_core::catalogue::command::COMMAND_VERSION;
 use farshore_core::catalogue::{Actor, Command, Proposal, Reply};
 use farshore_core::host::Disk;

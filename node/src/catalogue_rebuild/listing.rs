@@ -1,7 +1,7 @@
 //! Merges the shard lists of many nodes, stripe by stripe. Every node lists its shards in the same
 //! order, so only one page per node is held in memory.
 
-use super::patience::insist;
+use super::retry::insist;
 use async_trait::async_trait;
 use farshore_core::id::{NodeId, PackId, RepoId, ShardHash, ShardId, StripeId};
 use farshore_core::limits::{HEADERS_READ_MAX, LISTED_HELD_MAX, LISTED_SHARDS_MAX};

@@ -8,9 +8,9 @@ use crate::identity::{Claim, Identity};
 use crate::kv::RealKv;
 use crate::kv::memory::MemoryKv;
 use crate::kv::record::seal_record;
-use crate::raft::passport::Passport;
+use crate::raft::peer_identity::Passport;
 use crate::raft::{Consensus, RaftTuning};
-use crate::restore;
+use crate::replica_reset;
 use crate::store::StoreOptions;
 use farshore_core::catalogue::{Actor, Command, Proposal, Reply};
 use farshore_core::host::WallClock;
@@ -150,7 +150,7 @@ async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it
     let host = host(dir.path());
     let Replica { kv, catalogue } = half_built(&host).await;
     let seat = Seat { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
-    reseat::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
     drop((kv, catalogue));
     let (whole, replica) = remains(&host).await;
     assert!(!whole.free && whole.last == 9, "{whole:?}");
@@ -162,7 +162,7 @@ async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it
     assert!(half.free && half.last == 0 && half.words == HALF_REBUILT, "{half:?}");
     let Replica { kv, catalogue } = replica.unwrap();
     let seat = Seat { era: 6, ..seat };
-    reseat::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
     drop((kv, catalogue));
     let (whole, replica) = remains(&host).await;
     assert_eq!((whole.free, whole.era, whole.last), (false, 6, 9), "{whole:?}");
@@ -180,13 +180,13 @@ async fn a_rebuilt_replica_is_not_the_damaged_one_that_it_replaces() {
     let host = host(dir.path());
     let seat = Seat { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
     let Replica { kv, catalogue } = half_built(&host).await;
-    reseat::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
-    reseat::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    force_new_cluster::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
+    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
     drop((kv, catalogue));
-    assert!(!reseat::is_damaged(host.disk.as_ref()).await.unwrap());
+    assert!(!force_new_cluster::is_damaged(host.disk.as_ref()).await.unwrap());
     assert_eq!(remains(&host).await.0.last, 9);
     // A replica that is marked as corrupt is unusable even if it can be read.
-    reseat::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
+    force_new_cluster::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
     let damaged = Remains { era: 5, last: 0, free: false, words: "damaged".into() };
     assert_eq!(remains(&host).await.0, damaged);
 }
@@ -211,11 +211,11 @@ async fn a_replica_that_is_given_up_belongs_to_no_founding() {
     let (claim, _) = owner.claim(host.disk.as_ref(), host.entropy.as_ref()).await.unwrap();
     let founded = claim.join(4, host.disk.as_ref()).await.unwrap();
     drop(half_built(&host).await);
-    reseat::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
-    assert_eq!(restore::put_away(&host, founded).await.unwrap(), claim);
+    force_new_cluster::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
+    assert_eq!(replica_reset::put_away(&host, founded).await.unwrap(), claim);
     assert_eq!(owner.claim(host.disk.as_ref(), host.entropy.as_ref()).await.unwrap().0, claim);
     let (left, _) = remains(&host).await;
-    assert!(left.free && !reseat::is_damaged(host.disk.as_ref()).await.unwrap(), "{left:?}");
+    assert!(left.free && !force_new_cluster::is_damaged(host.disk.as_ref()).await.unwrap(), "{left:?}");
 }
 
 fn node(id: u64) -> NodeRecord {
@@ -288,7 +288,7 @@ async fn a_clock_that_runs_ahead_does_not_end_the_rest_after_a_recovery() {
     // The first node becomes the only voter, and the second its learner.
     let members = [1, 2].map(|id| (NodeId(id), node(id).addr)).into();
     let seat = Seat::after(0, now_ms, &catalogue, NodeId(1), members);
-    reseat::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
     let owner = Identity { cluster: CLUSTER, node: NodeId(2) };
     let passport = Passport::new(Claim { owner, incarnation: 2, formation: 1 }, host.disk.clone());
     let (peers, tuning) = (peers(&host), RaftTuning::default());

@@ -1,0 +1,4 @@
+//! Tests that span several Raft modules.
+
+mod cluster;
+mod store;
