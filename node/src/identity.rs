@@ -2,6 +2,9 @@
 //! refuses to start on another's directory, because it would serve shards and votes that are not
 //! its own.
 
+#[doc(hidden)]
+pub use crate::aliases::consensus::identity::*;
+
 use farshore_core::host::{Disk, Entropy, publish, random};
 use farshore_core::id::{ClusterId, NodeId, sum_parts};
 use std::io;
@@ -154,7 +157,7 @@ impl Claim {
 
 /// Clears the bootstrap id of a node that has discarded its replica. The node adopts the id of its
 /// next leader, and a cluster that lost every replica may have none.
-pub async fn leave_founding(disk: &dyn Disk) -> Result<(), IdentityError> {
+pub async fn clear_bootstrap_id(disk: &dyn Disk) -> Result<(), IdentityError> {
     if Identity::is_claimed(disk).await? {
         let claim = Claim::decode(&disk.read(IDENTITY_FILE, 0, LEN + 1).await?)?;
         claim.join(0, disk).await?;
@@ -193,14 +196,14 @@ mod tests {
     /// A cluster that lost every replica may have no bootstrap id. A node that kept its old one
     /// would reject that cluster.
     #[tokio::test]
-    async fn whoever_leaves_a_founding_keeps_all_else() {
+    async fn clearing_the_bootstrap_id_changes_nothing_else() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(dir.path());
-        leave_founding(&disk).await.unwrap();
-        assert!(!Identity::is_claimed(&disk).await.unwrap(), "nobody's directory stays nobody's");
+        clear_bootstrap_id(&disk).await.unwrap();
+        assert!(!Identity::is_claimed(&disk).await.unwrap(), "an unclaimed directory stays unclaimed");
         let (claim, _) = OWNER.claim(&disk, &OsEntropy).await.unwrap();
         claim.join(4, &disk).await.unwrap();
-        leave_founding(&disk).await.unwrap();
+        clear_bootstrap_id(&disk).await.unwrap();
         assert_eq!(OWNER.claim(&disk, &OsEntropy).await.unwrap(), (claim, Opened::Ours));
     }
 

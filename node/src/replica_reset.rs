@@ -10,8 +10,8 @@ use crate::config::Config;
 use crate::identity::{Claim, IdentityError};
 use crate::listen::listen;
 use crate::maintain::scrub::suspects::Reports;
-use crate::raft::force_new_cluster;
-use crate::raft::peer_identity::Passport;
+use crate::raft::damage;
+use crate::raft::peer_identity::PeerIdentity;
 use crate::rpc;
 use crate::store::{ShardStore, StoreError, StoreOptions};
 use farshore_core::host::{Host, KvError};
@@ -29,7 +29,7 @@ use std::time::Duration;
 
 /// Why a corrupt replica could not be discarded. The lack of a leader is not an error.
 #[derive(Debug, thiserror::Error)]
-pub enum RestoreError {
+pub enum ResetError {
     /// The shard store cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -53,47 +53,51 @@ const ASK_PAUSE: Duration = Duration::from_secs(2);
 /// Leaves the Raft membership and discards the corrupt replica, so that the node can start with an
 /// empty one. Returns the updated claim. Waits indefinitely for a leader. Cancel-safe: every step
 /// is idempotent.
-pub async fn restore(
+pub async fn reset_replica(
     host: &Host,
     config: &Config,
     tls: &Arc<Tls>,
     claim: Claim,
-) -> Result<Claim, RestoreError> {
+) -> Result<Claim, ResetError> {
     let options = StoreOptions { capacity: config.capacity, reserve: DISK_RESERVE_BYTES };
     let (store, _) = ShardStore::open(host, config.cluster, options).await?;
     let listener = host.net.listen(&config.listen).await;
-    let listener = listener.map_err(|e| RestoreError::Listen(config.listen.clone(), e))?;
+    let listener = listener.map_err(|e| ResetError::Listen(config.listen.clone(), e))?;
     let routes =
         rpc::shard_routes(config.cluster, store.clone(), Arc::new(Reports::default()), &config.admins);
     let listening = listen(listener, tls.clone(), routes);
 
-    let (_, replica) = catalogue_rebuild::remains(host).await;
-    let others = others(config, replica, claim.owner.node);
-    let passport = Passport::new(claim, host.disk.clone());
-    while let Err(why) = give_up_vote(host, tls, &others, &passport).await {
-        tracing::warn!(why, "the damaged replica cannot be given up yet; shards are served meanwhile");
+    let (_, replica) = catalogue_rebuild::inspect_local_replica(host).await;
+    let other_nodes = other_nodes(config, replica, claim.owner.node);
+    let identity = PeerIdentity::new(claim, host.disk.clone());
+    while let Err(why) = give_up_vote(host, tls, &other_nodes, &identity).await {
+        tracing::warn!(why, "cannot discard the damaged replica yet; serving shards meanwhile");
         tokio::time::sleep(ASK_PAUSE).await;
     }
     listening.stop().await;
     drop(store);
 
     let claim = put_away(host, claim).await?;
-    tracing::warn!("the damaged replica was given up; this node learns the catalogue anew");
+    tracing::warn!("discarded the damaged replica; resyncing the catalogue from the other nodes");
     Ok(claim)
 }
 
 /// Moves the replica's store aside and resets the bootstrap id and the high-water mark.
-pub(crate) async fn put_away(host: &Host, claim: Claim) -> Result<Claim, RestoreError> {
+pub(crate) async fn put_away(host: &Host, claim: Claim) -> Result<Claim, ResetError> {
     host.kv.put_away().await?;
     // The node will adopt the bootstrap id of its next leader, which may have none after a rebuild.
     let claim = claim.join(0, host.disk.as_ref()).await?;
-    force_new_cluster::forget_promises(host.disk.clone()).await.map_err(RestoreError::Io)?;
+    damage::reset_mark(host.disk.clone()).await.map_err(ResetError::Io)?;
     Ok(claim)
 }
 
 /// Every address of every other node, from the configuration and the replica, since either may be
 /// stale. Closes the replica, so that its store can be moved.
-pub(crate) fn others(config: &Config, replica: Option<Replica>, own: NodeId) -> BTreeSet<(NodeId, String)> {
+pub(crate) fn other_nodes(
+    config: &Config,
+    replica: Option<Replica>,
+    own: NodeId,
+) -> BTreeSet<(NodeId, String)> {
     let seeds = config.peers.iter().chain(config.bootstrap.iter().flatten());
     let seeds = seeds.map(|seed| (seed.id, seed.addr.clone()));
     let known = replica.iter().flat_map(Replica::nodes).filter(|node| node.state != NodeState::Retired);
@@ -105,17 +109,17 @@ pub(crate) fn others(config: &Config, replica: Option<Replica>, own: NodeId) -> 
 pub(crate) async fn give_up_vote(
     host: &Host,
     tls: &Arc<Tls>,
-    others: &BTreeSet<(NodeId, String)>,
-    passport: &Passport,
+    other_nodes: &BTreeSet<(NodeId, String)>,
+    identity: &PeerIdentity,
 ) -> Result<(), String> {
-    let mut last = "nobody is known to lead".to_string();
-    let (mut left, mut asked) = (Vec::from_iter(others.clone()), BTreeSet::new());
+    let mut last = "no leader is known".to_string();
+    let (mut left, mut asked) = (Vec::from_iter(other_nodes.clone()), BTreeSet::new());
     while let Some((node, addr)) = left.pop() {
         if !asked.insert((node, addr.clone())) {
             continue;
         }
-        let line = connect(host.net.clone(), tls.clone(), addr, Expect::Node(node));
-        match ask(line, passport, node).await {
+        let connection = connect(host.net.clone(), tls.clone(), addr, Expect::Node(node));
+        match ask(connection, identity, node).await {
             Ok(None) => return Ok(()),
             Ok(Some(leader)) => left.push((leader.id, leader.addr)),
             Err(why) => last = format!("{node}: {why}"),
@@ -125,9 +129,13 @@ pub(crate) async fn give_up_vote(
 }
 
 /// Returns `None` if this node was removed, or else the leader to ask.
-async fn ask(line: Channel, passport: &Passport, node: NodeId) -> Result<Option<NodeRecord>, ApiError> {
-    let mut client = channel::raft(line);
-    let call = client.give_up_vote(passport.stamp(node, GiveUpVoteRequest {}));
+async fn ask(
+    connection: Channel,
+    identity: &PeerIdentity,
+    node: NodeId,
+) -> Result<Option<NodeRecord>, ApiError> {
+    let mut client = channel::raft(connection);
+    let call = client.give_up_vote(identity.stamp(node, GiveUpVoteRequest {}));
     let answer = tokio::time::timeout(Duration::from_millis(RECOVERY_CALL_MS), call).await;
     let answer = answer.map_err(|_| ApiError::Unreachable("no answer in time".into()))?;
     let answer = answer.map_err(ApiError::from_status)?.into_inner();

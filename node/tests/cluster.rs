@@ -109,7 +109,7 @@ fn snapshot(repo: RepoId, ordinals: &[u64]) -> wire::CommitSnapshotRequest {
 }
 
 /// Whether the pack with this chunk is fully redundant and reads back correctly.
-async fn is_well(client: &Client, repo: RepoId, tag: u8) -> bool {
+async fn is_healthy(client: &Client, repo: RepoId, tag: u8) -> bool {
     let mut client = client.again();
     let Some(pack) = client.locate(repo, tag).await else { return false };
     let status = client.status().await;
@@ -121,13 +121,13 @@ async fn is_well(client: &Client, repo: RepoId, tag: u8) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_survives_rot_and_the_loss_of_a_node() {
+async fn a_backup_survives_bit_rot_and_the_loss_of_a_node() {
     let mut cluster = formed().await;
     let mut client = cluster.client("backup", 1);
     let repo = backed_up(&cluster, &mut client, 1).await;
     // On a busy machine a node may briefly be suspect.
-    eventually(10, "the new pack is well", || is_well(&client, repo, 1)).await;
-    strangers_are_refused(&cluster, &client, repo).await;
+    eventually(10, "the new pack is healthy", || is_healthy(&client, repo, 1)).await;
+    unauthorised_calls_are_refused(&cluster, &client, repo).await;
     attack::repair_is_not_forestalled(&cluster, &client, repo).await;
     attack::a_node_does_not_wait_behind_clients(&cluster, repo).await;
     every_node_knows_what_time_it_is(&cluster, repo).await;
@@ -138,12 +138,12 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
     let scrubbed = client.scrub().await;
     assert_eq!((scrubbed.checked, scrubbed.bad, scrubbed.missing), (1, 1, 0));
     let before = pack.stripe.generation;
-    eventually(15, "the rotten shard is rebuilt", || async {
+    eventually(15, "the corrupt shard is rebuilt", || async {
         let pack = client.again().locate(repo, 1).await;
-        pack.is_some_and(|pack| pack.stripe.generation > before) && is_well(&client, repo, 1).await
+        pack.is_some_and(|pack| pack.stripe.generation > before) && is_healthy(&client, repo, 1).await
     })
     .await;
-    eventually(5, "the leader has heard of it", || async {
+    eventually(5, "the leader has counted it", || async {
         client.again().status().await.repair.is_some_and(|repair| repair.bad_found == 1)
     })
     .await;
@@ -156,7 +156,7 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
     let before = pack.stripe.generation;
     eventually(15, "the vanished shard is rebuilt", || async {
         let pack = client.again().locate(repo, 1).await;
-        pack.is_some_and(|pack| pack.stripe.generation > before) && is_well(&client, repo, 1).await
+        pack.is_some_and(|pack| pack.stripe.generation > before) && is_healthy(&client, repo, 1).await
     })
     .await;
 
@@ -182,7 +182,7 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
                 .is_some_and(|p| p.stripe.shards.iter().all(|s| s.node != Some(cluster.id(dead))))
     })
     .await;
-    eventually(10, "the rebuilt pack is well", || is_well(&client, repo, 1)).await;
+    eventually(10, "the rebuilt pack is healthy", || is_healthy(&client, repo, 1)).await;
 
     // Return: the node comes back up and deletes its obsolete shard.
     cluster.start(dead, None).await;
@@ -195,7 +195,7 @@ async fn a_backup_survives_rot_and_the_loss_of_a_node() {
     .await;
 }
 
-async fn strangers_are_refused(cluster: &Cluster, client: &Client, repo: RepoId) {
+async fn unauthorised_calls_are_refused(cluster: &Cluster, client: &Client, repo: RepoId) {
     let pack = pack_bytes(77, 1_000);
     let info = PackInfo {
         cluster: farshore_core::id::ClusterId([5; 16]),
@@ -251,7 +251,7 @@ async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused(
     let mut cluster = form(cluster).await;
     let mut client = cluster.client("backup", 2);
     let repo = backed_up(&cluster, &mut client, 1).await;
-    let nobody = SessionId([1; 16]);
+    let never_opened = SessionId([1; 16]);
     let renewed = |session: SessionId| {
         let mut catalogue = client.catalogue.clone();
         async move {
@@ -259,7 +259,7 @@ async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused(
         }
     };
     renewed(SESSION).await.expect("an open session is renewed through any node");
-    let unknown = renewed(nobody).await.unwrap_err();
+    let unknown = renewed(never_opened).await.unwrap_err();
     assert!(matches!(ApiError::from_status(unknown), ApiError::NoSession(_)));
     // Only one of two sessions is renewed.
     let forgotten = SessionId([2; 16]);
@@ -282,10 +282,10 @@ async fn everything_is_there_after_a_restart_and_a_foreign_directory_is_refused(
         cluster.start(at, (at == 0).then_some(&[0, 1, 2][..])).await;
     }
     let client = cluster.client("backup", 3);
-    eventually(15, "the pack is well again", || async {
+    eventually(15, "the pack is healthy again", || async {
         let mut admin = client.admin.clone();
         let up = admin.status(wire::StatusRequest {}).await.is_ok_and(|s| !s.into_inner().stale);
-        up && client.again().locate(repo, 1).await.is_some() && is_well(&client, repo, 1).await
+        up && client.again().locate(repo, 1).await.is_some() && is_healthy(&client, repo, 1).await
     })
     .await;
     let listed = wire::ListSnapshotsRequest { repo: raw(repo.as_bytes()), ..Default::default() };
@@ -310,12 +310,12 @@ async fn a_known_node_does_not_start_on_an_empty_directory() {
     assert!(matches!(started, Err(StartError::Emptied)), "{started:?}");
     let started = cluster.try_start(2, &empty, None).await.map(drop);
     assert!(matches!(started, Err(StartError::Emptied)), "and leaves nothing that would let it: {started:?}");
-    a_node_tells_all_that_it_lacks(cluster).await;
+    a_node_reports_all_missing_shards(cluster).await;
 }
 
 /// A node reports every missing shard promptly, even after a rollback of its directory or an
 /// overflow of its report queue.
-async fn a_node_tells_all_that_it_lacks(mut cluster: Cluster) {
+async fn a_node_reports_all_missing_shards(mut cluster: Cluster) {
     let old = cluster.dir(2).with_extension("old");
     harness::copy_dir(&cluster.dir(2), &old);
     cluster.start(2, None).await;
@@ -334,20 +334,20 @@ async fn a_node_tells_all_that_it_lacks(mut cluster: Cluster) {
     cluster.put(2, back);
     let shared = cluster.node(2).shared();
     // Wait for the repair before reading, since a read would also reveal the missing shard.
-    eventually(30, "the shard of after the copy is made anew", || async {
-        shared.store.stats().shards == 1 && is_well(&client, repo, 1).await
+    eventually(30, "the shard written after the copy is rebuilt", || async {
+        shared.store.stats().shards == 1 && is_healthy(&client, repo, 1).await
     })
     .await;
 
     let (lost, entry) = shared.store.list(None, 1).unwrap().remove(0);
     harness::remove_file(&harness::only_shard_file(&old));
     shared.store.verify(lost, entry.hash).await.unwrap_err();
-    assert_eq!(shared.store.stats().shards, 0, "the index forgets it, and nobody has told");
+    assert_eq!(shared.store.stats().shards, 0, "the index drops it without a report");
     let others = (0..2 * REPORTS_QUEUED_MAX as u128)
         .map(|number| ShardId { stripe: StripeId(number.to_be_bytes()), index: 0 });
     others.clone().for_each(|shard| shared.reports.suspect(shard));
     others.for_each(|shard| shared.reports.settled(shard));
-    eventually(30, "the shard there was no room for is made anew", || async {
+    eventually(30, "the shard whose report overflowed the queue is rebuilt", || async {
         shared.store.stats().shards == 1
     })
     .await;
@@ -355,20 +355,20 @@ async fn a_node_tells_all_that_it_lacks(mut cluster: Cluster) {
 
 /// Otherwise every scrub would count a shard that no snapshot needs as corrupt, forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_spoilt_shard_that_nobody_recorded_is_cleared_away_and_a_good_one_stays() {
+async fn an_unrecorded_corrupt_shard_is_deleted_and_an_intact_one_stays() {
     let cluster = formed().await;
     let mut client = cluster.client("backup", 1);
     let repo = client.create_repo().await;
     client.open_session(repo, SESSION).await;
     let homes = [0, 1, 2].map(|at| cluster.id(at));
     client.upload(repo, SESSION, &pack_bytes(1, 300_000), &homes).await;
-    let spoilt = harness::only_shard_file(&cluster.dir(1));
-    flip_byte(&spoilt);
+    let corrupt = harness::only_shard_file(&cluster.dir(1));
+    flip_byte(&corrupt);
     assert_eq!(client.scrub().await.bad, 1, "its session may yet record it");
     assert_eq!(cluster.node(1).store().stats().shards, 1);
     // A shard is verified again before it is deleted, in case the read error was transient.
-    flip_byte(&spoilt);
-    eventually(10, "it is found to be whole again", || async {
+    flip_byte(&corrupt);
+    eventually(10, "it verifies again", || async {
         let (shard, entry) = cluster.node(1).store().list(None, 1).unwrap().remove(0);
         if entry.bad {
             cluster.node(1).shared().reports.suspect(shard);
@@ -376,12 +376,12 @@ async fn a_spoilt_shard_that_nobody_recorded_is_cleared_away_and_a_good_one_stay
         !entry.bad
     })
     .await;
-    flip_byte(&spoilt);
+    flip_byte(&corrupt);
     let close = wire::CloseSessionRequest { session: raw(SESSION.as_bytes()) };
     client.catalogue.close_session(close).await.unwrap();
     // The shard may already be gone, if the node has only now processed the first scrub's report.
     client.scrub().await;
-    eventually(10, "the spoilt shard is gone", || async { cluster.node(1).store().stats().shards == 0 })
+    eventually(10, "the corrupt shard is gone", || async { cluster.node(1).store().stats().shards == 0 })
         .await;
     let again = client.scrub().await;
     assert_eq!((again.checked, again.bad), (0, 0));
@@ -390,7 +390,7 @@ async fn a_spoilt_shard_that_nobody_recorded_is_cleared_away_and_a_good_one_stay
 
 /// A disk that takes over a second per read is reported as slow to all nodes, until it recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_half_dead_disk_is_found_and_told_to_everybody() {
+async fn a_slow_disk_is_detected_and_reported_to_all_nodes() {
     let cluster = formed().await;
     let mut client = cluster.client("operator", 1);
     let repo = backed_up(&cluster, &mut client, 1).await;
@@ -402,9 +402,9 @@ async fn a_half_dead_disk_is_found_and_told_to_everybody() {
         let reads = (0..8).map(|_| client.shards.get(sick, shard, &whole));
         futures_util::future::try_join_all(reads).await.unwrap();
     };
-    let told = async |slow: bool| {
+    let wait_until_reported = async |slow: bool| {
         let wanted: Vec<u64> = if slow { vec![sick.0] } else { vec![] };
-        eventually(15, "the leader tells everybody who is slow", || async {
+        eventually(15, "all nodes know which node is slow", || async {
             let status = client.admin.clone().status(wire::StatusRequest {}).await.unwrap().into_inner();
             let right =
                 |node: &wire::NodeStatus| node.slow == (slow && node.node.as_ref().unwrap().id == sick.0);
@@ -420,18 +420,18 @@ async fn a_half_dead_disk_is_found_and_told_to_everybody() {
         .await;
     };
     read_often().await;
-    told(false).await;
+    wait_until_reported(false).await;
     cluster.slots[0].delay.set(1_100);
     read_often().await;
-    told(true).await;
+    wait_until_reported(true).await;
     cluster.slots[0].delay.set(0);
     read_often().await;
-    told(false).await;
+    wait_until_reported(false).await;
 }
 
 /// The shards of a compacted pack must not be deleted as orphans before the pack is recorded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_node_has_made_stays_until_nobody_will_record_it() {
+async fn a_shard_written_by_a_node_stays_while_it_may_still_be_recorded() {
     let cluster = formed().await;
     let repo = cluster.client("backup", 1).create_repo().await;
     let (cluster_id, pack) = (farshore_core::id::ClusterId([5; 16]), pack_bytes(1, 1_000));
@@ -450,5 +450,5 @@ async fn what_a_node_has_made_stays_until_nobody_will_record_it() {
         assert!(shards == 1 || began.elapsed() > Duration::from_millis(2_500));
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    eventually(20, "it is cleared away in the end", || async { store.stats().shards == 0 }).await;
+    eventually(20, "it is deleted eventually", || async { store.stats().shards == 0 }).await;
 }

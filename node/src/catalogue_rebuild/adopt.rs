@@ -7,10 +7,10 @@
 //! Shards that a repair or a drain has moved since then get their new location recorded. Otherwise
 //! they would be collected as orphans while the catalogue points to their old nodes.
 
-use super::Ground;
-use super::inventory::{Remote, Sighting, fetch, sight};
-use super::listing::{self, Listing, Trace, Traces, Walk};
-use super::retry::insist;
+use super::RecoveryContext;
+use super::inventory::{FoundStripe, Remote, fetch, join_headers};
+use super::listing::{self, ListedStripe, ListedStripes, Listing, Walk};
+use super::retry::with_retries;
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey};
 use crate::raft::machine::Machine;
 use crate::raft::snapshot::open_note;
@@ -43,16 +43,19 @@ pub struct Adopted {
 
 /// Adds unknown packs to the catalogue and records the location of moved shards.
 pub async fn adopt(
-    ground: &Ground,
+    context: &RecoveryContext,
     catalogue: &Catalogue,
     nodes: &[NodeId],
 ) -> Result<Adopted, CatalogueError> {
-    let listing = Remote { ground, exports: false };
-    let mut stock = take_stock(catalogue, ground.own.id, &listing, nodes).await?;
-    let headers = listing::headers(&listing, &stock.unknown).await;
-    stock.pass(stock.unknown.len() - headers.len(), "stripes are unknown, and no shard says what they are");
-    let mut unknown = sight(std::mem::take(&mut stock.unknown), &headers);
-    unknown.retain(|_, seen| seen.info.cluster == ground.cluster && seen.is_readable());
+    let listing = Remote { context, exports: false };
+    let mut differences = compare_shards(catalogue, context.own.id, &listing, nodes).await?;
+    let headers = listing::headers(&listing, &differences.unknown).await;
+    differences.note_skipped(
+        differences.unknown.len() - headers.len(),
+        "unknown stripes have no readable shard header",
+    );
+    let mut unknown = join_headers(std::mem::take(&mut differences.unknown), &headers);
+    unknown.retain(|_, seen| seen.info.cluster == context.cluster && seen.is_readable());
 
     let view = catalogue.view()?;
     let nodes = view.nodes()?.into_iter().filter(|node| node.state.counts());
@@ -60,51 +63,51 @@ pub async fn adopt(
     drop(view);
     let (mut adopted, mut refused) = (0, None);
     for seen in unknown.values() {
-        match commit(ground, catalogue, seen, &nodes).await {
+        match commit(context, catalogue, seen, &nodes).await {
             Ok(()) => {
                 adopted += u64::from(catalogue.view()?.pack_by_id(seen.info.repo, seen.info.pack)?.is_some())
             }
-            Err(why) => refused = refused.or(Some(format!("pack {} is not taken in: {why}", seen.info.pack))),
+            Err(why) => refused = refused.or(Some(format!("pack {} was not adopted: {why}", seen.info.pack))),
         }
     }
-    stock.passed_over.extend(refused);
-    let (moved, passed_over) = (stock.moved, stock.passed_over);
+    differences.passed_over.extend(refused);
+    let (moved, passed_over) = (differences.moved, differences.passed_over);
     Ok(Adopted { unknown: unknown.len() as u64, adopted, moved, passed_over })
 }
 
 /// The differences between the nodes' shards and the catalogue.
 #[derive(Default)]
-struct Stock {
+struct Differences {
     /// Unknown stripes of known repositories.
-    unknown: Traces,
+    unknown: ListedStripes,
     /// Number of shards whose location was updated.
     moved: u64,
     passed_over: Vec<String>,
 }
 
-impl Stock {
-    fn pass(&mut self, count: usize, what: &str) {
+impl Differences {
+    fn note_skipped(&mut self, count: usize, what: &str) {
         self.passed_over.extend((count > 0).then(|| format!("{count} {what}")));
     }
 }
 
 /// Lists all shards, records the location of moved ones, and collects the unknown stripes.
-async fn take_stock(
+async fn compare_shards(
     catalogue: &Catalogue,
     own: NodeId,
     listing: &dyn Listing,
     nodes: &[NodeId],
-) -> Result<Stock, CatalogueError> {
+) -> Result<Differences, CatalogueError> {
     let view = catalogue.view()?;
     let counting = view.nodes()?.into_iter().filter(|node| node.state.counts()).map(|node| node.id);
     let counting: BTreeSet<NodeId> = counting.collect();
     let mut walk = Walk::new(listing, nodes);
-    let (mut stock, mut placing) = (Stock::default(), Vec::new());
+    let (mut differences, mut placing) = (Differences::default(), Vec::new());
     let (mut too_many, mut no_repo, mut stranded, mut failed) = (0, 0, 0, 0);
-    while let Some((stripe, trace)) = walk.next().await {
+    while let Some((stripe, listed)) = walk.next().await {
         if let Some(pack) = view.pack_of_stripe(stripe)? {
             let mut moves = Vec::new();
-            for (index, to) in moved(&pack, &trace, &|node| walk.lists(node)) {
+            for (index, to) in moved(&pack, &listed, &|node| walk.lists(node)) {
                 let copy = |node| Condemned { node, shard: ShardId { stripe, index } };
                 let mut fit = None;
                 for node in to {
@@ -121,37 +124,41 @@ async fn take_stock(
                 Command::PlaceShard { pack: pack.no, generation, index, node }
             }));
             if placing.len() >= PLACED_AT_ONCE_MAX {
-                failed += place(catalogue, own, &mut placing, &mut stock.moved);
+                failed += place(catalogue, own, &mut placing, &mut differences.moved);
             }
-        } else if view.repo(trace.repo)?.is_none() {
-            no_repo += usize::from(trace.repo != EXPORT_REPO);
-        } else if view.pack_by_id(trace.repo, trace.pack)?.is_some() {
+        } else if view.repo(listed.repo)?.is_none() {
+            no_repo += usize::from(listed.repo != EXPORT_REPO);
+        } else if view.pack_by_id(listed.repo, listed.pack)?.is_some() {
             // The catalogue has this pack in another encoding.
-        } else if stock.unknown.len() < EXPORT_STRIPES_MAX {
-            stock.unknown.insert(stripe, trace);
+        } else if differences.unknown.len() < EXPORT_STRIPES_MAX {
+            differences.unknown.insert(stripe, listed);
         } else {
             too_many += 1;
         }
     }
-    failed += place(catalogue, own, &mut placing, &mut stock.moved);
+    failed += place(catalogue, own, &mut placing, &mut differences.moved);
     let stopped =
         |(node, why): (NodeId, &str)| format!("{node} stopped answering while it listed its shards: {why}");
-    stock.passed_over.extend(walk.failures().map(stopped));
-    stock.pass(too_many, "unknown stripes are more than are looked at");
-    stock.pass(no_repo, "stripes are of repositories that this catalogue does not know");
-    stock.pass(
+    differences.passed_over.extend(walk.failures().map(stopped));
+    differences.note_skipped(too_many, "unknown stripes were skipped because there are too many");
+    differences.note_skipped(no_repo, "stripes belong to repositories that this catalogue does not know");
+    differences.note_skipped(
         stranded,
-        "shards lie only where the catalogue expects none, on nodes it does not know or condemned",
+        "shards exist only on nodes that the catalogue does not count, or as condemned copies",
     );
-    stock.pass(failed, "shards that were moved could not be recorded");
-    Ok(stock)
+    differences.note_skipped(failed, "shards that were moved could not be recorded");
+    Ok(differences)
 }
 
 /// Finds shards that are missing on their recorded node, each with the nodes that list it under the
 /// recorded hash.
-fn moved(pack: &PackRecord, trace: &Trace, answers: &dyn Fn(NodeId) -> bool) -> Vec<(u8, Vec<NodeId>)> {
+fn moved(
+    pack: &PackRecord,
+    listed: &ListedStripe,
+    answers: &dyn Fn(NodeId) -> bool,
+) -> Vec<(u8, Vec<NodeId>)> {
     let mut moved = Vec::new();
-    for (index, claims) in &trace.shards {
+    for (index, claims) in &listed.shards {
         let Some(record) = pack.stripe.shards.get(usize::from(*index)) else { continue };
         let sound = claims.iter().filter(|(hash, _)| *hash == record.hash).map(|(_, node)| *node);
         let sound: Vec<NodeId> = sound.collect();
@@ -173,7 +180,7 @@ fn place(catalogue: &Catalogue, own: NodeId, placing: &mut Vec<Command>, moved: 
     match append(catalogue, own, placing) {
         Ok(()) => *moved += count as u64,
         Err(why) => {
-            tracing::warn!(why, "place shards where they lie");
+            tracing::warn!(why, "record the location of moved shards");
             return count;
         }
     }
@@ -183,34 +190,34 @@ fn place(catalogue: &Catalogue, own: NodeId, placing: &mut Vec<Command>, moved: 
 /// Commits one pack in a session of its own. The caller checks the catalogue to see whether it was
 /// accepted.
 async fn commit(
-    ground: &Ground,
+    context: &RecoveryContext,
     catalogue: &Catalogue,
-    seen: &Sighting,
+    seen: &FoundStripe,
     nodes: &BTreeSet<NodeId>,
 ) -> Result<(), String> {
-    let bytes = insist(|| fetch(ground, seen)).await?;
+    let bytes = with_retries(|| fetch(context, seen)).await?;
     let (seen, nodes) = (seen.clone(), nodes.clone());
     let repo = seen.info.repo;
     let record = catalogue.view().and_then(|view| view.repo(repo)).map_err(|why| why.to_string())?;
     let slots = record.map(|record| record.key_slots).unwrap_or_default();
     let whole = bytes.clone();
-    let pack = compute(ground.host.compute.as_ref(), move || describe(&seen, bytes, &nodes)).await;
+    let pack = compute(context.host.compute.as_ref(), move || describe(&seen, bytes, &nodes)).await;
     let mut pack = pack.ok_or("it does not end in a chunk table")?;
     // The export may be older than the feature level that the pack was written at.
     if catalogue.view().map_err(|why| why.to_string())?.level() < LEVEL_PROVIDERS {
         pack.scheme = pack.scheme.without_provider_spread();
     }
     if is_sealed_later(&whole, &pack.chunks, &slots) {
-        return Err("it is sealed with keys that were lost with the catalogue".into());
+        return Err("it is encrypted with keys that were lost with the catalogue".into());
     }
     let packs = vec![pack];
-    let session = SessionId(random(ground.host.entropy.as_ref()));
+    let session = SessionId(random(context.host.entropy.as_ref()));
     let commands = [
         Command::OpenSession { session, repo, seen: u64::MAX },
         Command::CommitPacks { session, packs },
         Command::EndSessions { sessions: vec![session] },
     ];
-    append(catalogue, ground.own.id, commands)
+    append(catalogue, context.own.id, commands)
 }
 
 /// The first bytes of the key ring among the key slots (docs/reference/format/repository.md).
@@ -254,7 +261,7 @@ fn append(
 /// Builds the commit that the pack's client would have sent. The pack is re-encoded to get the
 /// hashes of missing shards. A shard on a node outside `nodes` is recorded as missing, so repair
 /// rebuilds it.
-fn describe(seen: &Sighting, bytes: Bytes, nodes: &BTreeSet<NodeId>) -> Option<PackCommit> {
+fn describe(seen: &FoundStripe, bytes: Bytes, nodes: &BTreeSet<NodeId>) -> Option<PackCommit> {
     let PackTable { kind, chunks } = read_table(&bytes, bytes.len() as u64).ok()?;
     let (info, record) = (seen.info, seen.record());
     let shards = Codec::new(info.scheme).encode_pack(bytes.clone());
@@ -293,7 +300,7 @@ mod tests {
 
     /// Otherwise the next backup would deduplicate against chunks that cannot be decrypted.
     #[test]
-    fn what_is_sealed_with_keys_that_are_lost_is_not_taken_in() {
+    fn a_pack_encrypted_with_lost_keys_is_not_adopted() {
         let chunk = ChunkSpan { id: ChunkId([1; 32]), offset: 0, len: 16 };
         let later = |mark: [u8; 4], epochs: Option<usize>| {
             let bytes = [&[0; 12][..], &mark].concat();
@@ -366,7 +373,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn shards_that_were_moved_after_the_export_are_recorded_where_they_lie() {
+    async fn shards_that_were_moved_after_the_export_get_their_new_location() {
         let catalogue = catalogue();
         let mut map = Map::default();
         for pack in 0..10 {
@@ -384,22 +391,22 @@ mod tests {
         // it.
         map.hold(1, &info(REPO, 77), 0, hash(0));
         map.hold(1, &info(RepoId([8; 16]), 78), 0, hash(0));
-        let stock = take_stock(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();
+        let differences = compare_shards(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();
         assert_eq!(holders(&catalogue, 0), [Some(1), Some(2), Some(3)]);
         (1..9).for_each(|pack| assert_eq!(holders(&catalogue, pack), [Some(4), Some(4), Some(3)], "{pack}"));
         assert_eq!(holders(&catalogue, 9), [Some(1), Some(4), Some(3)], "node 9 is not known yet");
-        assert_eq!((stock.moved, stock.unknown.len()), (17, 1));
-        assert_eq!(stock.passed_over.len(), 2, "{:?}", stock.passed_over);
+        assert_eq!((differences.moved, differences.unknown.len()), (17, 1));
+        assert_eq!(differences.passed_over.len(), 2, "{:?}", differences.passed_over);
 
         // Headers are read only for unknown packs.
-        listing::headers(&map, &stock.unknown).await;
+        listing::headers(&map, &differences.unknown).await;
         assert_eq!(map.headers_read.load(Ordering::Relaxed), 1);
-        let again = take_stock(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();
+        let again = compare_shards(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();
         assert_eq!(again.moved, 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_holder_is_not_taken_for_one_that_has_lost_its_shards() {
+    async fn shards_on_an_unreachable_node_do_not_count_as_moved() {
         let catalogue = catalogue();
         let mut map = Map::default();
         for pack in 0..10 {
@@ -407,8 +414,8 @@ mod tests {
             map.hold(1, &info(REPO, pack), 0, hash(0));
         }
         map.dead.insert(NodeId(1));
-        let stock = take_stock(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();
-        assert_eq!((stock.moved, holders(&catalogue, 3)), (0, vec![Some(1), Some(2), Some(3)]));
-        assert_eq!(stock.passed_over.len(), 1, "{:?}", stock.passed_over);
+        let differences = compare_shards(&catalogue, NodeId(1), &map, &map.nodes()).await.unwrap();
+        assert_eq!((differences.moved, holders(&catalogue, 3)), (0, vec![Some(1), Some(2), Some(3)]));
+        assert_eq!(differences.passed_over.len(), 1, "{:?}", differences.passed_over);
     }
 }

@@ -125,7 +125,7 @@ impl Links {
 
 /// The best chain that ends at one export.
 #[derive(Clone, Copy)]
-struct Way {
+struct Route {
     /// The previous export, or `None` for a base.
     before: Option<usize>,
     base: usize,
@@ -141,25 +141,26 @@ pub fn choose(exports: &[Export], unusable: &BTreeMap<ExportId, String>) -> Opti
     // Each step reaches a later end, so this order visits an export after all of its possible
     // predecessors.
     order.sort_by_key(|at| exports[*at].end());
-    let newness = |way: &Way| (exports[way.base].end(), Reverse(way.steps));
-    let mut ways = BTreeMap::<usize, Way>::new();
+    let newness = |route: &Route| (exports[route.base].end(), Reverse(route.steps));
+    let mut routes = BTreeMap::<usize, Route>::new();
     for at in order {
-        let over = ways.iter().filter(|(before, _)| links.may_follow(&exports[at], &exports[**before]));
-        let over = over.map(|(before, way)| Way { before: Some(*before), steps: way.steps + 1, ..*way });
-        let begun = exports[at].base.then_some(Way { before: None, base: at, steps: 0 });
+        let over = routes.iter().filter(|(before, _)| links.may_follow(&exports[at], &exports[**before]));
+        let over =
+            over.map(|(before, route)| Route { before: Some(*before), steps: route.steps + 1, ..*route });
+        let begun = exports[at].base.then_some(Route { before: None, base: at, steps: 0 });
         if let Some(best) = over.chain(begun).max_by_key(newness) {
-            ways.insert(at, best);
+            routes.insert(at, best);
         }
     }
-    let (last, way) = ways.iter().max_by_key(|(at, way)| (exports[**at].end(), newness(way)))?;
-    let mut increments = Vec::with_capacity(way.steps);
+    let (last, route) = routes.iter().max_by_key(|(at, route)| (exports[**at].end(), newness(route)))?;
+    let mut increments = Vec::with_capacity(route.steps);
     let mut at = *last;
-    while let Some(before) = ways[&at].before {
+    while let Some(before) = routes[&at].before {
         increments.push(at);
         at = before;
     }
     increments.reverse();
-    Some(Chain { base: way.base, increments })
+    Some(Chain { base: route.base, increments })
 }
 
 #[cfg(test)]
@@ -271,9 +272,9 @@ mod tests {
         );
         let unnamed = [whole(1, true, 0, 10), later(2, 5, 10, 12, 77)];
         assert_eq!(ids(&unnamed, &choose(&unnamed, &without(&[])).unwrap()), [1], "it names another");
-        let twin = [whole(1, true, 0, 10), whole(2, false, 3, 10), later(3, 5, 10, 12, 2)];
+        let same_end = [whole(1, true, 0, 10), whole(2, false, 3, 10), later(3, 5, 10, 12, 2)];
         assert_eq!(
-            ids(&twin, &choose(&twin, &without(&[])).unwrap()),
+            ids(&same_end, &choose(&same_end, &without(&[])).unwrap()),
             [1, 3],
             "as far in the same era is the same"
         );

@@ -2,8 +2,8 @@
 //! exports.
 
 use super::chain::{self, Export};
-use super::listing::{self, Listed, Listing, Trace, Traces, Walk, info_of};
-use super::{Ground, Sightings, patience};
+use super::listing::{self, Listed, ListedStripe, ListedStripes, Listing, Walk, info_of};
+use super::{FoundStripes, RecoveryContext, retry};
 use crate::catalogue::PartHeader;
 use crate::catalogue::part::PART_HEADER_BYTES;
 use async_trait::async_trait;
@@ -21,14 +21,14 @@ use std::time::Duration;
 
 /// A stripe of which at least one shard was found.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Sighting {
+pub struct FoundStripe {
     /// The pack that the stripe encodes.
     pub info: PackInfo,
     /// For each shard index, the nodes that list the shard and the hash that each reports.
     pub shards: BTreeMap<u8, Vec<(ShardHash, NodeId)>>,
 }
 
-impl Sighting {
+impl FoundStripe {
     /// The stripe as the catalogue would record it. If nodes disagree on a shard's hash, the most
     /// common one wins. A whole pack is verified against its id when it is read.
     pub fn record(&self) -> StripeRecord {
@@ -56,18 +56,21 @@ impl Sighting {
 }
 
 /// Joins the listed stripes with their shard headers. Drops stripes without a header.
-pub fn sight(traces: Traces, headers: &BTreeMap<StripeId, ShardHeader>) -> Sightings {
-    let seen = |(stripe, trace): (StripeId, Trace)| {
+pub fn join_headers(
+    listed_stripes: ListedStripes,
+    headers: &BTreeMap<StripeId, ShardHeader>,
+) -> FoundStripes {
+    let seen = |(stripe, listed): (StripeId, ListedStripe)| {
         let info = info_of(headers.get(&stripe)?);
-        Some((stripe, Sighting { info, shards: trace.shards }))
+        Some((stripe, FoundStripe { info, shards: listed.shards }))
     };
-    traces.into_iter().filter_map(seen).collect()
+    listed_stripes.into_iter().filter_map(seen).collect()
 }
 
 /// Lists the shards of nodes in recovery mode over the network.
 pub struct Remote<'a> {
     /// Provides the connections to the nodes.
-    pub ground: &'a Ground,
+    pub context: &'a RecoveryContext,
     /// Whether to list the shards of exports instead of all others.
     pub exports: bool,
 }
@@ -85,18 +88,18 @@ impl Listing for Remote<'_> {
             exports: self.exports,
             limit: limit as u32,
         };
-        let mut client = channel::recovery(self.ground.peers.channel(node).ok_or("no address")?);
+        let mut client = channel::recovery(self.context.peers.channel(node).ok_or("no address")?);
         let page = tokio::time::timeout(PAGE_LIMIT, client.list_shards(request)).await;
         let page = page.map_err(|_| "no answer in time")?;
         let page = page.map_err(|status| ApiError::from_status(status).to_string())?.into_inner();
-        let rows: Result<Vec<Listed>, ApiError> = page.shards.into_iter().map(listed).collect();
+        let rows: Result<Vec<Listed>, ApiError> = page.shards.into_iter().map(listed_from_wire).collect();
         let next = page.next.map(TryInto::try_into).transpose();
         Ok((rows.map_err(|why| why.to_string())?, next.map_err(|why: ApiError| why.to_string())?))
     }
 
     async fn headers(&self, node: NodeId, shards: &[ShardId]) -> Result<Vec<ShardHeader>, String> {
         let ids = shards.iter().map(|shard| (*shard).into()).collect();
-        let mut client = channel::recovery(self.ground.peers.channel(node).ok_or("no address")?);
+        let mut client = channel::recovery(self.context.peers.channel(node).ok_or("no address")?);
         let request = wire::ReadHeadersRequest { ids };
         let read = tokio::time::timeout(PAGE_LIMIT, client.read_headers(request)).await;
         let read = read.map_err(|_| "no answer in time")?;
@@ -108,7 +111,7 @@ impl Listing for Remote<'_> {
 /// Timeout for one page of shards or one batch of headers.
 const PAGE_LIMIT: Duration = Duration::from_millis(RECOVERY_CALL_MS * 6);
 
-fn listed(row: wire::ListedShard) -> Result<Listed, ApiError> {
+fn listed_from_wire(row: wire::ListedShard) -> Result<Listed, ApiError> {
     let id = row.id.ok_or_else(|| ApiError::Invalid("a shard without an id".into()))?;
     Ok(Listed {
         id: id.try_into()?,
@@ -121,33 +124,36 @@ fn listed(row: wire::ListedShard) -> Result<Listed, ApiError> {
 /// The export stripes found on the nodes.
 pub struct Inventory {
     /// The stripes whose header could be read.
-    pub sightings: Sightings,
+    pub stripes: FoundStripes,
     /// Reasons why a more recent export may have been missed.
     pub doubts: Vec<String>,
 }
 
 /// Finds the export stripes on `nodes`.
-pub async fn exports(ground: &Ground, nodes: &[NodeId]) -> Inventory {
-    let listing = Remote { ground, exports: true };
+pub async fn exports(context: &RecoveryContext, nodes: &[NodeId]) -> Inventory {
+    let listing = Remote { context, exports: true };
     let mut walk = Walk::new(&listing, nodes);
-    let (mut traces, mut too_many) = (Traces::new(), 0u64);
-    while let Some((stripe, trace)) = walk.next().await {
-        if trace.repo == EXPORT_REPO && traces.len() < EXPORT_STRIPES_MAX {
-            traces.insert(stripe, trace);
+    let (mut listed_stripes, mut too_many) = (ListedStripes::new(), 0u64);
+    while let Some((stripe, listed)) = walk.next().await {
+        if listed.repo == EXPORT_REPO && listed_stripes.len() < EXPORT_STRIPES_MAX {
+            listed_stripes.insert(stripe, listed);
         } else {
-            too_many += u64::from(trace.repo == EXPORT_REPO);
+            too_many += u64::from(listed.repo == EXPORT_REPO);
         }
     }
     let stopped =
         |(node, why): (NodeId, &str)| format!("{node} stopped answering while it listed exports: {why}");
     let mut doubts: Vec<String> = walk.failures().map(stopped).collect();
-    let headers = listing::headers(&listing, &traces).await;
-    let unknown = traces.len() - headers.len();
-    let mut sightings = sight(traces, &headers);
-    sightings.retain(|_, seen| seen.info.cluster == ground.cluster);
-    doubts.extend((too_many > 0).then(|| format!("{too_many} parts of exports are more than are looked at")));
-    doubts.extend((unknown > 0).then(|| format!("of {unknown} parts of exports no shard says what it is")));
-    Inventory { sightings, doubts }
+    let headers = listing::headers(&listing, &listed_stripes).await;
+    let unknown = listed_stripes.len() - headers.len();
+    let mut stripes = join_headers(listed_stripes, &headers);
+    stripes.retain(|_, seen| seen.info.cluster == context.cluster);
+    doubts.extend(
+        (too_many > 0)
+            .then(|| format!("{too_many} parts of exports were skipped because there are too many")),
+    );
+    doubts.extend((unknown > 0).then(|| format!("{unknown} parts of exports have no readable shard header")));
+    Inventory { stripes, doubts }
 }
 
 /// The exports that were found, and counts of unreadable parts.
@@ -163,18 +169,18 @@ pub struct Assembled {
 
 /// Reads the header of each part and groups the parts into exports. Retries unreadable parts, since
 /// they may belong to the newest export.
-pub async fn assemble(ground: &Ground, sightings: &Sightings, silent: usize) -> Assembled {
+pub async fn assemble(context: &RecoveryContext, stripes: &FoundStripes, silent: usize) -> Assembled {
     let (mut parts, mut gone) = (Vec::new(), 0);
-    let (mut left, few): (Vec<_>, Vec<_>) = sightings.iter().partition(|(_, seen)| seen.is_readable());
+    let (mut left, few): (Vec<_>, Vec<_>) = stripes.iter().partition(|(_, seen)| seen.is_readable());
     // Parts that were being written or deleted when the cluster failed have too few shards.
     let missed = few.iter().filter(|(_, seen)| seen.shards.len() + silent >= seen.info.scheme.k()).count();
     gone += (few.len() - missed) as u64;
-    let mut pauses = retry::pauses();
+    let mut backoff_delays = retry::backoff_delays();
     loop {
         let mut failed = Vec::new();
         for (stripe, seen) in left {
-            match head(ground, seen).await {
-                Ok(header) if header.cluster == ground.cluster => parts.push((header, *stripe)),
+            match head(context, seen).await {
+                Ok(header) if header.cluster == context.cluster => parts.push((header, *stripe)),
                 Ok(_) => gone += 1,
                 Err(why) => {
                     tracing::warn!(why, ?stripe, "part of an export cannot be read");
@@ -183,7 +189,7 @@ pub async fn assemble(ground: &Ground, sightings: &Sightings, silent: usize) -> 
             }
         }
         left = failed;
-        match pauses.next() {
+        match backoff_delays.next() {
             Some(pause) if !left.is_empty() => tokio::time::sleep(pause).await,
             _ => break,
         }
@@ -192,21 +198,21 @@ pub async fn assemble(ground: &Ground, sightings: &Sightings, silent: usize) -> 
 }
 
 /// Reads the header of an export part.
-async fn head(ground: &Ground, seen: &Sighting) -> Result<PartHeader, String> {
+async fn head(context: &RecoveryContext, seen: &FoundStripe) -> Result<PartHeader, String> {
     let len = seen.info.pack_len.min(PART_HEADER_BYTES as u64);
-    let (io, head) = (ground.shards.as_ref(), [PackRange { offset: 0, len }]);
+    let (io, head) = (context.shards.as_ref(), [PackRange { offset: 0, len }]);
     let (record, pack_len) = (seen.record(), seen.info.pack_len);
-    let read = gather_ranges(io, &record, EXPORT_REPO, pack_len, &head, &|_| 0, &ground.reached).await;
+    let read = gather_ranges(io, &record, EXPORT_REPO, pack_len, &head, &|_| 0, &context.reached).await;
     let read = read.map_err(|why| why.to_string())?;
     let bytes = read.bytes.first().map(Bytes::as_ref).unwrap_or_default();
     PartHeader::peek(bytes).map(|(header, _)| header).map_err(|why| why.to_string())
 }
 
 /// Reads a whole pack and verifies it against its id.
-pub async fn fetch(ground: &Ground, seen: &Sighting) -> Result<Bytes, String> {
+pub async fn fetch(context: &RecoveryContext, seen: &FoundStripe) -> Result<Bytes, String> {
     let record = seen.record();
     let PackInfo { repo, pack, pack_len, .. } = seen.info;
-    let io = ground.shards.as_ref();
-    let read = gather_pack(io, &record, repo, pack_len, Some(pack), &|_| 0, &ground.reached).await;
+    let io = context.shards.as_ref();
+    let read = gather_pack(io, &record, repo, pack_len, Some(pack), &|_| 0, &context.reached).await;
     read.map(|read| read.bytes).map_err(|why| why.to_string())
 }

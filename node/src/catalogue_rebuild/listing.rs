@@ -1,7 +1,7 @@
 //! Merges the shard lists of many nodes, stripe by stripe. Every node lists its shards in the same
 //! order, so only one page per node is held in memory.
 
-use super::retry::insist;
+use super::retry::with_retries;
 use async_trait::async_trait;
 use farshore_core::id::{NodeId, PackId, RepoId, ShardHash, ShardId, StripeId};
 use farshore_core::limits::{HEADERS_READ_MAX, LISTED_HELD_MAX, LISTED_SHARDS_MAX};
@@ -38,7 +38,7 @@ pub trait Listing: Send + Sync {
 
 /// The nodes that list shards of one stripe.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Trace {
+pub struct ListedStripe {
     /// Repository it belongs to.
     pub repo: RepoId,
     /// The pack that the stripe encodes.
@@ -48,7 +48,7 @@ pub struct Trace {
 }
 
 /// The listed stripes, by id.
-pub type Traces = BTreeMap<StripeId, Trace>;
+pub type ListedStripes = BTreeMap<StripeId, ListedStripe>;
 
 /// An iterator over the stripes on a set of nodes.
 pub struct Walk<'a> {
@@ -77,25 +77,25 @@ impl<'a> Walk<'a> {
     }
 
     /// The next stripe of which any node has a shard.
-    pub async fn next(&mut self) -> Option<(StripeId, Trace)> {
+    pub async fn next(&mut self) -> Option<(StripeId, ListedStripe)> {
         self.fill().await;
         let first = self.cursors.iter().filter_map(|cursor| cursor.rows.front()).min_by_key(|row| row.id)?;
         let stripe = first.id.stripe;
-        let mut trace = Trace { repo: first.repo, pack: first.pack, shards: BTreeMap::new() };
+        let mut listed = ListedStripe { repo: first.repo, pack: first.pack, shards: BTreeMap::new() };
         loop {
             for cursor in &mut self.cursors {
                 while let Some(row) = cursor.rows.front().copied().filter(|row| row.id.stripe == stripe) {
                     cursor.rows.pop_front();
                     // The stripe id is derived from these two, so a row that disagrees is not one
                     // of its shards.
-                    if (row.repo, row.pack) == (trace.repo, trace.pack) {
-                        trace.shards.entry(row.id.index).or_default().push((row.hash, cursor.node));
+                    if (row.repo, row.pack) == (listed.repo, listed.pack) {
+                        listed.shards.entry(row.id.index).or_default().push((row.hash, cursor.node));
                     }
                 }
             }
             // A node's shards of one stripe may span two pages.
             if !self.fill().await {
-                return Some((stripe, trace));
+                return Some((stripe, listed));
             }
         }
     }
@@ -123,7 +123,7 @@ impl Cursor {
     async fn fill(&mut self, listing: &dyn Listing, limit: usize) {
         while self.rows.is_empty() && !self.ended {
             let (node, after) = (self.node, self.after);
-            let page = insist(|| listing.page(node, after, limit)).await;
+            let page = with_retries(|| listing.page(node, after, limit)).await;
             if let Err(why) = page.and_then(|(rows, next)| self.take(rows, next, limit)) {
                 (self.failed, self.ended) = (Some(why), true);
                 self.rows.clear();
@@ -143,7 +143,7 @@ impl Cursor {
             last = Some(row.id);
         }
         if next.is_some_and(|next| last.is_some_and(|last| next < last) || Some(next) == self.after) {
-            return Err("its list goes round in circles".into());
+            return Err("its list cursor does not advance".into());
         }
         (self.after, self.ended) = (next, next.is_none());
         self.rows = rows.into();
@@ -152,13 +152,16 @@ impl Cursor {
 }
 
 /// Reads one matching header for each stripe. Omits stripes for which no node returns one.
-pub async fn headers(listing: &dyn Listing, traces: &Traces) -> BTreeMap<StripeId, ShardHeader> {
+pub async fn headers(
+    listing: &dyn Listing,
+    listed_stripes: &ListedStripes,
+) -> BTreeMap<StripeId, ShardHeader> {
     let mut found = BTreeMap::<StripeId, ShardHeader>::new();
     for turn in 0..HEADER_TURNS_MAX {
         let mut asked = BTreeMap::<NodeId, Vec<ShardId>>::new();
-        for (stripe, trace) in traces.iter().filter(|(stripe, _)| !found.contains_key(stripe)) {
+        for (stripe, listed) in listed_stripes.iter().filter(|(stripe, _)| !found.contains_key(stripe)) {
             let mut claims =
-                trace.shards.iter().flat_map(|(index, claims)| claims.iter().map(move |c| (*index, c.1)));
+                listed.shards.iter().flat_map(|(index, claims)| claims.iter().map(move |c| (*index, c.1)));
             if let Some((index, node)) = claims.nth(turn) {
                 asked.entry(node).or_default().push(ShardId { stripe: *stripe, index });
             }
@@ -168,8 +171,8 @@ pub async fn headers(listing: &dyn Listing, traces: &Traces) -> BTreeMap<StripeI
         }
         let asked = asked.iter().map(|(node, shards)| read_headers(listing, *node, shards));
         for header in futures_util::future::join_all(asked).await.into_iter().flatten() {
-            let fits = |trace: &Trace| (trace.repo, trace.pack) == (header.repo, header.pack);
-            if traces.get(&header.id.stripe).is_some_and(fits)
+            let fits = |listed: &ListedStripe| (listed.repo, listed.pack) == (header.repo, header.pack);
+            if listed_stripes.get(&header.id.stripe).is_some_and(fits)
                 && info_of(&header).stripe() == header.id.stripe
             {
                 found.insert(header.id.stripe, header);
@@ -191,7 +194,7 @@ const HEADER_TURNS_MAX: usize = 8;
 async fn read_headers(listing: &dyn Listing, node: NodeId, shards: &[ShardId]) -> Vec<ShardHeader> {
     let mut read = Vec::with_capacity(shards.len());
     for shards in shards.chunks(HEADERS_READ_MAX) {
-        match insist(|| listing.headers(node, shards)).await {
+        match with_retries(|| listing.headers(node, shards)).await {
             Ok(headers) => read.extend(headers),
             Err(why) => {
                 tracing::warn!(%node, why, "read headers of shards");
@@ -230,27 +233,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn every_stripe_comes_once_with_all_who_hold_it_whatever_pages_it_lies_on() {
+    async fn each_stripe_is_listed_once_with_all_holders_across_pages() {
         let map = map();
-        *map.hiccups.lock().unwrap() = 2;
+        *map.transient_failures.lock().unwrap() = 2;
         let nodes = map.nodes();
         let mut walk = Walk::new(&map, &nodes);
-        let mut traces = Traces::new();
-        while let Some((stripe, trace)) = walk.next().await {
-            assert_eq!(trace.shards.len(), 6);
-            assert_eq!((trace.shards[&0].len(), trace.shards[&1].len()), (2, 1));
-            assert!(traces.last_key_value().is_none_or(|(last, _)| *last < stripe));
-            traces.insert(stripe, trace);
+        let mut listed_stripes = ListedStripes::new();
+        while let Some((stripe, listed)) = walk.next().await {
+            assert_eq!(listed.shards.len(), 6);
+            assert_eq!((listed.shards[&0].len(), listed.shards[&1].len()), (2, 1));
+            assert!(listed_stripes.last_key_value().is_none_or(|(last, _)| *last < stripe));
+            listed_stripes.insert(stripe, listed);
         }
-        assert_eq!((traces.len(), walk.failures().count()), (20, 0));
-        let headers = headers(&map, &traces).await;
+        assert_eq!((listed_stripes.len(), walk.failures().count()), (20, 0));
+        let headers = headers(&map, &listed_stripes).await;
         assert!(headers.iter().all(|(stripe, header)| info_of(header).stripe() == *stripe));
         let read = map.headers_read.load(std::sync::atomic::Ordering::Relaxed);
         assert_eq!((headers.len(), read), (20, 20), "one header a stripe, not one a shard");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_falls_silent_is_told_and_is_no_witness() {
+    async fn an_unreachable_node_is_reported_and_its_list_is_incomplete() {
         let mut map = map();
         map.dead.insert(NodeId(2));
         let nodes = map.nodes();

@@ -4,11 +4,11 @@
 
 use super::chain::{Chain, Export};
 use super::inventory::fetch;
-use super::retry::insist;
-use super::{Ground, Sightings};
+use super::retry::with_retries;
+use super::{FoundStripes, RecoveryContext};
 use crate::catalogue::{Catalogue, CatalogueError, ImageReader, Part};
-use crate::raft::force_new_cluster::open_entry;
 use crate::raft::machine::Machine;
+use crate::raft::types::open_entry;
 use farshore_core::id::{ExportId, StripeId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 
@@ -18,13 +18,13 @@ pub type Unusable = (ExportId, String);
 /// Loads a chain into a catalogue that is empty or holds an earlier attempt. The inner error names
 /// an export to exclude. The outer error means that the store failed.
 pub async fn load(
-    ground: &Ground,
+    context: &RecoveryContext,
     catalogue: &Catalogue,
     exports: &[Export],
-    sightings: &Sightings,
+    stripes: &FoundStripes,
     chain: &Chain,
 ) -> Result<Result<(), Unusable>, CatalogueError> {
-    let parts = Parts { ground, sightings };
+    let parts = Parts { context, stripes };
     let base = &exports[chain.base];
     if let Err(why) = stage(&parts, catalogue, base).await? {
         return Ok(Err((base.id, why)));
@@ -41,20 +41,20 @@ pub async fn load(
 
 /// Reads export parts from the nodes.
 struct Parts<'a> {
-    ground: &'a Ground,
-    sightings: &'a Sightings,
+    context: &'a RecoveryContext,
+    stripes: &'a FoundStripes,
 }
 
 impl Parts<'_> {
     async fn read(&self, export: &Export, stripe: &StripeId) -> Result<Part, String> {
-        let seen = self.sightings.get(stripe).ok_or("a part has gone")?;
+        let seen = self.stripes.get(stripe).ok_or("a part is missing")?;
         // `fetch` verifies the pack's id, so a decoding error below is permanent.
-        let bytes = insist(|| fetch(self.ground, seen)).await?;
+        let bytes = with_retries(|| fetch(self.context, seen)).await?;
         let part = Part::decode(bytes).map_err(|why| why.to_string())?;
         let header = &part.header;
         let is = (header.export, header.era, header.to, header.state_hash);
         let same = is == (export.id, export.era, export.to, export.state_hash);
-        if same { Ok(part) } else { Err("a part is not what it began as".into()) }
+        if same { Ok(part) } else { Err("a part does not match the header that was read earlier".into()) }
     }
 }
 
@@ -99,7 +99,7 @@ async fn replay(parts: &Parts<'_>, catalogue: &Catalogue, increment: &Export) ->
         let part = parts.read(increment, stripe).await?;
         let mut entries = Vec::new();
         for record in part.records() {
-            let record = record.ok_or("a record is cut short")?;
+            let record = record.ok_or("a record is truncated")?;
             let entry = open_entry(&record).map_err(|why| why.to_string())?;
             if entry.log_id.index > catalogue.applied() {
                 entries.push(entry);
@@ -107,7 +107,7 @@ async fn replay(parts: &Parts<'_>, catalogue: &Catalogue, increment: &Export) ->
         }
         let first = catalogue.applied() + 1;
         if entries.iter().zip(first..).any(|(entry, index)| entry.log_id.index != index) {
-            return Err("its log entries do not follow each other".into());
+            return Err("its log entries are not consecutive".into());
         }
         Machine::replay(catalogue, &entries)?;
         tokio::task::yield_now().await;

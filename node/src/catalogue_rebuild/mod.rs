@@ -17,25 +17,29 @@ pub mod chain;
 
 pub mod retry;
 
+mod local;
+
 #[cfg(test)]
 mod testkit;
 
 #[cfg(test)]
 mod tests;
 
+pub use local::{LocalReplica, Replica, inspect_local_replica};
+
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey, View};
 use crate::catalogue_rebuild::chain::{Chain, Export, choose};
-use crate::catalogue_rebuild::inventory::{Inventory, Sighting};
-use crate::identity::{IdentityError, leave_founding};
-use crate::raft::RaftStoreError;
+use crate::catalogue_rebuild::inventory::{FoundStripe, Inventory};
+use crate::identity::{IdentityError, clear_bootstrap_id};
+use crate::raft::damage;
 use crate::raft::era::era_of;
-use crate::raft::force_new_cluster::{self, ReseatError, Seat, Unfinished};
+use crate::raft::force_new_cluster::{self, ForceError, NewEra};
 use crate::raft::snapshot::{open_note, seal_note};
 use crate::raft::types::LogId;
 use crate::store::{ShardStore, forget_place};
 use farshore_core::health::NodeHealth;
+use farshore_core::host::Host;
 use farshore_core::host::task::Owned;
-use farshore_core::host::{Host, Kv, KvRole};
 use farshore_core::id::{ClusterId, ExportId, NodeId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RECOVERY_CALL_MS};
 use farshore_core::peer::ShardIo;
@@ -56,33 +60,38 @@ use tokio::sync::watch;
 pub enum RecoverError {
     /// A node still has a replica that is at least as recent as the exports.
     #[error(
-        "node {0} still has a replica of the catalogue ({1}), which knows as much as any export or more: end `farshore node \
-         recover` on every node, then go on from it with `farshore node recover-quorum`; or, to give it up, move `catalogue` \
-         and `raft` out of its data directory"
+        "node {0} still has a replica of the catalogue ({1}), which is at least as recent as the \
+         exports: end `farshore node recover` on every node, then recover from that replica with \
+         `farshore node recover-quorum`. To discard it instead, move `catalogue` and `raft` out \
+         of its data directory"
     )]
     Alive(String, String),
     /// A node still has a replica, but it is older than the exports.
     #[error(
-        "node {0} has an old replica of the catalogue, up to {1}, and the exports lead to {2}: stop it, move `catalogue` \
-         and `raft` out of its data directory, then start `farshore node recover` again"
+        "node {0} has an old replica of the catalogue, up to {1}, but the exports reach {2}: stop \
+         it, move `catalogue` and `raft` out of its data directory, then start `farshore node \
+         recover` again"
     )]
     Stale(String, String, String),
     /// A node has an unusable replica. Only the operator may discard it.
     #[error(
-        "node {0} has a replica that is of no use as it is ({1}): if that cannot be mended and there is no whole one \
-         elsewhere, stop it, move `catalogue` and `raft` out of its data directory, then start `farshore node recover` again"
+        "node {0} has an unusable replica ({1}): if that cannot be fixed and no other node has an \
+         intact replica, stop the node, move `catalogue` and `raft` out of its data directory, \
+         then start `farshore node recover` again"
     )]
     Damaged(String, String),
     /// Another node has rebuilt the catalogue or is doing so. A second rebuild would split the
     /// cluster.
     #[error(
-        "the catalogue was rebuilt on node {0}, or is being: run the command again while that node answers"
+        "node {0} has rebuilt the catalogue or is rebuilding it: run the command again while that \
+         node is reachable"
     )]
     Elsewhere(String),
     /// A node is running normally, so a catalogue may still exist.
     #[error(
-        "node {0} is running: a catalogue is rebuilt only when no node has one. Stop it and start it with \
-         `farshore node recover`; if the others have a leader, `farshore node rejoin` is what this node needs"
+        "node {0} is running: the catalogue can be rebuilt only if no node has a replica. Stop \
+         that node and start it with `farshore node recover`. If the other nodes have a leader, \
+         run `farshore node rejoin` on this node instead"
     )]
     Running(NodeId),
     /// The request names another cluster.
@@ -90,23 +99,24 @@ pub enum RecoverError {
     Foreign(ClusterId),
     /// This node's store is not empty or cannot be opened.
     #[error(
-        "this node cannot take the catalogue: {0}; stop it, move `catalogue` and `raft` out of its data directory, then \
-         start `farshore node recover` again"
+        "this node cannot store the rebuilt catalogue: {0}; stop it, move `catalogue` and `raft` \
+         out of its data directory, then start `farshore node recover` again"
     )]
     Occupied(String),
     /// This node is retired. As the only voter it would stop at startup, and the cluster with it.
     #[error(
-        "the cluster had retired node {0}, which may lead it no more: stop it, and run the command again, so that another \
-         node builds the catalogue"
+        "node {0} is retired and cannot lead the cluster: stop it and run the command again, so \
+         that another node rebuilds the catalogue"
     )]
     Retired(String),
     /// A rebuild is already running on this node.
-    #[error("a rebuild is under way on this node and goes on by itself; ask again in a while")]
+    #[error("a rebuild is under way on this node and continues in the background; try again later")]
     Busy,
     /// A more recent catalogue may be recoverable. Nothing irreversible was done.
     #[error(
-        "more could be had than the catalogue up to log entry {0} of era {1}, and nothing was changed:\n{2}\nBring the \
-         nodes that are missing under recovery and name them in the profile; to do without, repeat with `--accept-less`"
+        "the readable exports end at log entry {0} of era {1}, but more may be recoverable; \
+         nothing was changed:\n{2}\nRun `farshore node recover` on the missing nodes and add them \
+         to the profile, or repeat with `--accept-less` to continue without them"
     )]
     Less(u64, u32, String),
     /// No usable export was found.
@@ -117,30 +127,17 @@ pub enum RecoverError {
     Catalogue(#[from] CatalogueError),
     /// The new Raft log could not be written.
     #[error(transparent)]
-    Reseat(#[from] ReseatError),
+    Reseat(#[from] ForceError),
     /// The disk failed.
-    #[error("write the node's marks: {0}")]
+    #[error("write the node's marker files: {0}")]
     Io(#[from] io::Error),
     /// The identity file cannot be read or written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
 
-/// The state of a node's own replica when recovery mode starts.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Remains {
-    /// The latest era it was part of.
-    pub era: u32,
-    /// Index of its last log entry, or 0 if there is no usable replica.
-    pub last: u64,
-    /// Whether a rebuilt catalogue can be stored here without losing anything.
-    pub free: bool,
-    /// A description for the operator.
-    pub words: String,
-}
-
 /// The state of a node in recovery mode, which serves only its shards.
-pub struct Ground {
+pub struct RecoveryContext {
     /// The cluster's id.
     pub cluster: ClusterId,
     /// This node's record, from its configuration.
@@ -156,81 +153,13 @@ pub struct Ground {
     /// Recent read failures, by node.
     pub reached: NodeHealth,
     /// The state of the local replica when this node started.
-    pub remains: Remains,
+    pub remains: LocalReplica,
     /// The local replica's store, if it opens, and the result of a finished rebuild.
     pub replica: Mutex<(Option<Replica>, Option<Rebuilt>)>,
     /// The task of a confirmed rebuild. It outlives the call that started it.
     pub running: std::sync::Mutex<Option<Owned>>,
     /// Set when the operator ends the recovery.
     pub finished: watch::Sender<bool>,
-}
-
-/// The store of a replica that is not running.
-#[derive(Clone)]
-pub struct Replica {
-    kv: Arc<dyn Kv>,
-    catalogue: Catalogue,
-}
-
-impl Replica {
-    /// The nodes in its catalogue. Empty if they cannot be read.
-    pub fn nodes(&self) -> Vec<NodeRecord> {
-        self.catalogue.view().and_then(|view| view.nodes()).unwrap_or_default()
-    }
-    /// Whether its catalogue has applied anything. In an otherwise free store, that is an
-    /// unfinished rebuild.
-    pub fn is_half_built(&self) -> bool {
-        self.catalogue.applied() > 0
-    }
-}
-
-/// Opens the local replica and classifies its state.
-pub async fn remains(host: &Host) -> (Remains, Option<Replica>) {
-    let era = force_new_cluster::era_of_mark(host.disk.clone()).await;
-    let broken = |why: String| (Remains { era, last: 0, free: false, words: why }, None);
-    let kv = match host.kv.open(KvRole::Catalogue).await {
-        Ok(kv) => kv,
-        Err(why) => return broken(format!("its store does not open: {why}")),
-    };
-    let catalogue = match Catalogue::open(kv.clone()) {
-        Ok(catalogue) => catalogue,
-        Err(why) => return broken(format!("its catalogue does not open: {why}")),
-    };
-    let (applied, disk) = (catalogue.applied(), host.disk.as_ref());
-    let damaged =
-        match tokio::try_join!(force_new_cluster::unfinished(disk), force_new_cluster::is_damaged(disk)) {
-            // Any log here belongs to the interrupted rebuild.
-            Ok((Some(Unfinished::Rebuild), _)) => {
-                return (free(era, HALF_REBUILT), Some(Replica { kv, catalogue }));
-            }
-            Ok((Some(Unfinished::Quorum) | None, damaged)) => damaged,
-            Err(why) => return broken(format!("its files cannot be read: {why}")),
-        };
-    let remains = match force_new_cluster::inspect(kv.clone(), host.disk.clone(), &catalogue).await {
-        Ok(found) if found.pristine && applied == 0 => free(era, "none"),
-        Ok(found) if found.pristine => free(era, HALF_REBUILT),
-        // The store is empty, and only the high-water mark is left.
-        Err(ReseatError::Log(RaftStoreError::LogLost { found, .. })) if *found == Default::default() => {
-            free(era, "none; only its promises are left")
-        }
-        Ok(found) if damaged => {
-            Remains { era: era.max(found.era), last: 0, free: false, words: "damaged".into() }
-        }
-        Ok(found) => {
-            let last = found.last_index.max(applied);
-            let words = format!("log up to entry {last} of term {}", found.last_term);
-            Remains { era: era.max(found.era), last, free: false, words }
-        }
-        // The log may be corrupt or from a later release. The error says which.
-        Err(why) => Remains { era, last: 0, free: false, words: format!("its log does not open: {why}") },
-    };
-    (remains, Some(Replica { kv, catalogue }))
-}
-
-const HALF_REBUILT: &str = "none, but for an unfinished rebuild";
-
-fn free(era: u32, words: &str) -> Remains {
-    Remains { era, last: 0, free: true, words: words.into() }
 }
 
 /// The result of a rebuild or of its dry run.
@@ -270,7 +199,7 @@ pub struct Rebuilt {
 
 /// The operator's options for a rebuild.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Order {
+pub struct RebuildOptions {
     /// Perform the rebuild. Otherwise it is a dry run.
     pub confirm: bool,
     /// Proceed even if a more recent catalogue may be recoverable.
@@ -283,105 +212,111 @@ pub struct Order {
 /// Nothing takes effect before the last step, so an interrupted rebuild can be repeated. After a
 /// finished rebuild, the call returns the same result again.
 pub async fn rebuild(
-    ground: &Ground,
+    context: &RecoveryContext,
     nodes: &[(NodeId, String)],
-    order: Order,
-    tell: impl Fn(String) + Send + Sync,
+    options: RebuildOptions,
+    report: impl Fn(String) + Send + Sync,
 ) -> Result<Rebuilt, RecoverError> {
-    let mut replica = ground.replica.try_lock().map_err(|_| RecoverError::Busy)?;
+    let mut replica = context.replica.try_lock().map_err(|_| RecoverError::Busy)?;
     if let Some(done) = &replica.1 {
         return Ok(done.clone());
     }
-    nodes.iter().for_each(|(node, addr)| ground.peers.set(*node, addr));
+    nodes.iter().for_each(|(node, addr)| context.peers.set(*node, addr));
 
-    let standing = ask_all(ground).await;
+    let standing = ask_all(context).await;
     let silent = standing.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().err()?)));
     let silent: BTreeMap<NodeId, String> =
         silent.map(|(node, why)| (node, format!("{node}: {why}"))).collect();
     let left = || standing.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    refuse_if_elsewhere(ground.own.id, left())?;
-    refuse_if_running(ground, silent.keys().copied()).await?;
+    refuse_if_elsewhere(context.own.id, left())?;
+    refuse_if_running(context, silent.keys().copied()).await?;
     let found = standing.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
     let (answering, eras): (Vec<NodeId>, Vec<u32>) = found.map(|(node, found)| (node, found.era)).unzip();
 
-    tell(format!("reading what {} nodes hold of exports", answering.len()));
-    let Inventory { sightings, mut doubts } = inventory::exports(ground, &answering).await;
+    report(format!("reading what {} nodes hold of the catalogue's exports", answering.len()));
+    let Inventory { stripes, mut doubts } = inventory::exports(context, &answering).await;
     // These nodes answered the operator's command just before this call.
     let named = nodes.iter().filter_map(|(node, _)| silent.get(node));
-    doubts.extend(named.map(|why| format!("{why}, although it did a moment ago")));
-    let assembled = inventory::assemble(ground, &sightings, silent.len()).await;
+    doubts.extend(named.map(|why| format!("{why}, although it answered a moment ago")));
+    let assembled = inventory::assemble(context, &stripes, silent.len()).await;
     let exports = assembled.exports;
     let parts = |count: u64, why| (count > 0).then(|| format!("{count} parts of exports {why}"));
-    doubts.extend(parts(assembled.unread, "cannot be read now, and may lead further"));
-    let gone = parts(assembled.gone, "are beyond reading: too few shards of them are left");
+    doubts.extend(parts(assembled.unread, "cannot be read now and may be more recent"));
+    let gone = parts(assembled.gone, "are lost: too few of their shards are left");
 
     let mut unusable = BTreeMap::<ExportId, String>::new();
     refuse_if_occupied(left(), choose(&exports, &unusable).map(|chain| chain.last(&exports).end()))?;
-    let store = replica.0.clone().filter(|_| ground.remains.free);
-    let store = store.ok_or_else(|| RecoverError::Occupied(ground.remains.words.clone()))?;
+    let store = replica.0.clone().filter(|_| context.remains.free);
+    let store = store.ok_or_else(|| RecoverError::Occupied(context.remains.words.clone()))?;
     let chain = loop {
         let Some(chain) = choose(&exports, &unusable) else {
             let mut why = doubts;
             why.extend(gone);
-            why.extend(exports.iter().map(|export| why_not(export, &unusable)));
+            why.extend(exports.iter().map(|export| describe_skipped(export, &unusable)));
             let why = if why.is_empty() { "none was found".into() } else { why.join("; ") };
             return Err(RecoverError::NoExport(answering.len(), why));
         };
-        if !order.confirm {
+        if !options.confirm {
             break chain;
         }
-        tell(format!("loading the catalogue up to log entry {}", chain.last(&exports).to));
-        match load::load(ground, &store.catalogue, &exports, &sightings, &chain).await? {
+        report(format!("loading the catalogue up to log entry {}", chain.last(&exports).to));
+        match load::load(context, &store.catalogue, &exports, &stripes, &chain).await? {
             Ok(()) => break chain,
             Err((export, why)) => drop(unusable.insert(export, why)),
         }
     };
-    let (less, other) = left_out(&exports, &chain, &unusable);
+    let (less, other) = skipped_exports(&exports, &chain, &unusable);
     doubts.extend(less);
     let passed_over = doubts.iter().cloned().chain(other).chain(gone).collect();
     let mut result =
-        Rebuilt { silent: silent.values().cloned().collect(), passed_over, ..of(&exports, &chain) };
-    if !order.confirm {
+        Rebuilt { silent: silent.values().cloned().collect(), passed_over, ..summarize(&exports, &chain) };
+    if !options.confirm {
         return Ok(result);
     }
 
     let view = store.catalogue.view()?;
-    if is_retired(&view, ground.own.id)? {
-        return Err(RecoverError::Retired(ground.own.name.to_string()));
+    if is_retired(&view, context.own.id)? {
+        return Err(RecoverError::Retired(context.own.name.to_string()));
     }
-    let unasked = not_asked(&view, &answering, &silent)?;
+    let unasked = unasked_nodes(&view, &answering, &silent)?;
     doubts.extend(unasked.iter().cloned());
-    if !doubts.is_empty() && !order.accept_less {
+    if !doubts.is_empty() && !options.accept_less {
         let last = chain.last(&exports);
         return Err(RecoverError::Less(last.to, last.era, doubts.join("\n")));
     }
     for node in view.nodes()?.iter().filter(|node| !answering.contains(&node.id)) {
-        ground.peers.set(node.id, &node.addr);
+        context.peers.set(node.id, &node.addr);
     }
-    refuse_others(ground, &answering).await?;
+    refuse_others(context, &answering).await?;
     result.silent.extend(unasked);
     result.repos = view.counts().repos;
     result.snapshots = finished_snapshots(&view)?;
     drop(view);
 
-    tell("looking for packs and shards that the catalogue does not know".into());
-    let adopted = adopt::adopt(ground, &store.catalogue, &answering).await?;
+    report("scanning for packs and shards that the catalogue does not list".into());
+    let adopted = adopt::adopt(context, &store.catalogue, &answering).await?;
     (result.unknown_packs, result.adopted_packs) = (adopted.unknown, adopted.adopted);
     result.moved_shards = adopted.moved;
     result.passed_over.extend(adopted.passed_over);
     // Check again, since adoption may have taken a long time.
-    refuse_others(ground, &answering).await?;
+    refuse_others(context, &answering).await?;
 
-    forget_directories(&store.catalogue)?;
+    clear_incarnations(&store.catalogue)?;
     let noted: Option<LogId> = open_note(store.catalogue.note(NoteKey::Applied)?)?;
     let eras = eras.into_iter().chain(exports.iter().map(|export| export.era));
-    let eras = eras.chain([ground.remains.era, noted.map_or(0, |id| era_of(id.leader_id.term))]);
+    let eras = eras.chain([context.remains.era, noted.map_or(0, |id| era_of(id.leader_id.term))]);
     store.catalogue.flush().await?;
-    let members = members(&store.catalogue.view()?, &ground.own)?;
-    let clock_ms = ground.host.clock.now_ms();
-    let seat = Seat::after(eras.max().unwrap_or(0), clock_ms, &store.catalogue, ground.own.id, members);
-    result.era = seat.era;
-    force_new_cluster::reseat_rebuilt(store.kv, ground.host.disk.clone(), &store.catalogue, &seat).await?;
+    let members = members(&store.catalogue.view()?, &context.own)?;
+    let clock_ms = context.host.clock.now_ms();
+    let new_era = NewEra::after(eras.max().unwrap_or(0), clock_ms, &store.catalogue, context.own.id, members);
+    result.era = new_era.era;
+    force_new_cluster::begin_era_after_rebuild(
+        store.kv,
+        context.host.disk.clone(),
+        &store.catalogue,
+        &new_era,
+    )
+    .await?;
     result.done = true;
     replica.1 = Some(result.clone());
     tracing::warn!(?result, "catalogue rebuilt from exports");
@@ -409,7 +344,7 @@ fn finished_snapshots(view: &View) -> Result<u64, CatalogueError> {
 /// stored beside the replica, so a node that lost both has a new incarnation.
 ///
 /// The change takes a log index but is in no log. The next export is therefore a full one.
-pub fn forget_directories(catalogue: &Catalogue) -> Result<(), CatalogueError> {
+pub fn clear_incarnations(catalogue: &Catalogue) -> Result<(), CatalogueError> {
     let Some(last) = open_note::<Option<LogId>>(catalogue.note(NoteKey::Applied)?)? else { return Ok(()) };
     let own = LogId::new(last.leader_id, last.index + 1);
     let mut tx = catalogue.begin();
@@ -421,10 +356,10 @@ pub fn forget_directories(catalogue: &Catalogue) -> Result<(), CatalogueError> {
 
 /// Resets the high-water mark and the bootstrap id of a node whose replica was discarded. Also
 /// resets its storage ownership marker, since its bucket may have changed meanwhile.
-pub async fn forget(host: &Host) -> Result<(), RecoverError> {
+pub async fn reset_markers(host: &Host) -> Result<(), RecoverError> {
     forget_place(host.disk.as_ref()).await?;
-    leave_founding(host.disk.as_ref()).await?;
-    Ok(force_new_cluster::forget_promises(host.disk.clone()).await?)
+    clear_bootstrap_id(host.disk.as_ref()).await?;
+    Ok(damage::reset_mark(host.disk.clone()).await?)
 }
 
 /// Fails if another node is rebuilding.
@@ -455,9 +390,9 @@ fn refuse_if_occupied<'a>(
 }
 
 /// Applies [`refuse_if_running`] to all known nodes that are not in recovery mode.
-async fn refuse_others(ground: &Ground, answering: &[NodeId]) -> Result<(), RecoverError> {
-    let others = ground.peers.known().into_iter().filter(|node| !answering.contains(node));
-    refuse_if_running(ground, others).await
+async fn refuse_others(context: &RecoveryContext, answering: &[NodeId]) -> Result<(), RecoverError> {
+    let others = context.peers.known().into_iter().filter(|node| !answering.contains(node));
+    refuse_if_running(context, others).await
 }
 
 /// Every node that should have a replica, with its address.
@@ -474,11 +409,11 @@ pub fn is_retired(view: &View, node: NodeId) -> Result<bool, CatalogueError> {
 }
 
 /// Asks every known node for its recovery status.
-async fn ask_all(ground: &Ground) -> Vec<(NodeId, Result<wire::StandingReply, String>)> {
+async fn ask_all(context: &RecoveryContext) -> Vec<(NodeId, Result<wire::StandingReply, String>)> {
     let limit = Duration::from_millis(RECOVERY_CALL_MS);
-    let asked = ground.peers.known().into_iter().map(|node| async move {
-        let Some(line) = ground.peers.channel(node) else { return (node, Err("no address".into())) };
-        let mut client = channel::recovery(line);
+    let asked = context.peers.known().into_iter().map(|node| async move {
+        let Some(connection) = context.peers.channel(node) else { return (node, Err("no address".into())) };
+        let mut client = channel::recovery(connection);
         let answer = tokio::time::timeout(limit, client.standing(wire::StandingRequest {})).await;
         let answer = match answer {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
@@ -492,11 +427,14 @@ async fn ask_all(ground: &Ground) -> Vec<(NodeId, Result<wire::StandingReply, St
 
 /// Fails if any of `nodes` is running normally. Its catalogue is better than a rebuilt one, and the
 /// new era would stop it.
-async fn refuse_if_running(ground: &Ground, nodes: impl Iterator<Item = NodeId>) -> Result<(), RecoverError> {
+async fn refuse_if_running(
+    context: &RecoveryContext,
+    nodes: impl Iterator<Item = NodeId>,
+) -> Result<(), RecoverError> {
     let limit = Duration::from_millis(RECOVERY_CALL_MS);
-    let asked = nodes.filter_map(|node| Some((node, ground.peers.channel(node)?)));
-    let asked = asked.map(|(node, line)| async move {
-        let mut admin = channel::admin(line);
+    let asked = nodes.filter_map(|node| Some((node, context.peers.channel(node)?)));
+    let asked = asked.map(|(node, connection)| async move {
+        let mut admin = channel::admin(connection);
         let answer = tokio::time::timeout(limit, admin.status(wire::StatusRequest {})).await;
         matches!(answer, Ok(Ok(_))).then_some(node)
     });
@@ -504,7 +442,7 @@ async fn refuse_if_running(ground: &Ground, nodes: impl Iterator<Item = NodeId>)
     running.map_or(Ok(()), |node| Err(RecoverError::Running(node)))
 }
 
-fn of(exports: &[Export], chain: &Chain) -> Rebuilt {
+fn summarize(exports: &[Export], chain: &Chain) -> Rebuilt {
     let base = &exports[chain.base];
     let last = chain.last(exports);
     Rebuilt {
@@ -520,7 +458,7 @@ fn of(exports: &[Export], chain: &Chain) -> Rebuilt {
 }
 
 /// Describes the exports that reach beyond the chain, and the other exports that failed to load.
-fn left_out(
+fn skipped_exports(
     exports: &[Export],
     chain: &Chain,
     unusable: &BTreeMap<ExportId, String>,
@@ -529,20 +467,20 @@ fn left_out(
     let (further, others): (Vec<&Export>, Vec<&Export>) =
         exports.iter().partition(|export| export.end() > end);
     let others = others.into_iter().filter(|export| unusable.contains_key(&export.id));
-    let words = |export: &Export| why_not(export, unusable);
+    let words = |export: &Export| describe_skipped(export, unusable);
     (further.into_iter().map(words).collect(), others.map(words).collect())
 }
 
-fn why_not(export: &Export, unusable: &BTreeMap<ExportId, String>) -> String {
+fn describe_skipped(export: &Export, unusable: &BTreeMap<ExportId, String>) -> String {
     let why = match (&export.complete, unusable.get(&export.id)) {
         (Err(why), _) | (Ok(()), Some(why)) => why.clone(),
-        (Ok(()), None) => format!("nothing that can be used leads to log entry {}", export.from),
+        (Ok(()), None) => format!("no usable export reaches log entry {}", export.from),
     };
     format!("export {} up to log entry {} of era {}: {why}", export.id.short(), export.to, export.era)
 }
 
 /// Describes the nodes that are in the recovered catalogue but were not asked.
-fn not_asked(
+fn unasked_nodes(
     view: &View,
     answering: &[NodeId],
     silent: &BTreeMap<NodeId, String>,
@@ -554,4 +492,4 @@ fn not_asked(
 }
 
 /// The stripes that were found, by id.
-pub type Sightings = BTreeMap<farshore_core::id::StripeId, Sighting>;
+pub type FoundStripes = BTreeMap<farshore_core::id::StripeId, FoundStripe>;

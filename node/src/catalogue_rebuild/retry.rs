@@ -6,16 +6,16 @@ use std::future::Future;
 use std::time::Duration;
 
 /// The delays between attempts. Each is twice the previous one.
-pub fn pauses() -> impl Iterator<Item = Duration> {
+pub fn backoff_delays() -> impl Iterator<Item = Duration> {
     (0..RECOVERY_TRIES - 1).map(|nth| Duration::from_millis(RECOVERY_PAUSE_MS << nth))
 }
 
 /// Makes up to [`RECOVERY_TRIES`] attempts. Returns the first success or the last error.
-pub async fn insist<T, E, F>(mut attempt: impl FnMut() -> F) -> Result<T, E>
+pub async fn with_retries<T, E, F>(mut attempt: impl FnMut() -> F) -> Result<T, E>
 where
     F: Future<Output = Result<T, E>>,
 {
-    for pause in pauses() {
+    for pause in backoff_delays() {
         if let Ok(done) = attempt().await {
             return Ok(done);
         }
@@ -30,12 +30,12 @@ mod tests {
     use std::cell::Cell;
 
     #[tokio::test(start_paused = true)]
-    async fn a_hiccup_is_outlasted_and_a_real_failure_is_told() {
+    async fn transient_failures_are_retried_and_the_last_error_is_returned() {
         let asked = Cell::new(0);
         let fails = |times: u32| {
             asked.set(0);
             let asked = &asked;
-            insist(move || async move {
+            with_retries(move || async move {
                 asked.set(asked.get() + 1);
                 if asked.get() > times { Ok(asked.get()) } else { Err(asked.get()) }
             })

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub struct Map {
     pub shards: BTreeMap<NodeId, BTreeMap<ShardId, ShardHeader>>,
     /// Number of calls that fail before one succeeds.
-    pub hiccups: Mutex<usize>,
+    pub transient_failures: Mutex<usize>,
     pub dead: BTreeSet<NodeId>,
     pub headers_read: AtomicUsize,
 }
@@ -28,10 +28,10 @@ impl Map {
         self.shards.keys().copied().collect()
     }
     fn answers(&self, node: NodeId) -> Result<(), String> {
-        let mut hiccups = self.hiccups.lock().unwrap();
-        let hiccup = *hiccups > 0;
-        *hiccups = hiccups.saturating_sub(1);
-        if hiccup || self.dead.contains(&node) { Err("dead".into()) } else { Ok(()) }
+        let mut transient_failures = self.transient_failures.lock().unwrap();
+        let fails = *transient_failures > 0;
+        *transient_failures = transient_failures.saturating_sub(1);
+        if fails || self.dead.contains(&node) { Err("dead".into()) } else { Ok(()) }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the checks before a rebuild, and of the state that a rebuild leaves.
 
+use super::local::{HALF_REBUILT, free};
 use super::*;
 use crate::catalogue::StateHash;
 use crate::catalogue::part::ExportTag;
@@ -8,13 +9,13 @@ use crate::identity::{Claim, Identity};
 use crate::kv::RealKv;
 use crate::kv::memory::MemoryKv;
 use crate::kv::record::seal_record;
-use crate::raft::peer_identity::Passport;
+use crate::raft::peer_identity::PeerIdentity;
 use crate::raft::{Consensus, RaftTuning};
 use crate::replica_reset;
 use crate::store::StoreOptions;
 use farshore_core::catalogue::{Actor, Command, Proposal, Reply};
-use farshore_core::host::WallClock;
 use farshore_core::host::real::{OsEntropy, Processors, SystemClock, TcpNet};
+use farshore_core::host::{KvRole, WallClock};
 use farshore_core::id::StripeId;
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_proto::pki::{Authority, Validity};
@@ -41,7 +42,7 @@ fn export(id: u8, era: u32, to: u64, complete: Result<(), String>) -> Export {
 }
 
 #[test]
-fn whatever_leads_further_is_named_whether_it_can_be_used_or_not() {
+fn exports_beyond_the_chain_are_reported() {
     let exports = [
         export(1, 5, 10, Ok(())),
         export(2, 5, 12, Err("only 2 of its parts can be read".into())),
@@ -52,7 +53,7 @@ fn whatever_leads_further_is_named_whether_it_can_be_used_or_not() {
     let unusable = [3, 5].map(|id| (ExportId([id; 16]), "rotten".to_owned())).into();
     let chain = choose(&exports, &unusable).unwrap();
     assert_eq!(chain.base, 0);
-    let (further, others) = left_out(&exports, &chain, &unusable);
+    let (further, others) = skipped_exports(&exports, &chain, &unusable);
     assert_eq!((further.len(), others.len()), (2, 1), "{further:?} {others:?}");
     assert!(further[0].contains("up to log entry 12 of era 5: only 2"), "{further:?}");
     assert!(further[1].contains("up to log entry 14 of era 5: rotten"), "{further:?}");
@@ -82,7 +83,7 @@ fn a_replica_elsewhere_is_found_before_anything_is_loaded() {
 
 /// The operator must not be told to continue from a replica that is older than the exports.
 #[test]
-fn an_old_replica_is_told_from_one_that_knows_as_much_as_the_exports() {
+fn a_stale_replica_is_distinguished_from_a_current_one() {
     let node = |name: &str, era, replica_applied| wire::StandingReply {
         name: name.into(),
         era,
@@ -94,7 +95,7 @@ fn an_old_replica_is_told_from_one_that_knows_as_much_as_the_exports() {
     let (old, new) = (node("old", 0, 90), node("new", 5, 12));
     let stale = refused(std::slice::from_ref(&old), (5, 9)).to_string();
     assert!(
-        stale.contains("up to log entry 90 of era 0") && stale.contains("to log entry 9 of era 5"),
+        stale.contains("up to log entry 90 of era 0") && stale.contains("reach log entry 9 of era 5"),
         "{stale}"
     );
     for end in [(5, 12), (5, 11), (0, 100)] {
@@ -149,28 +150,32 @@ async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it
     let dir = tempfile::tempdir().unwrap();
     let host = host(dir.path());
     let Replica { kv, catalogue } = half_built(&host).await;
-    let seat = Seat { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
-    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    let new_era = NewEra { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
+    force_new_cluster::begin_era_after_rebuild(kv.clone(), host.disk.clone(), &catalogue, &new_era)
+        .await
+        .unwrap();
     drop((kv, catalogue));
-    let (whole, replica) = remains(&host).await;
+    let (whole, replica) = inspect_local_replica(&host).await;
     assert!(!whole.free && whole.last == 9, "{whole:?}");
     drop(replica);
 
     // The log is complete, but the marker file was not removed.
     host.disk.write_slot("raft/unfinished", 0, b"farshore rebuild under way\n").await.unwrap();
-    let (half, replica) = remains(&host).await;
+    let (half, replica) = inspect_local_replica(&host).await;
     assert!(half.free && half.last == 0 && half.words == HALF_REBUILT, "{half:?}");
     let Replica { kv, catalogue } = replica.unwrap();
-    let seat = Seat { era: 6, ..seat };
-    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    let new_era = NewEra { era: 6, ..new_era };
+    force_new_cluster::begin_era_after_rebuild(kv.clone(), host.disk.clone(), &catalogue, &new_era)
+        .await
+        .unwrap();
     drop((kv, catalogue));
-    let (whole, replica) = remains(&host).await;
+    let (whole, replica) = inspect_local_replica(&host).await;
     assert_eq!((whole.free, whole.era, whole.last), (false, 6, 9), "{whole:?}");
     drop(replica);
 
     // A quorum recovery leaves a usable replica even if it was interrupted.
     host.disk.write_slot("raft/unfinished", 0, b"farshore recovery under way\n").await.unwrap();
-    assert!(!remains(&host).await.0.free);
+    assert!(!inspect_local_replica(&host).await.0.free);
 }
 
 /// If the corruption marker survived, the only voter would wait forever for a leader to remove it.
@@ -178,17 +183,19 @@ async fn a_rebuild_that_was_cut_off_is_no_replica_and_is_repeated_however_far_it
 async fn a_rebuilt_replica_is_not_the_damaged_one_that_it_replaces() {
     let dir = tempfile::tempdir().unwrap();
     let host = host(dir.path());
-    let seat = Seat { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
+    let new_era = NewEra { own: NodeId(1), members: BTreeMap::new(), era: 5, now_ms: 0 };
     let Replica { kv, catalogue } = half_built(&host).await;
-    force_new_cluster::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
-    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    damage::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
+    force_new_cluster::begin_era_after_rebuild(kv.clone(), host.disk.clone(), &catalogue, &new_era)
+        .await
+        .unwrap();
     drop((kv, catalogue));
-    assert!(!force_new_cluster::is_damaged(host.disk.as_ref()).await.unwrap());
-    assert_eq!(remains(&host).await.0.last, 9);
+    assert!(!damage::is_damaged(host.disk.as_ref()).await.unwrap());
+    assert_eq!(inspect_local_replica(&host).await.0.last, 9);
     // A replica that is marked as corrupt is unusable even if it can be read.
-    force_new_cluster::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
-    let damaged = Remains { era: 5, last: 0, free: false, words: "damaged".into() };
-    assert_eq!(remains(&host).await.0, damaged);
+    damage::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
+    let damaged = LocalReplica { era: 5, last: 0, free: false, words: "damaged".into() };
+    assert_eq!(inspect_local_replica(&host).await.0, damaged);
 }
 
 /// An operator who is told of damage would discard an intact replica.
@@ -198,24 +205,24 @@ async fn a_replica_of_a_later_release_is_to_be_updated_and_is_not_called_damaged
     let host = host(dir.path());
     let mark = seal_record(255, &[0], 2, &[0; 49]);
     host.disk.write_slot("raft/mark", 0, &mark).await.unwrap();
-    let (later, _) = remains(&host).await;
+    let (later, _) = inspect_local_replica(&host).await;
     assert!(!later.free && later.words.ends_with("update it"), "{later:?}");
     assert!(!later.words.contains("damaged"), "{later:?}");
 }
 
 /// With its old bootstrap id, the node would reject the leader of a rebuilt cluster that has none.
 #[tokio::test]
-async fn a_replica_that_is_given_up_belongs_to_no_founding() {
+async fn a_replica_that_is_discarded_has_no_bootstrap_id() {
     let dir = tempfile::tempdir().unwrap();
     let (host, owner) = (host(dir.path()), Identity { cluster: CLUSTER, node: NodeId(1) });
     let (claim, _) = owner.claim(host.disk.as_ref(), host.entropy.as_ref()).await.unwrap();
     let founded = claim.join(4, host.disk.as_ref()).await.unwrap();
     drop(half_built(&host).await);
-    force_new_cluster::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
+    damage::note_damage(host.disk.as_ref(), "a bad page").await.unwrap();
     assert_eq!(replica_reset::put_away(&host, founded).await.unwrap(), claim);
     assert_eq!(owner.claim(host.disk.as_ref(), host.entropy.as_ref()).await.unwrap().0, claim);
-    let (left, _) = remains(&host).await;
-    assert!(left.free && !force_new_cluster::is_damaged(host.disk.as_ref()).await.unwrap(), "{left:?}");
+    let (left, _) = inspect_local_replica(&host).await;
+    assert!(left.free && !damage::is_damaged(host.disk.as_ref()).await.unwrap(), "{left:?}");
 }
 
 fn node(id: u64) -> NodeRecord {
@@ -246,15 +253,15 @@ fn applied(commands: impl IntoIterator<Item = Command>, time_ms: u64) -> Catalog
 
 /// Nodes may have lost their `identity` file with the replica, and return with a new incarnation.
 #[test]
-fn a_rebuilt_catalogue_admits_nodes_under_the_number_they_say_next() {
+fn a_rebuilt_catalogue_admits_nodes_with_a_new_incarnation() {
     let admit = |incarnation| Command::AdmitNode { node: node(1), incarnation, level: FEATURE_LEVEL };
     let catalogue = applied([admit(5)], 0);
     let again = |index| {
         let proposal = Proposal { time_ms: 0, actor: Actor::Node(NodeId(1)), command: admit(6) };
         catalogue.begin().apply(index, &proposal).unwrap()
     };
-    assert!(matches!(again(2), Reply::Refused(_)), "in ordinary life it is an emptied directory");
-    forget_directories(&catalogue).unwrap();
+    assert!(matches!(again(2), Reply::Refused(_)), "normally this means a wiped directory");
+    clear_incarnations(&catalogue).unwrap();
     assert_eq!(catalogue.applied(), 2, "no log leads there from the last export");
     assert_eq!(again(3), Reply::Done);
 }
@@ -264,16 +271,16 @@ fn a_rebuilt_catalogue_admits_nodes_under_the_number_they_say_next() {
 fn a_clock_that_runs_behind_does_not_date_a_recovery_back() {
     let (behind_ms, now_ms) = (1_600_000_000_000, 1_700_000_000_000);
     let catalogue = applied([Command::FormCluster { cluster: CLUSTER }], now_ms);
-    let seat = Seat::after(5, behind_ms, &catalogue, NodeId(1), BTreeMap::new());
-    assert_eq!((seat.era, seat.now_ms), (1_700_000_000, now_ms));
-    let ahead = Seat::after(5, now_ms + 9_000, &catalogue, NodeId(1), BTreeMap::new());
+    let new_era = NewEra::after(5, behind_ms, &catalogue, NodeId(1), BTreeMap::new());
+    assert_eq!((new_era.era, new_era.now_ms), (1_700_000_000, now_ms));
+    let ahead = NewEra::after(5, now_ms + 9_000, &catalogue, NodeId(1), BTreeMap::new());
     assert_eq!(ahead.era, 1_700_000_009);
 }
 
 /// A fast clock must not end the pause either, or its node would delete shards that a better
 /// replica may list.
 #[tokio::test]
-async fn a_clock_that_runs_ahead_does_not_end_the_rest_after_a_recovery() {
+async fn a_clock_that_runs_ahead_does_not_end_the_gc_pause_after_a_recovery() {
     const DAY_MS: u64 = 24 * 3_600_000;
     struct Ahead;
     impl WallClock for Ahead {
@@ -287,12 +294,14 @@ async fn a_clock_that_runs_ahead_does_not_end_the_rest_after_a_recovery() {
     let catalogue = applied([Command::FormCluster { cluster: CLUSTER }], now_ms);
     // The first node becomes the only voter, and the second its learner.
     let members = [1, 2].map(|id| (NodeId(id), node(id).addr)).into();
-    let seat = Seat::after(0, now_ms, &catalogue, NodeId(1), members);
-    force_new_cluster::reseat_rebuilt(kv.clone(), host.disk.clone(), &catalogue, &seat).await.unwrap();
+    let new_era = NewEra::after(0, now_ms, &catalogue, NodeId(1), members);
+    force_new_cluster::begin_era_after_rebuild(kv.clone(), host.disk.clone(), &catalogue, &new_era)
+        .await
+        .unwrap();
     let owner = Identity { cluster: CLUSTER, node: NodeId(2) };
-    let passport = Passport::new(Claim { owner, incarnation: 2, formation: 1 }, host.disk.clone());
+    let identity = PeerIdentity::new(Claim { owner, incarnation: 2, formation: 1 }, host.disk.clone());
     let (peers, tuning) = (peers(&host), RaftTuning::default());
-    let follower = Consensus::start(&host, NodeId(2), catalogue, kv, peers, passport, tuning).await.unwrap();
+    let follower = Consensus::start(&host, NodeId(2), catalogue, kv, peers, identity, tuning).await.unwrap();
     assert!(follower.was_recovered_within(DAY_MS) && !follower.was_recovered_within(0));
 }
 
@@ -310,14 +319,14 @@ fn a_retired_node_is_known_before_it_is_given_the_only_vote() {
 }
 
 #[tokio::test]
-async fn what_was_rebuilt_is_told_again_and_not_built_upon() {
+async fn a_finished_rebuild_returns_its_result_again() {
     let dir = tempfile::tempdir().unwrap();
     let host = host(dir.path());
     let peers = peers(&host);
     let options = StoreOptions { capacity: 1 << 20, reserve: 0 };
     let (store, _) = ShardStore::open(&host, CLUSTER, options).await.unwrap();
     let replica = half_built(&host).await;
-    let ground = Ground {
+    let context = RecoveryContext {
         cluster: CLUSTER,
         own: node(1),
         store,
@@ -330,12 +339,12 @@ async fn what_was_rebuilt_is_told_again_and_not_built_upon() {
         finished: watch::Sender::new(false),
         host,
     };
-    let order = Order { confirm: true, accept_less: true };
-    let refused = rebuild(&ground, &[], order, |_| {}).await;
+    let order = RebuildOptions { confirm: true, accept_less: true };
+    let refused = rebuild(&context, &[], order, |_| {}).await;
     assert!(matches!(refused, Err(RecoverError::NoExport(0, _))), "{refused:?}");
     let was = Rebuilt { done: true, to: 7, era: 5, ..Rebuilt::default() };
-    ground.replica.lock().await.1 = Some(was.clone());
-    assert_eq!(rebuild(&ground, &[], order, |_| {}).await.unwrap(), was);
-    let _held = ground.replica.lock().await;
-    assert!(matches!(rebuild(&ground, &[], order, |_| {}).await, Err(RecoverError::Busy)));
+    context.replica.lock().await.1 = Some(was.clone());
+    assert_eq!(rebuild(&context, &[], order, |_| {}).await.unwrap(), was);
+    let _held = context.replica.lock().await;
+    assert!(matches!(rebuild(&context, &[], order, |_| {}).await, Err(RecoverError::Busy)));
 }

@@ -57,9 +57,9 @@ impl From<ConsensusError> for ApiError {
 /// Why one attempt failed.
 enum Attempt {
     /// A transient failure, with its cause.
-    Again(String),
+    Retry(String),
     /// A permanent failure.
-    Give(ConsensusError),
+    Fail(ConsensusError),
 }
 
 impl Consensus {
@@ -77,11 +77,11 @@ impl Consensus {
         let deadline = self.deadline();
         let slot = tokio::time::timeout_at(deadline, self.inner.proposals.acquire()).await;
         let _slot = slot.map_err(|_| ConsensusError::NoQuorum("too many commands are waiting".into()))?;
-        self.until(deadline, || async {
+        self.retry_until(deadline, || async {
             match self.leader() {
-                Some(node) if node == self.inner.own => self.propose_here(asked.clone(), deadline).await,
-                Some(node) => self.propose_there(node, body.clone(), deadline).await,
-                None => Err(Attempt::Again("no leader is known".into())),
+                Some(node) if node == self.inner.own => self.propose_locally(asked.clone(), deadline).await,
+                Some(node) => self.forward_proposal(node, body.clone(), deadline).await,
+                None => Err(Attempt::Retry("no leader is known".into())),
             }
         })
         .instrument(trace::step("commit by a majority"))
@@ -92,11 +92,11 @@ impl Consensus {
     /// once the local replica has applied it.
     pub async fn read_index(&self) -> Result<u64, ConsensusError> {
         let deadline = self.deadline();
-        let index = self.until(deadline, || async {
+        let index = self.retry_until(deadline, || async {
             match self.leader() {
-                Some(node) if node == self.inner.own => self.confirm_here(deadline).await,
-                Some(node) => self.confirm_there(node, deadline).await,
-                None => Err(Attempt::Again("no leader is known".into())),
+                Some(node) if node == self.inner.own => self.confirm_locally(deadline).await,
+                Some(node) => self.confirm_at_leader(node, deadline).await,
+                None => Err(Attempt::Retry("no leader is known".into())),
             }
         });
         let index = index.await?;
@@ -109,7 +109,7 @@ impl Consensus {
     /// leader.
     pub async fn read_index_leading(&self) -> Result<u64, ConsensusError> {
         let deadline = self.deadline();
-        let index = self.confirm_here(deadline).await.map_err(Attempt::into_error)?;
+        let index = self.confirm_locally(deadline).await.map_err(Attempt::into_error)?;
         self.applied_at_least(index, deadline).await?;
         self.inner.confirmed.fetch_max(index, Ordering::Relaxed);
         Ok(index)
@@ -138,9 +138,9 @@ impl Consensus {
         check_size(body.len())?;
         let asked =
             open_message(COMMAND_VERSION, body).map_err(|e| ConsensusError::Invalid(e.to_string()))?;
-        if !may_pass_on(from, &asked) {
-            tracing::warn!(%from, ?asked, "command passed on by a node that may not");
-            return Err(ConsensusError::Invalid(format!("node {from} may not pass on this command")));
+        if !may_forward(from, &asked) {
+            tracing::warn!(%from, ?asked, "rejected a command that this node may not forward");
+            return Err(ConsensusError::Invalid(format!("node {from} may not forward this command")));
         }
         self.propose_in_this_term(asked).await
     }
@@ -160,12 +160,12 @@ impl Consensus {
         if term() != before {
             return Err(ConsensusError::NoQuorum("the term has changed".into()));
         }
-        self.propose_here(asked, deadline).await.map_err(Attempt::into_error)
+        self.propose_locally(asked, deadline).await.map_err(Attempt::into_error)
     }
 
     /// Makes one attempt to confirm that this node is the leader. Returns the read index.
     pub async fn confirm_once(&self) -> Result<u64, ConsensusError> {
-        self.confirm_here(self.deadline()).await.map_err(Attempt::into_error)
+        self.confirm_locally(self.deadline()).await.map_err(Attempt::into_error)
     }
 
     /// The deadline of a call that starts now.
@@ -174,7 +174,7 @@ impl Consensus {
     }
 
     /// Retries `attempt` until it succeeds, fails permanently, or the deadline passes.
-    async fn until<T, F: Future<Output = Result<T, Attempt>>>(
+    async fn retry_until<T, F: Future<Output = Result<T, Attempt>>>(
         &self,
         deadline: Instant,
         attempt: impl Fn() -> F,
@@ -184,14 +184,14 @@ impl Consensus {
             leadership.mark_unchanged();
             let why = match attempt().await {
                 Ok(value) => return Ok(value),
-                Err(Attempt::Give(error)) => return Err(error),
-                Err(Attempt::Again(why)) => why,
+                Err(Attempt::Fail(error)) => return Err(error),
+                Err(Attempt::Retry(why)) => why,
             };
-            if let Some(stopped) = self.standing().stopped {
+            if let Some(stopped) = self.status().stopped {
                 return Err(ConsensusError::Stopped(stopped));
             }
             if Instant::now() + RETRY_PAUSE >= deadline {
-                return Err(ConsensusError::NoQuorum(format!("{why}{}", self.missing())));
+                return Err(ConsensusError::NoQuorum(format!("{why}{}", self.unreachable_voters())));
             }
             // The delay keeps retries from flooding a broken cluster. A leader change ends it
             // early.
@@ -200,62 +200,72 @@ impl Consensus {
     }
 
     /// Names the unreachable voters, as a suffix for an error message.
-    fn missing(&self) -> String {
+    fn unreachable_voters(&self) -> String {
         let span = Duration::from_millis(self.inner.tuning.election_max_ms * 2);
-        let silent = |node: &NodeId| *node != self.inner.own && !self.inner.heard.within(*node, span);
-        let silent: Vec<String> =
-            self.standing().voters.iter().filter(|n| silent(n)).map(NodeId::to_string).collect();
-        if silent.is_empty() { String::new() } else { format!("; nothing is heard of {}", silent.join(", ")) }
+        let unreachable =
+            |node: &NodeId| *node != self.inner.own && !self.inner.last_contact.within(*node, span);
+        let unreachable: Vec<String> =
+            self.status().voters.iter().filter(|n| unreachable(n)).map(NodeId::to_string).collect();
+        if unreachable.is_empty() {
+            String::new()
+        } else {
+            format!("; no contact with {}", unreachable.join(", "))
+        }
     }
 
-    async fn propose_here(&self, asked: Asked, deadline: Instant) -> Result<Reply, Attempt> {
+    async fn propose_locally(&self, asked: Asked, deadline: Instant) -> Result<Reply, Attempt> {
         let Asked { actor, command } = asked;
         // A new command must not enter the log before every node can decode it, or older nodes
         // would stop.
-        let level = self.catalogue().view().map_err(|e| Attempt::Again(e.to_string()))?.level();
+        let level = self.catalogue().view().map_err(|e| Attempt::Retry(e.to_string()))?.level();
         if command.level() > level {
             return Ok(Reply::Refused(Refusal::LevelNeeded(command.level(), level)));
         }
         let time_ms = match self.time_ms() {
             None if needs_time(&command) => {
-                return Err(Attempt::Again("too few voters have said what time it is".into()));
+                return Err(Attempt::Retry("too few voters have reported their clocks".into()));
             }
             time => time.unwrap_or(0),
         };
         let proposal = Proposal { time_ms, actor, command };
         // An entry that cannot be decoded would stop every replica.
         let payload = Payload::seal(&proposal).and_then(|payload| payload.open().map(|_| payload));
-        let payload = payload.map_err(|e| Attempt::Give(ConsensusError::Invalid(e.to_string())))?;
+        let payload = payload.map_err(|e| Attempt::Fail(ConsensusError::Invalid(e.to_string())))?;
         let written = tokio::time::timeout_at(deadline, self.inner.replica.client_write(payload)).await;
-        match written.map_err(|_| Attempt::Again("the leader reached no majority".into()))? {
+        match written.map_err(|_| Attempt::Retry("the leader reached no majority".into()))? {
             Ok(written) => Ok(written.data),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(Attempt::Again("the leader has changed".into()))
+                Err(Attempt::Retry("the leader has changed".into()))
             }
-            Err(RaftError::APIError(e)) => Err(Attempt::Give(ConsensusError::Invalid(e.to_string()))),
-            Err(RaftError::Fatal(e)) => Err(Attempt::Give(ConsensusError::Stopped(e.to_string()))),
+            Err(RaftError::APIError(e)) => Err(Attempt::Fail(ConsensusError::Invalid(e.to_string()))),
+            Err(RaftError::Fatal(e)) => Err(Attempt::Fail(ConsensusError::Stopped(e.to_string()))),
         }
     }
 
-    async fn propose_there(&self, leader: NodeId, body: Bytes, deadline: Instant) -> Result<Reply, Attempt> {
+    async fn forward_proposal(
+        &self,
+        leader: NodeId,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Reply, Attempt> {
         let mut client = self.client(leader)?;
         let message = RaftMessage { body, era_plus_one: era_to_wire(self.era()) };
-        let call = self.inner.passport.stamp(leader, message);
-        let answer = self.while_led_by(leader, within(left(deadline), client.propose(call))).await?;
+        let call = self.inner.identity.stamp(leader, message);
+        let answer = self.while_led_by(leader, within(time_left(deadline), client.propose(call))).await?;
         open_message(MESSAGE_VERSION, &answer.body)
-            .map_err(|e| Attempt::Give(ConsensusError::Invalid(format!("the leader's answer: {e}"))))
+            .map_err(|e| Attempt::Fail(ConsensusError::Invalid(format!("the leader's answer: {e}"))))
     }
 
-    async fn confirm_here(&self, deadline: Instant) -> Result<u64, Attempt> {
+    async fn confirm_locally(&self, deadline: Instant) -> Result<u64, Attempt> {
         if mutant(Mutant::StaleRead) {
             return Ok(self.catalogue().applied());
         }
         let asked = Instant::now();
         let confirmed = tokio::time::timeout_at(deadline, self.inner.replica.get_read_log_id()).await;
-        match confirmed.map_err(|_| Attempt::Again("the leader reached no majority".into()))? {
+        match confirmed.map_err(|_| Attempt::Retry("the leader reached no majority".into()))? {
             Ok((index, _)) => Ok(index.map_or(0, |id| id.index)),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => {
-                Err(Attempt::Again("the leader has changed".into()))
+                Err(Attempt::Retry("the leader has changed".into()))
             }
             Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
                 let mut leadership = self.leadership();
@@ -263,11 +273,11 @@ impl Consensus {
                     biased;
                     confirmed = self.confirm_by_entry(asked, deadline) => confirmed,
                     _ = leadership.wait_for(|now| !now.own) => {
-                        Err(Attempt::Again("the leader has changed".into()))
+                        Err(Attempt::Retry("the leader has changed".into()))
                     }
                 }
             }
-            Err(RaftError::Fatal(e)) => Err(Attempt::Give(ConsensusError::Stopped(e.to_string()))),
+            Err(RaftError::Fatal(e)) => Err(Attempt::Fail(ConsensusError::Stopped(e.to_string()))),
         }
     }
 
@@ -279,7 +289,7 @@ impl Consensus {
     /// every acknowledged command precedes it. Every replica has to write the entry, so all reads
     /// that arrived before it was proposed share it.
     async fn confirm_by_entry(&self, asked: Instant, deadline: Instant) -> Result<u64, Attempt> {
-        let failed = || Attempt::Again("the leader reached no majority".into());
+        let failed = || Attempt::Retry("the leader reached no majority".into());
         let last = tokio::time::timeout_at(deadline, self.inner.confirming.lock()).await;
         let mut last = last.map_err(|_| failed())?;
         if let Some((begun, index)) = *last
@@ -288,7 +298,7 @@ impl Consensus {
             return Ok(index);
         }
         let begun = Instant::now();
-        if !self.commit_nothing(deadline).await {
+        if !self.commit_noop(deadline).await {
             return Err(failed());
         }
         let index = self.catalogue().applied();
@@ -298,16 +308,16 @@ impl Consensus {
 
     /// Commits a no-op if this node is the leader. Returns whether that succeeded before the
     /// deadline.
-    pub(super) async fn commit_nothing(&self, deadline: Instant) -> bool {
-        let nothing = self.propose_leading(Command::Recheck { packs: Vec::new() });
-        matches!(tokio::time::timeout_at(deadline, nothing).await, Ok(Ok(Reply::Done)))
+    pub(super) async fn commit_noop(&self, deadline: Instant) -> bool {
+        let noop = self.propose_leading(Command::Recheck { packs: Vec::new() });
+        matches!(tokio::time::timeout_at(deadline, noop).await, Ok(Ok(Reply::Done)))
     }
 
-    async fn confirm_there(&self, leader: NodeId, deadline: Instant) -> Result<u64, Attempt> {
+    async fn confirm_at_leader(&self, leader: NodeId, deadline: Instant) -> Result<u64, Attempt> {
         let mut client = self.client(leader)?;
         let request = ReadIndexRequest { era_plus_one: era_to_wire(self.era()) };
-        let call = self.inner.passport.stamp(leader, request);
-        let answer = self.while_led_by(leader, within(left(deadline), client.read_index(call))).await?;
+        let call = self.inner.identity.stamp(leader, request);
+        let answer = self.while_led_by(leader, within(time_left(deadline), client.read_index(call))).await?;
         Ok(answer.index)
     }
 
@@ -322,19 +332,19 @@ impl Consensus {
         let answer = tokio::select! {
             biased;
             answer = call => answer.map_err(|status| {
-                self.heard_of_era(&ApiError::from_status(status.clone()));
+                self.note_era_error(&ApiError::from_status(status.clone()));
                 Attempt::from_status(status)
             })?,
             _ = leadership.wait_for(|now| now.leader != Some(leader)) => {
-                return Err(Attempt::Again("the leader has changed".into()));
+                return Err(Attempt::Retry("the leader has changed".into()));
             }
         };
-        self.inner.heard.note(leader);
+        self.inner.last_contact.note(leader);
         Ok(answer)
     }
 
     fn client(&self, node: NodeId) -> Result<RaftClient<Channel>, Attempt> {
-        let unknown = || Attempt::Again(format!("no address is known for the leader {node}"));
+        let unknown = || Attempt::Retry(format!("no address is known for the leader {node}"));
         self.inner.peers.channel(node).map(channel::raft).ok_or_else(unknown)
     }
 }
@@ -343,14 +353,14 @@ impl Attempt {
     /// The error for a caller that makes only one attempt.
     fn into_error(self) -> ConsensusError {
         match self {
-            Attempt::Again(why) => ConsensusError::NoQuorum(why),
-            Attempt::Give(error) => error,
+            Attempt::Retry(why) => ConsensusError::NoQuorum(why),
+            Attempt::Fail(error) => error,
         }
     }
     fn from_status(status: Status) -> Self {
         match ApiError::from_status(status) {
-            ApiError::Invalid(why) => Attempt::Give(ConsensusError::Invalid(why)),
-            other => Attempt::Again(format!("the leader did not answer: {other}")),
+            ApiError::Invalid(why) => Attempt::Fail(ConsensusError::Invalid(why)),
+            other => Attempt::Retry(format!("the leader did not answer: {other}")),
         }
     }
 }
@@ -370,7 +380,7 @@ fn needs_time(command: &Command) -> bool {
 /// - Only an operator begins an era, on a stopped node.
 /// - A node may not act as another node. It may act for any client, since clients work through
 ///   nodes.
-fn may_pass_on(from: NodeId, asked: &Asked) -> bool {
+fn may_forward(from: NodeId, asked: &Asked) -> bool {
     if matches!(asked.actor, Actor::Node(node) if node != from) {
         return false;
     }
@@ -392,7 +402,7 @@ fn may_pass_on(from: NodeId, asked: &Asked) -> bool {
     }
 }
 
-fn left(deadline: Instant) -> Duration {
+fn time_left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
@@ -414,29 +424,29 @@ mod tests {
     use farshore_core::id::{PackNo, ShardId, StripeId};
 
     #[test]
-    fn a_node_speaks_of_no_copies_but_its_own() {
+    fn a_node_may_report_only_on_its_own_shards() {
         let [own, other] = [1, 2].map(NodeId);
-        let may_pass_on = |from, command: &Command| {
+        let may_forward = |from, command: &Command| {
             let asked = |actor| Asked { actor, command: command.clone() };
             let client = Actor::Client("laptop".parse().unwrap());
-            assert!(!may_pass_on(from, &asked(Actor::Node(NodeId(99)))), "in the name of another");
-            let [own, for_client] = [Actor::Node(from), client].map(|actor| may_pass_on(from, &asked(actor)));
+            assert!(!may_forward(from, &asked(Actor::Node(NodeId(99)))), "impersonates another node");
+            let [own, for_client] = [Actor::Node(from), client].map(|actor| may_forward(from, &asked(actor)));
             assert_eq!(own, for_client);
             own
         };
         let bad = |node| Command::ShardBad { pack: PackNo(0), index: 0, node };
-        assert!(may_pass_on(own, &bad(own)) && !may_pass_on(own, &bad(other)));
+        assert!(may_forward(own, &bad(own)) && !may_forward(own, &bad(other)));
         let shard = ShardId { stripe: StripeId([0; 16]), index: 0 };
         let swept = |nodes: &[NodeId]| Command::Swept {
             copies: nodes.iter().map(|node| Condemned { node: *node, shard }).collect(),
         };
-        assert!(may_pass_on(own, &swept(&[own])) && !may_pass_on(own, &swept(&[own, other])));
+        assert!(may_forward(own, &swept(&[own])) && !may_forward(own, &swept(&[own, other])));
         let place = Command::PlaceShard { pack: PackNo(0), generation: 0, index: 0, node: own };
-        assert!(!may_pass_on(own, &place));
+        assert!(!may_forward(own, &place));
         let orphans = |node| Command::CondemnOrphans { node, copies: vec![] };
-        assert!(may_pass_on(own, &orphans(own)) && !may_pass_on(own, &orphans(other)));
-        assert!(!may_pass_on(own, &Command::CondemnPacks { packs: vec![] }));
-        assert!(!may_pass_on(own, &Command::DropPacks { packs: vec![], looked: 0 }));
-        assert!(!may_pass_on(own, &Command::BeginEra { era: 1, node: own }));
+        assert!(may_forward(own, &orphans(own)) && !may_forward(own, &orphans(other)));
+        assert!(!may_forward(own, &Command::CondemnPacks { packs: vec![] }));
+        assert!(!may_forward(own, &Command::DropPacks { packs: vec![], looked: 0 }));
+        assert!(!may_forward(own, &Command::BeginEra { era: 1, node: own }));
     }
 }

@@ -54,7 +54,7 @@ impl Known {
 pub struct TimeKeeper(Mutex<Known>);
 
 /// The inputs for a timestamp.
-pub struct Asked<'a> {
+pub struct StampInputs<'a> {
     /// This node and its wall clock, in Unix milliseconds.
     pub own: (NodeId, u64),
     /// Replicas that vote.
@@ -67,8 +67,8 @@ pub struct Asked<'a> {
 
 impl TimeKeeper {
     /// Records a node's wall clock.
-    pub fn hear(&self, node: NodeId, clock_ms: u64, now: Instant) {
-        let mut known = self.0.lock().expect("no holder of this lock panics");
+    pub fn record(&self, node: NodeId, clock_ms: u64, now: Instant) {
+        let mut known = self.0.lock().expect("lock poisoned");
         if known.clocks.len() < NODES_MAX || known.clocks.contains_key(&node) {
             known.clocks.insert(node, Reading { ms: clock_ms, at: now });
         }
@@ -77,38 +77,41 @@ impl TimeKeeper {
     /// How far a node's wall clock is ahead of catalogue time, in milliseconds, going by its last
     /// report. Negative if it is behind.
     pub fn offset_ms(&self, node: NodeId, reached_ms: u64, now: Instant) -> Option<i64> {
-        let known = self.0.lock().expect("no holder of this lock panics");
+        let known = self.0.lock().expect("lock poisoned");
         let clock = known.clocks.get(&node)?.by(now);
         Some(i64::try_from(clock).ok()?.saturating_sub_unsigned(reached_ms))
     }
 
     /// Catalogue time, extrapolated with the monotonic clock. After a recovery on a machine whose
     /// clock was far ahead, catalogue time itself stands still until the other clocks catch up.
-    pub fn passed(&self, reached_ms: u64, now: Instant) -> u64 {
-        let mut known = self.0.lock().expect("no holder of this lock panics");
+    pub fn extrapolate(&self, reached_ms: u64, now: Instant) -> u64 {
+        let mut known = self.0.lock().expect("lock poisoned");
         known.anchor(Reading { ms: reached_ms, at: now }).by(now)
     }
 
     /// The timestamp for a command. The catalogue keeps the later of this and its own time. `None`
     /// if no command was ever stamped and too few clocks are known.
-    pub fn stamp(&self, asked: &Asked) -> Option<u64> {
-        let mut known = self.0.lock().expect("no holder of this lock panics");
-        let anchor = known.anchor(Reading { ms: asked.reached_ms, at: asked.now });
+    pub fn stamp(&self, inputs: &StampInputs) -> Option<u64> {
+        let mut known = self.0.lock().expect("lock poisoned");
+        let anchor = known.anchor(Reading { ms: inputs.reached_ms, at: inputs.now });
         if mutant(Mutant::OwnClock) {
-            return Some(asked.own.1);
+            return Some(inputs.own.1);
         }
-        let recent = |clock: &&Reading| asked.now.saturating_duration_since(clock.at) <= CLOCK_KEPT;
-        let clock = |voter: &NodeId| match *voter == asked.own.0 {
-            true => Some(asked.own.1),
-            false => known.clocks.get(voter).filter(recent).map(|clock| clock.by(asked.now)),
+        let recent = |clock: &&Reading| inputs.now.saturating_duration_since(clock.at) <= CLOCK_KEPT;
+        let clock = |voter: &NodeId| {
+            if *voter == inputs.own.0 {
+                Some(inputs.own.1)
+            } else {
+                known.clocks.get(voter).filter(recent).map(|clock| clock.by(inputs.now))
+            }
         };
-        let mut clocks: Vec<u64> = asked.voters.iter().filter_map(clock).collect();
+        let mut clocks: Vec<u64> = inputs.voters.iter().filter_map(clock).collect();
         clocks.sort_unstable_by(|a, b| b.cmp(a));
-        let majority = asked.voters.len() / 2 + 1;
+        let majority = inputs.voters.len() / 2 + 1;
         match clocks.get(majority - 1) {
             Some(agreed) => Some(*agreed),
-            None if asked.reached_ms == 0 => None,
-            None => Some(anchor.by(asked.now).min(asked.own.1)),
+            None if inputs.reached_ms == 0 => None,
+            None => Some(anchor.by(inputs.now).min(inputs.own.1)),
         }
     }
 }
@@ -125,32 +128,32 @@ mod tests {
         (1..=n).map(NodeId).collect()
     }
 
-    fn ask(voters: &BTreeSet<NodeId>, own_ms: u64, reached_ms: u64, now: Instant) -> Asked<'_> {
-        Asked { own: (NodeId(1), own_ms), voters, reached_ms, now }
+    fn ask(voters: &BTreeSet<NodeId>, own_ms: u64, reached_ms: u64, now: Instant) -> StampInputs<'_> {
+        StampInputs { own: (NodeId(1), own_ms), voters, reached_ms, now }
     }
 
     #[test]
     fn a_single_clock_that_jumps_moves_nothing() {
         let (three, keeper, t0) = (voters(3), TimeKeeper::default(), Instant::now());
         for node in [2, 3] {
-            keeper.hear(NodeId(node), 100 * DAY, t0);
+            keeper.record(NodeId(node), 100 * DAY, t0);
         }
         let later = t0 + Duration::from_millis(7);
         assert_eq!(keeper.stamp(&ask(&three, 9_000 * DAY, 100 * DAY, later)), Some(100 * DAY + 7));
-        assert_eq!(keeper.stamp(&ask(&three, 3, 100 * DAY, later)), Some(100 * DAY + 7), "nor back");
-        keeper.hear(NodeId(2), 9_000 * DAY, later);
+        assert_eq!(keeper.stamp(&ask(&three, 3, 100 * DAY, later)), Some(100 * DAY + 7), "a jump backwards");
+        keeper.record(NodeId(2), 9_000 * DAY, later);
         assert_eq!(keeper.stamp(&ask(&three, 9_000 * DAY, 100 * DAY, later)), Some(9_000 * DAY), "two agree");
         let much_later = later + CLOCK_KEPT + Duration::from_millis(1);
         let alone = keeper.stamp(&ask(&three, 9_000 * DAY, 100 * DAY, much_later));
         assert_eq!(
             alone,
             Some(100 * DAY + 1 + CLOCK_KEPT.as_millis() as u64),
-            "one that has fallen silent does not"
+            "an expired report does not count"
         );
     }
 
     #[test]
-    fn alone_among_silent_voters_time_passes_as_it_does_here() {
+    fn without_other_clocks_time_follows_the_monotonic_clock() {
         let (three, keeper, t0) = (voters(3), TimeKeeper::default(), Instant::now());
         assert_eq!(keeper.stamp(&ask(&three, 9 * DAY, 0, t0)), None, "there is no time yet");
         assert_eq!(keeper.stamp(&ask(&three, 9 * DAY, DAY, t0)), Some(DAY));
@@ -169,12 +172,15 @@ mod tests {
     #[test]
     fn a_recovery_by_a_clock_far_ahead_is_recent_for_as_long_as_any_other() {
         let (keeper, t0, reached) = (TimeKeeper::default(), Instant::now(), 9_000 * DAY);
-        let rests = |after: u64| {
-            let now_ms = keeper.passed(reached, t0 + Duration::from_millis(after));
+        let is_paused = |after: u64| {
+            let now_ms = keeper.extrapolate(reached, t0 + Duration::from_millis(after));
             is_recent((reached / 1_000) as u32, now_ms, DAY)
         };
-        assert_eq!([rests(0), rests(DAY - 1), rests(DAY)], [true, true, false]);
-        assert!(is_recent(1_700_000_000, TimeKeeper::default().passed(0, t0), DAY), "time is not known yet");
+        assert_eq!([is_paused(0), is_paused(DAY - 1), is_paused(DAY)], [true, true, false]);
+        assert!(
+            is_recent(1_700_000_000, TimeKeeper::default().extrapolate(0, t0), DAY),
+            "time is not known yet"
+        );
     }
 
     proptest! {
@@ -185,18 +191,18 @@ mod tests {
             n in 1u64..8, wrong in proptest::collection::vec((any::<u64>(), 0u64..5_000), 1..40), pick: u64,
         ) {
             let (voters, keeper, t0) = (voters(n), TimeKeeper::default(), Instant::now());
-            let liars: BTreeSet<u64> = (0..(n - 1) / 2).map(|i| (pick.wrapping_add(i)) % n + 1).collect();
+            let faulty: BTreeSet<u64> = (0..(n - 1) / 2).map(|i| (pick.wrapping_add(i)) % n + 1).collect();
             let (mut reached, mut at) = (DAY, 0);
             for (value, pause) in wrong {
                 at += pause;
                 let (now, right) = (t0 + Duration::from_millis(at), DAY + at);
-                let said = |id: u64| if liars.contains(&id) { value } else { right };
+                let reported = |id: u64| if faulty.contains(&id) { value } else { right };
                 for id in 2..=n {
                     if value % (id + 1) != 0 {
-                        keeper.hear(NodeId(id), said(id), now);
+                        keeper.record(NodeId(id), reported(id), now);
                     }
                 }
-                let stamp = keeper.stamp(&ask(&voters, said(1), reached, now));
+                let stamp = keeper.stamp(&ask(&voters, reported(1), reached, now));
                 reached = reached.max(stamp.unwrap());
                 prop_assert!(reached <= right, "{reached} after {right}");
             }

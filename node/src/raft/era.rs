@@ -8,6 +8,9 @@
 //! The era is the upper 32 bits of the Raft term. It is therefore stored with every vote, and a
 //! term of an old era never wins.
 
+#[doc(hidden)]
+pub use crate::aliases::consensus::era::*;
+
 use farshore_proto::status::ApiError;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -38,44 +41,45 @@ pub fn is_recent(era: u32, now_ms: u64, span_ms: u64) -> bool {
 
 /// Signals that a recovery has superseded this replica's era. Clones share the state.
 #[derive(Clone, Default)]
-pub struct Behind(Arc<watch::Sender<Option<u32>>>);
+pub struct Superseded(Arc<watch::Sender<Option<u32>>>);
 
-impl Behind {
+impl Superseded {
     /// Records that this replica, in era `own`, has seen era `other`.
-    pub fn hear(&self, own: u32, other: u32) {
+    pub fn observe(&self, own: u32, other: u32) {
         if other > own {
             self.0.send_if_modified(|known| known.replace(other) != Some(other));
         }
     }
-    /// Like [`Self::hear`], for the error returned by a call.
-    pub fn hear_status(&self, own: u32, status: &Status) {
+    /// Like [`Self::observe`], for the error returned by a call.
+    pub fn observe_status(&self, own: u32, status: &Status) {
         if let ApiError::LeftBehind(era) = ApiError::from_status(status.clone()) {
-            self.hear(own, era);
+            self.observe(own, era);
         }
     }
     /// Waits until this replica's era is superseded, and returns a message for the operator.
     /// Cancel-safe.
-    pub async fn left(&self) -> String {
-        let mut heard = self.0.subscribe();
-        let era = heard.wait_for(Option::is_some).await.ok().and_then(|era| *era);
+    pub async fn wait(&self) -> String {
+        let mut seen = self.0.subscribe();
+        let era = seen.wait_for(Option::is_some).await.ok().and_then(|era| *era);
         let Some(era) = era else { return std::future::pending().await };
         format!(
-            "the catalogue was recovered without this node's replica and is in era {era}; \
-             `farshore node rejoin` gives the replica up and keeps the shards (docs/operations.md)"
+            "the catalogue was recovered without this node's replica and is in era {era}; run \
+             `farshore node rejoin` to discard the replica and keep the shards \
+             (docs/runbooks/lost-quorum.md)"
         )
     }
 }
 
 /// Checks that a replica in era `own` may accept a message from era `theirs`. `None` always passes:
 /// it stands for a replica without a log, or a release that predates eras.
-pub fn check(own: Option<u32>, theirs: Option<u32>, behind: &Behind) -> Result<(), ApiError> {
+pub fn check(own: Option<u32>, theirs: Option<u32>, superseded: &Superseded) -> Result<(), ApiError> {
     let (Some(own), Some(theirs)) = (own, theirs) else { return Ok(()) };
-    behind.hear(own, theirs);
+    superseded.observe(own, theirs);
     match own.cmp(&theirs) {
         std::cmp::Ordering::Equal => Ok(()),
         std::cmp::Ordering::Greater => Err(ApiError::LeftBehind(own)),
         std::cmp::Ordering::Less => {
-            Err(ApiError::Invalid(format!("this node's replica stayed behind in era {own}")))
+            Err(ApiError::Invalid(format!("this node's replica is still in the superseded era {own}")))
         }
     }
 }
@@ -95,17 +99,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn replicas_of_two_eras_do_not_speak_and_the_older_one_learns_why() {
-        let behind = Behind::default();
-        assert!(check(Some(3), Some(3), &behind).is_ok());
-        assert!(check(Some(3), None, &behind).is_ok() && check(None, Some(9), &behind).is_ok());
-        assert_eq!(check(Some(3), Some(2), &behind), Err(ApiError::LeftBehind(3)));
-        let waiting = tokio::time::timeout(std::time::Duration::from_millis(10), behind.left());
+    async fn replicas_of_different_eras_reject_each_other_and_the_older_stops() {
+        let superseded = Superseded::default();
+        assert!(check(Some(3), Some(3), &superseded).is_ok());
+        assert!(check(Some(3), None, &superseded).is_ok() && check(None, Some(9), &superseded).is_ok());
+        assert_eq!(check(Some(3), Some(2), &superseded), Err(ApiError::LeftBehind(3)));
+        let waiting = tokio::time::timeout(std::time::Duration::from_millis(10), superseded.wait());
         assert!(waiting.await.is_err(), "not yet");
-        assert!(matches!(check(Some(3), Some(4), &behind), Err(ApiError::Invalid(_))));
-        assert!(behind.left().await.contains("era 4"));
-        let (own, told) = (Behind::default(), Status::from(ApiError::LeftBehind(5)));
-        own.hear_status(4, &told);
-        assert!(own.left().await.contains("era 5"));
+        assert!(matches!(check(Some(3), Some(4), &superseded), Err(ApiError::Invalid(_))));
+        assert!(superseded.wait().await.contains("era 4"));
+        let (own, status) = (Superseded::default(), Status::from(ApiError::LeftBehind(5)));
+        own.observe_status(4, &status);
+        assert!(own.wait().await.contains("era 5"));
     }
 }

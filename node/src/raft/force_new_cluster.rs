@@ -5,14 +5,13 @@
 //! The replica's whole log is applied, including entries that it does not know to be committed.
 //! They may have been acknowledged, and no quorum is left to say otherwise.
 
+use super::damage::{has_mark, reset_mark};
 use super::era::{era_of, first_term, next_era};
 use super::log::{LogStore, RaftStoreError};
 use super::machine::Machine;
-use super::mark::{MARK_FILE, Mark, MarkError};
 use super::snapshot::open_note;
-use super::types::{Entry, LogId, Payload, PayloadError, StoredMembership, Vote, open_message, seal_message};
+use super::types::{Entry, LogId, Payload, PayloadError, StoredMembership, Vote};
 use crate::catalogue::{Catalogue, CatalogueError, NoteKey};
-use bytes::Bytes;
 use farshore_core::catalogue::{Actor, Command, Proposal};
 use farshore_core::host::{Disk, Kv, dir_of};
 use farshore_core::id::NodeId;
@@ -21,22 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-/// Version byte of a log entry in an incremental export.
-const ENTRY_VERSION: u8 = 1;
-
-/// Encodes a log entry for an incremental export.
-pub fn seal_entry(entry: &Entry) -> Bytes {
-    seal_message(ENTRY_VERSION, entry)
-}
-
-/// Decodes the output of [`seal_entry`].
-pub fn open_entry(bytes: &[u8]) -> Result<Entry, PayloadError> {
-    open_message(ENTRY_VERSION, bytes)
-}
-
 /// Why a new cluster cannot be forced from a replica.
 #[derive(Debug, thiserror::Error)]
-pub enum ReseatError {
+pub enum ForceError {
     /// The log cannot be used, for example because it is corrupt or ends before the high-water
     /// mark.
     #[error(transparent)]
@@ -51,7 +37,7 @@ pub enum ReseatError {
 
 /// A summary of a stopped replica.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Found {
+pub struct ReplicaSummary {
     /// The latest era in its log or vote.
     pub era: u32,
     /// Term of its last log entry. Surviving replicas are compared by this first.
@@ -75,13 +61,13 @@ pub async fn inspect(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
-) -> Result<Found, ReseatError> {
+) -> Result<ReplicaSummary, ForceError> {
     // Opening a log that never existed would create its mark. The mark is what distinguishes a node
     // that has lost its replica from a new one.
     let marked = has_mark(disk.as_ref()).await.map_err(RaftStoreError::Io)?;
     if !marked && LogStore::holds_nothing(kv.clone())? {
         let (applied, time_ms) = (catalogue.applied(), catalogue.time_ms());
-        return Ok(Found { applied, time_ms, pristine: true, ..Found::default() });
+        return Ok(ReplicaSummary { applied, time_ms, pristine: true, ..ReplicaSummary::default() });
     }
     let log = LogStore::open(kv, disk).await?;
     let members = last_membership(&log, catalogue)?;
@@ -89,7 +75,7 @@ pub async fn inspect(
     let last = log.last();
     let promised = log.vote().map_or(0, |vote| vote.leader_id.term);
     let last_term = last.map_or(0, |id| id.leader_id.term);
-    Ok(Found {
+    Ok(ReplicaSummary {
         era: era_of(promised.max(last_term)),
         last_term,
         last_index: last.map_or(0, |id| id.index),
@@ -102,7 +88,7 @@ pub async fn inspect(
 }
 
 /// The last membership in the log, committed or not. Falls back to the one in the catalogue.
-fn last_membership(log: &LogStore, catalogue: &Catalogue) -> Result<StoredMembership, ReseatError> {
+fn last_membership(log: &LogStore, catalogue: &Catalogue) -> Result<StoredMembership, ForceError> {
     let mut found: StoredMembership = open_note(catalogue.note(NoteKey::Membership)?)?;
     let reader = log.reader();
     let mut next = reader.first();
@@ -120,7 +106,7 @@ fn last_membership(log: &LogStore, catalogue: &Catalogue) -> Result<StoredMember
 
 /// The membership and the era with which the log continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Seat {
+pub struct NewEra {
     /// The only voter from now on.
     pub own: NodeId,
     /// Every node that has or will get a replica, including `own`, with its address.
@@ -131,7 +117,7 @@ pub struct Seat {
     pub now_ms: u64,
 }
 
-impl Seat {
+impl NewEra {
     /// Chooses the era after `eras_seen`. Nodes read the era as the time of the recovery, so a slow
     /// clock must not date it before the catalogue's time.
     pub fn after(
@@ -142,16 +128,16 @@ impl Seat {
         members: BTreeMap<NodeId, String>,
     ) -> Self {
         let now_ms = clock_ms.max(catalogue.time_ms());
-        Seat { own, members, era: next_era(eras_seen, now_ms), now_ms }
+        NewEra { own, members, era: next_era(eras_seen, now_ms), now_ms }
     }
 }
 
 /// Marks a recovery as begun, and applies the log entries that the catalogue lacks.
-pub async fn take_in_all(
+pub async fn apply_remaining_log(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
-) -> Result<(), ReseatError> {
+) -> Result<(), ForceError> {
     begin(disk.as_ref(), Unfinished::Quorum).await?;
     let log = LogStore::open(kv, disk).await?.reader();
     loop {
@@ -164,32 +150,32 @@ pub async fn take_in_all(
 }
 
 /// Durably makes the replica the only voter of a new era, and returns the last log index. After a
-/// crash the replica refuses to start ([`is_whole`]) until the call is repeated.
-pub async fn reseat(
+/// crash the replica refuses to start ([`may_start`]) until the call is repeated.
+pub async fn begin_era(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
-    seat: &Seat,
-) -> Result<u64, ReseatError> {
+    new_era: &NewEra,
+) -> Result<u64, ForceError> {
     begin(disk.as_ref(), Unfinished::Quorum).await?;
-    let last = append_seat(kv, disk.clone(), catalogue, seat).await?;
+    let last = append_era_entries(kv, disk.clone(), catalogue, new_era).await?;
     end(disk.as_ref()).await?;
     Ok(last)
 }
 
-/// Like [`reseat`], for a catalogue that was just rebuilt. Discards the log, vote and mark first:
-/// they belong to the lost replica or to an interrupted attempt.
-pub async fn reseat_rebuilt(
+/// Like [`begin_era`], for a catalogue that was just rebuilt. Discards the log, vote and mark
+/// first: they belong to the lost replica or to an interrupted attempt.
+pub async fn begin_era_after_rebuild(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
-    seat: &Seat,
-) -> Result<u64, ReseatError> {
+    new_era: &NewEra,
+) -> Result<u64, ForceError> {
     begin(disk.as_ref(), Unfinished::Rebuild).await?;
     // Wipe the log before the mark, because a log without its mark cannot be opened.
     LogStore::wipe(kv.clone()).await?;
-    forget_promises(disk.clone()).await.map_err(RaftStoreError::Io)?;
-    let last = append_seat(kv, disk.clone(), catalogue, seat).await?;
+    reset_mark(disk.clone()).await.map_err(RaftStoreError::Io)?;
+    let last = append_era_entries(kv, disk.clone(), catalogue, new_era).await?;
     end(disk.as_ref()).await?;
     Ok(last)
 }
@@ -209,11 +195,11 @@ const UNFINISHED_QUORUM: &[u8] = b"farshore recovery under way\n";
 const UNFINISHED_REBUILD: &[u8] = b"farshore rebuild under way\n";
 
 async fn begin(disk: &dyn Disk, what: Unfinished) -> Result<(), RaftStoreError> {
-    let words = match what {
+    let marker = match what {
         Unfinished::Quorum => UNFINISHED_QUORUM,
         Unfinished::Rebuild => UNFINISHED_REBUILD,
     };
-    Ok(disk.write_slot(UNFINISHED_FILE, 0, words).await?)
+    Ok(disk.write_slot(UNFINISHED_FILE, 0, marker).await?)
 }
 
 async fn end(disk: &dyn Disk) -> Result<(), RaftStoreError> {
@@ -227,14 +213,14 @@ pub async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Unfinished>> {
     if disk.len(UNFINISHED_FILE).await?.is_none() {
         return Ok(None);
     }
-    let words = disk.read(UNFINISHED_FILE, 0, UNFINISHED_REBUILD.len()).await?;
-    let rebuild = *words == *UNFINISHED_REBUILD;
+    let marker = disk.read(UNFINISHED_FILE, 0, UNFINISHED_REBUILD.len()).await?;
+    let rebuild = *marker == *UNFINISHED_REBUILD;
     Ok(Some(if rebuild { Unfinished::Rebuild } else { Unfinished::Quorum }))
 }
 
 /// Whether this replica may start, that is, no recovery was interrupted. A catalogue without a log
 /// is an interrupted rebuild.
-pub async fn is_whole(
+pub async fn may_start(
     kv: Arc<dyn Kv>,
     disk: &dyn Disk,
     catalogue: &Catalogue,
@@ -245,12 +231,12 @@ pub async fn is_whole(
     Ok(catalogue.applied() == 0 || !LogStore::holds_nothing(kv)?)
 }
 
-async fn append_seat(
+async fn append_era_entries(
     kv: Arc<dyn Kv>,
     disk: Arc<dyn Disk>,
     catalogue: &Catalogue,
-    seat: &Seat,
-) -> Result<u64, ReseatError> {
+    new_era: &NewEra,
+) -> Result<u64, ForceError> {
     let mut log = LogStore::open(kv, disk).await?.never_ahead_of(catalogue.clone());
     if let Some(applied) = open_note::<Option<LogId>>(catalogue.note(NoteKey::Applied)?)?
         && log.last().is_none_or(|last| last.index < applied.index)
@@ -259,66 +245,21 @@ async fn append_seat(
         // installing a snapshot.
         log.drop_head(applied).await?;
     }
-    let term = first_term(seat.era);
-    let leader = CommittedLeaderId::new(term, seat.own.0);
+    let term = first_term(new_era.era);
+    let leader = CommittedLeaderId::new(term, new_era.own.0);
     let next = log.last().map_or(0, |last| last.index + 1);
     let nodes: BTreeMap<u64, BasicNode> =
-        seat.members.iter().map(|(id, addr)| (id.0, BasicNode::new(addr))).collect();
-    let members = Membership::new(vec![BTreeSet::from([seat.own.0])], nodes);
-    let command = Command::BeginEra { era: seat.era, node: seat.own };
-    let payload = Payload::seal(&Proposal { time_ms: seat.now_ms, actor: Actor::Node(seat.own), command })?;
+        new_era.members.iter().map(|(id, addr)| (id.0, BasicNode::new(addr))).collect();
+    let members = Membership::new(vec![BTreeSet::from([new_era.own.0])], nodes);
+    let command = Command::BeginEra { era: new_era.era, node: new_era.own };
+    let payload =
+        Payload::seal(&Proposal { time_ms: new_era.now_ms, actor: Actor::Node(new_era.own), command })?;
     let entries = [EntryPayload::Membership(members), EntryPayload::Normal(payload)];
     let entries = entries.into_iter().zip(next..);
     let entries =
         entries.map(|(payload, index)| Entry { log_id: LogId::new(leader, index), payload }).collect();
     // Store the vote first. Otherwise a crash could let entries of an older term follow these.
-    log.store_vote(&Vote::new(term, seat.own.0)).await?;
+    log.store_vote(&Vote::new(term, new_era.own.0)).await?;
     log.store_entries(entries).await?;
     Ok(next + 1)
-}
-
-/// The latest era in the high-water mark, which may outlive the log. 0 if there is no readable
-/// mark.
-pub async fn era_of_mark(disk: Arc<dyn Disk>) -> u32 {
-    match Mark::open(disk).await {
-        Ok(Some(mark)) => {
-            let promise = mark.promise();
-            let log = promise.log.map_or(0, |id| id.leader_id.term);
-            era_of(log.max(promise.vote.map_or(0, |vote| vote.leader_id.term)))
-        }
-        Ok(None) | Err(MarkError::Io(_) | MarkError::Damaged | MarkError::Newer(_)) => 0,
-    }
-}
-
-/// Whether this directory has ever held a replica, even one that is now lost.
-pub async fn has_mark(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(disk.len(MARK_FILE).await?.is_some())
-}
-
-/// Exists in the data directory from the detection of corruption until the mark is reset.
-const DAMAGED_FILE: &str = "raft/damaged";
-const DAMAGED: &[u8] = b"farshore replica is damaged\n";
-
-/// Durably records that the replica is corrupt, so that no later start uses it.
-pub async fn note_damage(disk: &dyn Disk, why: &str) -> io::Result<()> {
-    tracing::error!(
-        why,
-        "this node's replica of the catalogue is damaged; it will be learnt anew from the other nodes"
-    );
-    disk.write_slot(DAMAGED_FILE, 0, DAMAGED).await
-}
-
-/// Whether [`note_damage`] has marked the replica as corrupt.
-pub async fn is_damaged(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(disk.len(DAMAGED_FILE).await?.is_some())
-}
-
-/// Resets the high-water mark and clears the corruption marker of a lost or discarded replica. This
-/// is safe only if its era has ended or it was removed from the voters.
-pub async fn forget_promises(disk: Arc<dyn Disk>) -> io::Result<()> {
-    disk.remove(MARK_FILE).await?;
-    disk.sync_dir(dir_of(MARK_FILE)).await?;
-    Mark::create(disk.clone()).await?;
-    disk.remove(DAMAGED_FILE).await?;
-    disk.sync_dir(dir_of(DAMAGED_FILE)).await
 }

@@ -43,7 +43,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 pub enum RaftStoreError {
     /// The store has lost an entry or a vote that the high-water mark records.
     #[error(
-        "this node has promised {mark:?} but its store holds {found:?}: an acknowledged part of the log is gone"
+        "an acknowledged part of the log is gone: the high-water mark records {mark:?}, but the \
+         store holds {found:?}"
     )]
     LogLost {
         /// What the mark records.
@@ -55,7 +56,7 @@ pub enum RaftStoreError {
     #[error("log entry {0} is missing although later ones are there")]
     Hole(u64),
     /// The mark is missing although the log is not empty.
-    #[error("the file {} is gone although the log is not", super::mark::MARK_FILE)]
+    #[error("the file {} is missing although the log is not empty", super::mark::MARK_FILE)]
     MarkLost,
     /// The mark cannot be read.
     #[error("{0}")]
@@ -98,14 +99,14 @@ impl RaftStoreError {
 
 /// The range of entries that the log must hold, and the last purged entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Ends {
+struct Bounds {
     purged: Option<LogId>,
     /// Index of the first entry; meaningful only if `last` is not purged.
     first: u64,
     last: Option<LogId>,
 }
 
-impl Ends {
+impl Bounds {
     /// The index after the last entry.
     fn next(&self) -> u64 {
         self.last.map_or(self.first, |id| id.index + 1)
@@ -116,7 +117,7 @@ impl Ends {
 #[derive(Clone)]
 pub struct LogReader {
     records: Records,
-    ends: Arc<Mutex<Ends>>,
+    bounds: Arc<Mutex<Bounds>>,
     /// Term of the last stored vote. openraft's metrics show it only after a delay.
     voted: Arc<AtomicU64>,
     /// Bytes appended since [`LogReader::has_grown`] last returned true.
@@ -130,7 +131,7 @@ pub struct LogStore {
     mark: Mark,
     /// A purge waits until this catalogue has applied the entries.
     state: Option<Catalogue>,
-    /// This node's id, for [`LogStore::resigned`].
+    /// This node's id, for [`LogStore::restarting_as_candidate`].
     own: Option<NodeId>,
 }
 
@@ -143,21 +144,23 @@ impl LogStore {
         let records = Records::new(kv);
         let purged: Option<LogId> = meta(&records, PURGED)?;
         let vote: Option<Vote> = meta(&records, VOTE)?;
-        // A killed process may have written its vote without flushing it. Raft takes what it reads here for durable.
+        // A killed process may have written its vote without flushing it. Raft takes what it reads
+        // here for durable.
         if vote.is_some() {
             records.flush().await?;
         }
         sweep_purged(&records, purged)?;
-        let ends = survey(&records, purged)?;
-        let found = Promise { log: ends.last, vote };
+        let bounds = verify_log(&records, purged)?;
+        let found = Promise { log: bounds.last, vote };
         let mark = match Mark::open(disk.clone()).await? {
             Some(mark) => mark,
             None if found == Promise::default() => Mark::create(disk).await?,
             None => return Err(RaftStoreError::MarkLost),
         };
         let voted = Arc::new(AtomicU64::new(vote.map_or(0, |vote| vote.leader_id.term)));
-        let reader = LogReader { records, ends: Arc::new(Mutex::new(ends)), voted, grown: Arc::default() };
-        if !reader.keeps(mark.promise(), vote)? {
+        let reader =
+            LogReader { records, bounds: Arc::new(Mutex::new(bounds)), voted, grown: Arc::default() };
+        if !reader.covers(mark.promise(), vote)? {
             return Err(RaftStoreError::LogLost { mark: Box::new(mark.promise()), found: Box::new(found) });
         }
         Ok(LogStore { reader, mark, state: None, own: None })
@@ -175,7 +178,7 @@ impl LogStore {
     ///
     /// openraft would otherwise resume leadership and serve reads before it knows its commit index
     /// again. After a new election it knows the index as soon as its first entry is committed.
-    pub fn resigned(self, own: NodeId) -> Self {
+    pub fn restarting_as_candidate(self, own: NodeId) -> Self {
         LogStore { own: Some(own), ..self }
     }
 
@@ -200,7 +203,7 @@ impl LogStore {
 
     /// Whether this replica has never stored a vote or a log entry.
     pub fn is_pristine(&self) -> bool {
-        self.reader.ends().last.is_none() && self.mark.promise() == Promise::default()
+        self.reader.bounds().last.is_none() && self.mark.promise() == Promise::default()
     }
 
     /// Whether a store has no log, vote or purge point. Unlike [`LogStore::open`], this writes
@@ -230,7 +233,7 @@ impl LogStore {
 
     /// The last entry, purged or not.
     pub(super) fn last(&self) -> Option<LogId> {
-        self.reader.ends().last
+        self.reader.bounds().last
     }
 
     /// A reader that stays valid after openraft takes ownership of the store.
@@ -252,9 +255,9 @@ impl LogStore {
     }
     pub(super) async fn store_entries(&mut self, entries: Vec<Entry>) -> Result<(), RaftStoreError> {
         let Some(last) = entries.last().map(|e| e.log_id) else { return Ok(()) };
-        let ends = self.reader.ends();
+        let bounds = self.reader.bounds();
         let first = entries.first().map_or(0, |e| e.log_id.index);
-        let expected = if ends.last.is_some() { ends.next() } else { first };
+        let expected = if bounds.last.is_some() { bounds.next() } else { first };
         if let Some((_, hole)) = entries.iter().zip(expected..).find(|(e, index)| e.log_id.index != *index) {
             return Err(RaftStoreError::Hole(hole));
         }
@@ -266,10 +269,10 @@ impl LogStore {
         });
         self.reader.records.write(rows.collect())?;
         self.reader.grown.fetch_add(bytes, Ordering::Relaxed);
-        self.reader.set_ends(Ends {
-            first: if ends.last.is_some() { ends.first } else { first },
+        self.reader.set_bounds(Bounds {
+            first: if bounds.last.is_some() { bounds.first } else { first },
             last: Some(last),
-            ..ends
+            ..bounds
         });
         if mutant(Mutant::LogUnflushed) {
             return Ok(());
@@ -280,21 +283,21 @@ impl LogStore {
         Ok(self.mark.set_log(Some(last)).await?)
     }
     async fn cut_tail(&mut self, since: LogId) -> Result<(), RaftStoreError> {
-        let ends = self.reader.ends();
-        let Some(old) = ends.last.filter(|last| last.index >= since.index) else { return Ok(()) };
+        let bounds = self.reader.bounds();
+        let Some(old) = bounds.last.filter(|last| last.index >= since.index) else { return Ok(()) };
         let last = match since.index.checked_sub(1) {
-            Some(before) if before >= ends.first => {
+            Some(before) if before >= bounds.first => {
                 self.reader.read(before, since.index)?.first().map(|e| e.log_id)
             }
-            _ => ends.purged,
+            _ => bounds.purged,
         };
         // Lower the mark first. A crash then leaves a log that is longer than the mark, which is
         // harmless.
         self.mark.set_log(last).await?;
-        self.reader.set_ends(Ends { last, ..ends });
+        self.reader.set_bounds(Bounds { last, ..bounds });
         // Delete from the end, so that a crash between two batches leaves no gap.
         let mut to = old.index + 1;
-        let floor = since.index.max(ends.first);
+        let floor = since.index.max(bounds.first);
         while to > floor {
             let from = floor.max(to.saturating_sub(PAGE as u64));
             self.reader.records.write((from..to).rev().map(|i| delete(LOG, key(i))).collect())?;
@@ -303,18 +306,18 @@ impl LogStore {
         Ok(self.reader.records.flush().await?)
     }
     pub(super) async fn drop_head(&mut self, upto: LogId) -> Result<(), RaftStoreError> {
-        let ends = self.reader.ends();
-        if ends.purged.is_some_and(|purged| purged.index >= upto.index) {
+        let bounds = self.reader.bounds();
+        if bounds.purged.is_some_and(|purged| purged.index >= upto.index) {
             return Ok(());
         }
         self.wait_applied(upto.index).await?;
-        let last = ends.last.filter(|last| last.index > upto.index).or(Some(upto));
+        let last = bounds.last.filter(|last| last.index > upto.index).or(Some(upto));
         // Move the bounds first, so that readers stop asking for these entries. Likewise, the first
         // batch holds the purge point.
-        self.reader.set_ends(Ends { purged: Some(upto), first: upto.index + 1, last });
+        self.reader.set_bounds(Bounds { purged: Some(upto), first: upto.index + 1, last });
         let mut batch = vec![put(META, PURGED, VERSION, &encode(&upto))];
-        let end = ends.last.map_or(ends.first, |last| last.index.min(upto.index) + 1);
-        for index in ends.first..end {
+        let end = bounds.last.map_or(bounds.first, |last| last.index.min(upto.index) + 1);
+        for index in bounds.first..end {
             batch.push(delete(LOG, key(index)));
             if batch.len() >= PAGE {
                 self.reader.records.write(std::mem::take(&mut batch))?;
@@ -332,11 +335,11 @@ impl LogStore {
 }
 
 impl LogReader {
-    fn ends(&self) -> Ends {
-        *self.ends.lock().expect("no holder of this lock panics")
+    fn bounds(&self) -> Bounds {
+        *self.bounds.lock().expect("lock poisoned")
     }
-    fn set_ends(&self, ends: Ends) {
-        *self.ends.lock().expect("no holder of this lock panics") = ends;
+    fn set_bounds(&self, bounds: Bounds) {
+        *self.bounds.lock().expect("lock poisoned") = bounds;
     }
 
     /// The first corrupt record that was read, if any.
@@ -360,7 +363,7 @@ impl LogReader {
 
     /// Index of the first entry that was not purged.
     pub fn first(&self) -> u64 {
-        self.ends().first
+        self.bounds().first
     }
 
     /// About 1 MiB of entries starting at `from`, skipping purged ones. Empty at the end of the
@@ -377,26 +380,26 @@ impl LogReader {
     /// Like [`LogReader::read`], but stops after the entry that reaches `bytes_max`.
     fn read_some(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, RaftStoreError> {
         loop {
-            let ends = self.ends();
-            let read = self.read_within(ends, from, to, bytes_max);
+            let bounds = self.bounds();
+            let read = self.read_within(bounds, from, to, bytes_max);
             // Retry if a concurrent truncation or purge has moved the bounds.
-            if read.is_ok() || self.ends() == ends {
+            if read.is_ok() || self.bounds() == bounds {
                 return read;
             }
         }
     }
     fn read_within(
         &self,
-        ends: Ends,
+        bounds: Bounds,
         from: u64,
         to: u64,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, RaftStoreError> {
-        let (mut next, to) = (from.max(ends.first), to.min(ends.next()));
+        let (mut next, to) = (from.max(bounds.first), to.min(bounds.next()));
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while next < to && bytes < bytes_max {
-            let (limit, room) = (PAGE.min((to - next) as usize), READ_BYTES_MAX.min(bytes_max - bytes));
-            let rows = self.records.scan_some(LOG, &key(next), &key(to), limit, room)?;
+            let (limit, budget) = (PAGE.min((to - next) as usize), READ_BYTES_MAX.min(bytes_max - bytes));
+            let rows = self.records.scan_some(LOG, &key(next), &key(to), limit, budget)?;
             if rows.is_empty() {
                 return Err(RaftStoreError::Hole(next));
             }
@@ -410,12 +413,12 @@ impl LogReader {
     }
 
     /// Whether the store still holds the entry and the vote in the mark.
-    fn keeps(&self, mark: Promise, vote: Option<Vote>) -> Result<bool, RaftStoreError> {
+    fn covers(&self, mark: Promise, vote: Option<Vote>) -> Result<bool, RaftStoreError> {
         let vote_kept = mark.vote.is_none_or(|promised| vote.is_some_and(|vote| vote >= promised));
-        let ends = self.ends();
+        let bounds = self.bounds();
         let log_kept = match mark.log {
             None => true,
-            Some(promised) if ends.purged.is_some_and(|purged| purged.index >= promised.index) => true,
+            Some(promised) if bounds.purged.is_some_and(|purged| purged.index >= promised.index) => true,
             Some(promised) => {
                 let there = self.read(promised.index, promised.index.saturating_add(1))?;
                 there.first().is_some_and(|entry| entry.log_id == promised)
@@ -473,17 +476,17 @@ fn sweep_purged(records: &Records, purged: Option<LogId>) -> Result<(), RaftStor
 
 /// Reads the whole log and returns its bounds, so that corruption is found before this replica
 /// votes.
-fn survey(records: &Records, purged: Option<LogId>) -> Result<Ends, RaftStoreError> {
+fn verify_log(records: &Records, purged: Option<LogId>) -> Result<Bounds, RaftStoreError> {
     let first = purged.map_or(0, |purged| purged.index + 1);
-    let mut ends = Ends { purged, first, last: purged };
+    let mut bounds = Bounds { purged, first, last: purged };
     loop {
-        let next = ends.last.map_or(first, |last| last.index + 1);
+        let next = bounds.last.map_or(first, |last| last.index + 1);
         let rows = records.scan_some(LOG, &key(next), &[0xff; 9], PAGE, READ_BYTES_MAX)?;
         if rows.is_empty() {
-            return Ok(ends);
+            return Ok(bounds);
         }
         for (row, index) in rows.iter().zip(next..) {
-            ends.last = Some(entry(row, index)?.log_id);
+            bounds.last = Some(entry(row, index)?.log_id);
         }
     }
 }
@@ -533,8 +536,8 @@ impl RaftLogStorage<Types> for LogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
-        let ends = self.reader.ends();
-        Ok(LogState { last_purged_log_id: ends.purged, last_log_id: ends.last })
+        let bounds = self.reader.bounds();
+        Ok(LogState { last_purged_log_id: bounds.purged, last_log_id: bounds.last })
     }
     async fn get_log_reader(&mut self) -> LogReader {
         self.reader.clone()

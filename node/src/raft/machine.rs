@@ -5,8 +5,8 @@
 //! An entry that this replica cannot apply stops it. Skipping the entry would make the replicas
 //! diverge.
 
-use super::peer_identity::Passport;
-use super::snapshot::{Frozen, Image, Images, open_note, seal_note};
+use super::peer_identity::PeerIdentity;
+use super::snapshot::{CatalogueSnapshot, Frozen, Transfers, open_note, seal_note};
 use super::types::{
     Entry, LogId, Payload, PayloadError, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types,
 };
@@ -28,13 +28,13 @@ pub struct Machine {
     catalogue: Catalogue,
     /// Updated as soon as a node is admitted or retired. Until then, the caller would pass as a
     /// joining node.
-    passport: Option<Passport>,
+    identity: Option<PeerIdentity>,
     /// Whether a snapshot was built or installed since startup. None is kept, because a frozen view
     /// pins all later writes in memory and on disk. A receiver gets the current state, which is
     /// never older.
-    has_image: bool,
+    has_snapshot: bool,
     /// Snapshots that are being sent to other replicas.
-    images: Images,
+    transfers: Transfers,
     sweeping: Option<Owned>,
 }
 
@@ -55,17 +55,23 @@ impl Machine {
         machine
     }
     fn of(catalogue: Catalogue) -> Self {
-        Machine { catalogue, passport: None, has_image: false, images: Images::default(), sweeping: None }
+        Machine {
+            catalogue,
+            identity: None,
+            has_snapshot: false,
+            transfers: Transfers::default(),
+            sweeping: None,
+        }
     }
     /// Delays log compaction until the receivers of these snapshots have caught up.
     #[must_use]
-    pub fn waiting_for(self, images: Images) -> Self {
-        Machine { images, ..self }
+    pub fn with_transfers(self, transfers: Transfers) -> Self {
+        Machine { transfers, ..self }
     }
     /// Keeps `identity` up to date. It sees a node change before the command's reply is sent.
     #[must_use]
-    pub fn telling(self, passport: Passport) -> Self {
-        Machine { passport: Some(passport), ..self }
+    pub fn with_peer_identity(self, identity: PeerIdentity) -> Self {
+        Machine { identity: Some(identity), ..self }
     }
 
     /// Applies log entries to the catalogue of a stopped replica, exactly as a running one would.
@@ -83,7 +89,7 @@ impl Machine {
                     Ok(0) => return,
                     Ok(_) => tokio::task::yield_now().await,
                     // This only wastes space, and the next start retries.
-                    Err(e) => return tracing::warn!(error = %e, "drop the former catalogue"),
+                    Err(e) => return tracing::warn!(error = %e, "delete the previous catalogue generation"),
                 }
             }
         }));
@@ -102,32 +108,32 @@ impl Machine {
             }
             let Some(last) = last else { continue };
             let commit = tx.note(NoteKey::Applied, seal_note(&Some(last))).and_then(|()| tx.commit());
-            let known = commit.and_then(|()| if nodes { self.tell() } else { Ok(()) });
+            let known = commit.and_then(|()| if nodes { self.update_peer_identity() } else { Ok(()) });
             known.map_err(|e| (last, e.into()))?;
         }
         Ok(replies)
     }
 
-    fn tell(&self) -> Result<(), CatalogueError> {
-        self.passport.as_ref().map_or(Ok(()), |passport| passport.learn(&self.catalogue.view()?))
+    fn update_peer_identity(&self) -> Result<(), CatalogueError> {
+        self.identity.as_ref().map_or(Ok(()), |identity| identity.learn(&self.catalogue.view()?))
     }
 
-    fn install(&mut self, meta: &SnapshotMeta, image: Image) -> Result<(), CatalogueError> {
-        let received = match image {
-            Image::Received(received) => *received,
-            Image::Frozen(frozen) => frozen.stage(&self.catalogue)?,
-            Image::Empty => return Err(CatalogueError::BadImage("it is empty".into())),
+    fn install(&mut self, meta: &SnapshotMeta, snapshot: CatalogueSnapshot) -> Result<(), CatalogueError> {
+        let received = match snapshot {
+            CatalogueSnapshot::Received(received) => *received,
+            CatalogueSnapshot::Frozen(frozen) => frozen.stage(&self.catalogue)?,
+            CatalogueSnapshot::Empty => return Err(CatalogueError::BadImage("it is empty".into())),
         };
         if received.meta()? != *meta {
-            return Err(CatalogueError::BadImage("it is not what it was said to be".into()));
+            return Err(CatalogueError::BadImage("it does not match its metadata".into()));
         }
         received.install()?;
-        self.tell()
+        self.update_peer_identity()
     }
 
     fn freeze(&self) -> Result<Snapshot, CatalogueError> {
         let frozen = Frozen::of(&self.catalogue)?;
-        Ok(Snapshot { meta: frozen.meta()?, snapshot: Box::new(Image::Frozen(frozen)) })
+        Ok(Snapshot { meta: frozen.meta()?, snapshot: Box::new(CatalogueSnapshot::Frozen(frozen)) })
     }
 }
 
@@ -204,25 +210,29 @@ impl RaftStateMachine<Types> for Machine {
     /// Reads the snapshot's metadata here, between two batches, because the builder runs
     /// concurrently.
     async fn get_snapshot_builder(&mut self) -> Builder {
-        self.has_image = true;
-        Builder(self.freeze().map(|image| image.meta), self.images.clone())
+        self.has_snapshot = true;
+        Builder(self.freeze().map(|snapshot| snapshot.meta), self.transfers.clone())
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Image>, StorageError> {
-        Ok(Box::new(Image::Empty))
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<CatalogueSnapshot>, StorageError> {
+        Ok(Box::new(CatalogueSnapshot::Empty))
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, image: Box<Image>) -> Result<(), StorageError> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Box<CatalogueSnapshot>,
+    ) -> Result<(), StorageError> {
         let failed = |e: CatalogueError| StorageIOError::write_snapshot(Some(meta.signature()), &e);
-        self.install(meta, *image).map_err(failed)?;
+        self.install(meta, *snapshot).map_err(failed)?;
         self.catalogue.flush().await.map_err(failed)?;
-        self.has_image = true;
+        self.has_snapshot = true;
         self.sweep();
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        if !self.has_image {
+        if !self.has_snapshot {
             return Ok(None);
         }
         self.freeze().map(Some).map_err(|e| StorageIOError::read_snapshot(None, &e).into())
@@ -230,13 +240,13 @@ impl RaftStateMachine<Types> for Machine {
 }
 
 /// Builds a snapshot without data. openraft needs only the metadata to purge the log.
-pub struct Builder(Result<SnapshotMeta, CatalogueError>, Images);
+pub struct Builder(Result<SnapshotMeta, CatalogueError>, Transfers);
 
 impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        self.1.arrived().await;
+        self.1.wait_for_receivers().await;
         match &self.0 {
-            Ok(meta) => Ok(Snapshot { meta: meta.clone(), snapshot: Box::new(Image::Empty) }),
+            Ok(meta) => Ok(Snapshot { meta: meta.clone(), snapshot: Box::new(CatalogueSnapshot::Empty) }),
             Err(e) => Err(StorageIOError::write_snapshot(None, e).into()),
         }
     }
@@ -252,17 +262,17 @@ mod tests {
 
     /// Otherwise a slow replica would be sent one snapshot after another.
     #[tokio::test(start_paused = true)]
-    async fn the_log_is_cut_only_when_images_have_arrived() {
-        let images = Images::default();
+    async fn the_log_is_purged_only_after_snapshot_receivers_catch_up() {
+        let transfers = Transfers::default();
         let catalogue = Catalogue::open(std::sync::Arc::new(MemoryKv::new())).unwrap();
-        let mut machine = Machine::of(catalogue).waiting_for(images.clone());
+        let mut machine = Machine::of(catalogue).with_transfers(transfers.clone());
         let minute = std::time::Duration::from_secs(60);
         let mut build = async || {
             let mut builder = machine.get_snapshot_builder().await;
             tokio::time::timeout(minute, builder.build_snapshot()).await.is_ok()
         };
         assert!(build().await);
-        let sent = [images.begin(NodeId(1)), images.begin(NodeId(2))];
+        let sent = [transfers.begin(NodeId(1)), transfers.begin(NodeId(2))];
         assert!(!build().await);
         let [one, other] = sent;
         drop(one);
@@ -272,15 +282,20 @@ mod tests {
         // The receiver has its snapshot but has not caught up with the log.
         let behind = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
         let is_behind = behind.clone();
-        images.judge(move |_| !is_behind.load(std::sync::atomic::Ordering::Relaxed));
-        drop(images.begin(NodeId(3)));
+        transfers.set_caught_up_check(move |_| !is_behind.load(std::sync::atomic::Ordering::Relaxed));
+        drop(transfers.begin(NodeId(3)));
         assert!(!build().await);
         behind.store(false, std::sync::atomic::Ordering::Relaxed);
         assert!(build().await);
-        let _large = images.begin(NodeId(4));
-        assert!(tokio::time::timeout(minute * 300, images.arrived()).await.is_err(), "it takes hours");
+        let _large = transfers.begin(NodeId(4));
+        assert!(
+            tokio::time::timeout(minute * 300, transfers.wait_for_receivers()).await.is_err(),
+            "a transfer may take hours"
+        );
         let most = std::time::Duration::from_millis(RAFT_IMAGES_MS + RAFT_LOG_HELD_MS);
-        tokio::time::timeout(most + minute, images.arrived()).await.expect("it is not held for ever");
+        tokio::time::timeout(most + minute, transfers.wait_for_receivers())
+            .await
+            .expect("the delay is bounded");
     }
 
     #[test]
@@ -292,7 +307,7 @@ mod tests {
         let entries = |count: usize, bytes| (0..count).map(|_| of(bytes)).collect::<Vec<_>>();
         assert_eq!(batch_len(&[]), 0);
         assert_eq!(batch_len(&entries(100, 10)), TX_ENTRIES_MAX);
-        assert_eq!(batch_len(&entries(3, TX_BYTES_MAX)), 1, "a large entry goes alone, but it goes");
+        assert_eq!(batch_len(&entries(3, TX_BYTES_MAX)), 1, "a large entry gets its own transaction");
         assert_eq!(batch_len(&entries(9, TX_BYTES_MAX / 3 + 1)), 3);
     }
 }

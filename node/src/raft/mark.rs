@@ -70,7 +70,7 @@ impl Mark {
         for slot in [0, 1] {
             let bytes = disk.read(MARK_FILE, slot * SLOT_STEP, SLOT_BYTES).await?;
             // Do not fall back to the other slot: it may be readable but out of date.
-            if let Some(version) = later(slot, &bytes) {
+            if let Some(version) = newer_version(slot, &bytes) {
                 return Err(MarkError::Newer(version));
             }
             newest = newest.max_by_sequence(decode(slot, &bytes));
@@ -185,7 +185,7 @@ pub fn decode(slot: u64, bytes: &[u8]) -> Option<(u64, Promise)> {
 
 /// The version of a valid slot written by a later release. Every version keeps this length and ends
 /// with the checksum.
-fn later(slot: u64, bytes: &[u8]) -> Option<u8> {
+fn newer_version(slot: u64, bytes: &[u8]) -> Option<u8> {
     let (version, _) = open_record(SLOT_TABLE, &[slot as u8], bytes.get(..SEALED_BYTES)?).ok()?;
     Some(version).filter(|version| *version > SLOT_VERSION)
 }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_version_1_are_read_and_written_as_ever() {
+    fn slots_of_version_1_are_read_and_written_unchanged() {
         let mut fixtures = Fixtures::of("mark-v1");
         for (name, slot, flags) in [("all", 1, 7), ("log alone", 0, 1), ("nothing", 1, 0)] {
             let promise = promise(3, 4, 9, flags);

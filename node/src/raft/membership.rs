@@ -107,14 +107,14 @@ fn is_absent(node: &&NodeRecord) -> bool {
 
 impl Consensus {
     /// Whether this replica has ever stored a vote or a log entry.
-    pub async fn has_begun(&self) -> Result<bool, MembershipError> {
+    pub async fn is_initialized(&self) -> Result<bool, MembershipError> {
         self.inner.replica.is_initialized().await.map_err(|e| MembershipError::Stopped(e.to_string()))
     }
 
     /// Makes these nodes the initial voters. Returns false if the replica is already initialised.
     pub async fn bootstrap(&self, voters: &[(NodeId, String)]) -> Result<bool, MembershipError> {
         let replica = &self.inner.replica;
-        if self.has_begun().await? {
+        if self.is_initialized().await? {
             return Ok(false);
         }
         let members: BTreeMap<u64, BasicNode> =
@@ -136,7 +136,7 @@ impl Consensus {
     /// one, so the caller should call again. Leader only.
     pub async fn reconcile(&self, nodes: &[NodeRecord]) -> Result<bool, MembershipError> {
         if !self.is_leader() {
-            return Err(MembershipError::Later("this node does not lead".into()));
+            return Err(MembershipError::Later("this node is not the leader".into()));
         }
         for node in nodes {
             self.inner.peers.set(node.id, &node.addr);
@@ -161,7 +161,7 @@ impl Consensus {
     /// Only then may it safely return with an empty replica. Leader only.
     pub async fn expel(&self, node: NodeId) -> Result<(), MembershipError> {
         if !self.is_leader() {
-            return Err(MembershipError::Later("this node does not lead".into()));
+            return Err(MembershipError::Later("this node is not the leader".into()));
         }
         // A deposed leader would not know of later changes to the voters.
         self.confirm_once().await.map_err(|error| MembershipError::Later(error.to_string()))?;
@@ -198,7 +198,7 @@ impl Consensus {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::Fatal(e))) => Err(MembershipError::Stopped(e.to_string())),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
-                Err(MembershipError::Later("this node does not lead".into()))
+                Err(MembershipError::Later("this node is not the leader".into()))
             }
             Ok(Err(RaftError::APIError(e))) => Err(MembershipError::Refused(e.to_string())),
             Err(_) => Err(MembershipError::Later("no majority agreed in time".into())),
@@ -273,7 +273,7 @@ mod tests {
     /// If the leader crashes in a joint configuration, the next one must finish the change.
     /// Otherwise the lost voter stays in one of the two quorums forever.
     #[test]
-    fn a_change_that_was_begun_is_ended_first() {
+    fn a_joint_configuration_is_finished_first() {
         let nodes = [node(1, "a/a", Up), node(2, "a/b", Lost), node(3, "a/c", Up), node(4, "a/b", Up)];
         let last = BTreeSet::from([1, 3, 4].map(NodeId));
         let joint = members(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 3, 4]);

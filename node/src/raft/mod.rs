@@ -16,6 +16,8 @@ pub mod calls;
 
 pub mod network;
 
+pub mod reachability;
+
 pub mod peer_identity;
 
 pub mod machine;
@@ -23,6 +25,8 @@ pub mod machine;
 pub mod snapshot;
 
 pub mod log;
+
+pub mod damage;
 
 pub mod mark;
 
@@ -45,13 +49,14 @@ pub use log::RaftStoreError;
 pub use crate::aliases::consensus::raft::*;
 
 use crate::catalogue::Catalogue;
-use crate::raft::clock::{Asked, TimeKeeper};
-use crate::raft::era::{Behind, era_of};
+use crate::raft::clock::{StampInputs, TimeKeeper};
+use crate::raft::era::{Superseded, era_of};
 use crate::raft::log::{LogReader, LogStore};
 use crate::raft::machine::Machine;
-use crate::raft::network::{Heard, Network, Ways};
-use crate::raft::peer_identity::Passport;
-use crate::raft::snapshot::{Image, ImageParts, Images, refused};
+use crate::raft::network::Network;
+use crate::raft::peer_identity::PeerIdentity;
+use crate::raft::reachability::{LastContact, Reachability};
+use crate::raft::snapshot::{CatalogueSnapshot, SnapshotStream, Transfers, staging_error};
 use crate::raft::types::{Entry, Metrics, Replica, ScopedRuntime, Snapshot, SnapshotMeta, Vote};
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv};
@@ -133,7 +138,7 @@ pub struct Leadership {
 
 /// The Raft state of this replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct ReplicaStatus {
     /// The current leader and term.
     pub leadership: Leadership,
     /// Index of the last entry of the log.
@@ -162,10 +167,10 @@ struct Inner {
     replica: Replica,
     catalogue: Catalogue,
     peers: Arc<Peers>,
-    passport: Passport,
-    heard: Heard,
-    behind: Behind,
-    ways: Ways,
+    identity: PeerIdentity,
+    last_contact: LastContact,
+    superseded: Superseded,
+    reachability: Reachability,
     time: TimeKeeper,
     log: LogReader,
     tuning: RaftTuning,
@@ -189,28 +194,32 @@ impl Consensus {
         catalogue: Catalogue,
         kv: Arc<dyn Kv>,
         peers: Arc<Peers>,
-        passport: Passport,
+        identity: PeerIdentity,
         tuning: RaftTuning,
     ) -> Result<Self, RaftStoreError> {
         ScopedRuntime::seed(host.entropy.as_ref());
-        let log =
-            LogStore::open(kv, host.disk.clone()).await?.never_ahead_of(catalogue.clone()).resigned(own);
-        let promised = log.vote().unwrap_or_default().leader_id;
-        let heard = Heard::default();
+        let log = LogStore::open(kv, host.disk.clone())
+            .await?
+            .never_ahead_of(catalogue.clone())
+            .restarting_as_candidate(own);
+        let voted = log.vote().unwrap_or_default().leader_id;
+        let last_contact = LastContact::default();
         let pause = Duration::from_millis(tuning.heartbeat_ms);
-        let (behind, ways) = (Behind::default(), Ways::default());
-        let images = Images::default();
+        let (superseded, reachability) = (Superseded::default(), Reachability::default());
+        let transfers = Transfers::default();
         let network = Network {
-            images: images.clone(),
+            transfers: transfers.clone(),
             peers: peers.clone(),
-            passport: passport.clone(),
-            heard: heard.clone(),
-            behind: behind.clone(),
-            ways: ways.clone(),
+            identity: identity.clone(),
+            last_contact: last_contact.clone(),
+            superseded: superseded.clone(),
+            reachability: reachability.clone(),
             pause,
         };
         let reader = log.reader();
-        let machine = Machine::new(catalogue.clone()).telling(passport.clone()).waiting_for(images.clone());
+        let machine = Machine::new(catalogue.clone())
+            .with_peer_identity(identity.clone())
+            .with_transfers(transfers.clone());
         let replica = Replica::new(own.0, Arc::new(tuning.config()?), network, log, machine).await;
         // openraft reduces our errors to text, so ask the stores whether they found corruption.
         let failed = |why: String| match catalogue.damage().or_else(|| reader.damage()) {
@@ -219,11 +228,11 @@ impl Consensus {
         };
         let replica = replica.map_err(|e| failed(e.to_string()))?;
         let (metrics, keep_logs) = (replica.metrics(), tuning.keep_logs);
-        images.judge(move |node| has_caught_up(&metrics.borrow(), node, keep_logs));
+        transfers.set_caught_up_check(move |node| has_caught_up(&metrics.borrow(), node, keep_logs));
         // openraft publishes its metrics only after its first write. Until then they show term 0.
-        let stands = |now: &Metrics| now.vote.leader_id >= promised || now.running_state.is_err();
-        let stood = replica.metrics().wait_for(stands).await.map(drop);
-        stood.map_err(|e| failed(e.to_string()))?;
+        let has_vote = |now: &Metrics| now.vote.leader_id >= voted || now.running_state.is_err();
+        let loaded = replica.metrics().wait_for(has_vote).await.map(drop);
+        loaded.map_err(|e| failed(e.to_string()))?;
         let (send, leadership) = watch::channel(Leadership::default());
         let watcher = Owned::spawn(watch_leadership(own, replica.metrics(), send));
         let inner = Inner {
@@ -232,10 +241,10 @@ impl Consensus {
             replica,
             catalogue,
             peers,
-            passport,
-            heard,
-            behind,
-            ways,
+            identity,
+            last_contact,
+            superseded,
+            reachability,
             time: TimeKeeper::default(),
             log: reader,
             tuning,
@@ -251,24 +260,24 @@ impl Consensus {
 
     /// Receives a snapshot from the leader named in `vote` and installs it atomically. Returns this
     /// replica's vote; a higher one tells the sender that it was deposed.
-    pub async fn receive_image(
+    pub async fn receive_snapshot(
         &self,
         vote: Vote,
         meta: SnapshotMeta,
-        parts: ImageParts,
+        parts: SnapshotStream,
     ) -> Result<Vote, ApiError> {
         let own = self.inner.replica.metrics().borrow().vote;
         if own > vote {
             return Ok(own);
         }
         // The sender retries. Two concurrent snapshots would only slow each other down.
-        let busy = || ApiError::TooBusy("another image is being received".into());
+        let busy = || ApiError::TooBusy("another Raft snapshot is being received".into());
         let _one = self.inner.receiving.try_acquire().map_err(|_| busy())?;
         let received = parts.stage(&self.inner.catalogue).await?;
-        if received.meta().map_err(refused)? != meta {
-            return Err(ApiError::Invalid("the image is not what it was said to be".into()));
+        if received.meta().map_err(staging_error)? != meta {
+            return Err(ApiError::Invalid("the Raft snapshot does not match its metadata".into()));
         }
-        let snapshot = Snapshot { meta, snapshot: Box::new(Image::Received(Box::new(received))) };
+        let snapshot = Snapshot { meta, snapshot: Box::new(CatalogueSnapshot::Received(Box::new(received))) };
         let installed = self.inner.replica.install_full_snapshot(vote, snapshot).await;
         Ok(installed.map_err(|e| ApiError::Internal(e.to_string()))?.vote)
     }
@@ -280,17 +289,17 @@ impl Consensus {
     /// The leader, if it was in contact within three election timeouts. A learner holds no
     /// elections, so it would otherwise remember a dead leader forever.
     pub fn living_leader(&self) -> Option<NodeId> {
-        self.leader().filter(|leader| self.silence(*leader) == Some(Duration::ZERO))
+        self.leader().filter(|leader| self.time_since_contact(*leader) == Some(Duration::ZERO))
     }
     /// Time since the last contact with a node, or `None` if there was none. Up to three election
     /// timeouts count as zero, because voters without a leader are in contact only during
     /// elections.
-    pub fn silence(&self, node: NodeId) -> Option<Duration> {
-        let borne = Duration::from_millis(3 * self.inner.tuning.election_max_ms);
-        if node == self.inner.own || self.inner.heard.within(node, borne) {
+    pub fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
+        let timeout = Duration::from_millis(3 * self.inner.tuning.election_max_ms);
+        if node == self.inner.own || self.inner.last_contact.within(node, timeout) {
             return Some(Duration::ZERO);
         }
-        self.inner.heard.silence(node)
+        self.inner.last_contact.time_since_contact(node)
     }
     /// Whether this node believes that it is the leader. Only [`Consensus::read_index`] confirms
     /// it.
@@ -302,55 +311,56 @@ impl Consensus {
         self.inner.leadership.clone()
     }
     /// The identity that this node sends with calls to other replicas, and checks theirs against.
-    pub fn passport(&self) -> &Passport {
-        &self.inner.passport
+    pub fn peer_identity(&self) -> &PeerIdentity {
+        &self.inner.identity
     }
     /// This node's id.
     pub fn own(&self) -> NodeId {
         self.inner.own
     }
     /// Records contact with another node.
-    pub fn heard(&self, node: NodeId) {
-        self.inner.heard.note(node);
+    pub fn note_contact(&self, node: NodeId) {
+        self.inner.last_contact.note(node);
     }
     /// Records a call that `node` made to this leader. Returns whether the node keeps calling
     /// although calls to it fail.
-    pub fn came(&self, node: NodeId) -> bool {
-        self.inner.ways.came(node)
+    pub fn note_incoming_call(&self, node: NodeId) -> bool {
+        self.inner.reachability.note_incoming_call(node)
     }
     /// Whether `node` has called this leader within `span`.
-    pub fn calls(&self, node: NodeId, span: Duration) -> bool {
-        self.inner.ways.calls(node, span)
+    pub fn has_called(&self, node: NodeId, span: Duration) -> bool {
+        self.inner.reachability.has_called(node, span)
     }
     /// Makes this leader yield if it cannot be reached, and returns whether it is yielding.
     ///
     /// It counts as unreachable when most voters have answered it for `long` but have not called
     /// it; `calls` says which ones have. It then stops sending appends for a while, so that they
     /// elect another leader.
-    pub async fn makes_way(&self, long: Duration, calls: impl Fn(NodeId) -> bool) -> bool {
-        let (ways, mut silent) = (&self.inner.ways, self.standing().voters);
+    pub async fn yield_if_unreachable(&self, long: Duration, calls: impl Fn(NodeId) -> bool) -> bool {
+        let (reachability, mut quiet) = (&self.inner.reachability, self.status().voters);
         // More than this many voters can elect a leader without this node.
-        let half = silent.len() / 2;
-        silent.retain(|node| *node != self.inner.own && !calls(*node));
-        if silent.len() > half && ways.may_hush() {
-            let borne = Duration::from_millis(self.inner.tuning.election_max_ms);
+        let half = quiet.len() / 2;
+        quiet.retain(|node| *node != self.inner.own && !calls(*node));
+        if quiet.len() > half && reachability.may_mute() {
+            let timeout = Duration::from_millis(self.inner.tuning.election_max_ms);
             // On a high-latency link a heartbeat times out before its answer arrives. An append
             // with an entry has a longer timeout.
-            self.commit_nothing(Instant::now() + borne).await;
-            silent.retain(|node| ways.answers(*node, long, borne));
-            if silent.len() > half {
+            self.commit_noop(Instant::now() + timeout).await;
+            quiet.retain(|node| reachability.answers(*node, long, timeout));
+            if quiet.len() > half {
                 tracing::warn!(
-                    "this leader cannot be called and makes way: is its port open, its name right?"
+                    "most voters cannot reach this leader, so it steps down; check its firewall \
+                     and advertised address"
                 );
-                ways.hush(3 * borne);
+                reachability.mute(3 * timeout);
             }
         }
-        ways.is_hushed()
+        reachability.is_muted()
     }
     /// Records another node's wall clock, in Unix milliseconds. 0 means unknown.
-    pub fn heard_clock(&self, node: NodeId, clock_ms: u64) {
+    pub fn note_clock(&self, node: NodeId, clock_ms: u64) {
         if clock_ms > 0 {
-            self.inner.time.hear(node, clock_ms, Instant::now());
+            self.inner.time.record(node, clock_ms, Instant::now());
         }
     }
     /// How far a node's wall clock is ahead of `time` ([`Consensus::time_ms`]), in milliseconds.
@@ -365,13 +375,14 @@ impl Consensus {
     /// clocks are known.
     pub fn time_ms(&self) -> Option<u64> {
         let reached_ms = self.inner.catalogue.time_ms();
-        let voters = self.standing().voters;
+        let voters = self.status().voters;
         let own = (self.inner.own, self.inner.host.clock.now_ms());
-        let stamp = self.inner.time.stamp(&Asked { own, voters: &voters, reached_ms, now: Instant::now() });
+        let stamp =
+            self.inner.time.stamp(&StampInputs { own, voters: &voters, reached_ms, now: Instant::now() });
         stamp.map(|stamp| stamp.max(reached_ms))
     }
     /// Whether a snapshot is being received. Until it is installed, the local catalogue is stale.
-    pub fn is_learning(&self) -> bool {
+    pub fn is_receiving_snapshot(&self) -> bool {
         self.inner.receiving.available_permits() == 0
     }
     /// The era of this replica's log, or `None` if it has neither a vote nor an entry.
@@ -386,17 +397,17 @@ impl Consensus {
     /// This uses catalogue time, since the local wall clock may be far ahead. If the clock of the
     /// recovering node was far ahead, the span has to elapse while this process runs.
     pub fn was_recovered_within(&self, span_ms: u64) -> bool {
-        let passed = self.inner.time.passed(self.inner.catalogue.time_ms(), Instant::now());
+        let passed = self.inner.time.extrapolate(self.inner.catalogue.time_ms(), Instant::now());
         era::is_recent(self.era().unwrap_or(0), self.time_ms().unwrap_or(0).max(passed), span_ms)
     }
     /// Rejects a message from another era. A message from a later era also stops this replica.
     pub fn check_era(&self, theirs: Option<u32>) -> Result<(), ApiError> {
-        era::check(self.era(), theirs, &self.inner.behind)
+        era::check(self.era(), theirs, &self.inner.superseded)
     }
     /// Stops this replica if the answer to one of its calls names a later era.
-    pub fn heard_of_era(&self, answer: &ApiError) {
+    pub fn note_era_error(&self, answer: &ApiError) {
         if let (ApiError::LeftBehind(theirs), Some(own)) = (answer, self.era()) {
-            self.inner.behind.hear(own, *theirs);
+            self.inner.superseded.observe(own, *theirs);
         }
     }
     /// One page of log entries starting at `from`, or `None` if that entry was purged.
@@ -407,7 +418,7 @@ impl Consensus {
     }
     /// Triggers log compaction if the log has grown by more than `bytes`. openraft itself counts
     /// entries and ignores their size. The last [`RaftTuning::keep_logs`] entries stay.
-    pub async fn cut_log_beyond(&self, bytes: u64) {
+    pub async fn compact_log_beyond(&self, bytes: u64) {
         if self.inner.log.has_grown(bytes) {
             // This fails only if the replica has stopped, which `stopped` reports.
             let _ = self.inner.replica.trigger().snapshot().await;
@@ -423,11 +434,11 @@ impl Consensus {
     }
 
     /// The current Raft state of this replica.
-    pub fn standing(&self) -> Standing {
+    pub fn status(&self) -> ReplicaStatus {
         let metrics = self.inner.replica.metrics();
         let metrics = metrics.borrow();
         let members = metrics.membership_config.membership();
-        Standing {
+        ReplicaStatus {
             leadership: leadership_of(self.inner.own, &metrics),
             last_log: metrics.last_log_index.unwrap_or(0),
             applied: metrics.last_applied.map_or(0, |id| id.index),
@@ -452,7 +463,7 @@ impl Consensus {
             },
             why = self.inner.catalogue.failed() => why,
             why = self.inner.catalogue.damaged() => why,
-            why = self.inner.behind.left() => why,
+            why = self.inner.superseded.wait() => why,
         }
     }
 

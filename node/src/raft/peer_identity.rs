@@ -30,8 +30,9 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 const HEADER: &str = "farshore-passport";
 
 /// The error of a node whose data directory was wiped.
-const EMPTIED: &str = "the cluster knows this node with another data directory: is a disk not mounted? If it is lost, join \
-                       as a new node with a new key (docs/operations.md, A lost disk)";
+const WIPED: &str = "the cluster knows this node with another data directory. Check that the disk \
+                     is mounted. If the disk is lost, join as a new node with a new key \
+                     (docs/runbooks/lost-disk.md)";
 
 /// The message with which a retired node stops.
 pub const RETIRED: &str = "the cluster has retired this node; its data directory is not needed any more";
@@ -49,38 +50,38 @@ pub enum Purpose {
 /// This node's incarnation and bootstrap id, the incarnations of its peers, and whether it was
 /// fenced off. Clones share the state.
 #[derive(Clone)]
-pub struct Passport(Arc<Inner>);
+pub struct PeerIdentity(Arc<Inner>);
 
 struct Inner {
     claim: Mutex<Claim>,
     disk: Arc<dyn Disk>,
     /// Serialises the adoption of a bootstrap id.
     joining: tokio::sync::Mutex<()>,
-    book: Mutex<Book>,
-    ousted: watch::Sender<Option<Ousted>>,
+    known_nodes: Mutex<KnownNodes>,
+    excluded: watch::Sender<Option<Exclusion>>,
 }
 
 /// Why this node has left the cluster.
 #[derive(Clone)]
-enum Ousted {
+enum Exclusion {
     /// The cluster has retired it. This is not an error.
     Retired,
     /// It was fenced off, for this reason.
-    Unfit(String),
+    Fenced(String),
 }
 
-impl Ousted {
-    fn words(&self) -> &str {
+impl Exclusion {
+    fn message(&self) -> &str {
         match self {
-            Ousted::Retired => RETIRED,
-            Ousted::Unfit(why) => why,
+            Exclusion::Retired => RETIRED,
+            Exclusion::Fenced(why) => why,
         }
     }
 }
 
 /// What the catalogue records about the nodes.
 #[derive(Default)]
-struct Book {
+struct KnownNodes {
     incarnations: BTreeMap<NodeId, u64>,
     retired: BTreeSet<NodeId>,
 }
@@ -88,7 +89,7 @@ struct Book {
 /// The parsed identity header.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Said {
+pub struct IdentityHeader {
     formation: u64,
     from: u64,
     to: u64,
@@ -96,21 +97,21 @@ pub struct Said {
 
 /// The bootstrap id for these initial voters. It is deterministic, so bootstrapping with the same
 /// list is idempotent.
-pub fn formation_of(cluster: ClusterId, founders: &BTreeSet<NodeId>) -> u64 {
-    let ids: Vec<[u8; 8]> = founders.iter().map(|id| id.0.to_be_bytes()).collect();
+pub fn bootstrap_id_of(cluster: ClusterId, initial_voters: &BTreeSet<NodeId>) -> u64 {
+    let ids: Vec<[u8; 8]> = initial_voters.iter().map(|id| id.0.to_be_bytes()).collect();
     // Set the low bit, because 0 means "none".
     u64::from_be_bytes(sum_parts(&[b"farshore formation", cluster.as_bytes(), ids.concat().as_slice()])) | 1
 }
 
-impl Passport {
+impl PeerIdentity {
     /// Creates the identity of the node that owns this data directory.
     pub fn new(claim: Claim, disk: Arc<dyn Disk>) -> Self {
-        Passport(Arc::new(Inner {
+        PeerIdentity(Arc::new(Inner {
             claim: Mutex::new(claim),
             disk,
             joining: tokio::sync::Mutex::default(),
-            book: Mutex::default(),
-            ousted: watch::Sender::new(None),
+            known_nodes: Mutex::default(),
+            excluded: watch::Sender::new(None),
         }))
     }
 
@@ -119,12 +120,12 @@ impl Passport {
         self.claim().incarnation
     }
     /// This node's bootstrap id, or 0 if it has none yet.
-    pub fn formation(&self) -> u64 {
+    pub fn bootstrap_id(&self) -> u64 {
         self.claim().formation
     }
     /// The incarnation that the catalogue records for `node`.
     pub fn known(&self, node: NodeId) -> Option<u64> {
-        self.book().incarnations.get(&node).copied()
+        self.known_nodes().incarnations.get(&node).copied()
     }
     /// Reloads the incarnations and the retired nodes from the catalogue.
     pub fn learn(&self, view: &View) -> Result<(), CatalogueError> {
@@ -136,9 +137,9 @@ impl Passport {
     fn note(&self, incarnations: BTreeMap<NodeId, u64>, retired: BTreeSet<NodeId>) {
         let Claim { owner, incarnation, .. } = *self.claim();
         if incarnations.get(&owner.node).is_some_and(|known| *known != incarnation) {
-            self.oust(EMPTIED.into());
+            self.fence(WIPED.into());
         }
-        *self.book() = Book { incarnations, retired };
+        *self.known_nodes() = KnownNodes { incarnations, retired };
     }
     /// Stops this node if the catalogue says that it is retired. This is separate from applying the
     /// command, so that the command's reply can still be sent.
@@ -150,7 +151,7 @@ impl Passport {
     }
     /// Whether the catalogue says that `node` is retired.
     pub fn has_retired(&self, node: NodeId) -> bool {
-        self.book().retired.contains(&node)
+        self.known_nodes().retired.contains(&node)
     }
 
     /// Durably adopts a bootstrap id. Fails if this node already has a different one.
@@ -161,30 +162,30 @@ impl Passport {
             return Ok(());
         }
         if claim.formation != 0 {
-            return Err(other_founding());
+            return Err(other_bootstrap());
         }
-        let failed = |e| ApiError::Internal(format!("take up the founding of the cluster: {e}"));
+        let failed = |e| ApiError::Internal(format!("store the cluster's bootstrap id: {e}"));
         let joined = claim.join(formation, self.0.disk.as_ref()).await.map_err(failed)?;
-        tracing::info!(formation = %format!("{formation:016x}"), "this node takes part in a founding");
+        tracing::info!(formation = %format!("{formation:016x}"), "adopted the cluster's bootstrap id");
         *self.claim() = joined;
         Ok(())
     }
 
     /// Fences this node off: it rejects all further calls from replicas.
-    pub fn oust(&self, why: String) {
-        self.leave(Ousted::Unfit(why));
+    pub fn fence(&self, why: String) {
+        self.leave(Exclusion::Fenced(why));
     }
     /// Records that the cluster has retired this node.
     pub fn retire(&self) {
-        self.leave(Ousted::Retired);
+        self.leave(Exclusion::Retired);
     }
-    fn leave(&self, why: Ousted) {
-        self.0.ousted.send_if_modified(|now| {
+    fn leave(&self, why: Exclusion) {
+        self.0.excluded.send_if_modified(|now| {
             let first = now.is_none();
             if first {
                 match &why {
-                    Ousted::Retired => tracing::info!("{RETIRED}"),
-                    Ousted::Unfit(why) => tracing::error!(%why, "this node takes part no more"),
+                    Exclusion::Retired => tracing::info!("{RETIRED}"),
+                    Exclusion::Fenced(why) => tracing::error!(%why, "this node is excluded from the cluster"),
                 }
                 *now = Some(why);
             }
@@ -192,29 +193,32 @@ impl Passport {
         });
     }
     /// Fences this node off if the leader records a different incarnation for it. 0 means unknown.
-    pub fn told(&self, incarnation: u64) {
+    pub fn check_own_incarnation(&self, incarnation: u64) {
         if incarnation != 0 && incarnation != self.incarnation() {
-            self.oust(EMPTIED.into());
+            self.fence(WIPED.into());
         }
     }
     /// Waits until this node is fenced off or retired, and returns the reason. Cancel-safe.
-    pub async fn ousted(&self) -> String {
-        let mut ousted = self.0.ousted.subscribe();
-        let why = ousted.wait_for(Option::is_some).await.map(|why| why.clone());
-        why.ok().flatten().map(|why| why.words().to_owned()).unwrap_or_default()
+    pub async fn excluded(&self) -> String {
+        let mut excluded = self.0.excluded.subscribe();
+        let why = excluded.wait_for(Option::is_some).await.map(|why| why.clone());
+        why.ok().flatten().map(|why| why.message().to_owned()).unwrap_or_default()
     }
     /// Whether this node has stopped because it was retired.
     pub fn is_retired(&self) -> bool {
-        matches!(*self.0.ousted.borrow(), Some(Ousted::Retired))
+        matches!(*self.0.excluded.borrow(), Some(Exclusion::Retired))
     }
 
     /// Builds a request to `to` that carries the identity header.
     pub fn stamp<T>(&self, to: NodeId, message: T) -> Request<T> {
         let claim = *self.claim();
-        let said =
-            Said { formation: claim.formation, from: claim.incarnation, to: self.known(to).unwrap_or(0) };
+        let sent = IdentityHeader {
+            formation: claim.formation,
+            from: claim.incarnation,
+            to: self.known(to).unwrap_or(0),
+        };
         let mut request = Request::new(message);
-        request.metadata_mut().insert(HEADER, said.header());
+        request.metadata_mut().insert(HEADER, sent.header());
         request
     }
 
@@ -226,8 +230,8 @@ impl Passport {
         metadata: &MetadataMap,
         purpose: Purpose,
     ) -> Result<(), ApiError> {
-        if let Some(why) = self.0.ousted.borrow().clone() {
-            return Err(ApiError::Denied(why.words().into()));
+        if let Some(why) = self.0.excluded.borrow().clone() {
+            return Err(ApiError::Denied(why.message().into()));
         }
         // Check this even without a header: a retired node's certificate stays valid for years.
         if self.has_retired(from) {
@@ -235,45 +239,49 @@ impl Passport {
         }
         // Early releases do not send the header.
         let Some(header) = metadata.get(HEADER) else { return Ok(()) };
-        let said = header.to_str().ok().and_then(Said::parse);
-        let said = said.ok_or_else(|| ApiError::Invalid(format!("{HEADER} cannot be read")))?;
+        let sent = header.to_str().ok().and_then(IdentityHeader::parse);
+        let sent = sent.ok_or_else(|| ApiError::Invalid(format!("{HEADER} cannot be read")))?;
         // If our own catalogue confirms our incarnation, it is the caller's catalogue that predates
         // a rebuild.
         let Claim { owner, incarnation, .. } = *self.claim();
         let is_confirmed = self.known(owner.node) == Some(incarnation);
-        if said.to != 0 && said.to != incarnation && !is_confirmed {
-            self.oust(EMPTIED.into());
-            return Err(ApiError::Denied("this node's data directory is not the one you know".into()));
+        if sent.to != 0 && sent.to != incarnation && !is_confirmed {
+            self.fence(WIPED.into());
+            return Err(ApiError::Denied(
+                "this node's data directory is not the one that the caller's catalogue records".into(),
+            ));
         }
-        if self.known(from).is_some_and(|known| known != said.from) {
+        if self.known(from).is_some_and(|known| known != sent.from) {
             tracing::warn!(%from, "refused a node with another data directory than the cluster knows");
-            return Err(ApiError::Denied(format!("node {from}: {EMPTIED}")));
+            return Err(ApiError::Denied(format!("node {from}: {WIPED}")));
         }
-        match (self.formation(), said.formation) {
+        match (self.bootstrap_id(), sent.formation) {
             (ours, theirs) if ours == theirs => Ok(()),
             (0, theirs) if purpose == Purpose::Lead => self.join(theirs).await,
             (0, _) => Ok(()),
             (_, 0) if purpose == Purpose::Ask => Ok(()),
             _ => {
-                tracing::warn!(%from, "refused a node of another founding");
-                Err(other_founding())
+                tracing::warn!(%from, "refused a node from another bootstrap of the cluster");
+                Err(other_bootstrap())
             }
         }
     }
 
     fn claim(&self) -> MutexGuard<'_, Claim> {
-        self.0.claim.lock().expect("no holder of this lock panics")
+        self.0.claim.lock().expect("lock poisoned")
     }
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.0.book.lock().expect("no holder of this lock panics")
+    fn known_nodes(&self) -> MutexGuard<'_, KnownNodes> {
+        self.0.known_nodes.lock().expect("lock poisoned")
     }
 }
 
-fn other_founding() -> ApiError {
-    ApiError::Denied("these nodes were founded apart from each other: a cluster is founded once".into())
+fn other_bootstrap() -> ApiError {
+    ApiError::Denied(
+        "these nodes belong to separate bootstraps; a cluster can be bootstrapped only once".into(),
+    )
 }
 
-impl Said {
+impl IdentityHeader {
     #[doc(hidden)]
     pub fn header(self) -> MetadataValue<tonic::metadata::Ascii> {
         let text = format!("{:016x}-{:016x}-{:016x}", self.formation, self.from, self.to);
@@ -286,7 +294,7 @@ impl Said {
             _ => None,
         });
         let (formation, from, to) = (parts.next()??, parts.next()??, parts.next()??);
-        parts.next().is_none().then_some(Said { formation, from, to })
+        parts.next().is_none().then_some(IdentityHeader { formation, from, to })
     }
 }
 

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tonic::Streaming;
 
 /// openraft's snapshot data.
-pub enum Image {
+pub enum CatalogueSnapshot {
     /// No data. A placeholder where openraft needs a value that is never read.
     Empty,
     /// This replica's catalogue as of one applied entry.
@@ -101,15 +101,15 @@ impl Frozen {
         self,
         open: Bytes,
         era: u32,
-        moved: Moved,
+        progress: StreamProgress,
         failed: oneshot::Sender<StorageError>,
     ) -> impl Stream<Item = SnapshotPart> + Send + 'static {
         let sending = Sending { writer: self.writer, open: Some(open), failed: Some(failed), closed: false };
         stream::unfold(sending, move |mut sending| {
-            moved.note();
+            progress.note();
             let part = sending.next();
-            let said = matches!(part, Some(Part::Open(_))).then_some(era);
-            let era_plus_one = era_to_wire(said);
+            let first_era = matches!(part, Some(Part::Open(_))).then_some(era);
+            let era_plus_one = era_to_wire(first_era);
             async move { part.map(|part| (SnapshotPart { era_plus_one, part: Some(part) }, sending)) }
         })
     }
@@ -172,7 +172,7 @@ impl Received {
 /// A receiver needs the log entries that follow its snapshot. Without the delay, a slow replica
 /// would be sent one snapshot after another.
 #[derive(Clone, Default)]
-pub struct Images(Arc<Receivers>);
+pub struct Transfers(Arc<Receivers>);
 
 /// Says whether a replica has caught up with the log.
 type CaughtUp = dyn Fn(NodeId) -> bool + Send + Sync;
@@ -180,75 +180,75 @@ type CaughtUp = dyn Fn(NodeId) -> bool + Send + Sync;
 #[derive(Default)]
 struct Receivers {
     /// Number of running transfers to each receiver. 0 while it catches up after the last one.
-    under_way: Mutex<BTreeMap<NodeId, u32>>,
+    running: Mutex<BTreeMap<NodeId, u32>>,
     caught_up: OnceLock<Box<CaughtUp>>,
 }
 
 /// Counts one transfer as running until it is dropped.
-pub struct Sent(Images, NodeId);
+pub struct TransferGuard(Transfers, NodeId);
 
-impl Images {
+impl Transfers {
     /// Sets the function that says whether a replica has caught up.
-    pub fn judge(&self, caught_up: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
+    pub fn set_caught_up_check(&self, caught_up: impl Fn(NodeId) -> bool + Send + Sync + 'static) {
         // Set once, at startup.
         let _ = self.0.caught_up.set(Box::new(caught_up));
     }
     /// Registers a transfer to a replica.
-    pub fn begin(&self, to: NodeId) -> Sent {
+    pub fn begin(&self, to: NodeId) -> TransferGuard {
         *self.receivers().entry(to).or_default() += 1;
-        Sent(self.clone(), to)
+        TransferGuard(self.clone(), to)
     }
     /// Waits until every receiver has caught up, but at most [`RAFT_LOG_HELD_MS`] after the last
     /// transfer ended. Transfers count for at most [`RAFT_IMAGES_MS`], so that the log cannot fill
     /// the disk.
-    pub async fn arrived(&self) {
+    pub async fn wait_for_receivers(&self) {
         let begun = Instant::now();
-        let mut moved = begun;
-        while self.is_anybody_behind() {
-            let is_moving = self.receivers().values().any(|under_way| *under_way > 0);
+        let mut progress = begun;
+        while self.has_lagging_receiver() {
+            let is_moving = self.receivers().values().any(|running| *running > 0);
             if is_moving && begun.elapsed() < Duration::from_millis(RAFT_IMAGES_MS) {
-                moved = Instant::now();
+                progress = Instant::now();
             }
-            if moved.elapsed() >= Duration::from_millis(RAFT_LOG_HELD_MS) {
-                self.receivers().retain(|_, under_way| *under_way > 0);
+            if progress.elapsed() >= Duration::from_millis(RAFT_LOG_HELD_MS) {
+                self.receivers().retain(|_, running| *running > 0);
                 return;
             }
             tokio::time::sleep(Duration::from_millis(RAFT_LOG_LOOK_MS)).await;
         }
     }
-    fn is_anybody_behind(&self) -> bool {
+    fn has_lagging_receiver(&self) -> bool {
         let caught_up = |node| self.0.caught_up.get().is_none_or(|caught_up| caught_up(node));
         let mut receivers = self.receivers();
-        receivers.retain(|node, under_way| *under_way > 0 || !caught_up(*node));
+        receivers.retain(|node, running| *running > 0 || !caught_up(*node));
         !receivers.is_empty()
     }
     fn receivers(&self) -> MutexGuard<'_, BTreeMap<NodeId, u32>> {
-        self.0.under_way.lock().expect("no holder of this lock panics")
+        self.0.running.lock().expect("lock poisoned")
     }
 }
 
-impl Drop for Sent {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
-        if let Some(under_way) = self.0.receivers().get_mut(&self.1) {
-            *under_way -= 1;
+        if let Some(running) = self.0.receivers().get_mut(&self.1) {
+            *running -= 1;
         }
     }
 }
 
 /// When a stream last made progress.
 #[derive(Clone)]
-pub struct Moved(Arc<(Mutex<Instant>, Notify)>);
+pub struct StreamProgress(Arc<(Mutex<Instant>, Notify)>);
 
-impl Default for Moved {
+impl Default for StreamProgress {
     fn default() -> Self {
-        Moved(Arc::new((Mutex::new(Instant::now()), Notify::new())))
+        StreamProgress(Arc::new((Mutex::new(Instant::now()), Notify::new())))
     }
 }
 
-impl Moved {
+impl StreamProgress {
     /// Records progress.
     pub fn note(&self) {
-        *self.0.0.lock().expect("no holder of this lock panics") = Instant::now();
+        *self.0.0.lock().expect("lock poisoned") = Instant::now();
         self.0.1.notify_one();
     }
     /// Waits for the first progress.
@@ -258,7 +258,7 @@ impl Moved {
     /// Waits until there was no progress for `span`. Cancel-safe.
     pub async fn stalled(&self, span: Duration) {
         loop {
-            let deadline = *self.0.0.lock().expect("no holder of this lock panics") + span;
+            let deadline = *self.0.0.lock().expect("lock poisoned") + span;
             if deadline <= Instant::now() {
                 return;
             }
@@ -282,14 +282,14 @@ fn page_from_wire(page: SnapshotPage) -> Result<ImagePage, ApiError> {
 }
 
 /// An incoming snapshot stream. Each message has its own timeout.
-pub struct ImageParts {
+pub struct SnapshotStream {
     stream: Streaming<SnapshotPart>,
 }
 
-impl ImageParts {
+impl SnapshotStream {
     /// Wraps the request stream of one call.
     pub fn new(stream: Streaming<SnapshotPart>) -> Self {
-        ImageParts { stream }
+        SnapshotStream { stream }
     }
 
     /// Reads the first message: the era, the leader's vote and the snapshot's metadata.
@@ -298,10 +298,10 @@ impl ImageParts {
         match part {
             Part::Open(open) => {
                 let (vote, meta) = open_message(MESSAGE_VERSION, &open)
-                    .map_err(|e| ApiError::Invalid(format!("image: {e}")))?;
+                    .map_err(|e| ApiError::Invalid(format!("Raft snapshot: {e}")))?;
                 Ok((era, vote, meta))
             }
-            _ => Err(ApiError::Invalid("an image begins by saying what it is".into())),
+            _ => Err(ApiError::Invalid("a Raft snapshot must start with its metadata".into())),
         }
     }
 
@@ -312,8 +312,8 @@ impl ImageParts {
     async fn message(&mut self) -> Result<(Option<u32>, Part), ApiError> {
         let stall = Duration::from_millis(RAFT_IMAGE_STALL_MS);
         let part = tokio::time::timeout(stall, self.stream.message()).await;
-        let part = part.map_err(|_| ApiError::Unreachable("the image stopped coming".into()))??;
-        let early = || ApiError::Invalid("the image ends early".into());
+        let part = part.map_err(|_| ApiError::Unreachable("the Raft snapshot transfer stalled".into()))??;
+        let early = || ApiError::Invalid("the Raft snapshot is truncated".into());
         let SnapshotPart { era_plus_one, part } = part.ok_or_else(early)?;
         Ok((era_from_wire(era_plus_one), part.ok_or_else(early)?))
     }
@@ -322,18 +322,20 @@ impl ImageParts {
     pub async fn stage(mut self, catalogue: &Catalogue) -> Result<Received, ApiError> {
         // Deleting the previous generation may outlast the sender's timeout. Its next call resumes
         // the work.
-        while catalogue.drop_old_generation(IMAGE_ROWS_READ).map_err(refused)? > 0 {
+        while catalogue.drop_old_generation(IMAGE_ROWS_READ).map_err(staging_error)? > 0 {
             tokio::task::yield_now().await;
         }
-        let mut reader = ImageReader::begin(catalogue).map_err(refused)?;
+        let mut reader = ImageReader::begin(catalogue).map_err(staging_error)?;
         loop {
             match self.next().await? {
-                Part::Page(page) => reader.add_page(&page_from_wire(page)?).map_err(refused)?,
+                Part::Page(page) => reader.add_page(&page_from_wire(page)?).map_err(staging_error)?,
                 Part::Close(SnapshotClose { rows, state_hash }) => {
                     let hash = exactly(&state_hash, "a state hash")?;
-                    return Received::check(reader, rows, StateHash(hash)).map_err(refused);
+                    return Received::check(reader, rows, StateHash(hash)).map_err(staging_error);
                 }
-                Part::Open(_) => return Err(ApiError::Invalid("an image begins only once".into())),
+                Part::Open(_) => {
+                    return Err(ApiError::Invalid("the Raft snapshot has a second header".into()));
+                }
             }
         }
     }
@@ -341,7 +343,7 @@ impl ImageParts {
 
 /// Maps a staging error to an API error: an invalid snapshot is the sender's fault, a store failure
 /// is ours.
-pub fn refused(error: CatalogueError) -> ApiError {
+pub fn staging_error(error: CatalogueError) -> ApiError {
     match error {
         CatalogueError::Staging => ApiError::TooBusy(error.to_string()),
         CatalogueError::Kv(_) => ApiError::Internal(error.to_string()),

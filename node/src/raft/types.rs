@@ -4,7 +4,7 @@
 //! task's random stream. A simulated run is therefore deterministic, and a simulated crash ends
 //! every task of a node.
 
-use super::snapshot::Image;
+use super::snapshot::CatalogueSnapshot;
 use bytes::Bytes;
 use farshore_core::catalogue::command::COMMAND_VERSION;
 use farshore_core::catalogue::{Proposal, Reply};
@@ -24,7 +24,7 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = openraft::BasicNode,
-        SnapshotData = Image,
+        SnapshotData = CatalogueSnapshot,
         AsyncRuntime = ScopedRuntime,
 );
 
@@ -88,6 +88,19 @@ pub fn open_message<T: for<'a> Deserialize<'a>>(version: u8, bytes: &[u8]) -> Re
         Some((v, _)) if *v > version => Err(PayloadError::Newer(*v)),
         _ => Err(PayloadError::Garbage),
     }
+}
+
+/// Version byte of a log entry in an incremental export.
+const ENTRY_VERSION: u8 = 1;
+
+/// Encodes a log entry for an incremental export.
+pub fn seal_entry(entry: &Entry) -> Bytes {
+    seal_message(ENTRY_VERSION, entry)
+}
+
+/// Decodes the output of [`seal_entry`].
+pub fn open_entry(bytes: &[u8]) -> Result<Entry, PayloadError> {
+    open_message(ENTRY_VERSION, bytes)
 }
 
 impl Payload {
@@ -211,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_command_is_told_from_garbage() {
+    fn a_newer_command_is_distinguished_from_garbage() {
         let sealed = Payload::seal(&proposal()).unwrap();
         assert_eq!(sealed.open(), Ok(proposal()));
         let mut newer = sealed.0.to_vec();

@@ -119,7 +119,7 @@ pub fn next_voters_for(
         node.map_or(Grade::Fit, |node| grade(node.state))
     };
     let worst = voters.difference(&wanted).max_by_key(|id| grade_of(id)).copied();
-    let heir = wanted.difference(voters).next().copied();
+    let replacement = wanted.difference(voters).next().copied();
     // Two healthy voters wait for an expected third, which may be resyncing. Shrinking to one would
     // be worse.
     let expected = nodes.iter().filter(|node| grade(node.state) == Grade::Fit).count();
@@ -127,12 +127,12 @@ pub fn next_voters_for(
     if both_fit && wanted.len() == 1 && expected > 2 {
         return None;
     }
-    match (worst, heir) {
+    match (worst, replacement) {
         (None, None) => None,
-        (Some(worst), Some(heir)) => {
+        (Some(worst), Some(replacement)) => {
             let mut next = voters.clone();
             next.remove(&worst);
-            next.insert(heir);
+            next.insert(replacement);
             Some(next)
         }
         // Resize in one step: four voters tolerate no more failures than three.
@@ -199,7 +199,8 @@ fn candidates<'a>(
     known.chain(unknown).collect()
 }
 
-/// The best set of this size that has at most `per_provider` voters at one provider, as far as possible.
+/// The best set of this size that has at most `per_provider` voters at one provider, as far as
+/// possible.
 fn best_of<'c, 'a>(
     candidates: &'c [Candidate<'a>],
     size: usize,

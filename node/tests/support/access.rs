@@ -73,8 +73,8 @@ fn changes() -> Vec<(&'static str, RepoChange)> {
 /// Makes the call and returns whether it was denied. A permitted call may fail with any other
 /// error.
 async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
-    let Client { mut catalogue, mut admin, mut raft, way, .. } = client.again();
-    let (mut shards, mut access) = (channel::shards(way.clone()), channel::access(way));
+    let Client { mut catalogue, mut admin, mut raft, connection, .. } = client.again();
+    let (mut shards, mut access) = (channel::shards(connection.clone()), channel::access(connection));
     let (repo, session) = (raw(world.repo.as_bytes()), raw(&[77; 16]));
     let message = wire::RaftMessage::default;
     if let Some(what) = call.strip_prefix("Catalogue/ChangeRepository: ") {
@@ -206,13 +206,13 @@ fn calls() -> Vec<String> {
 async fn grant(operator: &Client, client: &str, role: Role, repo: Option<RepoId>) {
     let repo = repo.map(|repo| raw(repo.as_bytes())).unwrap_or_default();
     let request = wire::GrantRequest { client: client.into(), role: role.to_string(), repo };
-    channel::access(operator.way.clone()).grant(request).await.unwrap();
+    channel::access(operator.connection.clone()).grant(request).await.unwrap();
 }
 
 async fn world() -> (Cluster, Client, World) {
     let cluster = formed().await;
     let mut operator = cluster.client("operator", 0);
-    eventually(20, "the cluster has risen", || async {
+    eventually(20, "the feature level is raised", || async {
         operator.again().status().await.feature_level == FEATURE_LEVEL
     })
     .await;
@@ -231,7 +231,7 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
         grant(&operator, role.word(), role, None).await;
     }
     let clients = Role::ALL.map(|role| (role, cluster.client(role.word(), 0)));
-    let nobody = cluster.client("nobody", 0);
+    let unauthorised = cluster.client("nobody", 0);
     let mut table =
         format!("| call | {} | nodes |\n|---|{}\n", Role::ALL.map(Role::word).join(" | "), "---|".repeat(7));
     for call in calls() {
@@ -251,7 +251,7 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
             );
         }
         if !route.starts_with("Recovery/") {
-            assert!(is_refused(&nobody, &call, &world).await, "{call} is open to everybody");
+            assert!(is_refused(&unauthorised, &call, &world).await, "{call} needs no grant");
         }
         may.push(matches!(who, Who::Nodes | Who::Both(_)));
         let cells = may.into_iter().map(|may| if may { "yes" } else { "–" });
@@ -277,7 +277,7 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
 
 /// This includes shard reads: the shard's own repository counts, not the one in the request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_administrator_of_one_repository_is_nobody_in_another() {
+async fn an_administrator_of_one_repository_has_no_rights_in_another() {
     let (cluster, operator, world) = world().await;
     let (id, name) = (RepoId([8; 16]), "other".parse().unwrap());
     let record = RepoRecord { id, name, policy: Policy::default(), sealed_config: vec![], key_slots: vec![] };
@@ -290,7 +290,8 @@ async fn an_administrator_of_one_repository_is_nobody_in_another() {
         let refused = is_refused(&tenant, call, &world).await;
         assert_eq!(refused, !ANYWHERE.contains(&call.as_str()), "{call}");
     }
-    let seen = channel::access(tenant.way.clone()).list_clients(wire::ListClientsRequest {}).await.unwrap();
+    let seen =
+        channel::access(tenant.connection.clone()).list_clients(wire::ListClientsRequest {}).await.unwrap();
     let seen: Vec<_> = seen.into_inner().clients.into_iter().map(|it| (it.client, it.cluster)).collect();
     assert_eq!(seen, [("tenant".to_string(), String::new())], "who has a role in its own");
     let forged = wire::ShardRef { repo: raw(id.as_bytes()), ..world.shard.clone() };
@@ -315,7 +316,7 @@ async fn a_revocation_works_at_once_and_everywhere() {
         assert!(!is_refused(laptop, call, &world).await, "{call}");
     }
     let request = wire::RevokeRequest { client: "laptop".into(), ..Default::default() };
-    let reply = channel::access(operator.way.clone()).revoke(request).await.unwrap().into_inner();
+    let reply = channel::access(operator.connection.clone()).revoke(request).await.unwrap().into_inner();
     assert_eq!((reply.count, reply.behind), (1, vec![]));
     for (laptop, call) in laptops.iter().flat_map(|laptop| calls.map(|call| (laptop, call))) {
         assert!(is_refused(laptop, call, &world).await, "{call}");
@@ -323,7 +324,10 @@ async fn a_revocation_works_at_once_and_everywhere() {
     let renew = wire::RenewSessionRequest { session: raw(SESSION.as_bytes()) };
     assert!(refused(laptops[2].again().catalogue.renew_session(renew).await));
     let last = wire::RevokeRequest { client: "operator".into(), ..Default::default() };
-    assert!(refused(channel::access(operator.way.clone()).revoke(last).await), "somebody has to be left");
+    assert!(
+        refused(channel::access(operator.connection.clone()).revoke(last).await),
+        "the last administrator must stay"
+    );
 
     // A node without a quorum cannot know of newer grants, so it reports "no quorum" and not
     // "denied".

@@ -1,7 +1,7 @@
 //! Quotas and limits under misbehaving or very many clients.
 
 use super::harness::{Client, Cluster, eventually, pack_bytes, raw, scheme};
-use super::{SESSION, backed_up, formed, is_well};
+use super::{SESSION, backed_up, formed, is_healthy};
 use bytes::Bytes;
 use farshore_core::catalogue::{PackCommit, Quota, RepoChange};
 use farshore_core::host::real::TcpNet;
@@ -94,7 +94,7 @@ pub async fn a_node_does_not_wait_behind_clients(cluster: &Cluster, repo: RepoId
     let open = wire::PutRequest { part: Some(wire::put_request::Part::Open(open)) };
     let clients = ["north", "south"].map(|name| cluster.client(name, 3));
     let uploads = join_all((0..PUTS_IN_FLIGHT_MAX).map(|n| {
-        let mut shards = channel::shards(clients[n / PUTS_PER_CALLER_MAX].way.clone());
+        let mut shards = channel::shards(clients[n / PUTS_PER_CALLER_MAX].connection.clone());
         let parts = stream::iter([open.clone()]).chain(stream::pending());
         async move { shards.put(parts).await }
     }));
@@ -146,5 +146,5 @@ async fn a_thousand_idle_and_slow_connections_stop_nobody() {
     assert!(!crowd.is_finished(), "the crowd was there all the time");
     crowd.abort();
     let client = cluster.client("backup", 0);
-    eventually(10, "all is well", || is_well(&client, RepoId([7; 16]), 1)).await;
+    eventually(10, "all is well", || is_healthy(&client, RepoId([7; 16]), 1)).await;
 }

@@ -1,5 +1,6 @@
-//! A cluster of real nodes in this process: real disks and stores in a temporary directory, real TCP and TLS on loopback.
-#![expect(clippy::disallowed_methods, reason = "a test owns its tasks and looks at files")]
+//! A cluster of real nodes in this process: real disks and stores in a temporary directory, real
+//! TCP and TLS on loopback.
+#![expect(clippy::disallowed_methods, reason = "a test owns its tasks and inspects files")]
 
 use super::slow::Delay;
 use bytes::Bytes;
@@ -117,7 +118,7 @@ impl Cluster {
     }
 
     /// Starts a node that advertises an unreachable address.
-    pub async fn start_behind_a_router(&mut self, at: usize) {
+    pub async fn start_unreachable(&mut self, at: usize) {
         let config = Config { advertise: Some(free_addr()), ..self.config(at) };
         let running = self.launch(at, &self.dir(at), config).await.unwrap();
         self.slots[at].running = Some(running);
@@ -230,14 +231,15 @@ impl Cluster {
         for slot in &self.slots {
             peers.set(slot.identity.id, &slot.addr);
         }
-        let way = channel::connect(Arc::new(TcpNet), tls, self.slots[at].addr.clone(), Expect::AnyNode);
+        let connection =
+            channel::connect(Arc::new(TcpNet), tls, self.slots[at].addr.clone(), Expect::AnyNode);
         Client {
             cluster: self.authority.cluster(),
-            catalogue: channel::catalogue(way.clone()),
-            raft: channel::raft(way.clone()),
-            admin: channel::admin(way.clone()),
+            catalogue: channel::catalogue(connection.clone()),
+            raft: channel::raft(connection.clone()),
+            admin: channel::admin(connection.clone()),
             shards: Arc::new(GrpcShards::new(peers)),
-            way,
+            connection,
         }
     }
 }
@@ -249,9 +251,9 @@ fn validity() -> Validity {
 fn free_addr() -> String {
     // Stay below the ephemeral ports, or an outgoing connection could take the port of a stopped
     // node.
-    let drawn = || 12_000 + OsEntropy.below(20_000) as u16;
+    let random_port = || 12_000 + OsEntropy.below(20_000) as u16;
     let free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).ok();
-    let listener = (0..200).find_map(|_| free(drawn())).unwrap();
+    let listener = (0..200).find_map(|_| free(random_port())).unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
@@ -275,7 +277,7 @@ pub struct Client {
     pub raft: RaftClient<Channel>,
     pub shards: Arc<GrpcShards>,
     /// The connection to its node.
-    pub way: Channel,
+    pub connection: Channel,
 }
 
 impl Client {

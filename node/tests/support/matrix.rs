@@ -138,7 +138,7 @@ async fn damage(
 }
 
 /// Waits until every damaged shard is replaced, then checks that all packs read back correctly.
-async fn mended(client: &Client, repo: RepoId, damaged: &[(PackRecord, u8, &str)]) {
+async fn wait_for_repair(client: &Client, repo: RepoId, damaged: &[(PackRecord, u8, &str)]) {
     for (pack, _, kind) in damaged {
         eventually(60, &format!("{kind}: the stripe is whole again"), || async {
             let now = client.again().status().await;
@@ -189,7 +189,7 @@ async fn a_scrub_finds_and_names_every_kind_of_damage() {
         "{report:?}"
     );
     assert_eq!(report.missing, missing, "{report:?}");
-    mended(&client, repo, &damaged).await;
+    wait_for_repair(&client, repo, &damaged).await;
     eventually(20, "all are counted", || async {
         let counted = client.again().status().await.repair.unwrap().bad_found - before;
         counted >= damaged.len() as u64
@@ -213,7 +213,7 @@ async fn a_reader_notices_every_kind_of_damage_and_is_given_no_wrong_byte() {
     for tag in tags() {
         assert!(client.again().read_pack(repo, tag).await == Some(contents(tag)), "pack {tag}");
     }
-    mended(&client, repo, &damaged).await;
+    wait_for_repair(&client, repo, &damaged).await;
 }
 
 /// The startup check reads no payloads, so that a node with a million shards starts quickly. It
@@ -225,5 +225,5 @@ async fn the_audit_at_start_finds_what_shows_without_reading_payloads() {
     let damaged = damage(&cluster, &client, repo, &["one byte cut off", "missing", "unreadable"]).await;
     cluster.start(VICTIM, None).await;
     // There is no read or scrub, so only the startup check can have reported the damage.
-    mended(&client, repo, &damaged).await;
+    wait_for_repair(&client, repo, &damaged).await;
 }

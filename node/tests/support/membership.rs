@@ -15,12 +15,12 @@ use std::time::Duration;
 const SESSION: SessionId = SessionId([9; 16]);
 
 /// Starts all nodes with these initial voters and waits until all are up.
-async fn formed(mut cluster: Cluster, founders: &[usize]) -> (Cluster, Client) {
+async fn formed(mut cluster: Cluster, initial_voters: &[usize]) -> (Cluster, Client) {
     for at in (0..cluster.slots.len()).rev() {
-        let first = (at == founders[0]).then_some(founders);
+        let first = (at == initial_voters[0]).then_some(initial_voters);
         cluster.start(at, first).await;
     }
-    let client = cluster.client("operator", founders[0]);
+    let client = cluster.client("operator", initial_voters[0]);
     let count = cluster.slots.len();
     eventually(20, "all nodes are known and up", || async {
         let mut admin = client.admin.clone();
@@ -37,7 +37,7 @@ async fn formed(mut cluster: Cluster, founders: &[usize]) -> (Cluster, Client) {
 
 /// The slot numbers of the voters, as node `at` sees them.
 fn voters(cluster: &Cluster, at: usize) -> BTreeSet<usize> {
-    let voters = cluster.node(at).consensus().standing().voters;
+    let voters = cluster.node(at).consensus().status().voters;
     (0..cluster.slots.len()).filter(|n| voters.contains(&cluster.id(*n))).collect()
 }
 
@@ -138,7 +138,7 @@ async fn the_vote_of_a_lost_region_goes_elsewhere_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins() {
+async fn a_drained_node_is_retired_and_stops_and_of_two_admins_one_wins() {
     let (mut cluster, mut client) =
         formed(Cluster::new(&["x/a", "x/b", "x/c", "x/a", "x/b"]), &[0, 1, 2]).await;
     let repo = client.create_repo().await;
@@ -176,7 +176,7 @@ async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins()
     assert!(matches!(&late, Err(ApiError::Exists(why)) if why.contains("epoch")), "{late:?}");
     // Retry, since a briefly unreachable node cannot accept the drained node's shards.
     eventually(20, "it is taken", || async { apply(&client, 5, staged + 1, None).await.is_ok() }).await;
-    assert_eq!(apply(&client, 5, staged + 1, None).await, Ok(staged + 2), "asking again is harmless");
+    assert_eq!(apply(&client, 5, staged + 1, None).await, Ok(staged + 2), "the call is idempotent");
     let lost = apply(&client, 6, staged + 1, Some(&first)).await;
     assert!(matches!(lost, Err(ApiError::Exists(_))), "{lost:?}");
 
@@ -217,7 +217,7 @@ async fn a_drained_node_is_emptied_retired_and_ends_and_of_two_admins_one_wins()
 }
 
 async fn wait_for_state(client: &Client, node: NodeId, wanted: NodeState) {
-    eventually(40, "its silence is noticed, or its voice", || async {
+    eventually(40, "the node reaches the wanted state", || async {
         let status = client.admin.clone().status(wire::StatusRequest {}).await;
         status.is_ok_and(|s| state_of(&s.into_inner(), node) == wanted)
     })
@@ -241,13 +241,13 @@ async fn what_a_returned_node_still_has_makes_a_lost_pack_readable() {
         let pack = client.again().locate(repo, 1).await.unwrap();
         (0..regions.len()).find(|at| pack.stripe.shards[0].node == Some(cluster.id(*at)))
     };
-    eventually(25, "its shard is made anew elsewhere", || async { holder(&cluster).await != Some(0) }).await;
-    let heir = holder(&cluster).await.unwrap();
-    assert!(heir > 2, "those who hold the others have enough");
-    cluster.crash(heir);
+    eventually(25, "its shard is rebuilt elsewhere", || async { holder(&cluster).await != Some(0) }).await;
+    let replacement = holder(&cluster).await.unwrap();
+    assert!(replacement > 2, "the shard moves to a node without one");
+    cluster.crash(replacement);
     cluster.crash(1);
     let client = cluster.client("operator", 2);
-    for at in [heir, 1] {
+    for at in [replacement, 1] {
         wait_for_state(&client, cluster.id(at), NodeState::Lost).await;
     }
     assert_eq!(client.again().read_pack(repo, 1).await, None, "one shard is left, of two that are needed");
@@ -262,7 +262,7 @@ async fn what_a_returned_node_still_has_makes_a_lost_pack_readable() {
 
 /// Otherwise one region would keep too many shards of the node's packs forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_node_holds_is_spread_anew_when_it_comes_back_in_another_region() {
+async fn shards_are_respread_when_their_node_returns_in_another_region() {
     let (mut cluster, mut client) =
         formed(Cluster::new(&["x/a", "x/b", "x/c", "x/c", "x/b"]), &[0, 1, 2]).await;
     let repo = client.create_repo().await;
@@ -287,14 +287,14 @@ async fn what_a_node_holds_is_spread_anew_when_it_comes_back_in_another_region()
 /// The node has no peers to ask at startup, so it learns of the mismatch from the first incoming
 /// call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_its_directory_is_refused_although_nobody_could_be_asked() {
+async fn a_node_that_lost_its_directory_is_refused_even_if_it_had_no_peers_to_ask() {
     let (mut cluster, mut client) = formed(Cluster::new(&["x/a", "x/b", "x/c"]), &[0, 1, 2]).await;
     cluster.stop(2).await;
     let empty = cluster.dir(2).join("not-mounted");
-    let started = cluster.start_alone(2, &empty).await.expect("it knows of nobody and starts");
+    let started = cluster.start_alone(2, &empty).await.expect("it starts without peers");
     let why = tokio::time::timeout(Duration::from_secs(15), started.1.failed()).await.unwrap();
     assert!(why.contains("another data directory"), "{why}");
-    assert_eq!(started.1.consensus().standing().applied, 0, "it was told nothing");
+    assert_eq!(started.1.consensus().status().applied, 0, "it received no entries");
     started.1.stop().await;
     started.0.kill();
     assert!(!client.status().await.stale, "the others went on");
@@ -309,18 +309,18 @@ async fn a_node_that_lost_its_directory_is_refused_although_nobody_could_be_aske
     cluster.stop(2).await;
     cluster.renew_key(2);
     remove_file(&empty.join("identity"));
-    let heir = cluster.try_start(2, &empty, None).await.unwrap();
-    cluster.put(2, heir);
-    let is_heir = |node: &wire::Node| node.id == cluster.id(2).0 && node.state == "up";
+    let replacement = cluster.try_start(2, &empty, None).await.unwrap();
+    cluster.put(2, replacement);
+    let is_replacement = |node: &wire::Node| node.id == cluster.id(2).0 && node.state == "up";
     eventually(20, "the machine joins as a new node", || async {
         let status = client.admin.clone().status(wire::StatusRequest {}).await;
-        status.is_ok_and(|s| s.into_inner().nodes.iter().filter_map(|n| n.node.as_ref()).any(is_heir))
+        status.is_ok_and(|s| s.into_inner().nodes.iter().filter_map(|n| n.node.as_ref()).any(is_replacement))
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_founded_once() {
+async fn a_cluster_is_bootstrapped_once() {
     let cluster = Cluster::new(&["x/a", "x/b", "x/c", "x/d", "x/e"]);
     let mut cluster = cluster;
     for at in [1, 2] {
@@ -334,16 +334,16 @@ async fn a_cluster_is_founded_once() {
 
     // Two new nodes try to bootstrap a second cluster with a member of the first.
     let formed = cluster.node(1).view().unwrap();
-    let founders = [3, 4, 1];
-    let seeds = founders
+    let initial_voters = [3, 4, 1];
+    let seeds = initial_voters
         .map(|at| farshore_node::config::Seed { id: cluster.id(at), addr: cluster.slots[at].addr.clone() });
     let four = cluster.start_alone(4, &cluster.dir(4)).await.unwrap();
     cluster.put(4, four);
     let three = cluster.try_start(3, &cluster.dir(3), Some(seeds.to_vec())).await.unwrap();
     let why = tokio::time::timeout(Duration::from_secs(15), three.1.failed()).await.unwrap();
     assert!(why.contains("founded before"), "{why}");
-    assert!(!three.1.consensus().has_begun().await.unwrap());
-    assert!(!cluster.node(4).consensus().has_begun().await.unwrap());
+    assert!(!three.1.consensus().is_initialized().await.unwrap());
+    assert!(!cluster.node(4).consensus().is_initialized().await.unwrap());
     assert!(cluster.node(1).view().unwrap().applied() >= formed.applied());
 
     // While that member is unreachable, the bootstrap waits.
@@ -355,15 +355,15 @@ async fn a_cluster_is_founded_once() {
     let dir = cluster.dir(3).join("again");
     let three = cluster.try_start(3, &dir, Some(seeds.to_vec())).await.unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(!three.1.consensus().has_begun().await.unwrap());
+    assert!(!three.1.consensus().is_initialized().await.unwrap());
 }
 
 /// Its heartbeats still arrive, but they must not keep its vote and its shards counted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_nobody_can_call_is_given_up() {
+async fn a_node_that_cannot_be_reached_becomes_lost() {
     let (mut cluster, client) = formed(Cluster::new(&["x/a", "x/b", "x/c"]), &[0, 1, 2]).await;
     cluster.stop(2).await;
-    cluster.start_behind_a_router(2).await;
+    cluster.start_unreachable(2).await;
     wait_for_state(&client, cluster.id(2), NodeState::Lost).await;
 
     // The operator corrects the address and restarts the node.
@@ -376,7 +376,7 @@ async fn a_node_that_nobody_can_call_is_given_up() {
     remove_file(&cluster.dir(2).join("shards/here"));
     wait_for_state(&client, cluster.id(2), NodeState::Lost).await;
     let leader = (0..2).map(|at| cluster.node(at).consensus()).find(|node| node.is_leader()).unwrap();
-    assert!(leader.calls(cluster.id(2), Duration::from_secs(3)));
+    assert!(leader.has_called(cluster.id(2), Duration::from_secs(3)));
 }
 
 /// Configured addresses must override the stale ones in the catalogue.

@@ -10,8 +10,8 @@ use crate::kv::testkit::Watched;
 use crate::raft::log::{LogStore, RaftStoreError};
 use crate::raft::machine::Machine;
 use crate::raft::mark::{MARK_FILE, MarkError};
-use crate::raft::peer_identity::{Passport, Purpose};
-use crate::raft::snapshot::Image;
+use crate::raft::peer_identity::{PeerIdentity, Purpose};
+use crate::raft::snapshot::CatalogueSnapshot;
 use crate::raft::testkit::SlotDisk;
 use crate::raft::types::{Entry, LogId, Payload, Snapshot, StorageError, Types, Vote};
 use farshore_core::catalogue::command::COMMAND_VERSION;
@@ -57,20 +57,20 @@ macro_rules! suite {
         suite!(in_memory InMemory (), $($part)*);
         suite!(on_fjall OnFjall TempDir, $($part)*);
     };
-    ($module:ident $place:ident $guard:ty, $($part:ident)*) => {
+    ($module:ident $storage:ident $guard:ty, $($part:ident)*) => {
         mod $module {
             use super::*;
-            type Tests = Suite<Types, LogStore, Machine, $place, $guard>;
+            type Tests = Suite<Types, LogStore, Machine, $storage, $guard>;
             $(
                 #[tokio::test]
                 async fn $part() {
-                    let (_guard, log, machine) = $place.build().await.unwrap();
+                    let (_guard, log, machine) = $storage.build().await.unwrap();
                     Tests::$part(log, machine).await.unwrap();
                 }
             )*
             #[tokio::test]
             async fn transfer_snapshot() {
-                Tests::transfer_snapshot(&$place).await.unwrap();
+                Tests::transfer_snapshot(&$storage).await.unwrap();
             }
         }
     };
@@ -108,25 +108,25 @@ fn form(time_ms: u64) -> Payload {
 }
 
 /// A store and a disk on which a log can be reopened.
-struct Place {
+struct Storage {
     kv: Arc<dyn Kv>,
     disk: SlotDisk,
 }
 
-impl Place {
+impl Storage {
     fn new() -> Self {
-        Place { kv: Arc::new(MemoryKv::new()), disk: SlotDisk::default() }
+        Storage { kv: Arc::new(MemoryKv::new()), disk: SlotDisk::default() }
     }
     async fn log(&self) -> Result<LogStore, RaftStoreError> {
         LogStore::open(self.kv.clone(), Arc::new(self.disk.clone())).await
     }
     /// Entries 0 to 9 of term 1, and a vote.
     async fn with_ten() -> Self {
-        let place = Place::new();
-        let mut log = place.log().await.unwrap();
+        let storage = Storage::new();
+        let mut log = storage.log().await.unwrap();
         log.save_vote(&Vote::new(1, 1)).await.unwrap();
         log.blocking_append((0..10).map(|i| blank(1, i))).await.unwrap();
-        place
+        storage
     }
     /// Makes the engine lose these entries silently.
     fn forget(&self, indexes: std::ops::Range<u64>) {
@@ -140,8 +140,8 @@ async fn last(log: &mut LogStore) -> Option<LogId> {
 
 #[tokio::test]
 async fn a_log_opens_again_as_it_was() {
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
     assert!(!log.is_pristine());
     assert_eq!(last(&mut log).await, Some(id(1, 9)));
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(1, 1)));
@@ -151,36 +151,38 @@ async fn a_log_opens_again_as_it_was() {
 /// openraft would resume leadership and serve reads before it knows its commit index
 /// (docs/decisions/0004).
 #[tokio::test]
-async fn an_office_found_in_the_store_is_told_as_a_candidacy() {
-    let place = Place::with_ten().await;
+async fn a_former_leader_restarts_as_a_candidate() {
+    let storage = Storage::with_ten().await;
     let elected = Vote::new_committed(2, 1);
-    place.log().await.unwrap().save_vote(&elected).await.unwrap();
-    let read = async |own| place.log().await.unwrap().resigned(NodeId(own)).read_vote().await.unwrap();
+    storage.log().await.unwrap().save_vote(&elected).await.unwrap();
+    let read = async |own| {
+        storage.log().await.unwrap().restarting_as_candidate(NodeId(own)).read_vote().await.unwrap()
+    };
     assert_eq!(read(1).await, Some(Vote::new(2, 1)));
-    assert_eq!(read(3).await, Some(elected), "another's office is none of ours to give up");
-    assert_eq!(place.log().await.unwrap().vote(), Some(elected), "what is promised stays");
+    assert_eq!(read(3).await, Some(elected), "a vote for another node stays committed");
+    assert_eq!(storage.log().await.unwrap().vote(), Some(elected), "the mark is unchanged");
 }
 
 /// A mark file that is too short for both slots predates every acknowledgement.
 #[tokio::test]
-async fn a_mark_whose_making_was_cut_short_is_made_anew() {
+async fn a_partly_created_mark_is_recreated() {
     for len in [0, 1, 40] {
-        let place = Place::new();
-        place.disk.write_slot(MARK_FILE, 0, &vec![0xaa; len]).await.unwrap();
-        assert!(place.log().await.unwrap().is_pristine(), "{len} bytes");
+        let storage = Storage::new();
+        storage.disk.write_slot(MARK_FILE, 0, &vec![0xaa; len]).await.unwrap();
+        assert!(storage.log().await.unwrap().is_pristine(), "{len} bytes");
     }
-    let place = Place::with_ten().await;
-    place.disk.write_slot(MARK_FILE, 0, &[0xaa; 5_000]).await.unwrap();
-    assert!(place.log().await.is_err(), "a whole file of rubbish is damage");
+    let storage = Storage::with_ten().await;
+    storage.disk.write_slot(MARK_FILE, 0, &[0xaa; 5_000]).await.unwrap();
+    assert!(storage.log().await.is_err(), "a whole file of rubbish is damage");
 }
 
 #[tokio::test]
 async fn a_lost_tail_is_noticed() {
-    let place = Place::with_ten().await;
-    place.forget(9..10);
-    assert!(matches!(place.log().await, Err(RaftStoreError::LogLost { .. })));
-    place.forget(0..10);
-    assert!(matches!(place.log().await, Err(RaftStoreError::LogLost { .. })));
+    let storage = Storage::with_ten().await;
+    storage.forget(9..10);
+    assert!(matches!(storage.log().await, Err(RaftStoreError::LogLost { .. })));
+    storage.forget(0..10);
+    assert!(matches!(storage.log().await, Err(RaftStoreError::LogLost { .. })));
 }
 
 /// Corruption in the newest journal is truncated like a torn write (docs/decisions/0003). The mark
@@ -207,9 +209,9 @@ async fn only_acknowledged_entries_are_missed_after_a_journal_was_cut() {
     assert_eq!(last(&mut open().await.unwrap()).await, Some(id(1, 9)));
     assert_eq!(std::fs::read(&journal).unwrap(), whole);
     for at in (20..whole.len()).step_by(whole.len() / 12) {
-        let mut rotten = whole.clone();
-        rotten[at] ^= 0x10;
-        std::fs::write(&journal, rotten).unwrap();
+        let mut corrupt = whole.clone();
+        corrupt[at] ^= 0x10;
+        std::fs::write(&journal, corrupt).unwrap();
         // The second open sees a valid, truncated journal and must also fail.
         for _ in 0..2 {
             let refused = open().await.err();
@@ -222,48 +224,48 @@ async fn only_acknowledged_entries_are_missed_after_a_journal_was_cut() {
 
 #[tokio::test]
 async fn a_lost_or_older_vote_is_noticed() {
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
-    let row = place.kv.get(17, b"vote").unwrap().unwrap();
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
+    let row = storage.kv.get(17, b"vote").unwrap().unwrap();
     log.save_vote(&Vote::new_committed(1, 1)).await.unwrap();
-    assert!(place.log().await.is_ok());
-    place.kv.write(vec![KvOp::Put(17, b"vote".to_vec(), row)]).unwrap();
-    assert!(matches!(place.log().await, Err(RaftStoreError::LogLost { .. })));
-    place.kv.write(vec![KvOp::Delete(17, b"vote".to_vec())]).unwrap();
-    assert!(matches!(place.log().await, Err(RaftStoreError::LogLost { .. })));
+    assert!(storage.log().await.is_ok());
+    storage.kv.write(vec![KvOp::Put(17, b"vote".to_vec(), row)]).unwrap();
+    assert!(matches!(storage.log().await, Err(RaftStoreError::LogLost { .. })));
+    storage.kv.write(vec![KvOp::Delete(17, b"vote".to_vec())]).unwrap();
+    assert!(matches!(storage.log().await, Err(RaftStoreError::LogLost { .. })));
 }
 
 #[tokio::test]
 async fn an_entry_replaced_by_another_leaders_is_noticed() {
-    let place = Place::with_ten().await;
-    let other = Place::new();
+    let storage = Storage::with_ten().await;
+    let other = Storage::new();
     let mut log = other.log().await.unwrap();
     log.blocking_append((0..10).map(|i| blank(2, i))).await.unwrap();
     let row = other.kv.get(16, &9u64.to_be_bytes()).unwrap().unwrap();
-    place.kv.write(vec![KvOp::Put(16, 9u64.to_be_bytes().to_vec(), row)]).unwrap();
-    assert!(matches!(place.log().await, Err(RaftStoreError::LogLost { .. })));
+    storage.kv.write(vec![KvOp::Put(16, 9u64.to_be_bytes().to_vec(), row)]).unwrap();
+    assert!(matches!(storage.log().await, Err(RaftStoreError::LogLost { .. })));
 }
 
 #[tokio::test]
 async fn a_hole_or_a_bad_record_is_an_error_at_start_and_when_read() {
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
-    place.forget(4..5);
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
+    storage.forget(4..5);
     assert!(log.try_get_log_entries(3..6).await.is_err());
     assert!(log.try_get_log_entries(5..6).await.is_ok());
-    assert!(matches!(place.log().await, Err(RaftStoreError::Hole(4))));
+    assert!(matches!(storage.log().await, Err(RaftStoreError::Hole(4))));
 
-    let place = Place::with_ten().await;
-    let mut row = place.kv.get(16, &4u64.to_be_bytes()).unwrap().unwrap();
+    let storage = Storage::with_ten().await;
+    let mut row = storage.kv.get(16, &4u64.to_be_bytes()).unwrap().unwrap();
     row[3] ^= 1;
-    place.kv.write(vec![KvOp::Put(16, 4u64.to_be_bytes().to_vec(), row)]).unwrap();
-    assert!(matches!(place.log().await, Err(RaftStoreError::Store(_))));
+    storage.kv.write(vec![KvOp::Put(16, 4u64.to_be_bytes().to_vec(), row)]).unwrap();
+    assert!(matches!(storage.log().await, Err(RaftStoreError::Store(_))));
 }
 
 #[tokio::test]
 async fn an_append_that_would_leave_a_hole_is_refused() {
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
     assert!(log.blocking_append([blank(1, 11)]).await.is_err());
     assert!(log.blocking_append([blank(1, 9)]).await.is_err());
     assert!(log.blocking_append([blank(1, 10), blank(1, 12)]).await.is_err());
@@ -271,98 +273,98 @@ async fn an_append_that_would_leave_a_hole_is_refused() {
 }
 
 #[tokio::test]
-async fn truncation_takes_the_promise_back_first() {
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
+async fn truncation_lowers_the_mark_first() {
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
     log.truncate(id(1, 5)).await.unwrap();
-    let mut log = place.log().await.unwrap();
+    let mut log = storage.log().await.unwrap();
     assert_eq!(last(&mut log).await, Some(id(1, 4)));
     log.blocking_append([blank(2, 5)]).await.unwrap();
     drop(log);
-    assert_eq!(last(&mut place.log().await.unwrap()).await, Some(id(2, 5)));
+    assert_eq!(last(&mut storage.log().await.unwrap()).await, Some(id(2, 5)));
 
     // Power fails while the mark is lowered. Nothing was truncated, so the log is intact.
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
-    place.disk.tear_after(0);
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
+    storage.disk.tear_after(0);
     assert!(log.truncate(id(1, 5)).await.is_err());
-    assert_eq!(last(&mut place.log().await.unwrap()).await, Some(id(1, 9)));
+    assert_eq!(last(&mut storage.log().await.unwrap()).await, Some(id(1, 9)));
 }
 
 #[tokio::test]
 async fn purging_keeps_promise_and_bounds() {
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
     log.purge(id(1, 3)).await.unwrap();
-    let mut log = place.log().await.unwrap();
+    let mut log = storage.log().await.unwrap();
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 6);
     log.purge(id(1, 20)).await.unwrap();
-    let mut log = place.log().await.unwrap();
+    let mut log = storage.log().await.unwrap();
     assert_eq!(last(&mut log).await, Some(id(1, 20)));
     log.blocking_append([blank(1, 21)]).await.unwrap();
     drop(log);
-    place.forget(21..22);
-    assert!(matches!(place.log().await, Err(RaftStoreError::LogLost { .. })));
+    storage.forget(21..22);
+    assert!(matches!(storage.log().await, Err(RaftStoreError::LogLost { .. })));
 }
 
 #[tokio::test]
 async fn a_purge_cut_short_is_finished_at_start() {
-    let place = Place::with_ten().await;
-    let rows: Vec<_> = (0..4u64).map(|i| place.kv.get(16, &i.to_be_bytes()).unwrap().unwrap()).collect();
-    place.log().await.unwrap().purge(id(1, 5)).await.unwrap();
+    let storage = Storage::with_ten().await;
+    let rows: Vec<_> = (0..4u64).map(|i| storage.kv.get(16, &i.to_be_bytes()).unwrap().unwrap()).collect();
+    storage.log().await.unwrap().purge(id(1, 5)).await.unwrap();
     let left = rows.into_iter().zip(0u64..).map(|(row, i)| KvOp::Put(16, i.to_be_bytes().to_vec(), row));
-    place.kv.write(left.collect()).unwrap();
-    let mut log = place.log().await.unwrap();
+    storage.kv.write(left.collect()).unwrap();
+    let mut log = storage.log().await.unwrap();
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 4);
-    assert_eq!(place.kv.get(16, &0u64.to_be_bytes()).unwrap(), None);
+    assert_eq!(storage.kv.get(16, &0u64.to_be_bytes()).unwrap(), None);
 }
 
 #[tokio::test]
 async fn a_torn_slot_falls_back_and_two_bad_ones_are_refused() {
-    let place = Place::with_ten().await;
-    let mut log = place.log().await.unwrap();
-    place.disk.tear_after(0);
+    let storage = Storage::with_ten().await;
+    let mut log = storage.log().await.unwrap();
+    storage.disk.tear_after(0);
     assert!(log.blocking_append([blank(1, 10)]).await.is_err(), "what is not marked is not acknowledged");
-    place.log().await.unwrap();
+    storage.log().await.unwrap();
 
-    let mut file = place.disk.file(MARK_FILE).unwrap();
-    let at = place.disk.last_write() as usize;
+    let mut file = storage.disk.file(MARK_FILE).unwrap();
+    let at = storage.disk.last_write() as usize;
     file[at + 20] ^= 1;
-    place.disk.put(MARK_FILE, Some(file.clone()));
-    place.log().await.unwrap();
+    storage.disk.put(MARK_FILE, Some(file.clone()));
+    storage.log().await.unwrap();
     let other = 4096 - at;
     file[other + 20] ^= 1;
-    place.disk.put(MARK_FILE, Some(file));
-    assert!(matches!(place.log().await, Err(RaftStoreError::Mark(MarkError::Damaged))));
+    storage.disk.put(MARK_FILE, Some(file));
+    assert!(matches!(storage.log().await, Err(RaftStoreError::Mark(MarkError::Damaged))));
 }
 
 /// Otherwise a downgraded node would discard its replica, and downgrading all nodes would lose the
 /// catalogue.
 #[tokio::test]
 async fn a_mark_of_a_later_release_is_no_damage() {
-    let place = Place::with_ten().await;
-    let mut file = place.disk.file(MARK_FILE).unwrap();
+    let storage = Storage::with_ten().await;
+    let mut file = storage.disk.file(MARK_FILE).unwrap();
     for slot in [0u8, 1] {
         let later = seal_record(255, &[slot], 2, &[0; 49]);
         file[usize::from(slot) * 4096..][..later.len()].copy_from_slice(&later);
-        place.disk.put(MARK_FILE, Some(file.clone()));
-        let refused = place.log().await.map(drop).unwrap_err();
+        storage.disk.put(MARK_FILE, Some(file.clone()));
+        let refused = storage.log().await.map(drop).unwrap_err();
         assert!(matches!(refused, RaftStoreError::Mark(MarkError::Newer(2))) && !refused.is_damage());
     }
 }
 
 #[tokio::test]
 async fn a_missing_mark_is_refused_unless_everything_is_new() {
-    let place = Place::with_ten().await;
-    place.disk.put(MARK_FILE, None);
-    assert!(matches!(place.log().await, Err(RaftStoreError::MarkLost)));
-    assert!(Place::new().log().await.unwrap().is_pristine());
+    let storage = Storage::with_ten().await;
+    storage.disk.put(MARK_FILE, None);
+    assert!(matches!(storage.log().await, Err(RaftStoreError::MarkLost)));
+    assert!(Storage::new().log().await.unwrap().is_pristine());
 }
 
 #[tokio::test]
 async fn replication_reads_are_bounded_but_never_empty() {
-    let place = Place::new();
-    let mut log = place.log().await.unwrap();
+    let storage = Storage::new();
+    let mut log = storage.log().await.unwrap();
     let big = || Payload(vec![0; 3 << 19].into());
     log.blocking_append((0..4).map(|i| command(i, big()))).await.unwrap();
     assert_eq!(log.limited_get_log_entries(0, 4).await.unwrap().len(), 1);
@@ -384,14 +386,14 @@ async fn what_is_not_understood_stops_the_replica() {
 
 /// Until the update, a node with a wiped directory would pass as a joining node.
 #[tokio::test]
-async fn the_passport_knows_whom_a_command_admits_once_it_is_applied() {
+async fn the_peer_identity_learns_of_node_changes_as_they_are_applied() {
     let of = |node, incarnation| {
         let owner = Identity { cluster: ClusterId([1; 16]), node: NodeId(node) };
-        Passport::new(Claim { owner, incarnation, formation: 7 }, Arc::new(SlotDisk::default()))
+        PeerIdentity::new(Claim { owner, incarnation, formation: 7 }, Arc::new(SlotDisk::default()))
     };
-    let (passport, other) = (of(1, 11), of(2, 21));
+    let (identity, other) = (of(1, 11), of(2, 21));
     let machine = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
-    let mut machine = machine.telling(passport.clone());
+    let mut machine = machine.with_peer_identity(identity.clone());
     let node = NodeRecord {
         id: NodeId(2),
         name: "two".parse().unwrap(),
@@ -404,13 +406,13 @@ async fn the_passport_knows_whom_a_command_admits_once_it_is_applied() {
     let admit = payload(6, Command::AdmitNode { node, incarnation: 21, level: 1 });
     let replies = machine.apply([members(0), command(1, form(5)), command(2, admit)]).await.unwrap();
     assert_eq!(replies[2], Reply::Done);
-    assert_eq!(passport.known(NodeId(2)), Some(21));
+    assert_eq!(identity.known(NodeId(2)), Some(21));
     let asks = other.stamp(NodeId(1), ());
-    passport.check(NodeId(2), asks.metadata(), Purpose::Ask).await.unwrap();
+    identity.check(NodeId(2), asks.metadata(), Purpose::Ask).await.unwrap();
     let retire = Command::SetNodeState { node: NodeId(2), from: NodeState::Up, to: NodeState::Draining };
     let gone = Command::SetNodeState { node: NodeId(2), from: NodeState::Draining, to: NodeState::Retired };
     machine.apply([command(3, payload(7, retire)), command(4, payload(8, gone))]).await.unwrap();
-    assert!(passport.check(NodeId(2), asks.metadata(), Purpose::Ask).await.is_err());
+    assert!(identity.check(NodeId(2), asks.metadata(), Purpose::Ask).await.is_err());
 }
 
 #[tokio::test]
@@ -442,7 +444,7 @@ async fn applied_state_survives_a_restart_on_fjall() {
 }
 
 #[tokio::test]
-async fn an_image_with_another_name_is_not_installed() {
+async fn a_snapshot_with_wrong_metadata_is_not_installed() {
     let mut from = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
     from.apply([members(0), command(1, form(5))]).await.unwrap();
     let Snapshot { mut meta, snapshot } = from.get_snapshot_builder().await.build_snapshot().await.unwrap();
@@ -450,7 +452,7 @@ async fn an_image_with_another_name_is_not_installed() {
     let catalogue = Catalogue::open(Arc::new(MemoryKv::new())).unwrap();
     let mut to = Machine::new(catalogue.clone());
     assert!(to.install_snapshot(&meta, snapshot).await.is_err());
-    assert!(to.install_snapshot(&meta, Box::new(Image::Empty)).await.is_err());
+    assert!(to.install_snapshot(&meta, Box::new(CatalogueSnapshot::Empty)).await.is_err());
     assert_eq!(catalogue.applied(), 0);
     let current = from.get_current_snapshot().await.unwrap().unwrap();
     to.install_snapshot(&current.meta, current.snapshot).await.unwrap();
@@ -480,22 +482,22 @@ fn stored_bytes_never_change() {
 /// openraft does not wait between installing and purging. A crash there must not lose both the
 /// entries and the snapshot.
 #[tokio::test]
-async fn a_log_is_not_purged_before_the_image_that_replaces_it_is_installed() {
+async fn a_log_is_not_purged_before_the_snapshot_that_replaces_it_is_installed() {
     let mut from = Machine::new(Catalogue::open(Arc::new(MemoryKv::new())).unwrap());
     from.apply([members(0), command(1, form(5)), blank(1, 2)]).await.unwrap();
     from.get_snapshot_builder().await.build_snapshot().await.unwrap();
-    let image = from.get_current_snapshot().await.unwrap().unwrap();
+    let snapshot = from.get_current_snapshot().await.unwrap().unwrap();
 
-    let place = Place::new();
-    let catalogue = Catalogue::open(place.kv.clone()).unwrap();
-    let mut log = place.log().await.unwrap().never_ahead_of(catalogue.clone());
+    let storage = Storage::new();
+    let catalogue = Catalogue::open(storage.kv.clone()).unwrap();
+    let mut log = storage.log().await.unwrap().never_ahead_of(catalogue.clone());
     log.blocking_append([blank(1, 0), blank(1, 1)]).await.unwrap();
     let mut machine = Machine::new(catalogue.clone());
     let purged = {
         let mut purge = std::pin::pin!(log.purge(id(1, 2)));
         let early = tokio::time::timeout(std::time::Duration::from_millis(100), purge.as_mut()).await;
         assert!(early.is_err(), "purged although the catalogue has applied {}", catalogue.applied());
-        machine.install_snapshot(&image.meta, image.snapshot).await.unwrap();
+        machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
         purge.await
     };
     purged.unwrap();
@@ -522,7 +524,7 @@ async fn large_entries_are_read_a_few_at_a_time() {
 }
 
 #[tokio::test]
-async fn an_image_that_was_made_holds_nothing_back() {
+async fn a_built_snapshot_pins_no_view() {
     let (kv, scanned) = Watched::new();
     let mut machine = Machine::new(Catalogue::open(kv).unwrap());
     machine.apply([members(0), command(1, form(5))]).await.unwrap();

@@ -35,11 +35,11 @@ fn a_lost_voter_is_replaced_in_its_region_or_else_in_another() {
     nodes.push(node(6, "b/b", Up));
     assert_eq!(chosen(&nodes, &[1, 3, 5]), [1, 3, 6]);
     let behind = choose_voters(&nodes, &ids(&[1, 3, 5]), &ids(&[1, 3, 5]));
-    assert_eq!(behind, ids(&[1, 3, 5]), "whoever is not up to date waits");
+    assert_eq!(behind, ids(&[1, 3, 5]), "a lagging learner gets no vote");
 }
 
 #[test]
-fn a_lost_voter_without_an_heir_keeps_its_place_while_that_costs_nothing() {
+fn a_lost_voter_without_a_replacement_keeps_its_vote_while_that_costs_nothing() {
     let three = [node(1, "a/a", Up), node(2, "b/b", Lost), node(3, "c/c", Up)];
     assert_eq!(chosen(&three, &[1, 2, 3]), [1, 2, 3]);
     let five: Vec<_> =
@@ -101,11 +101,11 @@ fn two_regions_and_a_witness_have_one_vote_each() {
     assert_eq!(chosen(&nodes, &[1, 2, 3]), [1, 2, 9]);
     let mut same = vec![node(1, "a/a", Up), node(2, "b/b", Up), node(3, "c/c", Up)];
     same.push(NodeRecord { capacity: 0, ..node(4, "c/c", Up) });
-    assert_eq!(chosen(&same, &[1, 2, 3]), [1, 2, 4], "it votes and does little else");
+    assert_eq!(chosen(&same, &[1, 2, 3]), [1, 2, 4], "a witness is preferred");
 }
 
 #[test]
-fn who_leaves_gives_its_vote_away_if_anybody_can_take_it() {
+fn a_draining_node_hands_over_its_vote_if_another_can_take_it() {
     let mut nodes = vec![node(1, "a/a", Draining), node(2, "b/b", Up), node(3, "c/c", Up)];
     assert_eq!(chosen(&nodes, &[1, 2, 3]), [1, 2, 3]);
     assert!(!can_spare(&nodes, &ids(&[1, 2, 3]), NodeId(1)));
@@ -116,7 +116,7 @@ fn who_leaves_gives_its_vote_away_if_anybody_can_take_it() {
 }
 
 #[test]
-fn founders_that_were_not_heard_of_yet_stay() {
+fn initial_voters_that_are_not_in_the_catalogue_yet_stay() {
     assert_eq!(chosen(&[node(1, "a/a", Up), node(9, "a/a", Up)], &[1, 2, 3]), [1, 2, 3]);
     assert_eq!(chosen(&[], &[1, 2, 3]), [1, 2, 3]);
 }

@@ -1,0 +1,80 @@
+//! Recovery mode: a node that serves only its shards, so that a lost catalogue can be rebuilt.
+
+use super::claim_existing_directory;
+use crate::catalogue_rebuild::{self, RecoveryContext};
+use crate::config::Config;
+use crate::identity::Identity;
+use crate::listen::{Listening, listen};
+use crate::maintain::scrub::suspects::Reports;
+use crate::rpc;
+use crate::run::{StartError, own_id, own_record};
+use crate::store::{ShardStore, StoreOptions};
+use farshore_core::health::NodeHealth;
+use farshore_core::host::Host;
+use farshore_core::limits::DISK_RESERVE_BYTES;
+use farshore_proto::peers::Peers;
+use farshore_proto::shard_client::GrpcShards;
+use farshore_proto::tls::{Credentials, Tls};
+use std::sync::Arc;
+use tokio::sync::{Mutex, watch};
+
+/// A node in recovery mode, which serves only its shards.
+pub struct RecoveryNode {
+    context: Arc<RecoveryContext>,
+    listening: Listening,
+}
+
+impl RecoveryNode {
+    /// Opens the shard store, inspects the local replica, and starts serving the recovery RPCs.
+    pub async fn start(host: Host, config: Config, credentials: Credentials) -> Result<Self, StartError> {
+        let tls = Arc::new(Tls::new(&credentials, host.clock.clone())?);
+        let id = own_id(&tls, &config)?;
+        claim_existing_directory(&host, Identity { cluster: config.cluster, node: id }).await?;
+        let options = StoreOptions { capacity: config.capacity, reserve: DISK_RESERVE_BYTES };
+        let (store, audit) = ShardStore::open(&host, config.cluster, options).await?;
+        tracing::info!(?audit, "shards audited");
+        let (remains, replica) = catalogue_rebuild::inspect_local_replica(&host).await;
+        tracing::info!(?remains, "inspected the local replica");
+
+        let listener = host.net.listen(&config.listen).await;
+        let listener = listener.map_err(|e| StartError::Listen(config.listen.clone(), e))?;
+        let own = own_record(id, &config, &listener.local_addr());
+        let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
+        config.peers.iter().for_each(|seed| peers.set(seed.id, &seed.addr));
+        peers.set(own.id, &own.addr);
+        let context = Arc::new(RecoveryContext {
+            cluster: config.cluster,
+            own,
+            host,
+            store: store.clone(),
+            shards: Arc::new(GrpcShards::new(peers.clone())),
+            peers,
+            reached: NodeHealth::new(),
+            remains,
+            replica: Mutex::new((replica, None)),
+            running: std::sync::Mutex::default(),
+            finished: watch::Sender::new(false),
+        });
+        let routes = rpc::recovery_routes(&context, Arc::new(Reports::default()), &config.admins);
+        tracing::warn!("serving shards only, for a recovery of the catalogue");
+        Ok(RecoveryNode { context, listening: listen(listener, tls, routes) })
+    }
+
+    /// The state that its RPC services share.
+    pub fn context(&self) -> &Arc<RecoveryContext> {
+        &self.context
+    }
+
+    /// Waits until the operator ends the recovery. Cancel-safe.
+    pub async fn finished(&self) {
+        let mut finished = self.context.finished.subscribe();
+        // An error means that the sender was dropped, which also ends the recovery.
+        let _ = finished.wait_for(|finished| *finished).await;
+    }
+
+    /// Waits for running calls and shuts down. A running rebuild is cancelled and can be repeated.
+    pub async fn stop(self) {
+        drop(self.context.running.lock().expect("lock poisoned").take());
+        self.listening.stop().await;
+    }
+}
