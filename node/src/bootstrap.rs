@@ -1,7 +1,8 @@
-//! Founding a cluster, once. The node that is given the list of founders makes them the first voters, but not before each of
-//! them has said that it belongs to no other cluster; then it gives the cluster its name.
+//! Bootstraps a new cluster. The node that is configured with the initial voters first checks that
+//! none of them belongs to another cluster. It then initialises Raft with them and commits the
+//! cluster id.
 //!
-//! A founder that cannot be asked is waited for: it may be the one that has been founded before.
+//! It waits for unreachable initial voters, because one of them may already belong to a cluster.
 
 use crate::config::Seed;
 use crate::maintain::Shared;
@@ -17,11 +18,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time after which asking starts afresh with short pauses.
+/// After this time, retries start again with a short backoff.
 const ROUND: Duration = Duration::from_secs(60);
 
-/// Founds in the background, since the others may be started much later. Does nothing on a node that has taken part in
-/// anything before. `others` are asked too, but nobody waits for them.
+/// Bootstraps in the background, since the other nodes may start much later. Does nothing if the
+/// cluster exists. `others` are probed too, but not waited for.
 pub fn start(shared: Arc<Shared>, founders: Vec<Seed>, others: Vec<Seed>) -> Owned {
     Owned::spawn(async move {
         if let Err(why) = found(&shared, &founders, &others).await {
@@ -30,7 +31,7 @@ pub fn start(shared: Arc<Shared>, founders: Vec<Seed>, others: Vec<Seed>) -> Own
     })
 }
 
-/// The flow; an error says why there will never be a cluster of these founders.
+/// Runs the bootstrap. An error is permanent.
 async fn found(shared: &Shared, founders: &[Seed], others: &[Seed]) -> Result<(), String> {
     let view = shared.view().map_err(|e| e.to_string())?;
     if view.cluster().is_some() {
@@ -45,7 +46,7 @@ async fn found(shared: &Shared, founders: &[Seed], others: &[Seed]) -> Result<()
     Ok(())
 }
 
-/// Makes the founders the first voters, unless they are already.
+/// Initialises Raft with the initial voters, unless another of them has done so.
 async fn gather(shared: &Shared, founders: &[Seed], others: &[Seed]) -> Result<(), String> {
     let ids: BTreeSet<NodeId> = founders.iter().map(|seed| seed.id).collect();
     let formation = formation_of(shared.cluster, &ids);
@@ -71,8 +72,8 @@ async fn gather(shared: &Shared, founders: &[Seed], others: &[Seed]) -> Result<(
     Ok(())
 }
 
-/// Whether it was founded by these very founders already; nothing, if it cannot be known yet; an error if any of those
-/// who answer was founded otherwise.
+/// Returns whether these initial voters have already bootstrapped the cluster, or `None` if that is
+/// not known yet. Fails if any node reports a different bootstrap id.
 fn decide(
     formation: u64,
     founders: &[Option<Seen>],
@@ -103,7 +104,7 @@ async fn ask(shared: &Shared, seeds: &[Seed]) -> Vec<Option<Seen>> {
     join_all(asked).await
 }
 
-/// Repeats until it is done.
+/// Commits the cluster id, retrying until there is a quorum.
 async fn name_cluster(shared: &Shared) {
     loop {
         let mut budget = Budget::new(ROUND);

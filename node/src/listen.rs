@@ -1,4 +1,4 @@
-//! The accept loop of a node, and its orderly end.
+//! A node's accept loop and its graceful shutdown.
 
 use crate::rpc;
 use farshore_core::host::task;
@@ -8,14 +8,14 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// The accept loop and what ends it.
+/// A running accept loop. Dropping it aborts the loop.
 pub(crate) struct Listening {
     stop: watch::Sender<bool>,
     task: Option<JoinHandle<()>>,
 }
 
 impl Listening {
-    /// Accepts nothing more and lets running calls end for a moment.
+    /// Stops accepting connections and gives running calls a moment to finish.
     pub(crate) async fn stop(mut self) {
         self.stop.send_replace(true);
         if let Some(task) = self.task.take() {
@@ -39,7 +39,7 @@ pub(crate) fn listen(
 ) -> Listening {
     let (stop, mut asked) = watch::channel(false);
     let stopped = async move {
-        // An error means the node was dropped, which is a stop too.
+        // An error means that the node was dropped, which is also a shutdown.
         let _ = asked.wait_for(|stop| *stop).await;
     };
     let task = task::spawn(serve::serve(listener, tls, routes, stopped));

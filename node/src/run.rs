@@ -1,5 +1,5 @@
-//! One node from start to stop. Read [`Node::start`] first: each step may rely on those above it, and a stop undoes
-//! them from the last to the first.
+//! Starts and stops a node. Read [`Node::start`] first: each step relies on the earlier ones, and
+//! [`Node::stop`] undoes them in reverse order.
 
 use crate::bootstrap;
 use crate::catalogue::{Catalogue, CatalogueError, View};
@@ -41,68 +41,68 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Why a node does not start. Each is one line that says what is wrong.
+/// Why a node cannot start. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The certificate is a client's, or of another cluster.
+    /// The certificate belongs to a client or to another cluster.
     #[error("{0}")]
     Credentials(String),
-    /// Certificate, key or authority cannot be used.
+    /// The certificate, key or CA certificate is unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The data directory is another's or damaged.
+    /// The data directory is damaged or belongs to another node.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The cluster has seen this node before, and the directory has not.
+    /// The cluster knows this node, but its data directory is empty.
     #[error(
         "the cluster knows this node but its data directory is empty: is a disk not mounted? If it is lost, join as a \
          new node with a new key (docs/operations.md, A lost disk)"
     )]
     Emptied,
-    /// By the word of its own replica the cluster needs it no more.
+    /// The local replica records this node as retired.
     #[error("{RETIRED}")]
     Retired,
-    /// A store does not open.
+    /// A key-value store cannot be opened.
     #[error("open the node's stores: {0}")]
     Kv(#[from] KvError),
-    /// The catalogue is damaged, or of a newer release.
+    /// The catalogue is damaged, or was written by a newer release.
     #[error("open the catalogue: {0}")]
     Catalogue(#[from] CatalogueError),
-    /// The catalogue is another cluster's.
+    /// The catalogue belongs to another cluster.
     #[error("the catalogue in the data directory belongs to cluster {0}")]
     ForeignCatalogue(farshore_core::id::ClusterId),
-    /// The directory has shards and no trace of a replica.
+    /// The data directory has shards but no catalogue replica.
     #[error(
         "there are {0} shards here and no catalogue: if the cluster lives, `farshore node rejoin` has this node learn it \
          anew; if every node has lost it, `farshore cluster rebuild-catalogue` (docs/operations.md)"
     )]
     NoReplica(u64),
-    /// A recovery was begun in an empty directory.
+    /// A recovery was started in an empty data directory.
     #[error("the data directory is empty: there is nothing to recover here; is a disk not mounted?")]
     NothingHere,
-    /// A recovery was interrupted here.
+    /// A catalogue recovery was interrupted on this node.
     #[error(
         "a recovery of the catalogue was interrupted here: repeat the command that was used \
          (`farshore node recover-quorum`; or `farshore node recover`, then `farshore cluster rebuild-catalogue`). If the \
          cluster lives without this node, `farshore node rejoin`"
     )]
     HalfRecovered,
-    /// The shard store does not open.
+    /// The shard store cannot be opened.
     #[error("open the shard store: {0}")]
     Store(#[from] StoreError),
-    /// The log lacks what this node has promised, or is damaged.
+    /// The Raft log is damaged or has lost acknowledged entries.
     #[error("open the catalogue's log: {0}")]
     Raft(#[from] RaftStoreError),
-    /// The address cannot be listened on.
+    /// The listen address cannot be bound.
     #[error("listen on {0}: {1}")]
     Listen(String, io::Error),
-    /// The replica is damaged and cannot be learnt anew.
+    /// The replica is damaged and cannot be resynced.
     #[error("restore the damaged replica: {0}")]
     Restore(#[from] RestoreError),
 }
 
 impl StartError {
-    /// Whether Raft log or catalogue are not what was written, so that they will never be again.
+    /// Whether the Raft log or the catalogue is permanently corrupt.
     fn is_damage(&self) -> bool {
         match self {
             StartError::Kv(error) | StartError::Catalogue(CatalogueError::Kv(error)) => error.is_damage(),
@@ -112,10 +112,11 @@ impl StartError {
     }
 }
 
-/// Stands between a node and the sums that others send it.
+/// Wraps the interface through which a node receives partial sums, for fault injection.
 pub type SumSeam<'a> = &'a (dyn Fn(Arc<dyn SumIo>) -> Arc<dyn SumIo> + Send + Sync);
 
-/// A running node. Dropping it cuts everything at once, as a crash would; [`Node::stop`] ends it in order.
+/// A running node. Dropping it aborts everything, like a crash; [`Node::stop`] shuts it down
+/// cleanly.
 pub struct Node {
     shared: Arc<Shared>,
     addr: String,
@@ -126,13 +127,14 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens everything below the host's disk and stores, and takes part in the cluster from then on. A replica found
-    /// damaged is given up first, which takes until a leader agrees.
+    /// Opens the stores and joins the cluster. A damaged replica is discarded first, which blocks
+    /// until a leader agrees.
     pub async fn start(host: Host, config: Config, credentials: Credentials) -> Result<Self, StartError> {
         Self::start_through(host, config, credentials, &|sums| sums).await
     }
 
-    /// The same, with sums of other nodes coming through `wrap`: the seam for what makes relays lie.
+    /// Like [`Node::start`], but receives partial sums through `wrap`, so that tests can corrupt
+    /// them.
     pub async fn start_through(
         host: Host,
         config: Config,
@@ -257,8 +259,8 @@ impl Node {
         Ok(Node { shared, addr, workers, listening, tls, _forming: forming })
     }
 
-    /// Stops in reverse order: no more work of our own, no more calls, no more consensus. Everything that was
-    /// acknowledged is durable already, so this only spares others the waiting.
+    /// Stops the workers, then the listener, then consensus. Everything acknowledged is already
+    /// durable, so a clean stop only saves peers from waiting for timeouts.
     pub async fn stop(self) {
         self.workers.stop(Duration::from_millis(WORKER_STOP_MS)).await;
         tracing::info!("workers stopped");
@@ -268,27 +270,27 @@ impl Node {
         tracing::info!("consensus stopped");
     }
 
-    /// Its certificates, which can be renewed while it runs.
+    /// The node's TLS state. Its certificates can be renewed while it runs.
     pub fn tls(&self) -> &Arc<Tls> {
         &self.tls
     }
-    /// Who this is.
+    /// The node's id.
     pub fn id(&self) -> NodeId {
         self.shared.own.id
     }
-    /// The address listened on, with its real port.
+    /// The listen address, with the port that was actually bound.
     pub fn addr(&self) -> &str {
         &self.addr
     }
-    /// Ends once this node knows that its cluster is formed: its first command has been applied here. Cancel-safe.
+    /// Returns once this node has applied the cluster's first command. Cancel-safe.
     pub async fn formed(&self) {
         while !self.shared.view().is_ok_and(|view| view.cluster().is_some()) {
             tokio::time::sleep(FORMED_POLL).await;
         }
     }
-    /// Ends once the node can no longer take part, with the reason.
+    /// Returns the reason once the node can no longer take part in the cluster.
     ///
-    /// A damaged replica is noted as such before this ends, so that the next start gives it up.
+    /// A damaged replica is marked on disk first, so that the next start discards it.
     pub async fn failed(&self) -> String {
         let why = tokio::select! {
             biased;
@@ -303,33 +305,33 @@ impl Node {
         }
         why
     }
-    /// Whether that reason is that the cluster has retired it: nothing is wrong, and nobody need start it again.
+    /// Whether the cluster has retired this node. That is no error, and it need not be restarted.
     pub fn is_retired(&self) -> bool {
         self.shared.consensus.passport().is_retired()
     }
-    /// The replica, for checks from outside.
+    /// The consensus handle, for tests and checks.
     pub fn consensus(&self) -> &Consensus {
         &self.shared.consensus
     }
-    /// What this replica has applied.
+    /// A view of what this replica has applied.
     pub fn view(&self) -> Result<View, CatalogueError> {
         self.shared.view()
     }
-    /// The shards held.
+    /// The local shard store.
     pub fn store(&self) -> &Arc<ShardStore> {
         &self.shared.store
     }
-    /// What services and workers share, for checks from outside.
+    /// The components of the node, for tests and for building further listeners.
     pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
-    /// What each worker has been doing.
+    /// The status of each worker, by name.
     pub fn workers(&self) -> BTreeMap<&'static str, WorkerStatus> {
         self.workers.status()
     }
 }
 
-/// Who runs with this configuration and these keys.
+/// Returns the identity of the node that has this configuration and these credentials.
 pub fn owner(
     config: &Config,
     credentials: &Credentials,
@@ -339,7 +341,7 @@ pub fn owner(
     Ok(Identity { cluster: config.cluster, node })
 }
 
-/// The replica's store. Whoever starts this node may not have waited for the last one to stop in order.
+/// Opens the replica's store, waiting for a previous process that is still shutting down.
 async fn open_state(host: &Host) -> Result<Arc<dyn Kv>, KvError> {
     let deadline = Instant::now() + PREDECESSOR_WAIT;
     loop {
@@ -353,7 +355,7 @@ async fn open_state(host: &Host) -> Result<Arc<dyn Kv>, KvError> {
     }
 }
 
-/// A certificate of this cluster that names a node.
+/// Returns the node id in the certificate, after checking that it belongs to this cluster.
 pub(crate) fn own_id(tls: &Tls, config: &Config) -> Result<NodeId, StartError> {
     if tls.cluster() != config.cluster {
         let why = format!(
@@ -368,9 +370,9 @@ pub(crate) fn own_id(tls: &Tls, config: &Config) -> Result<NodeId, StartError> {
     })
 }
 
-/// A node is known to the cluster only after it has claimed its directory. If the directory is empty all the same, it
-/// would start with no memory of its votes and report all its shards as lost. Others that cannot be asked are no
-/// reason to wait: a cluster that is being formed starts in any order.
+/// Refuses to start with an empty data directory if a peer already knows this node. The node would
+/// have forgotten its votes and would report all its shards as lost. Unreachable peers are not
+/// waited for, because the nodes of a new cluster start in any order.
 async fn refuse_if_known(host: &Host, tls: &Arc<Tls>, config: &Config, id: NodeId) -> Result<(), StartError> {
     let peers = Peers::new(host.net.clone(), tls.clone());
     let others = config.peers.iter().filter(|seed| seed.id != id);
@@ -382,8 +384,8 @@ async fn refuse_if_known(host: &Host, tls: &Arc<Tls>, config: &Config, id: NodeI
     if answers.contains(&true) { Err(StartError::Emptied) } else { Ok(()) }
 }
 
-/// A node gets shards only once it has a replica, and the replica's mark is older than any shard. Without it, this node
-/// would start with no memory of its votes; what to do about that is not for it to decide.
+/// Refuses to start with shards but no replica. A node receives shards only after it has a replica,
+/// so the replica and its votes were lost. The operator must choose how to recover.
 async fn refuse_without_replica(
     host: &Host,
     state: &Arc<dyn Kv>,
@@ -407,7 +409,7 @@ pub(crate) fn check_cluster(catalogue: &Catalogue, config: &Config) -> Result<()
     }
 }
 
-/// This node as it describes itself to the leader. The state is the leader's to judge.
+/// The record that this node sends in its heartbeats. The leader ignores the state in it.
 pub(crate) fn own_record(id: NodeId, config: &Config, addr: &str) -> NodeRecord {
     NodeRecord {
         id,
@@ -420,8 +422,8 @@ pub(crate) fn own_record(id: NodeId, config: &Config, addr: &str) -> NodeRecord 
     }
 }
 
-/// Whom to talk to first: the configured seeds, above them what the catalogue knew last, and ourselves, since repair may
-/// read from and write to its own node.
+/// Sets the initial peer addresses: the configured seeds, overridden by the catalogue's. This node
+/// is included, because repair may read from and write to it.
 fn fill_book(peers: &Peers, config: &Config, view: &View, own: &NodeRecord) -> Result<(), CatalogueError> {
     let seeds = config.peers.iter().chain(config.bootstrap.iter().flatten());
     seeds.for_each(|seed| peers.set(seed.id, &seed.addr));
@@ -431,6 +433,6 @@ fn fill_book(peers: &Peers, config: &Config, view: &View, own: &NodeRecord) -> R
 }
 
 const FORMED_POLL: Duration = Duration::from_millis(200);
-/// A node that was told to stop has ended by then, unless it hangs.
+/// A stopping node has exited within this time, unless it hangs.
 const PREDECESSOR_WAIT: Duration = Duration::from_millis(3 * WORKER_STOP_MS);
 const PREDECESSOR_POLL: Duration = Duration::from_millis(500);

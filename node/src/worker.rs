@@ -1,5 +1,5 @@
-//! Background work: what a worker is, and the one loop that runs, paces, retries, reports and stops it.
-//! Nothing in here knows what the work is.
+//! Background workers: the `Worker` trait, and the loop that runs, throttles, retries and stops
+//! them.
 
 use async_trait::async_trait;
 use farshore_core::host::task;
@@ -14,18 +14,19 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// What a unit of work left behind.
+/// When to run a worker's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pace {
-    /// There is more to do at once.
+    /// More work is ready: continue at once.
     Busy,
-    /// Nothing to do: run `wait`.
+    /// There is no work: call `wait`.
     Idle,
-    /// There is more, but not before this time has passed.
+    /// Continue after this pause.
     Throttled(Duration),
 }
 
-/// Why a unit failed, for the status and the log. A worker that needs to act on its errors does so itself.
+/// The error of a step, as text for the status and the log. A worker handles any error that it
+/// needs to act on itself.
 #[derive(Debug, Clone)]
 pub struct WorkFailed(pub String);
 
@@ -40,53 +41,53 @@ impl fmt::Display for WorkFailed {
     }
 }
 
-/// One kind of background work.
+/// A background task that runs in short steps.
 #[async_trait]
 pub trait Worker: Send + 'static {
-    /// What it is called in logs and status.
+    /// The worker's name in logs and in the status.
     fn name(&self) -> &'static str;
-    /// Does one unit. Never cut by a stop unless the deadline passes, so a unit should be short.
+    /// Runs one step. A shutdown interrupts it only after a deadline, so it should be short.
     async fn work(&mut self) -> Result<Pace, WorkFailed>;
-    /// Longest pause between failing units.
+    /// Maximum backoff after a failed step.
     fn pause_max(&self) -> Duration {
         Duration::from_millis(WORKER_PAUSE_MAX_MS)
     }
-    /// Returns when there may be work again. Cut by a stop: must be cancel-safe.
+    /// Returns when there may be work again. Must be cancel-safe, because a shutdown interrupts it.
     async fn wait(&mut self);
 }
 
-/// What a worker has been doing.
+/// The counters of one worker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WorkerStatus {
-    /// Units that ended well.
+    /// Steps that succeeded.
     pub done: u64,
-    /// Units that failed.
+    /// Steps that failed.
     pub errors: u64,
-    /// Failures since the last good unit.
+    /// Failures since the last successful step.
     pub errors_in_row: u32,
-    /// The last failure, kept after it has been overcome.
+    /// The last error. A later success does not clear it.
     pub last_error: String,
 }
 
-/// Asks for a stop, and is asked.
+/// A token that signals shutdown.
 #[derive(Clone)]
 pub struct Stop(watch::Receiver<bool>);
 
 impl Stop {
-    /// True once a stop was asked for.
+    /// Whether shutdown was requested.
     pub fn asked(&self) -> bool {
         *self.0.borrow()
     }
-    /// Returns when a stop is asked for. Cancel-safe.
+    /// Returns when shutdown is requested. Cancel-safe.
     pub async fn wait(&mut self) {
-        // An error means the owner is gone, which is a stop too.
+        // An error means that the owner was dropped, which is also a shutdown.
         let _ = self.0.wait_for(|stop| *stop).await;
     }
 }
 
 type Board = Arc<Mutex<BTreeMap<&'static str, WorkerStatus>>>;
 
-/// The workers of one node and their owner: dropping it ends them.
+/// Owns the workers of one node. Dropping it aborts them.
 pub struct Workers {
     ask: watch::Sender<bool>,
     running: Vec<(&'static str, JoinHandle<()>)>,
@@ -100,7 +101,7 @@ impl Default for Workers {
 }
 
 impl Workers {
-    /// Starts a worker; it runs until the stop.
+    /// Spawns a worker, which runs until shutdown.
     pub fn start(&mut self, worker: impl Worker) {
         let name = worker.name();
         let runner = Runner {
@@ -112,17 +113,18 @@ impl Workers {
         self.running.push((name, task::spawn(runner.run())));
     }
 
-    /// For work that wants to notice a stop inside a long unit.
+    /// Returns a token with which a long step can notice shutdown.
     pub fn stop_token(&self) -> Stop {
         Stop(self.ask.subscribe())
     }
 
-    /// What each worker has been doing, by name.
+    /// The status of each worker, by name.
     pub fn status(&self) -> BTreeMap<&'static str, WorkerStatus> {
         self.board.lock().expect("no holder of this lock panics").clone()
     }
 
-    /// Asks every worker to stop, waits for the unit each is in, and cuts those that need longer than `within`.
+    /// Requests shutdown and waits for the current steps. Aborts those that take longer than
+    /// `within`.
     pub async fn stop(mut self, within: Duration) {
         self.ask.send_replace(true);
         let deadline = Instant::now() + within;
@@ -152,7 +154,7 @@ struct Runner<W> {
 impl<W: Worker> Runner<W> {
     async fn run(mut self) {
         while !self.stop.asked() {
-            // One mistake must not end the work for good: nothing would say that it is not done.
+            // A panic must not end the worker, which would stop its work unnoticed.
             let unit = AssertUnwindSafe(self.worker.work()).catch_unwind().await;
             let outcome = unit.unwrap_or_else(|_| {
                 tracing::error!(worker = self.worker.name(), "a unit of work panicked");
@@ -179,7 +181,7 @@ impl<W: Worker> Runner<W> {
 
     async fn pause(&mut self, pause: Duration) {
         if pause.is_zero() {
-            // A busy worker still gives way to everybody else between units.
+            // A busy worker still yields between steps.
             return tokio::task::yield_now().await;
         }
         tokio::select! {
@@ -252,7 +254,7 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(30), stop).await.expect("an idle worker stops at once");
     }
 
-    /// Garbage collection stood still on every leader over one strange pack.
+    /// One malformed pack must not stop garbage collection for good.
     #[tokio::test]
     async fn a_unit_that_panics_is_one_that_failed() {
         struct Panics(watch::Sender<usize>);

@@ -1,5 +1,5 @@
-//! Refused calls of clients. Each is told in the log or the audit chain, until a client has been refused so often that more
-//! would only fill them: anyone can make us refuse.
+//! Rate limits the recording of denied client calls. Each denial goes to the log or the audit chain
+//! until the client reaches a limit, because any client can provoke denials and fill both.
 
 use farshore_core::limits::{CLIENTS_MAX, REFUSALS_MS, REFUSALS_RECORDED_MAX};
 use farshore_core::topology::Name;
@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Refusals of each client within the last span.
+/// Counts the denied calls of each client in the current window.
 #[derive(Default)]
 pub struct Refused(Mutex<BTreeMap<Name, Lately>>);
 
@@ -19,12 +19,13 @@ struct Lately {
 }
 
 impl Refused {
-    /// Notes one more and tells it in the log, if that is worth it.
+    /// Counts a denial, and logs it unless the client has reached the limit.
     pub fn note(&self, client: &Name, why: &dyn std::fmt::Display) {
         let now = Instant::now();
         let mut all = self.0.lock().expect("no holder of this lock panics");
         all.retain(|_, lately| lately.is_recent(now));
-        // Certificates without end are their authority's doing; who is beyond the bound is told as if it were the first time.
+        // The CA can issue any number of certificates, so the table is bounded. Each denial of a
+        // client that does not fit is logged like a first one.
         let known = all.contains_key(client) || all.len() < CLIENTS_MAX;
         let count = match known {
             true => {
@@ -44,7 +45,7 @@ impl Refused {
         }
     }
 
-    /// Whether a client was refused so often lately that nothing more is recorded of it.
+    /// Whether the client has reached the limit, so that its denials are no longer recorded.
     pub fn is_tedious(&self, client: &Name) -> bool {
         let all = self.0.lock().expect("no holder of this lock panics");
         let now = Instant::now();

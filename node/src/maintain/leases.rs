@@ -1,8 +1,10 @@
-//! Session leases, kept by the leader on its monotonic clock. A lease that runs out ends its session by a command;
-//! nothing but that command ends a session, so a slow clock or a new leader can only make it live longer.
+//! Session leases, kept by the leader on its monotonic clock. When a lease expires, the leader
+//! proposes a command that ends the session. Nothing else expires a session, so a slow clock or a
+//! new leader can only extend it.
 //!
-//! The command may wait in the log for a majority while its session still looks open, so within a term the judgement is
-//! final: what has run out once is not renewed any more. A later term begins behind every such command that is left.
+//! The command may wait in the log for a quorum while the session still appears open. Expiry is
+//! therefore final within a term: an expired lease is not renewed. A later term starts after every
+//! such command that is still in the log.
 
 use crate::maintain::Shared;
 use crate::worker::{Pace, WorkFailed, Worker};
@@ -16,36 +18,38 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A session ends after this long although it is renewed: whoever hangs renews too, and all garbage of the repository waits for
-/// it. A long first backup that is cut off goes on from its checkpoint.
+/// Maximum age of a session, even if it is renewed. A hung client keeps renewing, and its session
+/// blocks garbage collection in the repository. A long first backup that hits this limit resumes
+/// from its checkpoint.
 const OPEN_MAX: Duration = Duration::from_secs(14 * 86_400);
 
-/// When each open session runs out, as this leader sees it.
+/// The leader's table of lease expiry times. Clones share the table.
 pub struct Leases {
     lease: Duration,
     table: Mutex<Table>,
 }
 
-/// What was seen in one term.
+/// The leases of one term.
 #[derive(Default)]
 struct Table {
-    /// Term in which this node leads, while it does.
+    /// The term in which this node leads, if it does.
     term: Option<u64>,
     until: BTreeMap<SessionId, Instant>,
-    /// When each was first seen.
+    /// When each session was first seen.
     since: BTreeMap<SessionId, Instant>,
-    /// Those whose end may be under way.
+    /// Expired sessions, for which an `EndSessions` command may be in the log.
     ending: BTreeSet<SessionId>,
 }
 
 impl Leases {
-    /// An empty table.
+    /// Creates an empty table that grants leases of the given length.
     pub fn new(lease: Duration) -> Self {
         Leases { lease, table: Mutex::default() }
     }
 
-    /// Gives a session a full lease. The caller has made sure, in the given term of this node, that it is open.
-    /// False, and no lease, if its end may be under way or this table no longer is of that term or not yet.
+    /// Grants a session a full lease. The caller has confirmed, as leader of `term`, that the
+    /// session is open. Returns false if the lease has expired or the table belongs to another
+    /// term.
     #[must_use]
     pub fn renew(&self, term: u64, session: SessionId, now: Instant) -> bool {
         let mut table = self.table();
@@ -57,8 +61,8 @@ impl Leases {
         true
     }
 
-    /// Squares the table with the sessions that are open, and names those whose lease has run out. A session not seen
-    /// before gets a full lease: it was opened just now, or under an earlier leader.
+    /// Reconciles the table with the open sessions and returns those that have expired. An unknown
+    /// session gets a full lease: it was opened just now, or under an earlier leader.
     pub fn step(&self, open: &[SessionId], now: Instant) -> Vec<SessionId> {
         let mut table = self.table();
         let former = std::mem::take(&mut table.until);
@@ -72,8 +76,8 @@ impl Leases {
         table.ending.iter().copied().collect()
     }
 
-    /// Says in which term this node leads, if it does. Another term forgets everything: a new leader must not end a
-    /// session because of what it saw in an earlier one.
+    /// Sets the term in which this node leads, if any. A change of term clears the table: a leader
+    /// must not end a session based on what it saw in an earlier term.
     pub fn lead(&self, term: Option<u64>) {
         let mut table = self.table();
         if table.term != term {
@@ -86,13 +90,12 @@ impl Leases {
     }
 }
 
-/// The leader's worker that ends what has run out.
+/// The leader's worker that ends sessions whose lease has expired.
 pub struct EndStale {
     shared: Arc<Shared>,
 }
 
 impl EndStale {
-    /// A worker for this node.
     pub fn new(shared: Arc<Shared>) -> Self {
         EndStale { shared }
     }
@@ -130,7 +133,7 @@ impl Worker for EndStale {
             return Ok(Pace::Idle);
         }
         tracing::info!(?sessions, "leases ran out");
-        // Only while we lead: a renewal that a successor has taken must not be undone by what we remember.
+        // Never forwarded to a new leader, which may have renewed these leases.
         self.shared.propose_leading(Command::EndSessions { sessions }).await?;
         Ok(Pace::Busy)
     }
@@ -176,8 +179,8 @@ mod tests {
         assert_eq!(leases.step(&[a], at(620)), [a]);
     }
 
-    /// Found by the check of linearizability, storm seeds 25 and 107: a leader cut off had written the end of
-    /// a session into its log, and acknowledged a renewal when the majority was back, moments before the end was applied.
+    /// A partitioned leader may have the end of a session in its log. When the quorum returns, it
+    /// must not acknowledge a renewal moments before that entry is applied.
     #[test]
     fn a_session_whose_end_is_under_way_is_not_renewed() {
         let leases = Leases::new(Duration::from_secs(120));

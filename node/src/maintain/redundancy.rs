@@ -1,5 +1,5 @@
-//! How safe the packs are, looked at page by page in the background, for the status. Every node keeps its own answer, so
-//! that one survives anything.
+//! Redundancy statistics of all packs, for the cluster status. Large catalogues are scanned page by
+//! page in the background. Every node keeps its own result, so it is available without a leader.
 
 use crate::catalogue::{CatalogueError, Safety, SafetyScan};
 use crate::maintain::Shared;
@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The last finished look, and who answered when it began.
+/// The result of the last complete scan, and the nodes that were reachable when it started. Clones
+/// share the result.
 #[derive(Default)]
 pub struct Surveyed(Mutex<Option<(Safety, BTreeSet<NodeId>)>>);
 
@@ -21,8 +22,11 @@ impl Surveyed {
         *self.0.lock().expect("no holder of this lock panics") = Some(looked);
     }
 
-    /// As of now while the catalogue is small, else as of the last look; `None` before the first has ended. And whether it
-    /// says what can be lost now: not once somebody has fallen silent since.
+    /// Returns the statistics and whether they still describe which failures the cluster survives.
+    ///
+    /// A small catalogue is scanned on the spot. A large one yields the last background scan, or
+    /// `None` before the first has finished. That result is outdated once a node has become
+    /// unreachable.
     pub async fn get(&self, shared: &Shared) -> Result<(Option<Safety>, bool), CatalogueError> {
         let view = shared.view()?;
         if view.counts().packs <= STATUS_PACKS_AT_ONCE_MAX {
@@ -35,7 +39,7 @@ impl Surveyed {
             }
         }
         let nodes = shared.nodes_as_heard(&view)?;
-        // Who has retired was empty.
+        // A retired node held no shards.
         let silent = |node: &&NodeRecord| !node.state.answers() && node.state != NodeState::Retired;
         let looked = self.0.lock().expect("no holder of this lock panics").clone();
         let holds = looked
@@ -51,22 +55,21 @@ fn answering(nodes: &[NodeRecord]) -> BTreeSet<NodeId> {
     nodes.iter().filter(|node| node.state.answers()).map(|node| node.id).collect()
 }
 
-/// Looks at one page a unit, for catalogues that are too large to look at while an operator waits.
+/// The worker that scans catalogues too large to scan during a status call, one page per step.
 pub struct Survey {
     shared: Arc<Shared>,
     scan: Option<(SafetyScan, BTreeSet<NodeId>)>,
 }
 
 impl Survey {
-    /// Starts with the first pack.
     pub fn new(shared: Arc<Shared>) -> Self {
         Survey { shared, scan: None }
     }
 }
 
-/// Between pages, so that a look at millions of packs leaves the replica to others.
+/// Pause between pages, so that a scan of millions of packs does not monopolise the replica.
 const PAGE_PAUSE: Duration = Duration::from_millis(50);
-/// Between looks.
+/// Pause between scans.
 const LOOK_PAUSE: Duration = Duration::from_secs(10);
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! Clients and their grants, as administrators ask for them.
+//! The Access service: grants, revokes and lists the roles of clients.
 
 use super::admin::applied_by;
 use super::auth::{Gate, carry_out};
@@ -22,14 +22,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-/// The service of a node for clients and their grants.
+/// Implements the Access service.
 pub struct AccessService {
     shared: Arc<Shared>,
     gate: Gate,
 }
 
 impl AccessService {
-    /// Passes on what is asked, and tells what is known.
     pub fn new(shared: Arc<Shared>) -> Self {
         AccessService { gate: Gate::new(&shared), shared }
     }
@@ -54,8 +53,8 @@ impl AccessService {
         Ok(RevokeReply { count, behind: self.behind().await? })
     }
 
-    /// Nothing more is added for somebody once his grant is gone, whichever node he asks; but each node serves its shards by
-    /// its own replica. So this waits until every node knows, for a moment, and names those of which it is not certain.
+    /// Waits briefly for every node to apply a revocation, and returns those that did not confirm
+    /// it. Writes are refused at once, but each node authorises shard reads from its own replica.
     async fn behind(&self) -> Result<Vec<u64>, ApiError> {
         let shared = &self.shared;
         let index = shared.consensus.read_index().await?;
@@ -75,7 +74,7 @@ impl AccessService {
         Ok(join_all(asked).await.into_iter().flatten().map(|NodeId(id)| id).collect())
     }
 
-    /// Whoever looks after one repository sees who has a role in it, and nothing else.
+    /// Lists clients. The administrator of one repository sees only the roles in that repository.
     async fn list(&self, caller: &Caller) -> Result<ListClientsReply, ApiError> {
         self.shared.consensus.read_index().await?;
         let view = self.shared.view().map_err(internal)?;
@@ -83,7 +82,7 @@ impl AccessService {
             let Caller::Client(name) = caller else { return Ok(None) };
             view.lacks(&name.parse()?, Right::Inspect, reach).map_err(internal)
         };
-        // Revoked meanwhile, it would see nobody, which says that everybody may do everything.
+        // A caller that was revoked meanwhile would get an empty list, which means an open cluster.
         if let Some(refusal) = lacks(Reach::Anywhere)? {
             return Err(refusal.into());
         }

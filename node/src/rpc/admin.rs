@@ -1,5 +1,6 @@
-//! What operators ask. A status comes from the leader if there is one, since only it hears the heartbeats; without a
-//! leader any node still tells what it knows and says that nobody confirmed it.
+//! The Admin service: authorises operators' calls and dispatches them. Calls that depend on
+//! heartbeats are forwarded to the leader. Without a leader, any node replies from its own state
+//! and marks the reply as stale.
 
 use super::ask::{self, Answers};
 use super::auth::Gate;
@@ -37,19 +38,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-/// The operators' service of a node.
+/// Implements the Admin service.
 pub struct AdminService {
     shared: Arc<Shared>,
     gate: Gate,
 }
 
 impl AdminService {
-    /// Tells what this node knows.
     pub fn new(shared: Arc<Shared>) -> Self {
         AdminService { gate: Gate::new(&shared), shared }
     }
 
-    /// The leader's word if it can be had in time, else our own.
+    /// The leader's status if it replies in time, otherwise this node's.
     async fn status(&self, caller: Caller) -> Result<StatusReply, ApiError> {
         match self.leaders_status(&caller).await {
             Some(reply) => Ok(reply),
@@ -78,7 +78,7 @@ impl AdminService {
         let confirmed = what_if::confirm(shared).await;
         let view = shared.view().map_err(internal)?;
         let standing = shared.consensus.standing();
-        // Before the first look has ended nothing is promised.
+        // Claim no failure tolerance before the first scan has finished.
         let (safety, looked) = shared.surveyed.get(shared).await.map_err(internal)?;
         let counts = view.counts();
         let listed = Safety { packs: counts.packs, under_target: counts.under_target, ..Safety::default() };
@@ -160,8 +160,9 @@ impl AdminService {
         }
     }
 
-    /// How long a node has been silent, if this one does not lead: heartbeats go to whoever does. Without a leader the voters hear
-    /// each other; what nobody knows is no silence.
+    /// The time since a node was last heard from, as a follower can tell it; `None` on the leader.
+    /// Without a leader, voters hear each other's Raft messages. An unknown time is reported as
+    /// zero.
     fn silence(&self, node: NodeId, voters: &std::collections::BTreeSet<NodeId>) -> Option<Duration> {
         let shared = &self.shared;
         if shared.leading().is_some_and(|term| shared.health.is_of(term)) {
@@ -199,7 +200,7 @@ impl AdminService {
         }
     }
 
-    /// Only the leader collects; another node passes the call on, once.
+    /// Collects garbage on the leader. Another node forwards the call once.
     async fn collect(
         &self,
         caller: Caller,
@@ -224,7 +225,7 @@ impl AdminService {
             return Err(farshore_core::catalogue::Refusal::NoRepo.into());
         }
         let collected = match request.dry_run {
-            // Whoever only looks wants to know of all that nothing needs, worth copying or not.
+            // A dry run reports all unreferenced data, even where compaction would not pay off.
             true => collect::look(&view, repo, 100).await,
             false => collect::collect_now(shared, repo).await,
         };
@@ -232,7 +233,7 @@ impl AdminService {
         Ok(garbage_report(&collected.map_err(internal)?, unswept))
     }
 
-    /// Asked of another node than the leader, the caller tries the next.
+    /// Exports the catalogue. A follower refuses, and the caller tries the next node.
     async fn export(&self) -> Result<ExportCatalogueReply, ApiError> {
         if !self.shared.consensus.is_leader() {
             return Err(ApiError::NoQuorum("this node does not lead".into()));
@@ -251,7 +252,8 @@ impl AdminService {
         })
     }
 
-    /// From any node: the read is confirmed, so that a chain cut short by a replica that lags behind is not taken for one.
+    /// Lists audit records. The read is linearizable, so a lagging replica cannot make the chain
+    /// appear truncated.
     async fn audit(&self, request: ListAuditRequest) -> Result<ListAuditReply, ApiError> {
         self.shared.consensus.read_index().await?;
         let view = self.shared.view().map_err(internal)?;
@@ -267,7 +269,7 @@ impl AdminService {
         })
     }
 
-    /// Runs a pass in its own task; hanging up ends it.
+    /// Runs a scrub pass, which is cancelled if the caller disconnects.
     fn scrub(&self) -> Answers<ScrubProgress> {
         let shared = self.shared.clone();
         ask::answers(|told| async move {
@@ -276,7 +278,7 @@ impl AdminService {
         })
     }
 
-    /// The leader's word if it can be had in time, since only it knows how full the disks are; else our own.
+    /// Prefers the leader's reply, because only the leader knows each node's free space.
     async fn what_if(&self, caller: Caller, request: WhatIfRequest) -> Answers<WhatIfProgress> {
         if let Some(mut leader) = self.other_leader(&caller)
             && let Some(answers) = ask::passed_on(leader.what_if(request.clone())).await
@@ -287,7 +289,7 @@ impl AdminService {
         ask::answers(|told| async move { what_if::look(&shared, request, told).await })
     }
 
-    /// The leader's word, as above: only it hears the heartbeats.
+    /// Prefers the leader's reply, because only the leader receives heartbeats.
     async fn explain_node(
         &self,
         caller: Caller,
@@ -314,7 +316,7 @@ impl AdminService {
         caller: Caller,
         request: ExplainStripeRequest,
     ) -> Result<ExplainStripeReply, ApiError> {
-        // Time is left to answer by ourselves.
+        // Leave time to reply locally if the leader does not.
         let limit = if request.verify { CATALOGUE_CALL_MS * 3 / 4 } else { STATUS_CONFIRM_MS * 2 };
         if let Some(mut leader) = self.other_leader(&caller) {
             let call = leader.explain_stripe(request.clone());
@@ -325,7 +327,7 @@ impl AdminService {
         explain::stripe(&self.shared, request).await
     }
 
-    /// How far this node is with its scrub.
+    /// Reports this node's scrub coverage.
     async fn scrub_status(&self) -> Result<ScrubStatusReply, ApiError> {
         let (shared, standing) = (&self.shared, scrub::standing(&self.shared).await.map_err(internal)?);
         let now_ms = shared.host.clock.now_ms();
@@ -343,7 +345,7 @@ impl AdminService {
         })
     }
 
-    /// The leader, if that is another node.
+    /// A client for the leader, if the call should be forwarded.
     fn other_leader(&self, caller: &Caller) -> Option<AdminClient<Channel>> {
         super::line_to_leader(&self.shared, caller).map(channel::admin)
     }
@@ -361,24 +363,24 @@ fn urgent(task: Urgent) -> UrgentRepair {
     }
 }
 
-/// What another node says of its cluster.
+/// The bootstrap state that a node reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Seen {
-    /// Who answered.
+    /// The node that replied.
     pub node: NodeId,
-    /// The founding it takes part in; 0 if it has met none.
+    /// Its bootstrap id, or 0 if it has none.
     pub formation: u64,
-    /// Whether it knows of a cluster that works.
+    /// Whether it has applied any log entry.
     pub formed: bool,
 }
 
-/// What the node at the other end says; nothing if it does not answer in time.
+/// Returns the peer's bootstrap state, or `None` if it does not reply in time.
 pub async fn look_at(peer: Channel) -> Option<Seen> {
     let reply = status_from(peer).await?;
     Some(Seen { node: NodeId(reply.answering), formation: reply.formation, formed: reply.applied > 0 })
 }
 
-/// Whether the node at the other end knows of `id`; false if it does not answer in time.
+/// Whether the peer knows the node `id`; false if it does not reply in time.
 pub async fn is_known(peer: Channel, id: NodeId) -> bool {
     let nodes = status_from(peer).await.map_or_else(Vec::new, |reply| reply.nodes);
     nodes.iter().filter_map(|n| n.node.as_ref()).any(|node| node.id == id.0)
@@ -417,17 +419,17 @@ fn garbage_report(collected: &collect::Collected, unswept: u64) -> GarbageReport
     }
 }
 
-/// The last log entry that the replica at the other end has applied; nothing if it does not answer in time.
+/// Returns the peer's last applied log index, or `None` if it does not reply in time.
 pub async fn applied_by(peer: Channel) -> Option<u64> {
     Some(status_from(peer).await?.applied)
 }
 
-/// Whether a running node is at the other end, in whatever state.
+/// Whether the peer is a running node, in any state.
 pub async fn answers(peer: Channel) -> bool {
     status_from(peer).await.is_some()
 }
 
-/// Whether `id` has a vote, by the confirmed word of the leader at the other end; `None` from anybody else.
+/// Whether `id` is a voter. Returns `None` unless the peer is a leader confirmed by a quorum.
 pub async fn has_vote(peer: Channel, id: NodeId) -> Option<bool> {
     let reply = status_from(peer).await?;
     let votes = |status: &NodeStatus| status.voter && status.node.as_ref().is_some_and(|n| n.id == id.0);
@@ -463,7 +465,7 @@ impl admin_server::Admin for AdminService {
         let status = async {
             let mut reply =
                 if stale { self.own_status().await? } else { self.status(caller.clone()).await? };
-            // Names of jobs and repositories are for those who may list them.
+            // Only clients that may list the whole cluster see the names of jobs and repositories.
             if let Caller::Client(client) = &caller {
                 let view = self.shared.view().map_err(internal)?;
                 if view.lacks(&client.parse()?, Right::List, Reach::Cluster).map_err(internal)?.is_some() {

@@ -1,5 +1,5 @@
-//! Answers that take longer than a call may: a task looks, tells now and then how far it is, and its last message is the
-//! answer. Hanging up ends it.
+//! Streaming replies for long operations. A task sends progress messages and ends with the result.
+//! It is cancelled when the caller disconnects.
 
 use farshore_core::host::task::Owned;
 use farshore_core::limits::STATUS_CONFIRM_MS;
@@ -11,23 +11,24 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::{Response, Status, Streaming};
 
-/// What the caller reads.
+/// The stream of replies that the caller reads.
 pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Messages waiting for a slow operator; a full queue skips some.
+/// Progress messages buffered for a slow caller.
 const QUEUED_MAX: usize = 4;
 
-/// Takes what is said on the way.
+/// Sends progress messages to the caller.
 pub struct Told<T>(mpsc::Sender<Result<T, Status>>);
 
 impl<T> Told<T> {
-    /// Says how far it is. A full queue skips a message; the last one is waited for.
+    /// Sends a progress message, or drops it if the buffer is full. The final result is never
+    /// dropped.
     pub fn progress(&self, message: T) {
         let _ = self.0.try_send(Ok(message));
     }
 }
 
-/// Runs the look in its own task.
+/// Runs `operation` in its own task and streams its progress and result.
 pub fn answers<T, F>(look: impl FnOnce(Told<T>) -> F) -> Answers<T>
 where
     T: Send + 'static,
@@ -37,7 +38,7 @@ where
     let looking = look(Told(send.clone()));
     let task = Owned::spawn(async move {
         let last = looking.await.map_err(Status::from);
-        // Nobody listens any more if the operator has hung up.
+        // Sending fails only if the caller has disconnected.
         let _ = send.send(last).await;
     });
     Box::pin(stream::unfold((receive, task), |(mut receive, task)| async move {
@@ -46,7 +47,7 @@ where
     }))
 }
 
-/// Another node's answers, if it begins to give them in time.
+/// Returns the stream of a call forwarded to another node, if it opens in time.
 pub async fn passed_on<T: Send + 'static>(
     call: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
 ) -> Option<Answers<T>> {

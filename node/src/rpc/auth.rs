@@ -1,9 +1,9 @@
-//! Who may call what: one table with every route, asked by every handler. Who calls is the certificate's word, checked by the
-//! TLS layer; what a client may do is what the catalogue says that it was granted. A route that is not in the table is
-//! refused, and so is a handler's request that came through none.
+//! Authorisation. Every handler consults one table of all routes. TLS authenticates the caller, and
+//! the catalogue holds the grants of clients. A route that is not in the table is denied, as is a
+//! request without a route.
 //!
-//! A call that becomes a command is not judged here: `catalogue/grants.rs` does, on every replica alike, and what it refuses
-//! stands in the audit chain.
+//! A call that becomes a command is authorised in `catalogue/grants.rs`, identically on every
+//! replica. Denials there are recorded in the audit chain.
 
 use crate::catalogue::View;
 use crate::maintain::Shared;
@@ -22,20 +22,20 @@ use tonic::Request;
 /// Who may call a route.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Who {
-    /// Nodes.
+    /// Only nodes.
     Nodes,
     /// Clients with this right.
     Clients(Right),
-    /// The same, and nodes that pass a call on or work on their own.
+    /// Clients with this right, and nodes, which forward calls or make their own.
     Both(Right),
-    /// Clients with any grant; the command that the call becomes says what it takes.
+    /// Clients with any grant. The resulting command determines the required right.
     Asked,
 }
 
 use Right::{Add, Forget, Inspect, Know, List, Operate, Read};
 use Who::{Asked, Both, Clients, Nodes};
 
-/// Every route there is.
+/// The rule for every route.
 pub const RULES: &[(&str, Who)] = &[
     ("Catalogue/GetTopology", Clients(Know)),
     ("Catalogue/CreateRepository", Asked),
@@ -94,31 +94,31 @@ pub const RULES: &[(&str, Who)] = &[
     ("Recovery/Finish", Clients(Operate)),
 ];
 
-/// Asks the table, and the catalogue for what a client was granted.
+/// Authorises calls against [`RULES`] and the catalogue's grants.
 pub struct Gate {
     consensus: Option<Consensus>,
-    /// Clients that this node's configuration calls administrators.
+    /// The administrators in this node's configuration.
     admins: Vec<Name>,
     refused: Arc<Refused>,
-    /// Held while it is made sure that a refusal is right.
+    /// Held during the linearizable read that confirms a denial.
     doubt: Mutex<()>,
 }
 
 impl Gate {
-    /// That of a node that takes part.
+    /// Creates the gate of a node that has a catalogue replica.
     pub fn new(shared: &Shared) -> Self {
         let (consensus, admins) = (Some(shared.consensus.clone()), shared.admins.clone());
         Gate { consensus, admins, refused: shared.refused.clone(), doubt: Mutex::default() }
     }
 
-    /// That of a node without a catalogue, which knows of no grants. Whom its configuration calls an administrator may do
-    /// everything; if it names nobody, every client may.
+    /// Creates the gate of a node without a catalogue, which knows no grants. The configured
+    /// `admins` may do everything. If there are none, every client may.
     pub fn without_catalogue(admins: &[Name]) -> Self {
         let admins = admins.to_vec();
         Gate { consensus: None, admins, refused: Arc::default(), doubt: Mutex::default() }
     }
 
-    /// The caller, if it may make this call about that.
+    /// Authorises a request for the scope `reach`, and returns the caller.
     pub async fn allow<T>(&self, request: &Request<T>, reach: Reach) -> Result<Caller, ApiError> {
         let caller = caller(request)?;
         let route = serve::route(request).unwrap_or_default();
@@ -140,18 +140,19 @@ impl Gate {
         }
     }
 
-    /// Refuses a client that lacks a right. Nodes were let in by the table.
+    /// Denies a client that lacks a right. Nodes are authorised by the table alone.
     pub async fn check(&self, caller: &Caller, right: Right, reach: Reach) -> Result<(), ApiError> {
         let Caller::Client(client) = caller else { return Ok(()) };
         let client: Name = client.parse()?;
         if self.lacks(&client, right, reach)?.is_none() {
             return Ok(());
         }
-        // Clients take a refusal for final, and this replica may not have heard of a grant yet. Anybody can make us ask, so it
-        // is done for one at a time, and no more for those who are refused again and again.
+        // Clients treat a denial as final, and this replica may lag behind a grant, so confirm it.
+        // Any client can trigger this read, so only one runs at a time, and none for rate-limited
+        // clients.
         let _one = self.doubt.lock().await;
         if self.lacks(&client, right, reach)?.is_none() {
-            // Whoever was before had this replica learn of the grant.
+            // The previous holder of the lock brought the replica up to date.
             return Ok(());
         }
         if let Some(consensus) = self.consensus.as_ref().filter(|_| !self.refused.is_tedious(&client)) {
@@ -162,12 +163,12 @@ impl Gate {
         Err(refusal.into())
     }
 
-    /// Why a client lacks a right, as far as is known here.
+    /// Returns the refusal if, by the local state, the client lacks the right.
     fn lacks(&self, client: &Name, right: Right, reach: Reach) -> Result<Option<Refusal>, ApiError> {
         match self.view()? {
             Some(view) => view.lacks(client, right, reach).map_err(internal),
             None if self.admins.is_empty() || self.admins.contains(client) => Ok(None),
-            // Other nodes can tell; during a recovery nobody else can.
+            // During a recovery no node has the grants, so deny. Other calls can try another node.
             None if right == Operate => Err(ApiError::Denied(format!(
                 "client {client} is none of the administrators that this node's configuration names in `admins`"
             ))),
@@ -177,7 +178,7 @@ impl Gate {
         }
     }
 
-    /// What this replica knows. Before it has learnt anything it knows of no grants either.
+    /// A view of the local replica, or `None` if there is none or it is still empty.
     fn view(&self) -> Result<Option<View>, ApiError> {
         let Some(consensus) = &self.consensus else { return Ok(None) };
         let view = consensus.catalogue().view().map_err(internal)?;
@@ -185,26 +186,26 @@ impl Gate {
     }
 }
 
-/// Who calls. Without an identity the request did not come through our listener.
+/// The authenticated caller. A request without one did not come through the TLS listener.
 fn caller<T>(request: &Request<T>) -> Result<Caller, ApiError> {
     serve::caller(request).cloned().ok_or_else(|| ApiError::Denied("caller is unknown".into()))
 }
 
-/// The caller as commands and audit records name it.
+/// The caller as it appears in commands and audit records.
 fn actor(caller: Caller) -> Result<Actor, ApiError> {
     match caller {
         Caller::Node(node) => Ok(Actor::Node(node)),
-        // Checked where certificates are read; an identity without a name asks for nothing.
+        // The name was already validated with the certificate.
         Caller::Client(name) => Ok(Actor::Client(name.parse()?)),
     }
 }
 
-/// Has the cluster carry out what somebody asks for, if it may.
+/// Proposes a command on behalf of the caller. A refusal is an error.
 pub async fn carry_out(shared: &Shared, caller: Caller, command: Command) -> Result<Reply, ApiError> {
     Ok(put_to(shared, caller, command).await??)
 }
 
-/// The same for whoever can do something about a refusal.
+/// Like [`Gate::submit`], but returns a refusal for the caller to handle.
 pub async fn put_to(
     shared: &Shared,
     caller: Caller,
@@ -216,7 +217,7 @@ pub async fn put_to(
         && let Some(refusal) =
             shared.view().and_then(|view| view.refuses(&actor, &command)).map_err(internal)?
     {
-        // Each that went to the leader would leave a record for ever.
+        // Refuse locally: each denial by the leader would leave a permanent audit record.
         return Ok(Err(refusal));
     }
     match shared.consensus.propose_as(actor, command).await? {

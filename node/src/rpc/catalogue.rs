@@ -1,6 +1,6 @@
-//! The catalogue as clients see it. Changes become commands and go through consensus; reads are confirmed by the
-//! leader and answered from this node's own replica at one applied index. What comes from the wire is checked by
-//! `proto::convert`; nothing here decides anything.
+//! The Catalogue service for clients. Writes become commands and go through consensus. Reads are
+//! confirmed by the leader and served from one view of the local replica. `proto::convert`
+//! validates the input, and the catalogue's state machine makes all decisions.
 
 use super::auth::{Gate, carry_out};
 use super::{answer, internal, jobs};
@@ -24,31 +24,31 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-/// The catalogue service of a node.
+/// Implements the Catalogue service.
 pub struct CatalogueService {
     shared: Arc<Shared>,
     gate: Gate,
 }
 
 impl CatalogueService {
-    /// Serves what this node knows and passes on what it must not decide alone.
     pub fn new(shared: Arc<Shared>) -> Self {
         CatalogueService { gate: Gate::new(&shared), shared }
     }
 
-    /// Carries out a change on behalf of a client.
+    /// Proposes a command on behalf of a client.
     async fn change(&self, caller: Caller, command: Command) -> Result<Reply, ApiError> {
         carry_out(&self.shared, caller, command).await
     }
 
-    /// The state after everything that was acknowledged before this call.
+    /// A linearizable read: the view includes everything acknowledged before this call.
     async fn read(&self) -> Result<View, ApiError> {
         self.shared.consensus.read_index().await?;
         self.shared.view().map_err(internal)
     }
 
-    /// For a caller who is content with it, whatever this replica knows: on the day on which no majority is left. One that
-    /// knows nothing yet must not be taken for a cluster without snapshots.
+    /// Reads the local replica unconfirmed if the caller accepts `stale` data, as after a loss of
+    /// quorum. An empty replica is an error, so that it is not mistaken for a cluster without
+    /// snapshots.
     async fn read_as(&self, stale: bool) -> Result<View, ApiError> {
         if !stale {
             return self.read().await;
@@ -62,14 +62,15 @@ impl CatalogueService {
         }
     }
 
-    /// The same, but only if it is this node that leads.
+    /// A linearizable read that fails unless this node leads.
     async fn read_leading(&self) -> Result<View, ApiError> {
         self.shared.consensus.read_index_leading().await?;
         self.shared.view().map_err(internal)
     }
 
-    /// The answer of the leader, if that is another node and answers in time: it alone hears what the clocks show, and the
-    /// catalogue's own time stands still while nothing is committed.
+    /// Forwards a call to the leader; `None` if there is no other leader or it does not reply in
+    /// time. Only the leader knows the cluster time, because catalogue time stops while nothing is
+    /// committed.
     async fn of_leader<T, F>(
         &self,
         caller: &Caller,
@@ -83,14 +84,15 @@ impl CatalogueService {
         answer.ok()?.ok().map(Response::into_inner)
     }
 
-    /// Any state at or after the opening of the session: a chunk seen there is not deleted before the session ends, and
-    /// one condemned later is only sent once too often.
+    /// Any view in which the session is open. A chunk seen there is not deleted before the session
+    /// ends, and a stale view costs at most a redundant upload.
     async fn read_since_opening(&self, session: SessionId) -> Result<View, ApiError> {
         let view = self.shared.view().map_err(internal)?;
         if view.session(session).map_err(internal)?.is_some() {
             return Ok(view);
         }
-        // Unknown here: this replica lags behind the opening, or the session has ended. Only the leader can tell.
+        // This replica lags behind the session's start, or the session has ended. Confirm with the
+        // leader.
         let view = self.read().await?;
         match view.session(session).map_err(internal)? {
             Some(_) => Ok(view),
@@ -98,7 +100,7 @@ impl CatalogueService {
         }
     }
 
-    /// Looks up many rows, each of which may wait for the disk, where that holds up nobody else.
+    /// Runs a large lookup off the async runtime, because each row may wait for the disk.
     async fn look<T: Send + 'static>(
         &self,
         look: impl FnOnce() -> Result<T, CatalogueError> + Send + 'static,
@@ -107,7 +109,7 @@ impl CatalogueService {
     }
 
     async fn topology(&self) -> Result<wire::Topology, ApiError> {
-        // A client that looks for a way in must be answered even while nobody leads.
+        // Unconfirmed, because a client must be able to discover nodes while there is no leader.
         let view = self.shared.view().map_err(internal)?;
         let cluster =
             view.cluster().ok_or_else(|| ApiError::NoQuorum("this cluster is not formed yet".into()))?;
@@ -138,7 +140,7 @@ impl CatalogueService {
         Ok(repo.into())
     }
 
-    /// What a call under a session concerns, as far as is known here.
+    /// The authorisation scope of a session, according to the local replica.
     fn reach_of(&self, session: SessionId) -> Result<Reach, ApiError> {
         self.shared.view().and_then(|view| view.reach_of(session)).map_err(internal)
     }
@@ -156,8 +158,8 @@ impl CatalogueService {
         }
     }
 
-    /// Leases live on the leader. A node that does not lead passes the renewal on, once: a leader that has just lost its office answers
-    /// with an error and the client asks again.
+    /// Renews a lease on the leader. A follower forwards the call once. A deposed leader returns an
+    /// error, and the client retries.
     async fn renew(&self, caller: Caller, session: SessionId) -> Result<wire::RenewSessionReply, ApiError> {
         let leader = self.shared.consensus.leader();
         match (leader, caller) {
@@ -170,8 +172,8 @@ impl CatalogueService {
 
     async fn renew_here(&self, session: SessionId) -> Result<wire::RenewSessionReply, ApiError> {
         let no_longer = || ApiError::NoQuorum("this node no longer leads".into());
-        // Confirmed for this very node, so that a deposed leader does not promise what its successor may end: who leads
-        // in a term after the confirmation as before it, has led all the while.
+        // A deposed leader must not renew a lease that its successor may end. If the term is the
+        // same before and after the read, this node has led throughout.
         let term = self.shared.leading().ok_or_else(no_longer)?;
         if self.read_leading().await?.session(session).map_err(internal)?.is_none() {
             return Err(no_session(session));
@@ -180,7 +182,7 @@ impl CatalogueService {
             return Err(no_longer());
         }
         if !self.shared.leases.renew(term, session, Instant::now()) {
-            // Asked again, it is answered by what became of it.
+            // The retry will find out whether the session has ended.
             return Err(ApiError::NoQuorum(format!("session {session:?} cannot be renewed at the moment")));
         }
         Ok(wire::RenewSessionReply {})
@@ -236,7 +238,7 @@ impl CatalogueService {
     ) -> Result<wire::CommitSnapshotReply, ApiError> {
         let session = session_id(&request.session)?;
         let snapshot: SnapshotRecord = required(request.snapshot, "snapshot")?.try_into()?;
-        // The time is the catalogue's to give.
+        // The catalogue assigns the commit time.
         let snapshot = SnapshotRecord { committed_ms: 0, ..snapshot };
         let replaces = opt_snapshot_id(&request.replaces)?;
         match self.change(caller, Command::CommitSnapshot { session, snapshot, replaces }).await? {
@@ -282,7 +284,8 @@ impl CatalogueService {
         }
     }
 
-    /// Locks are reckoned from the time that is said here, so that only the leader says it to whoever takes no stale answer.
+    /// Returns a repository's settings. Locks are computed from the time in the reply, so only the
+    /// leader replies unless the caller accepts stale data.
     async fn settings(&self, repo: RepoId, stale: bool) -> Result<wire::RepositorySettings, ApiError> {
         let view = if stale { self.read_as(true).await? } else { self.read_leading().await? };
         if view.repo(repo).map_err(internal)?.is_none() {
@@ -324,7 +327,7 @@ impl CatalogueService {
     }
 }
 
-/// A pack's row is up to two kilobytes on the wire; a page stays far below the message limit.
+/// A pack takes up to two kilobytes on the wire, so a page stays far below the message limit.
 const PACKS_PER_PAGE: usize = 500;
 
 fn place(chunk: Option<ChunkRecord>) -> wire::ChunkPlace {

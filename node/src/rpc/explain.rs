@@ -1,5 +1,5 @@
-//! Why a node or a stripe is as it is: reads what the planner reads, has it explained, and adds what only a running node
-//! knows. Changes nothing; re-reading shards, if that is asked for, may find some bad, which their nodes then report.
+//! Explains the state of a node or a stripe, from the planner's view plus the leader's heartbeat
+//! data. It changes nothing, although nodes report any bad shards that optional verification finds.
 
 use super::ask::Told;
 use super::internal;
@@ -26,10 +26,10 @@ use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Copies that are counted one by one; of more it is enough to know that there are many.
+/// Condemned copies are counted up to this limit.
 const CONDEMNED_COUNTED: usize = PAGE_ROWS_MAX;
 
-/// Looks at all that hangs on one node, which `status` describes, and tells how far it is.
+/// Scans all packs with a shard on the node, reporting progress. `status` is the node's status.
 pub async fn node(
     shared: &Shared,
     id: NodeId,
@@ -88,8 +88,9 @@ pub async fn node(
     Ok(ExplainNodeProgress { looked, found: Some(found) })
 }
 
-/// When the node's state was changed last, and from which, by the audit records: the catalogue itself keeps the present
-/// alone. A node that has always been up is known since it was placed.
+/// Finds the time of the node's last state change, and its previous state, in the audit records.
+/// The catalogue keeps only the current state. For a node that was always up, this is when it
+/// joined.
 async fn last_change(view: &View, id: NodeId) -> Result<Option<(u64, Option<NodeState>)>, ApiError> {
     let head = view.audit_head().map_err(internal)?.seq;
     let least = head.saturating_sub(AUDIT_LOOKED_MAX) + 1;
@@ -106,7 +107,7 @@ async fn last_change(view: &View, id: NodeId) -> Result<Option<(u64, Option<Node
                 Act::ChangeTopology { changes, .. } if changes.iter().any(|c| c.node() == id) => {
                     return Ok(Some((entry.time_ms, None)));
                 }
-                // The first time it became known; later times it only moved or grew.
+                // Keep the oldest record. Later ones only changed the node's location or capacity.
                 Act::PlaceNode { node, .. } if *node == id => placed = Some((entry.time_ms, None)),
                 _ => {}
             }
@@ -117,7 +118,8 @@ async fn last_change(view: &View, id: NodeId) -> Result<Option<(u64, Option<Node
     Ok(placed)
 }
 
-/// Tells the story of the one stripe whose id, or whose pack's id, begins so.
+/// Explains the stripe whose id or pack id has the given prefix, or lists the matches if it is
+/// ambiguous.
 pub async fn stripe(shared: &Shared, request: ExplainStripeRequest) -> Result<ExplainStripeReply, ApiError> {
     let confirmed = confirm(shared).await;
     let view = shared.view().map_err(internal)?;
@@ -140,7 +142,7 @@ pub async fn stripe(shared: &Shared, request: ExplainStripeRequest) -> Result<Ex
     Ok(ExplainStripeReply { others: Vec::new(), found: Some(found) })
 }
 
-/// Packs that are meant, a bounded number.
+/// Finds a bounded number of packs by a prefix of their stripe id or pack id.
 async fn find(view: &View, prefix: &str) -> Result<Vec<PackRecord>, ApiError> {
     let limit = STRIPES_NAMED_MAX;
     let Some((first, last)) = bounds(prefix) else {
@@ -150,7 +152,7 @@ async fn find(view: &View, prefix: &str) -> Result<Vec<PackRecord>, ApiError> {
         Some((first, last)) => {
             view.packs_of_stripes(StripeId(first), StripeId(last), limit).map_err(internal)?
         }
-        // Longer than the id of a stripe.
+        // The prefix is longer than a stripe id.
         None => Vec::new(),
     };
     let (mut after, mut more) = (None, true);
@@ -174,7 +176,7 @@ fn packs(view: &View, mut numbers: Vec<PackNo>) -> Result<Vec<PackRecord>, ApiEr
     Ok(packs.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
 }
 
-/// The least and the greatest id that begin with these digits.
+/// The smallest and largest id with this hexadecimal prefix.
 fn bounds<const N: usize>(prefix: &str) -> Option<([u8; N], [u8; N])> {
     if prefix.is_empty() || prefix.len() > 2 * N {
         return None;
@@ -190,7 +192,7 @@ fn bounds<const N: usize>(prefix: &str) -> Option<([u8; N], [u8; N])> {
     Some((first, last))
 }
 
-/// Has every holder that answers re-read its shard; by index, what came of it.
+/// Asks every reachable holder to verify its shard. Returns the outcomes by shard index.
 async fn verify(shared: &Shared, view: &View, pack: &PackRecord) -> Result<Vec<String>, ApiError> {
     let nodes = view.nodes().map_err(internal)?;
     let limit = Duration::from_millis(CATALOGUE_CALL_MS / 2);

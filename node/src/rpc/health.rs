@@ -1,5 +1,5 @@
-//! The standard health service of gRPC, for balancers, orchestrators and `grpc_health_probe`. Whoever has a certificate of the
-//! cluster may ask.
+//! The standard gRPC health service, for load balancers, orchestrators and `grpc_health_probe`. Any
+//! holder of a cluster certificate may call it.
 
 use crate::maintain::Shared;
 use crate::rpc::{answer, internal};
@@ -15,10 +15,10 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-/// How often a watched state is looked at.
+/// Polling interval of `Watch`.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Why a node should not be sent calls about the catalogue: nothing if it should.
+/// The reasons why a node is not ready for catalogue calls; empty if it is ready.
 pub fn unready(leader: Option<NodeId>, own: Option<NodeState>) -> Vec<&'static str> {
     let reasons = [
         leader.is_none().then_some("no leader is known: a majority of the voters may be silent"),
@@ -28,11 +28,10 @@ pub fn unready(leader: Option<NodeId>, own: Option<NodeState>) -> Vec<&'static s
     reasons.into_iter().flatten().collect()
 }
 
-/// Answers for the node as a whole, under every name that it has.
+/// Reports the readiness of the whole node, under each of its service names.
 pub struct HealthService(Arc<Shared>);
 
 impl HealthService {
-    /// That of a node that takes part.
     pub fn new(shared: Arc<Shared>) -> Self {
         HealthService(shared)
     }
@@ -47,7 +46,7 @@ fn state(shared: &Shared) -> Result<HealthCheckResponse, ApiError> {
     Ok(HealthCheckResponse { status: serving.into() })
 }
 
-/// The whole node, or a service of ours.
+/// Whether `name` is one of the node's services, or empty for the whole node.
 fn is_known(name: &str) -> bool {
     let ours = name.strip_prefix("farshore.v1.");
     name.is_empty() || farshore_proto::ROUTES.iter().any(|route| route.split('/').next() == ours)
@@ -68,7 +67,7 @@ impl Health for HealthService {
 
     type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 
-    /// The state of now, and each that is another.
+    /// Streams the current status and every change.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,

@@ -1,4 +1,4 @@
-//! Jobs that agents report, and what is said of them to whoever asks.
+//! Records the job reports of agents, and lists jobs with their status.
 
 use super::auth::put_to;
 use super::internal;
@@ -11,7 +11,7 @@ use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire;
 
-/// Takes a report. That somebody else runs the job is an answer and no failure.
+/// Records a report. If another agent is running the job, the reply says so; that is no error.
 pub async fn report(
     shared: &Shared,
     caller: Caller,
@@ -22,7 +22,8 @@ pub async fn report(
     let taken_until_ms = match put_to(shared, caller, command).await? {
         Ok(_) => 0,
         Err(Refusal::JobRuns(_, until_ms)) => until_ms,
-        // Only another's job takes more than the right to add. The refusal would advise to make the client an administrator.
+        // Only another client's job needs more than the right to add. The default message would
+        // wrongly advise making the client an administrator.
         Err(Refusal::NotGranted { client, right: Right::Govern, .. }) => {
             return Err(ApiError::Denied(format!(
                 "job {job} is another client's, by its name: those of {client} are named like {client}.data"
@@ -33,9 +34,9 @@ pub async fn report(
     Ok(wire::ReportJobReply { taken_until_ms })
 }
 
-/// All jobs, or those of one repository.
+/// Lists all jobs, or those of one repository.
 pub fn list(shared: &Shared, view: &View, repo: Option<RepoId>) -> Result<Vec<wire::KnownJob>, ApiError> {
-    // The catalogue's own time stands still while nothing is committed, which is when promises are broken.
+    // Catalogue time stops while nothing is committed, which is just when jobs become overdue.
     let now = view.time_ms().max(shared.consensus.time_ms().unwrap_or(0));
     let mut known = Vec::new();
     for (id, job) in view.jobs().map_err(internal)? {
@@ -50,17 +51,17 @@ pub fn list(shared: &Shared, view: &View, repo: Option<RepoId>) -> Result<Vec<wi
     Ok(known)
 }
 
-/// Late jobs that a status names.
+/// Maximum number of late or failed jobs listed in a status.
 const LATE_NAMED: usize = 50;
 
-/// Those whose promise is broken, the latest first.
+/// The overdue jobs, most overdue first.
 pub fn late(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
     let mut late: Vec<&wire::KnownJob> = known.iter().filter(|known| known.late_ms > 0).collect();
     late.sort_by_key(|known| std::cmp::Reverse(known.late_ms));
     late.into_iter().take(LATE_NAMED).map(summarize).collect()
 }
 
-/// Those whose last run failed.
+/// The jobs whose last run failed.
 pub(crate) fn failed(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
     known.iter().map(summarize).filter(|job| job.failed_code > 0).take(LATE_NAMED).collect()
 }

@@ -1,4 +1,5 @@
-//! What others may ask of a node: services on one listener, one table of rights, one kind of error.
+//! The gRPC services of a node. They share one listener, one authorisation table (`auth`) and one
+//! error type. [`routes`] hands each service the components that it needs.
 
 pub mod admin;
 
@@ -53,7 +54,7 @@ use tokio::time::Instant;
 pub use tonic::service::Routes;
 use tonic::{Response, Status};
 
-/// Everything a node answers.
+/// All services of a running node.
 pub fn routes(shared: &Arc<Shared>) -> Routes {
     let heartbeats = Arc::new(Heartbeats(shared.clone()));
     let shards = shard::ShardService::new(shared);
@@ -69,8 +70,8 @@ pub fn routes(shared: &Arc<Shared>) -> Routes {
     routes.routes()
 }
 
-/// What a node answers that is stopped but for its shards. Of clients it knows only the administrators that its
-/// configuration names.
+/// The services of a node in recovery mode: shard reads and recovery. The only known clients are
+/// the configured administrators.
 pub fn recovery_routes(ground: &Arc<Ground>, reports: Arc<Reports>, admins: &[Name]) -> Routes {
     let gate = || Gate::without_catalogue(admins);
     let shards = shard::ShardService::reading_only(ground.cluster, ground.store.clone(), reports, gate());
@@ -81,7 +82,7 @@ pub fn recovery_routes(ground: &Arc<Ground>, reports: Arc<Reports>, admins: &[Na
     routes.routes()
 }
 
-/// What a node answers that waits until it may learn its replica anew.
+/// The services of a node that waits to resync its replica: shard reads only.
 pub fn shard_routes(
     cluster: ClusterId,
     store: Arc<ShardStore>,
@@ -95,13 +96,14 @@ pub fn shard_routes(
     routes.routes()
 }
 
-/// Takes heartbeats while this node leads.
+/// Receives heartbeats while this node leads.
 struct Heartbeats(Arc<Shared>);
 
 #[async_trait]
 impl HeartbeatSink for Heartbeats {
-    /// A node that has lost its memory, was retired, can do less than the cluster uses, or cannot be called, is told so and not
-    /// heard.
+    /// Records a heartbeat. It does not count if the sender has another incarnation, is retired,
+    /// lacks the cluster's feature level or is unreachable from here. The reply tells the sender
+    /// why.
     async fn beat(&self, from: NodeId, beat: HeartbeatRequest) -> Result<HeartbeatReply, ApiError> {
         let shared = &self.0;
         let store_error = beat.store_error.clone();
@@ -109,8 +111,8 @@ impl HeartbeatSink for Heartbeats {
         if !shared.consensus.is_leader() {
             return Ok(HeartbeatReply { leader: Some(self.leader()?), ..HeartbeatReply::default() });
         }
-        // Its vote follows nothing, and nobody could read its shards. One that was called at another address than it gives is
-        // heard: only so does the catalogue learn the right one.
+        // A node that accepts no connections can neither replicate nor serve shards. Accept its
+        // heartbeat only if it reports a new address, which the catalogue cannot learn otherwise.
         let is_deaf = shared.consensus.came(from);
         if is_deaf && shared.peers.addr(from).as_ref() == Some(&beat.node.addr) {
             let why = format!("node {from} cannot be called: is its port open, its name right?");
@@ -151,7 +153,8 @@ impl HeartbeatSink for Heartbeats {
 }
 
 impl Heartbeats {
-    /// Who leads, for somebody who may not know: votes move to nodes that its configuration does not name.
+    /// The leader's record, for a redirect. The caller's configuration may not list the current
+    /// voters.
     fn leader(&self) -> Result<farshore_proto::wire::Node, ApiError> {
         let shared = &self.0;
         let view = shared.view().map_err(internal)?;
@@ -162,20 +165,20 @@ impl Heartbeats {
     }
 }
 
-/// A result as tonic wants it.
+/// Converts a result to tonic's types.
 fn answer<T>(result: Result<T, ApiError>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(Status::from)
 }
 
-/// The line to the leader, if that is another node. One that asks takes us for the leader; passing its call on could go in
-/// circles.
+/// The channel to the leader, if that is another node. A call from another node has already been
+/// forwarded and is not forwarded again, to prevent loops.
 fn line_to_leader(shared: &Shared, caller: &Caller) -> Option<Channel> {
     let own = shared.own.id;
     let passed_on = matches!(caller, Caller::Node(node) if *node != own);
     shared.peers.channel(shared.consensus.living_leader().filter(|node| !passed_on && *node != own)?)
 }
 
-/// An error that says the node itself is broken: its store failed, or we made a mistake.
+/// Logs and wraps an internal error: a failed store or a bug.
 fn internal(error: impl std::fmt::Display) -> ApiError {
     tracing::error!(%error, "call failed inside the node");
     ApiError::Internal(error.to_string())

@@ -1,7 +1,7 @@
-//! What other nodes ask of this node's replica. Only nodes may call, and a message that speaks for a node must come
-//! from that node: its certificate says who it is.
+//! The Raft service between nodes. Only nodes may call it, and the sender named in a message must
+//! match the caller's certificate.
 //!
-//! Bytes from outside are checked here before openraft sees them; it asserts what we must be able to refuse.
+//! Messages are validated here first, because openraft panics on input that must be refused.
 
 use super::auth::Gate;
 use crate::raft::era::era_of;
@@ -25,16 +25,17 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Where heartbeats of nodes end.
+/// Receives the membership calls of other nodes.
 #[async_trait]
 pub trait HeartbeatSink: Send + Sync {
-    /// A sign of life. `from` is the caller by certificate; the message may name no other node.
+    /// Handles a heartbeat. `from` is the authenticated caller, and the message names no other
+    /// node.
     async fn beat(&self, from: NodeId, beat: HeartbeatRequest) -> Result<HeartbeatReply, ApiError>;
-    /// The caller's replica is damaged: it is to be none any more.
+    /// Removes the caller's damaged replica from the Raft membership.
     async fn give_up_vote(&self, from: NodeId) -> Result<GiveUpVoteReply, ApiError>;
 }
 
-/// The service between nodes.
+/// Implements the Raft service.
 pub struct RaftService {
     consensus: Consensus,
     heartbeats: Arc<dyn HeartbeatSink>,
@@ -42,7 +43,7 @@ pub struct RaftService {
 }
 
 impl RaftService {
-    /// A service for this replica.
+    /// Creates the service for this replica.
     pub fn new(consensus: Consensus, heartbeats: Arc<dyn HeartbeatSink>) -> Self {
         // Only nodes call, and they need no grants.
         RaftService { consensus, heartbeats, gate: Gate::without_catalogue(&[]) }
@@ -50,14 +51,14 @@ impl RaftService {
 }
 
 impl RaftService {
-    /// The node that calls, if it is one of ours and still has its memory.
+    /// The calling node, after checking its bootstrap id and incarnation.
     async fn node<T>(&self, request: &Request<T>, purpose: Purpose) -> Result<NodeId, ApiError> {
         let node = self.caller(request).await?;
         self.consensus.passport().check(node, request.metadata(), purpose).await?;
         Ok(node)
     }
 
-    /// The node that calls, whatever has become of it.
+    /// The calling node, without those checks.
     async fn caller<T>(&self, request: &Request<T>) -> Result<NodeId, ApiError> {
         match self.gate.allow(request, Reach::Cluster).await? {
             Caller::Node(node) => Ok(node),
@@ -65,19 +66,20 @@ impl RaftService {
         }
     }
 
-    /// Whether a heartbeat comes from a node that was retired, perhaps while it was away. One of a later era knows better.
+    /// Whether a heartbeat comes from a retired node, which may have been down when it was retired.
+    /// A sender in a later era has newer information and is not treated as retired.
     async fn is_retired(&self, request: &Request<HeartbeatRequest>) -> Result<bool, ApiError> {
         let era = era_from_wire(request.get_ref().era_plus_one);
         Ok(self.consensus.passport().has_retired(self.caller(request).await?) && era <= self.consensus.era())
     }
 
-    /// A message of openraft's belongs to the era of the vote in it, whatever else it says.
+    /// Checks the era of an openraft message, which is always that of its vote.
     fn check_vote(&self, vote: &Vote) -> Result<(), ApiError> {
         self.consensus.check_era(Some(era_of(vote.leader_id.term)))
     }
 }
 
-/// A message must speak for its sender.
+/// Checks that a message names its actual sender.
 fn speaks_for(from: NodeId, claimed: u64) -> Result<(), ApiError> {
     if from.0 == claimed {
         return Ok(());
@@ -94,8 +96,9 @@ fn seal<T: Serialize>(answer: &T) -> Response<RaftMessage> {
     Response::new(RaftMessage { body: seal_message(MESSAGE_VERSION, answer), era_plus_one: 0 })
 }
 
-/// Nobody hands on what a later leader has written. openraft's replication reads the log when it sends: a leader deposed
-/// meanwhile would send its successor's entries under its own vote, behind an entry that the successor has replaced.
+/// Rejects entries newer than the sender's vote. openraft reads the log at send time, so a deposed
+/// leader could send its successor's entries under its own vote, after an entry that the successor
+/// has replaced.
 fn check_office(vote: &Vote, last: Option<LogId>) -> Result<(), ApiError> {
     match last.is_some_and(|last| last.leader_id > vote.leader_id) {
         true => Err(ApiError::Invalid("a leader hands on what its successor has written".into())),
@@ -103,7 +106,7 @@ fn check_office(vote: &Vote, last: Option<LogId>) -> Result<(), ApiError> {
     }
 }
 
-/// Entries must follow each other and what comes before them; openraft takes that for granted.
+/// Checks that the entries are consecutive and follow `prev`, which openraft assumes.
 fn check_entries(prev: Option<LogId>, entries: &[Entry]) -> Result<(), ApiError> {
     let first = prev.map_or(Some(0), |prev| prev.index.checked_add(1));
     let nth = |n: usize| first?.checked_add(n as u64);
@@ -118,7 +121,7 @@ fn check_entries(prev: Option<LogId>, entries: &[Entry]) -> Result<(), ApiError>
     Ok(())
 }
 
-/// Whether this is an append whose entries follow each other.
+/// Whether `body` is a well-formed append with consecutive entries.
 #[doc(hidden)]
 pub fn is_append(body: &[u8]) -> bool {
     let append = open_message::<AppendEntriesRequest<Types>>(MESSAGE_VERSION, body);
@@ -196,7 +199,8 @@ impl wire::raft_server::Raft for RaftService {
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatReply>, Status> {
-        // Nobody else tells it; refused like all its other calls, it would go on for ever.
+        // This is how a node learns that it is retired. If the call were refused, it would run
+        // forever.
         if self.is_retired(&request).await? {
             return Ok(Response::new(HeartbeatReply { retired: true, ..HeartbeatReply::default() }));
         }
@@ -207,7 +211,7 @@ impl wire::raft_server::Raft for RaftService {
         Ok(Response::new(self.heartbeats.beat(from, beat).await?))
     }
 
-    /// From a node that takes part in nothing, so that its era is of no account.
+    /// The caller is not running Raft, so its era is not checked.
     async fn give_up_vote(
         &self,
         request: Request<GiveUpVoteRequest>,

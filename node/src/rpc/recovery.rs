@@ -1,5 +1,5 @@
-//! What a node answers that is stopped but for its shards: what is left of it, what it holds, and the one order that makes
-//! a catalogue out of that.
+//! The Recovery service of a node in recovery mode. It reports the node's state, lists its shards,
+//! and rebuilds the catalogue from exports.
 
 use super::auth::Gate;
 use super::{answer, internal};
@@ -25,21 +25,21 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
-/// The service of a node under recovery.
+/// Implements the Recovery service.
 pub struct RecoveryService {
     ground: Arc<Ground>,
     gate: Gate,
 }
 
-/// Entries looked at for one page, so that a page without matches ends too.
+/// Maximum entries scanned per page, so that a page without matches also ends.
 const LOOKED_AT_MAX: usize = 16 * PAGE_ROWS_MAX;
-/// Messages waiting for a slow operator.
+/// Progress messages buffered for a slow caller.
 const PROGRESS_QUEUED_MAX: usize = 16;
-/// An operator who waits hears this often that the work goes on.
+/// Interval of keepalive messages during a rebuild.
 const STILL_AT_WORK: Duration = Duration::from_secs(10);
 
 impl RecoveryService {
-    /// Serves what is left of a node.
+    /// Creates the service for a node in recovery mode.
     pub fn new(ground: Arc<Ground>, gate: Gate) -> Self {
         RecoveryService { ground, gate }
     }
@@ -60,7 +60,8 @@ impl RecoveryService {
         }
     }
 
-    /// While one is under way the replica is held; a look holds it too, but has never begun anything.
+    /// Whether a confirmed rebuild is running or has built a replica. A dry run also locks the
+    /// replica, but never sets `running`.
     fn is_rebuilding(&self) -> bool {
         let running = self.ground.running.lock().expect("no holder of this lock panics").is_some();
         self.ground.replica.try_lock().map_or(running, |replica| replica.1.is_some())
@@ -78,7 +79,7 @@ impl RecoveryService {
             let Some((last, _)) = page.last() else { return Ok(ListShardsReply { shards, next: None }) };
             looked += page.len();
             after = Some(*last);
-            // What is known to be bad is a shard that is missing.
+            // A corrupt shard counts as missing.
             let sound = page.into_iter().filter(|(_, entry)| !entry.bad);
             let wanted = sound.filter(|(_, entry)| (entry.repo == EXPORT_REPO) == request.exports);
             shards.extend(wanted.map(|(id, entry)| listed(id, &entry)));
@@ -99,8 +100,8 @@ impl RecoveryService {
         Ok(ReadHeadersReply { headers })
     }
 
-    /// Works in its own task. Hanging up ends one that only looks; what was confirmed runs on, so that nobody who repeats
-    /// the order meets half of it.
+    /// Starts a rebuild task. A disconnect cancels a dry run. A confirmed rebuild continues, so
+    /// that a retry does not find it half done.
     fn rebuild(&self, request: RebuildRequest) -> Result<Progresses, ApiError> {
         self.check_cluster(&request.cluster)?;
         if request.nodes.len() > NODES_MAX {
@@ -114,7 +115,7 @@ impl RecoveryService {
         let order = Order { confirm: request.confirm, accept_less: request.accept_less };
         let (send, receive) = mpsc::channel(PROGRESS_QUEUED_MAX);
         let mut running = self.ground.running.lock().expect("no holder of this lock panics");
-        // A second one would be told that the first is under way, but must not take its place here.
+        // A second rebuild would fail as busy, but must not replace the first one's task here.
         if running.is_some() && self.ground.replica.try_lock().is_err() {
             return Err(to_api(RecoverError::Busy));
         }
@@ -154,7 +155,7 @@ impl RecoveryService {
     }
 }
 
-/// Rebuilds, and says how far it is to whoever still listens.
+/// Runs the rebuild and streams its progress while the caller is connected.
 async fn work(
     ground: Arc<Ground>,
     seeds: Vec<(NodeId, String)>,

@@ -1,5 +1,6 @@
-//! Shards in and out. A put is answered only when the shard is durable; no byte of a get leaves unchecked; nothing here
-//! deletes. A shard found bad or gone is answered as such and noted for a second look.
+//! The Shards service. A put is acknowledged only once the shard is durable, and a get returns only
+//! verified bytes. Nothing here deletes shards. A missing or corrupt shard is reported to the
+//! caller and marked as a suspect.
 
 use super::ask::{self, Answers};
 use super::auth::Gate;
@@ -41,23 +42,23 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
-/// The shard service of a node.
+/// Implements the Shards service.
 pub struct ShardService {
     cluster: ClusterId,
     store: Arc<ShardStore>,
     reports: Arc<Reports>,
     gate: Gate,
-    /// Uploads of clients.
+    /// Limits concurrent client uploads.
     puts: Semaphore,
-    /// Uploads of each who has any under way.
+    /// Limits the concurrent uploads of each caller that has any.
     callers: Mutex<BTreeMap<Caller, Arc<Semaphore>>>,
     uncommitted: Arc<Uncommitted>,
-    /// Without it, nothing is taken in or built.
+    /// `None` if the service is read-only.
     shared: Option<Arc<Shared>>,
 }
 
 impl ShardService {
-    /// Serves the store of this node, and builds shards for it.
+    /// Creates a service that also accepts uploads and rebuilds shards.
     pub fn new(shared: &Arc<Shared>) -> Self {
         let (store, reports) = (shared.store.clone(), shared.reports.clone());
         ShardService {
@@ -66,7 +67,7 @@ impl ShardService {
         }
     }
 
-    /// Serves this store and takes nothing in.
+    /// Creates a read-only service.
     pub fn reading_only(
         cluster: ClusterId,
         store: Arc<ShardStore>,
@@ -78,17 +79,17 @@ impl ShardService {
         ShardService { cluster, store, reports, gate, puts, callers, uncommitted, shared: None }
     }
 
-    /// Refuses a client that may not read the repository a shard belongs to. That is what the shard itself says, whatever
-    /// the request does.
+    /// Denies a client that may not read the shard's repository. The repository comes from the
+    /// stored shard, not from the request.
     async fn check_reader(&self, caller: &Caller, shard: ShardId) -> Result<(), ApiError> {
         if matches!(caller, Caller::Node(_)) {
             return Ok(());
         }
         match self.store.repo_of(shard).map_err(to_api)? {
-            // Exports are the catalogue of everybody.
+            // Exports contain the catalogue of all repositories.
             Some(EXPORT_REPO) => self.gate.check(caller, Right::Operate, Reach::Cluster).await,
             Some(repo) => self.gate.check(caller, Right::Read, Reach::Repo(repo)).await,
-            // It is not here, or cannot be read, and will be answered as such.
+            // The shard is missing or unreadable, which the read will report.
             None => Ok(()),
         }
     }
@@ -100,14 +101,14 @@ impl ShardService {
     }
 
     async fn receive(&self, caller: Caller, mut parts: Streaming<PutRequest>) -> Result<PutReply, ApiError> {
-        // One client alone does not keep all others waiting, however slowly it sends.
+        // The per-caller limit keeps one slow client from blocking all others.
         let own = self.places_of(&caller);
         let _own = own.acquire().await.map_err(internal)?;
         let Some(put_request::Part::Open(open)) = next_part(&mut parts).await? else {
             return Err(ApiError::Invalid("an upload begins with the shard's header".into()));
         };
         let (header, session) = self.admit(&caller, &open).await?;
-        // Nodes send little, each within a bound of its own: exports do not wait behind a night's backups.
+        // Nodes send little and have their own limits. Exports must not queue behind backups.
         let _place = match &caller {
             Caller::Client(_) => Some(self.puts.acquire().await.map_err(internal)?),
             Caller::Node(_) => None,
@@ -141,8 +142,8 @@ impl ShardService {
             }
             put.write(frame).await.map_err(to_api)?;
         }
-        // It is stored whether or not the caller waits for the answer, and so it counts; unless nobody here can tell what is
-        // committed.
+        // The shard is stored even if the caller disconnects, so count it in the task. Do not count
+        // while the replica is catching up and cannot tell what is committed.
         let counts = !self.at_work()?.consensus.is_learning();
         let storing = task::spawn(async move {
             put.finish().await.inspect(|_| {
@@ -154,7 +155,7 @@ impl ShardService {
         storing.instrument(trace::step("make shard durable")).await.map_err(internal)?.map_err(to_api)
     }
 
-    /// The header of an upload that may go on, and the session it is for.
+    /// Validates and authorises an upload. Returns its header and session.
     async fn admit(
         &self,
         caller: &Caller,
@@ -164,7 +165,7 @@ impl ShardService {
             true => None,
             false => Some(SessionId::from_slice(&open.session)?),
         };
-        // A node uploads what it has rebuilt, a client what it backs up.
+        // Clients upload under a session, nodes without one.
         if session.is_some() != matches!(caller, Caller::Client(_)) {
             return Err(ApiError::Denied(format!(
                 "{caller} may not store a shard {} a session",
@@ -176,12 +177,12 @@ impl ShardService {
         if header.cluster != self.cluster {
             return Err(ApiError::Invalid(format!("the shard belongs to cluster {}", header.cluster)));
         }
-        // A client that could lay down exports could have a catalogue of its own making rebuilt.
+        // A client that could store exports could have a forged catalogue recovered.
         if header.repo == EXPORT_REPO && !matches!(caller, Caller::Node(_)) {
             return Err(ApiError::Denied(format!("{caller} may not store exports of the catalogue")));
         }
         self.gate.check(caller, Right::Add, Reach::Repo(header.repo)).await?;
-        // A sound shard is never replaced: with other bytes under its name, repair could not put the recorded ones here.
+        // A good shard is never replaced, so wrong content under this id would block its repair.
         let view = shared.view().map_err(internal)?;
         let known = view.pack_of_stripe(header.id.stripe).map_err(internal)?;
         let recorded = known.as_ref().and_then(|pack| pack.stripe.shards.get(usize::from(header.id.index)));
@@ -196,13 +197,13 @@ impl ShardService {
         checked.map(|()| (header, session))
     }
 
-    /// While it is kept, a client is being served.
+    /// Returns a guard that throttles repair, if the caller is a client.
     fn served(&self, caller: &Caller) -> Option<Served> {
         let shared = self.shared.as_ref().filter(|_| matches!(caller, Caller::Client(_)))?;
         Some(shared.foreground.serve())
     }
 
-    /// What is needed to take shards in.
+    /// The components for writing, or an error if the service is read-only.
     fn at_work(&self) -> Result<&Arc<Shared>, ApiError> {
         let frozen = || ApiError::Unreachable("this node is under recovery and takes no shards".into());
         self.shared.as_ref().ok_or_else(frozen)
@@ -214,7 +215,7 @@ impl ShardService {
         Ok(pieces.map(|piece| Ok(SumReply { piece: piece.map_err(source_failed)? })).boxed())
     }
 
-    /// The build ends if nobody listens to its progress any more.
+    /// Starts a rebuild, which is cancelled if the caller disconnects.
     fn build(&self, request: BuildRequest) -> Result<Answers<BuildReply>, ApiError> {
         let (shared, order) = (self.at_work()?.clone(), BuildOrder::try_from(request)?);
         Ok(ask::answers(|told| async move {
@@ -226,8 +227,8 @@ impl ShardService {
         }))
     }
 
-    /// Opens a shard and answers with its sums first, then with the checked blocks. Blocks are read as the network takes
-    /// them, so a slow reader holds one piece and no more.
+    /// Streams a shard's checksums, then its verified blocks. Blocks are read with backpressure, so
+    /// a slow reader holds only one piece in memory.
     async fn send(
         &self,
         caller: &Caller,
@@ -257,7 +258,7 @@ fn progress(part: build_reply::Part) -> BuildReply {
     BuildReply { part: Some(part) }
 }
 
-/// A source failed: another choice of sources may do.
+/// Reports a failed source as retryable, since other sources may work.
 fn source_failed(error: ShardError) -> ApiError {
     ApiError::Unreachable(error.to_string())
 }
@@ -282,7 +283,7 @@ async fn next_blocks(
     Ok(next.map(|blocks| (reply(blocks), reader)))
 }
 
-/// Says what failed, and notes a shard that should be here and whole.
+/// Converts a store error, and marks a missing or corrupt shard as a suspect.
 fn noted(reports: &Reports, id: ShardId, error: StoreError) -> ApiError {
     if matches!(error, StoreError::Missing(_) | StoreError::Corrupt(..)) {
         reports.suspect_asked(id);
@@ -304,12 +305,13 @@ fn to_api(error: StoreError) -> ApiError {
     }
 }
 
-/// How long an upload may hold its place, also if it trickles. Of a large one a stall is noticed sooner.
+/// The total timeout of an upload, which bounds how long a trickling one holds its slot. The frame
+/// timeout detects a stall in a large upload sooner.
 fn time_for(payload_len: u64) -> Duration {
     Duration::from_millis(2 * SHARD_STALL_MS + payload_len / PUT_BYTES_PER_MS_MIN)
 }
 
-/// The next part of an upload; a client that stalls loses its place to others.
+/// Receives the next part of an upload. A stalled client times out and frees its slot.
 async fn next_part(parts: &mut Streaming<PutRequest>) -> Result<Option<put_request::Part>, ApiError> {
     let next = tokio::time::timeout(Duration::from_millis(FRAME_MS), parts.message()).await;
     match next {
@@ -328,7 +330,7 @@ impl shards_server::Shards for ShardService {
     type GetStream = Replies;
 
     async fn put(&self, request: Request<Streaming<PutRequest>>) -> Result<Response<PutReply>, Status> {
-        // Which repository it is for stands in the first message.
+        // The repository is authorised later, from the first message.
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         answer(self.receive(caller, request.into_inner()).await)
     }

@@ -1,5 +1,6 @@
-//! What operators ask about the topology: what a change would do, to stage it, to enact it. Any node answers: it looks at a
-//! confirmed view, and the command is refused if the epoch has moved since.
+//! Topology calls: plan, stage and apply changes, and migrate regions. Any node can serve them. It
+//! validates against a linearizable view, and the command is refused if the topology epoch has
+//! changed since.
 
 use super::auth::carry_out;
 use super::internal;
@@ -25,7 +26,7 @@ use farshore_proto::wire::{
 };
 use std::collections::BTreeMap;
 
-/// Looks, and changes nothing.
+/// Previews changes without applying them.
 pub async fn plan(shared: &Shared, request: PlanTopologyRequest) -> Result<PlanTopologyReply, ApiError> {
     let asked = changes_of(request.changes)?;
     let added: Vec<NodeRecord> =
@@ -45,7 +46,7 @@ pub async fn plan(shared: &Shared, request: PlanTopologyRequest) -> Result<PlanT
     Ok(found.into_wire(intent.epoch, changes))
 }
 
-/// Replaces what is staged.
+/// Replaces the staged changes.
 pub async fn stage(
     shared: &Shared,
     caller: Caller,
@@ -56,7 +57,7 @@ pub async fn stage(
     done(shared, caller, epoch, Command::StageTopology { request: token, epoch, changes }).await
 }
 
-/// Enacts, if nothing speaks against it.
+/// Validates and applies changes.
 pub async fn apply(
     shared: &Shared,
     caller: Caller,
@@ -65,7 +66,7 @@ pub async fn apply(
     let (token, epoch) = (token(&request.request)?, request.epoch);
     let view = confirmed(shared).await?;
     let intent = view.intent().map_err(internal)?;
-    // Asked again after the answer was lost: what was staged is gone, and the command is known by its number.
+    // A retry after a lost reply: the staged changes are gone, but the request id identifies it.
     let again = intent.epoch.checked_sub(1) == Some(epoch) && intent.request == token;
     let changes = if request.staged { intent.staged } else { changes_of(request.changes)? };
     if !again && intent.epoch != epoch {
@@ -92,7 +93,7 @@ pub async fn apply(
     done(shared, caller, epoch, Command::ChangeTopology { request: token, epoch, changes }).await
 }
 
-/// Empties a region into another, if nothing speaks against it.
+/// Validates and starts the migration of one region to another.
 pub async fn migrate(
     shared: &Shared,
     caller: Caller,
@@ -115,7 +116,7 @@ pub async fn migrate(
     done(shared, caller, epoch, Command::Migrate { request: token, epoch, from, to, cold }).await
 }
 
-/// Ends a migration; what has moved stays where it is.
+/// Cancels a migration. Shards that have already moved stay where they are.
 pub async fn cancel_migration(
     shared: &Shared,
     caller: Caller,
@@ -125,7 +126,7 @@ pub async fn cancel_migration(
     done(shared, caller, epoch, Command::EndMigration { request: token, epoch, from, keep: true }).await
 }
 
-/// The two regions, if a migration is meant.
+/// Parses the source and target regions; `None` if both are empty.
 fn moved_of(from: &str, to: &str) -> Result<Option<(Region, Region)>, ApiError> {
     match (from, to) {
         ("", "") => Ok(None),
@@ -133,14 +134,14 @@ fn moved_of(from: &str, to: &str) -> Result<Option<(Region, Region)>, ApiError> 
     }
 }
 
-/// Every node of a region that can be emptied.
+/// A drain for each node of the region that is neither lost nor retired.
 fn leaving(view: &View, from: &Region) -> Result<Vec<Change>, ApiError> {
     let nodes = view.nodes().map_err(internal)?.into_iter();
     let here = nodes.filter(|node| node.region == *from);
     Ok(here.filter(|node| node.state.counts()).map(|node| Change::Drain(node.id)).collect())
 }
 
-/// What speaks against emptying one region into another, besides what speaks against each drain.
+/// Reasons to refuse a migration, in addition to those for each drain.
 fn no_way(nodes: &[NodeRecord], preview: &Preview, (from, to): &(Region, Region)) -> Vec<String> {
     let mut refused = Vec::new();
     if !nodes.iter().any(|node| node.region == *from && node.state.counts()) {
@@ -155,8 +156,9 @@ fn no_way(nodes: &[NodeRecord], preview: &Preview, (from, to): &(Region, Region)
         let leaves = preview.links.iter().filter(|((begin, _), _)| begin == from);
         leaves.filter(|((_, end), _)| (end == to) == arrives).map(|(_, bytes)| bytes).sum::<u64>()
     };
-    // Stripes of which a shard was made anew there already cannot put as many there: the rest goes elsewhere, as in a drain. Where
-    // that is more than two thirds of it, it is the wrong region or has too few nodes.
+    // A stripe that already has shards in the target region may not fit there, and the rest goes
+    // elsewhere, as in a drain. If that is over two thirds of the data, the target is wrong or too
+    // small.
     let astray = bytes(false);
     if astray > 2 * bytes(true) && refused.is_empty() {
         refused.push(format!(
@@ -195,7 +197,7 @@ fn changes_of(changes: Vec<TopologyChange>) -> Result<Vec<Change>, ApiError> {
     list(changes, TOPOLOGY_CHANGES_MAX, "changes", Change::try_from)
 }
 
-/// What was found out about some changes.
+/// The predicted effect of topology changes, and the reasons to refuse them.
 struct Found {
     nodes: Vec<NodeRecord>,
     preview: Preview,
@@ -204,7 +206,8 @@ struct Found {
     price_micros: u64,
 }
 
-/// `recode`: what is too wide for the nodes that stay may be coded anew, as it is whenever a region moves.
+/// Evaluates changes against all packs. With `recode`, packs too wide for the remaining nodes may
+/// be re-encoded. A migration always allows that.
 async fn look(
     shared: &Shared,
     view: &View,
@@ -221,7 +224,7 @@ async fn look(
     for (repo, policy) in &promised {
         let known = policies.entry(*policy).or_default();
         known.0 += 1;
-        // A name or two is enough to know which are meant.
+        // Two names are enough for the message.
         if known.1.len() < 2 {
             known.1.extend(view.repo(*repo).map_err(internal)?.map(|repo| repo.name.to_string()));
         }
@@ -246,7 +249,7 @@ async fn look(
         names.insert(policy, some);
     }
     let mut refused = why_not(&nodes, changes, &preview, recode);
-    // What others are emptied for speaks against no other change.
+    // Weakening caused by earlier drains does not block other kinds of change.
     let empties = moved.is_some() || changes.iter().any(|change| matches!(change, Change::Drain(_)));
     for (repo, packs) in preview.weakened.iter().filter(|_| empties) {
         let repo = view.repo(*repo).map_err(internal)?;
@@ -276,7 +279,8 @@ async fn look(
     Ok(Found { nodes, preview, policies: looked, refused, price_micros })
 }
 
-/// Copies that repair would have count again if their lost nodes came back, of packs that cannot be read without them.
+/// Counts condemned copies on the nodes to be removed whose packs are unreadable without them.
+/// Repair would reclaim these copies if the nodes returned.
 fn last_copies(view: &View, nodes: &[NodeRecord], changes: &[Change]) -> Result<u64, CatalogueError> {
     let answers = |id| nodes.iter().any(|node| node.id == id && node.state.answers());
     let removed = changes.iter().filter(|change| matches!(change, Change::Remove(_)));
@@ -302,7 +306,7 @@ fn name_of(nodes: &[NodeRecord], change: Change) -> String {
     node.map_or_else(|| change.node().to_string(), |node| node.name.to_string())
 }
 
-/// What speaks against single changes, and what cannot be moved.
+/// Reasons to refuse individual changes, and shards that cannot be moved.
 fn why_not(nodes: &[NodeRecord], changes: &[Change], preview: &Preview, recode: bool) -> Vec<String> {
     let mut refused = Vec::new();
     for change in changes {
@@ -347,8 +351,8 @@ fn why_not(nodes: &[NodeRecord], changes: &[Change], preview: &Preview, recode: 
     refused
 }
 
-/// Regions whose nodes cannot take what they would get. They count together: repair passes over a node that is full, and its
-/// neighbours get what it was meant to.
+/// Names the regions that lack the capacity for the shards they would receive. Capacity is summed
+/// per region, because repair skips a full node and uses its neighbours.
 fn no_room(nodes: &[NodeRecord], changes: &[Change], preview: &Preview) -> Vec<String> {
     let stays =
         |node: &&NodeRecord| node.takes_shards() && changes.iter().all(|change| change.node() != node.id);
@@ -367,7 +371,8 @@ fn no_room(nodes: &[NodeRecord], changes: &[Change], preview: &Preview) -> Vec<S
     .collect()
 }
 
-/// The other way out, if nodes that stay do not answer: they get no shards and no vote while they are silent.
+/// The advice to wait for unreachable nodes, if any remain. They get no shards and no vote until
+/// they return.
 fn or_wait(nodes: &[NodeRecord], changes: &[Change]) -> String {
     let silent = |node: &&NodeRecord| matches!(node.state, NodeState::Suspect | NodeState::Down);
     let stays = |node: &&NodeRecord| changes.iter().all(|change| change.node() != node.id);
@@ -375,7 +380,7 @@ fn or_wait(nodes: &[NodeRecord], changes: &[Change]) -> String {
     if names.is_empty() { String::new() } else { format!(", or wait for {}, silent now", names.join(", ")) }
 }
 
-/// Policies that can be kept now and could not be then.
+/// Names the policies that can be met now but not after the changes.
 fn broken(policies: &BTreeMap<Policy, (u64, Outlook)>, names: &BTreeMap<Policy, Vec<String>>) -> Vec<String> {
     let mut refused = Vec::new();
     for (policy, (count, seen)) in policies {
@@ -437,7 +442,7 @@ fn strength(strength: Strength) -> PackStrength {
     PackStrength { at_target, spare, spare_after_region }
 }
 
-/// A link as the wire gives it.
+/// Converts a link's traffic to its wire form.
 pub(super) fn link_bytes(((from, to), bytes): ((Region, Region), u64)) -> LinkBytes {
     LinkBytes { from: from.into(), to: to.into(), bytes }
 }
@@ -489,11 +494,12 @@ mod tests {
         assert_eq!(count(Change::Remove), [1, 0, 0, 1]);
     }
 
-    /// Only a migration looked at the room that is left: nodes were drained for weeks into others that were full.
+    /// A drain, like a migration, must check the capacity of the remaining nodes.
     #[test]
     fn nobody_is_emptied_into_nodes_that_have_no_room() {
         let nodes: Vec<_> = (1..4).map(|id| node(id, "p/a", NodeState::Up)).collect();
-        // Each offers one byte, and the second would get two. The third has more already and gets nothing, or has room.
+        // Each node has a capacity of one byte, and the second would get two. The third is either
+        // over capacity already or empty.
         let refused = |third| {
             let stored = [(NodeId(1), (1, 0)), (NodeId(2), (1, 2)), (NodeId(3), third)].into();
             let preview = Preview { stored, ..Preview::default() };
@@ -504,7 +510,7 @@ mod tests {
         assert_eq!(refused((0, 0)), Vec::<String>::new());
     }
 
-    /// One shard that had been made anew in the new region kept the old one from being left.
+    /// A shard that was already rebuilt in the target region must not block the migration.
     #[test]
     fn a_region_moves_although_some_shards_go_elsewhere() {
         let regions = ["p/a", "p/b", "p/c"];
@@ -517,7 +523,7 @@ mod tests {
         assert_eq!([(9, 0), (9, 1), (9, 10), (1, 9), (0, 9)].map(refused), [0, 0, 0, 1, 1]);
     }
 
-    /// A node that was silent for a moment had its operator told to buy another.
+    /// The message must mention a briefly unreachable node, not only advise adding another.
     #[test]
     fn silent_nodes_are_named_before_new_ones_are_bought() {
         let states = [NodeState::Up, NodeState::Suspect, NodeState::Down, NodeState::Lost];

@@ -1,5 +1,6 @@
-//! What clients have stored on this node and no pack on record names here. Quotas count packs as they are committed, so
-//! whoever may add could fill the node with shards that never will be. Known in memory only: a restart begins at nothing.
+//! Limits the uncommitted data that each client may store on this node. Quotas count only committed
+//! packs, so a client could otherwise fill the node with shards that it never commits. The counts
+//! are in memory and reset on restart.
 
 use farshore_core::id::ShardId;
 use farshore_core::limits::{SHARD_BLOCK_BYTES, UNCOMMITTED_BYTES_MAX};
@@ -10,31 +11,32 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Mutex, MutexGuard};
 
-/// Uploads looked at again for each new one, so that those that were committed leave faster than others come.
+/// Uploads rechecked for each new one, so that committed uploads leave faster than new ones arrive.
 const LOOKS: usize = 16;
 
-/// Uploads of each client.
+/// The uncommitted uploads of each client.
 #[derive(Default)]
 pub struct Uncommitted(Mutex<BTreeMap<Caller, Uploads>>);
 
 #[derive(Default)]
 struct Uploads {
     lens: BTreeMap<ShardId, u64>,
-    /// Their sum.
+    /// The sum of `lens`.
     bytes: u64,
-    /// The last one that was looked at again.
+    /// Round-robin cursor for rechecks.
     looked: Option<ShardId>,
 }
 
 impl Uncommitted {
-    /// Notes what was stored. A shard that is sent once more counts once, and what nodes send is on record.
+    /// Records a stored shard. A repeated upload counts once, and uploads by nodes do not count.
     pub fn add(&self, caller: Caller, shard: ShardId, len: u64) {
         if matches!(caller, Caller::Client(_)) {
             self.callers().entry(caller).or_default().add(shard, len);
         }
     }
 
-    /// Refuses a caller that has too much here. `is_orphan` says whether a shard is still here and not on record.
+    /// Denies a caller that has reached the limit. `is_orphan` tells whether a shard is still
+    /// stored and uncommitted.
     pub fn check(
         &self,
         caller: &Caller,
@@ -44,7 +46,7 @@ impl Uncommitted {
             return Ok(());
         }
         let mut settled = Vec::new();
-        // Without the lock: looking takes a while, and others are let in meanwhile.
+        // Recheck without the lock, so that other uploads can proceed.
         for (owner, shard) in self.due(caller) {
             if !is_orphan(shard)? {
                 settled.push((owner, shard));
@@ -61,7 +63,8 @@ impl Uncommitted {
         if bytes < UNCOMMITTED_BYTES_MAX {
             return Ok(());
         }
-        // As with a quota: the client turns to other nodes, and tells its user why if none takes the shard.
+        // As with a quota, the client tries other nodes and shows this message if none accepts the
+        // shard.
         let bytes = Bytes(bytes);
         Err(ApiError::Denied(format!(
             "{caller} has stored {bytes} on this node that no backup has committed; there is room again once they are committed \
@@ -69,10 +72,11 @@ impl Uncommitted {
         )))
     }
 
-    /// Uploads whose turn it is to be looked at again: some of this caller's, and some of another's.
+    /// The uploads to recheck next: some of this caller's and some of another's.
     fn due(&self, caller: &Caller) -> Vec<(Caller, ShardId)> {
         let mut callers = self.callers();
-        // Whoever has gone for good does not ask again: the neighbour clears up for him.
+        // A client that never returns would keep its entries, so each caller also rechecks the next
+        // one's.
         let after = callers.range::<Caller, _>((Excluded(caller), Unbounded)).next();
         let next = after.or_else(|| callers.first_key_value()).map(|(next, _)| next.clone());
         let mut due = Vec::new();
@@ -91,13 +95,13 @@ impl Uncommitted {
 
 impl Uploads {
     fn add(&mut self, shard: ShardId, len: u64) {
-        // The smallest takes a file and a place in here.
+        // Even the smallest shard costs a file and an entry here.
         let len = len.max(SHARD_BLOCK_BYTES as u64);
         let before = self.lens.insert(shard, len).unwrap_or(0);
         self.bytes = self.bytes + len - before;
     }
 
-    /// Some to be looked at again, each in its turn.
+    /// The next uploads to recheck, round-robin.
     fn due(&mut self) -> Vec<ShardId> {
         let after = self.looked.map_or(Unbounded, Excluded);
         let in_turn = self.lens.range((after, Unbounded)).chain(&self.lens).map(|(shard, _)| *shard);
@@ -131,7 +135,7 @@ mod tests {
     #[test]
     fn who_commits_nothing_is_refused_and_who_commits_is_not() {
         let (uploads, thief, honest) = (Uncommitted::default(), client("thief"), client("honest"));
-        // What the thief sends has index 1 and is never committed.
+        // The thief's shards have index 1 and are never committed.
         let swept = Cell::new(false);
         let is_orphan = |shard: ShardId| Ok(shard.index == 1 && !swept.get());
         let mut taken = 0;
@@ -140,7 +144,7 @@ mod tests {
             uploads.add(honest.clone(), shard(n, 0), LEN);
             match uploads.check(&thief, is_orphan) {
                 Ok(()) => {
-                    // A line that breaks before the answer makes a client send it again.
+                    // A client retries if the connection breaks before the reply.
                     (0..3).for_each(|_| uploads.add(thief.clone(), shard(n, 1), LEN));
                     taken += LEN;
                 }

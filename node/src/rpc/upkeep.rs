@@ -1,4 +1,5 @@
-//! What operators ask of the cluster's own work: limits of it, and records of what was read again after it was moved.
+//! Calls for maintenance settings (`Upkeep` on the wire) and for the verification records of moved
+//! data.
 
 use super::ask::Told;
 use super::auth::carry_out;
@@ -12,20 +13,20 @@ use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire;
 
-/// The limits that stand.
+/// Returns the current maintenance settings.
 pub async fn get(shared: &Shared) -> Result<wire::Upkeep, ApiError> {
     shared.consensus.read_index().await?;
     Ok(shared.view().map_err(internal)?.upkeep().map_err(internal)?.into())
 }
 
-/// Sets all of them at once.
+/// Replaces all maintenance settings.
 pub async fn set(shared: &Shared, caller: Caller, request: wire::Upkeep) -> Result<wire::Upkeep, ApiError> {
     let command = Command::SetUpkeep { upkeep: request.try_into()? };
     carry_out(shared, caller, command).await?;
     get(shared).await
 }
 
-/// Every record that is kept.
+/// Lists the verification records, and the subjects that still have stripes to verify.
 pub async fn list(shared: &Shared) -> Result<wire::ListVerificationsReply, ApiError> {
     shared.consensus.read_index().await?;
     let view = shared.view().map_err(internal)?;
@@ -67,7 +68,7 @@ fn record(view: &View, number: u64, row: &Verification) -> Result<wire::Verifica
     })
 }
 
-/// Goes over the stripes of a record; with `read`, every shard of theirs is read whole by its holder.
+/// Checks the stripes of a verification record. With `read`, every holder re-reads its shard.
 pub async fn check(
     shared: &Shared,
     request: wire::CheckVerificationRequest,
@@ -82,7 +83,7 @@ pub async fn check(
     found.record = Some(record(&view, number, &row)?);
     let (mut after, mut looked) = (None, 0);
     loop {
-        // Each page from the newest view: reading may take long.
+        // Use a new view for each page, because reading may take long.
         let view = shared.view().map_err(internal)?;
         let page = view.verified_stripes(number, after, STRIPES_PER_PAGE).map_err(internal)?;
         for (no, stripe) in &page {
@@ -110,10 +111,11 @@ pub async fn check(
     Ok(wire::CheckVerificationProgress { looked, total: row.stripes, found: Some(found) })
 }
 
-/// Stripes of a record looked at between two views.
+/// Stripes checked per view.
 const STRIPES_PER_PAGE: usize = 64;
 
-/// Shards that were just read whole, or that lie on nodes that count.
+/// Counts the shards that pass verification or, without `read`, that are on nodes neither lost nor
+/// retired.
 async fn good(shared: &Shared, view: &View, pack: &PackRecord, read: bool) -> Result<u64, CatalogueError> {
     if read {
         return Ok(good_shards(shared, view, pack).await?.count_ones().into());

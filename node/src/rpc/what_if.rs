@@ -1,5 +1,6 @@
-//! What would be without some nodes: feeds the planner page by page from one view and puts its answer on the wire. Changes
-//! nothing. The computing is done beside the loop, so that a look at millions of packs leaves the node to others.
+//! Predicts the effect of losing some nodes, by feeding the planner page by page from one view. It
+//! changes nothing. The computation runs on the compute pool, so that millions of packs do not
+//! stall the node.
 
 use super::ask::Told;
 use super::internal;
@@ -25,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Looks, and tells how far it is.
+/// Runs the analysis, reporting progress.
 pub async fn look(
     shared: &Shared,
     request: WhatIfRequest,
@@ -64,8 +65,8 @@ pub async fn look(
     Ok(WhatIfProgress { looked, total, reply: Some(reply) })
 }
 
-/// Whether this node leads and a majority says so: then the next view has all that was acknowledged before. Without it the
-/// answer is given all the same: a disaster is when it is asked for.
+/// Whether a quorum confirms this node as leader in time, so that the next view is up to date.
+/// Callers reply even without that, because these calls matter most during an outage.
 pub async fn confirm(shared: &Shared) -> bool {
     let limit = Duration::from_millis(STATUS_CONFIRM_MS);
     let confirm = tokio::time::timeout(limit, shared.consensus.read_index_leading());
@@ -101,7 +102,7 @@ async fn look_at_packs(
     Ok(scan)
 }
 
-/// Live sets are read only if there is something that they may lack.
+/// Feeds the snapshots to the scan. Live sets are read only if some chunks would be unreadable.
 async fn look_at_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan) -> Result<(), ApiError> {
     let with_live = scan.has_holes();
     let (mut after, mut more) = (None, true);
@@ -117,7 +118,7 @@ async fn look_at_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan
     Ok(())
 }
 
-/// What disks have left, as their nodes have told this leader.
+/// The free disk space that each node has reported to this leader.
 fn free_of(shared: &Shared, nodes: &[NodeRecord]) -> BTreeMap<NodeId, u64> {
     let now = Instant::now();
     let free = |node: &NodeRecord| Some((node.id, shared.health.of(node.id, node.state, now).load?.free));
@@ -156,7 +157,7 @@ fn reply_of(
     }
 }
 
-/// Packs by spare shards, ascending.
+/// Converts pack counts by redundancy margin to their wire form, in ascending order.
 pub fn spare(counts: &BTreeMap<i64, Count>) -> Vec<SpareCount> {
     let row = |(spare, count): (&i64, &Count)| SpareCount {
         spare: *spare as i32,

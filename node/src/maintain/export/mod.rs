@@ -1,6 +1,6 @@
-//! Makes an export of the catalogue: codes it into the shard stores of all nodes, for the day on which every replica is
-//! lost. It is recorded when all of it is durable; what is not recorded may still be found by a rebuild, since each part
-//! says what it is. When one is made is `schedule.rs`.
+//! Exports the catalogue to the shard stores of all nodes, erasure coded, for recovery after the
+//! loss of every replica. An export is recorded once all its parts are durable. Each part describes
+//! itself, so recovery can also find unrecorded exports. `schedule` decides when to export.
 
 pub mod schedule;
 
@@ -20,12 +20,12 @@ use farshore_core::scatter::{floor_holds, scatter};
 use farshore_core::stripe::{Coding, shards_of};
 use std::time::Duration;
 
-/// How long making a whole export may take, with so many packs in the catalogue.
+/// The timeout of a full export of a catalogue with this many packs.
 pub fn time_to_make(packs: u64) -> Duration {
     Duration::from_millis(EXPORT_MAKE_MS) + Duration::from_micros(packs * EXPORT_MAKE_PACK_US)
 }
 
-/// Makes an export and records it.
+/// Writes an export and records it in the catalogue.
 pub async fn make(shared: &Shared, what: Export) -> Result<ExportRecord, WorkFailed> {
     let made = async {
         match what {
@@ -33,7 +33,7 @@ pub async fn make(shared: &Shared, what: Export) -> Result<ExportRecord, WorkFai
             Export::Increment { from } => increment(shared, from).await,
         }
     };
-    // What is recorded later than this may have been taken for left over (`orphans.rs`).
+    // After this timeout, `gc/orphans.rs` may treat the parts as orphans.
     let packs = if what == Export::Base { shared.view()?.counts().packs } else { 0 };
     let made = tokio::time::timeout(time_to_make(packs), made).await;
     let export = made.map_err(|_| WorkFailed("the export takes too long".into()))??;
@@ -55,8 +55,8 @@ async fn base(shared: &Shared) -> Result<ExportRecord, WorkFailed> {
     sending.end().await
 }
 
-/// The pages of an image. They end in an error unless their rows add up to its state hash, so an
-/// export that a recovery would refuse gets no last part and is never recorded.
+/// The pages of a catalogue snapshot. They end in an error unless the rows match the state hash, so
+/// an export that recovery would refuse gets no last part and is never recorded.
 struct VerifiedPages {
     writer: ImageWriter,
     hash: StateHash,
@@ -96,12 +96,12 @@ async fn increment(shared: &Shared, from: u64) -> Result<ExportRecord, WorkFaile
     sending.end().await
 }
 
-/// An export on its way.
+/// An export in progress.
 struct Sending<'a> {
     shared: &'a Shared,
     scheme: Scheme,
     candidates: Vec<Candidate>,
-    /// Single nodes whose loss each part must survive.
+    /// Number of node failures that each part must survive.
     floor: u8,
     header: PartHeader,
     builder: PartBuilder,
@@ -109,7 +109,7 @@ struct Sending<'a> {
 }
 
 impl<'a> Sending<'a> {
-    /// An export of what `view` shows: all of it, or what came after entry `from`.
+    /// Starts an export of `view`: a full one, or an increment of the entries after `from`.
     fn begin(shared: &'a Shared, view: &View, from: Option<u64>) -> Result<Self, WorkFailed> {
         let (candidates, scheme) = export_layout(candidates(&view.nodes()?));
         let export = ExportId(random(shared.host.entropy.as_ref()));
@@ -140,7 +140,7 @@ impl<'a> Sending<'a> {
         Ok(Sending { shared, scheme, floor, header, builder: PartBuilder::default(), record, candidates })
     }
 
-    /// Sends the part that is full.
+    /// Sends the current part if it is full.
     async fn make_room(&mut self) -> Result<(), WorkFailed> {
         if self.builder.is_full(self.header.number) { self.send(false).await } else { Ok(()) }
     }
@@ -165,7 +165,7 @@ impl<'a> Sending<'a> {
             shards_of(coding, pack, part).map(|puts| (pack, puts))
         });
         let (pack, puts) = coded.await?;
-        // Any third of the nodes is to be enough, wherever they are.
+        // One shard per node, so that any third of the nodes is enough, whatever their regions.
         let (shards, per_node) = (self.shared.shards.as_ref(), 1);
         let sent = scatter(shards, &self.shared.reached, per_node, &self.candidates, &puts).await;
         if !floor_holds(&sent.shards, scheme, self.floor) {

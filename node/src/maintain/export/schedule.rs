@@ -1,6 +1,7 @@
-//! When the leader exports the catalogue: on a schedule (`plan/export.rs`), when an operator asks, and before packs are
-//! dropped. One worker makes them all, so that nobody's impatience cuts one off half way. A whole catalogue may take long;
-//! increments go on beside it, since what is in none of them is what the loss of every replica would take.
+//! Decides when the leader exports the catalogue: on a schedule (`plan/export.rs`), on request, and
+//! before packs are dropped. One worker runs all exports, so a caller that disconnects cannot
+//! interrupt one. Increments continue during a long full export, because unexported changes would
+//! be lost with the replicas.
 
 use crate::maintain::Shared;
 use crate::maintain::export::make;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-/// What is wanted of the worker, and how it stands.
+/// Requests to the export worker, and its status. Clones share both.
 #[derive(Default)]
 pub struct Exports {
     wanted: Mutex<Wanted>,
@@ -25,38 +26,39 @@ pub struct Exports {
 
 #[derive(Default)]
 struct Wanted {
-    /// An export that reaches this entry, whether or not its time has come.
+    /// Export at least up to this log index, regardless of the schedule.
     up_to: u64,
-    /// Who waits for a whole export.
+    /// Callers that wait for a full export.
     base: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
     standing: ExportStanding,
 }
 
-/// How far the exports are behind.
+/// How far the exports lag behind the catalogue.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ExportStanding {
-    /// Since when something has not been exported; `None` if all is.
+    /// Since when there have been unexported changes; `None` if there are none.
     pub behind_since: Option<Instant>,
-    /// Why the last one failed, if it did.
+    /// The error of the last export, if it failed.
     pub failed: Option<String>,
-    /// Since when each whole one has failed, if more than one did, and why the last.
+    /// If several full exports have failed in a row: the time of the first failure and the last
+    /// error.
     pub bases_fail: Option<(Instant, String)>,
 }
 
 impl ExportStanding {
-    /// A look has shown whether there is something to export.
+    /// Records whether there are unexported changes.
     fn look(&mut self, news: bool, now: Instant) {
         self.behind_since = news.then(|| self.behind_since.unwrap_or(now));
     }
-    /// An export has ended. What came while it was made is seen by the next look.
+    /// Records the end of an export. The next poll sees changes made while it ran.
     fn end(&mut self, failed: Option<String>) {
         if failed.is_none() {
             self.behind_since = None;
         }
         self.failed = failed;
     }
-    /// A whole one has ended; `before`: when the one before it failed. Increments succeed beside them, and would have it
-    /// forgotten.
+    /// Records the end of a full export. `before` is when the previous one failed. These failures
+    /// are tracked separately because successful increments would hide them.
     fn end_base(&mut self, before: Option<Instant>, failed: Option<String>) {
         let since = self.bases_fail.take().map(|(since, _)| since).or(before);
         self.bases_fail = since.zip(failed);
@@ -64,7 +66,7 @@ impl ExportStanding {
 }
 
 impl Exports {
-    /// How far the exports are behind, if this node leads.
+    /// Returns the export status. Meaningful only on the leader.
     pub fn standing(&self) -> ExportStanding {
         self.wanted().standing.clone()
     }
@@ -74,12 +76,12 @@ impl Exports {
     }
 }
 
-/// Exports the whole catalogue now, for an operator. Whoever hangs up does not end it.
+/// Requests a full export and waits for it. The export continues if the caller disconnects.
 pub async fn export_now(shared: &Shared) -> Result<ExportRecord, WorkFailed> {
     let (send, made) = oneshot::channel();
     {
         let mut wanted = shared.exports.wanted();
-        // Who has hung up would otherwise be kept for as long as an export takes.
+        // Drop disconnected callers, which would otherwise pile up during a long export.
         wanted.base.retain(|asker| !asker.is_closed());
         wanted.base.push(send);
     }
@@ -87,7 +89,7 @@ pub async fn export_now(shared: &Shared) -> Result<ExportRecord, WorkFailed> {
     made.await.map_err(|_| WorkFailed("this node no longer leads".into()))?
 }
 
-/// Waits for an export of everything up to a log entry, unless exports are off. Cancel-safe.
+/// Waits until an export covers the log entry `index`, unless exports are disabled. Cancel-safe.
 pub async fn reach(shared: &Shared, index: u64) -> Result<(), WorkFailed> {
     if shared.timing.export_every.is_zero() {
         return Ok(());
@@ -103,42 +105,41 @@ pub async fn reach(shared: &Shared, index: u64) -> Result<(), WorkFailed> {
     Ok(())
 }
 
-/// How soon somebody who waits for an export looks for it.
+/// Polling interval while waiting for an export.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A whole catalogue on its way.
+/// A full export in progress.
 struct Base {
     made: oneshot::Receiver<Result<ExportRecord, WorkFailed>>,
-    /// Who had asked before it began.
+    /// Callers that requested it before it started.
     askers: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
     _task: Owned,
 }
 
-/// The worker.
+/// The leader's worker that runs exports.
 pub struct Exporter {
     shared: Arc<Shared>,
-    /// Entries up to this one bring nothing that is worth an export, if those before `since` do not.
+    /// The entries after `since`, up to this index, hold no change worth exporting.
     dull: u64,
     since: u64,
     base: Option<Base>,
-    /// When a whole export failed; increments have their turn for a while.
+    /// When the last full export failed. Only increments run for a while afterwards.
     base_failed: Option<Instant>,
 }
 
 impl Exporter {
-    /// Looks at once.
     pub fn new(shared: Arc<Shared>) -> Self {
         Exporter { shared, dull: 0, since: 0, base: None, base_failed: None }
     }
 
-    /// Whether the log has brought anything after entry `from`. Exports themselves are no news, or each would be a
-    /// reason for the next.
+    /// Whether the log has changes after entry `from`. The record of an export is not a change, or
+    /// each export would trigger the next.
     fn news(&mut self, from: u64, to: u64) -> Result<bool, WorkFailed> {
         if from != self.since || self.dull < from {
             (self.since, self.dull) = (from, from);
         }
         while self.dull < to {
-            // What was purged cannot be looked at; it was something.
+            // Purged entries cannot be inspected, so assume that they held changes.
             let Some(entries) = self.shared.consensus.entries(self.dull + 1)? else { return Ok(true) };
             for entry in &entries {
                 if entry.log_id.index > to {
@@ -199,14 +200,14 @@ impl Exporter {
         let shared = self.shared.clone();
         let askers = std::mem::take(&mut shared.exports.wanted().base);
         let task = Owned::spawn(async move {
-            // Nobody listens if this node has ceased to lead.
+            // The receiver is gone if this node has lost leadership.
             let _ = send.send(make(&shared, Export::Base).await);
             shared.exports.wake.notify_one();
         });
         self.base = Some(Base { made, askers, _task: task });
     }
 
-    /// Takes in how the whole export on its way has ended, if it has.
+    /// Handles the result of the running full export, if it has finished.
     fn end_base(&mut self) {
         let Some(base) = &mut self.base else { return };
         let result = match base.made.try_recv() {
@@ -235,7 +236,7 @@ fn is_news(entry: &Entry) -> bool {
     let EntryPayload::Normal(payload) = &entry.payload else { return false };
     match payload.open().map(|proposed| proposed.command) {
         Ok(Command::RecordExport { .. }) => false,
-        // That of a confirmed read names none.
+        // A linearizable read writes a `Recheck` without packs.
         Ok(Command::Recheck { packs }) => !packs.is_empty(),
         _ => true,
     }
@@ -250,7 +251,7 @@ impl Worker for Exporter {
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
         let shared = self.shared.clone();
         if shared.leading().is_none() {
-            // What was asked of a leader is for its successor to do.
+            // Pending requests are for the next leader to handle.
             (self.base, self.base_failed) = (None, None);
             *shared.exports.wanted() = Wanted::default();
             return Ok(Pace::Idle);
@@ -281,7 +282,7 @@ impl Worker for Exporter {
     }
 }
 
-/// A look costs little, and a worker that need not export looks whether it has become leader.
+/// Bounds of the polling period. Polling is cheap, and also notices when this node becomes leader.
 const LOOK_MIN: Duration = Duration::from_millis(400);
 const LOOK_MAX: Duration = Duration::from_secs(60);
 
@@ -302,7 +303,7 @@ mod tests {
         assert!(is_news(&entry(vec![PackNo(1)])) && !is_news(&entry(vec![])));
     }
 
-    /// In a cluster that is always written to every look finds something new, however soon after an export it comes.
+    /// Under constant writes every poll finds changes, however soon after an export it runs.
     #[test]
     fn a_busy_cluster_whose_exports_succeed_is_not_behind() {
         let (mut standing, start) = (ExportStanding::default(), Instant::now());
@@ -320,7 +321,7 @@ mod tests {
         assert_eq!(standing.behind_since, None);
     }
 
-    /// Nobody heard that a catalogue had become too large to be exported whole.
+    /// A catalogue that is too large for a full export must show in the status.
     #[test]
     fn whole_exports_that_fail_are_not_forgotten_for_an_increment() {
         let (mut standing, start) = (ExportStanding::default(), Instant::now());

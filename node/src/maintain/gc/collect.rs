@@ -1,7 +1,7 @@
-//! The leader's garbage collection: looks at one repository after the other, has the pure planner say what is due, and
-//! proposes it. It condemns, waits for sessions by looking again, and drops; the nodes then sweep. It never stands in a
-//! backup's way, keeps nothing that must not be forgotten, and rests between looks, so that looking takes at most a part
-//! of the leader's time however large the catalogue is.
+//! One round of garbage collection in one repository, run by the leader. The pure planner decides
+//! which packs to condemn, revive, drop or compact, and this module proposes the commands. A
+//! condemned pack is dropped in a later round, once no session can need it. Collection never blocks
+//! a backup and keeps no state that must survive a change of leader.
 
 use crate::catalogue::{PackUse, RepoUse, View};
 use crate::maintain::Shared;
@@ -25,29 +25,29 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-/// Looking takes at most about a tenth of the leader's time.
+/// The pause after a pass is this multiple of its scan time, so scans take about a tenth of the
+/// time.
 const LOOK_PAUSE_FACTOR: u32 = 10;
-/// Packs looked at before others get a turn.
+/// Packs scanned between yields.
 const PACKS_PER_LOOK: usize = 256;
-/// Rounds that one call of an operator makes at most: condemn, look again, drop, copy, and the same for what copying
-/// emptied.
+/// Maximum rounds per request: condemn, rescan, drop, compact, and again for the compacted packs.
 const ROUNDS_MAX: usize = 8;
 
-/// What operators want collected. The worker does it between its own rounds, so that nobody's impatience cuts a copy off
-/// half way.
+/// The queue of operators' requests for garbage collection. Clones share the queue. The worker runs
+/// the requests, so a caller that disconnects cannot interrupt a compaction.
 #[derive(Default)]
 pub struct Collecting {
-    /// Each with whom to tell; what is told last before that goes is how it ended.
+    /// Each repository with its progress channel. The last value sent is the final result.
     asked: Mutex<VecDeque<(RepoId, watch::Sender<Told>)>>,
     wake: Notify,
 }
 
-/// What was done so far, or why it failed; nothing before it has looked.
+/// The progress so far or the error; `None` until the first scan has finished.
 type Told = Option<Result<Collected, WorkFailed>>;
 
 impl Collecting {
-    /// The next one asked for whose operator still waits: one repository after the other, however often each is asked for.
-    /// Nothing if it is the turn of the pass over all of them, and that is due.
+    /// Takes the next request whose caller still waits, round-robin by repository. Returns `None`
+    /// if the background pass is due and has its turn.
     fn next(&self, turns: &mut Turns, is_due: bool) -> Option<(RepoId, watch::Sender<Told>)> {
         if std::mem::take(&mut turns.passes) && is_due {
             return None;
@@ -61,7 +61,7 @@ impl Collecting {
         Some(next)
     }
 
-    /// Whether an operator waits for his turn.
+    /// Whether a request is queued.
     pub fn is_asked(&self) -> bool {
         !self.asked().is_empty()
     }
@@ -71,42 +71,43 @@ impl Collecting {
     }
 }
 
-/// Whoever asks without end does not keep the garbage and the policies of others waiting.
+/// Round-robin state. It keeps a flood of requests from starving other repositories and the
+/// background pass.
 #[derive(Default)]
 struct Turns {
-    /// The repository that an operator had collected last.
+    /// The repository of the last request.
     asked: Option<RepoId>,
-    /// That was the last thing done.
+    /// The last step served a request, so the background pass goes next.
     passes: bool,
 }
 
-/// What a round found and did in one repository.
+/// What garbage collection found and did in one repository.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Collected {
-    /// What was there before.
+    /// Pack statistics before collection.
     pub totals: Totals,
     /// Packs condemned.
     pub condemned: u64,
     /// Packs dropped.
     pub dropped: u64,
-    /// Their bytes before coding.
+    /// Size of the dropped packs before erasure coding.
     pub dropped_bytes: u64,
-    /// Packs emptied into others.
+    /// Packs whose live chunks were copied into new packs.
     pub compacted: u64,
     /// Open sessions.
     pub sessions: u64,
     /// Snapshots in the trash.
     pub trash: u64,
-    /// Something was done, so that another round may find more.
+    /// Whether another round may find more to do.
     pub busy: bool,
-    /// How long the look took.
+    /// Duration of the scan.
     pub looking: Duration,
-    /// How long emptying packs took.
+    /// Duration of compaction.
     pub copying: Duration,
 }
 
 impl Collected {
-    /// Together with the rounds before: what there was is what the first of them found.
+    /// Adds the counts of earlier rounds. The totals remain those of the first round.
     fn after(self, before: Option<Collected>) -> Self {
         let Some(before) = before else { return self };
         Collected {
@@ -120,7 +121,7 @@ impl Collected {
     }
 }
 
-/// What is garbage in a repository; nothing is changed.
+/// Reports the garbage in a repository without changing anything.
 pub async fn look(view: &View, repo: RepoId, sparse_percent: u64) -> Result<Collected, WorkFailed> {
     let of = view.repo_use(repo)?;
     let (_, totals) = plan(view, &of, sparse_percent).await?;
@@ -128,8 +129,8 @@ pub async fn look(view: &View, repo: RepoId, sparse_percent: u64) -> Result<Coll
     Ok(Collected { totals, sessions: of.sessions, trash, ..Collected::default() })
 }
 
-/// Collects what can be collected at once in one repository. Whoever waits is answered in time: if there is more, or it
-/// has not ended, the answer says so, and wants to be called again.
+/// Requests collection of one repository and waits for a bounded time. If work remains, the report
+/// is `busy` and the caller should call again.
 pub async fn collect_now(shared: &Shared, repo: RepoId) -> Result<Collected, WorkFailed> {
     let (teller, told) = watch::channel(None);
     shared.collecting.asked().push_back((repo, teller));
@@ -137,17 +138,18 @@ pub async fn collect_now(shared: &Shared, repo: RepoId) -> Result<Collected, Wor
     if let Some(done) = hear(told, Duration::from_millis(COLLECT_CALL_MS)).await {
         return done;
     }
-    // Others have their turn first.
+    // The request is still queued behind others.
     let found = look(&shared.view()?, repo, shared.timing.compact_below.into()).await?;
     Ok(Collected { busy: true, ..found })
 }
 
-/// The last word, or what was done so far when the time is over; nothing if it has not begun by then.
+/// Waits for the final result, or returns the progress so far on timeout. Returns `None` if the
+/// request has not started in time.
 async fn hear(mut told: watch::Receiver<Told>, within: Duration) -> Told {
     if timeout(within, told.changed()).await.is_err() {
         return None;
     }
-    // It has begun, and may look for minutes before there is anything to tell.
+    // The request has started, but its first scan may take minutes.
     let _ = told.wait_for(Option::is_some).await;
     let is_over = timeout(within, end_of(&mut told)).await.is_ok();
     let done = told.borrow().clone();
@@ -158,7 +160,7 @@ async fn end_of(told: &mut watch::Receiver<Told>) {
     while told.changed().await.is_ok() {}
 }
 
-/// As many rounds over one repository as it takes, for as long as a call may.
+/// Runs rounds over one repository until nothing is left or the call's time is up.
 async fn collect_all(
     shared: &Shared,
     repo: RepoId,
@@ -168,7 +170,7 @@ async fn collect_all(
     let mut sum = None;
     let until = Instant::now() + Duration::from_millis(COLLECT_CALL_MS);
     for _ in 0..ROUNDS_MAX {
-        // Confirmed: an operator must not be told what an earlier state knew.
+        // A linearizable read, so that the operator gets no stale report.
         shared.consensus.read_index_leading().await?;
         let before = sum;
         let tell = |so_far: Collected| {
@@ -183,10 +185,12 @@ async fn collect_all(
     Ok(sum.unwrap_or_default())
 }
 
-/// One round over one repository: from one view, so that what is seen fits together.
-/// What is not begun in time after the look is left to the next round, so that nobody waits long for his turn. Only copying
-/// may go on, for what the pass before (`last`) has earned and while no operator waits. `waiting`: since when packs wait for
-/// an export. `tell` hears on the way what was done so far.
+/// Runs one round over one repository, planned from a single consistent view.
+///
+/// Work that has not started within a call's time after the scan is left to the next round, so that
+/// requests do not wait long. Only compaction may continue, for its `allowance` and while no
+/// request is queued. `waiting` is since when drops have waited for an export. `on_progress`
+/// receives interim reports.
 async fn collect_once(
     shared: &Shared,
     repo: RepoId,
@@ -204,7 +208,7 @@ async fn collect_once(
     drop(view);
     let looking = began.elapsed();
     let until = Instant::now() + Duration::from_millis(COLLECT_CALL_MS);
-    // What was copied out of them was so before they were condemned.
+    // Live chunks were copied out of these packs before the packs were condemned.
     let may_drop = match plan.drop.iter().filter_map(|pack| pack.condemned).max() {
         Some(condemned) => export_before_drop(shared, condemned, waiting).await,
         None => true,
@@ -250,9 +254,11 @@ async fn collect_once(
     Ok(done)
 }
 
-/// What was copied out of a pack must be known to an export before the pack goes: a catalogue rebuilt from an older one
-/// would look for its snapshots' chunks where they were. Waits for half the time of a call. `false` while there is none, but
-/// for no longer than making an increment may take: dropping may be what makes room for it.
+/// Whether packs condemned up to `index` may be dropped. An export must first record where
+/// compaction moved their chunks, or a recovered catalogue would point to deleted packs.
+///
+/// Waits for half of a call's time. Once drops have waited as long as an increment may take, they
+/// proceed without it: the export may need the space that they free.
 async fn export_before_drop(shared: &Shared, index: u64, waiting: &mut Option<Instant>) -> bool {
     let reached = timeout(Duration::from_millis(COLLECT_CALL_MS / 2), reach(shared, index)).await;
     if matches!(reached, Ok(Ok(()))) {
@@ -286,7 +292,7 @@ async fn plan(view: &View, of: &RepoUse, sparse_percent: u64) -> Result<(Garbage
     }
 }
 
-/// Commands are applied one after the other, so that each is kept short.
+/// Splits drops into small commands, because a long command delays all those after it.
 fn batches(due: &[PackUse]) -> Vec<Vec<CondemnedPack>> {
     let mut batches = Vec::<Vec<CondemnedPack>>::new();
     let mut chunks = u64::MAX;
@@ -313,7 +319,7 @@ fn counted(reply: &Reply) -> u64 {
     }
 }
 
-/// Every snapshot in the trash, and when it was put there.
+/// Lists the snapshots in the trash, with the time when each was forgotten.
 fn trash_of(view: &View, repo: RepoId) -> Result<Vec<(SnapshotId, u64)>, WorkFailed> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
@@ -328,7 +334,7 @@ fn trash_of(view: &View, repo: RepoId) -> Result<Vec<(SnapshotId, u64)>, WorkFai
     }
 }
 
-/// Forgets checkpoints that no later run of their group has replaced for long.
+/// Forgets old checkpoints that no later backup of their group has replaced.
 async fn forget_stale(shared: &Shared, view: &View, repo: RepoId) -> Result<(), WorkFailed> {
     let (mut stale, mut after) = (Vec::new(), None);
     loop {
@@ -342,14 +348,14 @@ async fn forget_stale(shared: &Shared, view: &View, repo: RepoId) -> Result<(), 
             break;
         }
     }
-    // A client may have locked one, which must not keep everything else from being collected.
+    // A client may have locked a checkpoint. That must not block the rest of the collection.
     if let Err(error) = forget(shared, repo, &stale).await {
         tracing::warn!(%repo, %error, "old checkpoints not forgotten");
     }
     Ok(())
 }
 
-/// Removes what has been in the trash for its time.
+/// Purges snapshots whose time in the trash is over. Returns whether there were any.
 async fn purge_due(shared: &Shared, view: &View, repo: RepoId) -> Result<bool, WorkFailed> {
     if view.counts().trash == 0 {
         return Ok(false);
@@ -365,14 +371,15 @@ async fn purge_due(shared: &Shared, view: &View, repo: RepoId) -> Result<bool, W
     Ok(purged > 0)
 }
 
-/// What a pass over all repositories has come to.
+/// Statistics of one pass over all repositories.
 #[derive(Clone, Copy, Default)]
 struct Pass {
     looking: Duration,
     copying: Duration,
-    /// Packs were coded anew, and somebody waits for that.
+    /// Packs were re-encoded, which an operator is waiting for.
     recoding: bool,
-    /// Repositories in which packs were emptied; if some were coded anew, only those where that is so.
+    /// Number of repositories that compacted packs. While `recoding`, only those that re-encode
+    /// count.
     copiers: u32,
 }
 
@@ -387,8 +394,8 @@ impl Pass {
         self.copiers += u32::from(if self.recoding { recodes } else { done.compacted > 0 });
     }
 
-    /// How long packs of such a repository may be copied in the next pass: a few each time would take years where there are
-    /// many, so copying fills the time for which looking rests.
+    /// A repository's time allowance for compaction in the next pass. A few packs per pass would
+    /// take years in a large repository, so compaction may use the pause between scans.
     fn share(&self, totals: &Totals) -> Duration {
         if self.recoding && totals.recode == 0 {
             return Duration::ZERO;
@@ -396,7 +403,8 @@ impl Pass {
         self.looking * LOOK_PAUSE_FACTOR / self.copiers.max(1)
     }
 
-    /// The rest after a pass that took so long; half of the time if somebody waits.
+    /// The pause after a pass that lasted `took`. During re-encoding it is at most as long as the
+    /// pass.
     fn rest(&self, took: Duration, every: Duration) -> Duration {
         if self.recoding {
             return took.min(every);
@@ -406,24 +414,23 @@ impl Pass {
     }
 }
 
-/// The leader's worker.
+/// The leader's garbage collection worker.
 pub struct Collect {
     shared: Arc<Shared>,
     after: Option<RepoId>,
     began: Instant,
-    /// The next pass does not begin before.
+    /// Earliest start of the next pass.
     rests_until: Instant,
-    /// This pass, and the one before.
+    /// The current pass; `last` is the previous one.
     pass: Pass,
     last: Pass,
-    /// Since when packs wait for an export before they are dropped.
+    /// Since when drops have waited for an export.
     waiting: Option<Instant>,
     retain: Retain,
     turns: Turns,
 }
 
 impl Collect {
-    /// A worker that begins with the first repository.
     pub fn new(shared: Arc<Shared>) -> Self {
         Collect {
             shared,
@@ -438,7 +445,8 @@ impl Collect {
         }
     }
 
-    /// A node that has retired sweeps nothing any more; what was condemned on it is forgotten, and may be very much.
+    /// Marks the condemned copies of retired nodes as swept, because those nodes no longer sweep.
+    /// There may be very many, so the time is bounded.
     async fn forget_retired(&self, view: &View) -> Result<(), WorkFailed> {
         let until = Instant::now() + Duration::from_millis(COLLECT_CALL_MS);
         for node in view.nodes()?.into_iter().filter(|node| node.state == NodeState::Retired) {
@@ -458,7 +466,7 @@ impl Collect {
     }
 }
 
-/// A node that does not lead looks this often whether it does, at least.
+/// A follower checks at least this often whether it has become leader.
 const LOOK_MAX: Duration = Duration::from_secs(10);
 
 #[async_trait]
@@ -467,11 +475,12 @@ impl Worker for Collect {
         "collect"
     }
 
-    /// One repository a unit, in turn one that an operator waits for and the next of all; after the last a rest in proportion.
+    /// Collects one repository per step, alternating between requests and the background pass.
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
         let shared = self.shared.clone();
         if shared.leading().is_none() {
-            // What was asked of a leader is for its successor to do, and whoever led meanwhile may have seen other settings.
+            // Pending requests are for the next leader. Reset all state: settings may change
+            // meanwhile.
             shared.collecting.asked().clear();
             let rests_until = Instant::now() + shared.timing.collect_every.min(LOOK_MAX);
             *self = Collect { rests_until, ..Collect::new(shared) };
@@ -479,7 +488,7 @@ impl Worker for Collect {
         }
         let rests = Instant::now() < self.rests_until;
         if let Some((repo, teller)) = shared.collecting.next(&mut self.turns, !rests) {
-            // That it has begun.
+            // Signals that the request has started.
             teller.send_replace(None);
             let done = collect_all(&shared, repo, &mut self.waiting, &teller).await;
             teller.send_replace(Some(done));
@@ -498,7 +507,7 @@ impl Worker for Collect {
             self.after = None;
             let rest = self.pass.rest(self.began.elapsed(), shared.timing.collect_every);
             self.rests_until = Instant::now() + rest;
-            // Whoever asked before it was his turn wakes nobody any more.
+            // The wake-up of a request that is already queued may have been consumed.
             return Ok(if shared.collecting.is_asked() { Pace::Busy } else { Pace::Idle });
         };
         drop(view);
@@ -524,8 +533,8 @@ impl Worker for Collect {
 mod tests {
     use super::*;
 
-    /// Copies over an ordinary line took longer than a call may: the operator read that the cluster was out of reach, and
-    /// each call that was given up took its half-made copy along.
+    /// Compaction can outlast a call's timeout. The operator must get a report, not a timeout, and
+    /// the compaction must continue.
     #[tokio::test(start_paused = true)]
     async fn an_operator_is_answered_in_time_and_what_was_begun_goes_on() {
         let within = Duration::from_secs(3);
@@ -551,7 +560,7 @@ mod tests {
         assert!(hear(told, within).await.unwrap().is_err());
     }
 
-    /// One customer who pruned without end kept the garbage of all others where it was, and their policies from running.
+    /// One client that prunes constantly must not block collection and retention for the others.
     #[test]
     fn whoever_asks_without_end_leaves_turns_to_others_and_to_the_pass() {
         let (collecting, [one, two]) = (Collecting::default(), [1, 2].map(|n| RepoId([n; 16])));
@@ -566,7 +575,7 @@ mod tests {
         assert_eq!([false; 3].map(next), [Some(one), Some(one), None], "the pass rests");
     }
 
-    /// A repository of 5 TB would have been coded anew in three years, four packs at a time.
+    /// At four packs per pass, re-encoding a 5 TB repository would take three years.
     #[test]
     fn copying_fills_the_rest_from_looking() {
         let seconds = Duration::from_secs;

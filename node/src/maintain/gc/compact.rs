@@ -1,9 +1,10 @@
-//! Packs of which little is needed are emptied into new ones: their needed chunks are copied as they are, sealed, without
-//! keys, and keep their ordinals. The old packs are dead then and go as any garbage does, which is what waits for
-//! readers and sessions.
+//! Compaction: copies the live chunks of sparse packs into new packs. Chunks stay encrypted and
+//! keep their ordinals, so no keys are needed. The old packs then become ordinary garbage, whose
+//! collection waits for readers and sessions.
 //!
-//! The leader does it, one new pack after the other and mostly a few in a round: it is never urgent, and repair needs the links
-//! more. It waits for nodes that are silent, if a new pack would lie worse without them than with them.
+//! The leader writes one new pack at a time, usually a few per round: compaction is never urgent,
+//! and repair needs the bandwidth more. It waits for unreachable nodes if a new pack would be
+//! placed worse without them.
 
 use crate::catalogue::{PackUse, RepoUse, View};
 use crate::maintain::Shared;
@@ -31,11 +32,11 @@ use tokio::time::Instant;
 /// Free bytes of each node that has reported them.
 type FreeSpace = BTreeMap<NodeId, u64>;
 
-/// The shards of a new pack are stored within so many passes of garbage collection, or it is given up.
+/// Timeout for storing the shards of a new pack, in garbage collection intervals.
 pub const MADE_PASSES: u32 = 5;
 
-/// Empties some of these packs: a few before `until`, and more before `earned` while no operator waits. How many; those that
-/// could not be are met again in the next round.
+/// Compacts some of these packs: a few before `until`, and more before `extended_until` while no
+/// request is queued. Returns how many were compacted. The next round finds the others again.
 pub async fn compact(
     shared: &Shared,
     of: &RepoUse,
@@ -45,7 +46,7 @@ pub async fn compact(
 ) -> Result<u64, WorkFailed> {
     let (mut emptied, mut done, mut failed) = (0, 0, 0);
     let mut groups = groups(sparse);
-    // Some may fail again and again, and must not be all that is ever tried.
+    // Start at a random group, so that groups that always fail do not starve the others.
     let first = u32::from_le_bytes(random(shared.host.entropy.as_ref())) as usize % groups.len().max(1);
     groups.rotate_left(first);
     for group in groups {
@@ -54,7 +55,8 @@ pub async fn compact(
         if is_over || !goes_on(done, is_asked, earned, until) {
             break;
         }
-        // It may go on for hours. What is needed since stays where it is; nodes and policy are those of now.
+        // Compaction may run for hours, so reload the nodes and the policy. Chunks that have become
+        // live since the scan stay in their old pack.
         let view = shared.view()?;
         let Some(repo) = view.repo(of.repo)? else { break };
         if misses_silent(&repo.policy, &view.nodes()?, |id| shared.reached.doubt(id) == Doubt::Unreachable) {
@@ -62,10 +64,10 @@ pub async fn compact(
             break;
         }
         match empty(shared, &view, of, &repo, &group).await {
-            // They cannot be read now.
+            // No pack of the group can be copied now.
             Ok(0) => continue,
             Ok(packs) => (emptied, done) = (emptied + packs, done + 1),
-            // Repair comes first, and what moved meanwhile is looked at anew.
+            // Repair comes first. The next round plans these packs again.
             Err(error) => {
                 tracing::warn!(packs = ?group, %error, "packs not compacted");
                 failed += 1;
@@ -75,13 +77,13 @@ pub async fn compact(
     Ok(emptied)
 }
 
-/// Whether another new pack is begun after so many.
+/// Whether to start another new pack after `done` of them.
 fn goes_on(done: usize, is_asked: bool, earned: Instant, until: Instant) -> bool {
     let now = Instant::now();
     (done < COMPACTIONS_PER_ROUND && now < until) || (!is_asked && now < earned)
 }
 
-/// Packs of one kind whose needed chunks fill about one new pack, by what their tables suggest.
+/// Groups packs of the same kind whose live chunks are estimated to fill one new pack.
 fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
     let mut groups = Vec::new();
     for tree in [false, true] {
@@ -105,9 +107,9 @@ fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
     groups
 }
 
-/// Whether a new pack would lie worse than it could, since nodes are silent that are expected back. Its code is made for these
-/// too, so that nothing else can be what it lacks. A pack that lies well is not given up for such a one: who is lost for good
-/// in the meantime would take more of it along.
+/// Whether a new pack would be placed below full spread because nodes are temporarily unreachable.
+/// The scheme counts those nodes too, so they are the only possible cause. A well-placed pack must
+/// not be replaced by such a pack, which a permanent loss would hit harder.
 fn misses_silent(policy: &Policy, nodes: &[NodeRecord], is_silent: impl Fn(NodeId) -> bool) -> bool {
     let Ok(scheme) = policy::compile(policy, nodes) else { return false };
     let mut answering = candidates(nodes);
@@ -130,7 +132,7 @@ fn has_space(policy: &Policy, nodes: &[NodeRecord], free: &FreeSpace, scheme: Sc
     };
     let mut slots: Vec<usize> = candidates(nodes).iter().map(shards_that_fit).collect();
     slots.sort_unstable();
-    // The best case: shards are dealt out evenly, as far as each node has space.
+    // The best case: shards are spread evenly, as far as each node has space.
     let (mut left, count) = (scheme.n(), slots.len());
     for (dealt, slot) in slots.iter_mut().enumerate() {
         *slot = (*slot).min(left / (count - dealt));
@@ -139,7 +141,8 @@ fn has_space(policy: &Policy, nodes: &[NodeRecord], free: &FreeSpace, scheme: Sc
     slots.iter().rev().skip(policy.floor_nodes.into()).sum::<usize>() >= scheme.k()
 }
 
-/// Copies what is needed of these packs into one new pack, as far as it fits, and has it recorded.
+/// Copies the live chunks of as many of these packs as fit into one new pack, and commits it.
+/// Returns the number of packs copied.
 async fn empty(
     shared: &Shared,
     view: &View,
@@ -159,7 +162,7 @@ async fn empty(
         let needed = needed_of(view, of, &pack)?;
         let bytes: usize = needed.iter().map(|(_, chunk)| chunk.len as usize + ROW_BYTES).sum();
         let fits = builder.len() + bytes + TRAILER_BYTES <= PACK_BYTES_DEFAULT;
-        // A pack may be as long as any can be with one table, and not fit with another.
+        // A pack of maximum size may not fit once it has a different chunk table.
         let is_possible = builder.len() + bytes <= PACK_BYTES_MAX;
         if needed.is_empty() || !(fits || builder.is_empty() && is_possible) {
             continue;
@@ -180,13 +183,14 @@ async fn empty(
         shared.propose_leading(Command::CondemnPacks { packs: from.clone() }).await?;
         drop_at_once(shared, repo.id, &from).await?;
     }
-    // It must be another pack than the old one, if that is copied whole, and than one that was tried before, whose shards may
-    // be on their way to being deleted.
+    // Randomise the pack id. It must differ from that of an old pack that is copied whole, and from
+    // that of an earlier attempt whose shards may be about to be deleted.
     new.set_times(u32::from_le_bytes(random(shared.host.entropy.as_ref())));
     let scheme = scheme_for(&repo.policy, &nodes, &free, scheme, new.len() as u64);
     let coding = Coding { cluster: shared.cluster, repo: repo.id, session: None, scheme };
     let stripe = compute(shared.host.compute.as_ref(), move || encode(coding, new)).await?;
-    // After that the first of its shards may be taken for left over, and a pack must not be recorded without them.
+    // After this timeout the first shards may be collected as orphans, so the pack must not be
+    // committed.
     let time = shared.timing.collect_every * MADE_PASSES;
     let candidates = candidates(&nodes);
     let per_node = repo.policy.per_node(scheme);
@@ -197,7 +201,7 @@ async fn empty(
     if !floor_holds(&scattered.shards, scheme, repo.policy.floor_nodes) {
         return Err(WorkFailed("too few nodes took shards of the new pack".into()));
     }
-    // A full node is no reason to wait: what is copied makes room on it.
+    // A full node is no reason to wait: compaction frees space on it.
     let fell_silent = |id| {
         let holds = scattered.shards.iter().any(|shard| shard.node == Some(id));
         let mut failed = scattered.failed.iter();
@@ -216,7 +220,7 @@ async fn empty(
     }
 }
 
-/// Chunks that live in a pack and that a snapshot needs, in the order of their bytes.
+/// Returns the chunks of a pack that a snapshot references, ordered by offset.
 fn needed_of(
     view: &View,
     of: &RepoUse,
@@ -234,7 +238,7 @@ fn needed_of(
     Ok(needed)
 }
 
-/// Their sealed bytes, verified against the hashes of the shards they came from.
+/// Reads the encrypted chunks, verified against the hashes of their shards.
 async fn read(
     shared: &Shared,
     pack: &PackRecord,
@@ -257,7 +261,7 @@ async fn read(
     Ok(gathered.bytes)
 }
 
-/// The deliberate defect of dropping without a second look.
+/// Drops packs without a second scan. A deliberate defect, used only by mutants.
 pub(super) async fn drop_at_once(shared: &Shared, repo: RepoId, packs: &[PackNo]) -> Result<(), WorkFailed> {
     let view = shared.view()?;
     let of = view.repo_use(repo)?;
@@ -278,7 +282,7 @@ mod tests {
     use farshore_core::topology::NodeState;
     use std::time::Duration;
 
-    /// An operator waited for copies that were begun after he had asked.
+    /// An operator must not wait for extra compactions that start after the request.
     #[test]
     fn only_while_no_operator_waits_is_the_rest_from_looking_filled() {
         let past = Instant::now();
@@ -292,8 +296,8 @@ mod tests {
         }
     }
 
-    /// A region was silent for minutes, and packs that lay in all three were copied into the two others and deleted. Then one of
-    /// these was lost.
+    /// While a region is unreachable, packs that span three regions must not be rewritten into two.
+    /// Losing one of those two would then lose data.
     #[test]
     fn nothing_is_copied_to_where_it_lies_worse_while_nodes_are_silent() {
         use NodeState::{Down, Lost, Suspect, Up};

@@ -1,5 +1,9 @@
-//! Garbage collection. `retention` forgets snapshots, `collect` condemns packs that nothing needs,
-//! `compact` rewrites sparse ones, and `sweep` deletes condemned shards on each node.
+//! Garbage collection.
+//!
+//! On the leader, `schedule` alternates between operators' `requests` and a background pass. For
+//! each repository, `retention` forgets snapshots, `collect` condemns and drops unreferenced packs,
+//! and `compact` rewrites sparse ones. On every node, `orphans` finds shards that were never
+//! committed, and `sweep` deletes condemned shards.
 
 pub mod collect;
 pub mod compact;

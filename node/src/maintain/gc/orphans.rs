@@ -1,7 +1,9 @@
-//! Shards on this node that no committed stripe names here: uploads of clients that gave up, rebuilds that lost their
-//! race. They are never simply deleted, since somebody may hold a receipt: the node asks the catalogue to condemn
-//! them, which it does once no open session can commit them any more, and from then on refuses whoever names them. What
-//! is condemned is swept as everything else.
+//! Finds orphans: local shards that no committed stripe places on this node, such as abandoned
+//! uploads and rebuilds that lost a race.
+//!
+//! Orphans are not deleted directly, because a client may hold a receipt for them. The node asks
+//! the catalogue to condemn them. The catalogue does so once no open session can commit them, and
+//! then refuses commands that reference them. The sweep deletes them like any condemned shard.
 
 use crate::catalogue::View;
 use crate::maintain::Shared;
@@ -19,33 +21,34 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shards looked at before others get a turn.
+/// Shards scanned per step.
 const SHARDS_PER_LOOK: usize = 256;
-/// Orphans remembered from one pass to the next; more are found by later ones.
+/// Maximum orphans remembered between passes. Later passes find the rest.
 const NOTICED_MAX: usize = 4_096;
-/// What a node has made of other packs counts as left over after so many passes. It is recorded within [`MADE_PASSES`].
+/// A shard from compaction is abandoned after this many passes. Its pack is committed within
+/// [`STORE_TIMEOUT_PASSES`] or never.
 const LEFT_OVER_PASSES: u32 = MADE_PASSES + 1;
-/// Looking takes at most about a tenth of a core.
+/// The pause after a pass is this multiple of its duration, so scans take about a tenth of a core.
 const LOOK_PAUSE_FACTOR: u32 = 10;
 
-/// The worker: one page of this node's shards a unit.
+/// The worker that scans this node's shards for orphans, one page per step.
 pub struct Orphans {
     shared: Arc<Shared>,
     after: Option<ShardId>,
     began: Instant,
-    /// Orphans of this pass, and the applied index when each was first noticed.
+    /// Orphans of this pass, with the applied index at which each was first seen.
     noticed: BTreeMap<ShardId, u64>,
-    /// Orphans of the pass before. A rebuild that is about to be recorded is given the time between two passes.
+    /// Orphans of the previous pass. Only these are condemned, which gives a rebuild the time
+    /// between two passes to be recorded.
     before: BTreeMap<ShardId, u64>,
-    /// Shards of nodes that are not recorded, as seen in this pass, and when each was first noticed: parts of exports, and of
-    /// packs that are made of others.
+    /// Unrecorded shards without a session seen in this pass, and when each was first seen. Nodes
+    /// write these, for example for exports and compaction.
     unnamed: BTreeMap<ShardId, Instant>,
-    /// Those of the pass before.
+    /// The same for the previous pass.
     unnamed_before: BTreeMap<ShardId, Instant>,
 }
 
 impl Orphans {
-    /// A pass that begins with the first shard.
     pub fn new(shared: Arc<Shared>) -> Self {
         let (noticed, before, unnamed, unnamed_before) = Default::default();
         Orphans { shared, after: None, began: Instant::now(), noticed, before, unnamed, unnamed_before }
@@ -61,11 +64,11 @@ impl Orphans {
         if is_wanted(&self.shared, view, shard)? || (entry.bad && mutant(Mutant::SpoiltStays)) {
             return Ok(None);
         }
-        // No pack names the parts of an export.
+        // The parts of an export belong to no pack.
         if entry.repo == EXPORT_REPO && exported.contains(&shard.stripe) {
             return Ok(None);
         }
-        // No session says for how long whoever made it may still record it.
+        // Without a session, only the writer's timeout bounds when the shard may still be recorded.
         let made_within = match entry.repo {
             EXPORT_REPO => time_to_make(view.counts().packs) * 2,
             _ => self.shared.timing.collect_every * LEFT_OVER_PASSES,
@@ -88,7 +91,7 @@ impl Orphans {
 }
 
 impl Orphans {
-    /// Whether a shard was here unrecorded for so long that nobody will record it.
+    /// Whether a shard has been unrecorded for so long that its writer must have given up.
     fn is_left_over(&mut self, shard: ShardId, made_within: Duration) -> bool {
         if self.unnamed.len() >= NOTICED_MAX {
             return false;
@@ -99,12 +102,12 @@ impl Orphans {
     }
 }
 
-/// Whether a shard is here that no stripe names here and that is not condemned yet.
+/// Whether a shard is stored here, but is neither recorded on this node nor condemned.
 pub fn is_orphan(shared: &Shared, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
     Ok(shared.store.entry(shard)?.is_some() && !is_wanted(shared, view, shard)?)
 }
 
-/// A stripe names it here, or it is condemned already.
+/// Whether the catalogue records the shard on this node, or has condemned this copy.
 fn is_wanted(shared: &Shared, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
     let own = shared.own.id;
     if let Some(pack) = view.pack_of_stripe(shard.stripe)? {

@@ -1,6 +1,6 @@
-//! Policies that run by themselves: the leader judges a repository again whenever something was committed to it or set
-//! for it, and forgets what its policy drops. Forgotten snapshots lie in the trash like any others, so that a policy
-//! that was not meant can be taken back.
+//! Automatic retention. The leader re-evaluates a repository's policy after each commit or change
+//! of settings, and forgets the snapshots that it does not keep. They go to the trash, so a
+//! mistaken policy can be undone.
 
 use crate::catalogue::View;
 use crate::maintain::Shared;
@@ -12,15 +12,16 @@ use farshore_core::limits::{PAGE_ROWS_MAX, RETAIN_AGAIN_MS, SNAPSHOTS_PER_COMMAN
 use farshore_core::retention::Candidate;
 use std::collections::BTreeMap;
 
-/// What each repository was last judged by, and at which catalogue time. One that has not changed since is left alone:
-/// what an operator has taken out of the trash then has time to be locked.
+/// Applies retention policies. It remembers the settings and catalogue time of each repository's
+/// last evaluation and skips unchanged repositories, so an operator has time to lock an undeleted
+/// snapshot.
 #[derive(Default)]
 pub struct Retain {
     judged: BTreeMap<RepoId, (RepoSettings, u64)>,
 }
 
 impl Retain {
-    /// Forgets what the policy of this repository drops now, if it has one and there is news.
+    /// Forgets the snapshots that the repository's policy does not keep, if an evaluation is due.
     pub async fn forget_due(&mut self, shared: &Shared, repo: RepoId) -> Result<(), WorkFailed> {
         let view = shared.view()?;
         let (settings, now_ms) = (view.settings(repo)?, view.time_ms());
@@ -36,7 +37,8 @@ impl Retain {
         }
         match plan_retention(policy, now_ms, &candidates(&view, repo, &settings)?) {
             Ok(due) => forget(shared, repo, &due).await?,
-            // It was stored by a program that knows more; without understanding it nothing may be forgotten.
+            // A newer release stored the policy. Forget nothing under a policy that cannot be
+            // parsed.
             Err(why) => tracing::error!(%repo, %why, "the retention policy is not understood"),
         }
         self.judged.insert(repo, (settings, now_ms));
@@ -58,7 +60,7 @@ fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<
     }
 }
 
-/// Moves snapshots to the trash, locks respected.
+/// Moves snapshots to the trash, without bypassing locks.
 pub(super) async fn forget(shared: &Shared, repo: RepoId, due: &[SnapshotId]) -> Result<(), WorkFailed> {
     for snapshots in due.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
         let change = RepoChange::Forget { snapshots: snapshots.to_vec(), bypass: false };

@@ -1,6 +1,8 @@
-//! The only place that deletes a shard, and only this node's own: what a *confirmed* catalogue index condemns, and
-//! nothing else. The file goes first and the catalogue is told after, so that a crash in between only repeats a
-//! removal; the other way round a forgotten file would stay for ever.
+//! Deletes this node's condemned shards, after confirming them with a linearizable read. Apart from
+//! this, only `scrub/reporter.rs` deletes shards, and only corrupt ones that are not recorded here.
+//!
+//! The file is deleted before the catalogue is updated, so a crash in between only repeats the
+//! deletion. The opposite order would leak the file.
 
 use crate::catalogue::View;
 use crate::maintain::Shared;
@@ -17,49 +19,49 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Going through what is kept back takes at most about a twentieth of a core.
+/// The pause after a pass that kept copies is this multiple of its duration.
 const LOOK_PAUSE_FACTOR: u32 = 20;
 
-/// Copies are kept back for so many times the grace of a silent node: repair begins at once, and what it has not come to by
-/// then is deleted, unless it may be the last of its kind.
+/// Reclaimable copies are kept for this many grace periods. Repair starts at once; copies that it
+/// has not reclaimed by then are deleted, unless they may be the last.
 const KEPT_GRACES: u32 = 2;
 
-/// A copy of this machine that is older than twice this does not start in its bucket.
+/// How often the ownership marker is renewed. A clone of this machine that is older than twice this
+/// interval does not start on the same bucket.
 const PLACE_EVERY: Duration = Duration::from_secs(60);
 
-/// Deletes condemned copies.
+/// The worker that deletes condemned copies.
 pub struct Sweep {
     shared: Arc<Shared>,
-    /// Where the pass over what is condemned has come to, and when it began.
+    /// Cursor of the current pass.
     after: Option<ShardId>,
     began: Instant,
-    /// Copies that this pass has kept back.
+    /// Reclaimable copies kept in this pass.
     kept: usize,
-    /// Copies that stay since they may be the last.
+    /// Copies kept in this pass because they may be the last.
     spared: usize,
-    /// Since when some copy was kept back in every pass.
+    /// Since when every pass has kept a reclaimable copy.
     keeping: Option<Instant>,
-    /// When the bucket was last told that this node works there.
+    /// When the ownership marker was last renewed.
     place_kept: Option<Instant>,
 }
 
 impl Sweep {
-    /// Begins with the first.
     pub fn new(shared: Arc<Shared>) -> Self {
         let began = Instant::now();
         Sweep { shared, after: None, began, kept: 0, spared: 0, keeping: None, place_kept: None }
     }
 
-    /// Whether this node keeps copies back at all: it could hold their shards, and repair has had no time for them yet.
+    /// Whether to keep reclaimable copies: this node may hold shards, and repair's time is not up.
     fn keeps_back(&self, view: &View) -> Result<bool, WorkFailed> {
         let shared = &self.shared;
         let late = self.keeping.is_some_and(|since| since.elapsed() >= shared.timing.grace * KEPT_GRACES);
-        // One that is back is still called lost for a moment.
+        // A node that has just returned is still marked lost for a moment.
         let may_hold = |own: NodeRecord| !own.is_witness() && own.state != NodeState::Draining;
         Ok(!late && view.node(shared.own.id)?.is_some_and(may_hold))
     }
 
-    /// The pass is over.
+    /// Ends the pass and returns the pause before the next.
     fn rest(&mut self) -> Pace {
         self.after = None;
         let (kept, spared) = (std::mem::take(&mut self.kept), std::mem::take(&mut self.spared));
@@ -79,19 +81,21 @@ impl Worker for Sweep {
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
         let shared = self.shared.clone();
-        // If a copy of this machine has gone on there, either takes for garbage what the other has stored.
+        // If a clone of this machine uses the same bucket, each would treat the other's shards as
+        // garbage.
         if self.place_kept.is_none_or(|at| at.elapsed() >= PLACE_EVERY) {
             shared.store.keep_place().await?;
             self.place_kept = Some(Instant::now());
         }
-        // What the recovered catalogue condemns may be all there is of a shard that was moved after it was exported.
+        // A recovered catalogue may condemn the only copy of a shard that moved after the export.
         if shared.rests_after_recovery() {
             return Ok(Pace::Idle);
         }
         if self.after.is_none() {
             self.began = Instant::now();
         }
-        // A glance at the own replica is free; only if it shows something the leader is asked to confirm.
+        // Read the local replica first. Ask the leader to confirm only if there is something to
+        // delete.
         let view = shared.view()?;
         let mut page = view.condemned(shared.own.id, self.after, SWEEP_COPIES_MAX)?;
         let mut seen = Vec::with_capacity(page.rows.len());
@@ -108,16 +112,17 @@ impl Worker for Sweep {
         if seen.is_empty() {
             return Ok(if self.after.is_some() { Pace::Busy } else { self.rest() });
         }
-        // Held first and confirmed then: what is put again from here on stays, and what was put before and is
-        // condemned now was not recorded, since that would have raised the generation of its stripe.
+        // Hold the shards first, then confirm. A shard stored again from now on survives. One
+        // stored earlier and still condemned was not recorded, since that would have raised its
+        // stripe's generation.
         let mut held = shared.store.hold(seen.iter().map(|copy| copy.shard)).await;
         let unconfirmed = mutant(Mutant::SweepUnconfirmed) || mutant(Mutant::SweepFirstLook);
         let view = if unconfirmed { shared.view()? } else { shared.confirmed_view().await? };
-        // What an old replica took for garbage may be all that is left by now.
+        // What was garbage in a stale view may be the last copy by now.
         let wanted = Wanted::of(&view, self.keeps_back(&view)?)?;
         let mut copies: Vec<Condemned> = Vec::with_capacity(seen.len());
         for copy in seen {
-            // An own mistake here would delete another's data on the word of a wrong query.
+            // Guards against a wrong query, which would delete live data.
             assert_eq!(copy.node, shared.own.id, "a node sweeps only its own copies");
             let is_garbage = view.is_condemned(copy)? && wanted.look(&view, &copy)? == Verdict::Garbage;
             if is_garbage || mutant(Mutant::SweepFirstLook) {
@@ -144,23 +149,24 @@ impl Worker for Sweep {
     }
 }
 
-/// Whom a copy may still be wanted by.
+/// Decides whether repair may still need a condemned copy.
 struct Wanted {
-    /// Nodes that answer, and where they are.
+    /// The reachable nodes and their regions.
     answering: BTreeMap<NodeId, Region>,
-    /// Repair has had no time yet for what this node could give back.
+    /// Whether reclaimable copies are kept.
     keeps_back: bool,
 }
 
-/// What a condemned copy is.
+/// What to do with a condemned copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verdict {
-    /// Nobody wants it.
+    /// The copy is not needed.
     Garbage,
-    /// Its stripe is not as it should be, or will not be if who is silent now has gone. A node that was given up and comes back
-    /// has all that was made anew meanwhile, and would be sent what it has just deleted.
+    /// The stripe is degraded, or will be if the unreachable nodes are lost. A lost node that
+    /// returns still has the shards that were rebuilt elsewhere, and repair can reuse them without
+    /// a transfer.
     Reclaimable,
-    /// Too few of the holders answer: any copy may be the one that is missing, and stays for as long as that is so.
+    /// Too few holders are reachable to read the pack. The copy stays for as long as that lasts.
     MaybeLast,
 }
 
@@ -175,7 +181,7 @@ impl Wanted {
         if pack.stripe.is_lost(|node| self.answering.contains_key(&node)) {
             return Ok(Verdict::MaybeLast);
         }
-        // One that was found bad is held by nobody now.
+        // A shard that was reported bad has no holder.
         let record = pack.stripe.shards.get(usize::from(copy.shard.index));
         let is_held = record.is_some_and(|record| record.node.is_some());
         let is_whole = pack.stripe.at_target(|node| self.answering.get(&node));

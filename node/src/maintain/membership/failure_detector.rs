@@ -1,5 +1,6 @@
-//! Who is up, silent, gone. Every node tells the leader each second that it lives; the leader alone judges, on its
-//! monotonic clock, and every judgement becomes a command. The judging is pure: times in, commands out.
+//! The failure detector. Every node sends the leader a heartbeat each second. Only the leader
+//! decides that a node is suspect, down or lost, on its monotonic clock, and each decision becomes
+//! a catalogue command. The logic does no I/O: times go in, commands come out.
 
 use crate::config::Timing;
 use crate::maintain::membership::slow_nodes::{Pace, slow_ones};
@@ -15,57 +16,58 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a node says of its disk.
+/// The disk usage and latency that a node reports in its heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Load {
-    /// Bytes of shards held.
+    /// Bytes of stored shards.
     pub used: u64,
-    /// Bytes the disk still has.
+    /// Free bytes on the disk.
     pub free: u64,
-    /// Number of shards held.
+    /// Number of stored shards.
     pub shards: u64,
-    /// Shards it has found missing or corrupt since it started.
+    /// Shards found missing or corrupt since the node started.
     pub bad_found: u64,
-    /// How fast it is.
+    /// The node's network and disk latency.
     pub pace: Pace,
 }
 
-/// What the leader knows of a node besides its record.
+/// What the leader knows about a node in addition to its catalogue record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NodeHealth {
-    /// As of its last heartbeat to this leader, if there was one.
+    /// The load in the last heartbeat to this leader, if any.
     pub load: Option<Load>,
-    /// Since the last heartbeat, or since this leader took over.
+    /// Time since the last heartbeat, or since this leader took over.
     pub silent: Duration,
-    /// Until it is declared lost; zero if it is up, lost or gone.
+    /// Time until the node is declared lost. Zero unless it is suspect or down.
     pub grace_left: Duration,
-    /// How often it fell silent and came back lately.
+    /// How often the node has recently become unreachable and returned.
     pub flaps: u32,
-    /// It is heard again and has to stay for so long before it counts as up; zero if nothing is held against it.
+    /// Remaining flap hold-down: how long heartbeats must keep arriving before the node is up
+    /// again.
     pub held: Duration,
 }
 
-/// The leader's table of heartbeats.
+/// The leader's table of heartbeats. Clones share the table.
 pub struct Health {
     timing: Timing,
     table: Mutex<Heard>,
 }
 
 struct Heard {
-    /// In which this node began to lead.
+    /// The term in which this node became leader.
     term: Option<u64>,
-    /// When this node began to lead; every silence is counted from here at the earliest.
+    /// When this node became leader. Timeouts count from here at the earliest.
     since: Instant,
     nodes: BTreeMap<NodeId, Heartbeat>,
-    /// Nodes that run without a working store: when they said so, and why.
+    /// Nodes that run without a working store: when they last reported it, and the error.
     store_errors: BTreeMap<NodeId, (Instant, String)>,
 }
 
 struct Heartbeat {
     at: Instant,
-    /// Since when it was heard without a break.
+    /// Start of the current unbroken run of heartbeats.
     since: Instant,
-    /// When it came back from a silence, the last of them last.
+    /// The times at which the node returned after being unreachable, oldest first.
     flaps: VecDeque<Instant>,
     record: NodeRecord,
     incarnation: u64,
@@ -73,37 +75,39 @@ struct Heartbeat {
     load: Load,
 }
 
-/// What the catalogue knows, as far as judging goes.
+/// The catalogue state that the failure detector needs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Known {
-    /// Every node.
+    /// The records of all nodes.
     pub nodes: Vec<NodeRecord>,
-    /// The number of each node's data directory.
+    /// The incarnation of each node's data directory.
     pub incarnations: BTreeMap<NodeId, u64>,
-    /// The feature level of each node's program.
+    /// The feature level that each node supports.
     pub levels: BTreeMap<NodeId, u32>,
-    /// Nodes that an operator wants emptied.
+    /// Nodes that an operator has asked to drain.
     pub leaving: BTreeSet<NodeId>,
 }
 
 impl Health {
-    /// An empty table.
+    /// Creates an empty table.
     pub fn new(timing: Timing) -> Self {
         Health { timing, table: Mutex::new(Heard::since(None, Instant::now())) }
     }
 
-    /// This node begins to lead: every clock starts afresh, so that nobody is blamed for a silence between leaders.
+    /// Resets the table when this node becomes leader, so that the gap between two leaders does not
+    /// count against any node.
     pub fn begin(&self, term: u64, now: Instant) {
         *self.table() = Heard::since(Some(term), now);
     }
 
-    /// Whether it has begun in this term.
+    /// Whether the table was started in this term.
     pub fn is_of(&self, term: u64) -> bool {
         self.table().term == Some(term)
     }
 
-    /// A heartbeat came in. The caller has checked that the record is the caller's own. `incarnation` is the number of its
-    /// data directory, 0 if it says none; `level` is the feature level that its program can do.
+    /// Records a heartbeat. The caller has checked that `record` belongs to the sender.
+    /// `incarnation` identifies the sender's data directory, or is 0 if it sent none. `level` is
+    /// the feature level that it supports.
     pub fn hear(&self, record: NodeRecord, incarnation: u64, level: u32, load: Load, now: Instant) {
         let mut table = self.table();
         table.store_errors.remove(&record.id);
@@ -125,7 +129,8 @@ impl Health {
         table.nodes.insert(record.id, Heartbeat { at: now, since, flaps, record, incarnation, level, load });
     }
 
-    /// A node runs, but its bucket or shard disk does not work. It still counts as silent.
+    /// Records that a node runs but its bucket or shard disk does not work. It still counts as
+    /// unreachable.
     pub fn hear_store_error(&self, node: NodeId, error: &str, now: Instant) {
         let mut table = self.table();
         if table.store_errors.len() < NODES_MAX || table.store_errors.contains_key(&node) {
@@ -141,7 +146,7 @@ impl Health {
         (now.saturating_duration_since(at) < valid).then_some(error)
     }
 
-    /// What the catalogue should be told, given what it knows.
+    /// Returns the commands that bring the catalogue in line with the heartbeats.
     pub fn judge(&self, known: &Known, now: Instant) -> Vec<Command> {
         let table = self.table();
         let nodes: BTreeMap<NodeId, &NodeRecord> = known.nodes.iter().map(|n| (n.id, n)).collect();
@@ -163,7 +168,7 @@ impl Health {
             let heard = table.nodes.contains_key(&node.id);
             let held = !self.held(&table, node.id, now).is_zero();
             let to = next_state(node.state, table.silent(node.id, now), heard && !held, &self.timing)?;
-            // Whoever was to leave and fell silent takes it up again.
+            // A node that was lost during a drain resumes the drain.
             let to =
                 if to == NodeState::Up && node.state == NodeState::Lost && known.leaving.contains(&node.id) {
                     NodeState::Draining
@@ -175,7 +180,7 @@ impl Health {
         puts.chain(moves).collect()
     }
 
-    /// What is known of a node in this state.
+    /// Returns the health of a node whose catalogue state is `state`.
     pub fn of(&self, node: NodeId, state: NodeState, now: Instant) -> NodeHealth {
         let table = self.table();
         let silent = table.silent(node, now);
@@ -196,8 +201,8 @@ impl Health {
         NodeHealth { load: heard.map(|h| h.load), silent, grace_left, flaps, held }
     }
 
-    /// How long a node has to be heard yet before it is trusted. Whoever comes and goes is left out for longer and longer
-    /// (as in RFC 2439): its shards count as there, and nobody waits for it.
+    /// Remaining hold-down of a flapping node. It doubles with each flap, as in RFC 2439. Meanwhile
+    /// the node's shards count as available, but no operation waits for the node.
     fn held(&self, table: &Heard, node: NodeId, now: Instant) -> Duration {
         let Some(heard) = table.nodes.get(&node) else { return Duration::ZERO };
         let Some(over) = heard.flaps(now).checked_sub(FLAPS_FREE).filter(|over| *over > 0) else {
@@ -208,7 +213,7 @@ impl Health {
         hold.saturating_sub(now.saturating_duration_since(heard.since))
     }
 
-    /// Nodes that answer and are too slow to be asked first.
+    /// Returns the reachable nodes that are slow enough to be read from last.
     pub fn slow(&self, nodes: &[NodeRecord]) -> BTreeSet<NodeId> {
         let table = self.table();
         let answering = nodes.iter().filter(|node| node.state.answers());
@@ -219,7 +224,7 @@ impl Health {
         slow_ones(&answering.filter_map(pace).collect::<Vec<_>>())
     }
 
-    /// Shards found missing or corrupt, summed over the nodes heard of.
+    /// Shards found missing or corrupt, summed over all nodes that have sent a heartbeat.
     pub fn bad_found(&self) -> u64 {
         total(self.table().nodes.values().map(|h| h.load.bad_found))
     }
@@ -230,7 +235,7 @@ impl Health {
 }
 
 impl Heartbeat {
-    /// How often it came back lately.
+    /// Number of flaps within the flap window.
     fn flaps(&self, now: Instant) -> usize {
         self.flaps.iter().filter(|at| !is_long_ago(**at, now)).count()
     }
@@ -251,15 +256,16 @@ fn is_long_ago(at: Instant, now: Instant) -> bool {
     now.saturating_duration_since(at) >= Duration::from_millis(FLAP_WINDOW_MS)
 }
 
-/// Whether a heartbeat carries news. The state in it means nothing: a node does not judge itself.
+/// Whether a heartbeat changes the node's record. The state is ignored: only the leader decides it.
 fn differs(known: &NodeRecord, heard: &NodeRecord) -> bool {
     let mut heard = heard.clone();
     heard.state = known.state;
     *known != heard
 }
 
-/// The next step of a node's life, one transition at a time. `heard` says that this leader had a heartbeat at all, from a node
-/// that is trusted: only a voice brings a node back, never the fresh clock of a new leader.
+/// The node's next state, one transition at a time. `heard` means that this leader has had a
+/// heartbeat from the node and that it is not in hold-down. Only a heartbeat brings a node back,
+/// never the reset timers of a new leader.
 fn next_state(state: NodeState, silent: Duration, heard: bool, timing: &Timing) -> Option<NodeState> {
     let back = heard && silent < timing.suspect_after;
     let lost = silent >= timing.down_after + timing.grace;
@@ -353,17 +359,18 @@ mod tests {
         assert!(health.judge(&known(&[node(1, NodeState::Up)]), now).is_empty());
         let moved = known(&[NodeRecord { addr: "h:2".into(), ..node(1, NodeState::Up) }]);
         assert!(put(health.judge(&moved, now)));
-        // A node that was updated, or is held back, says so.
+        // A node reports a changed feature level after an upgrade, or when its configuration caps
+        // it.
         let held = Known { levels: [(NodeId(1), 1)].into(), ..known(&[node(1, NodeState::Up)]) };
         assert!(put(health.judge(&held, now)));
-        // Another data directory is nobody the cluster knows.
+        // A heartbeat with another incarnation is ignored.
         health.hear(node(1, NodeState::Up), 6, FEATURE_LEVEL, Load::default(), now);
         assert!(health.judge(&moved, now).is_empty());
         health.hear(node(2, NodeState::Up), 0, FEATURE_LEVEL, Load::default(), now);
         assert!(matches!(health.judge(&moved, now).as_slice(), [Command::PutNode { .. }]));
     }
 
-    /// The third silence within minutes is one too many, and each further one costs twice as much.
+    /// The third flap within the window starts a hold-down, and each further flap doubles it.
     #[test]
     fn a_node_that_comes_and_goes_is_trusted_later_each_time() {
         let timing = Timing { grace: Duration::from_secs(60), ..Timing::default() };
@@ -371,7 +378,7 @@ mod tests {
         let mut now = Instant::now();
         health.begin(1, now);
         let hear = |now| health.hear(node(1, NodeState::Up), 5, FEATURE_LEVEL, Load::default(), now);
-        // Returns how long it took to be trusted again.
+        // Returns how long the hold-down lasted.
         let mut come_back = |silence: Duration| {
             now += silence;
             hear(now);
@@ -390,7 +397,7 @@ mod tests {
         let waits: Vec<u64> = (0..7).map(|_| come_back(timing.suspect_after).as_secs()).collect();
         let step = timing.suspect_after.as_secs();
         assert_eq!(waits, [0, 0, 2 * step, 4 * step, 8 * step, 30, 30], "up to half of the grace");
-        // It is forgotten.
+        // Flaps expire.
         assert_eq!(come_back(Duration::from_millis(FLAP_WINDOW_MS)).as_secs(), 0);
         assert_eq!(health.of(NodeId(1), NodeState::Up, now).flaps, 1);
     }

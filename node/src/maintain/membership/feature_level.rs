@@ -1,5 +1,5 @@
-//! The end of an upgrade: when every node can do more than the cluster uses, the cluster uses it. The leader's work, and so are
-//! the first grants, which need it.
+//! Completes a rolling upgrade: the leader raises the cluster's feature level once every node
+//! supports a higher one. It also creates the first grants, which depend on that level.
 
 use crate::maintain::Shared;
 use crate::worker::WorkFailed;
@@ -9,9 +9,9 @@ use farshore_core::level::{LEVEL_ACCESS, LEVEL_FIRST};
 use farshore_core::topology::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Raises the cluster's feature level, if nobody holds it back.
+/// Raises the cluster's feature level to the highest that all nodes support.
 pub async fn raise_level(shared: &Shared) -> Result<(), WorkFailed> {
-    // What this heartbeat's judgements have told the catalogue counts already: a node may have been held back since.
+    // Read a new view: a command proposed during this heartbeat may have lowered a node's level.
     let view = shared.view()?;
     let all = attainable(&view.nodes()?, &view.node_levels()?, &shared.consensus.standing().voters);
     let (from, to) = (view.level(), all.min(shared.level));
@@ -25,8 +25,9 @@ pub async fn raise_level(shared: &Shared) -> Result<(), WorkFailed> {
     Ok(())
 }
 
-/// As soon as there are grants, whom the configuration names is an administrator: a new cluster is nobody else's. One from
-/// before has no such names, and stays open to all its clients until the first of them grants something.
+/// Makes the configured `admins` administrators as soon as the feature level supports grants, so
+/// that no other client can claim a new cluster. A cluster without configured admins stays open to
+/// all its clients until one of them creates a grant.
 pub async fn appoint_admins(shared: &Shared) -> Result<(), WorkFailed> {
     let view = shared.view()?;
     if shared.admins.is_empty() || view.level() < LEVEL_ACCESS || !view.clients()?.is_empty() {
@@ -40,8 +41,8 @@ pub async fn appoint_admins(shared: &Shared) -> Result<(), WorkFailed> {
     Ok(())
 }
 
-/// What all nodes can do that are neither lost nor retired. A voter that the catalogue does not know yet, as while a
-/// cluster is being founded, may be able to do the least.
+/// The highest level supported by all nodes that are neither lost nor retired. A voter that is not
+/// in the catalogue yet, as during bootstrap, is assumed to support only the first level.
 fn attainable(nodes: &[NodeRecord], levels: &BTreeMap<NodeId, u32>, voters: &BTreeSet<NodeId>) -> u32 {
     let strange = voters.iter().any(|voter| nodes.iter().all(|node| node.id != *voter));
     if strange {

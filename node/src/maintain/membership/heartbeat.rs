@@ -1,5 +1,6 @@
-//! The worker behind `failure_detector.rs`: tells the leader each second that this node lives, keeps the address book up to
-//! date and the log short, and on the leader turns silence into commands.
+//! The heartbeat worker. It sends this node's heartbeat to the leader, updates peer addresses and
+//! truncates the Raft log. On the leader it also runs the failure detector and proposes its
+//! decisions.
 
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::Shared;
@@ -24,37 +25,40 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Without a leader the addresses of the catalogue and those of the configuration take turns of so many beats, long enough for
-/// an election.
+/// Without a leader, the node alternates between the catalogue's addresses and the configured ones.
+/// Each set is tried for this many heartbeats, which is long enough for an election.
 const TURN_BEATS: u32 = 8;
 
-/// One heartbeat a unit.
+/// The worker that sends one heartbeat per step.
 pub struct Pulse {
     shared: Arc<Shared>,
-    /// Term in which this node began to lead, while it does.
+    /// The term in which this node leads, if it does.
     leading: Option<u64>,
-    /// Who took our last heartbeat while no leader was known to us: a newcomer has no log to learn it from.
+    /// The node that accepted the last heartbeat while no leader was known. A joining node has no
+    /// log to learn the leader from.
     taker: Option<NodeId>,
-    /// Beats in a row for which nobody has led.
+    /// Consecutive heartbeats without a leader.
     leaderless: u32,
-    /// Addresses in the catalogue under which nobody came to lead. While the catalogue says nothing newer the configured ones
-    /// are used instead, also by whoever leads by them: the catalogue learns the new ones only then.
+    /// Catalogue addresses under which no leader was elected. The configured addresses replace them
+    /// until the catalogue changes. That also holds for a leader elected this way, because only
+    /// then can the catalogue learn the new addresses.
     doubted: Doubted,
-    /// How long our heartbeats took.
+    /// Round-trip times of recent heartbeats.
     trips: RoundTrips,
-    /// How long the leader hears nothing before it takes a node for silent; 0 before it has said so.
+    /// The leader's `suspect_after`, or zero until it has replied.
     patience: Duration,
-    /// What its disk has been asked and has not answered yet.
+    /// The outstanding query for free disk space.
     disk: Pending<Result<u64, WorkFailed>>,
-    /// Why its bucket or shard disk does not work; empty while it does.
+    /// Why the bucket or shard disk does not work; empty while it does.
     store_error: String,
 }
 
-/// An answer that may never come. It is asked for once, so that a disk that hangs does not take one thread after the other.
+/// A call that may never return. At most one is outstanding, so that a hung disk does not use up
+/// one thread after another.
 struct Pending<T>(Option<BoxFuture<'static, T>>);
 
 impl<T> Pending<T> {
-    /// The answer, if it comes within this time.
+    /// Waits up to `time` for the outstanding call, starting it with `ask` if there is none.
     async fn within(&mut self, time: Duration, ask: impl FnOnce() -> BoxFuture<'static, T>) -> Option<T> {
         let asked = self.0.get_or_insert_with(ask);
         let answer = tokio::time::timeout(time, asked).await.ok()?;
@@ -63,11 +67,9 @@ impl<T> Pending<T> {
     }
 }
 
-/// Addresses by node.
 type Doubted = BTreeMap<NodeId, String>;
 
 impl Pulse {
-    /// A pulse that starts with the next unit.
     pub fn new(shared: Arc<Shared>) -> Self {
         Pulse {
             shared,
@@ -82,7 +84,7 @@ impl Pulse {
         }
     }
 
-    /// As often as configured, and often enough for whoever leads.
+    /// The configured interval, shortened to fit three heartbeats into the leader's timeout.
     fn every(&self) -> Duration {
         let own = self.shared.timing.heartbeat;
         if self.patience.is_zero() { own } else { own.min(self.patience / 3) }
@@ -96,12 +98,12 @@ impl Pulse {
                 Ok(shared.host.disk.room().await?)
             })
         };
-        // Whoever leads has to go on: others are lost meanwhile, too.
+        // A leader with a hung disk must keep detecting the failures of other nodes.
         let free = self.disk.within(self.shared.timing.suspect_after, ask).await;
         self.store_error = match &free {
             Some(Ok(_)) => String::new(),
             Some(Err(error)) => error.to_string(),
-            // The last error says more than a time-out does.
+            // The last error is more informative than a timeout.
             None if !self.store_error.is_empty() => std::mem::take(&mut self.store_error),
             None if self.shared.store.is_in_bucket() => "its bucket does not answer".into(),
             None => "the disk of the shards does not answer".into(),
@@ -118,7 +120,8 @@ impl Pulse {
         Ok(Load { used: stats.used, free, shards: stats.shards, bad_found, pace })
     }
 
-    /// Judges, if this node leads. Its own voice is heard first, so that it never calls itself silent.
+    /// Does the leader's membership work, if this node leads. It records its own heartbeat first,
+    /// so that it never suspects itself.
     async fn lead(&mut self, load: Option<Load>, view: &View) -> Result<(), WorkFailed> {
         let now = Instant::now();
         let term = self.shared.leading();
@@ -139,7 +142,8 @@ impl Pulse {
         } else {
             self.shared.health.hear_store_error(self.shared.own.id, &self.store_error, now);
         }
-        // Whoever follows and does not call is not to blame.
+        // If followers replicate but their heartbeats do not arrive, this leader may be the
+        // unreachable one.
         let long = self.shared.timing.down_after.max(Duration::from_millis(ONE_WAY_MS));
         let calls = |node| {
             let silent = self.shared.health.of(node, NodeState::Up, now).silent;
@@ -155,7 +159,7 @@ impl Pulse {
         self.shared.reached.told_slow(self.shared.health.slow(&known.nodes));
         for command in self.shared.health.judge(&known, now) {
             tracing::info!(?command, "judgement");
-            // A refused judgement must not keep the ones behind it from being heard.
+            // A refused command must not block the following ones.
             let reply = self.shared.consensus.propose_leading(command).await?;
             if let Reply::Refused(refusal) = reply {
                 tracing::warn!(%refusal, "judgement refused");
@@ -165,18 +169,19 @@ impl Pulse {
         end_migrations(&self.shared, view, &intent).await?;
         raise_level(&self.shared).await?;
         appoint_admins(&self.shared).await?;
-        // A newcomer gets its replica, a lost voter's vote goes to another. One step a heartbeat is soon enough.
+        // Adds replicas for joining nodes and replaces lost voters, one step per heartbeat.
         match self.shared.consensus.reconcile(&self.shared.view()?.nodes()?).await {
             Ok(_) | Err(MembershipError::Later(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Sends our heartbeat to the leader, or to anybody who takes it while none is known.
+    /// Sends the heartbeat to the leader or, while none is known, to any node that accepts it.
     async fn beat(&mut self, load: Option<Load>) -> Result<(), WorkFailed> {
         let own = self.shared.own.id;
         let leader = self.shared.consensus.living_leader();
-        // One that the catalogue does not know yet would be taken in without its number.
+        // Without a load the heartbeat has no incarnation, and a new node would be admitted without
+        // one.
         let may_call = load.is_some() || self.shared.consensus.passport().known(own).is_some();
         if leader == Some(own) || !may_call {
             return Ok(());
@@ -205,7 +210,7 @@ impl Pulse {
         let channel =
             channel.ok_or_else(|| ApiError::Unreachable(format!("no address is known for node {to}")))?;
         let passport = self.shared.consensus.passport();
-        // Without the number of its data directory a node is answered and does not count as there.
+        // A heartbeat without an incarnation gets a reply but does not keep the node up.
         let incarnation = load.map_or(0, |_| passport.incarnation());
         let Load { used, free, shards, bad_found, pace } = load.unwrap_or_default();
         let (rtt_us, disk_us) = pace.told();
@@ -227,7 +232,7 @@ impl Pulse {
         let beat = WireBeat { store_error: self.store_error.clone(), ..beat.into() };
         let begun = Instant::now();
         let mut client = channel::raft(channel);
-        // Soon enough to try once more before the silence is noticed.
+        // Time out early enough to retry once before the leader suspects this node.
         let own = self.shared.timing.suspect_after;
         let noticed = if self.patience.is_zero() { own } else { own.min(self.patience) };
         match tokio::time::timeout(noticed / 2, client.heartbeat(passport.stamp(to, beat))).await {
@@ -236,7 +241,8 @@ impl Pulse {
                 let answer = answer.inspect_err(|error| self.shared.consensus.heard_of_era(error));
                 let answer = answer?.into_inner();
                 if let Some(leader) = answer.leader {
-                    // A newcomer may never have heard of it: it is no older than the configuration allows.
+                    // A joining node may not know the leader's address: its configuration can be
+                    // out of date.
                     let leader = NodeRecord::try_from(leader)?;
                     self.shared.peers.set(leader.id, &leader.addr);
                     return Err(ApiError::NoQuorum(format!("node {to} does not lead, {} does", leader.name)));
@@ -255,7 +261,8 @@ impl Pulse {
                 Ok(())
             }
             Err(_) => {
-                // It may have arrived: over a line so slow that no answer comes in time, the node still counts as up.
+                // The heartbeat may have arrived. On a link too slow for the reply, the node still
+                // counts as up.
                 self.trips.note(to, begun.elapsed());
                 Err(ApiError::Unreachable(format!("node {to} did not take the heartbeat")))
             }
@@ -263,8 +270,9 @@ impl Pulse {
     }
 }
 
-/// Notes where the nodes of the cluster listen. If most of them have moved while
-/// they were down, the catalogue knows none of it and there is no leader to tell it: then only the operator knows.
+/// Updates the peer addresses from the catalogue, except for those in `doubted`. If most nodes
+/// changed address while they were down, there is no leader to update the catalogue, and only the
+/// configuration has the new addresses.
 fn update_book(shared: &Shared, view: &View, doubted: &Doubted) -> Result<(), CatalogueError> {
     let nodes = view.nodes()?;
     for node in nodes.iter().filter(|n| n.id != shared.own.id) {
@@ -293,9 +301,10 @@ impl Worker for Pulse {
             self.doubted = if self.doubted.is_empty() { known()? } else { Doubted::new() };
         }
         update_book(&self.shared, &view, &self.doubted)?;
-        // A node whose disk has gone does not count as there, so that its shards are rebuilt as those of a lost node: they
-        // count again when the disk is back, which shards reported bad one by one would not. It calls all the same, or its
-        // leader would think that nobody can.
+        // A node without a working disk counts as unreachable, so its shards are rebuilt as for a
+        // lost node. They count again when the disk returns, unlike shards reported bad one by one.
+        // The node still sends heartbeats, or the leader would conclude that it cannot be reached
+        // itself.
         let load = self.load().await;
         self.beat(load.as_ref().ok().copied()).await?;
         self.lead(load.as_ref().ok().copied(), &view).await?;
@@ -303,7 +312,7 @@ impl Worker for Pulse {
         Ok(worker::Pace::Throttled(self.every()))
     }
 
-    /// A heart does not slow down because nobody listened: silence is what makes a node lost.
+    /// Heartbeats do not back off after failures: missing ones get the node declared lost.
     fn pause_max(&self) -> Duration {
         self.every()
     }
@@ -317,7 +326,7 @@ impl Worker for Pulse {
 mod tests {
     use super::*;
 
-    /// A leader whose disk of shards hung judged nobody any more.
+    /// A hung shard disk must not stop the leader's failure detection.
     #[tokio::test(start_paused = true)]
     async fn what_hangs_is_asked_once_and_waited_for_only_a_while() {
         let (answer, coming) = tokio::sync::oneshot::channel::<u8>();

@@ -1,4 +1,5 @@
-//! Which nodes are up, slow or gone, and the end of drains and upgrades.
+//! Cluster membership: heartbeats, detection of failed and slow nodes, and the completion of drains
+//! and upgrades.
 
 pub mod failure_detector;
 pub mod feature_level;

@@ -1,5 +1,5 @@
-//! The end of a drain or a migration: a node that an operator wanted emptied, and that is empty, is retired. The leader's work, by
-//! compare-and-set on the epoch of the topology it has looked at.
+//! Completes drains and migrations. The leader retires a draining node once it is empty, with a
+//! compare-and-set on the topology epoch.
 
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::Shared;
@@ -10,7 +10,7 @@ use farshore_core::id::{NodeId, PackNo};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::{Change, Intent, NodeState};
 
-/// Retires one node, if one is ready to go: no shard, nothing to delete, no vote.
+/// Retires at most one draining node that has no shards, no pending deletions and no vote.
 pub async fn retire_empty(shared: &Shared, view: &View, intent: &Intent) -> Result<(), WorkFailed> {
     let voters = shared.consensus.standing().voters;
     for node in intent.leaving.iter().filter(|node| !voters.contains(node)) {
@@ -30,10 +30,10 @@ pub async fn retire_empty(shared: &Shared, view: &View, intent: &Intent) -> Resu
     Ok(())
 }
 
-/// Ends one migration whose nodes have all gone.
+/// Ends at most one migration whose nodes have all retired.
 pub async fn end_migrations(shared: &Shared, view: &View, intent: &Intent) -> Result<(), WorkFailed> {
     for migration in view.migrations()? {
-        // One that an operator has told to stay does not go.
+        // A node whose drain an operator has cancelled is not waited for.
         let (mut gone, mut keep) = (true, false);
         for node in &migration.nodes {
             let Some(state) = view.node(*node)?.map(|node| node.state) else { continue };
@@ -59,7 +59,7 @@ pub async fn end_migrations(shared: &Shared, view: &View, intent: &Intent) -> Re
 
 fn is_empty(view: &View, node: NodeId) -> Result<bool, CatalogueError> {
     let draining = view.node(node)?.is_some_and(|node| node.state == NodeState::Draining);
-    // What was moved off it is read again first: its copies are gone by then, but not the node that had them.
+    // Moved stripes are verified before the node retires. Its copies are already deleted by then.
     let empty = view.moved(Subject::Node(node), None, 1)?.is_empty()
         && view.packs_held_by(node, PackNo(0), 1)?.rows.is_empty()
         && view.condemned(node, None, 1)?.rows.is_empty();

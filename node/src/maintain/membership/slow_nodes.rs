@@ -1,8 +1,9 @@
-//! Nodes that live and are too slow to be of use: half-dead disks, bad lines. A node tells with each heartbeat how long the
-//! last ones took and how long its disk takes; the leader compares the nodes of a region with each other, and tells
-//! everybody whom to read from last. The judging is pure.
+//! Detects nodes that are up but too slow to be useful, because of a failing disk or a bad link.
+//! Each heartbeat reports round-trip and disk latency. The leader compares the nodes within a
+//! region and announces which to read from last. The logic does no I/O.
 //!
-//! A busy machine is not a sick one: of the heartbeats the quickest counts, of the disk's calls the one in the middle.
+//! To ignore bursts of load, a node reports its minimum round-trip time and its median disk
+//! latency.
 
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_SLOW_MS, RTT_SLOW_MS, RTTS_KEPT, SLOW_ALWAYS_MS, SLOW_TIMES};
@@ -10,30 +11,31 @@ use farshore_core::topology::Region;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How fast a node is, as far as it knows.
+/// The latencies that a node has measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Pace {
-    /// The quickest of its last heartbeats, there and back.
+    /// Minimum round-trip time of its recent heartbeats.
     pub rtt: Option<Duration>,
-    /// Its disk, for a MiB or for a call about less.
+    /// Disk latency per MiB, or per call for smaller calls.
     pub disk: Option<Duration>,
 }
 
 impl Pace {
-    /// As it is told, in microseconds: 0 if it is not known, and never if it is.
+    /// Returns the wire form: round-trip and disk latency in microseconds. Zero is reserved for
+    /// unknown.
     pub fn told(&self) -> (u64, u64) {
         let us = |time: Option<Duration>| time.map_or(0, |time| (time.as_micros() as u64).max(1));
         (us(self.rtt), us(self.disk))
     }
 
-    /// From what was told.
+    /// Parses the wire form.
     pub fn from_told(rtt_us: u64, disk_us: u64) -> Self {
         let time = |us| (us > 0).then(|| Duration::from_micros(us));
         Pace { rtt: time(rtt_us), disk: time(disk_us) }
     }
 }
 
-/// How long the last heartbeats to one leader took.
+/// Round-trip times of the most recent heartbeats to one leader.
 #[derive(Default)]
 pub struct RoundTrips {
     to: Option<NodeId>,
@@ -41,7 +43,7 @@ pub struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// A heartbeat that was answered. What was known of the way to another leader says nothing of this one.
+    /// Records a round trip. A change of leader discards the earlier samples.
     pub fn note(&mut self, to: NodeId, took: Duration) {
         if self.to != Some(to) {
             *self = RoundTrips { to: Some(to), kept: VecDeque::new() };
@@ -52,14 +54,14 @@ impl RoundTrips {
         self.kept.push_back(took);
     }
 
-    /// The quickest, once there are enough of them to outlast a moment's rush.
+    /// Returns the minimum, once there are enough samples to outlast a burst of load.
     pub fn quickest(&self, to: NodeId) -> Option<Duration> {
         let enough = self.to == Some(to) && self.kept.len() == RTTS_KEPT;
         self.kept.iter().min().copied().filter(|_| enough)
     }
 }
 
-/// The nodes that are too slow beside others of their region, or by any measure.
+/// Returns the nodes that are slow compared with their region, or slow in absolute terms.
 pub fn slow_ones(nodes: &[(NodeId, Region, Pace)]) -> BTreeSet<NodeId> {
     let mut regions = BTreeMap::<&Region, Vec<(NodeId, Pace)>>::new();
     for (id, region, pace) in nodes {
@@ -85,7 +87,7 @@ fn stand_out(
         let mut others: Vec<Duration> =
             known.iter().filter(|(other, _)| other != id).map(|(_, took)| *took).collect();
         others.sort_unstable();
-        // Of an even number the slower of the two in the middle, in the node's favour.
+        // With an even count, use the upper median, which favours the node.
         let beside = others.get(others.len() / 2).is_some_and(|usual| *own >= *usual * SLOW_TIMES);
         let ms = own.as_millis() as u64;
         if ms >= SLOW_ALWAYS_MS || (ms >= least_ms && beside) {
@@ -112,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_node_is_compared_with_its_neighbours() {
-        // A region that is far away is as slow as it is far.
+        // Distance alone does not make a region's nodes slow.
         let far = [node(1, "p/a", ms(0), None), node(2, "p/b", ms(200), None), node(3, "p/b", ms(190), None)];
         assert!(slow(&far).is_empty());
         let alone = [node(1, "p/a", ms(0), None), node(2, "p/b", ms(200), None)];
@@ -121,7 +123,8 @@ mod tests {
         assert_eq!(slow(&line), [2]);
         let disk = [node(1, "p/a", None, ms(5)), node(2, "p/a", None, ms(500)), node(3, "p/a", None, ms(7))];
         assert_eq!(slow(&disk), [2]);
-        // All disks of a region are busy; or one is ten times as slow and still quick.
+        // Not slow: all disks of a region are busy, or one is much slower but still below the
+        // threshold.
         let busy = [node(1, "p/a", None, ms(300)), node(2, "p/a", None, ms(500))];
         assert!(slow(&busy).is_empty());
         assert!(slow(&[node(1, "p/a", ms(1), ms(1)), node(2, "p/a", ms(40), ms(200))]).is_empty());

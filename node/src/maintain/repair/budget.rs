@@ -1,8 +1,9 @@
-//! What repair, drains and migrations may move, as operators limit it: bytes per second to a node and over a link, bytes in
-//! a day over a link, and money in a day. Kept by the leader; a new leader begins with an empty day.
+//! Traffic budgets for repair, drains and migrations: bytes per second per node and per link, bytes
+//! per day per link, and cost per day. The leader keeps them in memory, so a new leader starts a
+//! new day.
 //!
-//! A task is charged what it is expected to move when it begins and corrected when it has ended, so that a limit is
-//! exceeded by no more than one second's worth and one task.
+//! A task is charged its expected traffic when it starts and corrected when it ends. A limit is
+//! therefore exceeded by at most one second's allowance plus one task.
 
 use farshore_core::catalogue::Upkeep;
 use farshore_core::id::NodeId;
@@ -11,49 +12,48 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A day.
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// What a task moves.
+/// The traffic of one task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Load {
-    /// Who gets it.
+    /// The target node.
     pub to: NodeId,
-    /// Its bytes there.
+    /// Bytes written on the target node.
     pub bytes: u64,
-    /// Bytes by link between regions.
+    /// Bytes sent over each link between regions.
     pub links: BTreeMap<(Region, Region), u64>,
 }
 
-/// Why a task has to wait.
+/// The budget that a task has to wait for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Held {
-    /// The node has been given what it may be given.
+    /// The target node's rate limit is reached.
     #[error("node {0} is given no more than its budget")]
     Node(NodeId),
-    /// The link has carried what it may carry in a second.
+    /// The link's rate limit is reached.
     #[error("the link from {0} to {1} carries no more than its budget")]
     Rate(Region, Region),
-    /// The link has carried what it may carry in a day.
+    /// The link's daily volume is used up.
     #[error("the link from {0} to {1} has carried its budget for the day")]
     Day(Region, Region),
-    /// A day's money is spent.
+    /// The daily spending limit is reached.
     #[error("the budget for the day is spent")]
     Spent,
 }
 
 impl Held {
-    /// Whether it is over within moments.
+    /// Whether this is a rate limit, which clears within moments.
     pub fn is_short(&self) -> bool {
         matches!(self, Held::Node(_) | Held::Rate(..))
     }
 }
 
-/// What may be moved still.
+/// The limits and their current usage.
 #[derive(Debug)]
 pub struct Budgets {
     limits: Upkeep,
-    /// Bytes that may be given now; negative after more was.
+    /// Token buckets. A balance is negative after a task larger than it.
     nodes: BTreeMap<NodeId, Bucket>,
     links: BTreeMap<(Region, Region), Bucket>,
     day: Instant,
@@ -61,7 +61,7 @@ pub struct Budgets {
     spent_micros: u64,
 }
 
-/// Fills at a rate, up to one second's worth.
+/// A token bucket that holds at most one second's allowance.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     bytes: i128,
@@ -71,7 +71,7 @@ struct Bucket {
 impl Bucket {
     fn filled(&mut self, rate: u64, now: Instant) -> i128 {
         let gained = i128::from(rate) * (now - self.at).as_millis() as i128 / 1_000;
-        // What rounds to nothing is not lost.
+        // Keep the old timestamp if the gain rounds to zero, so that it is not lost.
         if gained > 0 {
             self.bytes = (self.bytes + gained).min(rate.into());
             self.at = now;
@@ -81,7 +81,7 @@ impl Bucket {
 }
 
 impl Budgets {
-    /// Nothing was moved yet.
+    /// Creates unlimited budgets whose day starts at `now`.
     pub fn new(now: Instant) -> Self {
         Budgets {
             limits: Upkeep::default(),
@@ -93,8 +93,8 @@ impl Budgets {
         }
     }
 
-    /// Holds to these limits from now on, and begins a new day when the last one is over. Whether either was the case: then what
-    /// was held for the day may begin.
+    /// Applies these limits, and starts a new day if the last one is over. Returns true if the
+    /// limits or the day changed, in which case deferred tasks may be able to start.
     pub fn limit(&mut self, limits: Upkeep, now: Instant) -> bool {
         let (is_over, are_others) = (now - self.day >= DAY, limits != self.limits);
         if is_over {
@@ -105,12 +105,12 @@ impl Budgets {
         is_over || are_others
     }
 
-    /// Millionths of the currency unit spent since the day began.
+    /// Spending in the current day, in millionths of the currency unit.
     pub fn spent_micros(&self) -> u64 {
         self.spent_micros
     }
 
-    /// Whether a task may begin.
+    /// Checks whether a task with this traffic may start.
     pub fn may_begin(&mut self, load: &Load, now: Instant) -> Result<(), Held> {
         if let Some(rate) = self.limits.node_bytes_s {
             let bucket = self.nodes.entry(load.to).or_insert(Bucket { bytes: rate.into(), at: now });
@@ -134,7 +134,7 @@ impl Budgets {
                 }
             }
         }
-        // What costs nothing is never too much.
+        // The spending limit never blocks free traffic.
         let most = self.limits.spend_micros_day.filter(|_| price > 0);
         match most.is_some_and(|most| self.spent_micros.saturating_add(price) > most) {
             true => Err(Held::Spent),
@@ -142,11 +142,11 @@ impl Budgets {
         }
     }
 
-    /// A task begins.
+    /// Charges a starting task.
     pub fn charge(&mut self, load: &Load) {
         self.book(load, 1);
     }
-    /// A task has moved something else than was expected, or nothing.
+    /// Replaces a task's expected traffic by its actual traffic.
     pub fn correct(&mut self, expected: &Load, moved: &Load) {
         self.book(expected, -1);
         self.book(moved, 1);
@@ -222,8 +222,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Whoever asks how often: over any time, no more goes over a link, or to a node, than its rate allows, but for a
-        /// second's worth at the start and one task.
+        /// Over any period, the traffic on a link or to a node stays within its rate, plus the
+        /// initial second's allowance and one task.
         #[test]
         fn rates_hold(rate in 1u64..10_000, sizes in prop::collection::vec(1u64..5_000, 1..60), step_ms in 1u64..700) {
             let begun = Instant::now();
@@ -245,7 +245,7 @@ mod tests {
                 let allowed = rate * (at as u64 + 1) * step_ms / 1_000 + rate + largest;
                 prop_assert!(given.iter().all(|given| *given <= allowed), "{given:?} of {allowed}");
             }
-            // And it is not held for ever.
+            // No task is throttled forever.
             now += Duration::from_secs(1 + sizes.iter().sum::<u64>() / rate);
             prop_assert!(link.may_begin(&load(1, 1, &[1]), now).is_ok() && node.may_begin(&load(1, 1, &[1]), now).is_ok());
         }

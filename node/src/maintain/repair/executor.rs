@@ -1,7 +1,8 @@
-//! The one executor of what planners decide: has the node that shall hold a shard make it from others, region by region,
-//! and keep it, and only then records it. No byte of a shard passes through the leader.
+//! Executes repair tasks. The target node rebuilds the shard and stores it; only then does the
+//! leader record the new placement. Shard data passes through the leader only if the target runs a
+//! release that cannot rebuild.
 //!
-//! Copy before condemn: until the record changes the old state stands, and a failure anywhere leaves it standing.
+//! The old placement stays valid until the record changes, so a failure at any step loses nothing.
 
 use crate::maintain::Shared;
 use crate::maintain::repair::budget::Load;
@@ -18,23 +19,23 @@ use farshore_proto::shard_client::BuildError;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
-/// What a task moved between regions.
+/// The cross-region traffic and outcome of a finished task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Moved {
-    /// Region that the new holder is in.
+    /// The region of the target node.
     pub to: Region,
-    /// Bytes it received from each other region.
+    /// Bytes received from each other region.
     pub crossed: BTreeMap<Region, u64>,
-    /// Bytes it would have received had each shard been sent as it is.
+    /// Cross-region bytes that naive repair, which sends whole shards, would have needed.
     pub singly: u64,
-    /// Relays that lied.
+    /// Relays that sent corrupt partial sums.
     pub liars: Vec<NodeId>,
-    /// It was there all the time.
+    /// Whether the target node already had the shard.
     pub kept: bool,
 }
 
 impl Moved {
-    /// What it takes out of budgets.
+    /// The traffic to charge to the budgets.
     pub fn load(&self, task: &Rebuild) -> Load {
         let link = |(from, bytes): (&Region, &u64)| ((from.clone(), self.to.clone()), *bytes);
         let bytes = if self.kept { 0 } else { task.bytes };
@@ -42,21 +43,21 @@ impl Moved {
     }
 }
 
-/// What a task is expected to move: one shard from each other region that it needs.
+/// Estimates a task's traffic: one shard's size from each remote region that it reads.
 pub fn expected(shared: &Shared, task: &Rebuild) -> Result<Load, WorkFailed> {
     let nothing = || Load { to: task.to, bytes: task.bytes, links: BTreeMap::new() };
     if task.reclaims {
         return Ok(Load { bytes: 0, ..nothing() });
     }
-    // Void by now; whoever carries it out will say so.
+    // The task is obsolete. Running it will report the error.
     let Some(pack) = shared.view()?.pack(task.pack)? else { return Ok(nothing()) };
     let Ok((order, home, _)) = order(shared, &pack, task) else { return Ok(nothing()) };
     let far = order.sums.into_iter().map(|sum| sum.region).filter(|region| *region != home);
     Ok(Load { links: far.map(|region| ((region, home.clone()), task.bytes)).collect(), ..nothing() })
 }
 
-/// Carries out one task. Any error leaves everything as it was, but for a copy that nobody knows.
-/// `made` is told how many bytes of the shard were made, also if it fails then.
+/// Runs one task. An error changes nothing, except that it may leave an orphan. `made` receives the
+/// number of bytes rebuilt, even on failure.
 pub async fn rebuild(shared: &Shared, task: &Rebuild, made: &AtomicU64) -> Result<Moved, WorkFailed> {
     let pack = shared.view()?.pack(task.pack)?;
     let pack = pack.filter(|pack| pack.stripe.generation == task.generation);
@@ -67,7 +68,8 @@ pub async fn rebuild(shared: &Shared, task: &Rebuild, made: &AtomicU64) -> Resul
         shared.propose_leading(place.clone()).await?;
     }
     if task.reclaims {
-        // From here on its node does not delete it. Whether it is still there the node says when it is asked to make it.
+        // Clear the condemnation so that the node keeps the copy. The build order finds out whether
+        // it still exists.
         let copy = Condemned { node, shard: ShardId { stripe: pack.stripe.id, index } };
         shared.propose_leading(Command::Swept { copies: vec![copy] }).await?;
     }
@@ -76,7 +78,7 @@ pub async fn rebuild(shared: &Shared, task: &Rebuild, made: &AtomicU64) -> Resul
     Ok(moved)
 }
 
-/// Has the shard made where it shall be.
+/// Orders the target node to rebuild the shard.
 async fn build(
     shared: &Shared,
     pack: &PackRecord,
@@ -90,7 +92,7 @@ async fn build(
             Ok(Moved { to, crossed: built.crossed, singly, liars: built.liars, kept: built.kept })
         }
         Err(BuildError::Failed(error)) => Err(error.into()),
-        // It is of an older release; what this moves is not counted.
+        // The target runs an older release without the `Build` call. This traffic is not counted.
         Err(BuildError::Unknown) => {
             let shard = make(shared, pack, task).await?;
             let receipt = shared.shards.put(task.to, shard).await?;
@@ -100,9 +102,9 @@ async fn build(
     }
 }
 
-/// The order, the region of the new holder, and how many bytes would cross regions if each shard were sent as it is.
-/// Nodes that are silent or failed us a moment ago are left out if enough others are left: a sum waits for each of its
-/// shards.
+/// Returns the build order, the target's region, and the cross-region bytes of naive repair. Nodes
+/// that are unreachable or failed recently are avoided if possible, because a partial sum waits for
+/// all of its shards.
 fn order(
     shared: &Shared,
     pack: &PackRecord,
@@ -123,7 +125,7 @@ fn order(
         view.node(task.to)?.ok_or_else(|| WorkFailed(format!("node {} is not known", task.to)))?.region;
     let plan = |holders: &[_]| plan_sums(&pack.stripe, pack.repo, task.index, holders, &home);
     let sums = plan(&well).or_else(|| plan(&holders));
-    // What is reclaimed is there, or it is of no use.
+    // A reclaimed copy needs no sources.
     let sums = sums.or_else(|| task.reclaims.then(Vec::new));
     let sums = sums.ok_or_else(|| WorkFailed("too few shards are left, or the record is wrong".into()))?;
     let far = sums.iter().filter(|sum| sum.region != home).map(|sum| sum.terms.len() as u64).sum::<u64>();
@@ -131,14 +133,14 @@ fn order(
     Ok((BuildOrder { pack: pack.clone(), index: task.index, sums }, home, singly))
 }
 
-/// The shard, computed here from others and checked against its recorded hash: for nodes that build none themselves.
+/// Rebuilds the shard on this node and checks its hash, for targets that cannot rebuild.
 async fn make(shared: &Shared, pack: &PackRecord, task: &Rebuild) -> Result<ShardPut, WorkFailed> {
     let nearest = distance(shared, task)?;
     let gathered =
         gather_shard(shared.shards.as_ref(), &pack.stripe, pack.repo, task.index, &nearest, &shared.reached)
             .await?;
     for (index, node, error) in &gathered.bad {
-        // Its own node has noticed it too, looks again and tells the catalogue.
+        // The holder has seen the error too, and will recheck and report the shard.
         tracing::warn!(pack = pack.no.0, index, %node, %error, "shard not usable for a rebuild");
     }
     let record = pack.stripe.shards.get(usize::from(task.index));
@@ -151,7 +153,7 @@ async fn make(shared: &Shared, pack: &PackRecord, task: &Rebuild) -> Result<Shar
     Ok(ShardPut { header: info.header(task.index, record.hash), payload: gathered.bytes, session: None })
 }
 
-/// What reading from a node costs: nothing here, little in the own region, more elsewhere.
+/// Ranks sources by read cost: this node, then its region, then other regions.
 fn distance(
     shared: &Shared,
     task: &Rebuild,

@@ -1,4 +1,4 @@
-//! Shards of this node from its own store, those of others over the network: nothing goes out and comes back in.
+//! Shard I/O that uses the local store for this node and the network for all others.
 
 use crate::maintain::scrub::suspects::Reports;
 use crate::store::{ShardStore, StoreError};
@@ -11,7 +11,7 @@ use farshore_core::shard::ShardRange;
 use farshore_proto::shard_client::Ranges;
 use std::sync::Arc;
 
-/// [`ShardIo`] of one node.
+/// A [`ShardIo`] that bypasses the network for this node's own shards.
 pub struct Near {
     own: NodeId,
     store: Arc<ShardStore>,
@@ -20,12 +20,12 @@ pub struct Near {
 }
 
 impl Near {
-    /// The shards of `own` are in `store`, all others are asked of `far`.
+    /// Serves the shards of `own` from `store` and all others through `remote`.
     pub fn new(own: NodeId, store: Arc<ShardStore>, reports: Arc<Reports>, far: Arc<dyn ShardIo>) -> Self {
         Near { own, store, reports, far }
     }
 
-    /// As others see it; a shard that should be here and whole is looked at again.
+    /// Converts a store error, and marks a missing or corrupt shard as a suspect.
     fn noted(&self, id: ShardId, error: StoreError) -> ShardError {
         if matches!(error, StoreError::Missing(_) | StoreError::Corrupt(..)) {
             self.reports.suspect(id);

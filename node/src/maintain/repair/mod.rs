@@ -1,5 +1,9 @@
-//! Rebuilding and moving shards. The leader's `scheduler` turns the plans of `crate::plan` into tasks,
-//! the `executor` orders each from its target node, and `rebuild` makes the shard there.
+//! Rebuilds lost shards and moves shards between nodes.
+//!
+//! On the leader, `scheduler` queues the tasks that `crate::plan` and the `rebalancer` produce. It
+//! starts those that `admission` and `backoff` allow, and publishes its `status`. The `executor`
+//! sends each task to its target node, where `rebuild` reconstructs the shard. `verify` re-reads
+//! moved stripes afterwards.
 
 pub mod budget;
 pub mod executor;

@@ -1,7 +1,10 @@
-//! Making a shard on the node that shall keep it. Its own region's shards are read one by one; every other region sends
-//! one sum, made by a relay there (`farshore_core::gather::plan_sums`). A reader checks each shard it reads, and the
-//! builder checks the whole: nobody vouches for a sum. If the whole is wrong the shards are read one by one, which shows who
-//! lied; if a source fails, any k others do.
+//! Rebuilds a shard on the node that will store it.
+//!
+//! Shards in the node's own region are read directly. Every other region sends one partial sum,
+//! computed by a relay there (`farshore_core::gather::plan_sums`). Single shards are verified when
+//! read, but a partial sum can be verified only through the final hash. On a mismatch the builder
+//! reads the shards itself, which identifies the faulty relay. If a source fails, it decodes from
+//! any k shards.
 
 use crate::maintain::repair::throttle::Foreground;
 use crate::store::{ShardStore, StoreError};
@@ -22,24 +25,24 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Where a node is, if it is known.
+/// Looks up the region of a node.
 pub type RegionOf<'a> = &'a (dyn Fn(NodeId) -> Option<Region> + Send + Sync);
 
-/// Why no shard was made.
+/// Why a rebuild failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildFailed {
-    /// The order makes no sense here.
+    /// The order does not match the stripe as this node would encode it.
     #[error("the stripe is coded in a way this node does not know")]
     Order,
-    /// Its own store failed.
+    /// The local store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Too few sources are well.
+    /// Too few shards could be read.
     #[error(transparent)]
     Gather(#[from] GatherError),
 }
 
-/// Makes shards for this node, and sums for others.
+/// Rebuilds shards for this node and computes partial sums for others. Clones share the limits.
 pub struct Builder {
     cluster: ClusterId,
     own: NodeId,
@@ -49,20 +52,21 @@ pub struct Builder {
     sums: Arc<dyn SumIo>,
     compute: Arc<dyn Compute>,
     foreground: Arc<Foreground>,
-    /// Which sources failed a moment ago.
+    /// Sources that failed recently.
     health: NodeHealth,
     builds: Semaphore,
-    /// Apart from `builds`: a build waits for sums elsewhere, and no sum waits for a build.
+    /// Separate from `builds` to avoid deadlock: builds wait for sums, so sums must not wait for
+    /// builds.
     relayed: Arc<Semaphore>,
 }
 
-/// Why the sums did not become the shard.
+/// Why a rebuild from partial sums failed.
 enum Failed {
     /// A source or a relay failed.
     Source(ShardError),
-    /// All went well, and the result is wrong. What each region sent.
+    /// The result has the wrong hash. Holds the checksums of what each region sent.
     Wrong(Vec<ShardSums>),
-    /// Nothing can be kept here.
+    /// The local store failed.
     Store(StoreError),
 }
 
@@ -73,7 +77,7 @@ impl From<StoreError> for Failed {
 }
 
 impl Builder {
-    /// A builder that keeps what it makes in `store`.
+    /// Creates a builder that writes to `store`.
     pub fn new(
         cluster: ClusterId,
         (own, home): (NodeId, Region),
@@ -88,7 +92,7 @@ impl Builder {
         Builder { cluster, own, home, store, io, sums, compute, foreground, health, builds, relayed }
     }
 
-    /// The sum of these shards, for a builder elsewhere. They are equally long.
+    /// Streams the partial sum of equally long shards to a remote builder.
     pub async fn sum(&self, terms: Vec<Term>) -> SumPieces {
         let place = self.relayed.clone().acquire_owned().await;
         let place = place.expect("nobody closes this semaphore");
@@ -103,7 +107,8 @@ impl Builder {
         paced.boxed()
     }
 
-    /// Makes the shard and keeps it, durable when this returns. `made` is told how many bytes are there. Cancel-safe.
+    /// Rebuilds the shard, which is durable on return. `made` receives the bytes written so far.
+    /// Cancel-safe.
     pub async fn build(
         &self,
         order: &BuildOrder,
@@ -120,7 +125,7 @@ impl Builder {
             singly,
             kept: false,
         };
-        // It may have been here all the time: a node that was given up and came back.
+        // A lost node that has returned may still have the shard.
         if let Some(hash) = self.store.vouch(&header).await? {
             return Ok(Built { kept: true, ..built(hash, Vec::new(), false) });
         }
@@ -159,7 +164,8 @@ impl Builder {
         if fits { Ok(header) } else { Err(BuildFailed::Order) }
     }
 
-    /// One pass over all regions at the same pace, so that only a piece of each is in memory.
+    /// Adds up the partial sums of all regions in lockstep, so that only a piece of each is in
+    /// memory.
     async fn add_up(
         &self,
         order: &BuildOrder,
@@ -195,7 +201,7 @@ impl Builder {
         }
     }
 
-    /// The sum of one region's shards, by a relay there or by ourselves.
+    /// Opens one region's partial sum, computed by `relay` or else locally.
     async fn open(
         &self,
         relay: Option<NodeId>,
@@ -220,7 +226,7 @@ impl Builder {
         Failed::Source(error)
     }
 
-    /// Decoded from any k shards, each checked by us.
+    /// Decodes the shard from any k shards, each verified locally.
     async fn singly(
         &self,
         order: &BuildOrder,
@@ -246,7 +252,7 @@ impl Builder {
         Ok(put.finish().await?)
     }
 
-    /// What came from elsewhere, by region.
+    /// Bytes received from each other region.
     fn crossed(&self, meter: &Meter, order: &BuildOrder, region_of: RegionOf<'_>) -> BTreeMap<Region, u64> {
         let mut crossed = BTreeMap::new();
         for (node, bytes) in meter.read() {
@@ -260,7 +266,7 @@ impl Builder {
     }
 }
 
-/// Relays that sent something else than what their shards add up to.
+/// Returns the relays whose partial sum differs from the one computed from their shards.
 fn liars(order: &BuildOrder, told: &[ShardSums], read: &[ShardSums]) -> Vec<NodeId> {
     let differ = order.sums.iter().zip(told.iter().zip(read)).filter(|(_, (told, read))| told != read);
     differ.filter_map(|(sum, _)| sum.relay).collect()
@@ -274,7 +280,7 @@ fn pieces_of(len: u64) -> impl Iterator<Item = ShardRange> {
     })
 }
 
-/// The sum of equally long shards, piece by piece, a few pieces ahead of who takes them.
+/// Streams the partial sum of equally long shards, reading a few pieces ahead.
 fn pieces(io: Arc<dyn ShardIo>, on: Arc<dyn Compute>, terms: Vec<Term>) -> SumPieces {
     let len = terms.first().map_or(0, |term| term.shard.payload_len);
     let terms: Arc<[Term]> = terms.into();
@@ -309,7 +315,7 @@ async fn piece(
     .await)
 }
 
-/// The sum of one piece of each region, and the regions' own sums, carried on.
+/// Adds up one piece from each region, and updates each region's running checksum.
 fn added(parts: Vec<Bytes>, mut told: Vec<SumBuilder>) -> (Bytes, Vec<SumBuilder>) {
     parts.iter().zip(&mut told).for_each(|(part, told)| told.update(part));
     if let [only] = &parts[..] {
@@ -322,7 +328,7 @@ fn added(parts: Vec<Bytes>, mut told: Vec<SumBuilder>) -> (Bytes, Vec<SumBuilder
     (total.into(), told)
 }
 
-/// Counts what is read, by the node that sent it.
+/// Counts the bytes read from each node.
 struct Meter {
     io: Arc<dyn ShardIo>,
     read: Mutex<BTreeMap<NodeId, u64>>,

@@ -1,33 +1,34 @@
-//! Clients come first: while a node serves some, each piece of a shard that it makes for the cluster, or adds up for another
-//! node that does, is followed by a rest as long as it took.
+//! Gives clients priority over repair. While a node serves clients, it pauses after each rebuilt or
+//! relayed piece for as long as the piece took.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The longest rest at a time: whoever is served at the moment may be done by then.
+/// Longest single pause; the clients may have finished by then.
 const REST_MAX: Duration = Duration::from_millis(500);
 
-/// How many clients are being served.
+/// Counts the client transfers in progress.
 #[derive(Default)]
 pub struct Foreground(AtomicUsize);
 
-/// One of them, while it is.
+/// A guard that counts as one client transfer until it is dropped.
 pub struct Served(Arc<Foreground>);
 
 impl Foreground {
-    /// A client is served until what this returns is dropped.
+    /// Registers a client transfer.
     pub fn serve(self: &Arc<Self>) -> Served {
         self.0.fetch_add(1, Ordering::Relaxed);
         Served(self.clone())
     }
 
-    /// Whether any client is.
+    /// Whether any client transfer is in progress.
     pub fn is_busy(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
 
-    /// Called between two pieces of work, of which the last one took so long. Cancel-safe.
+    /// Pauses background work after a piece that lasted `took`, if clients are being served.
+    /// Cancel-safe.
     pub async fn give_way(&self, took: Duration) {
         if self.is_busy() {
             tokio::time::sleep(took.min(REST_MAX)).await;

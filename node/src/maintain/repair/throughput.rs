@@ -1,42 +1,42 @@
-//! How fast repair has been: over the last minute, for whoever watches, and over all the time in which it had something to
-//! do, for whoever asks how long other work would take. Pure: times in, sums out.
+//! Measures repair throughput: over the last minute for the status, and over all busy time for
+//! estimates of future work. Does no I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The last minute, in steps of a second.
+/// The sliding window, which advances by `STEP`.
 const RECENT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_secs(1);
 
-/// Shards and bytes made durable, by time.
+/// Repair throughput since this node became leader.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Speed {
-    /// Bytes since this node began to lead.
+    /// Total bytes rebuilt.
     pub bytes: u64,
-    /// Time since then in which something was being rebuilt.
+    /// Total length of the finished busy periods.
     pub busy: Duration,
-    /// Since when something has been, without a pause.
+    /// Start of the current busy period.
     since: Option<Instant>,
-    /// Since when something has been, without a minute in which nothing was made.
+    /// Start of the current activity, ignoring pauses shorter than the window.
     from: Option<Instant>,
-    /// When each second began, shards, bytes; no more than a minute of them.
+    /// Start time, shards and bytes of each step in the window.
     steps: VecDeque<(Instant, u64, u64)>,
 }
 
-/// What was done lately.
+/// The work done in the last minute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Recent {
-    /// Shards.
+    /// Shards rebuilt.
     pub shards: u64,
-    /// Their bytes.
+    /// Bytes rebuilt.
     pub bytes: u64,
-    /// Within this time: a minute, or less if the work began later.
+    /// Length of the window: a minute, or less if the work started later.
     pub within: Duration,
 }
 
 impl Speed {
-    /// Something is being rebuilt from now on, or still.
+    /// Starts or continues a busy period.
     pub fn begin(&mut self, now: Instant) {
         if self.since.is_none() && self.steps.iter().all(|(began, ..)| now >= *began + RECENT) {
             self.from = Some(now);
@@ -44,7 +44,7 @@ impl Speed {
         self.since.get_or_insert(now);
     }
 
-    /// So many bytes have become durable.
+    /// Records a rebuilt shard of this size.
     pub fn note(&mut self, bytes: u64, now: Instant) {
         self.bytes += bytes;
         match self.steps.back_mut() {
@@ -56,18 +56,18 @@ impl Speed {
         self.steps.retain(|(began, ..)| now < *began + RECENT);
     }
 
-    /// Nothing is being rebuilt any more.
+    /// Ends the busy period.
     pub fn pause(&mut self, now: Instant) {
         let since = self.since.take();
         self.busy += since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
     }
 
-    /// Time in which something was being rebuilt, up to now.
+    /// Total busy time up to `now`.
     pub fn busy(&self, now: Instant) -> Duration {
         self.busy + self.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
-    /// The last minute.
+    /// Returns the work done in the last minute.
     pub fn recent(&self, now: Instant) -> Recent {
         let within = self.from.map_or(RECENT, |from| now.saturating_duration_since(from).min(RECENT));
         let fresh = self.steps.iter().filter(|(began, ..)| now < *began + RECENT);
@@ -83,7 +83,7 @@ impl Speed {
 mod tests {
     use super::*;
 
-    /// What a whole minute had made was divided by the moment since the last pause.
+    /// A minute's work must not be divided by the short time since the last pause.
     #[test]
     fn a_short_pause_begins_no_new_minute() {
         let start = Instant::now();

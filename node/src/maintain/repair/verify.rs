@@ -1,6 +1,6 @@
-//! Reads again what was moved: every shard of every stripe that gave one up for a drain, a migration or a change of
-//! policy. The leader's work. Each stripe is recorded as it was found, so that a successor goes on where this one stopped,
-//! and the record closes when nothing more is to be moved or read.
+//! Verifies moved data. The leader has every shard re-read in each stripe that a drain, a migration
+//! or a policy change has touched. Results are recorded per stripe, so a new leader resumes the
+//! work. The verification record closes when nothing is left to move or read.
 
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::Shared;
@@ -18,26 +18,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Stripes read in one unit of work; as many of them side by side as are rebuilt.
+/// Stripes read per step, with the same concurrency as rebuilds.
 const STRIPES_AT_ONCE: usize = 16;
-/// Looks at a stripe before it is recorded with fewer good shards than the catalogue counts on; repair has its time
-/// between them.
+/// Attempts before a stripe is recorded with bad shards. Repair can fix it between attempts.
 const LOOKS: u8 = 5;
 
-/// The worker.
+/// The leader's worker that verifies moved stripes.
 pub struct VerifyMoved {
     shared: Arc<Shared>,
-    /// Stripes that were found short: how often, and not before when they are looked at again.
+    /// For each stripe with bad shards: the attempts so far and the time of the next.
     short: BTreeMap<(Subject, PackNo), (u8, Instant)>,
 }
 
 impl VerifyMoved {
-    /// One that has looked at nothing yet.
     pub fn new(shared: Arc<Shared>) -> Self {
         VerifyMoved { shared, short: BTreeMap::new() }
     }
 
-    /// Reads some stripes of a subject; whether it did something.
+    /// Verifies a batch of a subject's stripes. Returns whether any were due.
     async fn read_some(&mut self, view: &View, subject: Subject) -> Result<bool, WorkFailed> {
         let now = Instant::now();
         let waiting = view.moved(subject, None, VERIFIED_STRIPES_MAX)?;
@@ -69,7 +67,7 @@ impl VerifyMoved {
         Ok(true)
     }
 
-    /// A pack, and which of its shards are good; nothing if it is gone.
+    /// Returns the pack and the bitmask of its good shards, or `None` if it was deleted.
     async fn read_again(&self, view: &View, no: PackNo) -> Result<Option<(PackRecord, u32)>, CatalogueError> {
         let Some(pack) = view.pack(no)? else { return Ok(None) };
         let good = match mutant(Mutant::RecordUnread) {
@@ -79,7 +77,7 @@ impl VerifyMoved {
         Ok(Some((pack, good)))
     }
 
-    /// Closes a record whose subject has nothing left to move or read.
+    /// Closes one record whose subject has nothing left to move or read.
     async fn close(&self, view: &View) -> Result<bool, WorkFailed> {
         for (_, row) in view.verifications()?.into_iter().filter(|(_, row)| row.ended_ms.is_none()) {
             let subject = row.subject;
@@ -108,13 +106,13 @@ impl VerifyMoved {
     }
 }
 
-/// A bit for each shard.
+/// The bitmask of all shards of a pack.
 fn all_of(pack: &PackRecord) -> u32 {
     u32::MAX >> (32 - pack.stripe.shards.len() as u32)
 }
 
-/// Has each holder that answers read its shard whole; a bit for each that is good. What is not is a suspect of its holder by
-/// now.
+/// Asks each reachable holder to verify its shard, and returns the bitmask of good shards. A holder
+/// marks a bad shard as a suspect itself.
 pub async fn good_shards(shared: &Shared, view: &View, pack: &PackRecord) -> Result<u32, CatalogueError> {
     let mut looks = Vec::new();
     for (index, shard) in (0u8..).zip(&pack.stripe.shards) {

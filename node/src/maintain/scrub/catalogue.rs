@@ -1,7 +1,7 @@
-//! Proves this node's own replica: reads every row of the catalogue as it lies on the disk, checksums and all, and adds
-//! them up to the state hash that the replica has agreed on. What was written long ago and is read by nobody would
-//! otherwise rot unseen until the day on which it is the only copy. What is met is noted by the store (`kv/record.rs`)
-//! and ends the node, which then learns its replica anew (`restore.rs`).
+//! Scrubs this node's catalogue replica: reads every row from disk, verifying checksums, and
+//! compares the rows with the replica's state hash. Otherwise bit rot in cold rows would go
+//! unnoticed until this is the only copy. The store records any damage (`kv/record.rs`) and the
+//! node stops. The next start discards the replica and resyncs it.
 
 use crate::catalogue::{ImageWriter, StateHash};
 use crate::maintain::Shared;
@@ -10,10 +10,11 @@ use async_trait::async_trait;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Reading takes at most about a tenth of a core.
+/// The pause after a page is this multiple of its read time, so the scrub takes about a tenth of a
+/// core.
 const READ_PAUSE_FACTOR: u32 = 10;
 
-/// The worker. The first pass begins at the start of the node.
+/// The worker that scrubs the replica. The first pass begins when the node starts.
 pub struct Proof {
     shared: Arc<Shared>,
     pass: Option<ImageWriter>,
@@ -21,7 +22,6 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// A pass that begins at once.
     pub fn new(shared: Arc<Shared>) -> Self {
         Proof { shared, pass: None, hash: StateHash::default() }
     }
@@ -32,7 +32,7 @@ impl Proof {
             return;
         }
         let what = format!("its rows add up to {} and not to {}", self.hash, pass.state_hash());
-        // A mistake of ours would look the same on all replicas; one that leads is not given up for that.
+        // A bug would cause the same mismatch on every replica, so the leader's is not discarded.
         if self.shared.leading().is_some() {
             tracing::error!(what, applied = pass.applied(), "this leader's catalogue contradicts itself");
         } else {

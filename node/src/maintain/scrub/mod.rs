@@ -1,7 +1,6 @@
-//! Looks for rot before anyone needs the shard: re-reads every shard within the scrub period, and compares what the
-//! catalogue records here with what is here. What looks bad becomes a suspect; the report worker looks once more and
-//! tells the catalogue. Nothing here mends, and nothing
-//! deletes but what is spoilt and known to nobody.
+//! Scrubs shards to find bit rot before the data is needed. Re-reads every shard within the scrub
+//! period, and compares the catalogue with the local index. Corrupt and missing shards become
+//! suspects.
 
 pub mod catalogue;
 pub mod suspects;
@@ -19,31 +18,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shards of one pass.
+/// Progress of a scrub pass.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Progress {
-    /// Looked at so far.
+    /// Shards checked so far.
     pub checked: u64,
-    /// Held when the pass began.
+    /// Shards stored when the pass began.
     pub total: u64,
-    /// Held and not whole, exports of the catalogue aside.
+    /// Corrupt shards, excluding catalogue exports.
     pub bad: u64,
-    /// Recorded here and not held.
+    /// Shards recorded on this node but not stored.
     pub missing: u64,
-    /// Bytes of the files looked at.
+    /// Size of the checked files in bytes.
     pub bytes: u64,
-    /// The pass is over.
+    /// Whether the pass has finished.
     pub done: bool,
-    /// The first of those that are bad or missing.
+    /// The first corrupt or missing shards.
     pub named: Vec<(ShardId, Fault)>,
 }
 
 /// What is wrong with a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Held and not whole.
+    /// Stored, but corrupt.
     Bad,
-    /// Recorded here and not held.
+    /// Recorded on this node, but not stored.
     Missing,
 }
 
@@ -55,7 +54,7 @@ impl Progress {
     }
 }
 
-/// One full pass as fast as the disk allows, for an operator. `tell` hears of each page.
+/// Runs one unthrottled pass for an operator, reporting progress on the way.
 pub async fn pass(shared: &Shared, mut tell: impl FnMut(Progress)) -> Result<Progress, WorkFailed> {
     let mut progress = Progress { total: shared.store.stats().shards, ..Progress::default() };
     let mut after = None;
@@ -65,8 +64,8 @@ pub async fn pass(shared: &Shared, mut tell: impl FnMut(Progress)) -> Result<Pro
             progress.checked += 1;
             progress.bytes += entry.file_len;
             let whole = look(shared, *shard, entry.hash).await?;
-            // Nobody rebuilds single shards of an export: it has many to spare, and is made anew each day. And nobody misses a
-            // copy that is to be deleted.
+            // Shards of exports are never rebuilt: exports are highly redundant and rewritten
+            // daily. Condemned copies do not matter either.
             let copy = Condemned { node: shared.own.id, shard: *shard };
             if !whole && entry.repo != EXPORT_REPO && !shared.view()?.is_condemned(copy)? {
                 progress.bad += 1;
@@ -84,10 +83,11 @@ pub async fn pass(shared: &Shared, mut tell: impl FnMut(Progress)) -> Result<Pro
     Ok(progress)
 }
 
-/// Shards between two messages of progress.
+/// Shards between two progress reports.
 const TELL_EVERY: u64 = 16;
 
-/// Re-reads one shard; true if it is whole, or gone by now, which the comparison with the catalogue judges.
+/// Re-reads one shard. Returns false, and marks it as a suspect, if it is corrupt. Missing shards
+/// are left to [`find_missing`].
 async fn look(shared: &Shared, shard: ShardId, hash: ShardHash) -> Result<bool, WorkFailed> {
     match shared.store.verify(shard, hash).await {
         Ok(()) | Err(StoreError::Missing(_)) => Ok(true),
@@ -99,13 +99,14 @@ async fn look(shared: &Shared, shard: ShardId, hash: ShardHash) -> Result<bool, 
     }
 }
 
-/// Compares the catalogue with the index: whatever is recorded here and not here becomes a suspect, and `tell` hears of it. An index that was
-/// lost or rebuilt short is found this way, never by reading.
+/// Compares the catalogue with the local index. Each shard that is recorded here but not stored
+/// becomes a suspect and is passed to `on_missing`. Re-reading shards cannot find entries that the
+/// index has lost.
 pub async fn find_missing(shared: &Shared, mut tell: impl FnMut(ShardId)) -> Result<u64, WorkFailed> {
     let mut missing = 0;
     let mut from = PackNo(0);
     loop {
-        // There may be millions; others get their turn between pages.
+        // There may be millions of packs, so yield between pages.
         tokio::task::yield_now().await;
         let view = shared.view()?;
         let page = view.packs_held_by(shared.own.id, from, PAGE_ROWS_MAX)?;
@@ -126,29 +127,29 @@ pub async fn find_missing(shared: &Shared, mut tell: impl FnMut(ShardId)) -> Res
     }
 }
 
-/// Shards of a pack of which this node is the recorded holder, and what they must hash to.
+/// The shards of a pack that are recorded on `node`, with their expected hashes.
 fn recorded_at(pack: &PackRecord, node: NodeId) -> impl Iterator<Item = (ShardId, ShardHash)> {
     let stripe = pack.stripe.id;
     let held = pack.stripe.shards.iter().zip(0u8..).filter(move |(shard, _)| shard.node == Some(node));
     held.map(move |(shard, index)| (ShardId { stripe, index }, shard.hash))
 }
 
-/// How far this node is with reading its shards again.
+/// How much of this node's data has been scrubbed recently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Standing {
-    /// Shards held.
+    /// Number of stored shards.
     pub shards: u64,
-    /// Bytes of their files.
+    /// Their size in bytes.
     pub bytes: u64,
-    /// Those of which all bytes were checked within the period.
+    /// Shards fully verified within the scrub period.
     pub verified: u64,
-    /// Bytes of their files.
+    /// Their size in bytes.
     pub verified_bytes: u64,
-    /// Not checked since they were found.
+    /// Shards never verified since they were indexed.
     pub never: u64,
-    /// When the one was checked that was checked longest ago, Unix milliseconds.
+    /// The oldest verification time of any shard, in Unix milliseconds.
     pub oldest_ms: Option<u64>,
-    /// Known to be damaged, exports of the catalogue aside.
+    /// Shards known to be corrupt, excluding catalogue exports.
     pub bad: u64,
 }
 
@@ -169,12 +170,13 @@ impl Standing {
     }
 }
 
-/// When a shard was checked; never, if that was in the future: then the clock was wrong, and nobody knows.
+/// When a shard was last verified. A time in the future comes from a wrong clock and counts as
+/// never.
 fn verified_ms(entry: &Entry, now_ms: u64) -> u64 {
     if entry.last_verified_ms > now_ms { 0 } else { entry.last_verified_ms }
 }
 
-/// Looks at the index alone; no shard is read. It outlives a restart, as the index does.
+/// Computes the status from the index without reading shards. It therefore survives restarts.
 pub async fn standing(shared: &Shared) -> Result<Standing, WorkFailed> {
     let period_ms = shared.scrub_period()?.as_millis() as u64;
     let now_ms = shared.host.clock.now_ms();
@@ -189,16 +191,18 @@ pub async fn standing(shared: &Shared) -> Result<Standing, WorkFailed> {
     }
 }
 
-/// The paced worker: one shard a unit. A pass passes over what was checked within the last half of the period, takes three
-/// eighths of it and is followed by a rest of one eighth at most: so nothing stays unread for longer than the period, and
-/// after a restart it goes on where it was.
+/// The throttled background scrub, one shard per step.
+///
+/// A pass skips shards verified in the last half of the period, takes three eighths of the period,
+/// and is followed by a pause of at most one eighth. So every shard is read within the period, and
+/// a restart resumes where the scrub stopped.
 pub struct Scrub {
     shared: Arc<Shared>,
     after: Option<ShardId>,
     compared: bool,
 }
 
-/// The first shard behind `after` that was not checked since then, and the last one that was looked at.
+/// The first shard of a page that is due for verification, and the new cursor.
 type NextDue = (Option<(ShardId, Entry)>, Option<ShardId>);
 
 fn next_due(page: Vec<(ShardId, Entry)>, since_ms: u64, now_ms: u64) -> NextDue {
@@ -209,18 +213,19 @@ fn next_due(page: Vec<(ShardId, Entry)>, since_ms: u64, now_ms: u64) -> NextDue 
 }
 
 impl Scrub {
-    /// A pass that starts with the comparison: after a start the index may be new.
+    /// Starts with [`find_missing`], because the index may have been rebuilt at startup.
     pub fn new(shared: Arc<Shared>) -> Self {
         Scrub { shared, after: None, compared: false }
     }
 }
 
-/// However few shards there are, a scrub never runs more often than this.
+/// Longest pause between two shards or two passes.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-/// However many there are, others get their turn at the disk.
+/// Shortest pause between two shards, which leaves disk time for other work.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
-/// Between two of so many shards, if reading one took so long: on a large shelf that is longer than the time for each.
+/// The pause after reading one of `shards` shards. The read time `took` is deducted; on a large
+/// store it can exceed the time available per shard.
 fn pause(period: Duration, shards: u64, took: Duration) -> Duration {
     let each = period * 3 / 8 / shards.clamp(1, u64::from(u32::MAX)) as u32;
     each.saturating_sub(took).clamp(PAUSE_MIN, PAUSE_MAX)
@@ -240,7 +245,7 @@ impl Worker for Scrub {
             if self.shared.view()?.cluster().is_none() {
                 return Ok(Pace::Throttled(self.shared.timing.heartbeat));
             }
-            // A machine that was put back to an older state knows only what it had then.
+            // A machine that was rolled back has a stale replica.
             self.shared.consensus.read_index().await?;
             let missing = find_missing(&self.shared, |_| {}).await?;
             if missing > 0 {
@@ -271,51 +276,52 @@ impl Worker for Scrub {
     }
 }
 
-/// The worker that looks again at suspects and tells the catalogue.
+/// The worker that rechecks suspects and reports bad shards to the catalogue.
 pub struct Report {
     shared: Arc<Shared>,
-    /// The last one looked at, so that a suspect that cannot be settled does not hold up the others.
+    /// Round-robin cursor, so that an unresolved suspect does not block the others.
     last: Option<ShardId>,
-    /// Suspects found bad: how often in a row, and not before when they are looked at again. Bounded by the suspects.
+    /// For each suspect that failed a check: consecutive failures and the time of the next check.
+    /// Bounded by the number of suspects.
     doubts: BTreeMap<ShardId, (u8, Instant)>,
-    /// Suspicions for which there had been no room when catalogue and index were last compared here.
+    /// The count of dropped suspects when [`find_missing`] last ran here.
     dropped: u64,
 }
 
-/// Looks in a row that must find a shard bad before the catalogue is told, and time between them: a disk that fails for
-/// a moment must not cost good shards, since what the catalogue does not count on any more is deleted.
+/// Consecutive failed checks before a shard is reported. A transient disk error must not cost good
+/// shards, because a reported shard is deleted.
 const LOOKS: u8 = 3;
 const LOOK_AGAIN: Duration = Duration::from_millis(1_500);
 
 impl Report {
-    /// Begins with the first suspect.
     pub fn new(shared: Arc<Shared>) -> Self {
         Report { shared, last: None, doubts: BTreeMap::new(), dropped: 0 }
     }
 }
 
 impl Report {
-    /// What the catalogue does not expect here is nobody's loss, and once it is spoilt no use to anybody either. A rebuild
-    /// or an upload that may yet be recorded is left alone until nobody writes. Left alone for good it would be found by
-    /// every scrub for ever.
+    /// Deletes a corrupt shard that the catalogue does not record here, which every scrub would
+    /// otherwise find again. A shard that an upload or a rebuild may still record is left alone.
     async fn clear_away(&self, shard: ShardId) -> Result<(), WorkFailed> {
         let shared = &self.shared;
-        // The catalogue may be given up for one that knows the shard. The next scrub finds it again.
+        // The recovered catalogue may be replaced by one that records the shard. The next scrub
+        // retries.
         if shared.rests_after_recovery() {
             return Ok(());
         }
         let Some(entry) = shared.store.entry(shard)?.filter(|entry| entry.bad) else { return Ok(()) };
-        // A disk that failed for a moment costs nothing: what can be read again is marked as whole.
+        // After a transient disk error the shard reads correctly and is marked good again.
         if look(shared, shard, entry.hash).await? {
             return Ok(());
         }
         let held = shared.store.hold([shard]).await;
-        // Held before the catalogue is asked, as for a sweep: what is put again from here on stays.
+        // Hold the shard before confirming, as the sweep does, so that one stored again from now on
+        // survives.
         if !shared.store.entry(shard)?.is_some_and(|entry| entry.bad) {
             return Ok(());
         }
         let view = shared.confirmed_view().await?;
-        // While anybody writes, a receipt for it may yet be recorded, and the file may yet be readable again.
+        // An open session may still commit the shard, and the file may become readable again.
         if view.counts().sessions > 0 {
             return Ok(());
         }
@@ -344,7 +350,7 @@ impl Worker for Report {
             if dropped == self.dropped {
                 return Ok(Pace::Idle);
             }
-            // A disk that was lost held more than there is room for.
+            // The queue overflowed, as after a lost disk. Find the dropped suspects again.
             find_missing(shared, |_| {}).await?;
             self.dropped = dropped;
             return Ok(Pace::Busy);
@@ -364,10 +370,10 @@ impl Worker for Report {
         }
         if let Some((pack, hash)) = recorded {
             match shared.store.verify(shard, hash).await {
-                // A passing fault: a shard is not given up for one bad read.
+                // The fault was transient.
                 Ok(()) => {}
                 Err(why @ (StoreError::Missing(_) | StoreError::Corrupt(..))) => {
-                    // A disk that is gone or fails altogether is no witness against single shards.
+                    // If the whole disk has failed, do not report shards one by one.
                     shared.store.check_disk().await?;
                     let (looks, again) = self.doubts.entry(shard).or_insert((0, Instant::now()));
                     (*looks, *again) = (*looks + 1, Instant::now() + LOOK_AGAIN);
@@ -418,7 +424,7 @@ mod tests {
         assert_eq!(due(&[100, 2_000], 95), (Some(1), Some(1)), "so is what a wrong clock has dated ahead");
     }
 
-    /// Of a shelf of 100 TB a tenth was read late.
+    /// Without deducting read time, a tenth of a 100 TB store would be verified late.
     #[test]
     fn reading_is_part_of_the_time_for_a_shard() {
         let (day, ms) = (Duration::from_secs(86_400), Duration::from_millis);

@@ -1,5 +1,5 @@
-//! Shards of this node that were found missing or corrupt, waiting to be told to the catalogue. Whoever reads a shard
-//! may report; only the worker in `mod.rs` takes reports, looks again, and proposes.
+//! The queue of local shards that were found missing or corrupt. Any reader of a shard may add to
+//! it. Only the worker in `reporter.rs` removes entries, after rechecking them.
 
 use farshore_core::id::ShardId;
 use farshore_core::limits::REPORTS_QUEUED_MAX;
@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
-/// A bounded set: a shard that is read a thousand times while bad is one report.
+/// A bounded set of suspect shards. Repeated reports of one shard count once.
 #[derive(Default)]
 pub struct Reports {
     waiting: Mutex<BTreeSet<ShardId>>,
@@ -19,21 +19,21 @@ pub struct Reports {
 }
 
 impl Reports {
-    /// Notes a suspicion. When the set is full it is dropped: what is missing is looked for again once the others are settled,
-    /// and the next scrub finds what is spoilt.
+    /// Adds a suspect, or drops it if the set is full. Dropped missing shards are searched for
+    /// again once the set is empty, and the next scrub finds dropped corrupt ones.
     pub fn suspect(&self, shard: ShardId) {
         if !self.note(shard, REPORTS_QUEUED_MAX) {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// The same of a shard that others have asked for. Anybody can ask for what never was, so these leave half of the room to
-    /// what this node finds itself.
+    /// Adds a suspect that a remote caller requested. Callers can request shards that never
+    /// existed, so these may fill only half of the set.
     pub fn suspect_asked(&self, shard: ShardId) {
         self.note(shard, REPORTS_QUEUED_MAX / 2);
     }
 
-    /// Whether there is room for it.
+    /// Inserts the shard unless the set has `most` entries. Returns whether it is in the set.
     fn note(&self, shard: ShardId, most: usize) -> bool {
         let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
         if waiting.len() >= most && !waiting.contains(&shard) {
@@ -44,44 +44,45 @@ impl Reports {
         true
     }
 
-    /// The next suspect after `last`, round and round by id. It stays in the set until it is `settled`.
+    /// Returns the next suspect after `last` by id, wrapping around. It stays until it is
+    /// `settled`.
     pub fn next(&self, last: Option<ShardId>) -> Option<ShardId> {
         let waiting = self.waiting.lock().expect("no holder of this lock panics");
         let later = last.and_then(|last| waiting.range((Bound::Excluded(last), Bound::Unbounded)).next());
         later.or(waiting.first()).copied()
     }
 
-    /// Takes a suspect out: reported, or found to be well.
+    /// Removes a suspect that was reported or found to be good.
     pub fn settled(&self, shard: ShardId) {
         self.waiting.lock().expect("no holder of this lock panics").remove(&shard);
     }
 
-    /// How many wait.
+    /// Number of queued suspects.
     pub fn len(&self) -> usize {
         self.waiting.lock().expect("no holder of this lock panics").len()
     }
 
-    /// Nothing waits.
+    /// Whether no suspect is queued.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Suspicions of this node's own that were dropped because the set was full.
+    /// Number of locally found suspects that were dropped because the set was full.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// Counts a suspect that was bad indeed.
+    /// Counts a suspect that was confirmed bad.
     pub fn found_bad(&self) {
         self.found.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Suspects that were bad indeed, since the start.
+    /// Number of suspects confirmed bad since the node started.
     pub fn bad_found(&self) -> u64 {
         self.found.load(Ordering::Relaxed)
     }
 
-    /// Returns when something may wait. Cancel-safe: a notice that was not taken stays.
+    /// Returns when a suspect may be queued. Cancel-safe: an unconsumed notification is kept.
     pub async fn arrived(&self) {
         self.arrived.notified().await;
     }

@@ -1,4 +1,4 @@
-//! Shards made of sums, from relays that are honest, that lie, and that fail.
+//! Tests of rebuilding from partial sums, with correct, corrupting and failing relays.
 
 use super::*;
 use crate::disk::RealDisk;
@@ -20,15 +20,15 @@ const CLUSTER: ClusterId = ClusterId([7; 16]);
 const REPO: RepoId = RepoId([2; 16]);
 const NODES: u8 = 15;
 
-/// Fifteen nodes in three regions, a stripe of 9+6 over them whose shard i lies on node i + 1, and what is wrong.
+/// Fifteen nodes in three regions with one 9+6 stripe, shard i on node i + 1, and injected faults.
 struct World {
     payloads: Vec<Bytes>,
     stripe: StripeRecord,
     /// Relays whose sums have a flipped bit.
     lie: BTreeSet<NodeId>,
-    /// Nodes that answer nothing.
+    /// Unreachable nodes.
     dead: BTreeSet<NodeId>,
-    /// Nodes whose shard is rotten.
+    /// Nodes whose shard is corrupt.
     rotten: BTreeSet<NodeId>,
 }
 
@@ -71,7 +71,6 @@ async fn task_yields() {
     tokio::task::yield_now().await;
 }
 
-/// The relays of a world.
 struct Relays(Arc<World>);
 
 #[async_trait]
@@ -117,7 +116,7 @@ impl World {
         World { payloads, stripe, lie: BTreeSet::new(), dead: BTreeSet::new(), rotten: BTreeSet::new() }
     }
 
-    /// Shard 0 is lost and shall be made anew in its region.
+    /// An order to rebuild shard 0 in its own region.
     fn order(&self) -> BuildOrder {
         let holders: Vec<_> =
             (1..NODES).map(|index| (index, node(index), region(node(index)).unwrap())).collect();
@@ -149,7 +148,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// A builder on a node of the first region that holds nothing yet.
+    /// A builder on an empty node in the first region.
     async fn new(world: World) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let host = Host {
@@ -177,13 +176,13 @@ impl Bench {
         let (_, pieces) = self.store.get_blocks(shard.id, shard.hash, &[whole]).await.unwrap();
         pieces.into_iter().flat_map(|(_, bytes)| bytes).collect()
     }
-    /// The one relay of the order.
+    /// The only relay in the order.
     fn relay(&self) -> NodeId {
         self.order.sums[1].relay.unwrap()
     }
 }
 
-/// Not a whole number of pieces a shard.
+/// A pack size whose shards are not a whole number of pieces.
 const PACK: usize = 9 * (SUM_PIECE_BYTES * 5 / 2);
 
 #[tokio::test]
@@ -194,7 +193,7 @@ async fn one_shard_crosses_where_five_would() {
     assert_eq!(far, [bench.order.pack.stripe.shard_len]);
     assert_eq!((built.liars.len(), built.singly), (0, false));
     assert_eq!(bench.stored().await, bench.payload);
-    // Given up and come back: what is here is not sent again.
+    // A shard that is already stored is not transferred again.
     let again = bench.build().await.unwrap();
     assert_eq!((again.crossed.len(), again.hash), (0, built.hash));
 }
