@@ -6,16 +6,17 @@ use crate::catalogue::{Catalogue, CatalogueError, View};
 use crate::config::Config;
 use crate::identity::{Identity, IdentityError};
 use crate::listen::{Listening, listen};
-use crate::maintain::export::schedule;
-use crate::maintain::gc::collect;
+use crate::maintain::Shared;
+use crate::maintain::export::schedule::Exports;
+use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::leases::Leases;
-use crate::maintain::membership::failure_detector::Health;
-use crate::maintain::repair::local_io::Near;
+use crate::maintain::membership::failure_detector::FailureDetector;
+use crate::maintain::redundancy::RedundancyCache;
+use crate::maintain::repair::local_io::LocalShardIo;
 use crate::maintain::repair::rebuild::Builder;
-use crate::maintain::repair::scheduler;
+use crate::maintain::repair::status::Repairs;
 use crate::maintain::repair::throttle::Foreground;
 use crate::maintain::scrub::suspects::Reports;
-use crate::maintain::{Shared, redundancy};
 use crate::raft::passport::{Passport, RETIRED};
 use crate::raft::reseat;
 use crate::raft::{Consensus, RaftStoreError};
@@ -41,6 +42,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+#[doc(hidden)]
+pub use crate::aliases::maintain::run::*;
+
 /// Why a node cannot start. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -56,7 +60,7 @@ pub enum StartError {
     /// The cluster knows this node, but its data directory is empty.
     #[error(
         "the cluster knows this node but its data directory is empty: is a disk not mounted? If it is lost, join as a \
-         new node with a new key (docs/operations.md, A lost disk)"
+         new node with a new key (docs/runbooks/lost-disk.md)"
     )]
     Emptied,
     /// The local replica records this node as retired.
@@ -73,8 +77,9 @@ pub enum StartError {
     ForeignCatalogue(farshore_core::id::ClusterId),
     /// The data directory has shards but no catalogue replica.
     #[error(
-        "there are {0} shards here and no catalogue: if the cluster lives, `farshore node rejoin` has this node learn it \
-         anew; if every node has lost it, `farshore cluster rebuild-catalogue` (docs/operations.md)"
+        "there are {0} shards here and no catalogue: if the cluster is running, resync this node with `farshore node \
+         rejoin`; if every node has lost the catalogue, run `farshore cluster rebuild-catalogue` \
+         (docs/runbooks/rebuild-catalogue.md)"
     )]
     NoReplica(u64),
     /// A recovery was started in an empty data directory.
@@ -84,7 +89,7 @@ pub enum StartError {
     #[error(
         "a recovery of the catalogue was interrupted here: repeat the command that was used \
          (`farshore node recover-quorum`; or `farshore node recover`, then `farshore cluster rebuild-catalogue`). If the \
-         cluster lives without this node, `farshore node rejoin`"
+         cluster is running without this node, run `farshore node rejoin`"
     )]
     HalfRecovered,
     /// The shard store cannot be opened.
@@ -113,7 +118,7 @@ impl StartError {
 }
 
 /// Wraps the interface through which a node receives partial sums, for fault injection.
-pub type SumSeam<'a> = &'a (dyn Fn(Arc<dyn SumIo>) -> Arc<dyn SumIo> + Send + Sync);
+pub type SumIoWrapper<'a> = &'a (dyn Fn(Arc<dyn SumIo>) -> Arc<dyn SumIo> + Send + Sync);
 
 /// A running node. Dropping it aborts everything, like a crash; [`Node::stop`] shuts it down
 /// cleanly.
@@ -123,7 +128,7 @@ pub struct Node {
     workers: Workers,
     listening: Listening,
     tls: Arc<Tls>,
-    _forming: Option<Owned>,
+    _bootstrap: Option<Owned>,
 }
 
 impl Node {
@@ -139,18 +144,19 @@ impl Node {
         host: Host,
         config: Config,
         credentials: Credentials,
-        wrap: SumSeam<'_>,
+        wrap: SumIoWrapper<'_>,
     ) -> Result<Self, StartError> {
         Self::start_boxed(host, config, credentials, wrap).await
     }
 
-    /// The body of an `async fn` is compiled in each crate that awaits it. Boxing it here compiles the
-    /// node and its Raft once, and not again in the command, the simulator and every test program.
+    /// The body of an `async fn` is compiled in each crate that awaits it. Boxing it here compiles
+    /// the node and its Raft once, and not again in the command, the simulator and every test
+    /// program.
     fn start_boxed(
         host: Host,
         config: Config,
         credentials: Credentials,
-        wrap: SumSeam<'_>,
+        wrap: SumIoWrapper<'_>,
     ) -> BoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async move {
             match Self::start_once(host.clone(), config.clone(), credentials.clone(), wrap).await {
@@ -168,7 +174,7 @@ impl Node {
         host: Host,
         config: Config,
         credentials: Credentials,
-        wrap: SumSeam<'_>,
+        wrap: SumIoWrapper<'_>,
     ) -> Result<Self, StartError> {
         let tls = Arc::new(Tls::new(&credentials, host.clock.clone())?);
         let id = own_id(&tls, &config)?;
@@ -179,7 +185,7 @@ impl Node {
         }
         let owner = Identity { cluster: config.cluster, node: id };
         let (mut claim, opened) = owner.claim(host.disk.as_ref(), host.entropy.as_ref()).await?;
-        tracing::info!(?opened, "data directory is ours");
+        tracing::info!(?opened, "data directory claimed");
 
         if reseat::is_damaged(host.disk.as_ref()).await.map_err(RestoreError::Io)? {
             claim = restore::restore(&host, &config, &tls, claim).await?;
@@ -207,15 +213,15 @@ impl Node {
         tracing::info!(%addr, advertise = %own.addr, "listening");
 
         let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
-        fill_book(&peers, &config, &catalogue.view()?, &own)?;
+        seed_addresses(&peers, &config, &catalogue.view()?, &own)?;
         let passport = Passport::new(claim, host.disk.clone());
         passport.learn(&catalogue.view()?)?;
         let raft = config.raft.clone();
         let consensus = Consensus::start(&host, id, catalogue, state, peers.clone(), passport, raft).await?;
-        tracing::info!(known = peers.known().len(), "consensus takes part");
+        tracing::info!(known = peers.known().len(), "consensus started");
 
         let orders = Arc::new(GrpcShards::new(peers.clone()));
-        let shards = Arc::new(Near::new(id, store.clone(), reports.clone(), orders.clone()));
+        let shards = Arc::new(LocalShardIo::new(id, store.clone(), reports.clone(), orders.clone()));
         let place = (id, own.region.clone());
         let compute = host.compute.clone();
         let foreground = Arc::new(Foreground::default());
@@ -240,23 +246,23 @@ impl Node {
             seeds: config.peers.clone(),
             reached: NodeHealth::new(),
             reports,
-            health: Health::new(config.timing),
+            health: FailureDetector::new(config.timing),
             leases: Leases::new(config.timing.session_lease),
-            surveyed: redundancy::Surveyed::default(),
-            repairs: scheduler::Repairs::default(),
-            collecting: collect::Collecting::default(),
-            exports: schedule::Exports::default(),
+            surveyed: RedundancyCache::default(),
+            repairs: Repairs::default(),
+            collecting: GcRequests::default(),
+            exports: Exports::default(),
             host,
         });
         let listening = listen(listener, tls.clone(), rpc::routes(&shared));
         tracing::info!("answering");
 
-        let forming =
-            config.bootstrap.map(|founders| bootstrap::start(shared.clone(), founders, config.peers));
+        let bootstrap =
+            config.bootstrap.map(|voters| bootstrap::spawn(shared.context(), voters, config.peers));
         let mut workers = Workers::default();
         shared.start_workers(&mut workers);
         tracing::info!("workers started");
-        Ok(Node { shared, addr, workers, listening, tls, _forming: forming })
+        Ok(Node { shared, addr, workers, listening, tls, _bootstrap: bootstrap })
     }
 
     /// Stops the workers, then the listener, then consensus. Everything acknowledged is already
@@ -347,7 +353,7 @@ async fn open_state(host: &Host) -> Result<Arc<dyn Kv>, KvError> {
     loop {
         match host.kv.open(KvRole::Catalogue).await {
             Err(KvError::InUse) if Instant::now() < deadline => {
-                tracing::warn!("another process still uses the data directory: waiting for its end");
+                tracing::warn!("another process still uses the data directory: waiting for it to exit");
                 tokio::time::sleep(PREDECESSOR_POLL).await;
             }
             opened => return opened,
@@ -378,7 +384,7 @@ async fn refuse_if_known(host: &Host, tls: &Arc<Tls>, config: &Config, id: NodeI
     let others = config.peers.iter().filter(|seed| seed.id != id);
     let asked = others.filter_map(|seed| {
         peers.set(seed.id, &seed.addr);
-        Some(rpc::admin::is_known(peers.channel(seed.id)?, id))
+        Some(rpc::probe::knows_node(peers.channel(seed.id)?, id))
     });
     let answers = futures_util::future::join_all(asked).await;
     if answers.contains(&true) { Err(StartError::Emptied) } else { Ok(()) }
@@ -396,10 +402,7 @@ async fn refuse_without_replica(
         return Err(StartError::HalfRecovered);
     }
     let marked = reseat::has_mark(host.disk.as_ref()).await.map_err(RaftStoreError::Io)?;
-    match marked || catalogue.applied() > 0 || shards == 0 {
-        true => Ok(()),
-        false => Err(StartError::NoReplica(shards)),
-    }
+    if marked || catalogue.applied() > 0 || shards == 0 { Ok(()) } else { Err(StartError::NoReplica(shards)) }
 }
 
 pub(crate) fn check_cluster(catalogue: &Catalogue, config: &Config) -> Result<(), StartError> {
@@ -424,7 +427,12 @@ pub(crate) fn own_record(id: NodeId, config: &Config, addr: &str) -> NodeRecord 
 
 /// Sets the initial peer addresses: the configured seeds, overridden by the catalogue's. This node
 /// is included, because repair may read from and write to it.
-fn fill_book(peers: &Peers, config: &Config, view: &View, own: &NodeRecord) -> Result<(), CatalogueError> {
+fn seed_addresses(
+    peers: &Peers,
+    config: &Config,
+    view: &View,
+    own: &NodeRecord,
+) -> Result<(), CatalogueError> {
     let seeds = config.peers.iter().chain(config.bootstrap.iter().flatten());
     seeds.for_each(|seed| peers.set(seed.id, &seed.addr));
     view.nodes()?.iter().for_each(|node| peers.set(node.id, &node.addr));

@@ -85,18 +85,18 @@ impl Stop {
     }
 }
 
-type Board = Arc<Mutex<BTreeMap<&'static str, WorkerStatus>>>;
+type StatusTable = Arc<Mutex<BTreeMap<&'static str, WorkerStatus>>>;
 
 /// Owns the workers of one node. Dropping it aborts them.
 pub struct Workers {
     ask: watch::Sender<bool>,
     running: Vec<(&'static str, JoinHandle<()>)>,
-    board: Board,
+    statuses: StatusTable,
 }
 
 impl Default for Workers {
     fn default() -> Self {
-        Workers { ask: watch::Sender::new(false), running: Vec::new(), board: Board::default() }
+        Workers { ask: watch::Sender::new(false), running: Vec::new(), statuses: StatusTable::default() }
     }
 }
 
@@ -107,7 +107,7 @@ impl Workers {
         let runner = Runner {
             worker,
             stop: self.stop_token(),
-            board: self.board.clone(),
+            statuses: self.statuses.clone(),
             pause_ms: WORKER_PAUSE_MIN_MS,
         };
         self.running.push((name, task::spawn(runner.run())));
@@ -120,7 +120,7 @@ impl Workers {
 
     /// The status of each worker, by name.
     pub fn status(&self) -> BTreeMap<&'static str, WorkerStatus> {
-        self.board.lock().expect("no holder of this lock panics").clone()
+        self.statuses.lock().expect("lock poisoned").clone()
     }
 
     /// Requests shutdown and waits for the current steps. Aborts those that take longer than
@@ -130,7 +130,10 @@ impl Workers {
         let deadline = Instant::now() + within;
         for (name, mut handle) in self.running.drain(..) {
             if tokio::time::timeout_at(deadline, &mut handle).await.is_err() {
-                tracing::warn!(worker = name, "cut short: its unit of work overran the stop");
+                tracing::warn!(
+                    worker = name,
+                    "worker aborted: its step did not finish before the shutdown deadline"
+                );
                 handle.abort();
                 let _ = handle.await;
             }
@@ -147,7 +150,7 @@ impl Drop for Workers {
 struct Runner<W> {
     worker: W,
     stop: Stop,
-    board: Board,
+    statuses: StatusTable,
     pause_ms: u64,
 }
 
@@ -155,10 +158,10 @@ impl<W: Worker> Runner<W> {
     async fn run(mut self) {
         while !self.stop.asked() {
             // A panic must not end the worker, which would stop its work unnoticed.
-            let unit = AssertUnwindSafe(self.worker.work()).catch_unwind().await;
-            let outcome = unit.unwrap_or_else(|_| {
-                tracing::error!(worker = self.worker.name(), "a unit of work panicked");
-                Err(WorkFailed("it panicked; the log says where".into()))
+            let step = AssertUnwindSafe(self.worker.work()).catch_unwind().await;
+            let outcome = step.unwrap_or_else(|_| {
+                tracing::error!(worker = self.worker.name(), "worker step panicked");
+                Err(WorkFailed("panicked; see the node's log".into()))
             });
             self.note(&outcome);
             match outcome {
@@ -192,8 +195,8 @@ impl<W: Worker> Runner<W> {
     }
 
     fn note(&mut self, outcome: &Result<Pace, WorkFailed>) {
-        let mut board = self.board.lock().expect("no holder of this lock panics");
-        let status = board.entry(self.worker.name()).or_default();
+        let mut statuses = self.statuses.lock().expect("lock poisoned");
+        let status = statuses.entry(self.worker.name()).or_default();
         match outcome {
             Ok(_) => {
                 status.done += 1;
@@ -204,7 +207,7 @@ impl<W: Worker> Runner<W> {
                 status.errors += 1;
                 status.errors_in_row += 1;
                 status.last_error = error.to_string();
-                tracing::debug!(worker = self.worker.name(), %error, "unit of work failed");
+                tracing::debug!(worker = self.worker.name(), %error, "worker step failed");
             }
         }
     }
@@ -256,7 +259,7 @@ mod tests {
 
     /// One malformed pack must not stop garbage collection for good.
     #[tokio::test]
-    async fn a_unit_that_panics_is_one_that_failed() {
+    async fn a_panic_counts_as_a_failed_step() {
         struct Panics(watch::Sender<usize>);
         #[async_trait]
         impl Worker for Panics {
@@ -278,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stuck_unit_is_cut_at_the_deadline() {
+    async fn a_stuck_step_is_aborted_at_the_deadline() {
         struct Stuck;
         #[async_trait]
         impl Worker for Stuck {

@@ -6,7 +6,7 @@
 //! therefore final within a term: an expired lease is not renewed. A later term starts after every
 //! such command that is still in the log.
 
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::Command;
@@ -24,9 +24,10 @@ use tokio::time::Instant;
 const OPEN_MAX: Duration = Duration::from_secs(14 * 86_400);
 
 /// The leader's table of lease expiry times. Clones share the table.
+#[derive(Clone)]
 pub struct Leases {
     lease: Duration,
-    table: Mutex<Table>,
+    table: Arc<Mutex<Table>>,
 }
 
 /// The leases of one term.
@@ -44,7 +45,7 @@ struct Table {
 impl Leases {
     /// Creates an empty table that grants leases of the given length.
     pub fn new(lease: Duration) -> Self {
-        Leases { lease, table: Mutex::default() }
+        Leases { lease, table: Arc::default() }
     }
 
     /// Grants a session a full lease. The caller has confirmed, as leader of `term`, that the
@@ -86,22 +87,23 @@ impl Leases {
     }
 
     fn table(&self) -> std::sync::MutexGuard<'_, Table> {
-        self.table.lock().expect("no holder of this lock panics")
+        self.table.lock().expect("lock poisoned")
     }
 }
 
 /// The leader's worker that ends sessions whose lease has expired.
-pub struct EndStale {
-    shared: Arc<Shared>,
+pub struct LeaseWorker {
+    ctx: Arc<NodeContext>,
+    leases: Leases,
 }
 
-impl EndStale {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        EndStale { shared }
+impl LeaseWorker {
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>, leases: Leases) -> Self {
+        LeaseWorker { ctx, leases }
     }
 
     fn open_sessions(&self) -> Result<Vec<SessionId>, WorkFailed> {
-        let view = self.shared.view()?;
+        let view = self.ctx.view()?;
         let mut open = Vec::new();
         let mut after = None;
         loop {
@@ -116,30 +118,30 @@ impl EndStale {
 }
 
 #[async_trait]
-impl Worker for EndStale {
+impl Worker for LeaseWorker {
     fn name(&self) -> &'static str {
         "lease"
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        let term = self.shared.leading();
-        self.shared.leases.lead(term);
+        let term = self.ctx.leading();
+        self.leases.lead(term);
         if term.is_none() {
             return Ok(Pace::Idle);
         }
-        let mut sessions = self.shared.leases.step(&self.open_sessions()?, Instant::now());
+        let mut sessions = self.leases.step(&self.open_sessions()?, Instant::now());
         sessions.truncate(PAGE_ROWS_MAX);
         if sessions.is_empty() {
             return Ok(Pace::Idle);
         }
-        tracing::info!(?sessions, "leases ran out");
+        tracing::info!(?sessions, "session leases expired");
         // Never forwarded to a new leader, which may have renewed these leases.
-        self.shared.propose_leading(Command::EndSessions { sessions }).await?;
+        self.ctx.propose_leading(Command::EndSessions { sessions }).await?;
         Ok(Pace::Busy)
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(self.shared.timing.heartbeat).await;
+        tokio::time::sleep(self.ctx.timing.heartbeat).await;
     }
 }
 
@@ -194,7 +196,7 @@ mod tests {
         assert_eq!(leases.step(&[session], at(122)), [session]);
         assert!(leases.step(&[], at(123)).is_empty());
         assert!(leases.step(&[session], at(124)).is_empty());
-        assert!(leases.renew(1, session, at(125)), "opened anew");
+        assert!(leases.renew(1, session, at(125)), "reopened");
     }
 
     #[test]

@@ -1,8 +1,10 @@
-//! What a node does by itself. One spine: a trigger makes the leader read a view, a pure planner turns it into tasks,
-//! one executor does them, and a command records what was done. `gc/sweep.rs` deletes condemned shards.
+//! A node's background work, and the wiring that starts it.
 //!
-//! Each worker has its file; they share nothing but [`Shared`] and speak to each other through the catalogue.
+//! Most of it follows one pattern: the leader reads a view of the catalogue, a pure planner turns
+//! the view into tasks, a worker runs them, and a command records the result. Workers coordinate
+//! through the catalogue. Each receives a `NodeContext` and only the state handles that it uses.
 
+pub(crate) mod context;
 pub mod denials;
 pub mod export;
 pub mod gc;
@@ -12,160 +14,171 @@ pub mod redundancy;
 pub mod repair;
 pub mod scrub;
 
-mod aliases;
-pub use aliases::*;
-
 use crate::catalogue::{CatalogueError, View};
 use crate::config::{Seed, Timing};
 use crate::raft::Consensus;
 use crate::store::ShardStore;
 use crate::worker::{WorkFailed, Workers};
+use context::{NodeContext, PeerHealth};
+use denials::Denials;
+use export::schedule::{Exporter, Exports};
 use farshore_core::catalogue::{Command, Reply};
 use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
-use farshore_core::id::{ClusterId, NodeId};
-use farshore_core::limits::{DISK_RESERVE_BYTES, RECOVERY_REST_MS};
+use farshore_core::id::ClusterId;
 use farshore_core::peer::ShardIo;
-use farshore_core::topology::{Name, NodeRecord, NodeState};
+use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::peers::Peers;
 use farshore_proto::shard_client::GrpcShards;
-use std::collections::BTreeMap;
+use gc::collect::Collector;
+use gc::orphans::OrphanScanner;
+use gc::requests::GcRequests;
+use gc::schedule::GcWorker;
+use gc::sweep::Sweeper;
+use leases::{LeaseWorker, Leases};
+use membership::failure_detector::FailureDetector;
+use membership::heartbeat::HeartbeatWorker;
+use redundancy::{RedundancyCache, RedundancyScanner};
+use repair::rebuild::Builder;
+use repair::scheduler::RepairScheduler;
+use repair::status::Repairs;
+use repair::throttle::Foreground;
+use repair::verify::MoveVerifier;
+use scrub::catalogue::CatalogueScrubber;
+use scrub::reporter::SuspectReporter;
+use scrub::shards::ShardScrubber;
+use scrub::suspects::Reports;
 use std::sync::Arc;
-use tokio::time::Instant;
 
-/// What the services and workers of one node work with.
+#[doc(hidden)]
+pub use crate::aliases::maintain::modules::*;
+
+/// All components of a running node. Only the wiring uses this struct: `run.rs` builds it, and
+/// [`Shared::start_workers`] and `rpc::routes` hand out its parts.
 pub struct Shared {
-    /// Cluster this node belongs to.
+    /// The cluster that this node belongs to.
     pub cluster: ClusterId,
-    /// This node as it describes itself; the state in it means nothing.
+    /// This node's own description. Its state is meaningless: the leader decides that.
     pub own: NodeRecord,
-    /// Feature level that this node can do, or is held back to.
+    /// The highest feature level that this node supports or is configured to allow.
     pub level: u32,
-    /// Clients that this node's configuration calls administrators.
+    /// The administrators in this node's configuration.
     pub admins: Vec<Name>,
-    /// Calls of clients that were refused lately.
-    pub refused: Arc<refused::Refused>,
-    /// The seams.
+    /// Recently denied client calls.
+    pub refused: Arc<Denials>,
+    /// The interfaces to disk, network, clock and randomness.
     pub host: Host,
-    /// Paces and patience.
+    /// Intervals and timeouts.
     pub timing: Timing,
-    /// The way to change the catalogue, and to read it confirmed.
+    /// Proposes commands and confirms reads.
     pub consensus: Consensus,
-    /// Shards of this node.
+    /// The shards of this node.
     pub store: Arc<ShardStore>,
-    /// Other nodes.
+    /// Addresses of and channels to other nodes.
     pub peers: Arc<Peers>,
-    /// Where the operator says that other nodes are.
+    /// The peer addresses in this node's configuration.
     pub seeds: Vec<Seed>,
-    /// Shards, wherever they are.
+    /// Reads and writes shards on any node.
     pub shards: Arc<dyn ShardIo>,
-    /// Makes shards for this node, and sums for others.
-    pub builder: build::Builder,
-    /// Clients that are being served.
-    pub foreground: Arc<foreground::Foreground>,
-    /// Has other nodes make shards.
+    /// Rebuilds shards for this node and computes partial sums for others.
+    pub builder: Builder,
+    /// The client transfers in progress, which throttle repair.
+    pub foreground: Arc<Foreground>,
+    /// Sends build orders to other nodes.
     pub orders: Arc<GrpcShards>,
-    /// Which other nodes failed a moment ago, or are slow.
+    /// The peers that are slow or have failed recently.
     pub reached: NodeHealth,
-    /// Suspects of this node.
-    pub reports: Arc<report::Reports>,
-    /// Heartbeats, if this node leads.
-    pub health: health::Health,
+    /// Local shards suspected to be missing or corrupt.
+    pub reports: Arc<Reports>,
+    /// The heartbeats of all nodes, if this node leads.
+    pub health: FailureDetector,
     /// Session leases, if this node leads.
-    pub leases: lease::Leases,
-    /// How safe the packs are.
-    pub surveyed: survey::Surveyed,
-    /// What repair has been doing, if this node leads.
-    pub repairs: lead::Repairs,
-    /// What operators want collected.
-    pub collecting: collect::Collecting,
-    /// What is wanted of exports of the catalogue, and how they stand.
-    pub exports: exporter::Exports,
+    pub leases: Leases,
+    /// Redundancy statistics of the packs.
+    pub surveyed: RedundancyCache,
+    /// Repair status, if this node leads.
+    pub repairs: Repairs,
+    /// Queued requests for garbage collection.
+    pub collecting: GcRequests,
+    /// Requests for catalogue exports, and their status.
+    pub exports: Exports,
 }
 
 impl Shared {
-    /// The nodes as whoever leads hears them: one that is being emptied and has fallen silent counts as down, which its record
-    /// cannot say.
-    pub fn nodes_as_heard(&self, view: &View) -> Result<Vec<NodeRecord>, CatalogueError> {
-        let (mut nodes, now) = (view.nodes()?, Instant::now());
-        let listens = self.leading().is_some_and(|term| self.health.is_of(term));
-        for node in nodes.iter_mut().filter(|node| node.state == NodeState::Draining) {
-            if listens && self.health.of(node.id, node.state, now).silent >= self.timing.down_after {
-                node.state = NodeState::Down;
-            }
-        }
-        Ok(nodes)
+    /// Starts all background workers. The simulator's pinned scenarios depend on this order.
+    pub fn start_workers(self: &Arc<Self>, workers: &mut Workers) {
+        let ctx = self.context();
+        workers.start(self.heartbeat_worker());
+        workers.start(LeaseWorker::from_parts(ctx.clone(), self.leases.clone()));
+        workers.start(self.repair_scheduler());
+        workers.start(MoveVerifier::from_parts(ctx.clone()));
+        workers.start(self.gc_worker());
+        workers.start(OrphanScanner::from_parts(ctx.clone()));
+        workers.start(SuspectReporter::from_parts(ctx.clone(), self.reports.clone()));
+        workers.start(ShardScrubber::from_parts(ctx.clone(), self.reports.clone()));
+        workers.start(RedundancyScanner::from_parts(ctx.clone(), self.health.clone(), self.surveyed.clone()));
+        workers.start(Sweeper::from_parts(ctx.clone()));
+        workers.start(Exporter::from_parts(ctx.clone(), self.peer_health(), self.exports.clone()));
+        workers.start(CatalogueScrubber::from_parts(ctx));
     }
 
-    /// What nodes can still take, if this node leads: placement goes by what they offer, and a full one would be chosen again and
-    /// again.
-    pub fn room(&self, now: Instant) -> Result<BTreeMap<NodeId, u64>, CatalogueError> {
-        let room = |node: NodeRecord| {
-            let load = self.health.of(node.id, node.state, now).load?;
-            let on_disk = load.free.saturating_sub(DISK_RESERVE_BYTES);
-            Some((node.id, node.capacity.saturating_sub(load.used).min(on_disk)))
-        };
-        Ok(self.view()?.nodes()?.into_iter().filter_map(room).collect())
-    }
-
-    /// Whether the catalogue was recovered so lately that nothing is deleted by itself.
-    pub fn rests_after_recovery(&self) -> bool {
-        self.consensus.was_recovered_within(RECOVERY_REST_MS)
-    }
-
-    /// Every shard is re-read within this time.
-    pub fn scrub_period(&self) -> Result<std::time::Duration, CatalogueError> {
-        let every_ms = self.view()?.upkeep()?.scrub_every_ms;
-        Ok(every_ms.map_or(self.timing.scrub_period, std::time::Duration::from_millis))
-    }
-
-    /// What this replica has applied so far.
+    /// A view of what this replica has applied, which may be stale.
     pub fn view(&self) -> Result<View, CatalogueError> {
         self.consensus.catalogue().view()
     }
 
-    /// Everything that was acknowledged before this call.
-    pub async fn confirmed_view(&self) -> Result<View, WorkFailed> {
-        self.consensus.read_index().await?;
-        Ok(self.view()?)
-    }
-
-    /// Changes the catalogue. A refusal is a failure here: workers propose what they have just looked up.
+    /// Proposes a command. A refusal is an error.
     pub async fn propose(&self, command: Command) -> Result<Reply, WorkFailed> {
-        match self.consensus.propose(command).await? {
-            Reply::Refused(refusal) => Err(refusal.into()),
-            reply => Ok(reply),
-        }
+        self.context().propose(command).await
     }
 
-    /// Changes the catalogue only if this node leads. What a leader has judged by itself must not be passed on to its
-    /// successor, who may know better.
-    pub async fn propose_leading(&self, command: Command) -> Result<Reply, WorkFailed> {
-        match self.consensus.propose_leading(command).await? {
-            Reply::Refused(refusal) => Err(refusal.into()),
-            reply => Ok(reply),
-        }
+    pub(crate) fn context(&self) -> Arc<NodeContext> {
+        Arc::new(NodeContext {
+            cluster: self.cluster,
+            own: self.own.clone(),
+            level: self.level,
+            admins: self.admins.clone(),
+            seeds: self.seeds.clone(),
+            timing: self.timing,
+            host: self.host.clone(),
+            consensus: self.consensus.clone(),
+            store: self.store.clone(),
+            peers: self.peers.clone(),
+            shards: self.shards.clone(),
+        })
     }
 
-    /// The term in which this node leads, if it does.
-    pub fn leading(&self) -> Option<u64> {
-        let leadership = *self.consensus.leadership().borrow();
-        leadership.own.then_some(leadership.term)
+    pub(crate) fn peer_health(self: &Arc<Self>) -> PeerHealth {
+        PeerHealth::new(self.clone())
     }
 
-    /// Starts everything this node does by itself.
-    pub fn start_workers(self: &Arc<Self>, workers: &mut Workers) {
-        workers.start(pulse::Pulse::new(self.clone()));
-        workers.start(lease::EndStale::new(self.clone()));
-        workers.start(lead::Repair::new(self.clone()));
-        workers.start(verify::VerifyMoved::new(self.clone()));
-        workers.start(collect::Collect::new(self.clone()));
-        workers.start(orphans::Orphans::new(self.clone()));
-        workers.start(scrub::Report::new(self.clone()));
-        workers.start(scrub::Scrub::new(self.clone()));
-        workers.start(survey::Survey::new(self.clone()));
-        workers.start(sweep::Sweep::new(self.clone()));
-        workers.start(exporter::Exporter::new(self.clone()));
-        workers.start(proof::Proof::new(self.clone()));
+    pub(crate) fn heartbeat_worker(self: &Arc<Self>) -> HeartbeatWorker {
+        HeartbeatWorker::from_parts(
+            self.context(),
+            self.health.clone(),
+            self.peer_health(),
+            self.reports.clone(),
+        )
+    }
+
+    pub(crate) fn repair_scheduler(self: &Arc<Self>) -> RepairScheduler {
+        let (health, orders, status) = (self.health.clone(), self.orders.clone(), self.repairs.clone());
+        RepairScheduler::from_parts(self.context(), health, self.peer_health(), orders, status)
+    }
+
+    pub(crate) fn gc_worker(self: &Arc<Self>) -> GcWorker {
+        GcWorker::from_parts(Collector {
+            ctx: self.context(),
+            health: self.health.clone(),
+            peer_health: self.peer_health(),
+            requests: self.collecting.clone(),
+            exports: self.exports.clone(),
+        })
+    }
+}
+
+impl AsRef<NodeHealth> for Shared {
+    fn as_ref(&self) -> &NodeHealth {
+        &self.reached
     }
 }

@@ -2,7 +2,8 @@
 //! page in the background. Every node keeps its own result, so it is available without a leader.
 
 use crate::catalogue::{CatalogueError, Safety, SafetyScan};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
+use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::id::NodeId;
@@ -14,12 +15,14 @@ use std::time::Duration;
 
 /// The result of the last complete scan, and the nodes that were reachable when it started. Clones
 /// share the result.
-#[derive(Default)]
-pub struct Surveyed(Mutex<Option<(Safety, BTreeSet<NodeId>)>>);
+#[derive(Clone, Default)]
+pub struct RedundancyCache(Arc<Mutex<Option<Scanned>>>);
 
-impl Surveyed {
-    fn set(&self, looked: (Safety, BTreeSet<NodeId>)) {
-        *self.0.lock().expect("no holder of this lock panics") = Some(looked);
+type Scanned = (Safety, BTreeSet<NodeId>);
+
+impl RedundancyCache {
+    fn set(&self, last_scan: Scanned) {
+        *self.0.lock().expect("lock poisoned") = Some(last_scan);
     }
 
     /// Returns the statistics and whether they still describe which failures the cluster survives.
@@ -27,10 +30,14 @@ impl Surveyed {
     /// A small catalogue is scanned on the spot. A large one yields the last background scan, or
     /// `None` before the first has finished. That result is outdated once a node has become
     /// unreachable.
-    pub async fn get(&self, shared: &Shared) -> Result<(Option<Safety>, bool), CatalogueError> {
-        let view = shared.view()?;
+    pub(crate) async fn current(
+        &self,
+        ctx: &NodeContext,
+        health: &FailureDetector,
+    ) -> Result<(Option<Safety>, bool), CatalogueError> {
+        let view = ctx.view()?;
         if view.counts().packs <= STATUS_PACKS_AT_ONCE_MAX {
-            let mut scan = SafetyScan::begin(&view)?.knowing(shared.nodes_as_heard(&view)?);
+            let mut scan = SafetyScan::begin(&view)?.knowing(health.observed_nodes(ctx, &view)?);
             loop {
                 if let Some(safety) = scan.step(&view, PAGE_ROWS_MAX)? {
                     return Ok((Some(safety), true));
@@ -38,64 +45,67 @@ impl Surveyed {
                 tokio::task::yield_now().await;
             }
         }
-        let nodes = shared.nodes_as_heard(&view)?;
+        let nodes = health.observed_nodes(ctx, &view)?;
         // A retired node held no shards.
-        let silent = |node: &&NodeRecord| !node.state.answers() && node.state != NodeState::Retired;
-        let looked = self.0.lock().expect("no holder of this lock panics").clone();
-        let holds = looked
+        let unreachable = |node: &&NodeRecord| !node.state.answers() && node.state != NodeState::Retired;
+        let last_scan = self.0.lock().expect("lock poisoned").clone();
+        let is_current = last_scan
             .as_ref()
-            .is_some_and(|(_, then)| !nodes.iter().filter(silent).any(|node| then.contains(&node.id)));
+            .is_some_and(|(_, then)| !nodes.iter().filter(unreachable).any(|node| then.contains(&node.id)));
         let listed = view.counts().under_target;
-        let safety = looked.map(|(seen, _)| Safety { under_target: seen.under_target.max(listed), ..seen });
-        Ok((safety, holds))
+        let safety =
+            last_scan.map(|(seen, _)| Safety { under_target: seen.under_target.max(listed), ..seen });
+        Ok((safety, is_current))
     }
 }
 
-fn answering(nodes: &[NodeRecord]) -> BTreeSet<NodeId> {
+fn reachable(nodes: &[NodeRecord]) -> BTreeSet<NodeId> {
     nodes.iter().filter(|node| node.state.answers()).map(|node| node.id).collect()
 }
 
 /// The worker that scans catalogues too large to scan during a status call, one page per step.
-pub struct Survey {
-    shared: Arc<Shared>,
+pub struct RedundancyScanner {
+    ctx: Arc<NodeContext>,
+    health: FailureDetector,
+    cache: RedundancyCache,
     scan: Option<(SafetyScan, BTreeSet<NodeId>)>,
 }
 
-impl Survey {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        Survey { shared, scan: None }
+impl RedundancyScanner {
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>, health: FailureDetector, cache: RedundancyCache) -> Self {
+        RedundancyScanner { ctx, health, cache, scan: None }
     }
 }
 
 /// Pause between pages, so that a scan of millions of packs does not monopolise the replica.
 const PAGE_PAUSE: Duration = Duration::from_millis(50);
 /// Pause between scans.
-const LOOK_PAUSE: Duration = Duration::from_secs(10);
+const SCAN_PAUSE: Duration = Duration::from_secs(10);
 
 #[async_trait]
-impl Worker for Survey {
+impl Worker for RedundancyScanner {
     fn name(&self) -> &'static str {
         "survey"
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        let view = self.shared.view()?;
+        let view = self.ctx.view()?;
         if view.counts().packs <= STATUS_PACKS_AT_ONCE_MAX {
             self.scan = None;
             return Ok(Pace::Idle);
         }
-        let (mut scan, who) = match self.scan.take() {
+        let (mut scan, reachable_then) = match self.scan.take() {
             Some(begun) => begun,
             None => {
-                let nodes = self.shared.nodes_as_heard(&view)?;
-                let who = answering(&nodes);
-                (SafetyScan::begin(&view)?.knowing(nodes), who)
+                let nodes = self.health.observed_nodes(&self.ctx, &view)?;
+                let reachable_then = reachable(&nodes);
+                (SafetyScan::begin(&view)?.knowing(nodes), reachable_then)
             }
         };
         match scan.step(&view, PAGE_ROWS_MAX)? {
-            Some(safety) => self.shared.surveyed.set((safety, who)),
+            Some(safety) => self.cache.set((safety, reachable_then)),
             None => {
-                self.scan = Some((scan, who));
+                self.scan = Some((scan, reachable_then));
                 return Ok(Pace::Throttled(PAGE_PAUSE));
             }
         }
@@ -103,6 +113,6 @@ impl Worker for Survey {
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(SCAN_PAUSE).await;
     }
 }

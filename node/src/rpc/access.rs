@@ -1,9 +1,10 @@
 //! The Access service: grants, revokes and lists the roles of clients.
 
-use super::admin::applied_by;
-use super::auth::{Gate, carry_out};
+use super::auth::Gate;
+use super::probe::applied_index;
 use super::{answer, internal};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
+use crate::maintain::denials::Denials;
 use bytes::Bytes;
 use farshore_core::catalogue::access::BadRole;
 use farshore_core::catalogue::{Command, Reach, Refusal, Reply, Right};
@@ -24,29 +25,29 @@ use tonic::{Request, Response, Status};
 
 /// Implements the Access service.
 pub struct AccessService {
-    shared: Arc<Shared>,
+    ctx: Arc<NodeContext>,
     gate: Gate,
 }
 
 impl AccessService {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        AccessService { gate: Gate::new(&shared), shared }
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>, denials: Arc<Denials>) -> Self {
+        AccessService { gate: Gate::from_parts(&ctx, denials), ctx }
     }
 
     async fn grant(&self, caller: Caller, request: GrantRequest) -> Result<GrantReply, ApiError> {
         let client = request.client.parse()?;
         let role = request.role.parse().map_err(|e: BadRole| ApiError::Invalid(e.to_string()))?;
         let repo = opt_repo(&request.repo)?;
-        self.shared.consensus.read_index().await?;
-        let first = self.shared.view().and_then(|view| view.clients()).map_err(internal)?.is_empty();
-        carry_out(&self.shared, caller, Command::Grant { client, repo, role }).await?;
+        self.ctx.consensus.read_index().await?;
+        let first = self.ctx.view().and_then(|view| view.clients()).map_err(internal)?.is_empty();
+        self.gate.submit(&self.ctx, caller, Command::Grant { client, repo, role }).await?;
         Ok(GrantReply { first })
     }
 
     async fn revoke(&self, caller: Caller, request: RevokeRequest) -> Result<RevokeReply, ApiError> {
         let client: Name = request.client.parse()?;
         let repo = opt_repo(&request.repo)?;
-        let count = match carry_out(&self.shared, caller, Command::Revoke { client, repo }).await? {
+        let count = match self.gate.submit(&self.ctx, caller, Command::Revoke { client, repo }).await? {
             Reply::Changed { count } => count,
             reply => return Err(internal(format!("a revocation was answered with {reply:?}"))),
         };
@@ -56,14 +57,14 @@ impl AccessService {
     /// Waits briefly for every node to apply a revocation, and returns those that did not confirm
     /// it. Writes are refused at once, but each node authorises shard reads from its own replica.
     async fn behind(&self) -> Result<Vec<u64>, ApiError> {
-        let shared = &self.shared;
-        let index = shared.consensus.read_index().await?;
-        let nodes = shared.view().and_then(|view| view.nodes()).map_err(internal)?;
-        let others = nodes.into_iter().filter(|n| n.id != shared.own.id && n.state != NodeState::Retired);
+        let ctx = &self.ctx;
+        let index = ctx.consensus.read_index().await?;
+        let nodes = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
+        let others = nodes.into_iter().filter(|n| n.id != ctx.own.id && n.state != NodeState::Retired);
         let deadline = Instant::now() + Duration::from_millis(REVOKE_WAIT_MS);
         let asked = others.map(|node| async move {
             let knows = async {
-                while applied_by(shared.peers.channel(node.id)?).await.is_none_or(|applied| applied < index) {
+                while applied_index(ctx.peers.channel(node.id)?).await.is_none_or(|applied| applied < index) {
                     tokio::time::sleep(Duration::from_millis(REVOKE_ASK_MS)).await;
                 }
                 Some(())
@@ -76,8 +77,8 @@ impl AccessService {
 
     /// Lists clients. The administrator of one repository sees only the roles in that repository.
     async fn list(&self, caller: &Caller) -> Result<ListClientsReply, ApiError> {
-        self.shared.consensus.read_index().await?;
-        let view = self.shared.view().map_err(internal)?;
+        self.ctx.consensus.read_index().await?;
+        let view = self.ctx.view().map_err(internal)?;
         let lacks = |reach| -> Result<Option<Refusal>, ApiError> {
             let Caller::Client(name) = caller else { return Ok(None) };
             view.lacks(&name.parse()?, Right::Inspect, reach).map_err(internal)

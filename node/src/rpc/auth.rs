@@ -6,8 +6,8 @@
 //! replica. Denials there are recorded in the audit chain.
 
 use crate::catalogue::View;
-use crate::maintain::Shared;
-use crate::maintain::denials::Refused;
+use crate::maintain::context::NodeContext;
+use crate::maintain::denials::Denials;
 use crate::raft::Consensus;
 use crate::rpc::internal;
 use farshore_core::catalogue::{Actor, Command, Reach, Refusal, Reply, Right};
@@ -18,6 +18,9 @@ use farshore_proto::tls::Caller;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tonic::Request;
+
+#[doc(hidden)]
+pub use crate::aliases::maintain::auth::*;
 
 /// Who may call a route.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,34 +102,34 @@ pub struct Gate {
     consensus: Option<Consensus>,
     /// The administrators in this node's configuration.
     admins: Vec<Name>,
-    refused: Arc<Refused>,
+    denials: Arc<Denials>,
     /// Held during the linearizable read that confirms a denial.
-    doubt: Mutex<()>,
+    confirming: Mutex<()>,
 }
 
 impl Gate {
     /// Creates the gate of a node that has a catalogue replica.
-    pub fn new(shared: &Shared) -> Self {
-        let (consensus, admins) = (Some(shared.consensus.clone()), shared.admins.clone());
-        Gate { consensus, admins, refused: shared.refused.clone(), doubt: Mutex::default() }
+    pub(crate) fn from_parts(ctx: &NodeContext, denials: Arc<Denials>) -> Self {
+        let (consensus, admins) = (Some(ctx.consensus.clone()), ctx.admins.clone());
+        Gate { consensus, admins, denials, confirming: Mutex::default() }
     }
 
     /// Creates the gate of a node without a catalogue, which knows no grants. The configured
     /// `admins` may do everything. If there are none, every client may.
     pub fn without_catalogue(admins: &[Name]) -> Self {
         let admins = admins.to_vec();
-        Gate { consensus: None, admins, refused: Arc::default(), doubt: Mutex::default() }
+        Gate { consensus: None, admins, denials: Arc::default(), confirming: Mutex::default() }
     }
 
     /// Authorises a request for the scope `reach`, and returns the caller.
     pub async fn allow<T>(&self, request: &Request<T>, reach: Reach) -> Result<Caller, ApiError> {
         let caller = caller(request)?;
         let route = serve::route(request).unwrap_or_default();
-        self.judge(&caller, route, reach).await?;
+        self.authorise(&caller, route, reach).await?;
         Ok(caller)
     }
 
-    async fn judge(&self, caller: &Caller, route: &str, reach: Reach) -> Result<(), ApiError> {
+    async fn authorise(&self, caller: &Caller, route: &str, reach: Reach) -> Result<(), ApiError> {
         let who = RULES.iter().find(|(known, _)| *known == route).map(|(_, who)| *who);
         match (caller, who) {
             (Caller::Node(_), Some(Nodes | Both(_))) => Ok(()),
@@ -150,17 +153,54 @@ impl Gate {
         // Clients treat a denial as final, and this replica may lag behind a grant, so confirm it.
         // Any client can trigger this read, so only one runs at a time, and none for rate-limited
         // clients.
-        let _one = self.doubt.lock().await;
+        let _one = self.confirming.lock().await;
         if self.lacks(&client, right, reach)?.is_none() {
             // The previous holder of the lock brought the replica up to date.
             return Ok(());
         }
-        if let Some(consensus) = self.consensus.as_ref().filter(|_| !self.refused.is_tedious(&client)) {
+        if let Some(consensus) = self.consensus.as_ref().filter(|_| !self.denials.is_rate_limited(&client)) {
             consensus.read_index().await?;
         }
         let Some(refusal) = self.lacks(&client, right, reach)? else { return Ok(()) };
-        self.refused.note(&client, &refusal);
+        self.denials.note(&client, &refusal);
         Err(refusal.into())
+    }
+
+    /// Proposes a command on behalf of the caller. A refusal is an error.
+    pub(crate) async fn submit(
+        &self,
+        ctx: &NodeContext,
+        caller: Caller,
+        command: Command,
+    ) -> Result<Reply, ApiError> {
+        Ok(self.try_submit(ctx, caller, command).await??)
+    }
+
+    /// Like [`Gate::submit`], but returns a refusal for the caller to handle.
+    pub(crate) async fn try_submit(
+        &self,
+        ctx: &NodeContext,
+        caller: Caller,
+        command: Command,
+    ) -> Result<Result<Reply, Refusal>, ApiError> {
+        let actor = actor(caller)?;
+        if let Actor::Client(client) = &actor
+            && self.denials.is_rate_limited(client)
+            && let Some(refusal) =
+                ctx.view().and_then(|view| view.refuses(&actor, &command)).map_err(internal)?
+        {
+            // Refuse locally: each denial by the leader would leave a permanent audit record.
+            return Ok(Err(refusal));
+        }
+        match ctx.consensus.propose_as(actor, command).await? {
+            Reply::Refused(refusal) => {
+                if let Refusal::NotGranted { client, .. } = &refusal {
+                    self.denials.note(client, &refusal);
+                }
+                Ok(Err(refusal))
+            }
+            reply => Ok(Ok(reply)),
+        }
     }
 
     /// Returns the refusal if, by the local state, the client lacks the right.
@@ -170,7 +210,7 @@ impl Gate {
             None if self.admins.is_empty() || self.admins.contains(client) => Ok(None),
             // During a recovery no node has the grants, so deny. Other calls can try another node.
             None if right == Operate => Err(ApiError::Denied(format!(
-                "client {client} is none of the administrators that this node's configuration names in `admins`"
+                "client {client} is not one of the administrators listed in `admins` in this node's configuration"
             ))),
             None => Err(ApiError::Unreachable(
                 "this node has no catalogue and cannot tell what a client may do".into(),
@@ -200,37 +240,6 @@ fn actor(caller: Caller) -> Result<Actor, ApiError> {
     }
 }
 
-/// Proposes a command on behalf of the caller. A refusal is an error.
-pub async fn carry_out(shared: &Shared, caller: Caller, command: Command) -> Result<Reply, ApiError> {
-    Ok(put_to(shared, caller, command).await??)
-}
-
-/// Like [`Gate::submit`], but returns a refusal for the caller to handle.
-pub async fn put_to(
-    shared: &Shared,
-    caller: Caller,
-    command: Command,
-) -> Result<Result<Reply, Refusal>, ApiError> {
-    let actor = actor(caller)?;
-    if let Actor::Client(client) = &actor
-        && shared.refused.is_tedious(client)
-        && let Some(refusal) =
-            shared.view().and_then(|view| view.refuses(&actor, &command)).map_err(internal)?
-    {
-        // Refuse locally: each denial by the leader would leave a permanent audit record.
-        return Ok(Err(refusal));
-    }
-    match shared.consensus.propose_as(actor, command).await? {
-        Reply::Refused(refusal) => {
-            if let Refusal::NotGranted { client, .. } = &refusal {
-                shared.refused.note(client, &refusal);
-            }
-            Ok(Err(refusal))
-        }
-        reply => Ok(Ok(reply)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -248,14 +257,14 @@ mod tests {
     async fn clients_never_reach_consensus_and_nodes_never_act_as_clients() {
         let gate = Gate::without_catalogue(&[]);
         let may =
-            async |caller: Caller, route: &str| gate.judge(&caller, route, Reach::Cluster).await.is_ok();
+            async |caller: Caller, route: &str| gate.authorise(&caller, route, Reach::Cluster).await.is_ok();
         let (node, client) = (|| Caller::Node(NodeId(1)), || Caller::Client("c".into()));
         for (route, who) in RULES {
             assert_eq!(may(node(), route).await, matches!(who, Nodes | Both(_)), "{route}");
             assert_eq!(may(client(), route).await, *who != Nodes, "{route}");
         }
         assert!(!may(client(), "Catalogue/Unheard").await && !may(node(), "").await);
-        assert!(caller(&Request::new(())).is_err(), "nobody is no caller");
+        assert!(caller(&Request::new(())).is_err(), "a request needs an identity");
     }
 
     #[tokio::test]

@@ -2,10 +2,12 @@
 //! confirmed by the leader and served from one view of the local replica. `proto::convert`
 //! validates the input, and the catalogue's state machine makes all decisions.
 
-use super::auth::{Gate, carry_out};
+use super::auth::Gate;
 use super::{answer, internal, jobs};
 use crate::catalogue::{CatalogueError, View};
-use crate::maintain::Shared;
+use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::denials::Denials;
+use crate::maintain::leases::Leases;
 use farshore_core::catalogue::{ChunkRecord, Command, Reach, Reply, RepoRecord, Right, SnapshotRecord};
 use farshore_core::host::waiting;
 use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, SessionId};
@@ -26,24 +28,31 @@ use tonic::{Request, Response, Status};
 
 /// Implements the Catalogue service.
 pub struct CatalogueService {
-    shared: Arc<Shared>,
+    ctx: Arc<NodeContext>,
     gate: Gate,
+    leases: Leases,
+    peer_health: PeerHealth,
 }
 
 impl CatalogueService {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        CatalogueService { gate: Gate::new(&shared), shared }
+    pub(crate) fn from_parts(
+        ctx: Arc<NodeContext>,
+        denials: Arc<Denials>,
+        leases: Leases,
+        peer_health: PeerHealth,
+    ) -> Self {
+        CatalogueService { gate: Gate::from_parts(&ctx, denials), ctx, leases, peer_health }
     }
 
     /// Proposes a command on behalf of a client.
     async fn change(&self, caller: Caller, command: Command) -> Result<Reply, ApiError> {
-        carry_out(&self.shared, caller, command).await
+        self.gate.submit(&self.ctx, caller, command).await
     }
 
     /// A linearizable read: the view includes everything acknowledged before this call.
     async fn read(&self) -> Result<View, ApiError> {
-        self.shared.consensus.read_index().await?;
-        self.shared.view().map_err(internal)
+        self.ctx.consensus.read_index().await?;
+        self.ctx.view().map_err(internal)
     }
 
     /// Reads the local replica unconfirmed if the caller accepts `stale` data, as after a loss of
@@ -53,7 +62,7 @@ impl CatalogueService {
         if !stale {
             return self.read().await;
         }
-        let view = self.shared.view().map_err(internal)?;
+        let view = self.ctx.view().map_err(internal)?;
         match view.cluster() {
             Some(_) => Ok(view),
             None => {
@@ -64,14 +73,14 @@ impl CatalogueService {
 
     /// A linearizable read that fails unless this node leads.
     async fn read_leading(&self) -> Result<View, ApiError> {
-        self.shared.consensus.read_index_leading().await?;
-        self.shared.view().map_err(internal)
+        self.ctx.consensus.read_index_leading().await?;
+        self.ctx.view().map_err(internal)
     }
 
     /// Forwards a call to the leader; `None` if there is no other leader or it does not reply in
     /// time. Only the leader knows the cluster time, because catalogue time stops while nothing is
     /// committed.
-    async fn of_leader<T, F>(
+    async fn ask_leader<T, F>(
         &self,
         caller: &Caller,
         ask: impl FnOnce(CatalogueClient<Channel>) -> F,
@@ -79,7 +88,7 @@ impl CatalogueService {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let call = ask(channel::catalogue(super::line_to_leader(&self.shared, caller)?));
+        let call = ask(channel::catalogue(super::leader_channel(&self.ctx, caller)?));
         let answer = tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS * 2), call).await;
         answer.ok()?.ok().map(Response::into_inner)
     }
@@ -87,7 +96,7 @@ impl CatalogueService {
     /// Any view in which the session is open. A chunk seen there is not deleted before the session
     /// ends, and a stale view costs at most a redundant upload.
     async fn read_since_opening(&self, session: SessionId) -> Result<View, ApiError> {
-        let view = self.shared.view().map_err(internal)?;
+        let view = self.ctx.view().map_err(internal)?;
         if view.session(session).map_err(internal)?.is_some() {
             return Ok(view);
         }
@@ -101,24 +110,24 @@ impl CatalogueService {
     }
 
     /// Runs a large lookup off the async runtime, because each row may wait for the disk.
-    async fn look<T: Send + 'static>(
+    async fn off_runtime<T: Send + 'static>(
         &self,
-        look: impl FnOnce() -> Result<T, CatalogueError> + Send + 'static,
+        off_runtime: impl FnOnce() -> Result<T, CatalogueError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        waiting(self.shared.host.compute.as_ref(), look).await.map_err(internal)
+        waiting(self.ctx.host.compute.as_ref(), off_runtime).await.map_err(internal)
     }
 
     async fn topology(&self) -> Result<wire::Topology, ApiError> {
         // Unconfirmed, because a client must be able to discover nodes while there is no leader.
-        let view = self.shared.view().map_err(internal)?;
+        let view = self.ctx.view().map_err(internal)?;
         let cluster =
             view.cluster().ok_or_else(|| ApiError::NoQuorum("this cluster is not formed yet".into()))?;
         Ok(wire::Topology {
             cluster: id_bytes(cluster.as_bytes()),
             nodes: view.nodes().map_err(internal)?.into_iter().map(Into::into).collect(),
-            leader: self.shared.consensus.leader().map_or(0, |node| node.0),
+            leader: self.ctx.consensus.leader().map_or(0, |node| node.0),
             applied: view.applied(),
-            slow: self.shared.reached.slow().into_iter().map(|node| node.0).collect(),
+            slow: self.peer_health.slow().into_iter().map(|node| node.0).collect(),
             feature_level: view.level(),
         })
     }
@@ -142,7 +151,7 @@ impl CatalogueService {
 
     /// The authorisation scope of a session, according to the local replica.
     fn reach_of(&self, session: SessionId) -> Result<Reach, ApiError> {
-        self.shared.view().and_then(|view| view.reach_of(session)).map_err(internal)
+        self.ctx.view().and_then(|view| view.reach_of(session)).map_err(internal)
     }
 
     async fn open(
@@ -161,40 +170,40 @@ impl CatalogueService {
     /// Renews a lease on the leader. A follower forwards the call once. A deposed leader returns an
     /// error, and the client retries.
     async fn renew(&self, caller: Caller, session: SessionId) -> Result<wire::RenewSessionReply, ApiError> {
-        let leader = self.shared.consensus.leader();
+        let leader = self.ctx.consensus.leader();
         match (leader, caller) {
-            (Some(node), _) if node == self.shared.own.id => self.renew_here(session).await,
-            (Some(node), Caller::Client(_)) => self.renew_there(node, session).await,
+            (Some(node), _) if node == self.ctx.own.id => self.renew_locally(session).await,
+            (Some(node), Caller::Client(_)) => self.forward_renewal(node, session).await,
             (Some(_), Caller::Node(_)) => Err(ApiError::NoQuorum("this node no longer leads".into())),
             (None, _) => Err(ApiError::NoQuorum("no leader is known".into())),
         }
     }
 
-    async fn renew_here(&self, session: SessionId) -> Result<wire::RenewSessionReply, ApiError> {
+    async fn renew_locally(&self, session: SessionId) -> Result<wire::RenewSessionReply, ApiError> {
         let no_longer = || ApiError::NoQuorum("this node no longer leads".into());
         // A deposed leader must not renew a lease that its successor may end. If the term is the
         // same before and after the read, this node has led throughout.
-        let term = self.shared.leading().ok_or_else(no_longer)?;
+        let term = self.ctx.leading().ok_or_else(no_longer)?;
         if self.read_leading().await?.session(session).map_err(internal)?.is_none() {
             return Err(no_session(session));
         }
-        if self.shared.leading() != Some(term) {
+        if self.ctx.leading() != Some(term) {
             return Err(no_longer());
         }
-        if !self.shared.leases.renew(term, session, Instant::now()) {
+        if !self.leases.renew(term, session, Instant::now()) {
             // The retry will find out whether the session has ended.
             return Err(ApiError::NoQuorum(format!("session {session:?} cannot be renewed at the moment")));
         }
         Ok(wire::RenewSessionReply {})
     }
 
-    async fn renew_there(
+    async fn forward_renewal(
         &self,
         leader: NodeId,
         session: SessionId,
     ) -> Result<wire::RenewSessionReply, ApiError> {
         let unknown = || ApiError::NoQuorum(format!("no address is known for the leader {leader}"));
-        let mut client = channel::catalogue(self.shared.peers.channel(leader).ok_or_else(unknown)?);
+        let mut client = channel::catalogue(self.ctx.peers.channel(leader).ok_or_else(unknown)?);
         let request = wire::RenewSessionRequest { session: id_bytes(session.as_bytes()) };
         let call =
             tokio::time::timeout(Duration::from_millis(CATALOGUE_CALL_MS), client.renew_session(request));
@@ -211,7 +220,7 @@ impl CatalogueService {
         ids: Vec<ChunkId>,
     ) -> Result<wire::LookupChunksReply, ApiError> {
         let view = self.read_since_opening(session).await?;
-        let offered = self.look(move || view.offered(repo, &ids)).await?;
+        let offered = self.off_runtime(move || view.offered(repo, &ids)).await?;
         let ordinals_plus_one = offered.into_iter().map(|o| o.map_or(0, |ordinal| ordinal.0 + 1)).collect();
         Ok(wire::LookupChunksReply { ordinals_plus_one })
     }
@@ -257,9 +266,10 @@ impl CatalogueService {
         let repo = repo_id(&request.repo)?;
         let after = opt_snapshot_id(&request.after)?;
         let view = self.read_as(stale).await?;
-        let page = match request.trash {
-            false => view.snapshots(repo, after, PAGE_ROWS_MAX, false),
-            true => view.trash(repo, after, PAGE_ROWS_MAX),
+        let page = if request.trash {
+            view.trash(repo, after, PAGE_ROWS_MAX)
+        } else {
+            view.snapshots(repo, after, PAGE_ROWS_MAX, false)
         };
         let page = page.map_err(internal)?;
         let mut snapshots = Vec::with_capacity(page.rows.len());
@@ -292,7 +302,7 @@ impl CatalogueService {
             return Err(farshore_core::catalogue::Refusal::NoRepo.into());
         }
         let settings = view.settings(repo).map_err(internal)?;
-        let catalogue_ms = view.time_ms().max(self.shared.consensus.time_ms().unwrap_or(0));
+        let catalogue_ms = view.time_ms().max(self.ctx.consensus.time_ms().unwrap_or(0));
         Ok(wire::RepositorySettings { catalogue_ms, ..settings.into() })
     }
 
@@ -303,7 +313,7 @@ impl CatalogueService {
         stale: bool,
     ) -> Result<wire::LocateChunksReply, ApiError> {
         let view = self.read_as(stale).await?;
-        self.look(move || {
+        self.off_runtime(move || {
             let found = view.lookup(repo, &ids)?;
             let numbers: BTreeSet<PackNo> = found.iter().flatten().map(|chunk| chunk.pack).collect();
             let mut packs = Vec::with_capacity(numbers.len());
@@ -346,7 +356,7 @@ fn no_session(session: SessionId) -> ApiError {
 }
 
 fn unexpected(reply: &Reply) -> ApiError {
-    ApiError::Internal(format!("the catalogue answered beside the point: {reply:?}"))
+    ApiError::Internal(format!("unexpected reply from the catalogue: {reply:?}"))
 }
 
 fn id_bytes(id: &[u8]) -> bytes::Bytes {
@@ -470,7 +480,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         let (stale, request) = (takes_stale(&request), request.into_inner());
         let repo = repo_id(&request.repo)?;
         let ask = |mut leader: CatalogueClient<Channel>| async move { leader.get_settings(request).await };
-        if !stale && let Some(settings) = self.of_leader(&caller, ask).await {
+        if !stale && let Some(settings) = self.ask_leader(&caller, ask).await {
             return answer(Ok(settings));
         }
         answer(self.settings(repo, stale).await)
@@ -511,7 +521,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::ReportJobRequest>,
     ) -> Result<Response<wire::ReportJobReply>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
-        answer(jobs::report(&self.shared, caller, request.into_inner()).await)
+        answer(jobs::report(&self.ctx, &self.gate, caller, request.into_inner()).await)
     }
 
     async fn list_jobs(
@@ -523,12 +533,12 @@ impl catalogue_server::Catalogue for CatalogueService {
         let caller = self.gate.allow(&request, repo.map_or(Reach::Cluster, Reach::Repo)).await?;
         let (stale, request) = (takes_stale(&request), request.into_inner());
         let ask = |mut leader: CatalogueClient<Channel>| async move { leader.list_jobs(request).await };
-        if !stale && let Some(jobs) = self.of_leader(&caller, ask).await {
+        if !stale && let Some(jobs) = self.ask_leader(&caller, ask).await {
             return answer(Ok(jobs));
         }
         let jobs = async {
             let view = self.read_as(stale).await?;
-            Ok(wire::ListJobsReply { jobs: jobs::list(&self.shared, &view, repo)? })
+            Ok(wire::ListJobsReply { jobs: jobs::list(&self.ctx, &view, repo)? })
         };
         answer(jobs.await)
     }

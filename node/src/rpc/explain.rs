@@ -1,11 +1,12 @@
 //! Explains the state of a node or a stripe, from the planner's view plus the leader's heartbeat
 //! data. It changes nothing, although nodes report any bad shards that optional verification finds.
 
-use super::ask::Told;
 use super::internal;
+use super::progress::ProgressSender;
 use super::what_if::{confirm, spare};
 use crate::catalogue::View;
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
+use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::plan::explain::{NodeScan, ShardState, ShardStory, StripeStory, explain_stripe};
 use crate::plan::{PlanView, Rebuild, Routes, condemned_of, look_at, policies_of};
 use bytes::Bytes;
@@ -26,18 +27,21 @@ use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
 
+#[doc(hidden)]
+pub use crate::aliases::maintain::explain::*;
+
 /// Condemned copies are counted up to this limit.
 const CONDEMNED_COUNTED: usize = PAGE_ROWS_MAX;
 
 /// Scans all packs with a shard on the node, reporting progress. `status` is the node's status.
-pub async fn node(
-    shared: &Shared,
+pub(crate) async fn describe_node(
+    ctx: &NodeContext,
     id: NodeId,
     status: NodeStatus,
-    told: Told<ExplainNodeProgress>,
+    sender: ProgressSender<ExplainNodeProgress>,
 ) -> Result<ExplainNodeProgress, ApiError> {
-    let confirmed = confirm(shared).await;
-    let view = shared.view().map_err(internal)?;
+    let confirmed = confirm(ctx).await;
+    let view = ctx.view().map_err(internal)?;
     let nodes = view.nodes().map_err(internal)?;
     let routes = Routes::of(&view.migrations().map_err(internal)?);
     let (mut scan, mut looked, mut from) = (NodeScan::begin(id), 0, Some(PackNo(0)));
@@ -48,12 +52,12 @@ pub async fn node(
             packs.extend(view.pack(no).map_err(internal)?);
         }
         looked += packs.len() as u64;
-        told.progress(ExplainNodeProgress { looked, found: None });
+        sender.progress(ExplainNodeProgress { looked, found: None });
         let condemned = condemned_of(&view, &nodes, &packs).map_err(internal)?;
         let by_id = nodes.iter().map(|node| (node.id, node.clone())).collect();
         let (routes, policies) = (routes.clone(), policies_of(&view, &packs).map_err(internal)?);
         let seen = PlanView { nodes: by_id, packs, condemned, routes, policies, ..PlanView::default() };
-        scan = compute(shared.host.compute.as_ref(), move || {
+        scan = compute(ctx.host.compute.as_ref(), move || {
             scan.feed(&seen);
             scan
         })
@@ -62,11 +66,11 @@ pub async fn node(
     }
     let story = scan.end();
     let change = last_change(&view, id).await?;
-    let timing = &shared.timing;
+    let timing = &ctx.timing;
     let found = NodeExplained {
         status: Some(status),
         stale: !confirmed,
-        leader: shared.consensus.leader() == Some(id),
+        leader: ctx.consensus.leader() == Some(id),
         since_ms: change.map_or(0, |(at, _)| at),
         since_from: change
             .map_or_else(String::new, |(_, from)| from.map_or("unknown", NodeState::word).into()),
@@ -120,9 +124,13 @@ async fn last_change(view: &View, id: NodeId) -> Result<Option<(u64, Option<Node
 
 /// Explains the stripe whose id or pack id has the given prefix, or lists the matches if it is
 /// ambiguous.
-pub async fn stripe(shared: &Shared, request: ExplainStripeRequest) -> Result<ExplainStripeReply, ApiError> {
-    let confirmed = confirm(shared).await;
-    let view = shared.view().map_err(internal)?;
+pub(crate) async fn describe_stripe(
+    ctx: &NodeContext,
+    health: &FailureDetector,
+    request: ExplainStripeRequest,
+) -> Result<ExplainStripeReply, ApiError> {
+    let confirmed = confirm(ctx).await;
+    let view = ctx.view().map_err(internal)?;
     let mut found = find(&view, &request.prefix).await?;
     let Some(pack) = found.pop() else {
         let text = format!("no stripe and no pack begins with {}", request.prefix);
@@ -132,13 +140,11 @@ pub async fn stripe(shared: &Shared, request: ExplainStripeRequest) -> Result<Ex
         let others = found.iter().chain([&pack]).map(|p| Bytes::copy_from_slice(p.stripe.id.as_bytes()));
         return Ok(ExplainStripeReply { others: others.collect(), found: None });
     }
-    let verified = match request.verify {
-        true => verify(shared, &view, &pack).await?,
-        false => Vec::new(),
-    };
+    let verified = if request.verify { verify(ctx, &view, &pack).await? } else { Vec::new() };
     let seen = look_at(&view, pack.clone()).map_err(internal)?;
-    let story = explain_stripe(&seen).ok_or_else(|| internal("a pack is without a story"))?;
-    let found = reply_of(shared, &view, &seen, &pack, story, &verified, confirmed)?;
+    let story =
+        explain_stripe(&seen).ok_or_else(|| internal("the planner returned no explanation for the pack"))?;
+    let found = reply_of(health, &view, &seen, &pack, story, &verified, confirmed)?;
     Ok(ExplainStripeReply { others: Vec::new(), found: Some(found) })
 }
 
@@ -146,7 +152,7 @@ pub async fn stripe(shared: &Shared, request: ExplainStripeRequest) -> Result<Ex
 async fn find(view: &View, prefix: &str) -> Result<Vec<PackRecord>, ApiError> {
     let limit = STRIPES_NAMED_MAX;
     let Some((first, last)) = bounds(prefix) else {
-        return Err(ApiError::Invalid(format!("{prefix:?} is no beginning of an id, which is hexadecimal")));
+        return Err(ApiError::Invalid(format!("{prefix:?} is not a hexadecimal id prefix")));
     };
     let mut numbers = match bounds(prefix) {
         Some((first, last)) => {
@@ -193,26 +199,26 @@ fn bounds<const N: usize>(prefix: &str) -> Option<([u8; N], [u8; N])> {
 }
 
 /// Asks every reachable holder to verify its shard. Returns the outcomes by shard index.
-async fn verify(shared: &Shared, view: &View, pack: &PackRecord) -> Result<Vec<String>, ApiError> {
+async fn verify(ctx: &NodeContext, view: &View, pack: &PackRecord) -> Result<Vec<String>, ApiError> {
     let nodes = view.nodes().map_err(internal)?;
     let limit = Duration::from_millis(CATALOGUE_CALL_MS / 2);
-    let looks = (0u8..).zip(&pack.stripe.shards).map(|(index, shard)| {
+    let checks = (0u8..).zip(&pack.stripe.shards).map(|(index, shard)| {
         let holder = shard.node.filter(|id| nodes.iter().any(|n| n.id == *id && n.state.answers()));
         let wanted = holder.zip(pack.stripe.shard(pack.repo, index));
         async move {
-            let Some((node, shard)) = wanted else { return "nobody to ask".into() };
-            match tokio::time::timeout(limit, shared.shards.verify(node, shard)).await {
+            let Some((node, shard)) = wanted else { return "no reachable holder".into() };
+            match tokio::time::timeout(limit, ctx.shards.verify(node, shard)).await {
                 Ok(Ok(())) => "good".into(),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => format!("no answer in {} s", limit.as_secs()),
             }
         }
     });
-    Ok(join_all(looks).await)
+    Ok(join_all(checks).await)
 }
 
 fn reply_of(
-    shared: &Shared,
+    health: &FailureDetector,
     view: &View,
     seen: &PlanView,
     pack: &PackRecord,
@@ -226,7 +232,7 @@ fn reply_of(
         let hash =
             stripe.shards.get(at).map_or_else(Bytes::new, |s| Bytes::copy_from_slice(s.hash.as_bytes()));
         let verified = verified.get(at).cloned().unwrap_or_default();
-        ShardExplained { hash, verified, ..shard_of(shared, seen, shard) }
+        ShardExplained { hash, verified, ..shard_of(health, seen, shard) }
     });
     let repair = |task: &Rebuild| PlannedRepair {
         index: task.index.into(),
@@ -260,13 +266,11 @@ fn reply_of(
     })
 }
 
-fn shard_of(shared: &Shared, seen: &PlanView, shard: &ShardStory) -> ShardExplained {
+fn shard_of(health: &FailureDetector, seen: &PlanView, shard: &ShardStory) -> ShardExplained {
     let record = |id: NodeId| seen.nodes.get(&id);
     let holder = shard.holder.and_then(record);
-    let grace = |node: &NodeRecord| {
-        let health = shared.health.of(node.id, node.state, Instant::now());
-        health.grace_left.as_millis() as u64
-    };
+    let grace =
+        |node: &NodeRecord| health.of(node.id, node.state, Instant::now()).grace_left.as_millis() as u64;
     ShardExplained {
         state: shard.state.word().into(),
         draining: holder.is_some_and(|node| node.state == NodeState::Draining),

@@ -1,7 +1,7 @@
 //! The standard gRPC health service, for load balancers, orchestrators and `grpc_health_probe`. Any
 //! holder of a cluster certificate may call it.
 
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::rpc::{answer, internal};
 use async_trait::async_trait;
 use farshore_core::id::NodeId;
@@ -16,32 +16,33 @@ use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 /// Polling interval of `Watch`.
-const LOOK: Duration = Duration::from_secs(1);
+const WATCH_POLL: Duration = Duration::from_secs(1);
 
 /// The reasons why a node is not ready for catalogue calls; empty if it is ready.
 pub fn unready(leader: Option<NodeId>, own: Option<NodeState>) -> Vec<&'static str> {
     let reasons = [
-        leader.is_none().then_some("no leader is known: a majority of the voters may be silent"),
+        leader.is_none().then_some("no leader is known: a majority of the voters may be unreachable"),
         own.is_none().then_some("the cluster does not know this node yet"),
-        own.is_some_and(|own| !own.answers()).then_some("the cluster misses this node"),
+        own.is_some_and(|own| !own.answers()).then_some("the cluster considers this node unreachable"),
     ];
     reasons.into_iter().flatten().collect()
 }
 
 /// Reports the readiness of the whole node, under each of its service names.
-pub struct HealthService(Arc<Shared>);
+pub struct HealthService(Arc<NodeContext>);
 
 impl HealthService {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        HealthService(shared)
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+        HealthService(ctx)
     }
 }
 
-fn state(shared: &Shared) -> Result<HealthCheckResponse, ApiError> {
-    let own = shared.view().and_then(|view| view.node(shared.own.id)).map_err(internal)?;
-    let serving = match unready(shared.consensus.living_leader(), own.map(|own| own.state)).is_empty() {
-        true => ServingStatus::Serving,
-        false => ServingStatus::NotServing,
+fn state(ctx: &NodeContext) -> Result<HealthCheckResponse, ApiError> {
+    let own = ctx.view().and_then(|view| view.node(ctx.own.id)).map_err(internal)?;
+    let serving = if unready(ctx.consensus.living_leader(), own.map(|own| own.state)).is_empty() {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
     };
     Ok(HealthCheckResponse { status: serving.into() })
 }
@@ -59,9 +60,10 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let name = &request.get_ref().service;
-        match is_known(name) {
-            true => answer(state(&self.0)),
-            false => Err(Status::not_found(format!("there is no service {name}"))),
+        if is_known(name) {
+            answer(state(&self.0))
+        } else {
+            Err(Status::not_found(format!("there is no service {name}")))
         }
     }
 
@@ -78,13 +80,13 @@ impl Health for HealthService {
                 stream::once(async move { Ok(unknown) }).chain(stream::pending()).boxed(),
             ));
         }
-        let states = stream::unfold((self.0.clone(), None), |(shared, last)| async move {
+        let states = stream::unfold((self.0.clone(), None), |(ctx, last)| async move {
             loop {
-                let now = state(&shared).map_err(Status::from);
+                let now = state(&ctx).map_err(Status::from);
                 match now {
-                    Ok(now) if last == Some(now.status) => tokio::time::sleep(LOOK).await,
-                    Ok(now) => return Some((Ok(now), (shared, Some(now.status)))),
-                    Err(error) => return Some((Err(error), (shared, last))),
+                    Ok(now) if last == Some(now.status) => tokio::time::sleep(WATCH_POLL).await,
+                    Ok(now) => return Some((Ok(now), (ctx, Some(now.status)))),
+                    Err(error) => return Some((Err(error), (ctx, last))),
                 }
             }
         });
@@ -97,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_ready_if_it_has_a_leader_and_is_not_missed() {
+    fn a_node_is_ready_if_it_has_a_leader_and_is_reachable() {
         assert!(unready(Some(NodeId(1)), Some(NodeState::Up)).is_empty());
         assert_eq!(unready(None, None).len(), 2);
         assert_eq!(unready(Some(NodeId(1)), Some(NodeState::Lost)).len(), 1);

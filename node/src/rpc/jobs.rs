@@ -1,9 +1,9 @@
 //! Records the job reports of agents, and lists jobs with their status.
 
-use super::auth::put_to;
+use super::auth::Gate;
 use super::internal;
 use crate::catalogue::View;
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use farshore_core::catalogue::{Command, Refusal, Right};
 use farshore_core::id::RepoId;
 use farshore_proto::convert::jobs::asked;
@@ -13,13 +13,14 @@ use farshore_proto::wire;
 
 /// Records a report. If another agent is running the job, the reply says so; that is no error.
 pub async fn report(
-    shared: &Shared,
+    ctx: &NodeContext,
+    gate: &Gate,
     caller: Caller,
     request: wire::ReportJobRequest,
 ) -> Result<wire::ReportJobReply, ApiError> {
     let (repo, job, report) = asked(request)?;
     let command = Command::ReportJob { repo: RepoId::from_slice(&repo)?, job: job.clone(), report };
-    let taken_until_ms = match put_to(shared, caller, command).await? {
+    let taken_until_ms = match gate.try_submit(ctx, caller, command).await? {
         Ok(_) => 0,
         Err(Refusal::JobRuns(_, until_ms)) => until_ms,
         // Only another client's job needs more than the right to add. The default message would
@@ -35,9 +36,9 @@ pub async fn report(
 }
 
 /// Lists all jobs, or those of one repository.
-pub fn list(shared: &Shared, view: &View, repo: Option<RepoId>) -> Result<Vec<wire::KnownJob>, ApiError> {
+pub fn list(ctx: &NodeContext, view: &View, repo: Option<RepoId>) -> Result<Vec<wire::KnownJob>, ApiError> {
     // Catalogue time stops while nothing is committed, which is just when jobs become overdue.
-    let now = view.time_ms().max(shared.consensus.time_ms().unwrap_or(0));
+    let now = view.time_ms().max(ctx.consensus.time_ms().unwrap_or(0));
     let mut known = Vec::new();
     for (id, job) in view.jobs().map_err(internal)? {
         if repo.is_some_and(|repo| repo != id) {
@@ -62,7 +63,7 @@ pub fn late(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
 }
 
 /// The jobs whose last run failed.
-pub(crate) fn failed(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
+pub fn failed(known: &[wire::KnownJob]) -> Vec<wire::LateJob> {
     known.iter().map(summarize).filter(|job| job.failed_code > 0).take(LATE_NAMED).collect()
 }
 

@@ -80,7 +80,7 @@ impl RaftService {
 }
 
 /// Checks that a message names its actual sender.
-fn speaks_for(from: NodeId, claimed: u64) -> Result<(), ApiError> {
+fn check_sender(from: NodeId, claimed: u64) -> Result<(), ApiError> {
     if from.0 == claimed {
         return Ok(());
     }
@@ -99,10 +99,11 @@ fn seal<T: Serialize>(answer: &T) -> Response<RaftMessage> {
 /// Rejects entries newer than the sender's vote. openraft reads the log at send time, so a deposed
 /// leader could send its successor's entries under its own vote, after an entry that the successor
 /// has replaced.
-fn check_office(vote: &Vote, last: Option<LogId>) -> Result<(), ApiError> {
-    match last.is_some_and(|last| last.leader_id > vote.leader_id) {
-        true => Err(ApiError::Invalid("a leader hands on what its successor has written".into())),
-        false => Ok(()),
+fn check_not_newer_than_vote(vote: &Vote, last: Option<LogId>) -> Result<(), ApiError> {
+    if last.is_some_and(|last| last.leader_id > vote.leader_id) {
+        Err(ApiError::Invalid("a deposed leader sent entries of its successor".into()))
+    } else {
+        Ok(())
     }
 }
 
@@ -137,10 +138,10 @@ impl wire::raft_server::Raft for RaftService {
     async fn append(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let from = self.node(&request, Purpose::Lead).await?;
         let append: AppendEntriesRequest<Types> = open(request.get_ref())?;
-        speaks_for(from, append.vote.leader_id.node_id)?;
+        check_sender(from, append.vote.leader_id.node_id)?;
         self.check_vote(&append.vote)?;
         check_entries(append.prev_log_id, &append.entries)?;
-        check_office(&append.vote, append.entries.last().map(|entry| entry.log_id))?;
+        check_not_newer_than_vote(&append.vote, append.entries.last().map(|entry| entry.log_id))?;
         if !append.vote.is_committed() {
             return Err(ApiError::Invalid("append of a candidate that was not elected".into()).into());
         }
@@ -151,7 +152,7 @@ impl wire::raft_server::Raft for RaftService {
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let from = self.node(&request, Purpose::Lead).await?;
         let vote: VoteRequest<u64> = open(request.get_ref())?;
-        speaks_for(from, vote.vote.leader_id.node_id)?;
+        check_sender(from, vote.vote.leader_id.node_id)?;
         self.check_vote(&vote.vote)?;
         if vote.vote.is_committed() {
             return Err(ApiError::Invalid("request for a vote that was already won".into()).into());
@@ -168,12 +169,12 @@ impl wire::raft_server::Raft for RaftService {
         self.consensus.heard(from);
         let mut parts = ImageParts::new(request.into_inner());
         let (_, vote, meta) = parts.open().await?;
-        speaks_for(from, vote.leader_id.node_id)?;
+        check_sender(from, vote.leader_id.node_id)?;
         self.check_vote(&vote)?;
         if !vote.is_committed() {
-            return Err(ApiError::Invalid("image of a candidate that was not elected".into()).into());
+            return Err(ApiError::Invalid("snapshot of a candidate that was not elected".into()).into());
         }
-        check_office(&vote, meta.last_log_id)?;
+        check_not_newer_than_vote(&vote, meta.last_log_id)?;
         Ok(seal(&self.consensus.receive_image(vote, meta, parts).await?))
     }
 
@@ -206,7 +207,7 @@ impl wire::raft_server::Raft for RaftService {
         }
         let from = self.node(&request, Purpose::Ask).await?;
         let beat = request.into_inner();
-        speaks_for(from, beat.node.as_ref().map_or(0, |node| node.id))?;
+        check_sender(from, beat.node.as_ref().map_or(0, |node| node.id))?;
         self.consensus.check_era(era_from_wire(beat.era_plus_one))?;
         Ok(Response::new(self.heartbeats.beat(from, beat).await?))
     }
@@ -236,13 +237,16 @@ mod tests {
     }
 
     #[test]
-    fn a_deposed_leader_cannot_hand_on_what_its_successor_wrote() {
+    fn a_deposed_leader_cannot_send_what_its_successor_wrote() {
         let vote = Vote::new_committed(3, 1);
-        assert!(check_office(&vote, None).is_ok());
-        assert!(check_office(&vote, Some(id(3, 9))).is_ok() && check_office(&vote, Some(id(2, 9))).is_ok());
-        assert!(check_office(&vote, Some(id(4, 2))).is_err());
+        assert!(check_not_newer_than_vote(&vote, None).is_ok());
+        assert!(
+            check_not_newer_than_vote(&vote, Some(id(3, 9))).is_ok()
+                && check_not_newer_than_vote(&vote, Some(id(2, 9))).is_ok()
+        );
+        assert!(check_not_newer_than_vote(&vote, Some(id(4, 2))).is_err());
         let later_in_the_term = LogId::new(CommittedLeaderId::new(3, 2), 9);
-        assert!(check_office(&vote, Some(later_in_the_term)).is_err());
+        assert!(check_not_newer_than_vote(&vote, Some(later_in_the_term)).is_err());
     }
 
     #[test]

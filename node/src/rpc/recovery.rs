@@ -32,11 +32,11 @@ pub struct RecoveryService {
 }
 
 /// Maximum entries scanned per page, so that a page without matches also ends.
-const LOOKED_AT_MAX: usize = 16 * PAGE_ROWS_MAX;
+const SCANNED_MAX: usize = 16 * PAGE_ROWS_MAX;
 /// Progress messages buffered for a slow caller.
 const PROGRESS_QUEUED_MAX: usize = 16;
 /// Interval of keepalive messages during a rebuild.
-const STILL_AT_WORK: Duration = Duration::from_secs(10);
+const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 
 impl RecoveryService {
     /// Creates the service for a node in recovery mode.
@@ -63,7 +63,7 @@ impl RecoveryService {
     /// Whether a confirmed rebuild is running or has built a replica. A dry run also locks the
     /// replica, but never sets `running`.
     fn is_rebuilding(&self) -> bool {
-        let running = self.ground.running.lock().expect("no holder of this lock panics").is_some();
+        let running = self.ground.running.lock().expect("lock poisoned").is_some();
         self.ground.replica.try_lock().map_or(running, |replica| replica.1.is_some())
     }
 
@@ -72,12 +72,12 @@ impl RecoveryService {
         let limit = if request.limit == 0 { u32::MAX } else { request.limit };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX).min(LISTED_SHARDS_MAX);
         let mut shards = Vec::new();
-        let mut looked = 0;
-        while shards.len() < limit && looked < LOOKED_AT_MAX {
+        let mut scanned = 0;
+        while shards.len() < limit && scanned < SCANNED_MAX {
             let limit = PAGE_ROWS_MAX.min(limit - shards.len());
             let page = self.ground.store.list(after, limit).map_err(internal)?;
             let Some((last, _)) = page.last() else { return Ok(ListShardsReply { shards, next: None }) };
-            looked += page.len();
+            scanned += page.len();
             after = Some(*last);
             // A corrupt shard counts as missing.
             let sound = page.into_iter().filter(|(_, entry)| !entry.bad);
@@ -114,7 +114,7 @@ impl RecoveryService {
         }
         let order = Order { confirm: request.confirm, accept_less: request.accept_less };
         let (send, receive) = mpsc::channel(PROGRESS_QUEUED_MAX);
-        let mut running = self.ground.running.lock().expect("no holder of this lock panics");
+        let mut running = self.ground.running.lock().expect("lock poisoned");
         // A second rebuild would fail as busy, but must not replace the first one's task here.
         if running.is_some() && self.ground.replica.try_lock().is_err() {
             return Err(to_api(RecoverError::Busy));
@@ -136,7 +136,7 @@ impl RecoveryService {
             }
             if replica.0.as_ref().is_some_and(Replica::is_half_built) {
                 return Err(ApiError::Invalid(
-                    "an unfinished rebuild lies here: stop this node, run `farshore node rejoin` once the others are up, \
+                    "this node has an unfinished rebuild: stop this node, run `farshore node rejoin` once the others are up, \
                      then start it"
                         .into(),
                 ));
@@ -148,9 +148,10 @@ impl RecoveryService {
     }
 
     fn check_cluster(&self, given: &[u8]) -> Result<(), ApiError> {
-        match ClusterId::from_slice(given)? == self.ground.cluster {
-            true => Ok(()),
-            false => Err(to_api(RecoverError::Foreign(self.ground.cluster))),
+        if ClusterId::from_slice(given)? == self.ground.cluster {
+            Ok(())
+        } else {
+            Err(to_api(RecoverError::Foreign(self.ground.cluster)))
         }
     }
 }
@@ -162,19 +163,19 @@ async fn work(
     order: Order,
     send: mpsc::Sender<Result<RebuildProgress, Status>>,
 ) {
-    let tell = |doing: String| {
+    let report = |doing: String| {
         tracing::info!(doing, "rebuild the catalogue");
         let _ = send.try_send(Ok(RebuildProgress { doing, result: None }));
     };
     let alive = async {
         loop {
-            tokio::time::sleep(STILL_AT_WORK).await;
+            tokio::time::sleep(KEEPALIVE_EVERY).await;
             let _ = send.try_send(Ok(RebuildProgress::default()));
         }
     };
     let result = tokio::select! {
         biased;
-        result = recover::rebuild(&ground, &seeds, order, tell) => result,
+        result = recover::rebuild(&ground, &seeds, order, report) => result,
         () = alive => return,
     };
     if let Err(why) = &result {

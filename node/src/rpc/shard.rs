@@ -2,14 +2,15 @@
 //! verified bytes. Nothing here deletes shards. A missing or corrupt shard is reported to the
 //! caller and marked as a suspect.
 
-use super::ask::{self, Answers};
 use super::auth::Gate;
+use super::progress::{ReplyStream, spawn_stream};
 use super::uncommitted::Uncommitted;
 use super::{answer, internal};
-use crate::maintain::Shared;
-use crate::maintain::gc::orphans::is_orphan;
-use crate::maintain::repair::rebuild::BuildFailed;
-use crate::maintain::repair::throttle::Served;
+use crate::maintain::context::NodeContext;
+use crate::maintain::denials::Denials;
+use crate::maintain::gc::orphans::is_local_orphan;
+use crate::maintain::repair::rebuild::{BuildFailed, Builder};
+use crate::maintain::repair::throttle::{Foreground, Served};
 use crate::maintain::scrub::suspects::Reports;
 use crate::store::{Reader, ShardStore, StoreError};
 use bytes::Bytes;
@@ -54,17 +55,24 @@ pub struct ShardService {
     callers: Mutex<BTreeMap<Caller, Arc<Semaphore>>>,
     uncommitted: Arc<Uncommitted>,
     /// `None` if the service is read-only.
-    shared: Option<Arc<Shared>>,
+    writer: Option<Writer>,
+}
+
+/// What the service needs to accept uploads and rebuild shards.
+pub(crate) struct Writer {
+    pub ctx: Arc<NodeContext>,
+    pub builder: Builder,
+    pub foreground: Arc<Foreground>,
+    pub denials: Arc<Denials>,
 }
 
 impl ShardService {
     /// Creates a service that also accepts uploads and rebuilds shards.
-    pub fn new(shared: &Arc<Shared>) -> Self {
-        let (store, reports) = (shared.store.clone(), shared.reports.clone());
-        ShardService {
-            shared: Some(shared.clone()),
-            ..ShardService::reading_only(shared.cluster, store, reports, Gate::new(shared))
-        }
+    pub(crate) fn from_parts(writer: Writer, reports: Arc<Reports>) -> Self {
+        let ctx = &writer.ctx;
+        let gate = Gate::from_parts(ctx, writer.denials.clone());
+        let reader = ShardService::reading_only(ctx.cluster, ctx.store.clone(), reports, gate);
+        ShardService { writer: Some(writer), ..reader }
     }
 
     /// Creates a read-only service.
@@ -76,7 +84,7 @@ impl ShardService {
     ) -> Self {
         let (puts, callers) = (Semaphore::new(PUTS_IN_FLIGHT_MAX), Mutex::default());
         let uncommitted = Arc::default();
-        ShardService { cluster, store, reports, gate, puts, callers, uncommitted, shared: None }
+        ShardService { cluster, store, reports, gate, puts, callers, uncommitted, writer: None }
     }
 
     /// Denies a client that may not read the shard's repository. The repository comes from the
@@ -94,28 +102,28 @@ impl ShardService {
         }
     }
 
-    fn places_of(&self, caller: &Caller) -> Arc<Semaphore> {
-        let mut callers = self.callers.lock().expect("no holder of this lock panics");
-        callers.retain(|_, places| Arc::strong_count(places) > 1);
+    fn slots_of(&self, caller: &Caller) -> Arc<Semaphore> {
+        let mut callers = self.callers.lock().expect("lock poisoned");
+        callers.retain(|_, slots| Arc::strong_count(slots) > 1);
         callers.entry(caller.clone()).or_insert_with(|| Arc::new(Semaphore::new(PUTS_PER_CALLER_MAX))).clone()
     }
 
     async fn receive(&self, caller: Caller, mut parts: Streaming<PutRequest>) -> Result<PutReply, ApiError> {
         // The per-caller limit keeps one slow client from blocking all others.
-        let own = self.places_of(&caller);
+        let own = self.slots_of(&caller);
         let _own = own.acquire().await.map_err(internal)?;
         let Some(put_request::Part::Open(open)) = next_part(&mut parts).await? else {
             return Err(ApiError::Invalid("an upload begins with the shard's header".into()));
         };
         let (header, session) = self.admit(&caller, &open).await?;
         // Nodes send little and have their own limits. Exports must not queue behind backups.
-        let _place = match &caller {
+        let _slot = match &caller {
             Caller::Client(_) => Some(self.puts.acquire().await.map_err(internal)?),
             Caller::Node(_) => None,
         };
         let _served = self.served(&caller);
-        let deadline = Instant::now() + time_for(header.payload_len);
-        let late = |_| ApiError::Unreachable("the upload is too slow to wait for".into());
+        let deadline = Instant::now() + upload_timeout(header.payload_len);
+        let late = |_| ApiError::Unreachable("the upload timed out: it is too slow".into());
         let stored = tokio::time::timeout_at(deadline, self.store_frames(caller, parts, header, session));
         let hash = stored.await.map_err(late)??;
         Ok(PutReply { hash: Bytes::copy_from_slice(hash.as_bytes()) })
@@ -144,7 +152,7 @@ impl ShardService {
         }
         // The shard is stored even if the caller disconnects, so count it in the task. Do not count
         // while the replica is catching up and cannot tell what is committed.
-        let counts = !self.at_work()?.consensus.is_learning();
+        let counts = !self.writer()?.ctx.consensus.is_learning();
         let storing = task::spawn(async move {
             put.finish().await.inspect(|_| {
                 if counts {
@@ -161,10 +169,8 @@ impl ShardService {
         caller: &Caller,
         open: &PutOpen,
     ) -> Result<(ShardHeader, Option<SessionId>), ApiError> {
-        let session = match open.session.is_empty() {
-            true => None,
-            false => Some(SessionId::from_slice(&open.session)?),
-        };
+        let session =
+            if open.session.is_empty() { None } else { Some(SessionId::from_slice(&open.session)?) };
         // Clients upload under a session, nodes without one.
         if session.is_some() != matches!(caller, Caller::Client(_)) {
             return Err(ApiError::Denied(format!(
@@ -172,7 +178,7 @@ impl ShardService {
                 if session.is_some() { "under" } else { "without" }
             )));
         }
-        let shared = self.at_work()?;
+        let Writer { ctx, denials, .. } = self.writer()?;
         let header = ShardHeader::decode(&open.header).map_err(|e| ApiError::Invalid(e.to_string()))?;
         if header.cluster != self.cluster {
             return Err(ApiError::Invalid(format!("the shard belongs to cluster {}", header.cluster)));
@@ -183,46 +189,47 @@ impl ShardService {
         }
         self.gate.check(caller, Right::Add, Reach::Repo(header.repo)).await?;
         // A good shard is never replaced, so wrong content under this id would block its repair.
-        let view = shared.view().map_err(internal)?;
+        let view = ctx.view().map_err(internal)?;
         let known = view.pack_of_stripe(header.id.stripe).map_err(internal)?;
         let recorded = known.as_ref().and_then(|pack| pack.stripe.shards.get(usize::from(header.id.index)));
         if recorded.is_some_and(|recorded| recorded.hash != header.hash) {
             return Err(ApiError::Invalid(format!("shard {} is recorded with another hash", header.id)));
         }
         let checked =
-            self.uncommitted.check(caller, |shard| is_orphan(shared, &view, shard).map_err(internal));
+            self.uncommitted.check(caller, |shard| is_local_orphan(ctx, &view, shard).map_err(internal));
         if let (Err(why), Caller::Client(client)) = (&checked, caller) {
-            shared.refused.note(&client.parse()?, why);
+            denials.note(&client.parse()?, why);
         }
         checked.map(|()| (header, session))
     }
 
     /// Returns a guard that throttles repair, if the caller is a client.
     fn served(&self, caller: &Caller) -> Option<Served> {
-        let shared = self.shared.as_ref().filter(|_| matches!(caller, Caller::Client(_)))?;
-        Some(shared.foreground.serve())
+        let writer = self.writer.as_ref().filter(|_| matches!(caller, Caller::Client(_)))?;
+        Some(writer.foreground.serve())
     }
 
     /// The components for writing, or an error if the service is read-only.
-    fn at_work(&self) -> Result<&Arc<Shared>, ApiError> {
+    fn writer(&self) -> Result<&Writer, ApiError> {
         let frozen = || ApiError::Unreachable("this node is under recovery and takes no shards".into());
-        self.shared.as_ref().ok_or_else(frozen)
+        self.writer.as_ref().ok_or_else(frozen)
     }
 
     async fn add_up(&self, request: SumRequest) -> Result<Sums, ApiError> {
         let terms = terms(request.terms)?;
-        let pieces = self.at_work()?.builder.sum(terms).await;
+        let pieces = self.writer()?.builder.sum(terms).await;
         Ok(pieces.map(|piece| Ok(SumReply { piece: piece.map_err(source_failed)? })).boxed())
     }
 
     /// Starts a rebuild, which is cancelled if the caller disconnects.
-    fn build(&self, request: BuildRequest) -> Result<Answers<BuildReply>, ApiError> {
-        let (shared, order) = (self.at_work()?.clone(), BuildOrder::try_from(request)?);
-        Ok(ask::answers(|told| async move {
-            let made = |bytes| told.progress(progress(build_reply::Part::Made(bytes)));
-            let view = shared.view();
+    fn build(&self, request: BuildRequest) -> Result<ReplyStream<BuildReply>, ApiError> {
+        let Writer { ctx, builder, .. } = self.writer()?;
+        let (ctx, builder, order) = (ctx.clone(), builder.clone(), BuildOrder::try_from(request)?);
+        Ok(spawn_stream(|sender| async move {
+            let made = |bytes| sender.progress(progress(build_reply::Part::Made(bytes)));
+            let view = ctx.view();
             let region_of = |node| Some(view.as_ref().ok()?.node(node).ok()??.region);
-            let built = shared.builder.build(&order, &region_of, &made).await;
+            let built = builder.build(&order, &region_of, &made).await;
             built.map(|built| progress(build_reply::Part::Built(built.into()))).map_err(build_failed)
         }))
     }
@@ -236,7 +243,7 @@ impl ShardService {
         ranges: &[ShardRange],
     ) -> Result<Replies, ApiError> {
         let reader = self.store.read(shard.id, shard.hash, ranges).await;
-        let reader = reader.map_err(|e| noted(&self.reports, shard.id, e))?;
+        let reader = reader.map_err(|e| report_error(&self.reports, shard.id, e))?;
         let sums = get_reply::Part::Sums(reader.sums().encode().into());
         let first = GetReply { part: Some(sums) };
         let reports = self.reports.clone();
@@ -248,7 +255,7 @@ impl ShardService {
 
     async fn verify(&self, shard: ShardRef) -> Result<VerifyReply, ApiError> {
         let verified = self.store.verify(shard.id, shard.hash).await;
-        verified.map(|()| VerifyReply {}).map_err(|e| noted(&self.reports, shard.id, e))
+        verified.map(|()| VerifyReply {}).map_err(|e| report_error(&self.reports, shard.id, e))
     }
 }
 
@@ -278,13 +285,13 @@ async fn next_blocks(
     id: ShardId,
     reports: Arc<Reports>,
 ) -> Result<Option<(GetReply, Reader)>, Status> {
-    let next = reader.next().await.map_err(|e| noted(&reports, id, e))?;
+    let next = reader.next().await.map_err(|e| report_error(&reports, id, e))?;
     let reply = |(first, bytes)| GetReply { part: Some(get_reply::Part::Blocks(Blocks { first, bytes })) };
     Ok(next.map(|blocks| (reply(blocks), reader)))
 }
 
 /// Converts a store error, and marks a missing or corrupt shard as a suspect.
-fn noted(reports: &Reports, id: ShardId, error: StoreError) -> ApiError {
+fn report_error(reports: &Reports, id: ShardId, error: StoreError) -> ApiError {
     if matches!(error, StoreError::Missing(_) | StoreError::Corrupt(..)) {
         reports.suspect_asked(id);
     }
@@ -307,7 +314,7 @@ fn to_api(error: StoreError) -> ApiError {
 
 /// The total timeout of an upload, which bounds how long a trickling one holds its slot. The frame
 /// timeout detects a stall in a large upload sooner.
-fn time_for(payload_len: u64) -> Duration {
+fn upload_timeout(payload_len: u64) -> Duration {
     Duration::from_millis(2 * SHARD_STALL_MS + payload_len / PUT_BYTES_PER_MS_MIN)
 }
 
@@ -343,14 +350,17 @@ impl shards_server::Shards for ShardService {
     }
 
     type SumStream = Sums;
-    type BuildStream = Answers<BuildReply>;
+    type BuildStream = ReplyStream<BuildReply>;
 
     async fn sum(&self, request: Request<SumRequest>) -> Result<Response<Sums>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
         answer(self.add_up(request.into_inner()).await)
     }
 
-    async fn build(&self, request: Request<BuildRequest>) -> Result<Response<Answers<BuildReply>>, Status> {
+    async fn build(
+        &self,
+        request: Request<BuildRequest>,
+    ) -> Result<Response<ReplyStream<BuildReply>>, Status> {
         self.gate.allow(&request, Reach::Cluster).await?;
         answer(ShardService::build(self, request.into_inner()))
     }
@@ -369,8 +379,8 @@ mod tests {
     use farshore_core::limits::SHARD_BYTES_MAX;
 
     #[test]
-    fn an_upload_that_trickles_does_not_hold_its_place_for_ever() {
-        assert_eq!(time_for(0), Duration::from_millis(2 * SHARD_STALL_MS));
-        assert!(time_for(SHARD_BYTES_MAX as u64) < Duration::from_secs(10 * 3_600));
+    fn an_upload_that_trickles_does_not_hold_its_slot_forever() {
+        assert_eq!(upload_timeout(0), Duration::from_millis(2 * SHARD_STALL_MS));
+        assert!(upload_timeout(SHARD_BYTES_MAX as u64) < Duration::from_secs(10 * 3_600));
     }
 }

@@ -12,7 +12,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Mutex, MutexGuard};
 
 /// Uploads rechecked for each new one, so that committed uploads leave faster than new ones arrive.
-const LOOKS: usize = 16;
+const RECHECKS: usize = 16;
 
 /// The uncommitted uploads of each client.
 #[derive(Default)]
@@ -24,7 +24,7 @@ struct Uploads {
     /// The sum of `lens`.
     bytes: u64,
     /// Round-robin cursor for rechecks.
-    looked: Option<ShardId>,
+    cursor: Option<ShardId>,
 }
 
 impl Uncommitted {
@@ -67,8 +67,8 @@ impl Uncommitted {
         // shard.
         let bytes = Bytes(bytes);
         Err(ApiError::Denied(format!(
-            "{caller} has stored {bytes} on this node that no backup has committed; there is room again once they are committed \
-             or deleted"
+            "{caller} has stored {bytes} on this node that no backup has committed; uploads resume once they are committed \
+         or deleted"
         )))
     }
 
@@ -89,7 +89,7 @@ impl Uncommitted {
     }
 
     fn callers(&self) -> MutexGuard<'_, BTreeMap<Caller, Uploads>> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
 }
 
@@ -103,10 +103,10 @@ impl Uploads {
 
     /// The next uploads to recheck, round-robin.
     fn due(&mut self) -> Vec<ShardId> {
-        let after = self.looked.map_or(Unbounded, Excluded);
+        let after = self.cursor.map_or(Unbounded, Excluded);
         let in_turn = self.lens.range((after, Unbounded)).chain(&self.lens).map(|(shard, _)| *shard);
-        let due: Vec<_> = in_turn.take(LOOKS.min(self.lens.len())).collect();
-        self.looked = due.last().copied();
+        let due: Vec<_> = in_turn.take(RECHECKS.min(self.lens.len())).collect();
+        self.cursor = due.last().copied();
         due
     }
 
@@ -154,22 +154,22 @@ mod tests {
         assert_eq!(taken, UNCOMMITTED_BYTES_MAX);
         let node = Caller::Node(NodeId(1));
         uploads.add(node.clone(), shard(0, 1), u64::MAX);
-        uploads.check(&node, |_| unreachable!("a node has nothing here to be looked at")).unwrap();
+        uploads.check(&node, |_| unreachable!("uploads of nodes are not tracked")).unwrap();
         swept.set(true);
         uploads.check(&thief, is_orphan).expect("some of it was deleted");
     }
 
     #[test]
-    fn while_one_caller_is_looked_into_others_are_let_in() {
+    fn a_recheck_does_not_block_other_callers() {
         let uploads = Uncommitted::default();
         (0..3).for_each(|n| uploads.add(client("slow"), shard(n, 0), 1));
-        let looks = Cell::new(0);
+        let rechecks = Cell::new(0);
         let is_orphan = |_| {
-            looks.set(looks.get() + 1);
+            rechecks.set(rechecks.get() + 1);
             Ok(uploads.0.try_lock().is_ok())
         };
         uploads.check(&client("slow"), is_orphan).unwrap();
-        assert_eq!((looks.get(), uploads.callers()[&client("slow")].lens.len()), (3, 3));
+        assert_eq!((rechecks.get(), uploads.callers()[&client("slow")].lens.len()), (3, 3));
     }
 
     #[test]

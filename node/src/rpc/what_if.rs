@@ -2,10 +2,12 @@
 //! changes nothing. The computation runs on the compute pool, so that millions of packs do not
 //! stall the node.
 
-use super::ask::Told;
 use super::internal;
+use super::progress::ProgressSender;
 use crate::catalogue::{LiveSet, View};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
+use crate::maintain::membership::failure_detector::FailureDetector;
+use crate::maintain::repair::status::Repairs;
 use crate::plan::what_if::{
     Count, LostSnapshot, PackFate as Fate, RebuildFate as Rebuild, RepoFate, WhatIf, WhatIfScan,
     WriteFate as Write,
@@ -27,18 +29,20 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Runs the analysis, reporting progress.
-pub async fn look(
-    shared: &Shared,
+pub async fn analyse(
+    ctx: &NodeContext,
+    health: &FailureDetector,
+    repairs: &Repairs,
     request: WhatIfRequest,
-    told: Told<WhatIfProgress>,
+    sender: ProgressSender<WhatIfProgress>,
 ) -> Result<WhatIfProgress, ApiError> {
     let gone = list(request.nodes, NODES_MAX, "nodes", common::node_id)?;
     let gone: BTreeSet<NodeId> = gone.into_iter().collect();
-    let confirmed = confirm(shared).await;
-    let view = shared.view().map_err(internal)?;
-    let nodes = shared.nodes_as_heard(&view).map_err(internal)?;
-    if let Some(stranger) = gone.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
-        return Err(ApiError::Invalid(format!("there is no node {stranger}")));
+    let confirmed = confirm(ctx).await;
+    let view = ctx.view().map_err(internal)?;
+    let nodes = health.observed_nodes(ctx, &view).map_err(internal)?;
+    if let Some(unknown) = gone.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
+        return Err(ApiError::Invalid(format!("there is no node {unknown}")));
     }
     let total = view.counts().packs;
     let mut scan = WhatIfScan::begin(&nodes, &gone).promising(view.policies().map_err(internal)?);
@@ -46,12 +50,12 @@ pub async fn look(
     loop {
         let page = view.repos(after, PAGE_ROWS_MAX).map_err(internal)?;
         for repo in page.rows {
-            let mut tell = |packs: usize| {
+            let mut on_progress = |packs: usize| {
                 looked += packs as u64;
-                told.progress(WhatIfProgress { looked, total, reply: None });
+                sender.progress(WhatIfProgress { looked, total, reply: None });
             };
-            scan = look_at_packs(shared, &view, &repo, scan, &mut tell).await?;
-            look_at_snapshots(&view, &repo, &mut scan).await?;
+            scan = scan_packs(ctx, &view, &repo, scan, &mut on_progress).await?;
+            scan_snapshots(&view, &repo, &mut scan).await?;
             scan.end_repo(repo);
         }
         after = page.next;
@@ -59,40 +63,41 @@ pub async fn look(
             break;
         }
     }
-    let free = free_of(shared, &nodes);
-    let found = compute(shared.host.compute.as_ref(), move || scan.end(&free)).await;
-    let reply = reply_of(shared, &view, &nodes, &gone, found, confirmed);
+    let free = free_of(health, &nodes);
+    let found = compute(ctx.host.compute.as_ref(), move || scan.end(&free)).await;
+    let reply = reply_of(ctx, repairs, &view, &nodes, &gone, found, confirmed);
     Ok(WhatIfProgress { looked, total, reply: Some(reply) })
 }
 
 /// Whether a quorum confirms this node as leader in time, so that the next view is up to date.
 /// Callers reply even without that, because these calls matter most during an outage.
-pub async fn confirm(shared: &Shared) -> bool {
+pub async fn confirm(ctx: &NodeContext) -> bool {
     let limit = Duration::from_millis(STATUS_CONFIRM_MS);
-    let confirm = tokio::time::timeout(limit, shared.consensus.read_index_leading());
-    shared.consensus.is_leader() && matches!(confirm.await, Ok(Ok(_)))
+    let confirm = tokio::time::timeout(limit, ctx.consensus.read_index_leading());
+    ctx.consensus.is_leader() && matches!(confirm.await, Ok(Ok(_)))
 }
 
-async fn look_at_packs(
-    shared: &Shared,
+async fn scan_packs(
+    ctx: &NodeContext,
     view: &View,
     repo: &RepoRecord,
     mut scan: WhatIfScan,
-    tell: &mut (impl FnMut(usize) + Send),
+    on_progress: &mut (impl FnMut(usize) + Send),
 ) -> Result<WhatIfScan, ApiError> {
     let mut from = Some(PackNo(0));
     while let Some(start) = from {
         let page = view.packs(repo.id, start, ASKED_PACKS_AT_ONCE).map_err(internal)?;
         let mut packs = Vec::with_capacity(page.rows.len());
         for pack in page.rows {
-            let ordinals = match scan.is_unreadable(&pack) {
-                true => Some(view.ordinals_of(&pack).map_err(internal)?),
-                false => None,
+            let ordinals = if scan.is_unreadable(&pack) {
+                Some(view.ordinals_of(&pack).map_err(internal)?)
+            } else {
+                None
             };
             packs.push((pack, ordinals));
         }
-        tell(packs.len());
-        scan = compute(shared.host.compute.as_ref(), move || {
+        on_progress(packs.len());
+        scan = compute(ctx.host.compute.as_ref(), move || {
             packs.iter().for_each(|(pack, ordinals)| scan.feed(pack, ordinals.as_ref()));
             scan
         })
@@ -103,7 +108,7 @@ async fn look_at_packs(
 }
 
 /// Feeds the snapshots to the scan. Live sets are read only if some chunks would be unreadable.
-async fn look_at_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan) -> Result<(), ApiError> {
+async fn scan_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan) -> Result<(), ApiError> {
     let with_live = scan.has_holes();
     let (mut after, mut more) = (None, true);
     while more {
@@ -119,21 +124,22 @@ async fn look_at_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan
 }
 
 /// The free disk space that each node has reported to this leader.
-fn free_of(shared: &Shared, nodes: &[NodeRecord]) -> BTreeMap<NodeId, u64> {
+fn free_of(health: &FailureDetector, nodes: &[NodeRecord]) -> BTreeMap<NodeId, u64> {
     let now = Instant::now();
-    let free = |node: &NodeRecord| Some((node.id, shared.health.of(node.id, node.state, now).load?.free));
+    let free = |node: &NodeRecord| Some((node.id, health.of(node.id, node.state, now).load?.free));
     nodes.iter().filter_map(free).collect()
 }
 
 fn reply_of(
-    shared: &Shared,
+    ctx: &NodeContext,
+    repairs: &Repairs,
     view: &View,
     nodes: &[NodeRecord],
     gone: &BTreeSet<NodeId>,
     found: WhatIf,
     confirmed: bool,
 ) -> WhatIfReply {
-    let voters = shared.consensus.standing().voters;
+    let voters = ctx.consensus.standing().voters;
     let left = |id: &&NodeId| {
         let state = nodes.iter().find(|node| node.id == **id).map_or(NodeState::Up, |node| node.state);
         !gone.contains(id) && state.answers()
@@ -153,7 +159,7 @@ fn reply_of(
         voters_left: voters.iter().filter(left).count() as u32,
         voters_needed: voters.len() as u32 / 2 + 1,
         writes: found.writes.into_iter().map(write).collect(),
-        rebuild: Some(rebuild(shared, found.rebuild, nodes)),
+        rebuild: Some(rebuild(repairs, found.rebuild, nodes)),
     }
 }
 
@@ -210,8 +216,8 @@ fn write(of: Write) -> WriteFate {
     WriteFate { survive, repositories, away_why, away_full, lost_why, lost_full }
 }
 
-fn rebuild(shared: &Shared, of: Rebuild, nodes: &[NodeRecord]) -> RebuildFate {
-    let speed = shared.repairs.get().speed;
+fn rebuild(repairs: &Repairs, of: Rebuild, nodes: &[NodeRecord]) -> RebuildFate {
+    let speed = repairs.get().speed;
     let room = |(id, (added, room)): (NodeId, (u64, u64))| {
         let node = nodes.iter().find(|node| node.id == id)?;
         Some(NodeRoom { node: Some(node.clone().into()), added, room })

@@ -6,12 +6,13 @@ pub mod schedule;
 
 use crate::catalogue::part::export_tag;
 use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::plan::export::{Export, export_layout};
 use crate::raft::reseat::seal_entry;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord};
 use farshore_core::erasure::Scheme;
+use farshore_core::health::NodeHealth;
 use farshore_core::host::{compute, random};
 use farshore_core::id::{ExportId, PackId};
 use farshore_core::limits::{EXPORT_MAKE_MS, EXPORT_MAKE_PACK_US, EXPORT_PARTS_MAX};
@@ -20,39 +21,46 @@ use farshore_core::scatter::{floor_holds, scatter};
 use farshore_core::stripe::{Coding, shards_of};
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::aliases::maintain::export::*;
+
 /// The timeout of a full export of a catalogue with this many packs.
-pub fn time_to_make(packs: u64) -> Duration {
+pub fn export_timeout(packs: u64) -> Duration {
     Duration::from_millis(EXPORT_MAKE_MS) + Duration::from_micros(packs * EXPORT_MAKE_PACK_US)
 }
 
 /// Writes an export and records it in the catalogue.
-pub async fn make(shared: &Shared, what: Export) -> Result<ExportRecord, WorkFailed> {
+pub(crate) async fn write_export(
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    what: Export,
+) -> Result<ExportRecord, WorkFailed> {
     let made = async {
         match what {
-            Export::Base => base(shared).await,
-            Export::Increment { from } => increment(shared, from).await,
+            Export::Base => base(ctx, peer_health).await,
+            Export::Increment { from } => increment(ctx, peer_health, from).await,
         }
     };
     // After this timeout, `gc/orphans.rs` may treat the parts as orphans.
-    let packs = if what == Export::Base { shared.view()?.counts().packs } else { 0 };
-    let made = tokio::time::timeout(time_to_make(packs), made).await;
-    let export = made.map_err(|_| WorkFailed("the export takes too long".into()))??;
-    shared.propose_leading(Command::RecordExport { export: export.clone() }).await?;
+    let packs = if what == Export::Base { ctx.view()?.counts().packs } else { 0 };
+    let made = tokio::time::timeout(export_timeout(packs), made).await;
+    let export = made.map_err(|_| WorkFailed("the export timed out".into()))??;
+    ctx.propose_leading(Command::RecordExport { export: export.clone() }).await?;
     tracing::info!(base = export.base, to = export.to, bytes = export.bytes, "catalogue exported");
     Ok(export)
 }
 
-async fn base(shared: &Shared) -> Result<ExportRecord, WorkFailed> {
-    let writer = ImageWriter::begin(shared.consensus.catalogue())?;
-    let mut sending = Sending::begin(shared, &writer.view()?, None)?;
+async fn base(ctx: &NodeContext, peer_health: &NodeHealth) -> Result<ExportRecord, WorkFailed> {
+    let writer = ImageWriter::begin(ctx.consensus.catalogue())?;
+    let mut upload = Upload::begin(ctx, peer_health, &writer.view()?, None)?;
     let mut pages = VerifiedPages::of(writer);
     while let Some(page) = pages.next()? {
         for row in &page {
-            sending.make_room().await?;
-            sending.builder.push_row(row);
+            upload.flush_if_full().await?;
+            upload.builder.push_row(row);
         }
     }
-    sending.end().await
+    upload.end().await
 }
 
 /// The pages of a catalogue snapshot. They end in an error unless the rows match the state hash, so
@@ -78,27 +86,32 @@ impl VerifiedPages {
     }
 }
 
-async fn increment(shared: &Shared, from: u64) -> Result<ExportRecord, WorkFailed> {
-    let view = shared.view()?;
-    let mut sending = Sending::begin(shared, &view, Some(from))?;
+async fn increment(
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    from: u64,
+) -> Result<ExportRecord, WorkFailed> {
+    let view = ctx.view()?;
+    let mut upload = Upload::begin(ctx, peer_health, &view, Some(from))?;
     let mut next = from + 1;
     while next <= view.applied() {
-        let entries = shared.consensus.entries(next)?.unwrap_or_default();
+        let entries = ctx.consensus.entries(next)?.unwrap_or_default();
         if entries.is_empty() {
             return Err(WorkFailed(format!("log entry {next} was purged before it was exported")));
         }
         for entry in entries.iter().filter(|entry| entry.log_id.index <= view.applied()) {
-            sending.make_room().await?;
-            sending.builder.push(&[&seal_entry(entry)]);
+            upload.flush_if_full().await?;
+            upload.builder.push(&[&seal_entry(entry)]);
             next = entry.log_id.index + 1;
         }
     }
-    sending.end().await
+    upload.end().await
 }
 
 /// An export in progress.
-struct Sending<'a> {
-    shared: &'a Shared,
+struct Upload<'a> {
+    ctx: &'a NodeContext,
+    peer_health: &'a NodeHealth,
     scheme: Scheme,
     candidates: Vec<Candidate>,
     /// Number of node failures that each part must survive.
@@ -108,18 +121,23 @@ struct Sending<'a> {
     record: ExportRecord,
 }
 
-impl<'a> Sending<'a> {
+impl<'a> Upload<'a> {
     /// Starts an export of `view`: a full one, or an increment of the entries after `from`.
-    fn begin(shared: &'a Shared, view: &View, from: Option<u64>) -> Result<Self, WorkFailed> {
+    fn begin(
+        ctx: &'a NodeContext,
+        peer_health: &'a NodeHealth,
+        view: &View,
+        from: Option<u64>,
+    ) -> Result<Self, WorkFailed> {
         let (candidates, scheme) = export_layout(candidates(&view.nodes()?));
-        let export = ExportId(random(shared.host.entropy.as_ref()));
+        let export = ExportId(random(ctx.host.entropy.as_ref()));
         let counts = view.counts();
         let exports = view.exports()?;
         let before = exports.iter().rev().find(|export| Some(export.to) == from);
         let after = before.map(|export| export_tag(export.id)).unwrap_or_default();
         let (base, from, to, time_ms) = (from.is_none(), from.unwrap_or(0), view.applied(), view.time_ms());
         let header = PartHeader {
-            cluster: shared.cluster,
+            cluster: ctx.cluster,
             export,
             base,
             last: false,
@@ -130,18 +148,27 @@ impl<'a> Sending<'a> {
             state_hash: view.state_hash(),
             snapshots: counts.snapshots,
             packs: counts.packs,
-            era: shared.consensus.era().unwrap_or(0),
+            era: ctx.consensus.era().unwrap_or(0),
             after,
         };
-        let made_ms = shared.host.clock.now_ms();
+        let made_ms = ctx.host.clock.now_ms();
         let record =
             ExportRecord { id: export, base, from, to, time_ms, made_ms, bytes: 0, parts: Vec::new() };
         let floor = u8::from(candidates.len() > 1);
-        Ok(Sending { shared, scheme, floor, header, builder: PartBuilder::default(), record, candidates })
+        Ok(Upload {
+            ctx,
+            peer_health,
+            scheme,
+            floor,
+            header,
+            builder: PartBuilder::default(),
+            record,
+            candidates,
+        })
     }
 
     /// Sends the current part if it is full.
-    async fn make_room(&mut self) -> Result<(), WorkFailed> {
+    async fn flush_if_full(&mut self) -> Result<(), WorkFailed> {
         if self.builder.is_full(self.header.number) { self.send(false).await } else { Ok(()) }
     }
 
@@ -159,15 +186,15 @@ impl<'a> Sending<'a> {
         let part = std::mem::take(&mut self.builder).close(&header);
         let len = part.len() as u64;
         let scheme = self.scheme;
-        let coding = Coding { cluster: self.shared.cluster, repo: EXPORT_REPO, session: None, scheme };
-        let coded = compute(self.shared.host.compute.as_ref(), move || {
+        let coding = Coding { cluster: self.ctx.cluster, repo: EXPORT_REPO, session: None, scheme };
+        let coded = compute(self.ctx.host.compute.as_ref(), move || {
             let pack = PackId::of(&part);
             shards_of(coding, pack, part).map(|puts| (pack, puts))
         });
         let (pack, puts) = coded.await?;
         // One shard per node, so that any third of the nodes is enough, whatever their regions.
-        let (shards, per_node) = (self.shared.shards.as_ref(), 1);
-        let sent = scatter(shards, &self.shared.reached, per_node, &self.candidates, &puts).await;
+        let (shards, per_node) = (self.ctx.shards.as_ref(), 1);
+        let sent = scatter(shards, self.peer_health, per_node, &self.candidates, &puts).await;
         if !floor_holds(&sent.shards, scheme, self.floor) {
             let why = sent.failed.last().map_or_else(String::new, |(_, error)| format!(": {error}"));
             return Err(WorkFailed(format!("too few nodes take the export{why}")));

@@ -3,8 +3,8 @@
 //! interrupt one. Increments continue during a long full export, because unexported changes would
 //! be lost with the replicas.
 
-use crate::maintain::Shared;
-use crate::maintain::export::make;
+use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::export::write_export;
 use crate::plan::export::{Export, ExportView, plan_export};
 use crate::raft::types::{Entry, EntryPayload};
 use crate::worker::{Pace, WorkFailed, Worker};
@@ -18,24 +18,24 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 /// Requests to the export worker, and its status. Clones share both.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Exports {
-    wanted: Mutex<Wanted>,
-    wake: Notify,
+    state: Arc<Mutex<State>>,
+    wake: Arc<Notify>,
 }
 
 #[derive(Default)]
-struct Wanted {
+struct State {
     /// Export at least up to this log index, regardless of the schedule.
     up_to: u64,
     /// Callers that wait for a full export.
     base: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
-    standing: ExportStanding,
+    status: ExportStatus,
 }
 
 /// How far the exports lag behind the catalogue.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ExportStanding {
+pub struct ExportStatus {
     /// Since when there have been unexported changes; `None` if there are none.
     pub behind_since: Option<Instant>,
     /// The error of the last export, if it failed.
@@ -45,10 +45,10 @@ pub struct ExportStanding {
     pub bases_fail: Option<(Instant, String)>,
 }
 
-impl ExportStanding {
+impl ExportStatus {
     /// Records whether there are unexported changes.
-    fn look(&mut self, news: bool, now: Instant) {
-        self.behind_since = news.then(|| self.behind_since.unwrap_or(now));
+    fn poll(&mut self, changed: bool, now: Instant) {
+        self.behind_since = changed.then(|| self.behind_since.unwrap_or(now));
     }
     /// Records the end of an export. The next poll sees changes made while it ran.
     fn end(&mut self, failed: Option<String>) {
@@ -67,88 +67,91 @@ impl ExportStanding {
 
 impl Exports {
     /// Returns the export status. Meaningful only on the leader.
-    pub fn standing(&self) -> ExportStanding {
-        self.wanted().standing.clone()
+    pub fn status(&self) -> ExportStatus {
+        self.state().status.clone()
     }
 
-    fn wanted(&self) -> MutexGuard<'_, Wanted> {
-        self.wanted.lock().expect("no holder of this lock panics")
-    }
-}
-
-/// Requests a full export and waits for it. The export continues if the caller disconnects.
-pub async fn export_now(shared: &Shared) -> Result<ExportRecord, WorkFailed> {
-    let (send, made) = oneshot::channel();
-    {
-        let mut wanted = shared.exports.wanted();
-        // Drop disconnected callers, which would otherwise pile up during a long export.
-        wanted.base.retain(|asker| !asker.is_closed());
-        wanted.base.push(send);
-    }
-    shared.exports.wake.notify_one();
-    made.await.map_err(|_| WorkFailed("this node no longer leads".into()))?
-}
-
-/// Waits until an export covers the log entry `index`, unless exports are disabled. Cancel-safe.
-pub async fn reach(shared: &Shared, index: u64) -> Result<(), WorkFailed> {
-    if shared.timing.export_every.is_zero() {
-        return Ok(());
-    }
-    while shared.view()?.exports()?.last().is_none_or(|export| export.to < index) {
+    /// Requests a full export and waits for it. The export continues if the caller disconnects.
+    pub(crate) async fn export_now(&self) -> Result<ExportRecord, WorkFailed> {
+        let (send, made) = oneshot::channel();
         {
-            let mut wanted = shared.exports.wanted();
-            wanted.up_to = wanted.up_to.max(index);
+            let mut state = self.state();
+            // Drop disconnected callers, which would otherwise pile up during a long export.
+            state.base.retain(|waiter| !waiter.is_closed());
+            state.base.push(send);
         }
-        shared.exports.wake.notify_one();
-        tokio::time::sleep(LOOK_AGAIN).await;
+        self.wake.notify_one();
+        made.await.map_err(|_| WorkFailed("this node no longer leads".into()))?
     }
-    Ok(())
+
+    /// Waits until an export covers the log entry `index`, unless exports are disabled.
+    /// Cancel-safe.
+    pub(crate) async fn wait_for_index(&self, ctx: &NodeContext, index: u64) -> Result<(), WorkFailed> {
+        if ctx.timing.export_every.is_zero() {
+            return Ok(());
+        }
+        while ctx.view()?.exports()?.last().is_none_or(|export| export.to < index) {
+            {
+                let mut state = self.state();
+                state.up_to = state.up_to.max(index);
+            }
+            self.wake.notify_one();
+            tokio::time::sleep(WAIT_POLL).await;
+        }
+        Ok(())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("lock poisoned")
+    }
 }
 
 /// Polling interval while waiting for an export.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const WAIT_POLL: Duration = Duration::from_millis(50);
 
 /// A full export in progress.
-struct Base {
+struct FullExport {
     made: oneshot::Receiver<Result<ExportRecord, WorkFailed>>,
     /// Callers that requested it before it started.
-    askers: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
+    waiters: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
     _task: Owned,
 }
 
 /// The leader's worker that runs exports.
 pub struct Exporter {
-    shared: Arc<Shared>,
+    ctx: Arc<NodeContext>,
+    peer_health: PeerHealth,
+    exports: Exports,
     /// The entries after `since`, up to this index, hold no change worth exporting.
-    dull: u64,
+    unchanged_to: u64,
     since: u64,
-    base: Option<Base>,
+    base: Option<FullExport>,
     /// When the last full export failed. Only increments run for a while afterwards.
     base_failed: Option<Instant>,
 }
 
 impl Exporter {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        Exporter { shared, dull: 0, since: 0, base: None, base_failed: None }
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>, peer_health: PeerHealth, exports: Exports) -> Self {
+        Exporter { ctx, peer_health, exports, unchanged_to: 0, since: 0, base: None, base_failed: None }
     }
 
     /// Whether the log has changes after entry `from`. The record of an export is not a change, or
     /// each export would trigger the next.
-    fn news(&mut self, from: u64, to: u64) -> Result<bool, WorkFailed> {
-        if from != self.since || self.dull < from {
-            (self.since, self.dull) = (from, from);
+    fn has_changes(&mut self, from: u64, to: u64) -> Result<bool, WorkFailed> {
+        if from != self.since || self.unchanged_to < from {
+            (self.since, self.unchanged_to) = (from, from);
         }
-        while self.dull < to {
+        while self.unchanged_to < to {
             // Purged entries cannot be inspected, so assume that they held changes.
-            let Some(entries) = self.shared.consensus.entries(self.dull + 1)? else { return Ok(true) };
+            let Some(entries) = self.ctx.consensus.entries(self.unchanged_to + 1)? else { return Ok(true) };
             for entry in &entries {
                 if entry.log_id.index > to {
                     return Ok(false);
                 }
-                if is_news(entry) {
+                if is_change(entry) {
                     return Ok(true);
                 }
-                self.dull = entry.log_id.index;
+                self.unchanged_to = entry.log_id.index;
             }
             if entries.is_empty() {
                 return Ok(false);
@@ -158,37 +161,37 @@ impl Exporter {
     }
 
     fn plan(&mut self) -> Result<Option<Export>, WorkFailed> {
-        let view = self.shared.view()?;
+        let view = self.ctx.view()?;
         if view.cluster().is_none() {
             return Ok(None);
         }
         let exports = view.exports()?;
-        let news = match exports.last() {
-            Some(newest) => self.news(newest.to, view.applied())?,
+        let changed = match exports.last() {
+            Some(newest) => self.has_changes(newest.to, view.applied())?,
             None => true,
         };
-        let rest = Duration::from_millis(EXPORT_BASE_REST_MS);
-        let may_base = self.base.is_none() && self.base_failed.is_none_or(|at| at.elapsed() >= rest);
+        let backoff = Duration::from_millis(EXPORT_BASE_REST_MS);
+        let may_base = self.base.is_none() && self.base_failed.is_none_or(|at| at.elapsed() >= backoff);
         let urgent = {
-            let mut wanted = self.shared.exports.wanted();
-            wanted.standing.look(news, Instant::now());
-            if self.base.is_none() && !wanted.base.is_empty() {
+            let mut state = self.exports.state();
+            state.status.poll(changed, Instant::now());
+            if self.base.is_none() && !state.base.is_empty() {
                 return Ok(Some(Export::Base));
             }
-            exports.last().is_some_and(|newest| newest.to < wanted.up_to)
+            exports.last().is_some_and(|newest| newest.to < state.up_to)
         };
         let planned = plan_export(&ExportView {
             exports: &exports,
             nodes: &view.nodes()?,
-            news: news || urgent,
+            news: changed || urgent,
             entries: exports.last().map_or(0, |newest| view.applied().saturating_sub(newest.to)),
             may_base,
             base_failed: self.base_failed.is_some(),
-            now_ms: self.shared.host.clock.now_ms(),
-            every_ms: if urgent { 0 } else { self.shared.timing.export_every.as_millis() as u64 },
+            now_ms: self.ctx.host.clock.now_ms(),
+            every_ms: if urgent { 0 } else { self.ctx.timing.export_every.as_millis() as u64 },
         });
         match planned {
-            Some(Export::Increment { from }) if self.shared.consensus.entries(from + 1)?.is_none() => {
+            Some(Export::Increment { from }) if self.ctx.consensus.entries(from + 1)?.is_none() => {
                 Ok(may_base.then_some(Export::Base))
             }
             planned => Ok(planned),
@@ -197,14 +200,14 @@ impl Exporter {
 
     fn begin_base(&mut self) {
         let (send, made) = oneshot::channel();
-        let shared = self.shared.clone();
-        let askers = std::mem::take(&mut shared.exports.wanted().base);
+        let (ctx, peer_health, exports) = (self.ctx.clone(), self.peer_health.clone(), self.exports.clone());
+        let waiters = std::mem::take(&mut exports.state().base);
         let task = Owned::spawn(async move {
             // The receiver is gone if this node has lost leadership.
-            let _ = send.send(make(&shared, Export::Base).await);
-            shared.exports.wake.notify_one();
+            let _ = send.send(write_export(&ctx, &peer_health, Export::Base).await);
+            exports.wake.notify_one();
         });
-        self.base = Some(Base { made, askers, _task: task });
+        self.base = Some(FullExport { made, waiters, _task: task });
     }
 
     /// Handles the result of the running full export, if it has finished.
@@ -212,15 +215,15 @@ impl Exporter {
         let Some(base) = &mut self.base else { return };
         let result = match base.made.try_recv() {
             Err(oneshot::error::TryRecvError::Empty) => return,
-            Err(oneshot::error::TryRecvError::Closed) => Err(WorkFailed("it was cut off".into())),
+            Err(oneshot::error::TryRecvError::Closed) => Err(WorkFailed("the export was interrupted".into())),
             Ok(result) => result,
         };
         let before = std::mem::replace(&mut self.base_failed, result.is_err().then(Instant::now));
         self.note(&result);
-        let failed = result.as_ref().err().map(|why| format!("no whole export succeeds: {why}"));
-        self.shared.exports.wanted().standing.end_base(before, failed);
-        for asker in self.base.take().into_iter().flat_map(|base| base.askers) {
-            let _ = asker.send(result.clone());
+        let failed = result.as_ref().err().map(|why| format!("full exports keep failing: {why}"));
+        self.exports.state().status.end_base(before, failed);
+        for waiter in self.base.take().into_iter().flat_map(|base| base.waiters) {
+            let _ = waiter.send(result.clone());
         }
     }
 
@@ -228,11 +231,11 @@ impl Exporter {
         if let Err(why) = result {
             tracing::warn!(%why, "export of the catalogue failed");
         }
-        self.shared.exports.wanted().standing.end(result.as_ref().err().map(ToString::to_string));
+        self.exports.state().status.end(result.as_ref().err().map(ToString::to_string));
     }
 }
 
-fn is_news(entry: &Entry) -> bool {
+fn is_change(entry: &Entry) -> bool {
     let EntryPayload::Normal(payload) = &entry.payload else { return false };
     match payload.open().map(|proposed| proposed.command) {
         Ok(Command::RecordExport { .. }) => false,
@@ -249,22 +252,22 @@ impl Worker for Exporter {
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        let shared = self.shared.clone();
-        if shared.leading().is_none() {
+        let ctx = self.ctx.clone();
+        if ctx.leading().is_none() {
             // Pending requests are for the next leader to handle.
             (self.base, self.base_failed) = (None, None);
-            *shared.exports.wanted() = Wanted::default();
+            *self.exports.state() = State::default();
             return Ok(Pace::Idle);
         }
         self.end_base();
-        if shared.timing.export_every.is_zero() && shared.exports.wanted().base.is_empty() {
+        if ctx.timing.export_every.is_zero() && self.exports.state().base.is_empty() {
             return Ok(Pace::Idle);
         }
         match self.plan()? {
             None => {}
             Some(Export::Base) => self.begin_base(),
             Some(increment) => {
-                let made = make(&shared, increment).await;
+                let made = write_export(&ctx, &self.peer_health, increment).await;
                 self.note(&made);
                 made?;
             }
@@ -273,18 +276,18 @@ impl Worker for Exporter {
     }
 
     async fn wait(&mut self) {
-        let look = self.shared.timing.export_every.clamp(LOOK_MIN, LOOK_MAX) / 4;
+        let poll = self.ctx.timing.export_every.clamp(POLL_PERIOD_MIN, POLL_PERIOD_MAX) / 4;
         tokio::select! {
             biased;
-            () = self.shared.exports.wake.notified() => {}
-            () = tokio::time::sleep(look) => {}
+            () = self.exports.wake.notified() => {}
+            () = tokio::time::sleep(poll) => {}
         }
     }
 }
 
 /// Bounds of the polling period. Polling is cheap, and also notices when this node becomes leader.
-const LOOK_MIN: Duration = Duration::from_millis(400);
-const LOOK_MAX: Duration = Duration::from_secs(60);
+const POLL_PERIOD_MIN: Duration = Duration::from_millis(400);
+const POLL_PERIOD_MAX: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
@@ -300,39 +303,39 @@ mod tests {
             let payload = Payload::seal(&Proposal { time_ms: 0, actor, command }).unwrap();
             Entry { log_id: LogId::default(), payload: EntryPayload::Normal(payload) }
         };
-        assert!(is_news(&entry(vec![PackNo(1)])) && !is_news(&entry(vec![])));
+        assert!(is_change(&entry(vec![PackNo(1)])) && !is_change(&entry(vec![])));
     }
 
     /// Under constant writes every poll finds changes, however soon after an export it runs.
     #[test]
     fn a_busy_cluster_whose_exports_succeed_is_not_behind() {
-        let (mut standing, start) = (ExportStanding::default(), Instant::now());
+        let (mut status, start) = (ExportStatus::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         for second in (0..1_000).step_by(10) {
-            standing.look(true, at(second));
-            assert_eq!(standing.behind_since, Some(at(second)));
-            standing.end(None);
+            status.poll(true, at(second));
+            assert_eq!(status.behind_since, Some(at(second)));
+            status.end(None);
         }
-        standing.look(true, at(1_000));
-        standing.end(Some("no room".into()));
-        standing.look(true, at(1_010));
-        assert_eq!((standing.behind_since, standing.failed.as_deref()), (Some(at(1_000)), Some("no room")));
-        standing.look(false, at(1_020));
-        assert_eq!(standing.behind_since, None);
+        status.poll(true, at(1_000));
+        status.end(Some("no space".into()));
+        status.poll(true, at(1_010));
+        assert_eq!((status.behind_since, status.failed.as_deref()), (Some(at(1_000)), Some("no space")));
+        status.poll(false, at(1_020));
+        assert_eq!(status.behind_since, None);
     }
 
     /// A catalogue that is too large for a full export must show in the status.
     #[test]
-    fn whole_exports_that_fail_are_not_forgotten_for_an_increment() {
-        let (mut standing, start) = (ExportStanding::default(), Instant::now());
+    fn an_increment_does_not_hide_failing_full_exports() {
+        let (mut status, start) = (ExportStatus::default(), Instant::now());
         let why = || Some("too large".to_owned());
-        standing.end_base(None, why());
-        assert_eq!(standing.bases_fail, None, "the next may succeed");
-        standing.end_base(Some(start), why());
-        standing.end(None);
-        standing.end_base(Some(start + Duration::from_secs(9)), why());
-        assert_eq!(standing.bases_fail, Some((start, "too large".to_owned())));
-        standing.end_base(Some(start), None);
-        assert_eq!(standing.bases_fail, None);
+        status.end_base(None, why());
+        assert_eq!(status.bases_fail, None, "the next may succeed");
+        status.end_base(Some(start), why());
+        status.end(None);
+        status.end_base(Some(start + Duration::from_secs(9)), why());
+        assert_eq!(status.bases_fail, Some((start, "too large".to_owned())));
+        status.end_base(Some(start), None);
+        assert_eq!(status.bases_fail, None);
     }
 }

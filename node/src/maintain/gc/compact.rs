@@ -7,13 +7,15 @@
 //! placed worse without them.
 
 use crate::catalogue::{PackUse, RepoUse, View};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
+use crate::maintain::gc::requests::GcRequests;
+use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::worker::WorkFailed;
 use bytes::Bytes;
 use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::gather::{PackRange, gather_ranges};
-use farshore_core::health::Doubt;
+use farshore_core::health::{Doubt, NodeHealth};
 use farshore_core::host::{compute, random};
 use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId};
 use farshore_core::limits::{COMPACTIONS_PER_ROUND, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACK_CHUNKS_MAX};
@@ -33,54 +35,173 @@ use tokio::time::Instant;
 type FreeSpace = BTreeMap<NodeId, u64>;
 
 /// Timeout for storing the shards of a new pack, in garbage collection intervals.
-pub const MADE_PASSES: u32 = 5;
+pub const STORE_TIMEOUT_PASSES: u32 = 5;
 
-/// Compacts some of these packs: a few before `until`, and more before `extended_until` while no
-/// request is queued. Returns how many were compacted. The next round finds the others again.
-pub async fn compact(
-    shared: &Shared,
-    of: &RepoUse,
-    sparse: &[PackUse],
-    earned: Instant,
-    until: Instant,
-) -> Result<u64, WorkFailed> {
-    let (mut emptied, mut done, mut failed) = (0, 0, 0);
-    let mut groups = groups(sparse);
-    // Start at a random group, so that groups that always fail do not starve the others.
-    let first = u32::from_le_bytes(random(shared.host.entropy.as_ref())) as usize % groups.len().max(1);
-    groups.rotate_left(first);
-    for group in groups {
-        let is_asked = shared.collecting.is_asked();
-        let is_over = shared.leading().is_none() || failed >= COMPACTIONS_PER_ROUND;
-        if is_over || !goes_on(done, is_asked, earned, until) {
-            break;
-        }
-        // Compaction may run for hours, so reload the nodes and the policy. Chunks that have become
-        // live since the scan stay in their old pack.
-        let view = shared.view()?;
-        let Some(repo) = view.repo(of.repo)? else { break };
-        if misses_silent(&repo.policy, &view.nodes()?, |id| shared.reached.doubt(id) == Doubt::Unreachable) {
-            tracing::debug!(repo = %repo.id, "nodes are silent: what is there stays until they are back");
-            break;
-        }
-        match empty(shared, &view, of, &repo, &group).await {
-            // No pack of the group can be copied now.
-            Ok(0) => continue,
-            Ok(packs) => (emptied, done) = (emptied + packs, done + 1),
-            // Repair comes first. The next round plans these packs again.
-            Err(error) => {
-                tracing::warn!(packs = ?group, %error, "packs not compacted");
-                failed += 1;
+/// Compacts packs on behalf of one round of garbage collection.
+pub(crate) struct Compactor<'a> {
+    pub ctx: &'a NodeContext,
+    pub health: &'a FailureDetector,
+    pub peer_health: &'a NodeHealth,
+    pub requests: &'a GcRequests,
+}
+
+impl Compactor<'_> {
+    /// Compacts some of these packs: a few before `until`, and more before `extended_until` while
+    /// no request is queued. Returns how many were compacted. The next round finds the others
+    /// again.
+    pub async fn run(
+        &self,
+        of: &RepoUse,
+        sparse: &[PackUse],
+        extended_until: Instant,
+        until: Instant,
+    ) -> Result<u64, WorkFailed> {
+        let (mut emptied, mut done, mut failed) = (0, 0, 0);
+        let mut groups = groups(sparse);
+        // Start at a random group, so that groups that always fail do not starve the others.
+        let first = u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())) as usize % groups.len().max(1);
+        groups.rotate_left(first);
+        for group in groups {
+            let has_waiting = self.requests.has_waiting();
+            let is_over = self.ctx.leading().is_none() || failed >= COMPACTIONS_PER_ROUND;
+            if is_over || !may_continue(done, has_waiting, extended_until, until) {
+                break;
+            }
+            // Compaction may run for hours, so reload the nodes and the policy. Chunks that have
+            // become live since the scan stay in their old pack.
+            let view = self.ctx.view()?;
+            let Some(repo) = view.repo(of.repo)? else { break };
+            if lacks_unreachable_nodes(&repo.policy, &view.nodes()?, |id| {
+                self.peer_health.doubt(id) == Doubt::Unreachable
+            }) {
+                tracing::debug!(repo = %repo.id, "compaction postponed until unreachable nodes return");
+                break;
+            }
+            match self.copy_group(&view, of, &repo, &group).await {
+                // No pack of the group can be copied now.
+                Ok(0) => continue,
+                Ok(packs) => (emptied, done) = (emptied + packs, done + 1),
+                // Repair comes first. The next round plans these packs again.
+                Err(error) => {
+                    tracing::warn!(packs = ?group, %error, "packs not compacted");
+                    failed += 1;
+                }
             }
         }
+        Ok(emptied)
     }
-    Ok(emptied)
+
+    /// Copies the live chunks of as many of these packs as fit into one new pack, and commits it.
+    /// Returns the number of packs copied.
+    async fn copy_group(
+        &self,
+        view: &View,
+        of: &RepoUse,
+        repo: &RepoRecord,
+        group: &[PackNo],
+    ) -> Result<u64, WorkFailed> {
+        let nodes = view.nodes()?;
+        let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
+        let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
+        let free = self.health.free_space(self.ctx, Instant::now())?;
+        let mut new: Option<PackBuilder> = None;
+        let mut from = Vec::new();
+        for no in group {
+            let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
+            let builder = new.get_or_insert_with(|| PackBuilder::new(pack.kind, PACK_BYTES_DEFAULT));
+            let needed = live_chunks(view, of, &pack)?;
+            let bytes: usize = needed.iter().map(|(_, chunk)| chunk.len as usize + ROW_BYTES).sum();
+            let fits = builder.len() + bytes + TRAILER_BYTES <= PACK_BYTES_DEFAULT;
+            // A pack of maximum size may not fit once it has a different chunk table.
+            let is_possible = builder.len() + bytes <= PACK_BYTES_MAX;
+            if needed.is_empty() || !(fits || builder.is_empty() && is_possible) {
+                continue;
+            }
+            // The shards of a failed attempt would take the remaining space until they are swept.
+            let len = (builder.len() + bytes + TRAILER_BYTES) as u64;
+            if !has_space(&repo.policy, &nodes, &free, scheme, len) {
+                tracing::debug!(pack = no.0, "too little free space to copy the pack");
+                continue;
+            }
+            for ((id, _), sealed) in needed.iter().zip(self.read(&pack, &needed).await?) {
+                builder.add(*id, &sealed);
+            }
+            from.push(*no);
+        }
+        let Some(mut new) = new.filter(|new| !new.is_empty()) else { return Ok(0) };
+        if mutant(Mutant::RecodeDropsFirst) && of.recoding.is_some() {
+            self.ctx.propose_leading(Command::CondemnPacks { packs: from.clone() }).await?;
+            drop_at_once(self.ctx, repo.id, &from).await?;
+        }
+        // Randomise the pack id. It must differ from that of an old pack that is copied whole, and
+        // from that of an earlier attempt whose shards may be about to be deleted.
+        new.set_times(u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())));
+        let scheme = scheme_for(&repo.policy, &nodes, &free, scheme, new.len() as u64);
+        let coding = Coding { cluster: self.ctx.cluster, repo: repo.id, session: None, scheme };
+        let stripe = compute(self.ctx.host.compute.as_ref(), move || encode(coding, new)).await?;
+        // After this timeout the first shards may be collected as orphans, so the pack must not be
+        // committed.
+        let time = self.ctx.timing.collect_every * STORE_TIMEOUT_PASSES;
+        let candidates = candidates(&nodes);
+        let per_node = repo.policy.per_node(scheme);
+        let scattered =
+            scatter(self.ctx.shards.as_ref(), self.peer_health, per_node, &candidates, &stripe.puts);
+        let scattered = tokio::time::timeout(time, scattered).await;
+        let scattered =
+            scattered.map_err(|_| WorkFailed("the nodes took too long to store the new pack".into()))?;
+        if !floor_holds(&scattered.shards, scheme, repo.policy.floor_nodes) {
+            return Err(WorkFailed("too few nodes took shards of the new pack".into()));
+        }
+        // A full node is no reason to wait: compaction frees space on it.
+        let became_unreachable = |id| {
+            let holds = scattered.shards.iter().any(|shard| shard.node == Some(id));
+            let mut failed = scattered.failed.iter();
+            !holds
+                && (self.peer_health.doubt(id) == Doubt::Unreachable
+                    || failed.any(|(node, why)| *node == id && matches!(why, ShardError::Unreachable(..))))
+        };
+        if scattered.level > Level::Full && lacks_unreachable_nodes(&repo.policy, &nodes, became_unreachable)
+        {
+            return Err(WorkFailed(
+                "nodes became unreachable; compaction is postponed until they return".into(),
+            ));
+        }
+        let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
+        let compacts = Command::CompactPacks { repo: repo.id, pack, from };
+        match self.ctx.propose_leading(compacts).await? {
+            Reply::PacksCommitted { .. } => Ok(emptied),
+            reply => Err(WorkFailed(format!("unexpected reply from the catalogue: {reply:?}"))),
+        }
+    }
+
+    /// Reads the encrypted chunks, verified against the hashes of their shards.
+    async fn read(
+        &self,
+        pack: &PackRecord,
+        needed: &[(ChunkId, ChunkRecord)],
+    ) -> Result<Vec<Bytes>, WorkFailed> {
+        let range = |chunk: &ChunkRecord| PackRange { offset: chunk.offset.into(), len: chunk.len.into() };
+        let ranges: Vec<_> = needed.iter().map(|(_, chunk)| range(chunk)).collect();
+        let own = self.ctx.own.id;
+        let prefer = move |node: NodeId| u64::from(node != own);
+        let gathered = gather_ranges(
+            self.ctx.shards.as_ref(),
+            &pack.stripe,
+            pack.repo,
+            pack.len,
+            &ranges,
+            &prefer,
+            self.peer_health,
+        )
+        .await?;
+        Ok(gathered.bytes)
+    }
 }
 
 /// Whether to start another new pack after `done` of them.
-fn goes_on(done: usize, is_asked: bool, earned: Instant, until: Instant) -> bool {
+fn may_continue(done: usize, has_waiting: bool, extended_until: Instant, until: Instant) -> bool {
     let now = Instant::now();
-    (done < COMPACTIONS_PER_ROUND && now < until) || (!is_asked && now < earned)
+    (done < COMPACTIONS_PER_ROUND && now < until) || (!has_waiting && now < extended_until)
 }
 
 /// Groups packs of the same kind whose live chunks are estimated to fill one new pack.
@@ -110,10 +231,14 @@ fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
 /// Whether a new pack would be placed below full spread because nodes are temporarily unreachable.
 /// The scheme counts those nodes too, so they are the only possible cause. A well-placed pack must
 /// not be replaced by such a pack, which a permanent loss would hit harder.
-fn misses_silent(policy: &Policy, nodes: &[NodeRecord], is_silent: impl Fn(NodeId) -> bool) -> bool {
+fn lacks_unreachable_nodes(
+    policy: &Policy,
+    nodes: &[NodeRecord],
+    is_unreachable: impl Fn(NodeId) -> bool,
+) -> bool {
     let Ok(scheme) = policy::compile(policy, nodes) else { return false };
     let mut answering = candidates(nodes);
-    answering.retain(|node| !is_silent(node.id));
+    answering.retain(|node| !is_unreachable(node.id));
     assign(StripeId([0; 16]), scheme, 1, &answering, &[], &|_, _| false).level > Level::Full
 }
 
@@ -141,87 +266,8 @@ fn has_space(policy: &Policy, nodes: &[NodeRecord], free: &FreeSpace, scheme: Sc
     slots.iter().rev().skip(policy.floor_nodes.into()).sum::<usize>() >= scheme.k()
 }
 
-/// Copies the live chunks of as many of these packs as fit into one new pack, and commits it.
-/// Returns the number of packs copied.
-async fn empty(
-    shared: &Shared,
-    view: &View,
-    of: &RepoUse,
-    repo: &RepoRecord,
-    group: &[PackNo],
-) -> Result<u64, WorkFailed> {
-    let nodes = view.nodes()?;
-    let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
-    let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
-    let free = shared.room(Instant::now())?;
-    let mut new: Option<PackBuilder> = None;
-    let mut from = Vec::new();
-    for no in group {
-        let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
-        let builder = new.get_or_insert_with(|| PackBuilder::new(pack.kind, PACK_BYTES_DEFAULT));
-        let needed = needed_of(view, of, &pack)?;
-        let bytes: usize = needed.iter().map(|(_, chunk)| chunk.len as usize + ROW_BYTES).sum();
-        let fits = builder.len() + bytes + TRAILER_BYTES <= PACK_BYTES_DEFAULT;
-        // A pack of maximum size may not fit once it has a different chunk table.
-        let is_possible = builder.len() + bytes <= PACK_BYTES_MAX;
-        if needed.is_empty() || !(fits || builder.is_empty() && is_possible) {
-            continue;
-        }
-        // The shards of a failed attempt would take the remaining space until they are swept.
-        let len = (builder.len() + bytes + TRAILER_BYTES) as u64;
-        if !has_space(&repo.policy, &nodes, &free, scheme, len) {
-            tracing::debug!(pack = no.0, "too little free space to copy the pack");
-            continue;
-        }
-        for ((id, _), sealed) in needed.iter().zip(read(shared, &pack, &needed).await?) {
-            builder.add(*id, &sealed);
-        }
-        from.push(*no);
-    }
-    let Some(mut new) = new.filter(|new| !new.is_empty()) else { return Ok(0) };
-    if mutant(Mutant::RecodeDropsFirst) && of.recoding.is_some() {
-        shared.propose_leading(Command::CondemnPacks { packs: from.clone() }).await?;
-        drop_at_once(shared, repo.id, &from).await?;
-    }
-    // Randomise the pack id. It must differ from that of an old pack that is copied whole, and from
-    // that of an earlier attempt whose shards may be about to be deleted.
-    new.set_times(u32::from_le_bytes(random(shared.host.entropy.as_ref())));
-    let scheme = scheme_for(&repo.policy, &nodes, &free, scheme, new.len() as u64);
-    let coding = Coding { cluster: shared.cluster, repo: repo.id, session: None, scheme };
-    let stripe = compute(shared.host.compute.as_ref(), move || encode(coding, new)).await?;
-    // After this timeout the first shards may be collected as orphans, so the pack must not be
-    // committed.
-    let time = shared.timing.collect_every * MADE_PASSES;
-    let candidates = candidates(&nodes);
-    let per_node = repo.policy.per_node(scheme);
-    let scattered = scatter(shared.shards.as_ref(), &shared.reached, per_node, &candidates, &stripe.puts);
-    let scattered = tokio::time::timeout(time, scattered).await;
-    let scattered =
-        scattered.map_err(|_| WorkFailed("the nodes took too long to store the new pack".into()))?;
-    if !floor_holds(&scattered.shards, scheme, repo.policy.floor_nodes) {
-        return Err(WorkFailed("too few nodes took shards of the new pack".into()));
-    }
-    // A full node is no reason to wait: compaction frees space on it.
-    let fell_silent = |id| {
-        let holds = scattered.shards.iter().any(|shard| shard.node == Some(id));
-        let mut failed = scattered.failed.iter();
-        !holds
-            && (shared.reached.doubt(id) == Doubt::Unreachable
-                || failed.any(|(node, why)| *node == id && matches!(why, ShardError::Unreachable(..))))
-    };
-    if scattered.level > Level::Full && misses_silent(&repo.policy, &nodes, fell_silent) {
-        return Err(WorkFailed("nodes fell silent: what is there stays until they are back".into()));
-    }
-    let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
-    let compacts = Command::CompactPacks { repo: repo.id, pack, from };
-    match shared.propose_leading(compacts).await? {
-        Reply::PacksCommitted { .. } => Ok(emptied),
-        reply => Err(WorkFailed(format!("the catalogue answered beside the point: {reply:?}"))),
-    }
-}
-
 /// Returns the chunks of a pack that a snapshot references, ordered by offset.
-fn needed_of(
+fn live_chunks(
     view: &View,
     of: &RepoUse,
     pack: &PackRecord,
@@ -238,32 +284,13 @@ fn needed_of(
     Ok(needed)
 }
 
-/// Reads the encrypted chunks, verified against the hashes of their shards.
-async fn read(
-    shared: &Shared,
-    pack: &PackRecord,
-    needed: &[(ChunkId, ChunkRecord)],
-) -> Result<Vec<Bytes>, WorkFailed> {
-    let range = |chunk: &ChunkRecord| PackRange { offset: chunk.offset.into(), len: chunk.len.into() };
-    let ranges: Vec<_> = needed.iter().map(|(_, chunk)| range(chunk)).collect();
-    let own = shared.own.id;
-    let prefer = move |node: NodeId| u64::from(node != own);
-    let gathered = gather_ranges(
-        shared.shards.as_ref(),
-        &pack.stripe,
-        pack.repo,
-        pack.len,
-        &ranges,
-        &prefer,
-        &shared.reached,
-    )
-    .await?;
-    Ok(gathered.bytes)
-}
-
 /// Drops packs without a second scan. A deliberate defect, used only by mutants.
-pub(super) async fn drop_at_once(shared: &Shared, repo: RepoId, packs: &[PackNo]) -> Result<(), WorkFailed> {
-    let view = shared.view()?;
+pub(super) async fn drop_at_once(
+    ctx: &NodeContext,
+    repo: RepoId,
+    packs: &[PackNo],
+) -> Result<(), WorkFailed> {
+    let view = ctx.view()?;
     let of = view.repo_use(repo)?;
     let mut condemned = Vec::new();
     for no in packs {
@@ -271,7 +298,7 @@ pub(super) async fn drop_at_once(shared: &Shared, repo: RepoId, packs: &[PackNo]
         condemned
             .extend(page.rows.iter().filter(|pack| pack.no == *no).filter_map(|pack| pack.as_condemned()));
     }
-    shared.propose_leading(Command::DropPacks { packs: condemned, looked: u64::MAX }).await?;
+    ctx.propose_leading(Command::DropPacks { packs: condemned, looked: u64::MAX }).await?;
     Ok(())
 }
 
@@ -284,22 +311,22 @@ mod tests {
 
     /// An operator must not wait for extra compactions that start after the request.
     #[test]
-    fn only_while_no_operator_waits_is_the_rest_from_looking_filled() {
+    fn compaction_is_extended_only_while_no_request_is_queued() {
         let past = Instant::now();
         let later = past + Duration::from_secs(3_600);
         let few = COMPACTIONS_PER_ROUND - 1;
-        assert!(goes_on(few + 9, false, later, past));
-        assert!(!goes_on(0, true, later, past));
-        for is_asked in [false, true] {
-            assert!(goes_on(few, is_asked, past, later));
-            assert!(!goes_on(few + 1, is_asked, past, later));
+        assert!(may_continue(few + 9, false, later, past));
+        assert!(!may_continue(0, true, later, past));
+        for has_waiting in [false, true] {
+            assert!(may_continue(few, has_waiting, past, later));
+            assert!(!may_continue(few + 1, has_waiting, past, later));
         }
     }
 
     /// While a region is unreachable, packs that span three regions must not be rewritten into two.
     /// Losing one of those two would then lose data.
     #[test]
-    fn nothing_is_copied_to_where_it_lies_worse_while_nodes_are_silent() {
+    fn unreachable_nodes_postpone_compaction_that_would_weaken_placement() {
         use NodeState::{Down, Lost, Suspect, Up};
         let misses = |goal: &str, regions: &[(&str, usize, NodeState)], silent: u64| {
             let places = regions.iter().flat_map(|(name, count, state)| vec![(*name, *state); *count]);
@@ -313,15 +340,15 @@ mod tests {
                 state,
             });
             let nodes: Vec<_> = nodes.collect();
-            misses_silent(&goal.parse().unwrap(), &nodes, |id| id == NodeId(silent))
+            lacks_unreachable_nodes(&goal.parse().unwrap(), &nodes, |id| id == NodeId(silent))
         };
         let (a, b) = (("p/a", 2, Up), ("p/b", 2, Up));
         for state in [Down, Suspect] {
             assert!(misses("1 region", &[a, b, ("p/c", 2, state)], 0), "{state:?}");
         }
-        assert!(misses("1 region", &[a, b, ("p/c", 2, Up)], 6), "nobody has said so yet");
+        assert!(misses("1 region", &[a, b, ("p/c", 2, Up)], 6), "not yet recorded as unreachable");
         assert!(!misses("1 region", &[a, b, ("p/c", 2, Up)], 0));
-        assert!(!misses("1 region", &[a, b, ("p/c", 2, Lost)], 0), "nobody waits for who is given up");
+        assert!(!misses("1 region", &[a, b, ("p/c", 2, Lost)], 0), "lost nodes are not waited for");
         let wide = [("p/a", 9, Up), ("p/b", 9, Up), ("p/c", 8, Up), ("p/c", 1, Down)];
         assert!(!misses("1 region", &wide, 0), "the others are enough");
         for count in 2..5 {

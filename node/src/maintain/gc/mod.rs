@@ -8,5 +8,8 @@
 pub mod collect;
 pub mod compact;
 pub mod orphans;
+pub mod report;
+pub mod requests;
 pub mod retention;
+pub mod schedule;
 pub mod sweep;

@@ -6,9 +6,9 @@
 //! then refuses commands that reference them. The sweep deletes them like any condemned shard.
 
 use crate::catalogue::View;
-use crate::maintain::Shared;
-use crate::maintain::export::time_to_make;
-use crate::maintain::gc::compact::MADE_PASSES;
+use crate::maintain::context::NodeContext;
+use crate::maintain::export::export_timeout;
+use crate::maintain::gc::compact::STORE_TIMEOUT_PASSES;
 use crate::store::Entry;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
@@ -22,18 +22,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Shards scanned per step.
-const SHARDS_PER_LOOK: usize = 256;
+const SHARDS_PER_STEP: usize = 256;
 /// Maximum orphans remembered between passes. Later passes find the rest.
 const NOTICED_MAX: usize = 4_096;
 /// A shard from compaction is abandoned after this many passes. Its pack is committed within
 /// [`STORE_TIMEOUT_PASSES`] or never.
-const LEFT_OVER_PASSES: u32 = MADE_PASSES + 1;
+const ABANDONED_PASSES: u32 = STORE_TIMEOUT_PASSES + 1;
 /// The pause after a pass is this multiple of its duration, so scans take about a tenth of a core.
-const LOOK_PAUSE_FACTOR: u32 = 10;
+const SCAN_PAUSE_FACTOR: u32 = 10;
 
 /// The worker that scans this node's shards for orphans, one page per step.
-pub struct Orphans {
-    shared: Arc<Shared>,
+pub struct OrphanScanner {
+    ctx: Arc<NodeContext>,
     after: Option<ShardId>,
     began: Instant,
     /// Orphans of this pass, with the applied index at which each was first seen.
@@ -43,15 +43,23 @@ pub struct Orphans {
     before: BTreeMap<ShardId, u64>,
     /// Unrecorded shards without a session seen in this pass, and when each was first seen. Nodes
     /// write these, for example for exports and compaction.
-    unnamed: BTreeMap<ShardId, Instant>,
+    sessionless: BTreeMap<ShardId, Instant>,
     /// The same for the previous pass.
-    unnamed_before: BTreeMap<ShardId, Instant>,
+    sessionless_before: BTreeMap<ShardId, Instant>,
 }
 
-impl Orphans {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        let (noticed, before, unnamed, unnamed_before) = Default::default();
-        Orphans { shared, after: None, began: Instant::now(), noticed, before, unnamed, unnamed_before }
+impl OrphanScanner {
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+        let (noticed, before, sessionless, sessionless_before) = Default::default();
+        OrphanScanner {
+            ctx,
+            after: None,
+            began: Instant::now(),
+            noticed,
+            before,
+            sessionless,
+            sessionless_before,
+        }
     }
 
     fn note(
@@ -61,7 +69,7 @@ impl Orphans {
         shard: ShardId,
         entry: &Entry,
     ) -> Result<Option<Orphan>, WorkFailed> {
-        if is_wanted(&self.shared, view, shard)? || (entry.bad && mutant(Mutant::SpoiltStays)) {
+        if is_accounted_for(&self.ctx, view, shard)? || (entry.bad && mutant(Mutant::SpoiltStays)) {
             return Ok(None);
         }
         // The parts of an export belong to no pack.
@@ -70,10 +78,10 @@ impl Orphans {
         }
         // Without a session, only the writer's timeout bounds when the shard may still be recorded.
         let made_within = match entry.repo {
-            EXPORT_REPO => time_to_make(view.counts().packs) * 2,
-            _ => self.shared.timing.collect_every * LEFT_OVER_PASSES,
+            EXPORT_REPO => export_timeout(view.counts().packs) * 2,
+            _ => self.ctx.timing.collect_every * ABANDONED_PASSES,
         };
-        if entry.session.is_none() && !self.is_left_over(shard, made_within) {
+        if entry.session.is_none() && !self.is_abandoned(shard, made_within) {
             return Ok(None);
         }
         if let Some(session) = entry.session
@@ -88,28 +96,26 @@ impl Orphans {
         }
         Ok(known.map(|seen| Orphan { shard, session: entry.session, seen }))
     }
-}
 
-impl Orphans {
     /// Whether a shard has been unrecorded for so long that its writer must have given up.
-    fn is_left_over(&mut self, shard: ShardId, made_within: Duration) -> bool {
-        if self.unnamed.len() >= NOTICED_MAX {
+    fn is_abandoned(&mut self, shard: ShardId, made_within: Duration) -> bool {
+        if self.sessionless.len() >= NOTICED_MAX {
             return false;
         }
-        let noticed = self.unnamed_before.get(&shard).copied().unwrap_or_else(Instant::now);
-        self.unnamed.insert(shard, noticed);
+        let noticed = self.sessionless_before.get(&shard).copied().unwrap_or_else(Instant::now);
+        self.sessionless.insert(shard, noticed);
         noticed.elapsed() >= made_within
     }
 }
 
 /// Whether a shard is stored here, but is neither recorded on this node nor condemned.
-pub fn is_orphan(shared: &Shared, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
-    Ok(shared.store.entry(shard)?.is_some() && !is_wanted(shared, view, shard)?)
+pub(crate) fn is_local_orphan(ctx: &NodeContext, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
+    Ok(ctx.store.entry(shard)?.is_some() && !is_accounted_for(ctx, view, shard)?)
 }
 
 /// Whether the catalogue records the shard on this node, or has condemned this copy.
-fn is_wanted(shared: &Shared, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
-    let own = shared.own.id;
+fn is_accounted_for(ctx: &NodeContext, view: &View, shard: ShardId) -> Result<bool, WorkFailed> {
+    let own = ctx.own.id;
     if let Some(pack) = view.pack_of_stripe(shard.stripe)? {
         let record = pack.stripe.shards.get(usize::from(shard.index));
         if record.is_some_and(|record| record.node == Some(own)) {
@@ -120,28 +126,28 @@ fn is_wanted(shared: &Shared, view: &View, shard: ShardId) -> Result<bool, WorkF
 }
 
 #[async_trait]
-impl Worker for Orphans {
+impl Worker for OrphanScanner {
     fn name(&self) -> &'static str {
         "orphans"
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        if self.shared.view()?.cluster().is_none() || self.shared.rests_after_recovery() {
+        if self.ctx.view()?.cluster().is_none() || self.ctx.is_deletion_paused() {
             return Ok(Pace::Idle);
         }
         if self.after.is_none() {
             self.began = Instant::now();
         }
-        let page = self.shared.store.list(self.after, SHARDS_PER_LOOK)?;
+        let page = self.ctx.store.list(self.after, SHARDS_PER_STEP)?;
         let Some((last, _)) = page.last() else {
             self.after = None;
             self.before = std::mem::take(&mut self.noticed);
-            self.unnamed_before = std::mem::take(&mut self.unnamed);
-            let rest = self.began.elapsed() * LOOK_PAUSE_FACTOR;
-            return Ok(Pace::Throttled(rest.max(self.shared.timing.collect_every)));
+            self.sessionless_before = std::mem::take(&mut self.sessionless);
+            let pause = self.began.elapsed() * SCAN_PAUSE_FACTOR;
+            return Ok(Pace::Throttled(pause.max(self.ctx.timing.collect_every)));
         };
         self.after = Some(*last);
-        let view = self.shared.view()?;
+        let view = self.ctx.view()?;
         let mut exported = BTreeSet::new();
         if page.iter().any(|(_, entry)| entry.repo == EXPORT_REPO) {
             let exports = view.exports()?;
@@ -153,13 +159,13 @@ impl Worker for Orphans {
         }
         drop(view);
         for copies in copies.chunks(ORPHANS_MAX) {
-            let (node, copies) = (self.shared.own.id, copies.to_vec());
-            self.shared.propose(Command::CondemnOrphans { node, copies }).await?;
+            let (node, copies) = (self.ctx.own.id, copies.to_vec());
+            self.ctx.propose(Command::CondemnOrphans { node, copies }).await?;
         }
         Ok(Pace::Busy)
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(self.shared.timing.collect_every).await;
+        tokio::time::sleep(self.ctx.timing.collect_every).await;
     }
 }

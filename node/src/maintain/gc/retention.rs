@@ -3,7 +3,7 @@
 //! mistaken policy can be undone.
 
 use crate::catalogue::View;
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::plan::{candidate, plan_retention};
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
@@ -16,32 +16,32 @@ use std::collections::BTreeMap;
 /// last evaluation and skips unchanged repositories, so an operator has time to lock an undeleted
 /// snapshot.
 #[derive(Default)]
-pub struct Retain {
-    judged: BTreeMap<RepoId, (RepoSettings, u64)>,
+pub struct RetentionEnforcer {
+    evaluated: BTreeMap<RepoId, (RepoSettings, u64)>,
 }
 
-impl Retain {
+impl RetentionEnforcer {
     /// Forgets the snapshots that the repository's policy does not keep, if an evaluation is due.
-    pub async fn forget_due(&mut self, shared: &Shared, repo: RepoId) -> Result<(), WorkFailed> {
-        let view = shared.view()?;
+    pub(crate) async fn enforce(&mut self, ctx: &NodeContext, repo: RepoId) -> Result<(), WorkFailed> {
+        let view = ctx.view()?;
         let (settings, now_ms) = (view.settings(repo)?, view.time_ms());
         let Some(policy) = settings.retention.as_deref() else {
-            self.judged.remove(&repo);
+            self.evaluated.remove(&repo);
             return Ok(());
         };
-        let news = self.judged.get(&repo).is_none_or(|(before, at_ms)| {
+        let is_due = self.evaluated.get(&repo).is_none_or(|(before, at_ms)| {
             *before != settings || now_ms >= at_ms.saturating_add(RETAIN_AGAIN_MS)
         });
-        if !news {
+        if !is_due {
             return Ok(());
         }
         match plan_retention(policy, now_ms, &candidates(&view, repo, &settings)?) {
-            Ok(due) => forget(shared, repo, &due).await?,
+            Ok(due) => forget(ctx, repo, &due).await?,
             // A newer release stored the policy. Forget nothing under a policy that cannot be
             // parsed.
             Err(why) => tracing::error!(%repo, %why, "the retention policy is not understood"),
         }
-        self.judged.insert(repo, (settings, now_ms));
+        self.evaluated.insert(repo, (settings, now_ms));
         Ok(())
     }
 }
@@ -61,10 +61,10 @@ fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<
 }
 
 /// Moves snapshots to the trash, without bypassing locks.
-pub(super) async fn forget(shared: &Shared, repo: RepoId, due: &[SnapshotId]) -> Result<(), WorkFailed> {
+pub(super) async fn forget(ctx: &NodeContext, repo: RepoId, due: &[SnapshotId]) -> Result<(), WorkFailed> {
     for snapshots in due.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
         let change = RepoChange::Forget { snapshots: snapshots.to_vec(), bypass: false };
-        shared.propose_leading(Command::ChangeRepository { repo, change }).await?;
+        ctx.propose_leading(Command::ChangeRepository { repo, change }).await?;
     }
     if !due.is_empty() {
         tracing::info!(%repo, snapshots = due.len(), "snapshots forgotten");

@@ -5,7 +5,7 @@
 //! deletion. The opposite order would leak the file.
 
 use crate::catalogue::View;
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::store::Removed;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The pause after a pass that kept copies is this multiple of its duration.
-const LOOK_PAUSE_FACTOR: u32 = 20;
+const SCAN_PAUSE_FACTOR: u32 = 20;
 
 /// Reclaimable copies are kept for this many grace periods. Repair starts at once; copies that it
 /// has not reclaimed by then are deleted, unless they may be the last.
@@ -28,11 +28,11 @@ const KEPT_GRACES: u32 = 2;
 
 /// How often the ownership marker is renewed. A clone of this machine that is older than twice this
 /// interval does not start on the same bucket.
-const PLACE_EVERY: Duration = Duration::from_secs(60);
+const MARKER_RENEW_EVERY: Duration = Duration::from_secs(60);
 
 /// The worker that deletes condemned copies.
-pub struct Sweep {
-    shared: Arc<Shared>,
+pub struct Sweeper {
+    ctx: Arc<NodeContext>,
     /// Cursor of the current pass.
     after: Option<ShardId>,
     began: Instant,
@@ -43,52 +43,52 @@ pub struct Sweep {
     /// Since when every pass has kept a reclaimable copy.
     keeping: Option<Instant>,
     /// When the ownership marker was last renewed.
-    place_kept: Option<Instant>,
+    marker_renewed: Option<Instant>,
 }
 
-impl Sweep {
-    pub fn new(shared: Arc<Shared>) -> Self {
+impl Sweeper {
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
         let began = Instant::now();
-        Sweep { shared, after: None, began, kept: 0, spared: 0, keeping: None, place_kept: None }
+        Sweeper { ctx, after: None, began, kept: 0, spared: 0, keeping: None, marker_renewed: None }
     }
 
     /// Whether to keep reclaimable copies: this node may hold shards, and repair's time is not up.
-    fn keeps_back(&self, view: &View) -> Result<bool, WorkFailed> {
-        let shared = &self.shared;
-        let late = self.keeping.is_some_and(|since| since.elapsed() >= shared.timing.grace * KEPT_GRACES);
+    fn keeps_reclaimable(&self, view: &View) -> Result<bool, WorkFailed> {
+        let ctx = &self.ctx;
+        let late = self.keeping.is_some_and(|since| since.elapsed() >= ctx.timing.grace * KEPT_GRACES);
         // A node that has just returned is still marked lost for a moment.
         let may_hold = |own: NodeRecord| !own.is_witness() && own.state != NodeState::Draining;
-        Ok(!late && view.node(shared.own.id)?.is_some_and(may_hold))
+        Ok(!late && view.node(ctx.own.id)?.is_some_and(may_hold))
     }
 
     /// Ends the pass and returns the pause before the next.
-    fn rest(&mut self) -> Pace {
+    fn end_pass(&mut self) -> Pace {
         self.after = None;
         let (kept, spared) = (std::mem::take(&mut self.kept), std::mem::take(&mut self.spared));
         self.keeping = (kept > 0).then(|| self.keeping.unwrap_or(self.began));
         if kept + spared == 0 {
             return Pace::Idle;
         }
-        Pace::Throttled((self.began.elapsed() * LOOK_PAUSE_FACTOR).max(self.shared.timing.maintain_every))
+        Pace::Throttled((self.began.elapsed() * SCAN_PAUSE_FACTOR).max(self.ctx.timing.maintain_every))
     }
 }
 
 #[async_trait]
-impl Worker for Sweep {
+impl Worker for Sweeper {
     fn name(&self) -> &'static str {
         "sweep"
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        let shared = self.shared.clone();
+        let ctx = self.ctx.clone();
         // If a clone of this machine uses the same bucket, each would treat the other's shards as
         // garbage.
-        if self.place_kept.is_none_or(|at| at.elapsed() >= PLACE_EVERY) {
-            shared.store.keep_place().await?;
-            self.place_kept = Some(Instant::now());
+        if self.marker_renewed.is_none_or(|at| at.elapsed() >= MARKER_RENEW_EVERY) {
+            ctx.store.keep_place().await?;
+            self.marker_renewed = Some(Instant::now());
         }
         // A recovered catalogue may condemn the only copy of a shard that moved after the export.
-        if shared.rests_after_recovery() {
+        if ctx.is_deletion_paused() {
             return Ok(Pace::Idle);
         }
         if self.after.is_none() {
@@ -96,12 +96,12 @@ impl Worker for Sweep {
         }
         // Read the local replica first. Ask the leader to confirm only if there is something to
         // delete.
-        let view = shared.view()?;
-        let mut page = view.condemned(shared.own.id, self.after, SWEEP_COPIES_MAX)?;
+        let view = ctx.view()?;
+        let mut page = view.condemned(ctx.own.id, self.after, SWEEP_COPIES_MAX)?;
         let mut seen = Vec::with_capacity(page.rows.len());
-        let wanted = Wanted::of(&view, self.keeps_back(&view)?)?;
+        let classifier = Classifier::of(&view, self.keeps_reclaimable(&view)?)?;
         for copy in std::mem::take(&mut page.rows) {
-            match wanted.look(&view, &copy)? {
+            match classifier.classify(&view, &copy)? {
                 Verdict::Garbage => seen.push(copy),
                 Verdict::Reclaimable => self.kept += 1,
                 Verdict::MaybeLast => self.spared += 1,
@@ -110,21 +110,22 @@ impl Worker for Sweep {
         drop(view);
         self.after = page.next;
         if seen.is_empty() {
-            return Ok(if self.after.is_some() { Pace::Busy } else { self.rest() });
+            return Ok(if self.after.is_some() { Pace::Busy } else { self.end_pass() });
         }
         // Hold the shards first, then confirm. A shard stored again from now on survives. One
         // stored earlier and still condemned was not recorded, since that would have raised its
         // stripe's generation.
-        let mut held = shared.store.hold(seen.iter().map(|copy| copy.shard)).await;
+        let mut held = ctx.store.hold(seen.iter().map(|copy| copy.shard)).await;
         let unconfirmed = mutant(Mutant::SweepUnconfirmed) || mutant(Mutant::SweepFirstLook);
-        let view = if unconfirmed { shared.view()? } else { shared.confirmed_view().await? };
+        let view = if unconfirmed { ctx.view()? } else { ctx.confirmed_view().await? };
         // What was garbage in a stale view may be the last copy by now.
-        let wanted = Wanted::of(&view, self.keeps_back(&view)?)?;
+        let classifier = Classifier::of(&view, self.keeps_reclaimable(&view)?)?;
         let mut copies: Vec<Condemned> = Vec::with_capacity(seen.len());
         for copy in seen {
             // Guards against a wrong query, which would delete live data.
-            assert_eq!(copy.node, shared.own.id, "a node sweeps only its own copies");
-            let is_garbage = view.is_condemned(copy)? && wanted.look(&view, &copy)? == Verdict::Garbage;
+            assert_eq!(copy.node, ctx.own.id, "a node sweeps only its own copies");
+            let is_garbage =
+                view.is_condemned(copy)? && classifier.classify(&view, &copy)? == Verdict::Garbage;
             if is_garbage || mutant(Mutant::SweepFirstLook) {
                 copies.push(copy);
             }
@@ -132,29 +133,29 @@ impl Worker for Sweep {
         drop(view);
         let confirmed: BTreeSet<ShardId> = copies.iter().map(|copy| copy.shard).collect();
         held.retain(|shard| confirmed.contains(&shard));
-        let Removed { shards, failed } = shared.store.remove(held).await;
+        let Removed { shards, failed } = ctx.store.remove(held).await;
         let removed: BTreeSet<ShardId> = shards.into_iter().collect();
         copies.retain(|copy| removed.contains(&copy.shard));
         let swept = copies.len();
         if swept > 0 {
-            shared.propose(Command::Swept { copies }).await?;
+            ctx.propose(Command::Swept { copies }).await?;
             tracing::debug!(swept, "condemned copies deleted");
         }
         failed?;
-        Ok(if self.after.is_some() { Pace::Busy } else { self.rest() })
+        Ok(if self.after.is_some() { Pace::Busy } else { self.end_pass() })
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(self.shared.timing.maintain_every).await;
+        tokio::time::sleep(self.ctx.timing.maintain_every).await;
     }
 }
 
 /// Decides whether repair may still need a condemned copy.
-struct Wanted {
+struct Classifier {
     /// The reachable nodes and their regions.
-    answering: BTreeMap<NodeId, Region>,
+    reachable: BTreeMap<NodeId, Region>,
     /// Whether reclaimable copies are kept.
-    keeps_back: bool,
+    keeps_reclaimable: bool,
 }
 
 /// What to do with a condemned copy.
@@ -170,22 +171,22 @@ enum Verdict {
     MaybeLast,
 }
 
-impl Wanted {
-    fn of(view: &View, keeps_back: bool) -> Result<Self, WorkFailed> {
+impl Classifier {
+    fn of(view: &View, keeps_reclaimable: bool) -> Result<Self, WorkFailed> {
         let nodes = view.nodes()?.into_iter().filter(|node| node.state.answers());
-        Ok(Wanted { answering: nodes.map(|node| (node.id, node.region)).collect(), keeps_back })
+        Ok(Classifier { reachable: nodes.map(|node| (node.id, node.region)).collect(), keeps_reclaimable })
     }
 
-    fn look(&self, view: &View, copy: &Condemned) -> Result<Verdict, WorkFailed> {
+    fn classify(&self, view: &View, copy: &Condemned) -> Result<Verdict, WorkFailed> {
         let Some(pack) = view.pack_of_stripe(copy.shard.stripe)? else { return Ok(Verdict::Garbage) };
-        if pack.stripe.is_lost(|node| self.answering.contains_key(&node)) {
+        if pack.stripe.is_lost(|node| self.reachable.contains_key(&node)) {
             return Ok(Verdict::MaybeLast);
         }
         // A shard that was reported bad has no holder.
         let record = pack.stripe.shards.get(usize::from(copy.shard.index));
         let is_held = record.is_some_and(|record| record.node.is_some());
-        let is_whole = pack.stripe.at_target(|node| self.answering.get(&node));
-        let is_wanted = self.keeps_back && is_held && !is_whole;
+        let is_whole = pack.stripe.at_target(|node| self.reachable.get(&node));
+        let is_wanted = self.keeps_reclaimable && is_held && !is_whole;
         Ok(if is_wanted { Verdict::Reclaimable } else { Verdict::Garbage })
     }
 }

@@ -2,17 +2,20 @@
 //! decides that a node is suspect, down or lost, on its monotonic clock, and each decision becomes
 //! a catalogue command. The logic does no I/O: times go in, commands come out.
 
+use crate::catalogue::{CatalogueError, View};
 use crate::config::Timing;
-use crate::maintain::membership::slow_nodes::{Pace, slow_ones};
+use crate::maintain::context::NodeContext;
+use crate::maintain::membership::slow_nodes::{Latency, find_slow_nodes};
 use farshore_core::catalogue::Command;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
-    ERROR_TEXT_BYTES_MAX, FLAP_HOLD_MAX_MS, FLAP_WINDOW_MS, FLAPS_FREE, FLAPS_KEPT, NODES_MAX,
+    DISK_RESERVE_BYTES, ERROR_TEXT_BYTES_MAX, FLAP_HOLD_MAX_MS, FLAP_WINDOW_MS, FLAPS_FREE, FLAPS_KEPT,
+    NODES_MAX,
 };
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::total;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,7 +31,7 @@ pub struct Load {
     /// Shards found missing or corrupt since the node started.
     pub bad_found: u64,
     /// The node's network and disk latency.
-    pub pace: Pace,
+    pub pace: Latency,
 }
 
 /// What the leader knows about a node in addition to its catalogue record.
@@ -48,12 +51,13 @@ pub struct NodeHealth {
 }
 
 /// The leader's table of heartbeats. Clones share the table.
-pub struct Health {
+#[derive(Clone)]
+pub struct FailureDetector {
     timing: Timing,
-    table: Mutex<Heard>,
+    table: Arc<Mutex<Table>>,
 }
 
-struct Heard {
+struct Table {
     /// The term in which this node became leader.
     term: Option<u64>,
     /// When this node became leader. Timeouts count from here at the earliest.
@@ -88,27 +92,34 @@ pub struct Known {
     pub leaving: BTreeSet<NodeId>,
 }
 
-impl Health {
+impl FailureDetector {
     /// Creates an empty table.
     pub fn new(timing: Timing) -> Self {
-        Health { timing, table: Mutex::new(Heard::since(None, Instant::now())) }
+        FailureDetector { timing, table: Arc::new(Mutex::new(Table::since(None, Instant::now()))) }
     }
 
     /// Resets the table when this node becomes leader, so that the gap between two leaders does not
     /// count against any node.
     pub fn begin(&self, term: u64, now: Instant) {
-        *self.table() = Heard::since(Some(term), now);
+        *self.table() = Table::since(Some(term), now);
     }
 
     /// Whether the table was started in this term.
-    pub fn is_of(&self, term: u64) -> bool {
+    pub fn tracks_term(&self, term: u64) -> bool {
         self.table().term == Some(term)
     }
 
     /// Records a heartbeat. The caller has checked that `record` belongs to the sender.
     /// `incarnation` identifies the sender's data directory, or is 0 if it sent none. `level` is
     /// the feature level that it supports.
-    pub fn hear(&self, record: NodeRecord, incarnation: u64, level: u32, load: Load, now: Instant) {
+    pub fn record_heartbeat(
+        &self,
+        record: NodeRecord,
+        incarnation: u64,
+        level: u32,
+        load: Load,
+        now: Instant,
+    ) {
         let mut table = self.table();
         table.store_errors.remove(&record.id);
         let (mut since, mut flaps) = (table.since, VecDeque::new());
@@ -119,7 +130,8 @@ impl Health {
                     since = now;
                     flaps.push_back(now);
                 }
-                while flaps.len() > FLAPS_KEPT || flaps.front().is_some_and(|at| is_long_ago(*at, now)) {
+                while flaps.len() > FLAPS_KEPT || flaps.front().is_some_and(|at| is_outside_window(*at, now))
+                {
                     flaps.pop_front();
                 }
             }
@@ -131,7 +143,7 @@ impl Health {
 
     /// Records that a node runs but its bucket or shard disk does not work. It still counts as
     /// unreachable.
-    pub fn hear_store_error(&self, node: NodeId, error: &str, now: Instant) {
+    pub fn record_store_error(&self, node: NodeId, error: &str, now: Instant) {
         let mut table = self.table();
         if table.store_errors.len() < NODES_MAX || table.store_errors.contains_key(&node) {
             table.store_errors.insert(node, (now, error.chars().take(ERROR_TEXT_BYTES_MAX).collect()));
@@ -147,17 +159,17 @@ impl Health {
     }
 
     /// Returns the commands that bring the catalogue in line with the heartbeats.
-    pub fn judge(&self, known: &Known, now: Instant) -> Vec<Command> {
+    pub fn decide(&self, known: &Known, now: Instant) -> Vec<Command> {
         let table = self.table();
         let nodes: BTreeMap<NodeId, &NodeRecord> = known.nodes.iter().map(|n| (n.id, n)).collect();
         let puts = table.nodes.values().filter_map(|heard| {
             let Heartbeat { record: node, incarnation, level, .. } = heard;
             let (node, incarnation, level) = (node.clone(), *incarnation, *level);
             let moved = nodes.get(&node.id).is_none_or(|k| differs(k, &node));
-            let news = moved || known.levels.get(&node.id) != Some(&level);
+            let changed = moved || known.levels.get(&node.id) != Some(&level);
             match known.incarnations.get(&node.id) {
                 None if incarnation != 0 => Some(Command::AdmitNode { node, incarnation, level }),
-                Some(same) if news && *same == incarnation => {
+                Some(same) if changed && *same == incarnation => {
                     Some(Command::AdmitNode { node, incarnation, level })
                 }
                 None if moved => Some(Command::PutNode { node }),
@@ -203,7 +215,7 @@ impl Health {
 
     /// Remaining hold-down of a flapping node. It doubles with each flap, as in RFC 2439. Meanwhile
     /// the node's shards count as available, but no operation waits for the node.
-    fn held(&self, table: &Heard, node: NodeId, now: Instant) -> Duration {
+    fn held(&self, table: &Table, node: NodeId, now: Instant) -> Duration {
         let Some(heard) = table.nodes.get(&node) else { return Duration::ZERO };
         let Some(over) = heard.flaps(now).checked_sub(FLAPS_FREE).filter(|over| *over > 0) else {
             return Duration::ZERO;
@@ -221,7 +233,7 @@ impl Health {
             let heard = table.nodes.get(&node.id)?;
             Some((node.id, node.region.clone(), heard.load.pace))
         };
-        slow_ones(&answering.filter_map(pace).collect::<Vec<_>>())
+        find_slow_nodes(&answering.filter_map(pace).collect::<Vec<_>>())
     }
 
     /// Shards found missing or corrupt, summed over all nodes that have sent a heartbeat.
@@ -229,21 +241,53 @@ impl Health {
         total(self.table().nodes.values().map(|h| h.load.bad_found))
     }
 
-    fn table(&self) -> MutexGuard<'_, Heard> {
-        self.table.lock().expect("no holder of this lock panics")
+    /// The node records, corrected by what the leader observes: an unreachable draining node counts
+    /// as down, which its record cannot express.
+    pub(crate) fn observed_nodes(
+        &self,
+        ctx: &NodeContext,
+        view: &View,
+    ) -> Result<Vec<NodeRecord>, CatalogueError> {
+        let (mut nodes, now) = (view.nodes()?, Instant::now());
+        let is_tracking = ctx.leading().is_some_and(|term| self.tracks_term(term));
+        for node in nodes.iter_mut().filter(|node| node.state == NodeState::Draining) {
+            if is_tracking && self.of(node.id, node.state, now).silent >= ctx.timing.down_after {
+                node.state = NodeState::Down;
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// The bytes that each node can still store, as reported to this leader. Placement weighs nodes
+    /// by capacity, so without this it would choose a full node again and again.
+    pub(crate) fn free_space(
+        &self,
+        ctx: &NodeContext,
+        now: Instant,
+    ) -> Result<BTreeMap<NodeId, u64>, CatalogueError> {
+        let free = |node: NodeRecord| {
+            let load = self.of(node.id, node.state, now).load?;
+            let on_disk = load.free.saturating_sub(DISK_RESERVE_BYTES);
+            Some((node.id, node.capacity.saturating_sub(load.used).min(on_disk)))
+        };
+        Ok(ctx.view()?.nodes()?.into_iter().filter_map(free).collect())
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().expect("lock poisoned")
     }
 }
 
 impl Heartbeat {
     /// Number of flaps within the flap window.
     fn flaps(&self, now: Instant) -> usize {
-        self.flaps.iter().filter(|at| !is_long_ago(**at, now)).count()
+        self.flaps.iter().filter(|at| !is_outside_window(**at, now)).count()
     }
 }
 
-impl Heard {
+impl Table {
     fn since(term: Option<u64>, since: Instant) -> Self {
-        Heard { term, since, nodes: BTreeMap::new(), store_errors: BTreeMap::new() }
+        Table { term, since, nodes: BTreeMap::new(), store_errors: BTreeMap::new() }
     }
 
     fn silent(&self, node: NodeId, now: Instant) -> Duration {
@@ -252,7 +296,7 @@ impl Heard {
     }
 }
 
-fn is_long_ago(at: Instant, now: Instant) -> bool {
+fn is_outside_window(at: Instant, now: Instant) -> bool {
     now.saturating_duration_since(at) >= Duration::from_millis(FLAP_WINDOW_MS)
 }
 
@@ -303,8 +347,8 @@ mod tests {
         Known { nodes: nodes.to_vec(), incarnations, levels, ..Known::default() }
     }
 
-    fn after(health: &Health, state: NodeState, now: Instant) -> Option<NodeState> {
-        match health.judge(&known(&[node(1, state)]), now).as_slice() {
+    fn after(health: &FailureDetector, state: NodeState, now: Instant) -> Option<NodeState> {
+        match health.decide(&known(&[node(1, state)]), now).as_slice() {
             [] => None,
             [Command::SetNodeState { from, to, .. }] if *from == state => Some(*to),
             other => panic!("{other:?}"),
@@ -312,9 +356,9 @@ mod tests {
     }
 
     #[test]
-    fn silence_leads_step_by_step_to_lost_and_a_voice_brings_back() {
+    fn missed_heartbeats_lead_to_lost_and_a_heartbeat_revives() {
         let timing = Timing::default();
-        let health = Health::new(timing);
+        let health = FailureDetector::new(timing);
         let start = Instant::now();
         health.begin(1, start);
         assert_eq!(after(&health, NodeState::Up, start), None);
@@ -325,20 +369,20 @@ mod tests {
         let end = start + timing.down_after + timing.grace;
         assert_eq!(after(&health, NodeState::Down, end), Some(NodeState::Lost));
         assert_eq!(after(&health, NodeState::Lost, end), None);
-        health.hear(node(1, NodeState::Up), 5, FEATURE_LEVEL, Load::default(), end);
+        health.record_heartbeat(node(1, NodeState::Up), 5, FEATURE_LEVEL, Load::default(), end);
         assert_eq!(after(&health, NodeState::Lost, end), Some(NodeState::Up));
         let leaving = Known { leaving: BTreeSet::from([NodeId(1)]), ..known(&[node(1, NodeState::Lost)]) };
         let to = NodeState::Draining;
         let back = Command::SetNodeState { node: NodeId(1), from: NodeState::Lost, to };
-        assert_eq!(health.judge(&leaving, end), [back]);
+        assert_eq!(health.decide(&leaving, end), [back]);
     }
 
     #[test]
     fn a_new_leader_neither_blames_nor_revives_anyone() {
         let timing = Timing::default();
-        let health = Health::new(timing);
+        let health = FailureDetector::new(timing);
         let later = Instant::now() + timing.grace * 2;
-        health.hear(node(1, NodeState::Up), 5, FEATURE_LEVEL, Load::default(), later);
+        health.record_heartbeat(node(1, NodeState::Up), 5, FEATURE_LEVEL, Load::default(), later);
         health.begin(1, later);
         for state in NodeState::ALL {
             assert_eq!(after(&health, state, later), None, "{state:?}");
@@ -346,49 +390,50 @@ mod tests {
     }
 
     #[test]
-    fn strangers_and_news_are_put_and_a_claimed_state_is_ignored() {
-        let health = Health::new(Timing::default());
+    fn new_and_changed_nodes_are_admitted_and_a_claimed_state_is_ignored() {
+        let health = FailureDetector::new(Timing::default());
         let now = Instant::now();
         health.begin(1, now);
-        health.hear(node(1, NodeState::Draining), 5, FEATURE_LEVEL, Load::default(), now);
+        health.record_heartbeat(node(1, NodeState::Draining), 5, FEATURE_LEVEL, Load::default(), now);
         let put = |commands: Vec<Command>| {
             matches!(commands.as_slice(), [Command::AdmitNode { incarnation: 5, .. }])
         };
-        assert!(put(health.judge(&Known::default(), now)));
-        assert!(put(health.judge(&Known { nodes: vec![node(1, NodeState::Up)], ..Known::default() }, now)));
-        assert!(health.judge(&known(&[node(1, NodeState::Up)]), now).is_empty());
+        assert!(put(health.decide(&Known::default(), now)));
+        assert!(put(health.decide(&Known { nodes: vec![node(1, NodeState::Up)], ..Known::default() }, now)));
+        assert!(health.decide(&known(&[node(1, NodeState::Up)]), now).is_empty());
         let moved = known(&[NodeRecord { addr: "h:2".into(), ..node(1, NodeState::Up) }]);
-        assert!(put(health.judge(&moved, now)));
+        assert!(put(health.decide(&moved, now)));
         // A node reports a changed feature level after an upgrade, or when its configuration caps
         // it.
         let held = Known { levels: [(NodeId(1), 1)].into(), ..known(&[node(1, NodeState::Up)]) };
-        assert!(put(health.judge(&held, now)));
+        assert!(put(health.decide(&held, now)));
         // A heartbeat with another incarnation is ignored.
-        health.hear(node(1, NodeState::Up), 6, FEATURE_LEVEL, Load::default(), now);
-        assert!(health.judge(&moved, now).is_empty());
-        health.hear(node(2, NodeState::Up), 0, FEATURE_LEVEL, Load::default(), now);
-        assert!(matches!(health.judge(&moved, now).as_slice(), [Command::PutNode { .. }]));
+        health.record_heartbeat(node(1, NodeState::Up), 6, FEATURE_LEVEL, Load::default(), now);
+        assert!(health.decide(&moved, now).is_empty());
+        health.record_heartbeat(node(2, NodeState::Up), 0, FEATURE_LEVEL, Load::default(), now);
+        assert!(matches!(health.decide(&moved, now).as_slice(), [Command::PutNode { .. }]));
     }
 
     /// The third flap within the window starts a hold-down, and each further flap doubles it.
     #[test]
-    fn a_node_that_comes_and_goes_is_trusted_later_each_time() {
+    fn the_hold_down_of_a_flapping_node_doubles() {
         let timing = Timing { grace: Duration::from_secs(60), ..Timing::default() };
-        let health = Health::new(timing);
+        let health = FailureDetector::new(timing);
         let mut now = Instant::now();
         health.begin(1, now);
-        let hear = |now| health.hear(node(1, NodeState::Up), 5, FEATURE_LEVEL, Load::default(), now);
+        let record_heartbeat =
+            |now| health.record_heartbeat(node(1, NodeState::Up), 5, FEATURE_LEVEL, Load::default(), now);
         // Returns how long the hold-down lasted.
         let mut come_back = |silence: Duration| {
             now += silence;
-            hear(now);
+            record_heartbeat(now);
             let back = now;
             while after(&health, NodeState::Down, now).is_none() {
                 let known = health.of(NodeId(1), NodeState::Down, now);
                 assert!(!known.held.is_zero() && known.silent < timing.suspect_after);
                 assert_eq!(after(&health, NodeState::Suspect, now), None);
                 now += timing.heartbeat;
-                hear(now);
+                record_heartbeat(now);
             }
             assert!(health.of(NodeId(1), NodeState::Down, now).held.is_zero());
             now - back

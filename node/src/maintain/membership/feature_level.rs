@@ -1,7 +1,7 @@
 //! Completes a rolling upgrade: the leader raises the cluster's feature level once every node
 //! supports a higher one. It also creates the first grants, which depend on that level.
 
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Reply, Role};
 use farshore_core::id::NodeId;
@@ -10,15 +10,15 @@ use farshore_core::topology::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Raises the cluster's feature level to the highest that all nodes support.
-pub async fn raise_level(shared: &Shared) -> Result<(), WorkFailed> {
+pub(crate) async fn raise_feature_level(ctx: &NodeContext) -> Result<(), WorkFailed> {
     // Read a new view: a command proposed during this heartbeat may have lowered a node's level.
-    let view = shared.view()?;
-    let all = attainable(&view.nodes()?, &view.node_levels()?, &shared.consensus.standing().voters);
-    let (from, to) = (view.level(), all.min(shared.level));
+    let view = ctx.view()?;
+    let all = attainable(&view.nodes()?, &view.node_levels()?, &ctx.consensus.standing().voters);
+    let (from, to) = (view.level(), all.min(ctx.level));
     if to <= from {
         return Ok(());
     }
-    match shared.consensus.propose_leading(Command::RaiseLevel { to }).await? {
+    match ctx.consensus.propose_leading(Command::RaiseLevel { to }).await? {
         Reply::Refused(refusal) => tracing::info!(%refusal, "raise the feature level"),
         _ => tracing::info!(from, to, "the cluster has a new feature level"),
     }
@@ -28,14 +28,14 @@ pub async fn raise_level(shared: &Shared) -> Result<(), WorkFailed> {
 /// Makes the configured `admins` administrators as soon as the feature level supports grants, so
 /// that no other client can claim a new cluster. A cluster without configured admins stays open to
 /// all its clients until one of them creates a grant.
-pub async fn appoint_admins(shared: &Shared) -> Result<(), WorkFailed> {
-    let view = shared.view()?;
-    if shared.admins.is_empty() || view.level() < LEVEL_ACCESS || !view.clients()?.is_empty() {
+pub(crate) async fn grant_admins(ctx: &NodeContext) -> Result<(), WorkFailed> {
+    let view = ctx.view()?;
+    if ctx.admins.is_empty() || view.level() < LEVEL_ACCESS || !view.clients()?.is_empty() {
         return Ok(());
     }
-    for client in &shared.admins {
+    for client in &ctx.admins {
         let grant = Command::Grant { client: client.clone(), repo: None, role: Role::Admin };
-        shared.propose_leading(grant).await?;
+        ctx.propose_leading(grant).await?;
         tracing::info!(%client, "is an administrator");
     }
     Ok(())
@@ -44,8 +44,8 @@ pub async fn appoint_admins(shared: &Shared) -> Result<(), WorkFailed> {
 /// The highest level supported by all nodes that are neither lost nor retired. A voter that is not
 /// in the catalogue yet, as during bootstrap, is assumed to support only the first level.
 fn attainable(nodes: &[NodeRecord], levels: &BTreeMap<NodeId, u32>, voters: &BTreeSet<NodeId>) -> u32 {
-    let strange = voters.iter().any(|voter| nodes.iter().all(|node| node.id != *voter));
-    if strange {
+    let has_unknown_voter = voters.iter().any(|voter| nodes.iter().all(|node| node.id != *voter));
+    if has_unknown_voter {
         return LEVEL_FIRST;
     }
     let counting = nodes.iter().filter(|node| node.state.counts());
@@ -59,7 +59,7 @@ mod tests {
     use farshore_core::topology::NodeState;
 
     #[test]
-    fn the_least_able_node_decides_unless_it_is_gone() {
+    fn the_lowest_level_decides_unless_its_node_is_gone() {
         let node = |id: u64, state| NodeRecord {
             id: NodeId(id),
             name: "n".parse().unwrap(),
@@ -75,10 +75,10 @@ mod tests {
             let levels = (1..).map(NodeId).zip(levels.iter().copied()).collect();
             attainable(&nodes, &levels, &voters.iter().copied().map(NodeId).collect())
         };
-        assert_eq!(of(&[3, 2, 1, 1], &[1, 2]), 2, "who is down is waited for, who is lost is not");
+        assert_eq!(of(&[3, 2, 1, 1], &[1, 2]), 2, "a down node counts, a lost one does not");
         assert_eq!(of(&[3, 3], &[1]), 3);
         assert_eq!(of(&[3], &[1]), 1, "nothing is known of the other");
-        assert_eq!(of(&[3, 3], &[1, 9]), 1, "a founder that has not said anything yet");
+        assert_eq!(of(&[3, 3], &[1, 9]), 1, "an initial voter without a heartbeat yet");
         assert_eq!(attainable(&[], &BTreeMap::new(), &BTreeSet::new()), 1);
     }
 }

@@ -3,13 +3,14 @@
 //! decisions.
 
 use crate::catalogue::{CatalogueError, View};
-use crate::maintain::Shared;
-use crate::maintain::membership::failure_detector::{Known, Load};
-use crate::maintain::membership::feature_level::{appoint_admins, raise_level};
-use crate::maintain::membership::retire::{end_migrations, retire_empty};
-use crate::maintain::membership::slow_nodes::{Pace, RoundTrips};
+use crate::maintain::context::{NodeContext, PeerHealth};
+use crate::maintain::membership::failure_detector::{FailureDetector, Known, Load};
+use crate::maintain::membership::feature_level::{grant_admins, raise_feature_level};
+use crate::maintain::membership::retire::{finish_migrations, retire_drained};
+use crate::maintain::membership::slow_nodes::{Latency, RoundTrips};
+use crate::maintain::scrub::suspects::Reports;
 use crate::raft::membership::MembershipError;
-use crate::worker::{self, WorkFailed, Worker};
+use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::Reply;
 use farshore_core::id::NodeId;
@@ -27,16 +28,19 @@ use tokio::time::Instant;
 
 /// Without a leader, the node alternates between the catalogue's addresses and the configured ones.
 /// Each set is tried for this many heartbeats, which is long enough for an election.
-const TURN_BEATS: u32 = 8;
+const ADDRESS_SWITCH_BEATS: u32 = 8;
 
 /// The worker that sends one heartbeat per step.
-pub struct Pulse {
-    shared: Arc<Shared>,
+pub struct HeartbeatWorker {
+    ctx: Arc<NodeContext>,
+    health: FailureDetector,
+    peer_health: PeerHealth,
+    reports: Arc<Reports>,
     /// The term in which this node leads, if it does.
     leading: Option<u64>,
     /// The node that accepted the last heartbeat while no leader was known. A joining node has no
     /// log to learn the leader from.
-    taker: Option<NodeId>,
+    last_contact: Option<NodeId>,
     /// Consecutive heartbeats without a leader.
     leaderless: u32,
     /// Catalogue addresses under which no leader was elected. The configured addresses replace them
@@ -44,9 +48,9 @@ pub struct Pulse {
     /// then can the catalogue learn the new addresses.
     doubted: Doubted,
     /// Round-trip times of recent heartbeats.
-    trips: RoundTrips,
+    round_trips: RoundTrips,
     /// The leader's `suspect_after`, or zero until it has replied.
-    patience: Duration,
+    leader_timeout: Duration,
     /// The outstanding query for free disk space.
     disk: Pending<Result<u64, WorkFailed>>,
     /// Why the bucket or shard disk does not work; empty while it does.
@@ -69,54 +73,63 @@ impl<T> Pending<T> {
 
 type Doubted = BTreeMap<NodeId, String>;
 
-impl Pulse {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        Pulse {
-            shared,
+impl HeartbeatWorker {
+    pub(crate) fn from_parts(
+        ctx: Arc<NodeContext>,
+        health: FailureDetector,
+        peer_health: PeerHealth,
+        reports: Arc<Reports>,
+    ) -> Self {
+        HeartbeatWorker {
+            ctx,
+            health,
+            peer_health,
+            reports,
             leading: None,
-            taker: None,
+            last_contact: None,
             leaderless: 0,
             doubted: Doubted::new(),
-            trips: RoundTrips::default(),
-            patience: Duration::ZERO,
+            round_trips: RoundTrips::default(),
+            leader_timeout: Duration::ZERO,
             disk: Pending(None),
             store_error: String::new(),
         }
     }
 
     /// The configured interval, shortened to fit three heartbeats into the leader's timeout.
-    fn every(&self) -> Duration {
-        let own = self.shared.timing.heartbeat;
-        if self.patience.is_zero() { own } else { own.min(self.patience / 3) }
+    fn interval(&self) -> Duration {
+        let own = self.ctx.timing.heartbeat;
+        if self.leader_timeout.is_zero() { own } else { own.min(self.leader_timeout / 3) }
     }
 
     async fn load(&mut self) -> Result<Load, WorkFailed> {
         let ask = || -> BoxFuture<'static, Result<u64, WorkFailed>> {
-            let shared = self.shared.clone();
+            let ctx = self.ctx.clone();
             Box::pin(async move {
-                shared.store.check_place().await?;
-                Ok(shared.host.disk.room().await?)
+                ctx.store.check_place().await?;
+                Ok(ctx.host.disk.room().await?)
             })
         };
         // A leader with a hung disk must keep detecting the failures of other nodes.
-        let free = self.disk.within(self.shared.timing.suspect_after, ask).await;
+        let free = self.disk.within(self.ctx.timing.suspect_after, ask).await;
         self.store_error = match &free {
             Some(Ok(_)) => String::new(),
             Some(Err(error)) => error.to_string(),
             // The last error is more informative than a timeout.
             None if !self.store_error.is_empty() => std::mem::take(&mut self.store_error),
-            None if self.shared.store.is_in_bucket() => "its bucket does not answer".into(),
+            None if self.ctx.store.is_in_bucket() => "its bucket does not answer".into(),
             None => "the disk of the shards does not answer".into(),
         };
         let free = free.unwrap_or_else(|| Err(WorkFailed(self.store_error.clone())))?;
-        let stats = self.shared.store.stats();
-        let bad_found = self.shared.reports.bad_found();
-        let leader = self.shared.consensus.leader();
-        let rtt = match leader == Some(self.shared.own.id) {
-            true => Some(Duration::ZERO),
-            false => leader.and_then(|leader| self.trips.quickest(leader)),
+        let stats = self.ctx.store.stats();
+        let bad_found = self.reports.bad_found();
+        let leader = self.ctx.consensus.leader();
+        let rtt = if leader == Some(self.ctx.own.id) {
+            Some(Duration::ZERO)
+        } else {
+            leader.and_then(|leader| self.round_trips.quickest(leader))
         };
-        let pace = Pace { rtt, disk: self.shared.store.disk_pace() };
+        let pace = Latency { rtt, disk: self.ctx.store.disk_pace() };
         Ok(Load { used: stats.used, free, shards: stats.shards, bad_found, pace })
     }
 
@@ -124,53 +137,53 @@ impl Pulse {
     /// so that it never suspects itself.
     async fn lead(&mut self, load: Option<Load>, view: &View) -> Result<(), WorkFailed> {
         let now = Instant::now();
-        let term = self.shared.leading();
+        let term = self.ctx.leading();
         if term != self.leading {
             self.leading = term;
             if let Some(term) = term {
                 tracing::info!(term, "this node leads");
-                self.shared.health.begin(term, now);
+                self.health.begin(term, now);
             }
         }
         if term.is_none() || view.cluster().is_none() {
             return Ok(());
         }
         if let Some(load) = load {
-            let incarnation = self.shared.consensus.passport().incarnation();
-            let level = self.shared.level;
-            self.shared.health.hear(self.shared.own.clone(), incarnation, level, load, now);
+            let incarnation = self.ctx.consensus.passport().incarnation();
+            let level = self.ctx.level;
+            self.health.record_heartbeat(self.ctx.own.clone(), incarnation, level, load, now);
         } else {
-            self.shared.health.hear_store_error(self.shared.own.id, &self.store_error, now);
+            self.health.record_store_error(self.ctx.own.id, &self.store_error, now);
         }
         // If followers replicate but their heartbeats do not arrive, this leader may be the
         // unreachable one.
-        let long = self.shared.timing.down_after.max(Duration::from_millis(ONE_WAY_MS));
+        let long = self.ctx.timing.down_after.max(Duration::from_millis(ONE_WAY_MS));
         let calls = |node| {
-            let silent = self.shared.health.of(node, NodeState::Up, now).silent;
-            silent < long || self.shared.consensus.calls(node, long)
+            let silent = self.health.of(node, NodeState::Up, now).silent;
+            silent < long || self.ctx.consensus.calls(node, long)
         };
-        if self.shared.consensus.makes_way(long, calls).await {
+        if self.ctx.consensus.makes_way(long, calls).await {
             return Ok(());
         }
         let intent = view.intent()?;
         let (nodes, incarnations) = (view.nodes()?, view.incarnations()?);
         let levels = view.node_levels()?;
         let known = Known { nodes, incarnations, levels, leaving: intent.leaving.clone() };
-        self.shared.reached.told_slow(self.shared.health.slow(&known.nodes));
-        for command in self.shared.health.judge(&known, now) {
-            tracing::info!(?command, "judgement");
+        self.peer_health.told_slow(self.health.slow(&known.nodes));
+        for command in self.health.decide(&known, now) {
+            tracing::info!(?command, "proposing a membership change");
             // A refused command must not block the following ones.
-            let reply = self.shared.consensus.propose_leading(command).await?;
+            let reply = self.ctx.consensus.propose_leading(command).await?;
             if let Reply::Refused(refusal) = reply {
-                tracing::warn!(%refusal, "judgement refused");
+                tracing::warn!(%refusal, "membership change refused");
             }
         }
-        retire_empty(&self.shared, view, &intent).await?;
-        end_migrations(&self.shared, view, &intent).await?;
-        raise_level(&self.shared).await?;
-        appoint_admins(&self.shared).await?;
+        retire_drained(&self.ctx, view, &intent).await?;
+        finish_migrations(&self.ctx, view, &intent).await?;
+        raise_feature_level(&self.ctx).await?;
+        grant_admins(&self.ctx).await?;
         // Adds replicas for joining nodes and replaces lost voters, one step per heartbeat.
-        match self.shared.consensus.reconcile(&self.shared.view()?.nodes()?).await {
+        match self.ctx.consensus.reconcile(&self.ctx.view()?.nodes()?).await {
             Ok(_) | Err(MembershipError::Later(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -178,25 +191,25 @@ impl Pulse {
 
     /// Sends the heartbeat to the leader or, while none is known, to any node that accepts it.
     async fn beat(&mut self, load: Option<Load>) -> Result<(), WorkFailed> {
-        let own = self.shared.own.id;
-        let leader = self.shared.consensus.living_leader();
+        let own = self.ctx.own.id;
+        let leader = self.ctx.consensus.living_leader();
         // Without a load the heartbeat has no incarnation, and a new node would be admitted without
         // one.
-        let may_call = load.is_some() || self.shared.consensus.passport().known(own).is_some();
+        let may_call = load.is_some() || self.ctx.consensus.passport().known(own).is_some();
         if leader == Some(own) || !may_call {
             return Ok(());
         }
-        if let Some(node) = leader.or(self.taker) {
+        if let Some(node) = leader.or(self.last_contact) {
             let sent = self.send(node, load).await;
-            self.taker = self.taker.filter(|_| sent.is_ok());
+            self.last_contact = self.last_contact.filter(|_| sent.is_ok());
             return sent.map_err(WorkFailed::from);
         }
-        let others: Vec<NodeId> = self.shared.peers.known().into_iter().filter(|n| *n != own).collect();
+        let others: Vec<NodeId> = self.ctx.peers.known().into_iter().filter(|n| *n != own).collect();
         let mut last = WorkFailed("no other node is known".into());
         for node in others {
             match self.send(node, load).await {
                 Ok(()) => {
-                    self.taker = Some(node);
+                    self.last_contact = Some(node);
                     return Ok(());
                 }
                 Err(error) => last = error.into(),
@@ -206,16 +219,16 @@ impl Pulse {
     }
 
     async fn send(&mut self, to: NodeId, load: Option<Load>) -> Result<(), ApiError> {
-        let channel = self.shared.peers.channel(to);
+        let channel = self.ctx.peers.channel(to);
         let channel =
             channel.ok_or_else(|| ApiError::Unreachable(format!("no address is known for node {to}")))?;
-        let passport = self.shared.consensus.passport();
+        let passport = self.ctx.consensus.passport();
         // A heartbeat without an incarnation gets a reply but does not keep the node up.
         let incarnation = load.map_or(0, |_| passport.incarnation());
         let Load { used, free, shards, bad_found, pace } = load.unwrap_or_default();
-        let (rtt_us, disk_us) = pace.told();
-        let era = self.shared.consensus.era();
-        let own = self.shared.own.clone();
+        let (rtt_us, disk_us) = pace.to_micros();
+        let era = self.ctx.consensus.era();
+        let own = self.ctx.own.clone();
         let beat = Heartbeat {
             node: own,
             used,
@@ -223,9 +236,9 @@ impl Pulse {
             shards,
             bad_found,
             incarnation,
-            level: self.shared.level,
+            level: self.ctx.level,
             era,
-            clock_ms: self.shared.host.clock.now_ms(),
+            clock_ms: self.ctx.host.clock.now_ms(),
             rtt_us,
             disk_us,
         };
@@ -233,25 +246,25 @@ impl Pulse {
         let begun = Instant::now();
         let mut client = channel::raft(channel);
         // Time out early enough to retry once before the leader suspects this node.
-        let own = self.shared.timing.suspect_after;
-        let noticed = if self.patience.is_zero() { own } else { own.min(self.patience) };
+        let own = self.ctx.timing.suspect_after;
+        let noticed = if self.leader_timeout.is_zero() { own } else { own.min(self.leader_timeout) };
         match tokio::time::timeout(noticed / 2, client.heartbeat(passport.stamp(to, beat))).await {
             Ok(answer) => {
                 let answer = answer.map_err(ApiError::from_status);
-                let answer = answer.inspect_err(|error| self.shared.consensus.heard_of_era(error));
+                let answer = answer.inspect_err(|error| self.ctx.consensus.heard_of_era(error));
                 let answer = answer?.into_inner();
                 if let Some(leader) = answer.leader {
                     // A joining node may not know the leader's address: its configuration can be
                     // out of date.
                     let leader = NodeRecord::try_from(leader)?;
-                    self.shared.peers.set(leader.id, &leader.addr);
+                    self.ctx.peers.set(leader.id, &leader.addr);
                     return Err(ApiError::NoQuorum(format!("node {to} does not lead, {} does", leader.name)));
                 }
-                self.trips.note(to, begun.elapsed());
-                self.patience = Duration::from_millis(answer.suspect_after_ms);
-                self.shared.reached.told_slow(answer.slow.iter().take(NODES_MAX).copied().map(NodeId));
+                self.round_trips.note(to, begun.elapsed());
+                self.leader_timeout = Duration::from_millis(answer.suspect_after_ms);
+                self.peer_health.told_slow(answer.slow.iter().take(NODES_MAX).copied().map(NodeId));
                 passport.told(answer.incarnation);
-                let (cluster, own) = (answer.feature_level, self.shared.level);
+                let (cluster, own) = (answer.feature_level, self.ctx.level);
                 if cluster > own {
                     passport.oust(CatalogueError::Level { cluster, own }.to_string());
                 }
@@ -263,8 +276,8 @@ impl Pulse {
             Err(_) => {
                 // The heartbeat may have arrived. On a link too slow for the reply, the node still
                 // counts as up.
-                self.trips.note(to, begun.elapsed());
-                Err(ApiError::Unreachable(format!("node {to} did not take the heartbeat")))
+                self.round_trips.note(to, begun.elapsed());
+                Err(ApiError::Unreachable(format!("node {to} did not answer the heartbeat in time")))
             }
         }
     }
@@ -273,34 +286,34 @@ impl Pulse {
 /// Updates the peer addresses from the catalogue, except for those in `doubted`. If most nodes
 /// changed address while they were down, there is no leader to update the catalogue, and only the
 /// configuration has the new addresses.
-fn update_book(shared: &Shared, view: &View, doubted: &Doubted) -> Result<(), CatalogueError> {
+fn update_addresses(ctx: &NodeContext, view: &View, doubted: &Doubted) -> Result<(), CatalogueError> {
     let nodes = view.nodes()?;
-    for node in nodes.iter().filter(|n| n.id != shared.own.id) {
+    for node in nodes.iter().filter(|n| n.id != ctx.own.id) {
         let is_doubted = doubted.get(&node.id) == Some(&node.addr);
-        let seed = shared.seeds.iter().find(|seed| is_doubted && seed.id == node.id);
-        shared.peers.set(node.id, seed.map_or(&node.addr, |seed| &seed.addr));
+        let seed = ctx.seeds.iter().find(|seed| is_doubted && seed.id == node.id);
+        ctx.peers.set(node.id, seed.map_or(&node.addr, |seed| &seed.addr));
     }
-    shared.consensus.passport().leave_if_retired();
+    ctx.consensus.passport().leave_if_retired();
     Ok(())
 }
 
 #[async_trait]
-impl Worker for Pulse {
+impl Worker for HeartbeatWorker {
     fn name(&self) -> &'static str {
         "pulse"
     }
 
-    async fn work(&mut self) -> Result<worker::Pace, WorkFailed> {
-        self.shared.consensus.cut_log_beyond(RAFT_LOG_BYTES_MAX).await;
-        let view = self.shared.view()?;
-        let led = self.shared.consensus.leader().is_some();
+    async fn work(&mut self) -> Result<Pace, WorkFailed> {
+        self.ctx.consensus.cut_log_beyond(RAFT_LOG_BYTES_MAX).await;
+        let view = self.ctx.view()?;
+        let led = self.ctx.consensus.leader().is_some();
         self.leaderless = if led { 0 } else { self.leaderless.saturating_add(1) };
-        if self.leaderless == TURN_BEATS {
+        if self.leaderless == ADDRESS_SWITCH_BEATS {
             self.leaderless = 0;
             let known = || view.nodes().map(|nodes| nodes.into_iter().map(|n| (n.id, n.addr)).collect());
             self.doubted = if self.doubted.is_empty() { known()? } else { Doubted::new() };
         }
-        update_book(&self.shared, &view, &self.doubted)?;
+        update_addresses(&self.ctx, &view, &self.doubted)?;
         // A node without a working disk counts as unreachable, so its shards are rebuilt as for a
         // lost node. They count again when the disk returns, unlike shards reported bad one by one.
         // The node still sends heartbeats, or the leader would conclude that it cannot be reached
@@ -309,16 +322,16 @@ impl Worker for Pulse {
         self.beat(load.as_ref().ok().copied()).await?;
         self.lead(load.as_ref().ok().copied(), &view).await?;
         load?;
-        Ok(worker::Pace::Throttled(self.every()))
+        Ok(Pace::Throttled(self.interval()))
     }
 
     /// Heartbeats do not back off after failures: missing ones get the node declared lost.
     fn pause_max(&self) -> Duration {
-        self.every()
+        self.interval()
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(self.every()).await;
+        tokio::time::sleep(self.interval()).await;
     }
 }
 
@@ -328,7 +341,7 @@ mod tests {
 
     /// A hung shard disk must not stop the leader's failure detection.
     #[tokio::test(start_paused = true)]
-    async fn what_hangs_is_asked_once_and_waited_for_only_a_while() {
+    async fn a_hung_call_is_started_once_and_times_out() {
         let (answer, coming) = tokio::sync::oneshot::channel::<u8>();
         let mut pending = Pending(None);
         let ask = || -> BoxFuture<'static, u8> { Box::pin(async { coming.await.unwrap() }) };

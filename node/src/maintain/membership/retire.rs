@@ -2,7 +2,7 @@
 //! compare-and-set on the topology epoch.
 
 use crate::catalogue::{CatalogueError, View};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Reply, Subject};
 use farshore_core::host::random;
@@ -11,16 +11,20 @@ use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::{Change, Intent, NodeState};
 
 /// Retires at most one draining node that has no shards, no pending deletions and no vote.
-pub async fn retire_empty(shared: &Shared, view: &View, intent: &Intent) -> Result<(), WorkFailed> {
-    let voters = shared.consensus.standing().voters;
+pub(crate) async fn retire_drained(
+    ctx: &NodeContext,
+    view: &View,
+    intent: &Intent,
+) -> Result<(), WorkFailed> {
+    let voters = ctx.consensus.standing().voters;
     for node in intent.leaving.iter().filter(|node| !voters.contains(node)) {
         if !is_empty(view, *node)? {
             continue;
         }
-        let (request, epoch) = (random(shared.host.entropy.as_ref()), intent.epoch);
+        let (request, epoch) = (random(ctx.host.entropy.as_ref()), intent.epoch);
         let changes = vec![Change::Remove(*node)];
         let reply =
-            shared.consensus.propose_leading(Command::ChangeTopology { request, epoch, changes }).await?;
+            ctx.consensus.propose_leading(Command::ChangeTopology { request, epoch, changes }).await?;
         match reply {
             Reply::Refused(refusal) => tracing::debug!(%node, %refusal, "retire an empty node"),
             _ => tracing::info!(%node, "drained and retired"),
@@ -31,7 +35,11 @@ pub async fn retire_empty(shared: &Shared, view: &View, intent: &Intent) -> Resu
 }
 
 /// Ends at most one migration whose nodes have all retired.
-pub async fn end_migrations(shared: &Shared, view: &View, intent: &Intent) -> Result<(), WorkFailed> {
+pub(crate) async fn finish_migrations(
+    ctx: &NodeContext,
+    view: &View,
+    intent: &Intent,
+) -> Result<(), WorkFailed> {
     for migration in view.migrations()? {
         // A node whose drain an operator has cancelled is not waited for.
         let (mut gone, mut keep) = (true, false);
@@ -45,10 +53,10 @@ pub async fn end_migrations(shared: &Shared, view: &View, intent: &Intent) -> Re
         if !gone {
             continue;
         }
-        let (request, epoch) = (random(shared.host.entropy.as_ref()), intent.epoch);
+        let (request, epoch) = (random(ctx.host.entropy.as_ref()), intent.epoch);
         let from = migration.from.clone();
         let command = Command::EndMigration { request, epoch, from, keep };
-        match shared.consensus.propose_leading(command).await? {
+        match ctx.consensus.propose_leading(command).await? {
             Reply::Refused(refusal) => tracing::debug!(from = %migration.from, %refusal, "end a migration"),
             _ => tracing::info!(from = %migration.from, to = %migration.to, "migrated"),
         }

@@ -13,25 +13,25 @@ use std::time::Duration;
 
 /// The latencies that a node has measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Pace {
+pub struct Latency {
     /// Minimum round-trip time of its recent heartbeats.
     pub rtt: Option<Duration>,
     /// Disk latency per MiB, or per call for smaller calls.
     pub disk: Option<Duration>,
 }
 
-impl Pace {
+impl Latency {
     /// Returns the wire form: round-trip and disk latency in microseconds. Zero is reserved for
     /// unknown.
-    pub fn told(&self) -> (u64, u64) {
+    pub fn to_micros(&self) -> (u64, u64) {
         let us = |time: Option<Duration>| time.map_or(0, |time| (time.as_micros() as u64).max(1));
         (us(self.rtt), us(self.disk))
     }
 
     /// Parses the wire form.
-    pub fn from_told(rtt_us: u64, disk_us: u64) -> Self {
+    pub fn from_micros(rtt_us: u64, disk_us: u64) -> Self {
         let time = |us| (us > 0).then(|| Duration::from_micros(us));
-        Pace { rtt: time(rtt_us), disk: time(disk_us) }
+        Latency { rtt: time(rtt_us), disk: time(disk_us) }
     }
 }
 
@@ -62,22 +62,22 @@ impl RoundTrips {
 }
 
 /// Returns the nodes that are slow compared with their region, or slow in absolute terms.
-pub fn slow_ones(nodes: &[(NodeId, Region, Pace)]) -> BTreeSet<NodeId> {
-    let mut regions = BTreeMap::<&Region, Vec<(NodeId, Pace)>>::new();
+pub fn find_slow_nodes(nodes: &[(NodeId, Region, Latency)]) -> BTreeSet<NodeId> {
+    let mut regions = BTreeMap::<&Region, Vec<(NodeId, Latency)>>::new();
     for (id, region, pace) in nodes {
         regions.entry(region).or_default().push((*id, *pace));
     }
     let mut slow = BTreeSet::new();
     for nodes in regions.values() {
-        stand_out(nodes, |pace| pace.rtt, RTT_SLOW_MS, &mut slow);
-        stand_out(nodes, |pace| pace.disk, DISK_SLOW_MS, &mut slow);
+        find_outliers(nodes, |pace| pace.rtt, RTT_SLOW_MS, &mut slow);
+        find_outliers(nodes, |pace| pace.disk, DISK_SLOW_MS, &mut slow);
     }
     slow
 }
 
-fn stand_out(
-    nodes: &[(NodeId, Pace)],
-    measure: impl Fn(&Pace) -> Option<Duration>,
+fn find_outliers(
+    nodes: &[(NodeId, Latency)],
+    measure: impl Fn(&Latency) -> Option<Duration>,
     least_ms: u64,
     slow: &mut BTreeSet<NodeId>,
 ) {
@@ -88,9 +88,9 @@ fn stand_out(
             known.iter().filter(|(other, _)| other != id).map(|(_, took)| *took).collect();
         others.sort_unstable();
         // With an even count, use the upper median, which favours the node.
-        let beside = others.get(others.len() / 2).is_some_and(|usual| *own >= *usual * SLOW_TIMES);
+        let is_outlier = others.get(others.len() / 2).is_some_and(|usual| *own >= *usual * SLOW_TIMES);
         let ms = own.as_millis() as u64;
-        if ms >= SLOW_ALWAYS_MS || (ms >= least_ms && beside) {
+        if ms >= SLOW_ALWAYS_MS || (ms >= least_ms && is_outlier) {
             slow.insert(*id);
         }
     }
@@ -104,12 +104,17 @@ mod tests {
         Some(Duration::from_millis(ms))
     }
 
-    fn node(id: u64, region: &str, rtt: Option<Duration>, disk: Option<Duration>) -> (NodeId, Region, Pace) {
-        (NodeId(id), region.parse().unwrap(), Pace { rtt, disk })
+    fn node(
+        id: u64,
+        region: &str,
+        rtt: Option<Duration>,
+        disk: Option<Duration>,
+    ) -> (NodeId, Region, Latency) {
+        (NodeId(id), region.parse().unwrap(), Latency { rtt, disk })
     }
 
-    fn slow(nodes: &[(NodeId, Region, Pace)]) -> Vec<u64> {
-        slow_ones(nodes).into_iter().map(|id| id.0).collect()
+    fn slow(nodes: &[(NodeId, Region, Latency)]) -> Vec<u64> {
+        find_slow_nodes(nodes).into_iter().map(|id| id.0).collect()
     }
 
     #[test]
@@ -119,8 +124,8 @@ mod tests {
         assert!(slow(&far).is_empty());
         let alone = [node(1, "p/a", ms(0), None), node(2, "p/b", ms(200), None)];
         assert!(slow(&alone).is_empty());
-        let line = [node(1, "p/a", ms(1), None), node(2, "p/a", ms(100), None), node(3, "p/b", ms(60), None)];
-        assert_eq!(slow(&line), [2]);
+        let link = [node(1, "p/a", ms(1), None), node(2, "p/a", ms(100), None), node(3, "p/b", ms(60), None)];
+        assert_eq!(slow(&link), [2]);
         let disk = [node(1, "p/a", None, ms(5)), node(2, "p/a", None, ms(500)), node(3, "p/a", None, ms(7))];
         assert_eq!(slow(&disk), [2]);
         // Not slow: all disks of a region are busy, or one is much slower but still below the
@@ -132,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moments_rush_is_no_slowness() {
+    fn a_burst_of_load_is_not_slowness() {
         let mut trips = RoundTrips::default();
         for at in 0..RTTS_KEPT {
             assert_eq!(trips.quickest(NodeId(1)), None, "{at} are too few");

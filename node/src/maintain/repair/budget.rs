@@ -16,7 +16,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// The traffic of one task.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Load {
+pub struct Traffic {
     /// The target node.
     pub to: NodeId,
     /// Bytes written on the target node.
@@ -27,25 +27,25 @@ pub struct Load {
 
 /// The budget that a task has to wait for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Held {
+pub enum BudgetExceeded {
     /// The target node's rate limit is reached.
-    #[error("node {0} is given no more than its budget")]
+    #[error("node {0} has reached its rate budget")]
     Node(NodeId),
     /// The link's rate limit is reached.
-    #[error("the link from {0} to {1} carries no more than its budget")]
+    #[error("the link from {0} to {1} has reached its rate budget")]
     Rate(Region, Region),
     /// The link's daily volume is used up.
-    #[error("the link from {0} to {1} has carried its budget for the day")]
+    #[error("the link from {0} to {1} has used up its budget for the day")]
     Day(Region, Region),
     /// The daily spending limit is reached.
     #[error("the budget for the day is spent")]
     Spent,
 }
 
-impl Held {
+impl BudgetExceeded {
     /// Whether this is a rate limit, which clears within moments.
     pub fn is_short(&self) -> bool {
-        matches!(self, Held::Node(_) | Held::Rate(..))
+        matches!(self, BudgetExceeded::Node(_) | BudgetExceeded::Rate(..))
     }
 }
 
@@ -111,11 +111,11 @@ impl Budgets {
     }
 
     /// Checks whether a task with this traffic may start.
-    pub fn may_begin(&mut self, load: &Load, now: Instant) -> Result<(), Held> {
+    pub fn may_begin(&mut self, load: &Traffic, now: Instant) -> Result<(), BudgetExceeded> {
         if let Some(rate) = self.limits.node_bytes_s {
             let bucket = self.nodes.entry(load.to).or_insert(Bucket { bytes: rate.into(), at: now });
             if bucket.filled(rate, now) <= 0 {
-                return Err(Held::Node(load.to));
+                return Err(BudgetExceeded::Node(load.to));
             }
         }
         let mut price = 0u64;
@@ -124,35 +124,36 @@ impl Budgets {
             let Some(limit) = self.limits.link(&link.0, &link.1) else { continue };
             let carried = self.carried.get(link).copied().unwrap_or(0);
             if limit.bytes_day.is_some_and(|most| carried.saturating_add(*bytes) > most) {
-                return Err(Held::Day(link.0.clone(), link.1.clone()));
+                return Err(BudgetExceeded::Day(link.0.clone(), link.1.clone()));
             }
             if let Some(rate) = limit.bytes_s {
                 let bucket = self.links.entry(link.clone());
                 let bucket = bucket.or_insert(Bucket { bytes: rate.into(), at: now });
                 if bucket.filled(rate, now) <= 0 {
-                    return Err(Held::Rate(link.0.clone(), link.1.clone()));
+                    return Err(BudgetExceeded::Rate(link.0.clone(), link.1.clone()));
                 }
             }
         }
         // The spending limit never blocks free traffic.
         let most = self.limits.spend_micros_day.filter(|_| price > 0);
-        match most.is_some_and(|most| self.spent_micros.saturating_add(price) > most) {
-            true => Err(Held::Spent),
-            false => Ok(()),
+        if most.is_some_and(|most| self.spent_micros.saturating_add(price) > most) {
+            Err(BudgetExceeded::Spent)
+        } else {
+            Ok(())
         }
     }
 
     /// Charges a starting task.
-    pub fn charge(&mut self, load: &Load) {
+    pub fn charge(&mut self, load: &Traffic) {
         self.book(load, 1);
     }
     /// Replaces a task's expected traffic by its actual traffic.
-    pub fn correct(&mut self, expected: &Load, moved: &Load) {
+    pub fn correct(&mut self, expected: &Traffic, moved: &Traffic) {
         self.book(expected, -1);
         self.book(moved, 1);
     }
 
-    fn book(&mut self, load: &Load, sign: i128) {
+    fn book(&mut self, load: &Traffic, sign: i128) {
         let change = |bytes: u64| i128::from(bytes) * sign;
         if let Some(bucket) = self.nodes.get_mut(&load.to) {
             bucket.bytes -= change(load.bytes);
@@ -182,9 +183,9 @@ mod tests {
     fn region(no: u8) -> Region {
         format!("p/r{no}").parse().unwrap()
     }
-    fn load(to: u64, bytes: u64, from: &[u8]) -> Load {
+    fn load(to: u64, bytes: u64, from: &[u8]) -> Traffic {
         let links = from.iter().map(|no| ((region(*no), region(9)), bytes)).collect();
-        Load { to: NodeId(to), bytes, links }
+        Traffic { to: NodeId(to), bytes, links }
     }
     fn limits(bytes_s: Option<u64>, bytes_day: Option<u64>, spend: Option<u64>) -> Upkeep {
         let (from, to) = (region(1), region(9));
@@ -206,9 +207,9 @@ mod tests {
             budgets.may_begin(&task, begun).unwrap();
             budgets.charge(&task);
         }
-        assert_eq!(budgets.may_begin(&task, begun), Err(Held::Day(region(1), region(9))));
+        assert_eq!(budgets.may_begin(&task, begun), Err(BudgetExceeded::Day(region(1), region(9))));
         let cheap = load(1, 400, &[1]);
-        assert_eq!(budgets.may_begin(&cheap, begun), Err(Held::Spent));
+        assert_eq!(budgets.may_begin(&cheap, begun), Err(BudgetExceeded::Spent));
         budgets.may_begin(&load(1, 1 << 40, &[2]), begun).unwrap();
         budgets.correct(&task, &load(1, 0, &[]));
         budgets.may_begin(&cheap, begun).unwrap();

@@ -4,18 +4,19 @@
 //!
 //! The old placement stays valid until the record changes, so a failure at any step loses nothing.
 
-use crate::maintain::Shared;
-use crate::maintain::repair::budget::Load;
+use crate::maintain::context::NodeContext;
+use crate::maintain::repair::budget::Traffic;
 use crate::plan::Rebuild;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, Condemned, PackRecord};
 use farshore_core::gather::{BuildOrder, gather_shard, plan_sums};
+use farshore_core::health::NodeHealth;
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::peer::ShardPut;
 use farshore_core::shard::PackInfo;
 use farshore_core::topology::Region;
-use farshore_proto::shard_client::BuildError;
+use farshore_proto::shard_client::{BuildError, GrpcShards};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
@@ -36,57 +37,69 @@ pub struct Moved {
 
 impl Moved {
     /// The traffic to charge to the budgets.
-    pub fn load(&self, task: &Rebuild) -> Load {
+    pub fn load(&self, task: &Rebuild) -> Traffic {
         let link = |(from, bytes): (&Region, &u64)| ((from.clone(), self.to.clone()), *bytes);
         let bytes = if self.kept { 0 } else { task.bytes };
-        Load { to: task.to, bytes, links: self.crossed.iter().map(link).collect() }
+        Traffic { to: task.to, bytes, links: self.crossed.iter().map(link).collect() }
     }
 }
 
 /// Estimates a task's traffic: one shard's size from each remote region that it reads.
-pub fn expected(shared: &Shared, task: &Rebuild) -> Result<Load, WorkFailed> {
-    let nothing = || Load { to: task.to, bytes: task.bytes, links: BTreeMap::new() };
+pub(crate) fn expected_traffic(
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    task: &Rebuild,
+) -> Result<Traffic, WorkFailed> {
+    let nothing = || Traffic { to: task.to, bytes: task.bytes, links: BTreeMap::new() };
     if task.reclaims {
-        return Ok(Load { bytes: 0, ..nothing() });
+        return Ok(Traffic { bytes: 0, ..nothing() });
     }
     // The task is obsolete. Running it will report the error.
-    let Some(pack) = shared.view()?.pack(task.pack)? else { return Ok(nothing()) };
-    let Ok((order, home, _)) = order(shared, &pack, task) else { return Ok(nothing()) };
+    let Some(pack) = ctx.view()?.pack(task.pack)? else { return Ok(nothing()) };
+    let Ok((order, home, _)) = order(ctx, peer_health, &pack, task) else { return Ok(nothing()) };
     let far = order.sums.into_iter().map(|sum| sum.region).filter(|region| *region != home);
-    Ok(Load { links: far.map(|region| ((region, home.clone()), task.bytes)).collect(), ..nothing() })
+    Ok(Traffic { links: far.map(|region| ((region, home.clone()), task.bytes)).collect(), ..nothing() })
 }
 
 /// Runs one task. An error changes nothing, except that it may leave an orphan. `made` receives the
 /// number of bytes rebuilt, even on failure.
-pub async fn rebuild(shared: &Shared, task: &Rebuild, made: &AtomicU64) -> Result<Moved, WorkFailed> {
-    let pack = shared.view()?.pack(task.pack)?;
+pub(crate) async fn execute(
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    orders: &GrpcShards,
+    task: &Rebuild,
+    made: &AtomicU64,
+) -> Result<Moved, WorkFailed> {
+    let pack = ctx.view()?.pack(task.pack)?;
     let pack = pack.filter(|pack| pack.stripe.generation == task.generation);
     let pack = pack.ok_or_else(|| WorkFailed("the stripe has changed since this was planned".into()))?;
     let (generation, index, node) = (task.generation, task.index, task.to);
     let place = Command::PlaceShard { pack: task.pack, generation, index, node };
     if mutant(Mutant::RecordFirst) {
-        shared.propose_leading(place.clone()).await?;
+        ctx.propose_leading(place.clone()).await?;
     }
     if task.reclaims {
         // Clear the condemnation so that the node keeps the copy. The build order finds out whether
         // it still exists.
         let copy = Condemned { node, shard: ShardId { stripe: pack.stripe.id, index } };
-        shared.propose_leading(Command::Swept { copies: vec![copy] }).await?;
+        ctx.propose_leading(Command::Swept { copies: vec![copy] }).await?;
     }
-    let moved = build(shared, &pack, task, made).await?;
-    shared.propose_leading(place).await?;
+    let moved = build(ctx, peer_health, orders, &pack, task, made).await?;
+    ctx.propose_leading(place).await?;
     Ok(moved)
 }
 
 /// Orders the target node to rebuild the shard.
 async fn build(
-    shared: &Shared,
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    orders: &GrpcShards,
     pack: &PackRecord,
     task: &Rebuild,
     made: &AtomicU64,
 ) -> Result<Moved, WorkFailed> {
-    let (order, to, singly) = order(shared, pack, task)?;
-    match shared.orders.build(task.to, order, made).await {
+    let (order, to, singly) = order(ctx, peer_health, pack, task)?;
+    match orders.build(task.to, order, made).await {
         Ok(built) => {
             let singly = if built.kept { 0 } else { singly };
             Ok(Moved { to, crossed: built.crossed, singly, liars: built.liars, kept: built.kept })
@@ -94,8 +107,8 @@ async fn build(
         Err(BuildError::Failed(error)) => Err(error.into()),
         // The target runs an older release without the `Build` call. This traffic is not counted.
         Err(BuildError::Unknown) => {
-            let shard = make(shared, pack, task).await?;
-            let receipt = shared.shards.put(task.to, shard).await?;
+            let shard = rebuild_locally(ctx, peer_health, pack, task).await?;
+            let receipt = ctx.shards.put(task.to, shard).await?;
             debug_assert_eq!(receipt.node, task.to);
             Ok(Moved { to, crossed: BTreeMap::new(), singly: 0, liars: Vec::new(), kept: false })
         }
@@ -106,17 +119,18 @@ async fn build(
 /// that are unreachable or failed recently are avoided if possible, because a partial sum waits for
 /// all of its shards.
 fn order(
-    shared: &Shared,
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
     pack: &PackRecord,
     task: &Rebuild,
 ) -> Result<(BuildOrder, Region, u64), WorkFailed> {
-    let view = shared.view()?;
-    let (mut holders, mut well) = (Vec::new(), Vec::new());
+    let view = ctx.view()?;
+    let (mut holders, mut healthy) = (Vec::new(), Vec::new());
     for (index, node) in &task.from_holders {
         if let Some(record) = view.node(*node)? {
             let holder = (*index, *node, record.region);
-            if record.state.answers() && shared.reached.readable(*node) {
-                well.push(holder.clone());
+            if record.state.answers() && peer_health.readable(*node) {
+                healthy.push(holder.clone());
             }
             holders.push(holder);
         }
@@ -124,7 +138,7 @@ fn order(
     let home =
         view.node(task.to)?.ok_or_else(|| WorkFailed(format!("node {} is not known", task.to)))?.region;
     let plan = |holders: &[_]| plan_sums(&pack.stripe, pack.repo, task.index, holders, &home);
-    let sums = plan(&well).or_else(|| plan(&holders));
+    let sums = plan(&healthy).or_else(|| plan(&holders));
     // A reclaimed copy needs no sources.
     let sums = sums.or_else(|| task.reclaims.then(Vec::new));
     let sums = sums.ok_or_else(|| WorkFailed("too few shards are left, or the record is wrong".into()))?;
@@ -134,38 +148,42 @@ fn order(
 }
 
 /// Rebuilds the shard on this node and checks its hash, for targets that cannot rebuild.
-async fn make(shared: &Shared, pack: &PackRecord, task: &Rebuild) -> Result<ShardPut, WorkFailed> {
-    let nearest = distance(shared, task)?;
+async fn rebuild_locally(
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    pack: &PackRecord,
+    task: &Rebuild,
+) -> Result<ShardPut, WorkFailed> {
+    let nearest = distance(ctx, task)?;
     let gathered =
-        gather_shard(shared.shards.as_ref(), &pack.stripe, pack.repo, task.index, &nearest, &shared.reached)
-            .await?;
+        gather_shard(ctx.shards.as_ref(), &pack.stripe, pack.repo, task.index, &nearest, peer_health).await?;
     for (index, node, error) in &gathered.bad {
         // The holder has seen the error too, and will recheck and report the shard.
         tracing::warn!(pack = pack.no.0, index, %node, %error, "shard not usable for a rebuild");
     }
     let record = pack.stripe.shards.get(usize::from(task.index));
     let record = record.ok_or_else(|| WorkFailed("the stripe has no such shard".into()))?;
-    let (cluster, repo, scheme) = (shared.cluster, pack.repo, pack.stripe.scheme);
+    let (cluster, repo, scheme) = (ctx.cluster, pack.repo, pack.stripe.scheme);
     let info = PackInfo { cluster, repo, pack: pack.id, pack_len: pack.len, scheme };
     if info.stripe() != pack.stripe.id {
-        return Err(WorkFailed("the stripe is coded in a way this node does not know".into()));
+        return Err(WorkFailed("the stripe uses an encoding that this node does not support".into()));
     }
     Ok(ShardPut { header: info.header(task.index, record.hash), payload: gathered.bytes, session: None })
 }
 
 /// Ranks sources by read cost: this node, then its region, then other regions.
 fn distance(
-    shared: &Shared,
+    ctx: &NodeContext,
     task: &Rebuild,
 ) -> Result<impl Fn(NodeId) -> u64 + Send + Sync + use<>, WorkFailed> {
-    let view = shared.view()?;
+    let view = ctx.view()?;
     let mut near = Vec::new();
     for (_, node) in &task.from_holders {
-        if view.node(*node)?.is_some_and(|n| n.region == shared.own.region) {
+        if view.node(*node)?.is_some_and(|n| n.region == ctx.own.region) {
             near.push(*node);
         }
     }
-    let own = shared.own.id;
+    let own = ctx.own.id;
     Ok(move |node| match node {
         _ if node == own => 0,
         _ if near.contains(&node) => 1,

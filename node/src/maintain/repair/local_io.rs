@@ -12,28 +12,28 @@ use farshore_proto::shard_client::Ranges;
 use std::sync::Arc;
 
 /// A [`ShardIo`] that bypasses the network for this node's own shards.
-pub struct Near {
+pub struct LocalShardIo {
     own: NodeId,
     store: Arc<ShardStore>,
     reports: Arc<Reports>,
-    far: Arc<dyn ShardIo>,
+    remote: Arc<dyn ShardIo>,
 }
 
-impl Near {
+impl LocalShardIo {
     /// Serves the shards of `own` from `store` and all others through `remote`.
-    pub fn new(own: NodeId, store: Arc<ShardStore>, reports: Arc<Reports>, far: Arc<dyn ShardIo>) -> Self {
-        Near { own, store, reports, far }
+    pub fn new(own: NodeId, store: Arc<ShardStore>, reports: Arc<Reports>, remote: Arc<dyn ShardIo>) -> Self {
+        LocalShardIo { own, store, reports, remote }
     }
 
     /// Converts a store error, and marks a missing or corrupt shard as a suspect.
-    fn noted(&self, id: ShardId, error: StoreError) -> ShardError {
+    fn report_error(&self, id: ShardId, error: StoreError) -> ShardError {
         if matches!(error, StoreError::Missing(_) | StoreError::Corrupt(..)) {
             self.reports.suspect(id);
         }
         error.on_node(self.own)
     }
 
-    async fn keep(&self, shard: ShardPut) -> Result<Receipt, StoreError> {
+    async fn put_local(&self, shard: ShardPut) -> Result<Receipt, StoreError> {
         let id = shard.header.id;
         let mut put = self.store.begin_put(shard.header, shard.session).await?;
         for from in (0..shard.payload.len()).step_by(FRAME_BYTES) {
@@ -54,12 +54,12 @@ impl Near {
 }
 
 #[async_trait]
-impl ShardIo for Near {
+impl ShardIo for LocalShardIo {
     async fn put(&self, node: NodeId, shard: ShardPut) -> Result<Receipt, ShardError> {
         if node != self.own {
-            return self.far.put(node, shard).await;
+            return self.remote.put(node, shard).await;
         }
-        self.keep(shard).await.map_err(|error| error.on_node(node))
+        self.put_local(shard).await.map_err(|error| error.on_node(node))
     }
 
     async fn get(
@@ -69,17 +69,17 @@ impl ShardIo for Near {
         ranges: &[ShardRange],
     ) -> Result<Vec<Bytes>, ShardError> {
         if node != self.own {
-            return self.far.get(node, shard, ranges).await;
+            return self.remote.get(node, shard, ranges).await;
         }
-        let read = self.read(shard, ranges).await.map_err(|error| self.noted(shard.id, error))?;
+        let read = self.read(shard, ranges).await.map_err(|error| self.report_error(shard.id, error))?;
         read.ok_or_else(|| ShardError::Refused(node, "a range leaves the shard".into()))
     }
 
     async fn verify(&self, node: NodeId, shard: ShardRef) -> Result<(), ShardError> {
         if node != self.own {
-            return self.far.verify(node, shard).await;
+            return self.remote.verify(node, shard).await;
         }
         let verified = self.store.verify(shard.id, shard.hash).await;
-        verified.map_err(|error| self.noted(shard.id, error))
+        verified.map_err(|error| self.report_error(shard.id, error))
     }
 }

@@ -5,11 +5,15 @@
 //! sends each task to its target node, where `rebuild` reconstructs the shard. `verify` re-reads
 //! moved stripes afterwards.
 
+mod admission;
+mod backoff;
 pub mod budget;
 pub mod executor;
 pub mod local_io;
+mod rebalancer;
 pub mod rebuild;
 pub mod scheduler;
+pub mod status;
 pub mod throttle;
 pub mod throughput;
 pub mod verify;

@@ -32,7 +32,7 @@ pub type RegionOf<'a> = &'a (dyn Fn(NodeId) -> Option<Region> + Send + Sync);
 #[derive(Debug, thiserror::Error)]
 pub enum BuildFailed {
     /// The order does not match the stripe as this node would encode it.
-    #[error("the stripe is coded in a way this node does not know")]
+    #[error("the stripe uses an encoding that this node does not support")]
     Order,
     /// The local store failed.
     #[error(transparent)]
@@ -43,6 +43,7 @@ pub enum BuildFailed {
 }
 
 /// Rebuilds shards for this node and computes partial sums for others. Clones share the limits.
+#[derive(Clone)]
 pub struct Builder {
     cluster: ClusterId,
     own: NodeId,
@@ -53,8 +54,8 @@ pub struct Builder {
     compute: Arc<dyn Compute>,
     foreground: Arc<Foreground>,
     /// Sources that failed recently.
-    health: NodeHealth,
-    builds: Semaphore,
+    health: Arc<NodeHealth>,
+    builds: Arc<Semaphore>,
     /// Separate from `builds` to avoid deadlock: builds wait for sums, so sums must not wait for
     /// builds.
     relayed: Arc<Semaphore>,
@@ -87,22 +88,22 @@ impl Builder {
         compute: Arc<dyn Compute>,
         foreground: Arc<Foreground>,
     ) -> Self {
-        let (builds, relayed) = (Semaphore::new(BUILDS_IN_FLIGHT_MAX), Semaphore::new(BUILDS_IN_FLIGHT_MAX));
-        let (health, relayed) = (NodeHealth::new(), Arc::new(relayed));
+        let permits = || Arc::new(Semaphore::new(BUILDS_IN_FLIGHT_MAX));
+        let (health, builds, relayed) = (Arc::new(NodeHealth::new()), permits(), permits());
         Builder { cluster, own, home, store, io, sums, compute, foreground, health, builds, relayed }
     }
 
     /// Streams the partial sum of equally long shards to a remote builder.
     pub async fn sum(&self, terms: Vec<Term>) -> SumPieces {
-        let place = self.relayed.clone().acquire_owned().await;
-        let place = place.expect("nobody closes this semaphore");
+        let permit = self.relayed.clone().acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         let pieces = pieces(self.io.clone(), self.compute.clone(), terms);
-        let paced = (pieces, self.foreground.clone(), place);
-        let paced = stream::unfold(paced, |(mut pieces, foreground, place)| async move {
+        let paced = (pieces, self.foreground.clone(), permit);
+        let paced = stream::unfold(paced, |(mut pieces, foreground, permit)| async move {
             let begun = Instant::now();
             let piece = pieces.next().await?;
-            foreground.give_way(begun.elapsed()).await;
-            Some((piece, (pieces, foreground, place)))
+            foreground.yield_to_clients(begun.elapsed()).await;
+            Some((piece, (pieces, foreground, permit)))
         });
         paced.boxed()
     }
@@ -115,7 +116,7 @@ impl Builder {
         region_of: RegionOf<'_>,
         made: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<Built, BuildFailed> {
-        let _place = self.builds.acquire().await.expect("nobody closes this semaphore");
+        let _permit = self.builds.acquire().await.expect("the semaphore is never closed");
         let header = self.header(order)?;
         let meter = Arc::new(Meter::new(self.io.clone()));
         let built = |hash, liars, singly| Built {
@@ -130,26 +131,26 @@ impl Builder {
             return Ok(Built { kept: true, ..built(hash, Vec::new(), false) });
         }
         if order.sums.is_empty() {
-            let hash = self.singly(order, header, &meter, region_of, made).await?;
+            let hash = self.decode_from_shards(order, header, &meter, region_of, made).await?;
             return Ok(built(hash, Vec::new(), true));
         }
         match self.add_up(order, &header, &meter, true, made).await {
             Ok((hash, _)) => return Ok(built(hash, Vec::new(), false)),
             Err(Failed::Store(error)) => return Err(error.into()),
             Err(Failed::Source(error)) => {
-                tracing::info!(shard = %header.id, %error, "a sum failed; reading shards")
+                tracing::info!(shard = %header.id, %error, "a partial sum failed; reading whole shards")
             }
-            Err(Failed::Wrong(told)) => match self.add_up(order, &header, &meter, false, made).await {
+            Err(Failed::Wrong(received)) => match self.add_up(order, &header, &meter, false, made).await {
                 Ok((hash, read)) => {
-                    let liars = liars(order, &told, &read);
-                    tracing::error!(shard = %header.id, ?liars, "relays sent sums that are not of their shards");
+                    let liars = faulty_relays(order, &received, &read);
+                    tracing::error!(shard = %header.id, ?liars, "relays sent corrupt partial sums");
                     return Ok(built(hash, liars, false));
                 }
                 Err(Failed::Store(error)) => return Err(error.into()),
                 Err(_) => {}
             },
         }
-        let hash = self.singly(order, header, &meter, region_of, made).await?;
+        let hash = self.decode_from_shards(order, header, &meter, region_of, made).await?;
         Ok(built(hash, Vec::new(), true))
     }
 
@@ -177,26 +178,26 @@ impl Builder {
         let open = order.sums.iter().map(|sum| self.open(sum.relay.filter(|_| by_relays), &sum.terms, meter));
         let mut streams = try_join_all(open).await.map_err(|error| self.source_failed(error))?;
         let mut put = self.store.begin_put(header.clone(), None).await?;
-        let mut told: Vec<SumBuilder> = streams.iter().map(|_| SumBuilder::new()).collect();
+        let mut received: Vec<SumBuilder> = streams.iter().map(|_| SumBuilder::new()).collect();
         for range in pieces_of(header.payload_len) {
             let begun = Instant::now();
             let next = streams.iter_mut().zip(&order.sums).map(async |(stream, sum)| {
                 let who = sum.relay.unwrap_or(self.own);
-                let short = || ShardError::Corrupt(who, header.id, "a sum that is too short".into());
+                let short = || ShardError::Corrupt(who, header.id, "a truncated partial sum".into());
                 let piece = stream.next().await.ok_or_else(short)??;
                 if piece.len() as u64 == range.len { Ok(piece) } else { Err(short()) }
             });
             let parts = try_join_all(next).await.map_err(|error| self.source_failed(error))?;
-            let (total, seen) = compute(self.compute.as_ref(), move || added(parts, told)).await;
-            told = seen;
+            let (total, seen) = compute(self.compute.as_ref(), move || add_pieces(parts, received)).await;
+            received = seen;
             put.write(total).await?;
             made(range.offset + range.len);
-            self.foreground.give_way(begun.elapsed()).await;
+            self.foreground.yield_to_clients(begun.elapsed()).await;
         }
-        let told = told.into_iter().map(SumBuilder::finish).collect();
+        let received = received.into_iter().map(SumBuilder::finish).collect();
         match put.finish().await {
-            Ok(hash) => Ok((hash, told)),
-            Err(StoreError::WrongHash(_)) => Err(Failed::Wrong(told)),
+            Ok(hash) => Ok((hash, received)),
+            Err(StoreError::WrongHash(_)) => Err(Failed::Wrong(received)),
             Err(error) => Err(error.into()),
         }
     }
@@ -227,7 +228,7 @@ impl Builder {
     }
 
     /// Decodes the shard from any k shards, each verified locally.
-    async fn singly(
+    async fn decode_from_shards(
         &self,
         order: &BuildOrder,
         header: ShardHeader,
@@ -241,7 +242,7 @@ impl Builder {
             _ if region_of(node).as_ref() == home => 1,
             _ => 2,
         };
-        let (io, health) = (meter.as_ref(), &self.health);
+        let (io, health) = (meter.as_ref(), self.health.as_ref());
         let gathered = gather_shard(io, &pack.stripe, pack.repo, order.index, &distance, health).await?;
         let mut put = self.store.begin_put(header, None).await?;
         for from in (0..gathered.bytes.len()).step_by(FRAME_BYTES) {
@@ -267,8 +268,9 @@ impl Builder {
 }
 
 /// Returns the relays whose partial sum differs from the one computed from their shards.
-fn liars(order: &BuildOrder, told: &[ShardSums], read: &[ShardSums]) -> Vec<NodeId> {
-    let differ = order.sums.iter().zip(told.iter().zip(read)).filter(|(_, (told, read))| told != read);
+fn faulty_relays(order: &BuildOrder, received: &[ShardSums], read: &[ShardSums]) -> Vec<NodeId> {
+    let differ =
+        order.sums.iter().zip(received.iter().zip(read)).filter(|(_, (received, read))| received != read);
     differ.filter_map(|(sum, _)| sum.relay).collect()
 }
 
@@ -316,16 +318,16 @@ async fn piece(
 }
 
 /// Adds up one piece from each region, and updates each region's running checksum.
-fn added(parts: Vec<Bytes>, mut told: Vec<SumBuilder>) -> (Bytes, Vec<SumBuilder>) {
-    parts.iter().zip(&mut told).for_each(|(part, told)| told.update(part));
+fn add_pieces(parts: Vec<Bytes>, mut received: Vec<SumBuilder>) -> (Bytes, Vec<SumBuilder>) {
+    parts.iter().zip(&mut received).for_each(|(part, received)| received.update(part));
     if let [only] = &parts[..] {
-        return (only.clone(), told);
+        return (only.clone(), received);
     }
     let mut total = vec![0; parts.first().map_or(0, Bytes::len)];
     for part in &parts {
         mul_add(1, part, &mut total).expect("pieces of one range are equally long");
     }
-    (total.into(), told)
+    (total.into(), received)
 }
 
 /// Counts the bytes read from each node.
@@ -339,10 +341,10 @@ impl Meter {
         Meter { io, read: Mutex::default() }
     }
     fn note(&self, node: NodeId, bytes: u64) {
-        *self.read.lock().expect("no holder of this lock panics").entry(node).or_default() += bytes;
+        *self.read.lock().expect("lock poisoned").entry(node).or_default() += bytes;
     }
     fn read(&self) -> BTreeMap<NodeId, u64> {
-        self.read.lock().expect("no holder of this lock panics").clone()
+        self.read.lock().expect("lock poisoned").clone()
     }
 }
 

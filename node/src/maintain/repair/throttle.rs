@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Longest single pause; the clients may have finished by then.
-const REST_MAX: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Counts the client transfers in progress.
 #[derive(Default)]
@@ -29,9 +29,9 @@ impl Foreground {
 
     /// Pauses background work after a piece that lasted `took`, if clients are being served.
     /// Cancel-safe.
-    pub async fn give_way(&self, took: Duration) {
+    pub async fn yield_to_clients(&self, took: Duration) {
         if self.is_busy() {
-            tokio::time::sleep(took.min(REST_MAX)).await;
+            tokio::time::sleep(took.min(PAUSE_MAX)).await;
         }
     }
 }
@@ -48,18 +48,18 @@ mod tests {
     use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
-    async fn work_rests_while_a_client_is_served_and_only_then() {
+    async fn work_pauses_while_a_client_is_served_and_only_then() {
         let foreground = Arc::new(Foreground::default());
-        let rest = async |took| {
+        let pause = async |took| {
             let begun = Instant::now();
-            foreground.give_way(Duration::from_millis(took)).await;
+            foreground.yield_to_clients(Duration::from_millis(took)).await;
             begun.elapsed().as_millis() as u64
         };
-        assert_eq!(rest(300).await, 0);
+        assert_eq!(pause(300).await, 0);
         let (one, two) = (foreground.serve(), foreground.serve());
         drop(one);
-        assert_eq!((rest(300).await, rest(60_000).await), (300, 500));
+        assert_eq!((pause(300).await, pause(60_000).await), (300, 500));
         drop(two);
-        assert_eq!(rest(300).await, 0);
+        assert_eq!(pause(300).await, 0);
     }
 }

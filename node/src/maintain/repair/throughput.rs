@@ -11,7 +11,7 @@ const STEP: Duration = Duration::from_secs(1);
 
 /// Repair throughput since this node became leader.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Speed {
+pub struct Throughput {
     /// Total bytes rebuilt.
     pub bytes: u64,
     /// Total length of the finished busy periods.
@@ -35,7 +35,7 @@ pub struct Recent {
     pub within: Duration,
 }
 
-impl Speed {
+impl Throughput {
     /// Starts or continues a busy period.
     pub fn begin(&mut self, now: Instant) {
         if self.since.is_none() && self.steps.iter().all(|(began, ..)| now >= *began + RECENT) {
@@ -88,7 +88,7 @@ mod tests {
     fn a_short_pause_begins_no_new_minute() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut speed = Speed::default();
+        let mut speed = Throughput::default();
         for second in 0..60 {
             speed.begin(at(second * 1_000));
             speed.note(10, at(second * 1_000 + 100));
@@ -102,7 +102,7 @@ mod tests {
     fn a_minute_is_remembered_and_no_more() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut speed = Speed::default();
+        let mut speed = Throughput::default();
         speed.begin(at(0));
         for second in 0..200 {
             speed.begin(at(second));
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn work_that_began_a_moment_ago_is_not_measured_by_a_minute() {
         let start = Instant::now();
-        let mut speed = Speed::default();
+        let mut speed = Throughput::default();
         speed.begin(start);
         speed.note(10, start + Duration::from_secs(2));
         assert_eq!(speed.recent(start + Duration::from_secs(4)).within, Duration::from_secs(4));

@@ -3,7 +3,7 @@
 //! work. The verification record closes when nothing is left to move or read.
 
 use crate::catalogue::{CatalogueError, View};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::{Command, PackRecord, StripeRead, Subject};
@@ -21,32 +21,33 @@ use tokio::time::Instant;
 /// Stripes read per step, with the same concurrency as rebuilds.
 const STRIPES_AT_ONCE: usize = 16;
 /// Attempts before a stripe is recorded with bad shards. Repair can fix it between attempts.
-const LOOKS: u8 = 5;
+const ATTEMPTS: u8 = 5;
 
 /// The leader's worker that verifies moved stripes.
-pub struct VerifyMoved {
-    shared: Arc<Shared>,
+pub struct MoveVerifier {
+    ctx: Arc<NodeContext>,
     /// For each stripe with bad shards: the attempts so far and the time of the next.
     short: BTreeMap<(Subject, PackNo), (u8, Instant)>,
 }
 
-impl VerifyMoved {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        VerifyMoved { shared, short: BTreeMap::new() }
+impl MoveVerifier {
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+        MoveVerifier { ctx, short: BTreeMap::new() }
     }
 
     /// Verifies a batch of a subject's stripes. Returns whether any were due.
-    async fn read_some(&mut self, view: &View, subject: Subject) -> Result<bool, WorkFailed> {
+    async fn verify_batch(&mut self, view: &View, subject: Subject) -> Result<bool, WorkFailed> {
         let now = Instant::now();
         let waiting = view.moved(subject, None, VERIFIED_STRIPES_MAX)?;
-        let rests = |pack: &PackNo| self.short.get(&(subject, *pack)).is_some_and(|(_, until)| *until > now);
-        let due: Vec<_> = waiting.into_iter().filter(|pack| !rests(pack)).take(STRIPES_AT_ONCE).collect();
+        let backs_off =
+            |pack: &PackNo| self.short.get(&(subject, *pack)).is_some_and(|(_, until)| *until > now);
+        let due: Vec<_> = waiting.into_iter().filter(|pack| !backs_off(pack)).take(STRIPES_AT_ONCE).collect();
         if due.is_empty() {
             return Ok(false);
         }
         let (mut stripes, mut found) = (Vec::new(), Vec::new());
         for few in due.chunks(REBUILDS_IN_FLIGHT_MAX) {
-            found.extend(join_all(few.iter().map(|no| self.read_again(view, *no))).await);
+            found.extend(join_all(few.iter().map(|no| self.verify_pack(view, *no))).await);
         }
         for (no, found) in due.into_iter().zip(found) {
             let Some((pack, good)) = found? else {
@@ -54,25 +55,30 @@ impl VerifyMoved {
                 continue;
             };
             let all = all_of(&pack);
-            let (looks, until) = self.short.entry((subject, no)).or_insert((0, now));
-            (*looks, *until) = (*looks + 1, Instant::now() + self.shared.timing.maintain_every * 2);
-            if good == all || *looks >= LOOKS {
+            let (checks, until) = self.short.entry((subject, no)).or_insert((0, now));
+            (*checks, *until) = (*checks + 1, Instant::now() + self.ctx.timing.maintain_every * 2);
+            if good == all || *checks >= ATTEMPTS {
                 stripes.push(StripeRead { pack: no, generation: pack.stripe.generation, good });
                 self.short.remove(&(subject, no));
             }
         }
         if !stripes.is_empty() {
-            self.shared.propose_leading(Command::RecordVerified { subject, stripes, end: false }).await?;
+            self.ctx.propose_leading(Command::RecordVerified { subject, stripes, end: false }).await?;
         }
         Ok(true)
     }
 
     /// Returns the pack and the bitmask of its good shards, or `None` if it was deleted.
-    async fn read_again(&self, view: &View, no: PackNo) -> Result<Option<(PackRecord, u32)>, CatalogueError> {
+    async fn verify_pack(
+        &self,
+        view: &View,
+        no: PackNo,
+    ) -> Result<Option<(PackRecord, u32)>, CatalogueError> {
         let Some(pack) = view.pack(no)? else { return Ok(None) };
-        let good = match mutant(Mutant::RecordUnread) {
-            true => all_of(&pack),
-            false => good_shards(&self.shared, view, &pack).await?,
+        let good = if mutant(Mutant::RecordUnread) {
+            all_of(&pack)
+        } else {
+            verify_shards(&self.ctx, view, &pack).await?
         };
         Ok(Some((pack, good)))
     }
@@ -97,7 +103,7 @@ impl VerifyMoved {
             };
             if idle && view.moved(subject, None, 1)?.is_empty() {
                 let command = Command::RecordVerified { subject, stripes: Vec::new(), end: true };
-                self.shared.propose_leading(command).await?;
+                self.ctx.propose_leading(command).await?;
                 tracing::info!(?subject, stripes = row.stripes, short = row.short, "verification recorded");
                 return Ok(true);
             }
@@ -113,54 +119,58 @@ fn all_of(pack: &PackRecord) -> u32 {
 
 /// Asks each reachable holder to verify its shard, and returns the bitmask of good shards. A holder
 /// marks a bad shard as a suspect itself.
-pub async fn good_shards(shared: &Shared, view: &View, pack: &PackRecord) -> Result<u32, CatalogueError> {
-    let mut looks = Vec::new();
+pub(crate) async fn verify_shards(
+    ctx: &NodeContext,
+    view: &View,
+    pack: &PackRecord,
+) -> Result<u32, CatalogueError> {
+    let mut checks = Vec::new();
     for (index, shard) in (0u8..).zip(&pack.stripe.shards) {
         let Some(node) = shard.node else { continue };
         let answers = view.node(node)?.is_some_and(|node| node.state.answers());
         if let Some(wanted) = pack.stripe.shard(pack.repo, index).filter(|_| answers) {
-            looks.push(async move {
-                let look = shared.shards.verify(node, wanted);
-                match tokio::time::timeout(Duration::from_millis(READ_AGAIN_MS), look).await {
+            checks.push(async move {
+                let check = ctx.shards.verify(node, wanted);
+                match tokio::time::timeout(Duration::from_millis(READ_AGAIN_MS), check).await {
                     Ok(Ok(())) => 1 << index,
                     Ok(Err(error)) => {
-                        tracing::warn!(pack = pack.no.0, index, %node, %error, "read a shard again");
+                        tracing::warn!(pack = pack.no.0, index, %node, %error, "shard verification failed");
                         0
                     }
                     Err(_) => {
-                        tracing::warn!(pack = pack.no.0, index, %node, "a shard is not read again in time");
+                        tracing::warn!(pack = pack.no.0, index, %node, "shard verification timed out");
                         0
                     }
                 }
             });
         }
     }
-    Ok(join_all(looks).await.into_iter().fold(0, |good, bit: u32| good | bit))
+    Ok(join_all(checks).await.into_iter().fold(0, |good, bit: u32| good | bit))
 }
 
 #[async_trait]
-impl Worker for VerifyMoved {
+impl Worker for MoveVerifier {
     fn name(&self) -> &'static str {
         "verify moved"
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        let view = self.shared.view()?;
-        if self.shared.leading().is_none() || view.level() < LEVEL_MIGRATE {
+        let view = self.ctx.view()?;
+        if self.ctx.leading().is_none() || view.level() < LEVEL_MIGRATE {
             self.short.clear();
             return Ok(Pace::Idle);
         }
         let mut busy = false;
         for subject in view.moved_subjects()? {
-            busy |= self.read_some(&view, subject).await?;
+            busy |= self.verify_batch(&view, subject).await?;
         }
         if !busy {
-            busy = self.close(&self.shared.view()?).await?;
+            busy = self.close(&self.ctx.view()?).await?;
         }
         Ok(if busy { Pace::Busy } else { Pace::Idle })
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(self.shared.timing.maintain_every).await;
+        tokio::time::sleep(self.ctx.timing.maintain_every).await;
     }
 }

@@ -4,7 +4,7 @@
 //! node stops. The next start discards the replica and resyncs it.
 
 use crate::catalogue::{ImageWriter, StateHash};
-use crate::maintain::Shared;
+use crate::maintain::context::NodeContext;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use std::sync::Arc;
@@ -15,47 +15,51 @@ use tokio::time::Instant;
 const READ_PAUSE_FACTOR: u32 = 10;
 
 /// The worker that scrubs the replica. The first pass begins when the node starts.
-pub struct Proof {
-    shared: Arc<Shared>,
+pub struct CatalogueScrubber {
+    ctx: Arc<NodeContext>,
     pass: Option<ImageWriter>,
     hash: StateHash,
 }
 
-impl Proof {
-    pub fn new(shared: Arc<Shared>) -> Self {
-        Proof { shared, pass: None, hash: StateHash::default() }
+impl CatalogueScrubber {
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
+        CatalogueScrubber { ctx, pass: None, hash: StateHash::default() }
     }
 
     fn end(&mut self, pass: &ImageWriter) {
         if self.hash == pass.state_hash() {
-            tracing::debug!(rows = pass.rows(), applied = pass.applied(), "replica proved");
+            tracing::debug!(rows = pass.rows(), applied = pass.applied(), "replica verified");
             return;
         }
         let what = format!("its rows add up to {} and not to {}", self.hash, pass.state_hash());
         // A bug would cause the same mismatch on every replica, so the leader's is not discarded.
-        if self.shared.leading().is_some() {
-            tracing::error!(what, applied = pass.applied(), "this leader's catalogue contradicts itself");
+        if self.ctx.leading().is_some() {
+            tracing::error!(
+                what,
+                applied = pass.applied(),
+                "the leader's catalogue does not match its state hash"
+            );
         } else {
-            self.shared.consensus.catalogue().note_damage(what);
+            self.ctx.consensus.catalogue().note_damage(what);
         }
     }
 }
 
 #[async_trait]
-impl Worker for Proof {
+impl Worker for CatalogueScrubber {
     fn name(&self) -> &'static str {
         "proof"
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        if self.shared.view()?.cluster().is_none() {
-            return Ok(Pace::Throttled(self.shared.timing.maintain_every));
+        if self.ctx.view()?.cluster().is_none() {
+            return Ok(Pace::Throttled(self.ctx.timing.maintain_every));
         }
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
             None => {
                 self.hash = StateHash::default();
-                ImageWriter::begin(self.shared.consensus.catalogue())?
+                ImageWriter::begin(self.ctx.consensus.catalogue())?
             }
         };
         let began = Instant::now();
@@ -69,6 +73,6 @@ impl Worker for Proof {
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep(self.shared.timing.prove_every).await;
+        tokio::time::sleep(self.ctx.timing.prove_every).await;
     }
 }

@@ -35,7 +35,7 @@ impl Reports {
 
     /// Inserts the shard unless the set has `most` entries. Returns whether it is in the set.
     fn note(&self, shard: ShardId, most: usize) -> bool {
-        let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
+        let mut waiting = self.waiting.lock().expect("lock poisoned");
         if waiting.len() >= most && !waiting.contains(&shard) {
             return false;
         }
@@ -47,19 +47,19 @@ impl Reports {
     /// Returns the next suspect after `last` by id, wrapping around. It stays until it is
     /// `settled`.
     pub fn next(&self, last: Option<ShardId>) -> Option<ShardId> {
-        let waiting = self.waiting.lock().expect("no holder of this lock panics");
+        let waiting = self.waiting.lock().expect("lock poisoned");
         let later = last.and_then(|last| waiting.range((Bound::Excluded(last), Bound::Unbounded)).next());
         later.or(waiting.first()).copied()
     }
 
     /// Removes a suspect that was reported or found to be good.
     pub fn settled(&self, shard: ShardId) {
-        self.waiting.lock().expect("no holder of this lock panics").remove(&shard);
+        self.waiting.lock().expect("lock poisoned").remove(&shard);
     }
 
     /// Number of queued suspects.
     pub fn len(&self) -> usize {
-        self.waiting.lock().expect("no holder of this lock panics").len()
+        self.waiting.lock().expect("lock poisoned").len()
     }
 
     /// Whether no suspect is queued.

@@ -25,11 +25,11 @@ struct World {
     payloads: Vec<Bytes>,
     stripe: StripeRecord,
     /// Relays whose sums have a flipped bit.
-    lie: BTreeSet<NodeId>,
+    corrupting: BTreeSet<NodeId>,
     /// Unreachable nodes.
     dead: BTreeSet<NodeId>,
     /// Nodes whose shard is corrupt.
-    rotten: BTreeSet<NodeId>,
+    corrupt_shards: BTreeSet<NodeId>,
 }
 
 fn node(index: u8) -> NodeId {
@@ -54,7 +54,7 @@ impl ShardIo for World {
         if self.dead.contains(&node) {
             return Err(ShardError::Unreachable(node, "dead".into()));
         }
-        if self.rotten.contains(&node) {
+        if self.corrupt_shards.contains(&node) {
             return Err(ShardError::Corrupt(node, shard.id, "rot".into()));
         }
         let payload = &self.payloads[usize::from(shard.id.index)];
@@ -83,14 +83,14 @@ impl SumIo for Relays {
         if self.0.dead.contains(&relay) {
             return Err(ShardError::Unreachable(relay, "dead".into()));
         }
-        let lies = self.0.lie.contains(&relay);
+        let corrupts = self.0.corrupting.contains(&relay);
         let pieces = pieces(self.0.clone(), Arc::new(Processors::new()), terms.to_vec());
-        let spoilt = move |piece: Bytes| {
+        let corrupt = move |piece: Bytes| {
             let mut piece = piece.to_vec();
-            piece[17] ^= u8::from(lies);
+            piece[17] ^= u8::from(corrupts);
             Bytes::from(piece)
         };
-        Ok(pieces.map(move |piece| piece.map(spoilt)).boxed())
+        Ok(pieces.map(move |piece| piece.map(corrupt)).boxed())
     }
 }
 
@@ -113,7 +113,13 @@ impl World {
         let shards = (0..NODES).zip(&payloads).map(shard).collect();
         let shard_len = payloads[0].len() as u64;
         let stripe = StripeRecord { id: info.stripe(), scheme, shard_len, generation: 1, shards };
-        World { payloads, stripe, lie: BTreeSet::new(), dead: BTreeSet::new(), rotten: BTreeSet::new() }
+        World {
+            payloads,
+            stripe,
+            corrupting: BTreeSet::new(),
+            dead: BTreeSet::new(),
+            corrupt_shards: BTreeSet::new(),
+        }
     }
 
     /// An order to rebuild shard 0 in its own region.
@@ -199,9 +205,9 @@ async fn one_shard_crosses_where_five_would() {
 }
 
 #[tokio::test]
-async fn a_relay_that_lies_is_named_and_its_sum_not_used() {
+async fn a_corrupting_relay_is_named_and_its_sum_not_used() {
     let mut world = World::new(PACK);
-    world.lie = (1..=NODES.into()).map(NodeId).collect();
+    world.corrupting = (1..=NODES.into()).map(NodeId).collect();
     let bench = Bench::new(world).await;
     let built = bench.build().await.unwrap();
     assert_eq!((built.liars, built.singly), (vec![bench.relay()], false));
@@ -219,11 +225,11 @@ async fn sources_that_fail_are_worked_around() {
     type Fail = fn(&mut World, NodeId);
     let cases: [Fail; 4] = [
         |world, relay| world.dead = [relay].into(),
-        |world, relay| world.rotten = [relay].into(),
+        |world, relay| world.corrupt_shards = [relay].into(),
         |world, _| world.dead = [node(1), node(2)].into(),
         |world, relay| {
-            world.lie = [relay].into();
-            world.rotten = [node(1)].into();
+            world.corrupting = [relay].into();
+            world.corrupt_shards = [node(1)].into();
         },
     ];
     for (case, fail) in cases.into_iter().enumerate() {
@@ -255,7 +261,7 @@ async fn nothing_is_kept_that_is_not_what_was_recorded() {
 }
 
 #[tokio::test]
-async fn a_build_that_nobody_waits_for_leaves_nothing_behind() {
+async fn a_cancelled_build_leaves_nothing_behind() {
     let bench = Arc::new(Bench::new(World::new(PACK)).await);
     let building = bench.clone();
     let work = task::Owned::spawn(async move { drop(building.build().await) });

@@ -12,15 +12,15 @@ use tokio::sync::mpsc;
 use tonic::{Response, Status, Streaming};
 
 /// The stream of replies that the caller reads.
-pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Progress messages buffered for a slow caller.
 const QUEUED_MAX: usize = 4;
 
 /// Sends progress messages to the caller.
-pub struct Told<T>(mpsc::Sender<Result<T, Status>>);
+pub struct ProgressSender<T>(mpsc::Sender<Result<T, Status>>);
 
-impl<T> Told<T> {
+impl<T> ProgressSender<T> {
     /// Sends a progress message, or drops it if the buffer is full. The final result is never
     /// dropped.
     pub fn progress(&self, message: T) {
@@ -29,15 +29,15 @@ impl<T> Told<T> {
 }
 
 /// Runs `operation` in its own task and streams its progress and result.
-pub fn answers<T, F>(look: impl FnOnce(Told<T>) -> F) -> Answers<T>
+pub fn spawn_stream<T, F>(operation: impl FnOnce(ProgressSender<T>) -> F) -> ReplyStream<T>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, ApiError>> + Send + 'static,
 {
     let (send, receive) = mpsc::channel(QUEUED_MAX);
-    let looking = look(Told(send.clone()));
+    let running = operation(ProgressSender(send.clone()));
     let task = Owned::spawn(async move {
-        let last = looking.await.map_err(Status::from);
+        let last = running.await.map_err(Status::from);
         // Sending fails only if the caller has disconnected.
         let _ = send.send(last).await;
     });
@@ -48,11 +48,11 @@ where
 }
 
 /// Returns the stream of a call forwarded to another node, if it opens in time.
-pub async fn passed_on<T: Send + 'static>(
+pub async fn forward_stream<T: Send + 'static>(
     call: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
-) -> Option<Answers<T>> {
+) -> Option<ReplyStream<T>> {
     match tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS * 2), call).await {
-        Ok(Ok(answers)) => Some(Box::pin(answers.into_inner())),
+        Ok(Ok(replies)) => Some(Box::pin(replies.into_inner())),
         Ok(Err(status)) => {
             tracing::debug!(error = %status, "ask the leader");
             None

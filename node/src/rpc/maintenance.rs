@@ -1,12 +1,12 @@
 //! Calls for maintenance settings (`Upkeep` on the wire) and for the verification records of moved
 //! data.
 
-use super::ask::Told;
-use super::auth::carry_out;
+use super::auth::Gate;
 use super::internal;
+use super::progress::ProgressSender;
 use crate::catalogue::{CatalogueError, View};
-use crate::maintain::Shared;
-use crate::maintain::repair::verify::good_shards;
+use crate::maintain::context::NodeContext;
+use crate::maintain::repair::verify::verify_shards;
 use farshore_core::catalogue::{Command, PackRecord, Subject, Verification};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_proto::status::ApiError;
@@ -14,22 +14,27 @@ use farshore_proto::tls::Caller;
 use farshore_proto::wire;
 
 /// Returns the current maintenance settings.
-pub async fn get(shared: &Shared) -> Result<wire::Upkeep, ApiError> {
-    shared.consensus.read_index().await?;
-    Ok(shared.view().map_err(internal)?.upkeep().map_err(internal)?.into())
+pub async fn get_settings(ctx: &NodeContext) -> Result<wire::Upkeep, ApiError> {
+    ctx.consensus.read_index().await?;
+    Ok(ctx.view().map_err(internal)?.upkeep().map_err(internal)?.into())
 }
 
 /// Replaces all maintenance settings.
-pub async fn set(shared: &Shared, caller: Caller, request: wire::Upkeep) -> Result<wire::Upkeep, ApiError> {
+pub async fn set_settings(
+    ctx: &NodeContext,
+    gate: &Gate,
+    caller: Caller,
+    request: wire::Upkeep,
+) -> Result<wire::Upkeep, ApiError> {
     let command = Command::SetUpkeep { upkeep: request.try_into()? };
-    carry_out(shared, caller, command).await?;
-    get(shared).await
+    gate.submit(ctx, caller, command).await?;
+    get_settings(ctx).await
 }
 
 /// Lists the verification records, and the subjects that still have stripes to verify.
-pub async fn list(shared: &Shared) -> Result<wire::ListVerificationsReply, ApiError> {
-    shared.consensus.read_index().await?;
-    let view = shared.view().map_err(internal)?;
+pub async fn list_verifications(ctx: &NodeContext) -> Result<wire::ListVerificationsReply, ApiError> {
+    ctx.consensus.read_index().await?;
+    let view = ctx.view().map_err(internal)?;
     let (mut records, mut waiting) = (Vec::new(), Vec::new());
     for (number, row) in view.verifications().map_err(internal)? {
         records.push(record(&view, number, &row)?);
@@ -69,13 +74,13 @@ fn record(view: &View, number: u64, row: &Verification) -> Result<wire::Verifica
 }
 
 /// Checks the stripes of a verification record. With `read`, every holder re-reads its shard.
-pub async fn check(
-    shared: &Shared,
+pub async fn check_verification(
+    ctx: &NodeContext,
     request: wire::CheckVerificationRequest,
-    told: Told<wire::CheckVerificationProgress>,
+    sender: ProgressSender<wire::CheckVerificationProgress>,
 ) -> Result<wire::CheckVerificationProgress, ApiError> {
-    shared.consensus.read_index().await?;
-    let view = shared.view().map_err(internal)?;
+    ctx.consensus.read_index().await?;
+    let view = ctx.view().map_err(internal)?;
     let number = request.number;
     let known = view.verifications().map_err(internal)?.into_iter().find(|(known, _)| *known == number);
     let (_, row) = known.ok_or_else(|| ApiError::NotFound(format!("there is no record {number}")))?;
@@ -84,7 +89,7 @@ pub async fn check(
     let (mut after, mut looked) = (None, 0);
     loop {
         // Use a new view for each page, because reading may take long.
-        let view = shared.view().map_err(internal)?;
+        let view = ctx.view().map_err(internal)?;
         let page = view.verified_stripes(number, after, STRIPES_PER_PAGE).map_err(internal)?;
         for (no, stripe) in &page {
             let pack = view.pack(*no).map_err(internal)?.filter(|pack| pack.stripe.id == stripe.stripe);
@@ -93,16 +98,17 @@ pub async fn check(
                 found.gone += 1;
                 continue;
             };
-            match pack.stripe.generation == stripe.generation {
-                true => found.unchanged += 1,
-                false => found.changed += 1,
+            if pack.stripe.generation == stripe.generation {
+                found.unchanged += 1
+            } else {
+                found.changed += 1
             }
-            let good = good(shared, &view, &pack, request.read).await.map_err(internal)?;
+            let good = good(ctx, &view, &pack, request.read).await.map_err(internal)?;
             let spare = good as i32 - pack.stripe.scheme.k() as i32;
             found.good += good;
             found.short += pack.stripe.shards.len() as u64 - good;
             found.weakest = Some(found.weakest.map_or(spare, |weakest| weakest.min(spare)));
-            told.progress(wire::CheckVerificationProgress { looked, total: row.stripes, found: None });
+            sender.progress(wire::CheckVerificationProgress { looked, total: row.stripes, found: None });
         }
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
@@ -116,9 +122,9 @@ const STRIPES_PER_PAGE: usize = 64;
 
 /// Counts the shards that pass verification or, without `read`, that are on nodes neither lost nor
 /// retired.
-async fn good(shared: &Shared, view: &View, pack: &PackRecord, read: bool) -> Result<u64, CatalogueError> {
+async fn good(ctx: &NodeContext, view: &View, pack: &PackRecord, read: bool) -> Result<u64, CatalogueError> {
     if read {
-        return Ok(good_shards(shared, view, pack).await?.count_ones().into());
+        return Ok(verify_shards(ctx, view, pack).await?.count_ones().into());
     }
     let mut good = 0;
     for node in pack.stripe.shards.iter().filter_map(|shard| shard.node) {

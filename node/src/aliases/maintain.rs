@@ -1,1 +1,0 @@
-//! Released names of the maintain modules.

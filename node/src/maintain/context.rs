@@ -1,0 +1,107 @@
+//! The components that nearly every worker and RPC handler needs. State that only some of them use,
+//! such as leases or repair status, is passed to those as a separate handle.
+
+use crate::catalogue::{CatalogueError, View};
+use crate::config::{Seed, Timing};
+use crate::raft::Consensus;
+use crate::store::ShardStore;
+use crate::worker::WorkFailed;
+use farshore_core::catalogue::{Command, Reply};
+use farshore_core::health::NodeHealth;
+use farshore_core::host::Host;
+use farshore_core::id::ClusterId;
+use farshore_core::limits::RECOVERY_REST_MS;
+use farshore_core::peer::ShardIo;
+use farshore_core::topology::{Name, NodeRecord};
+use farshore_proto::peers::Peers;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A node's identity and configuration, and its access to the catalogue, shards and peers.
+pub(crate) struct NodeContext {
+    pub cluster: ClusterId,
+    /// This node's own description. Its state is meaningless: the leader decides that.
+    pub own: NodeRecord,
+    /// The highest feature level that this node supports or is configured to allow.
+    pub level: u32,
+    /// The administrators in this node's configuration.
+    pub admins: Vec<Name>,
+    /// The peer addresses in this node's configuration.
+    pub seeds: Vec<Seed>,
+    pub timing: Timing,
+    pub host: Host,
+    pub consensus: Consensus,
+    /// The shards of this node.
+    pub store: Arc<ShardStore>,
+    pub peers: Arc<Peers>,
+    /// Reads and writes shards on any node.
+    pub shards: Arc<dyn ShardIo>,
+}
+
+impl NodeContext {
+    /// A view of what this replica has applied, which may be stale.
+    pub fn view(&self) -> Result<View, CatalogueError> {
+        self.consensus.catalogue().view()
+    }
+
+    /// A linearizable read: the view includes everything acknowledged before this call.
+    pub async fn confirmed_view(&self) -> Result<View, WorkFailed> {
+        self.consensus.read_index().await?;
+        Ok(self.view()?)
+    }
+
+    /// Proposes a command. A refusal is an error, because workers propose what they just checked.
+    pub async fn propose(&self, command: Command) -> Result<Reply, WorkFailed> {
+        refusal_to_error(self.consensus.propose(command).await?)
+    }
+
+    /// Proposes a command only if this node leads. A leader's own decisions must not be forwarded
+    /// to its successor, which may have newer information.
+    pub async fn propose_leading(&self, command: Command) -> Result<Reply, WorkFailed> {
+        refusal_to_error(self.consensus.propose_leading(command).await?)
+    }
+
+    /// The term in which this node leads, if it does.
+    pub fn leading(&self) -> Option<u64> {
+        let leadership = *self.consensus.leadership().borrow();
+        leadership.own.then_some(leadership.term)
+    }
+
+    /// Whether automatic deletion is paused because the catalogue was recovered recently.
+    pub fn is_deletion_paused(&self) -> bool {
+        self.consensus.was_recovered_within(RECOVERY_REST_MS)
+    }
+
+    /// The period within which every shard is re-read.
+    pub fn scrub_period(&self) -> Result<Duration, CatalogueError> {
+        let every_ms = self.view()?.upkeep()?.scrub_every_ms;
+        Ok(every_ms.map_or(self.timing.scrub_period, Duration::from_millis))
+    }
+}
+
+fn refusal_to_error(reply: Reply) -> Result<Reply, WorkFailed> {
+    match reply {
+        Reply::Refused(refusal) => Err(refusal.into()),
+        reply => Ok(reply),
+    }
+}
+
+/// A handle to the node's table of peers that are slow or have failed recently. It keeps the
+/// table's owner alive and exposes nothing else of it.
+#[derive(Clone)]
+pub(crate) struct PeerHealth(Arc<dyn AsRef<NodeHealth> + Send + Sync>);
+
+impl PeerHealth {
+    pub fn new(owner: Arc<impl AsRef<NodeHealth> + Send + Sync + 'static>) -> Self {
+        PeerHealth(owner)
+    }
+}
+
+impl Deref for PeerHealth {
+    type Target = NodeHealth;
+
+    fn deref(&self) -> &NodeHealth {
+        (*self.0).as_ref()
+    }
+}

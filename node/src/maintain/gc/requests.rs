@@ -1,0 +1,147 @@
+//! Operators' requests for garbage collection: their queue, its fair ordering, and waiting for
+//! results.
+
+use crate::maintain::gc::report::GcReport;
+use crate::worker::WorkFailed;
+use farshore_core::id::RepoId;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+/// The queue of operators' requests for garbage collection. Clones share the queue. The worker runs
+/// the requests, so a caller that disconnects cannot interrupt a compaction.
+#[derive(Clone, Default)]
+pub struct GcRequests {
+    /// Each repository with its progress channel. The last value sent is the final result.
+    queue: Arc<Mutex<VecDeque<Request>>>,
+    wake: Arc<Notify>,
+}
+
+/// The progress so far or the error; `None` until the first scan has finished.
+pub(super) type Progress = Option<Result<GcReport, WorkFailed>>;
+
+type Request = (RepoId, watch::Sender<Progress>);
+
+impl GcRequests {
+    /// Queues a request and waits up to `within` for it to start, and again for it to finish.
+    pub(super) async fn submit(&self, repo: RepoId, within: Duration) -> Progress {
+        let (sender, receiver) = watch::channel(None);
+        self.queue().push_back((repo, sender));
+        self.wake.notify_one();
+        await_result(receiver, within).await
+    }
+
+    /// Returns when a request may have been queued. Cancel-safe.
+    pub(super) async fn arrived(&self) {
+        self.wake.notified().await;
+    }
+
+    /// Drops all queued requests, which fails them.
+    pub(super) fn clear(&self) {
+        self.queue().clear();
+    }
+
+    /// Takes the next request whose caller still waits, round-robin by repository. Returns `None`
+    /// if the background pass is due and has its turn.
+    pub(super) fn next(&self, turns: &mut RoundRobin, is_due: bool) -> Option<Request> {
+        if std::mem::take(&mut turns.pass_is_next) && is_due {
+            return None;
+        }
+        let mut queue = self.queue();
+        queue.retain(|(_, sender)| !sender.is_closed());
+        let turn = |at: &usize| (Some(queue[*at].0) <= turns.last_repo, queue[*at].0);
+        let at = (0..queue.len()).min_by_key(turn)?;
+        let next = queue.remove(at)?;
+        *turns = RoundRobin { last_repo: Some(next.0), pass_is_next: true };
+        Some(next)
+    }
+
+    /// Whether a request is queued.
+    pub fn has_waiting(&self) -> bool {
+        !self.queue().is_empty()
+    }
+
+    fn queue(&self) -> MutexGuard<'_, VecDeque<Request>> {
+        self.queue.lock().expect("lock poisoned")
+    }
+}
+
+/// Round-robin state. It keeps a flood of requests from starving other repositories and the
+/// background pass.
+#[derive(Default)]
+pub(super) struct RoundRobin {
+    /// The repository of the last request.
+    last_repo: Option<RepoId>,
+    /// The last step served a request, so the background pass goes next.
+    pass_is_next: bool,
+}
+
+/// Waits for the final result, or returns the progress so far on timeout. Returns `None` if the
+/// request has not started in time.
+async fn await_result(mut receiver: watch::Receiver<Progress>, within: Duration) -> Progress {
+    if timeout(within, receiver.changed()).await.is_err() {
+        return None;
+    }
+    // The request has started, but its first scan may take minutes.
+    let _ = receiver.wait_for(Option::is_some).await;
+    let is_over = timeout(within, wait_closed(&mut receiver)).await.is_ok();
+    let done = receiver.borrow().clone();
+    done.or_else(|| is_over.then(|| Err(WorkFailed("this node no longer leads".into()))))
+}
+
+async fn wait_closed(receiver: &mut watch::Receiver<Progress>) {
+    while receiver.changed().await.is_ok() {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::Instant;
+
+    /// Compaction can outlast a call's timeout. The operator must get a report, not a timeout, and
+    /// the compaction must continue.
+    #[tokio::test(start_paused = true)]
+    async fn an_operator_is_answered_in_time_and_what_was_begun_goes_on() {
+        let within = Duration::from_secs(3);
+        let some = GcReport { dropped: 2, busy: true, ..GcReport::default() };
+        let (sender, receiver) = watch::channel(None);
+        assert!(
+            await_result(receiver, within).await.is_none() && sender.is_closed(),
+            "others had their turn"
+        );
+        let (sender, receiver) = watch::channel(None);
+        sender.send_replace(None);
+        let long_scan = async {
+            tokio::time::sleep(within * 9).await;
+            sender.send_replace(Some(Ok(some)));
+        };
+        assert_eq!(tokio::join!(await_result(receiver, within), long_scan).0.unwrap().unwrap(), some);
+        let (sender, receiver) = watch::channel(None);
+        sender.send_replace(Some(Ok(some)));
+        sender.send_replace(Some(Ok(GcReport::default())));
+        drop(sender);
+        let asked = Instant::now();
+        assert_eq!(await_result(receiver, within).await.unwrap().unwrap(), GcReport::default());
+        assert!(asked.elapsed() < within, "a final result returns at once");
+        let (sender, receiver) = watch::channel(None);
+        drop(sender);
+        assert!(await_result(receiver, within).await.unwrap().is_err());
+    }
+
+    /// One client that prunes constantly must not block collection and retention for the others.
+    #[test]
+    fn a_flood_of_requests_starves_neither_other_repositories_nor_the_pass() {
+        let (requests, [one, two]) = (GcRequests::default(), [1, 2].map(|n| RepoId([n; 16])));
+        let _waiting = [one, one, one, two].map(|repo| {
+            let (sender, receiver) = watch::channel(None);
+            requests.queue().push_back((repo, sender));
+            receiver
+        });
+        let mut turns = RoundRobin::default();
+        let mut next = |is_due| requests.next(&mut turns, is_due).map(|(repo, _)| repo);
+        assert_eq!([true; 4].map(&mut next), [Some(one), None, Some(two), None]);
+        assert_eq!([false; 3].map(next), [Some(one), Some(one), None], "the pass is paused");
+    }
+}

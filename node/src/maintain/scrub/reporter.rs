@@ -1,0 +1,137 @@
+//! Rechecks suspect shards and reports the bad ones to the catalogue. It also deletes corrupt
+//! shards that the catalogue does not record on this node.
+
+use crate::maintain::context::NodeContext;
+use crate::maintain::scrub::shards::{PAUSE_MIN, find_missing, recorded_at, verify_shard};
+use crate::maintain::scrub::suspects::Reports;
+use crate::store::StoreError;
+use crate::worker::{Pace, WorkFailed, Worker};
+use async_trait::async_trait;
+use farshore_core::catalogue::Command;
+use farshore_core::id::ShardId;
+use farshore_core::mutant::{Mutant, mutant};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Consecutive failed checks before a shard is reported. A transient disk error must not cost good
+/// shards, because a reported shard is deleted.
+const CHECKS: u8 = 3;
+
+const RECHECK_AFTER: Duration = Duration::from_millis(1_500);
+
+/// The worker that rechecks suspects and reports bad shards to the catalogue.
+pub struct SuspectReporter {
+    ctx: Arc<NodeContext>,
+    reports: Arc<Reports>,
+    /// Round-robin cursor, so that an unresolved suspect does not block the others.
+    last: Option<ShardId>,
+    /// For each suspect that failed a check: consecutive failures and the time of the next check.
+    /// Bounded by the number of suspects.
+    failed_checks: BTreeMap<ShardId, (u8, Instant)>,
+    /// The count of dropped suspects when [`find_missing`] last ran here.
+    dropped: u64,
+}
+
+impl SuspectReporter {
+    pub(crate) fn from_parts(ctx: Arc<NodeContext>, reports: Arc<Reports>) -> Self {
+        SuspectReporter { ctx, reports, last: None, failed_checks: BTreeMap::new(), dropped: 0 }
+    }
+
+    /// Deletes a corrupt shard that the catalogue does not record here, which every scrub would
+    /// otherwise find again. A shard that an upload or a rebuild may still record is left alone.
+    async fn delete_unrecorded(&self, shard: ShardId) -> Result<(), WorkFailed> {
+        let ctx = &self.ctx;
+        // The recovered catalogue may be replaced by one that records the shard. The next scrub
+        // retries.
+        if ctx.is_deletion_paused() {
+            return Ok(());
+        }
+        let Some(entry) = ctx.store.entry(shard)?.filter(|entry| entry.bad) else { return Ok(()) };
+        // After a transient disk error the shard reads correctly and is marked good again.
+        if verify_shard(ctx, &self.reports, shard, entry.hash).await? {
+            return Ok(());
+        }
+        let held = ctx.store.hold([shard]).await;
+        // Hold the shard before confirming, as the sweep does, so that one stored again from now on
+        // survives.
+        if !ctx.store.entry(shard)?.is_some_and(|entry| entry.bad) {
+            return Ok(());
+        }
+        let view = ctx.confirmed_view().await?;
+        // An open session may still commit the shard, and the file may become readable again.
+        if view.counts().sessions > 0 {
+            return Ok(());
+        }
+        if let Some(pack) = view.pack_of_stripe(shard.stripe)? {
+            let recorded = recorded_at(&pack, ctx.own.id).any(|(id, _)| id == shard);
+            // A rebuild may be about to record it.
+            if recorded || view.is_under_target(pack.no)? {
+                return Ok(());
+            }
+        }
+        tracing::warn!(%shard, "deleting a corrupt shard that the catalogue does not record on this node");
+        Ok(ctx.store.remove(held).await.failed?)
+    }
+}
+
+#[async_trait]
+impl Worker for SuspectReporter {
+    fn name(&self) -> &'static str {
+        "report"
+    }
+
+    async fn work(&mut self) -> Result<Pace, WorkFailed> {
+        let ctx = &self.ctx;
+        let Some(shard) = self.reports.next(self.last) else {
+            let dropped = self.reports.dropped();
+            if dropped == self.dropped {
+                return Ok(Pace::Idle);
+            }
+            // The queue overflowed, as after a lost disk. Find the dropped suspects again.
+            find_missing(ctx, &self.reports, |_| {}).await?;
+            self.dropped = dropped;
+            return Ok(Pace::Busy);
+        };
+        self.last = Some(shard);
+        if self.failed_checks.get(&shard).is_some_and(|(_, again)| Instant::now() < *again) {
+            let pause = RECHECK_AFTER / u32::try_from(self.reports.len()).unwrap_or(u32::MAX).max(1);
+            return Ok(Pace::Throttled(pause.clamp(PAUSE_MIN, RECHECK_AFTER / 4)));
+        }
+        let pack = ctx.confirmed_view().await?.pack_of_stripe(shard.stripe)?;
+        let recorded = pack.and_then(|pack| {
+            let (_, hash) = recorded_at(&pack, ctx.own.id).find(|(id, _)| *id == shard)?;
+            Some((pack.no, hash))
+        });
+        if recorded.is_none() && !mutant(Mutant::SpoiltStays) {
+            self.delete_unrecorded(shard).await?;
+        }
+        if let Some((pack, hash)) = recorded {
+            match ctx.store.verify(shard, hash).await {
+                // The fault was transient.
+                Ok(()) => {}
+                Err(why @ (StoreError::Missing(_) | StoreError::Corrupt(..))) => {
+                    // If the whole disk has failed, do not report shards one by one.
+                    ctx.store.check_disk().await?;
+                    let (failures, again) = self.failed_checks.entry(shard).or_insert((0, Instant::now()));
+                    (*failures, *again) = (*failures + 1, Instant::now() + RECHECK_AFTER);
+                    if *failures < CHECKS && !mutant(Mutant::GiveUpAtOnce) {
+                        return Ok(Pace::Busy);
+                    }
+                    tracing::warn!(%shard, pack = pack.0, %why, "reporting a bad shard to the catalogue");
+                    ctx.propose(Command::ShardBad { pack, index: shard.index, node: ctx.own.id }).await?;
+                    self.reports.found_bad();
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.failed_checks.remove(&shard);
+        self.reports.settled(shard);
+        Ok(Pace::Busy)
+    }
+
+    async fn wait(&mut self) {
+        self.reports.arrived().await;
+    }
+}

@@ -1,0 +1,64 @@
+//! Summarises how much of this node's data has been scrubbed, from the shard index.
+
+use crate::maintain::context::NodeContext;
+use crate::store::Entry;
+use crate::worker::WorkFailed;
+use farshore_core::catalogue::EXPORT_REPO;
+use farshore_core::limits::PAGE_ROWS_MAX;
+
+/// How much of this node's data has been scrubbed recently.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ScrubStatus {
+    /// Number of stored shards.
+    pub shards: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// Shards fully verified within the scrub period.
+    pub verified: u64,
+    /// Their size in bytes.
+    pub verified_bytes: u64,
+    /// Shards never verified since they were indexed.
+    pub never: u64,
+    /// The oldest verification time of any shard, in Unix milliseconds.
+    pub oldest_ms: Option<u64>,
+    /// Shards known to be corrupt, excluding catalogue exports.
+    pub bad: u64,
+}
+
+impl ScrubStatus {
+    fn note(&mut self, entry: &Entry, since_ms: u64, now_ms: u64) {
+        self.shards += 1;
+        self.bytes += entry.file_len;
+        self.bad += u64::from(entry.bad && entry.repo != EXPORT_REPO);
+        let verified_ms = verified_ms(entry, now_ms);
+        match verified_ms {
+            0 => self.never += 1,
+            at => self.oldest_ms = Some(self.oldest_ms.map_or(at, |oldest| oldest.min(at))),
+        }
+        if verified_ms >= since_ms.max(1) {
+            self.verified += 1;
+            self.verified_bytes += entry.file_len;
+        }
+    }
+}
+
+/// When a shard was last verified. A time in the future comes from a wrong clock and counts as
+/// never.
+pub(super) fn verified_ms(entry: &Entry, now_ms: u64) -> u64 {
+    if entry.last_verified_ms > now_ms { 0 } else { entry.last_verified_ms }
+}
+
+/// Computes the status from the index without reading shards. It therefore survives restarts.
+pub(crate) async fn scrub_status(ctx: &NodeContext) -> Result<ScrubStatus, WorkFailed> {
+    let period_ms = ctx.scrub_period()?.as_millis() as u64;
+    let now_ms = ctx.host.clock.now_ms();
+    let since_ms = now_ms.saturating_sub(period_ms);
+    let (mut status, mut after) = (ScrubStatus::default(), None);
+    loop {
+        let page = ctx.store.list(after, PAGE_ROWS_MAX)?;
+        page.iter().for_each(|(_, entry)| status.note(entry, since_ms, now_ms));
+        let Some((last, _)) = page.last() else { return Ok(status) };
+        after = Some(*last);
+        tokio::task::yield_now().await;
+    }
+}
