@@ -12,7 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "farshore/v1/access.proto",
     ];
     let descriptors = protox::compile(files, ["."])?;
-    // Every call there is, so that none can be added without a rule of who may make it.
+    // List every RPC, so that none can be added without an authorization rule.
     let services = descriptors.file.iter().flat_map(|file| &file.service);
     let routes: Vec<String> = services
         .flat_map(|service| service.method.iter().map(|call| format!("{}/{}", service.name(), call.name())))

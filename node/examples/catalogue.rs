@@ -1,6 +1,6 @@
-//! Measures a synthetic catalogue in the real engine: how it grows, how fast it is asked, also while it is streamed to
-//! another node, and what a garbage collection costs. Commands are applied as a replica applies them, one proposal a
-//! transaction; there is no network and no Raft log.
+//! Benchmarks a synthetic catalogue on the real engine: its growth, its lookup latency (also during
+//! a Raft snapshot transfer) and the cost of garbage collection. Each proposal is applied in one
+//! transaction, as on a replica. There is no network and no Raft log.
 //!
 //! ```text
 //! catalogue build   DIR chunks=1000000 packs=31250 snapshots=200 replaced=20 file=8 cache=64
@@ -9,8 +9,9 @@
 //! catalogue garbage DIR cache=64
 //! ```
 //!
-//! `replaced`: chunks that each snapshot replaces of the one before, in thousandths; `file`: neighbours that are replaced
-//! together; `cache`: MiB. A mode goes on with what the one before it has left.
+//! `replaced` is the share of chunks that each snapshot replaces, in thousandths. `file` is the
+//! number of adjacent chunks that are replaced together. `cache` is in MiB. Each mode continues
+//! from the state that the previous one left.
 #![expect(clippy::disallowed_methods, reason = "this program measures the machine it runs on")]
 
 mod support;
@@ -63,7 +64,7 @@ impl Place {
     }
 }
 
-/// A catalogue and the log index it has come to.
+/// A catalogue and its last applied log index.
 struct Replica {
     catalogue: Catalogue,
     index: u64,
@@ -87,14 +88,14 @@ impl Replica {
         reply
     }
 
-    /// Durable, as an acknowledged command is.
+    /// Applies a command and flushes, as for an acknowledged proposal.
     async fn propose(&mut self, command: Command) -> u64 {
         let reply = self.apply(command);
         self.catalogue.flush().await.expect("flush");
         if let Reply::Changed { count } = reply { u64::from(count) } else { 0 }
     }
 
-    /// Chunk numbers below this are known, or were.
+    /// The number of chunk ordinals assigned so far.
     fn chunks_given(&self) -> u64 {
         self.catalogue.view().expect("view").next_ordinal(REPO).expect("next ordinal").0
     }
@@ -156,7 +157,7 @@ async fn build(place: &Place, args: &Args) {
     println!("disk {:.1} MiB", disk_mib(&place.dir));
 }
 
-/// Takes about `count` ordinals out of a live set, file by file.
+/// Removes about `count` ordinals from a live set, in whole files.
 fn replace(live: &mut RoaringTreemap, count: u64, file: u64, draw: &mut Draw) {
     let mut gone = 0;
     while gone < count && !live.is_empty() {
@@ -182,7 +183,7 @@ async fn lookups(place: &Place) {
     }
 }
 
-/// One lookup as the server does it: a view, and which of the chunks need not be sent.
+/// Times one deduplication lookup, done as the server does it.
 fn ask(catalogue: &Catalogue, given: u64, batch: usize, draw: &mut Draw, latencies: &mut Latencies) {
     let known = |draw: &mut Draw| if draw.below(10) == 0 { 0 } else { given };
     let ids: Vec<_> = (0..batch)
@@ -197,7 +198,7 @@ fn ask(catalogue: &Catalogue, given: u64, batch: usize, draw: &mut Draw, latenci
     assert_eq!(offered.len(), batch);
 }
 
-/// Streams an image into a second store, as to another node, while lookups go on.
+/// Streams a Raft snapshot into a second store while lookups continue.
 async fn image(place: &Place) {
     let replica = place.open().await;
     let given = replica.chunks_given();
@@ -238,7 +239,7 @@ async fn image(place: &Place) {
     std::fs::remove_dir_all(&into).expect("remove the copy");
 }
 
-/// A page, or what the whole must come to.
+/// A page of rows, or the final row count and state hash.
 enum Page {
     Rows(ImagePage),
     End(u64, farshore_node::catalogue::StateHash),
@@ -335,7 +336,8 @@ async fn garbage(place: &Place) {
     assert_eq!(writer.rehash().expect("read all rows"), claimed);
 }
 
-/// What the leader does of one repository, page by page, and the index it looked at.
+/// Plans garbage collection for the repository as the leader does. Also returns the log index of
+/// the scan.
 fn look(catalogue: &Catalogue) -> (GarbagePlan, Totals, u64) {
     let view = catalogue.view().expect("view");
     let of = view.repo_use(REPO).expect("what is needed");

@@ -1,6 +1,7 @@
-//! How much disk a node takes while its catalogue and its shard index churn: backups come and as many go, through the
-//! real Raft log, state machine and engines, with the log cut as a replica cuts it. One cycle is a backup of 64 packs (2 GiB
-//! of data) and everything that forgets an older one; 1,800 of them are what an hour of 1 GiB a second brings.
+//! Measures a node's disk usage under churn, with the real Raft log, state machine and engines.
+//!
+//! Each cycle backs up 64 packs (2 GiB) and deletes an older backup. The log is compacted as on a
+//! replica. 1,800 cycles correspond to an hour at 1 GiB/s.
 //!
 //! ```text
 //! churn DIR cycles=1800 kept=32 snapshot_logs=5000 keep_logs=1000
@@ -91,7 +92,7 @@ impl Node {
         }
     }
 
-    /// Appends, makes durable, applies; and cuts the log when it is time.
+    /// Appends, syncs and applies the commands, and compacts the log when that is due.
     async fn commit(&mut self, commands: Vec<Command>) -> Vec<Reply> {
         let entry = |(index, command): (u64, Command)| Entry {
             log_id: id(index),
@@ -154,10 +155,10 @@ struct Index {
 }
 
 impl Index {
-    /// Each shard is put by a batch of its own; uploads side by side share a flush.
+    /// Writes each shard in its own batch. Concurrent uploads share one flush.
     async fn put(&mut self, cycle: u64) {
         for shard in shards(cycle) {
-            // As long as a real entry: hash, lengths, repository, pack, session, time.
+            // The size of a real entry: hash, lengths, repository, pack, session and time.
             self.kv.write(vec![record::put(1, key(shard), 1, &[9; 120])]).expect("put");
         }
         self.kv.flush().await.expect("flush");

@@ -1,13 +1,13 @@
-//! How a node starts that holds very many shards: makes a store's directory, then opens it with and without an index.
+//! Measures the startup of a node with very many shards, with and without an index.
 //!
 //! ```text
 //! million make DIR shards=1000000
-//! million open DIR          # what the index lacks is taken from the files
+//! million open DIR          # indexes the files that have no entry
 //! million list DIR
 //! ```
 //!
-//! `make` writes files as a store lays them out, without syncs and without an index, so that the first `open` rebuilds
-//! it and the second finds it.
+//! `make` writes shard files without syncs and without an index. The first `open` therefore
+//! rebuilds the index, and the second reuses it.
 #![expect(clippy::disallowed_methods, reason = "this program measures the machine it runs on")]
 
 mod support;
@@ -19,9 +19,9 @@ use std::path::Path;
 use std::sync::Arc;
 use support::*;
 
-/// Bytes of each payload: the least that make a file worth its name.
+/// Payload size. It is tiny because only the number of files matters.
 const PAYLOAD_BYTES: usize = 16;
-/// Threads that make files.
+/// Threads that write files.
 const MAKERS: u64 = 2;
 
 #[tokio::main]

@@ -1,12 +1,12 @@
-//! What it costs to receive shards: many puts at once through the real store, with and without rounds of syncs
-//! (`node/src/disk/sync.rs`), in turns, on the same directory's file system.
+//! Benchmarks concurrent puts into the real store, alternately with and without sync rounds
+//! (`node/src/disk/sync.rs`).
 //!
 //! ```text
 //! puts DIR turns=5 small=3000 large=60
 //! ```
 //!
-//! `turns`: how often each kind is measured; `small` and `large`: shards of 16 KiB and of 8 MiB for each turn. Ratios are
-//! those of the medians. DIR is made, and everything below it removed.
+//! `turns` is the number of repetitions. `small` and `large` are the numbers of 16 KiB and 8 MiB
+//! shards per repetition. Ratios compare medians. DIR is created, and everything in it is deleted.
 #![expect(clippy::disallowed_methods, reason = "this program measures the machine it runs on")]
 
 mod support;
@@ -31,7 +31,7 @@ async fn main() {
         KINDS.into_iter().zip([args.number("small", 3_000), args.number("large", 60)])
     {
         for at_once in AT_ONCE {
-            // One at a time is so much slower that fewer do.
+            // Low concurrency is much slower, so use fewer shards.
             let shards = (shards as usize * at_once.min(8) / 8).max(at_once);
             let (mut rounds, mut single) = (vec![], vec![]);
             for _ in 0..args.number("turns", 5) {
@@ -52,7 +52,7 @@ async fn main() {
     }
 }
 
-/// Shards received in a second, and syncs by the disk for each; the index's own come on top.
+/// Returns shards per second and disk syncs per shard. The index's syncs are not counted.
 async fn turn(dir: &Path, rounds: bool, shards: usize, bytes: usize, at_once: usize) -> (f64, f64) {
     let _ = std::fs::remove_dir_all(dir);
     std::fs::create_dir_all(dir).expect("make the directory");
@@ -60,12 +60,12 @@ async fn turn(dir: &Path, rounds: bool, shards: usize, bytes: usize, at_once: us
     let options = StoreOptions { capacity: u64::MAX, reserve: 0 };
     let host = host(dir, disk.clone());
     let (store, _) = ShardStore::open(&host, CLUSTER, options).await.expect("open the store");
-    // Directories are made and become durable once; that is not what is measured.
+    // Keep the one-time creation of directories out of the measurement.
     for first in 0..=u8::MAX {
         host.disk.write_slot(&format!("shards/{first:02x}/made"), 0, b"x").await.expect("make a directory");
     }
     let made: Vec<_> = (0..shards).map(|number| made_shard(1_000 + number as u64, bytes)).collect();
-    // What others have written is not for us to wait for.
+    // Keep other processes' dirty pages out of the measurement.
     settle(dir);
     let (began, before) = (Instant::now(), disk.syncs());
     let left = Arc::new(std::sync::Mutex::new(made));
@@ -87,7 +87,7 @@ async fn turn(dir: &Path, rounds: bool, shards: usize, bytes: usize, at_once: us
     (shards as f64 / seconds, syncs)
 }
 
-/// Waits for what is on its way to the disk.
+/// Flushes the file system.
 fn settle(dir: &Path) {
     let dir = std::fs::File::open(dir).expect("open the directory");
     rustix::fs::syncfs(dir).expect("sync the file system");

@@ -1,5 +1,6 @@
-//! What an operator may say about one node: as typed in TOML, and checked. Reading files is the caller's affair;
-//! nothing here touches the disk.
+//! A node's configuration: the TOML schema and its validation. The caller reads the files.
+//!
+//! The doc comments of the `Raw*` structs are the source of docs/reference/node-config.md.
 
 use crate::disk::provider::{BucketOptions, BucketUrl};
 use crate::kv::KvCache;
@@ -16,13 +17,13 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A configuration that cannot be used. The message names the key.
+/// An invalid configuration. The message names the key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// Not TOML, a missing key, or a key nobody knows.
+    /// Invalid TOML, a missing key or an unknown key.
     #[error("configuration: {0}")]
     Syntax(String),
-    /// One key's value is wrong.
+    /// A key has an invalid value.
     #[error("configuration key `{key}`: {why}")]
     Value {
         /// Dotted path of the key.
@@ -32,10 +33,10 @@ pub enum ConfigError {
     },
 }
 
-/// Another node and where to find it until the catalogue knows better.
+/// A node to contact until the catalogue provides addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Seed {
-    /// Derived from its key.
+    /// The node's id, derived from its public key.
     pub id: NodeId,
     /// `host:port`.
     pub addr: String,
@@ -44,7 +45,7 @@ pub struct Seed {
 /// PEM files of this node's identity; the caller reads them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CredentialFiles {
-    /// Certificate of the cluster's authority.
+    /// The cluster's CA certificate.
     pub ca: PathBuf,
     /// This node's certificate.
     pub cert: PathBuf,
@@ -52,32 +53,31 @@ pub struct CredentialFiles {
     pub key: PathBuf,
 }
 
-/// How fast the cluster notices and reacts.
+/// Intervals for failure detection and background maintenance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timing {
-    /// A node tells the leader this often that it lives. Default 1 s: cheap, and a third of `suspect_after`.
+    /// Interval between heartbeats to the leader.
     pub heartbeat: Duration,
-    /// Silence after which a node gets no new shards while others can. Default 3 s.
+    /// Time without a heartbeat after which a node gets no new shards while others can take them.
     pub suspect_after: Duration,
-    /// Silence after which a node is called down. Default 8 s: longer than a restart of the process.
+    /// Time without a heartbeat after which a node is marked down.
     pub down_after: Duration,
-    /// How long a down node is expected back before its shards are rebuilt elsewhere. Default 15 min: a reboot or a
-    /// short network fault must not move terabytes.
+    /// How long to wait for a down node before its shards are rebuilt elsewhere.
     pub grace: Duration,
-    /// Every shard is re-read within this time. Default 14 d.
+    /// Every shard is verified within this period.
     pub scrub_period: Duration,
-    /// A session that is not renewed for this long is ended. Default 120 s, see `limits.rs`.
+    /// A session that is not renewed for this long expires.
     pub session_lease: Duration,
-    /// Pause between looks of the repair planner and the sweeper. Default 2 s.
+    /// Interval between passes of the repair planner and the sweeper.
     pub maintain_every: Duration,
-    /// Least pause between looks for garbage. Default 1 min: nothing waits for it.
+    /// Minimum interval between garbage collection passes.
     pub collect_every: Duration,
-    /// Packs of which less than this percentage of chunks is needed are emptied into new ones; 0 for never. Default 60.
+    /// Packs with less than this percentage of live chunks are compacted. 0 disables compaction.
     pub compact_below: u8,
-    /// Shortest time between two exports of the catalogue into the shard stores: what was acknowledged longer ago than
-    /// about this survives the loss of every replica. Default 10 s; 0 s turns exports off.
+    /// Minimum interval between exports of the catalogue to the shard stores. Zero disables
+    /// exports.
     pub export_every: Duration,
-    /// Every row of this node's catalogue is re-read within about this time. Default 1 d.
+    /// Every row of this node's catalogue is verified within about this period.
     pub prove_every: Duration,
 }
 
@@ -99,54 +99,50 @@ impl Default for Timing {
     }
 }
 
-/// A checked configuration.
+/// A validated configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
-    /// Cluster this node belongs to; its certificate must agree.
+    /// The cluster that this node belongs to. Its certificate must match.
     pub cluster: ClusterId,
-    /// What people call the node.
+    /// The node's name for operators.
     pub name: Name,
     /// Its failure domain.
     pub region: Region,
-    /// Finer domain inside the region.
+    /// A smaller failure domain inside the region.
     pub zone: Option<Name>,
     /// `host:port` to listen on; port 0 picks a free one.
     pub listen: String,
-    /// `host:port` under which others reach it; `None` means the address listened on.
+    /// `host:port` at which others reach the node. `None` means the listen address.
     pub advertise: Option<String>,
-    /// Everything the node keeps; the caller opens the disk and the stores below it.
+    /// The directory of all local state. The caller opens the disk and the stores below it.
     pub data_dir: PathBuf,
-    /// Bytes offered for shards; also the node's weight in placement. 0 for a witness, which votes and holds the catalogue
-    /// and nothing else.
+    /// Bytes offered for shards, and the node's placement weight. 0 for a witness.
     pub capacity: u64,
     /// A bucket for the shards; `None` keeps them in the data directory. Its credentials come from the environment.
     pub bucket: Option<BucketOptions>,
-    /// Where the caller finds the PEM files.
+    /// Paths of the PEM files.
     pub credentials: CredentialFiles,
-    /// Nodes to talk to before the catalogue is known.
+    /// Nodes to contact before the catalogue is available.
     pub peers: Vec<Seed>,
-    /// Health, repair, scrub and leases.
+    /// Intervals for failure detection, repair, scrubbing and leases.
     pub timing: Timing,
-    /// Consensus.
+    /// Raft timeouts and log retention.
     pub raft: RaftTuning,
-    /// Feature level beyond which this node is held back; the cluster goes no further than all its nodes can. Default: what
-    /// this program can do.
+    /// The highest feature level that this node advertises, which also caps the cluster's.
     pub feature_level_max: u32,
-    /// Memory of the engines; the caller opens the stores with it.
+    /// Cache sizes, with which the caller opens the stores.
     pub cache: KvCache,
-    /// `host:port` of the HTTP interface, if there is one. On an address of this machine alone it is open to all who are on it;
-    /// elsewhere it takes certificates of the cluster.
+    /// `host:port` of the HTTP interface, if enabled.
     pub http: Option<String>,
-    /// Clients that are administrators from the beginning, and the only ones that this node obeys while it has no catalogue.
-    /// Default: none, and then every client is one until somebody is granted something.
+    /// The initial administrators. This node obeys only them while it has no catalogue.
     pub admins: Vec<Name>,
-    /// First voters of a new cluster. Never typed: the caller passes it to exactly one node on its first start; it is
-    /// ignored once that node has state.
+    /// The initial voters of a new cluster. Not a TOML key: the caller passes it to exactly one
+    /// node on its first start. It is ignored once that node has state.
     pub bootstrap: Option<Vec<Seed>>,
 }
 
 impl Config {
-    /// Reads and checks a configuration.
+    /// Parses and validates a configuration.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let typed: Typed =
             toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().to_string()))?;
@@ -154,7 +150,7 @@ impl Config {
     }
 }
 
-/// The configuration as typed. Optional keys take the defaults documented on the checked types.
+/// The configuration as written, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Typed {
@@ -184,14 +180,12 @@ struct Typed {
     cache: TypedCache,
 }
 
-/// What a node is for.
+/// A node's role.
 #[derive(Deserialize, Clone, Copy, Default)]
 #[serde(rename_all = "kebab-case")]
 enum Role {
-    /// It keeps shards.
     #[default]
     Storage,
-    /// It votes.
     Witness,
 }
 
@@ -442,7 +436,7 @@ fn longer(
     if time > least { Ok(()) } else { Err(value(key, format!("must be longer than `{other}`"))) }
 }
 
-/// Only the form: whether the address can be reached shows when it is used. Others cannot dial port 0.
+/// Checks only the syntax, not reachability. `zero_port` allows port 0, which cannot be dialled.
 fn address(key: &'static str, text: String, zero_port: bool) -> Result<String, ConfigError> {
     let port =
         text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).and_then(|(_, p)| p.parse::<u16>().ok());
@@ -453,7 +447,7 @@ fn address(key: &'static str, text: String, zero_port: bool) -> Result<String, C
     }
 }
 
-/// Whether an address means every interface, which is nothing that others could dial.
+/// Whether this is a wildcard address, which others cannot dial.
 fn is_any(addr: &str) -> bool {
     addr.rsplit_once(':').is_some_and(|(host, _)| matches!(host, "0.0.0.0" | "[::]" | "*"))
 }
@@ -572,7 +566,7 @@ mod tests {
         assert!(wrong("grace = \"20s\"", "down_after = \"2s\"").contains("`timing.down_after`"));
         assert!(wrong("grace = \"20s\"", "session_lease = \"20s\"").contains("`timing.session_lease`"));
         assert!(wrong("grace = \"20s\"", "compact_below = 101").contains("`timing.compact_below`"));
-        // Whoever has to erase something copies all that has any garbage.
+        // 100 is valid: erasing data for good requires compacting every pack that has any garbage.
         assert!(Config::parse(&GOOD.replace("grace = \"20s\"", "compact_below = 100")).is_ok());
         assert!(wrong("name = \"a1\"", "").contains("name"));
     }

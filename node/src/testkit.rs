@@ -1,5 +1,7 @@
-//! Bytes that were written once and must be understood for ever: each format's fixtures lie in a file of the crate's
-//! `fixtures`, one a line, as `NAME = HEX`. A fixture is never written over. `FARSHORE_WRITE_FIXTURES=1` adds those that are absent.
+//! Format fixtures: bytes that an earlier release wrote and that must decode forever.
+//!
+//! Each format has a file in the crate's `fixtures/`, with one `NAME = HEX` per line. A fixture is
+//! never overwritten. `FARSHORE_WRITE_FIXTURES=1` adds the missing ones.
 #![expect(clippy::disallowed_methods, reason = "tests read and add to files of the source tree")]
 
 use farshore_core::id::hex;
@@ -16,7 +18,7 @@ pub(crate) struct Fixtures {
 }
 
 impl Fixtures {
-    /// Those of `fixtures/FORMAT.txt`.
+    /// Loads `fixtures/FORMAT.txt`.
     pub fn of(format: &str) -> Self {
         let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(format!("{format}.txt"));
         let text = std::fs::read_to_string(&path).unwrap_or_default();
@@ -28,15 +30,15 @@ impl Fixtures {
         Fixtures { path, text, kept, asked: BTreeSet::new(), absent: Vec::new() }
     }
 
-    /// The bytes that were kept under this name, which must be those of today: what was written once is written the same
-    /// until its version byte changes. A name that is absent fails the test in the end.
+    /// Returns the stored fixture and asserts that it equals the current encoding, `today`. An
+    /// encoding may change only with its version byte. A missing fixture fails the test in `end`.
     pub fn kept(&mut self, name: &str, today: &[u8]) -> Vec<u8> {
         let kept = self.readable(name, today);
         assert_eq!(hex(&kept), hex(today), "{name}: the bytes of today are others");
         kept
     }
 
-    /// The bytes that were kept under this name, which a writer of today may write otherwise.
+    /// Returns the stored fixture, which may differ from the current encoding.
     pub fn readable(&mut self, name: &str, today: &[u8]) -> Vec<u8> {
         assert!(self.asked.insert(name.into()), "{name} is asked for twice");
         match self.kept.get(name) {
@@ -48,7 +50,7 @@ impl Fixtures {
         }
     }
 
-    /// Every fixture was asked for, and none is absent.
+    /// Asserts that every fixture was used and that none is missing.
     pub fn end(self) {
         let unread: Vec<_> = self.kept.keys().filter(|name| !self.asked.contains(*name)).collect();
         assert!(unread.is_empty(), "nothing reads these fixtures any more: {unread:?}");
@@ -67,7 +69,8 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(digit).collect()
 }
 
-/// The names of an enum's variants, and which a value is of. A variant that is not listed does not compile.
+/// A function that names a value's variant, and the list of all variant names. It fails to compile
+/// if a variant is not listed.
 #[allow(unused_macros, reason = "each crate that keeps fixtures compiles this file")]
 macro_rules! variants {
     ($kind:ident: $($variant:ident),* $(,)?) => {{

@@ -1,5 +1,5 @@
-//! A gRPC channel to one address: lazily connected, reconnecting by itself, every connection over the Net seam and
-//! our own TLS. Callers set a deadline on each call; this file only bounds the connecting.
+//! gRPC channels over the `Net` trait and the cluster's TLS. A channel connects lazily and
+//! reconnects automatically. Only connecting has a timeout here; callers set each call's deadline.
 
 use crate::exec::Scoped;
 use crate::tls::{Expect, Tls};
@@ -32,20 +32,21 @@ use tonic_health::pb::health_client::HealthClient;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// A line to one address; what is called on it is part of the trace of whoever calls.
+/// A channel to one address. Its calls propagate the caller's trace context.
 pub type Channel = InterceptedService<tonic::transport::Channel, Traced>;
 
-/// Which node is at the other end of a channel, by its certificate; `None` until one has answered.
+/// The node at the other end of a channel, by its certificate. `None` until it has connected.
 pub type Answering = Arc<Mutex<Option<NodeId>>>;
 
-/// A channel to `addr` (`host:port`) that accepts nobody but `expect` there. Connects at the first call and again
-/// after a break; a call made while that fails ends with an error instead of waiting. Belongs to the task scope it is
-/// made in.
+/// Creates a channel to `addr` (`host:port`) that accepts only the peer `expect`.
+///
+/// It connects at the first call and again after a disconnect. If connecting fails, the call fails
+/// instead of waiting. The channel belongs to the task scope that creates it.
 pub fn connect(net: Arc<dyn Net>, tls: Arc<Tls>, addr: String, expect: Expect) -> Channel {
     connect_noting(net, tls, addr, expect, Answering::default())
 }
 
-/// The same, and notes who answers.
+/// Like [`connect`], and records the peer's id in `answering`.
 pub fn connect_noting(
     net: Arc<dyn Net>,
     tls: Arc<Tls>,
@@ -63,7 +64,7 @@ pub fn connect_noting(
             Ok::<_, BoxError>(TokioIo::new(stream))
         }
     });
-    // Who answers is settled by the certificate; the name in the URI is never resolved.
+    // The certificate identifies the peer. The name in the URI is never resolved.
     let channel = Endpoint::from_static("http://node.farshore")
         .executor(Scoped)
         .http2_keep_alive_interval(Duration::from_millis(KEEPALIVE_INTERVAL_MS))
@@ -75,9 +76,8 @@ pub fn connect_noting(
     InterceptedService::new(channel, Traced)
 }
 
-/// Dials and shakes hands. Errors keep their type: `status` looks for a [`TlsError`] in them.
-///
-/// [`TlsError`]: crate::tls::TlsError
+/// Dials and performs the TLS handshake. Errors keep their type, because `status` looks for a
+/// [`TlsError`](crate::tls::TlsError) in them.
 async fn open(
     net: Arc<dyn Net>,
     tls: Arc<Tls>,
@@ -88,8 +88,10 @@ async fn open(
     Ok(tls.connect(stream, expect).await?)
 }
 
-/// Tries within a deadline. A channel's attempt stands still once the call that wanted it has given up, and goes on with
-/// the next call, which may come much later; an error of the old attempt says nothing about now, so it begins again.
+/// Runs a connection attempt with a timeout, and restarts it if its failure is stale.
+///
+/// A channel stops polling an attempt when its call is cancelled, and resumes it with the next
+/// call, possibly much later. The old attempt's error then says nothing about the present.
 async fn awaited<T, F>(limit: Duration, attempt: impl Fn() -> F) -> Result<T, BoxError>
 where
     F: Future<Output = Result<T, BoxError>>,
@@ -104,42 +106,42 @@ where
             )
             .into()),
         };
-        // An attempt that somebody waits for ends at its deadline, not an eighth later.
+        // An attempt that is polled continuously ends at its deadline, not an eighth later.
         if result.is_ok() || began.elapsed() <= limit + limit / 8 {
             return result;
         }
     }
 }
 
-// Requests have no limit on this side: tonic would cut the call off like a broken line, which invites retries, while
-// the server's refusal says what is wrong.
+// Clients do not limit the request size. tonic would fail the call like a broken connection, which
+// invites retries, whereas the server's refusal names the problem.
 
-/// Calls to the catalogue; answers have our message limit.
+/// A client for the catalogue service, with our response size limit.
 pub fn catalogue(channel: Channel) -> CatalogueClient<Channel> {
     CatalogueClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Calls to a node's shards; answers have our message limit.
+/// A client for the shard service, with our response size limit.
 pub fn shards(channel: Channel) -> ShardsClient<Channel> {
     ShardsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Calls between nodes; answers have our message limit.
+/// A client for the Raft service, with our response size limit.
 pub fn raft(channel: Channel) -> RaftClient<Channel> {
     RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Calls of operators; answers have our message limit.
+/// A client for the admin service, with our response size limit.
 pub fn admin(channel: Channel) -> AdminClient<Channel> {
     AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Calls about clients and their grants; answers have our message limit.
+/// A client for the access control service, with our response size limit.
 pub fn access(channel: Channel) -> AccessClient<Channel> {
     AccessClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Asks the standard health service whether a node takes part.
+/// Asks the standard gRPC health service whether the node is serving.
 pub async fn is_serving(channel: Channel) -> Result<bool, String> {
     let request = HealthCheckRequest::default();
     let reply =
@@ -147,7 +149,7 @@ pub async fn is_serving(channel: Channel) -> Result<bool, String> {
     Ok(reply.into_inner().status() == ServingStatus::Serving)
 }
 
-/// Calls to a node under recovery; answers have our message limit.
+/// A client for the recovery service, with our response size limit.
 pub fn recovery(channel: Channel) -> RecoveryClient<Channel> {
     RecoveryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
@@ -180,7 +182,7 @@ mod tests {
             tries.set(tries.get() + 1);
             if tries.get() == 1 { std::future::pending().await } else { Ok(tries.get()) }
         }));
-        // Whoever wanted it gives up at once; the next call comes long after.
+        // The first call is cancelled at once, and the next comes much later.
         assert!(matches!(result.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Pending));
         tokio::time::sleep(LIMIT * 2).await;
         assert_eq!(result.await.unwrap(), 2);

@@ -1,10 +1,10 @@
-//! Hyper's tasks belong to the scope of the node or client that talks: one executor for both directions. It never
-//! starts a task of its own.
+//! The executor for hyper's tasks, on both client and server. It keeps them in the task scope of
+//! the node or client that owns the connection.
 
 use farshore_core::host::task;
 use std::future::Future;
 
-/// Spawns through the task seam, so that a simulated crash also ends connection and stream tasks.
+/// Spawns through `host::task`, so that a simulated crash also ends connection and stream tasks.
 #[derive(Clone, Copy, Debug)]
 pub struct Scoped;
 

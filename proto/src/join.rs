@@ -1,12 +1,13 @@
-//! How a newcomer gets its certificate: from whoever holds the authority's key, over a line that nobody else can listen to, for a code that
-//! works once.
+//! The join protocol: a new node or client exchanges a one-time code for a certificate from the
+//! holder of the CA key.
 //!
-//! The code names an address, a hash of the authority's certificate and a secret. The newcomer first takes the certificate and compares it
-//! with the hash; only then it speaks, over TLS to a server that the authority has signed. Its private key never leaves its machine.
+//! The code contains an address, a hash of the CA certificate and a secret. The joiner receives the
+//! CA certificate and checks it against the hash. Only then does it send the secret, over TLS, to a
+//! server that this CA has signed. Its private key never leaves its machine.
 //!
 //! ```text
-//! server: length 4 | certificates of the authority, PEM     then both: TLS 1.3
-//! newcomer: length 4 | TOML request     server: length 4 | TOML answer
+//! server: length 4 | CA certificates, PEM     then both: TLS 1.3
+//! joiner: length 4 | TOML request             server: length 4 | TOML answer
 //! ```
 
 use crate::pki::{Authority, NewKey, PkiError, Validity};
@@ -20,25 +21,25 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// What the server's certificate is made for.
+/// The DNS name in the server's certificate.
 const HOST: &str = "join.farshore";
-/// Longest message either side takes.
+/// Maximum message size in either direction.
 const MESSAGE_BYTES_MAX: u32 = 256 << 10;
-/// Whoever is not done by then is cut off.
+/// Timeout for the whole exchange.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What an operator hands to a newcomer. Whoever has it can join, once.
+/// A one-time code that lets its holder join the cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinCode {
-    /// `host:port` to ask.
+    /// `host:port` of the inviter.
     pub addr: String,
-    /// Of the authority's certificate.
+    /// Hash of the CA certificate.
     fingerprint: [u8; 16],
     secret: [u8; 16],
 }
 
 impl JoinCode {
-    /// A new one.
+    /// Generates a code with a random secret.
     pub fn new(addr: String, ca_pem: &str, entropy: &dyn Entropy) -> Self {
         JoinCode { addr, fingerprint: fingerprint(ca_pem), secret: random(entropy) }
     }
@@ -59,7 +60,7 @@ impl fmt::Debug for JoinCode {
     }
 }
 
-/// Text that is no code.
+/// The text is not a valid join code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is no join code: `farshore cluster invite` prints one, HOST:PORT/ and 64 digits")]
 pub struct BadCode;
@@ -80,30 +81,30 @@ impl FromStr for JoinCode {
     }
 }
 
-/// Why nobody joined.
+/// Why a join failed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The other side is not who the code names.
+    /// The server's CA does not match the code.
     #[error("whoever answers is not the cluster that the code was made for; ask for a new code")]
     Stranger,
-    /// The code was used, is over, or was mistyped.
+    /// The code is used, expired or mistyped.
     #[error("refused: {0}")]
     Refused(String),
-    /// TLS.
+    /// The TLS handshake failed.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Certificates.
+    /// A key or certificate could not be created.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The line.
+    /// The connection failed.
     #[error("the connection broke: {0}")]
     Io(#[from] std::io::Error),
-    /// Something else than this protocol.
+    /// The peer sent a malformed message.
     #[error("the answer is not understood: {0}")]
     Odd(String),
 }
 
-/// Whom a code lets in.
+/// The identity that a code grants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Guest {
     /// A node.
@@ -112,24 +113,24 @@ pub enum Guest {
     Client(Name),
 }
 
-/// What a newcomer gets.
+/// The credentials that a joiner receives.
 #[derive(Clone, Debug)]
 pub struct Joined {
-    /// Its cluster.
+    /// The cluster that it joined.
     pub cluster: ClusterId,
-    /// Who it is now.
+    /// Its new identity.
     pub who: Caller,
-    /// The authority's certificates.
+    /// The CA certificates.
     pub ca_pem: String,
-    /// Its own.
+    /// Its certificate.
     pub cert_pem: String,
-    /// Its key, which nobody else has seen.
+    /// Its private key, which never left this machine.
     pub key_pem: String,
-    /// What the inviter has to say besides, such as a configuration.
+    /// Additional data from the inviter, such as a configuration.
     pub extra: String,
 }
 
-/// What the newcomer says.
+/// The joiner's request.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct Request {
@@ -137,7 +138,7 @@ pub struct Request {
     public_key: String,
 }
 
-/// What it hears.
+/// The inviter's answer.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default)]
@@ -148,7 +149,8 @@ pub struct Answer {
     extra: String,
 }
 
-/// Lets one connection try. True if somebody has joined: the code is used up then.
+/// Serves one join attempt. On success, returns the new member's identity; the caller must not
+/// accept the code again.
 pub async fn admit(
     mut stream: Box<dyn ByteStream>,
     authority: &Authority,
@@ -163,7 +165,7 @@ pub async fn admit(
         let mut stream = accept_guest(&cert_pem, &key_pem, stream).await?;
         let request: Request = read(&receive(&mut stream).await?)?;
         let secret: Option<[u8; 16]> = unhex(&request.secret);
-        // Hashes are compared, so that how long it takes says nothing of the secret.
+        // Compare hashes, so that timing reveals nothing about the secret.
         let same = secret.is_some_and(|secret| hash_parts(&[&secret]) == hash_parts(&[&code.secret]));
         let Some(public) = hex_bytes(&request.public_key).filter(|_| same) else {
             let refused = "this code is not the one that is waited for".to_owned();
@@ -181,13 +183,12 @@ pub async fn admit(
         stream.shutdown().await?;
         Ok(who)
     };
-    // Silence is no guess.
+    // A timeout does not count as a wrong guess.
     let late = |_| Err(JoinError::Io(std::io::ErrorKind::TimedOut.into()));
     tokio::time::timeout(PATIENCE, all).await.unwrap_or_else(late)
 }
 
-/// Joins with a code.
-/// The key is a new one, unless the newcomer has one.
+/// Joins with a code. Generates a key unless `key` is given.
 pub async fn join(
     mut stream: Box<dyn ByteStream>,
     code: &JoinCode,

@@ -1,6 +1,7 @@
-//! Everything of Farshore that crosses the wire: generated messages, conversions to core types, TLS, channels.
+//! Farshore's wire protocol: generated messages, conversions to core types, TLS and channels.
 //!
-//! Read downwards: a module uses only those below it. Nothing here decides anything about backups or placement.
+//! Modules are listed top-down: each uses only those below it. This crate makes no decisions about
+//! backups or placement.
 
 pub mod shard_client;
 
@@ -30,10 +31,10 @@ pub mod trace;
 
 mod exec;
 
-/// Every call of every service, as `Service/Call`, from the same descriptors as [`wire`].
+/// Every RPC as `Service/Method`, from the same descriptors as [`wire`].
 pub const ROUTES: &[&str] = include!(concat!(env!("OUT_DIR"), "/routes.rs"));
 
-/// The descriptors themselves, encoded.
+/// The encoded protobuf file descriptors.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/farshore.binpb"));
 
 /// Generated from `farshore/v1/*.proto`.

@@ -1,6 +1,8 @@
-//! What stands between strangers and the connections of a node. Those who still have to show a certificate share little room,
-//! and the one who has taken longest makes way for the next; whoever has shown a wrong one again and again is not listened to
-//! for a while; and nobody with a right one gets all connections, nor do a few together.
+//! Admission control for a node's incoming connections.
+//!
+//! - Concurrent handshakes are limited. When the limit is reached, the oldest is evicted.
+//! - Under load, a host that repeatedly presented a bad certificate is ignored for a while.
+//! - Neither one authenticated caller nor a few together can take all connections.
 
 use crate::tls::{Caller, TlsError};
 use farshore_core::limits::{
@@ -15,26 +17,26 @@ use tokio::time::Instant;
 
 pub(crate) struct Lobby {
     slots: Arc<Semaphore>,
-    /// Most connections of one caller.
+    /// Maximum connections per caller.
     each: usize,
     guests: Mutex<Guests>,
 }
 
 #[derive(Default)]
 struct Guests {
-    /// Who is shaking hands, in the order of coming; what is dropped here ends there.
+    /// Handshakes in progress, in arrival order. Dropping a sender aborts its handshake.
     shaking: BTreeMap<u64, oneshot::Sender<()>>,
     next: u64,
-    /// Connections by who has them, in the order of coming; what is dropped here ends there.
+    /// Open connections by caller, in arrival order. Dropping a sender closes its connection.
     inside: BTreeMap<Caller, BTreeMap<u64, oneshot::Sender<()>>>,
-    /// Wrong certificates by the host that they came from, and since when they are counted.
+    /// For each host that presented bad certificates: when counting began, and the count.
     strangers: BTreeMap<String, (Instant, u32)>,
-    /// Refused connections since the last line in the log.
+    /// When a refusal was last logged. `unlogged` counts the refusals since.
     logged: Option<Instant>,
     unlogged: u64,
 }
 
-/// Anyone can make us refuse; nobody shall fill the log with it.
+/// Rate limit for logging refusals, which any peer can provoke.
 const REFUSALS_LOG_PAUSE: Duration = Duration::from_secs(10);
 
 impl Lobby {
@@ -46,12 +48,12 @@ impl Lobby {
         self.guests.lock().expect("no holder of this lock panics")
     }
 
-    /// Lets somebody show who they are. Nothing if their host has shown too much that was wrong.
+    /// Admits a connection to the handshake. Returns `None` if its host is temporarily blocked.
     pub(crate) fn knock(self: &Arc<Self>, from: &str) -> Option<Knock> {
         let mut guests = self.guests();
         let pause = Duration::from_millis(STRANGER_PAUSE_MS);
         guests.strangers.retain(|_, (since, _)| since.elapsed() < pause);
-        // Others may come from there as well, so it matters only while there is little room.
+        // Legitimate callers may share the host, so block it only under load.
         let crowded = guests.shaking.len() >= HANDSHAKES_MAX / 2;
         let tries = guests.strangers.get(host_of(from)).map_or(0, |(_, tries)| *tries);
         if crowded && tries >= STRANGER_TRIES_MAX {
@@ -66,7 +68,7 @@ impl Lobby {
         Some(Knock { lobby: self.clone(), number, pushed })
     }
 
-    /// A connection for somebody who is known by now, if there is one for them.
+    /// Grants a connection slot to an authenticated caller, if the limits allow.
     pub(crate) fn enter(self: &Arc<Self>, who: &Caller) -> Result<Seat, TlsError> {
         let mut guests = self.guests();
         let mine = guests.inside.get(who).map_or(0, BTreeMap::len);
@@ -87,16 +89,17 @@ impl Lobby {
         Ok(Seat { lobby: self.clone(), who: who.clone(), number, pushed, window, _slot: slot })
     }
 
-    /// Ends when nobody is connected any more.
+    /// Resolves once all connections have closed.
     pub(crate) async fn empty(&self) {
-        // It is never closed.
+        // The semaphore is never closed.
         let _ = self.slots.acquire_many(CONNECTIONS_MAX as u32).await;
     }
 
     pub(crate) fn refuse(&self, from: &str, why: &TlsError) {
         tracing::debug!(%from, error = %why, "connection refused");
         let mut guests = self.guests();
-        // Lines break and slow machines are slow; only a wrong certificate is somebody's doing.
+        // Broken connections and timeouts can be accidents. Only a bad certificate counts against a
+        // host.
         if matches!(why, TlsError::Stranger(_) | TlsError::Identity(_)) {
             let host = host_of(from).to_string();
             if guests.strangers.len() < STRANGER_HOSTS_MAX || guests.strangers.contains_key(&host) {
@@ -113,15 +116,16 @@ impl Lobby {
 }
 
 impl Guests {
-    /// Ends the latest connection of the client that has most, for one that has `mine`. Else a customer with a few certificates
-    /// keeps out everybody, and also whoever would revoke them.
+    /// Evicts the newest connection of the client with the most, in favour of a client that has
+    /// `mine`. Otherwise a tenant with a few certificates could lock everyone out, including the
+    /// administrator who would revoke them.
     fn make_room(&mut self, mine: usize) -> bool {
         let clients = self.inside.iter_mut().filter(|(who, _)| matches!(who, Caller::Client(_)));
         let Some((_, most)) = clients.max_by_key(|(_, open)| open.len()) else { return false };
         most.len() > mine + 1 && most.pop_last().is_some()
     }
 
-    /// How much the latest connection, which is that of `who`, may send before it is read.
+    /// The HTTP/2 flow control window for the newest connection, which belongs to `who`.
     fn window(&self, who: &Caller) -> u32 {
         let is_client = |who: &Caller| matches!(who, Caller::Client(_));
         if !is_client(who) {
@@ -137,7 +141,7 @@ fn host_of(from: &str) -> &str {
     from.rsplit_once(':').map_or(from, |(host, _)| host)
 }
 
-/// Somebody's time to show who they are.
+/// A slot for one handshake in progress.
 pub(crate) struct Knock {
     lobby: Arc<Lobby>,
     number: u64,
@@ -145,7 +149,7 @@ pub(crate) struct Knock {
 }
 
 impl Knock {
-    /// Ends when others need the room.
+    /// Resolves when the handshake is evicted.
     pub(crate) async fn pushed_out(&mut self) {
         let _ = (&mut self.pushed).await;
     }
@@ -157,19 +161,19 @@ impl Drop for Knock {
     }
 }
 
-/// One connection of one caller.
+/// A slot for one authenticated connection.
 pub(crate) struct Seat {
     lobby: Arc<Lobby>,
     who: Caller,
     number: u64,
     pushed: oneshot::Receiver<()>,
-    /// Bytes that it may send before they are read.
+    /// Its HTTP/2 flow control window in bytes.
     pub(crate) window: u32,
     _slot: OwnedSemaphorePermit,
 }
 
 impl Seat {
-    /// Ends when others need the room.
+    /// Resolves when the connection is evicted.
     pub(crate) async fn pushed_out(&mut self) {
         let _ = (&mut self.pushed).await;
     }
@@ -239,7 +243,7 @@ mod tests {
         assert!(lobby.guests().inside.is_empty());
     }
 
-    /// A few certificates of one customer had all places of a node, and nobody could come in to revoke them.
+    /// A tenant's few certificates must not lock out the administrator who would revoke them.
     #[tokio::test]
     async fn whoever_has_most_connections_makes_way_for_one_with_few() {
         let (lobby, client) = (Lobby::new(CONNECTIONS_MAX), |no: usize| Caller::Client(format!("c{no}")));
@@ -250,7 +254,7 @@ mod tests {
         seats.last_mut().unwrap().pushed_out().await;
     }
 
-    /// Regression: 144 of 200 restores were kept from the one node that they could not do without.
+    /// Hundreds of restores that share a certificate may all depend on the same node.
     #[test]
     fn a_fleet_may_restore_with_one_credential() {
         let (lobby, fleet) = (Lobby::new(CONNECTIONS_PER_CALLER_MAX), Caller::Client("restore".into()));

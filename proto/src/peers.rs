@@ -1,5 +1,5 @@
-//! The nodes we can talk to: an address book, and one channel per node that everybody shares. Knows nothing of
-//! states or regions; whoever reads the topology keeps the book up to date.
+//! An address book of nodes, with one shared channel per node. It knows nothing of node states or
+//! regions; the code that reads the topology keeps it up to date.
 
 use crate::channel::Channel;
 use crate::channel::connect;
@@ -22,12 +22,12 @@ struct Entry {
 }
 
 impl Peers {
-    /// An empty book.
+    /// Creates an empty address book.
     pub fn new(net: Arc<dyn Net>, tls: Arc<Tls>) -> Self {
         Peers { net, tls, book: Mutex::default() }
     }
 
-    /// Notes where a node listens. A changed address drops the old channel; calls already on it run on.
+    /// Sets a node's address. A new address drops the old channel, but calls in flight continue.
     pub fn set(&self, node: NodeId, addr: &str) {
         let mut book = self.book();
         if book.get(&node).is_none_or(|entry| entry.addr != addr) {
@@ -40,7 +40,7 @@ impl Peers {
         self.book().remove(&node);
     }
 
-    /// The channel to a node, made at the first call. `None` if its address is unknown.
+    /// The channel to a node, created on first use. `None` if its address is unknown.
     pub fn channel(&self, node: NodeId) -> Option<Channel> {
         let mut book = self.book();
         let entry = book.get_mut(&node)?;

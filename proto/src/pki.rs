@@ -1,5 +1,5 @@
-//! The cluster's certificate authority: makes keys and signs certificates. It never stores them and never listens;
-//! whoever calls it decides where the files go.
+//! The cluster's certificate authority (CA): generates keys and signs certificates. It does no I/O;
+//! the caller stores the results.
 
 use crate::tls::{Caller, any_node_name, identity_uri, node_name};
 use farshore_core::id::{ClusterId, NodeId};
@@ -13,49 +13,49 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::time::Duration;
 
-/// From when to when a certificate is valid, in Unix milliseconds; cut to whole seconds.
+/// A certificate's validity period in Unix milliseconds. It is truncated to whole seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Validity {
-    /// First moment.
+    /// Start of the period.
     pub not_before_ms: u64,
-    /// Last moment.
+    /// End of the period, inclusive.
     pub not_after_ms: u64,
 }
 
 const DAY_MS: u64 = 86_400_000;
 
 impl Validity {
-    /// From a day before `now_ms`, since clocks differ, to `days` after it.
+    /// From a day before `now_ms`, to allow for clock skew, until `days` after it.
     pub fn days(now_ms: u64, days: u64) -> Self {
         Validity {
             not_before_ms: now_ms.saturating_sub(DAY_MS),
             not_after_ms: now_ms.saturating_add(days.saturating_mul(DAY_MS)),
         }
     }
-    /// From a day before `now_ms` to ten years after it: the usual life of a cluster's certificates.
+    /// From a day before `now_ms` until ten years after it: the default certificate lifetime.
     pub fn ten_years(now_ms: u64) -> Self {
         Validity::days(now_ms, 3_653)
     }
 }
 
-/// The last second that X.509 can write, in the year 9999.
+/// The last second that X.509 can represent, in the year 9999.
 const NOT_AFTER_MS_MAX: u64 = 253_402_300_799_000;
 
-/// Why no certificate came about.
+/// Why a certificate could not be issued.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PkiError {
-    /// The authority's files cannot be used.
+    /// The CA's certificate or key is unusable.
     #[error("authority is not usable: {0}")]
     Authority(String),
-    /// The certificate could not be made.
+    /// Generating a key or signing failed.
     #[error("issue certificate: {0}")]
     Issue(String),
 }
 
-/// A certificate and its key, both new.
+/// A newly issued certificate and its key.
 #[derive(Clone)]
 pub struct Issued {
-    /// Whose it is.
+    /// The certificate's holder.
     pub who: Caller,
     /// The certificate.
     pub cert_pem: String,
@@ -63,7 +63,7 @@ pub struct Issued {
     pub key_pem: String,
 }
 
-/// A node's certificate and key, both new.
+/// A node's newly issued certificate and its key.
 #[derive(Clone)]
 pub struct IssuedNode {
     /// Derived from the new key.
@@ -74,19 +74,19 @@ pub struct IssuedNode {
     pub key_pem: String,
 }
 
-/// A key pair whose private half stays where it was made.
+/// A key pair whose private key stays on the machine that generated it.
 pub struct NewKey(KeyPair);
 
 impl NewKey {
-    /// A new one.
+    /// Generates a key pair.
     pub fn make() -> Result<Self, PkiError> {
         new_key().map(NewKey)
     }
-    /// One that was made before.
+    /// Loads a key pair from PEM.
     pub fn load(pem: &str) -> Result<Self, PkiError> {
         KeyPair::from_pem(pem).map(NewKey).map_err(issue)
     }
-    /// What goes to the authority.
+    /// The public key, to be sent to the CA.
     pub fn public(&self) -> &[u8] {
         self.0.der_bytes()
     }
@@ -105,7 +105,7 @@ pub fn public_key_of(cert_pem: &str) -> Result<Vec<u8>, PkiError> {
     info.last_chunk::<POINT_BYTES>().map(|point| point.to_vec()).ok_or_else(|| bad(&"its key is too short"))
 }
 
-/// A public key that somebody has sent.
+/// A public key received from a joiner.
 struct Sent(Vec<u8>);
 
 impl PublicKeyData for Sent {
@@ -117,7 +117,7 @@ impl PublicKeyData for Sent {
     }
 }
 
-/// Length of a P-256 point, written whole.
+/// Length of an uncompressed P-256 point.
 const POINT_BYTES: usize = 65;
 
 fn sent(public: Vec<u8>) -> Result<Sent, PkiError> {
@@ -127,7 +127,7 @@ fn sent(public: Vec<u8>) -> Result<Sent, PkiError> {
     }
 }
 
-/// The authority of one cluster.
+/// The CA of one cluster.
 pub struct Authority {
     cluster: ClusterId,
     cert_pem: String,
@@ -135,7 +135,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes a new authority with a new key.
+    /// Creates a CA with a new key.
     pub fn create(cluster: ClusterId, validity: Validity) -> Result<Self, PkiError> {
         let key = new_key()?;
         let mut params = authority_params(cluster)?;
@@ -144,8 +144,9 @@ impl Authority {
         Ok(Authority { cluster, cert_pem, issuer: Issuer::new(params, key) })
     }
 
-    /// Takes an authority from what [`Authority::ca_cert_pem`] and [`Authority::ca_key_pem`] gave. Several certificates may
-    /// stand one after another while an authority is replaced; the one of this key signs.
+    /// Loads a CA from the output of [`Authority::ca_cert_pem`] and [`Authority::ca_key_pem`].
+    /// During CA rotation the PEM may hold several certificates; the one that matches the key
+    /// signs.
     pub fn load(ca_cert_pem: &str, ca_key_pem: &str) -> Result<Self, PkiError> {
         let bad = |what: &str, e: &dyn std::fmt::Display| PkiError::Authority(format!("{what}: {e}"));
         let key = KeyPair::from_pem(ca_key_pem).map_err(|e| bad("key", &e))?;
@@ -157,25 +158,26 @@ impl Authority {
         let own = own.ok_or_else(|| bad("certificate", &"there is none of this key"))?;
         let cluster =
             own.valid_uri_names().find_map(cluster_of).ok_or_else(|| bad("certificate", &NO_CLUSTER))?;
-        // The distinguished name follows from the cluster, so that the issuer can be put together again.
+        // The distinguished name is derived from the cluster id, so the issuer can be
+        // reconstructed.
         let issuer = Issuer::new(authority_params(cluster)?, key);
         Ok(Authority { cluster, cert_pem: ca_cert_pem.into(), issuer })
     }
 
-    /// Cluster it signs for.
+    /// The cluster that it signs for.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
-    /// What everybody in the cluster trusts.
+    /// The CA certificates that all members trust.
     pub fn ca_cert_pem(&self) -> &str {
         &self.cert_pem
     }
-    /// The secret that makes members.
+    /// The CA's private key. Its holder can add members to the cluster.
     pub fn ca_key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// Makes a key and a certificate for a new node; its id follows from the key.
+    /// Generates a key and a certificate for a new node. The node id is derived from the key.
     pub fn issue_node(&self, validity: Validity) -> Result<IssuedNode, PkiError> {
         let key = new_key()?;
         let (id, cert_pem) = self.sign_node(&key, validity)?;
@@ -189,13 +191,13 @@ impl Authority {
         Ok((id, self.sign(key, &Caller::Node(id), &names, &uses, validity)?))
     }
 
-    /// A certificate for a node that has made its key itself, or needs another one for the key it has.
+    /// Signs a certificate for a node's existing public key, on joining or renewal.
     pub fn certify_node(&self, public: Vec<u8>, validity: Validity) -> Result<(Caller, String), PkiError> {
         let (id, cert_pem) = self.sign_node(&sent(public)?, validity)?;
         Ok((Caller::Node(id), cert_pem))
     }
 
-    /// The same for a client.
+    /// Signs a certificate for a client's existing public key.
     pub fn certify_client(
         &self,
         name: &Name,
@@ -208,7 +210,7 @@ impl Authority {
         Ok((who, cert_pem))
     }
 
-    /// A certificate and its key for a server of this DNS name, which is no member.
+    /// Issues a certificate and key for a server with this DNS name. It grants no membership.
     pub(crate) fn issue_host(&self, name: &str, validity: Validity) -> Result<(String, String), PkiError> {
         let key = new_key()?;
         let mut params = CertificateParams::default();
@@ -219,7 +221,7 @@ impl Authority {
         Ok((params.signed_by(&key, &self.issuer).map_err(issue)?.pem(), key.serialize_pem()))
     }
 
-    /// Makes a key and a certificate for a client of this name.
+    /// Generates a key and a certificate for a client with this name.
     pub fn issue_client(&self, name: &Name, validity: Validity) -> Result<Issued, PkiError> {
         let key = new_key()?;
         let who = Caller::Client(name.to_string());
@@ -277,7 +279,7 @@ fn authority_params(cluster: ClusterId) -> Result<CertificateParams, PkiError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(&format!("farshore cluster {cluster}"));
     params.subject_alt_names = vec![SanType::URI(ia5(&format!("farshore://{cluster}/ca"))?)];
-    // It signs members only, never another authority.
+    // Path length 0: it cannot sign intermediate CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)

@@ -1,5 +1,5 @@
-//! A client's profile: everything needed to find and trust one cluster, as one TOML text. Whoever calls reads and
-//! writes the file.
+//! A client profile: the TOML text that a client needs to find and trust one cluster. The caller
+//! reads and writes the file.
 
 use crate::tls::Credentials;
 use farshore_core::id::ClusterId;
@@ -7,22 +7,22 @@ use farshore_core::limits::{ENDPOINTS_MAX, PROFILE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A checked profile.
+/// A validated profile.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Profile {
-    /// Cluster it leads to.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// `host:port` of nodes to try first, at least one; the rest is learnt from the topology.
+    /// `host:port` of at least one node to try first. The topology supplies the others.
     pub endpoints: Vec<String>,
-    /// Certificate of the cluster's authority, PEM.
+    /// The cluster's CA certificate, PEM.
     pub ca_cert: String,
-    /// Own certificate, PEM.
+    /// The client's certificate, PEM.
     pub cert: String,
-    /// Own private key, PEM.
+    /// The client's private key, PEM.
     pub key: String,
 }
 
-/// Keys do not belong into logs.
+/// Omits the key, so that it cannot end up in logs.
 impl fmt::Debug for Profile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Profile")
@@ -32,23 +32,23 @@ impl fmt::Debug for Profile {
     }
 }
 
-/// Why a text is no profile.
+/// Why a profile is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
-    /// Not TOML, a key is missing, or the text was cut off.
+    /// Invalid TOML, a missing key or truncated text.
     #[error("profile is not readable: {0}")]
     Syntax(String),
-    /// A value cannot be right.
+    /// A key has an invalid value.
     #[error("profile: {key} {why}")]
     Value {
-        /// Which key.
+        /// The name of the key.
         key: &'static str,
         /// What is wrong with it.
         why: String,
     },
 }
 
-/// A profile as typed. What else stands in it is of a later release.
+/// A profile as written. Unknown keys are ignored, because a later release may add some.
 #[derive(Serialize, Deserialize)]
 struct Text {
     cluster: String,
@@ -59,13 +59,14 @@ struct Text {
 }
 
 impl Profile {
-    /// Reads and checks a profile. That key and certificates work together shows when they are used.
+    /// Parses and validates a profile. Whether the key matches the certificate is checked on use.
     pub fn parse(text: &str) -> Result<Profile, ProfileError> {
         let value = |key, why: String| ProfileError::Value { key, why };
         if text.len() > PROFILE_BYTES_MAX {
             return Err(ProfileError::Syntax(format!("it is longer than {PROFILE_BYTES_MAX} bytes")));
         }
-        // The parser's own error shows the offending line, which may be the key: only its message is passed on.
+        // The parser's full error quotes the offending line, which may be the key. Pass on only the
+        // message.
         let text: Text = toml::from_str(text).map_err(|e| ProfileError::Syntax(e.message().into()))?;
         let cluster = text.cluster.parse().map_err(|e| value("cluster", format!("is {e}")))?;
         if text.endpoints.is_empty() || text.endpoints.len() > ENDPOINTS_MAX {
@@ -81,7 +82,7 @@ impl Profile {
         Ok(Profile { cluster, endpoints, ca_cert, cert, key })
     }
 
-    /// Writes it so that [`Profile::parse`] gives the same back, but for endpoints that are too many.
+    /// Serializes the profile for [`Profile::parse`]. Endpoints beyond the limit are dropped.
     pub fn to_toml(&self) -> String {
         let text = Text {
             cluster: self.cluster.to_string(),
@@ -93,7 +94,7 @@ impl Profile {
         toml::to_string_pretty(&text).expect("a table of strings can always be written")
     }
 
-    /// What TLS needs of it.
+    /// The profile's TLS credentials.
     pub fn credentials(&self) -> Credentials {
         Credentials {
             cluster: self.cluster,
@@ -104,7 +105,7 @@ impl Profile {
     }
 }
 
-/// Whether a text can be dialled: a host name, an IPv4 address or a bracketed IPv6 address, and a port above 0.
+/// Whether `addr` is a host name, an IPv4 address or a bracketed IPv6 address, with a nonzero port.
 pub fn is_host_port(addr: &str) -> bool {
     let Some((host, port)) = addr.rsplit_once(':') else { return false };
     let port_ok = port.bytes().all(|b| b.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|p| p > 0);
@@ -118,7 +119,7 @@ pub fn is_host_port(addr: &str) -> bool {
     port_ok && host_ok
 }
 
-/// A PEM block that was cut off lacks its end line.
+/// Detects a truncated PEM block by its missing end line.
 fn check_pem(key: &'static str, pem: &str, label: &str) -> Result<(), ProfileError> {
     let whole =
         pem.contains(&format!("-----BEGIN {label}-----")) && pem.contains(&format!("-----END {label}-----"));
@@ -157,7 +158,7 @@ mod tests {
         assert_eq!(Profile::parse(&profile.to_toml()), Ok(profile));
     }
 
-    /// In a cluster of more nodes than that, whoever was invited got a profile that no command read.
+    /// A profile from a cluster with more nodes than the limit must still parse.
     #[test]
     fn a_profile_names_no_more_nodes_than_it_may() {
         let endpoints = (0..=ENDPOINTS_MAX).map(|node| format!("node-{node}.example:7400")).collect();

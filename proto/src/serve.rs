@@ -1,7 +1,9 @@
-//! A node's gRPC listener: accepts, shakes hands, tells every request who calls, and keeps each misfortune inside its
-//! connection. It knows no service; `routes` brings those.
+//! A node's gRPC listener. It accepts connections, performs the TLS handshake, attaches the
+//! caller's identity to each request, and confines failures to their connection. The caller
+//! supplies the services.
 //!
-//! The accept loop is our own so that every task stays in the node's scope and every bound has a name.
+//! The accept loop is our own, so that every task stays in the node's scope and every limit is
+//! explicit.
 
 use crate::exec::Scoped;
 use crate::lobby::{Knock, Lobby};
@@ -33,21 +35,22 @@ use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 use tower::ServiceExt;
 use tracing::Instrument;
 
-/// Who sent this request, known by certificate. `None` only if the request did not come through [`serve`].
+/// The request's authenticated sender. `None` only if the request did not come through [`serve`].
 pub fn caller<T>(request: &tonic::Request<T>) -> Option<&Caller> {
     request.extensions().get()
 }
 
-/// What was called, as in [`crate::ROUTES`]. `None` only if the request did not come through [`serve`].
+/// The RPC's name, as in [`crate::ROUTES`]. `None` only if the request did not come through
+/// [`serve`].
 pub fn route<T>(request: &tonic::Request<T>) -> Option<&str> {
     request.extensions().get::<http::Uri>()?.path().strip_prefix("/farshore.v1.")
 }
 
-/// What every request is told before a service sees it.
+/// Annotates requests before they reach a service.
 pub(crate) struct Serving;
 
 impl Serving {
-    /// Who calls, and what.
+    /// Attaches the caller and the route to a request.
     pub(crate) fn mark<B>(request: &mut http::Request<B>, caller: &Caller) {
         request.extensions_mut().insert(caller.clone());
         let route = request.uri().clone();
@@ -55,8 +58,8 @@ impl Serving {
     }
 }
 
-/// Serves until `stop` ends; then accepts nothing more, lets running calls end for a moment, and cuts what is left.
-/// Dropping the future cuts everything at once.
+/// Serves until `stop` resolves. Then it stops accepting, gives running calls a short grace period
+/// and aborts the rest. Dropping the future aborts everything at once.
 pub async fn serve(
     mut listener: Box<dyn Listener>,
     tls: Arc<Tls>,
@@ -75,12 +78,12 @@ pub async fn serve(
         };
         let (stream, from) = next;
         let Some(knock) = lobby.knock(&from) else { continue };
-        // Not owned by this future but bound to it: the task ends when `open` is dropped.
+        // The task is detached, but ends when `open` is dropped.
         drop(task::spawn(connection(shared.clone(), stream, from, knock, stopping.clone())));
     }
     drop(listener);
     drop(open);
-    // Every connection ends by itself within the same time, so waiting longer would be useless.
+    // Each connection applies the same timeout, so waiting longer would gain nothing.
     let _ = tokio::time::timeout(Duration::from_millis(SERVE_STOP_MS), lobby.empty()).await;
 }
 
@@ -90,13 +93,13 @@ struct Shared {
     lobby: Arc<Lobby>,
 }
 
-/// The next connection and where it comes from, whatever happens before it.
+/// Accepts the next connection and returns it with the peer's address. Retries on errors.
 pub(crate) async fn next_connection(listener: &mut dyn Listener) -> (Box<dyn ByteStream>, String) {
     loop {
         match listener.accept().await {
             Ok(next) => return next,
             Err(e) => {
-                // Out of descriptors, or the caller has hung up already: neither lasts.
+                // Out of file descriptors, or the peer has already closed. Both are transient.
                 tracing::warn!(error = %e, "accept connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -158,14 +161,14 @@ async fn connection(
     }
 }
 
-/// For a connection that may send `window` bytes before they are read.
+/// HTTP/2 settings for a connection whose flow control window is `window` bytes.
 fn http(window: u32) -> http2::Builder<Scoped> {
-    // An upload that waits for its turn leaves room to those that are being read.
+    // A stream gets only a share, so that a waiting upload does not block the active ones.
     let of_a_stream = window / (CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES);
     let mut builder = http2::Builder::new(Scoped);
     builder
         .timer(TokioTimer::new())
-        // The date would come from the system clock behind the seam's back.
+        // The Date header would read the system clock and bypass the host's.
         .auto_date_header(false)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(of_a_stream)
@@ -210,12 +213,12 @@ pub fn access<T: Access>(service: Arc<T>) -> AccessServer<T> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// The standard service that says whether a node is ready.
+/// The standard gRPC health service.
 pub fn health<T: Health>(service: Arc<T>) -> HealthServer<T> {
     HealthServer::from_arc(service)
 }
 
-/// The standard service that describes all others, so that tools such as `grpcurl` need no files of ours.
+/// The standard gRPC reflection service, so that tools such as `grpcurl` need no `.proto` files.
 pub fn reflection() -> ServerReflectionServer<impl ServerReflection> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(crate::DESCRIPTORS)

@@ -1,4 +1,5 @@
-//! Whole calls over real TLS and HTTP/2 in memory: callers, garbage, limits, stopping, coming back.
+//! Tests of calls over real TLS and HTTP/2 in memory: identities, malformed input, limits, shutdown
+//! and reconnection.
 
 use crate::channel::Channel;
 use crate::channel::{Answering, connect, connect_noting, shards};
@@ -40,7 +41,7 @@ async fn every_request_says_who_calls() {
     let callers = store.callers.lock().unwrap().clone();
     assert_eq!(callers, [Some(Caller::Node(other_id)), Some(Caller::Client("laptop".into()))]);
 
-    // So does every answer.
+    // The client also learns which node answered.
     let (net, tls, answering) = (world.net.clone(), world.client("laptop"), Answering::default());
     call(&connect_noting(net, tls, ADDR.into(), Expect::AnyNode, answering.clone())).await.unwrap();
     assert_eq!(*answering.lock().unwrap(), Some(id));
@@ -63,7 +64,7 @@ async fn wrong_credentials_are_told_from_broken_lines() {
     assert!(matches!(gone, Err(ApiError::Unreachable(_))), "{gone:?}");
 }
 
-/// Says something and waits until the other side hangs up.
+/// Sends bytes and waits until the peer closes the connection.
 async fn poke(mut stream: Box<dyn ByteStream>, bytes: &[u8]) {
     let _ = stream.write_all(bytes).await;
     let _ = stream.flush().await;
@@ -112,7 +113,7 @@ async fn an_oversized_message_is_refused_with_a_typed_error() {
     call(&channel).await.unwrap();
 }
 
-/// A whole fleet begins at two in the morning, and most of it waits for its turn.
+/// When a whole fleet starts at once, most uploads wait. Flow control must bound their buffers.
 #[tokio::test]
 async fn a_client_among_many_sends_little_that_nobody_reads() {
     let world = World::new(1);
@@ -130,7 +131,7 @@ async fn a_client_among_many_sends_little_that_nobody_reads() {
         PutRequest { part: Some(put_request::Part::Frame(vec![0; FRAME_BYTES].into())) }
     });
     let mut last = shards(fleet[63].clone());
-    // Time enough for many times what it may send.
+    // Long enough to send the window many times over.
     let others = async {
         for _ in 0..500 {
             call(&fleet[0]).await.unwrap();

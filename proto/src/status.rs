@@ -1,5 +1,5 @@
-//! Errors on the wire: one enum, carried as a gRPC status with a machine-readable trailer. A status without the
-//! trailer comes from the transport or from tonic itself, never from our handlers.
+//! Errors on the wire: one enum, carried as a gRPC status with a machine-readable trailer. A status
+//! without the trailer comes from the transport or from tonic, never from our handlers.
 
 use crate::tls::TlsError;
 use crate::wire::ErrorDetail;
@@ -15,55 +15,55 @@ use tonic::{Code, Status};
 /// Trailer that holds an encoded `ErrorDetail`.
 pub const ERROR_TRAILER: &str = "farshore-error-bin";
 
-/// Metadata of a request for whatever the asked replica knows, confirmed by nobody.
+/// The request header that allows a stale read from the local replica, without leader confirmation.
 const STALE_HEADER: &str = "farshore-stale";
 
-/// A request for that.
+/// Builds a request that allows a stale read.
 pub fn as_found<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert(STALE_HEADER, MetadataValue::from_static("1"));
     request
 }
 
-/// Whether a request is content with that.
+/// Whether a request allows a stale read.
 pub fn takes_stale<T>(request: &tonic::Request<T>) -> bool {
     request.metadata().contains_key(STALE_HEADER)
 }
 
-/// Why a call failed, as callers can act on it.
+/// Why a call failed, in categories that callers can act on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
-    /// What was asked for is not there.
+    /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// What was to be made is there already, and differs.
+    /// The item to create already exists with different contents.
     #[error("{0}")]
     Exists(String),
-    /// The session is unknown or has ended: open a new one and send again what is missing.
+    /// The session is unknown or has ended. Open a new one and resend the missing data.
     #[error("{0}")]
     NoSession(String),
-    /// These chunks must be sent again. The list may be cut short.
+    /// These chunks must be sent again. The list may be truncated.
     #[error("{} or more chunks of the snapshot are gone and must be sent again", .0.len())]
     ChunksGone(Vec<Ordinal>),
-    /// Too few shards are held for the policy's floor.
+    /// Too few shards are stored to meet the policy's write floor.
     #[error("{0}")]
     BelowFloor(String),
     /// No leader with a majority was found in time.
     #[error("{0}")]
     NoQuorum(String),
-    /// The caller may not do this.
+    /// The caller lacks permission.
     #[error("{0}")]
     Denied(String),
     /// A retention lock forbids it.
     #[error("{0}")]
     Locked(String),
-    /// The request itself is wrong, too large or unknown to this node.
+    /// The request is malformed, too large or unknown to this node.
     #[error("{0}")]
     Invalid(String),
     /// The stripe is at this generation, not at the expected one.
     #[error("the stripe has moved on to generation {0}")]
     Stale(u64),
-    /// The caller's replica belongs to an era of the catalogue that has ended; this is the present one.
+    /// The caller's replica is from an earlier era (recovery epoch). The value is the current era.
     #[error("the catalogue was recovered without the caller's replica and is in era {0} now")]
     LeftBehind(u32),
     /// Try again after a pause.
@@ -72,22 +72,22 @@ pub enum ApiError {
     /// The node does not hold the shard.
     #[error("{0}")]
     Missing(String),
-    /// Stored bytes are not what was written.
+    /// Stored data is corrupt.
     #[error("{0}")]
     Corrupt(String),
-    /// No room left.
+    /// The node has no free space.
     #[error("{0}")]
     Full(String),
-    /// No connection, or it broke, or the deadline passed.
+    /// The connection failed or the deadline passed.
     #[error("{0}")]
     Unreachable(String),
-    /// The node itself is broken.
+    /// An internal error on the node.
     #[error("{0}")]
     Internal(String),
 }
 
 impl ApiError {
-    /// Whether to ask again, and where.
+    /// Whether and where to retry.
     pub fn retry(&self) -> Retry {
         use ApiError::*;
         match self {
@@ -100,7 +100,7 @@ impl ApiError {
         }
     }
 
-    /// Stable word in the trailer and in JSON; never renamed.
+    /// The stable error code used in the trailer and in JSON.
     pub fn word(&self) -> &'static str {
         use ApiError::*;
         match self {
@@ -124,7 +124,7 @@ impl ApiError {
         }
     }
 
-    /// Reads any status, ours or the transport's.
+    /// Converts a status from our handlers or from the transport.
     pub fn from_status(status: Status) -> Self {
         let detail = detail_of(&status).and_then(|detail| from_detail(&detail, status.message()));
         detail.or_else(|| stranger(&status)).unwrap_or_else(|| from_code(status.code(), &full_text(&status)))
@@ -149,7 +149,7 @@ impl ApiError {
     fn detail(&self) -> ErrorDetail {
         let mut detail = ErrorDetail { code: self.word().into(), ..Default::default() };
         match self {
-            // Trailers have a size limit; what is left out is found by the next attempt.
+            // Trailers have a size limit. The next attempt reports the remaining ordinals.
             ApiError::ChunksGone(gone) => {
                 detail.ordinals = gone.iter().take(ERROR_ORDINALS_MAX).map(|o| o.0).collect();
             }
@@ -202,13 +202,14 @@ impl From<Refusal> for ApiError {
             Refusal::ChunksGone(gone) => ApiError::ChunksGone(gone),
             Refusal::BelowFloor(..) => ApiError::BelowFloor(text),
             Refusal::Stale(generation) => ApiError::Stale(generation),
-            // The node sweeps, or is emptied, by itself; then the same call succeeds.
+            // These conditions clear by themselves, for example by a sweep or a drain. A retry then
+            // succeeds.
             Refusal::StillCondemned | Refusal::NotEmpty(_) | Refusal::JobRuns(..) => ApiError::TooBusy(text),
         }
     }
 }
 
-/// A header list has a limit, so a long message is cut at a character's edge.
+/// Truncates a message at a character boundary to fit the header size limit.
 fn cut(mut text: String) -> String {
     if text.len() > ERROR_TEXT_BYTES_MAX {
         let end = (0..=ERROR_TEXT_BYTES_MAX).rev().find(|&i| text.is_char_boundary(i)).unwrap_or(0);
@@ -222,7 +223,7 @@ fn detail_of(status: &Status) -> Option<ErrorDetail> {
     ErrorDetail::decode(bytes).ok()
 }
 
-/// `None` for a word from a newer version: the gRPC code must do then.
+/// Returns `None` for an error code from a newer release. The gRPC code is used instead.
 fn from_detail(detail: &ErrorDetail, message: &str) -> Option<ApiError> {
     let text = message.to_string();
     Some(match detail.code.as_str() {
@@ -247,7 +248,7 @@ fn from_detail(detail: &ErrorDetail, message: &str) -> Option<ApiError> {
     })
 }
 
-/// A certificate that one side does not accept.
+/// Maps a certificate that either side rejected to [`ApiError::Denied`].
 fn stranger(status: &Status) -> Option<ApiError> {
     let refused = causes(status).find_map(|cause| match cause.downcast_ref() {
         Some(TlsError::Stranger(_)) => Some(cause.to_string()),
@@ -256,7 +257,7 @@ fn stranger(status: &Status) -> Option<ApiError> {
     Some(ApiError::Denied(refused))
 }
 
-/// The transport's own message says little ("transport error"); its innermost cause says what happened.
+/// The innermost cause of a status. The transport's own message is only "transport error".
 fn full_text(status: &Status) -> String {
     match causes(status).last() {
         Some(cause) => cause.to_string(),
@@ -273,8 +274,8 @@ fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
     })
 }
 
-/// What a status without our trailer means. Tonic says "out of range" of a message above the size limit, and reports
-/// a broken connection under several codes, "internal" among them.
+/// Interprets a status without our trailer. tonic reports an oversized message as "out of range",
+/// and a broken connection under several codes, including "internal".
 fn from_code(code: Code, text: &str) -> ApiError {
     let text = text.to_string();
     match code {
@@ -284,7 +285,7 @@ fn from_code(code: Code, text: &str) -> ApiError {
         Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted | Code::FailedPrecondition => {
             ApiError::Invalid(text)
         }
-        // It serves its shards alone for a while, or is of another release.
+        // The node temporarily serves only shards, or runs another release.
         Code::Unimplemented => ApiError::Unreachable("this node does not answer such calls now".into()),
         Code::Ok
         | Code::Aborted
@@ -349,7 +350,8 @@ mod tests {
     #[test]
     fn a_status_without_trailer_is_read_by_its_code() {
         let read = |code| ApiError::from_status(Status::new(code, "x"));
-        // Unimplemented: a node that learns its replica anew serves shards alone; its clients gave up.
+        // Unimplemented must be retried elsewhere: a node that resyncs its replica serves only
+        // shards.
         for code in [
             Code::Unavailable,
             Code::DeadlineExceeded,

@@ -1,4 +1,5 @@
-//! For tests only: a network in memory, a cluster's worth of identities, and a shard service that can lie.
+//! Test support: an in-memory network, cluster identities, and a shard service with fault
+//! injection.
 #![expect(clippy::disallowed_methods, reason = "tests own their tasks")]
 
 use crate::pki::{Authority, Validity};
@@ -71,7 +72,7 @@ impl WallClock for FixedClock {
     }
 }
 
-/// One cluster's authority and a network to meet in.
+/// A cluster's CA and an in-memory network.
 pub(crate) struct World {
     pub authority: Authority,
     pub net: Arc<MemoryNet>,
@@ -103,7 +104,7 @@ impl World {
         };
         Arc::new(Tls::new(&credentials, Arc::new(FixedClock(now_ms))).unwrap())
     }
-    /// Starts a shard service; it stops when the handle is dropped or told to.
+    /// Starts a shard service. It stops when the handle is dropped or signalled.
     pub(crate) async fn serve(&self, addr: &str, tls: Arc<Tls>, service: Arc<Store>) -> Served {
         let listener = self.net.listen(addr).await.unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
@@ -125,19 +126,19 @@ pub(crate) enum Mood {
     Honest,
     /// One bit of the first block sent is wrong.
     FlippedBit,
-    /// The sums are those of the flipped payload, so that blocks and sums agree.
+    /// The checksums are those of the corrupted payload, so they match the blocks.
     WrongSums,
-    /// The first frame of blocks is sent for ever.
+    /// The first frame of blocks repeats forever.
     Endless,
     /// Everything but the last block.
     Short,
-    /// Sums come last.
+    /// The checksums come last.
     Unordered,
-    /// A receipt for something else.
+    /// The receipt has the wrong hash.
     WrongReceipt,
     /// Uploads are never read.
     Deaf,
-    /// This error.
+    /// Every call fails with this error.
     Fails(ApiError),
 }
 
@@ -173,7 +174,7 @@ impl Shards for Store {
     type SumStream = BoxStream<'static, Result<SumReply, Status>>;
     type BuildStream = BoxStream<'static, Result<BuildReply, Status>>;
 
-    /// The shards of the terms are all here, and are joined with their factors.
+    /// Computes the linear combination from local shards only.
     async fn sum(&self, request: Request<SumRequest>) -> Result<Response<Self::SumStream>, Status> {
         let mood = self.enter(&request)?;
         let terms = crate::convert::build::terms(request.into_inner().terms)?;
@@ -192,7 +193,7 @@ impl Shards for Store {
         Ok(Response::new(stream::iter(pieces).boxed()))
     }
 
-    /// Of an older release.
+    /// Behaves like an older release.
     async fn build(&self, _: Request<BuildRequest>) -> Result<Response<Self::BuildStream>, Status> {
         Err(Status::unimplemented("what is that?"))
     }

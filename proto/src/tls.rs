@@ -1,8 +1,9 @@
-//! Mutual TLS between everybody, and who the other side is. There is no plaintext mode, not even in the simulator.
+//! Mutual TLS and peer identification. There is no plaintext mode, not even in the simulator.
 //!
-//! TLS 1.3 with ring, HTTP/2 only, certificates of the cluster's own authority on both sides, calendar time from the
-//! clock seam. Sessions are never resumed: every connection proves both identities anew. This file never opens a
-//! connection; it wraps streams that others opened. Names in certificates: docs/format.md, "Wire".
+//! Connections use TLS 1.3 with ring, and both sides present a certificate from the cluster's CA.
+//! The time comes from the host's wall clock. Sessions are never resumed, so every connection
+//! authenticates both sides. This module only wraps streams that the caller has opened. The names
+//! in certificates are specified in docs/reference/format/wire.md.
 
 use farshore_core::host::{ByteStream, WallClock};
 use farshore_core::id::{ClusterId, NodeId};
@@ -19,20 +20,20 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// What a node or a client needs to prove itself and to recognise its cluster.
+/// What a node or client needs to authenticate itself and its peers.
 #[derive(Clone)]
 pub struct Credentials {
     /// Cluster that both sides must belong to.
     pub cluster: ClusterId,
-    /// The cluster authority's certificate; several may stand one after another while an authority is replaced.
+    /// The CA certificate. During CA rotation there may be several.
     pub ca_pem: String,
-    /// Own certificate.
+    /// The holder's certificate.
     pub cert_pem: String,
     /// Its private key, PKCS#8.
     pub key_pem: String,
 }
 
-/// Keys do not belong into logs.
+/// Omits the key, so that it cannot end up in logs.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials").field("cluster", &self.cluster).finish_non_exhaustive()
@@ -42,26 +43,26 @@ impl fmt::Debug for Credentials {
 /// Why TLS could not be set up, or a peer was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
-    /// Own certificate, key or authority cannot be used.
+    /// Our own certificate, key or CA certificate is unusable.
     #[error("credentials are not usable: {0}")]
     Credentials(String),
-    /// Either side does not accept the other's certificate: another authority, or not valid now.
+    /// One side rejected the other's certificate: it has another CA or is not currently valid.
     #[error("not accepted: {0}")]
     Stranger(String),
     /// The handshake failed: not TLS, another node than expected, or the connection broke.
     #[error("TLS handshake failed: {0}")]
     Handshake(String),
-    /// The certificate is genuine but does not say who its holder is, or is not who was expected.
+    /// The certificate is validly signed, but its identity is malformed or is not the expected one.
     #[error("certificate refused: {0}")]
     Identity(String),
 }
 
-/// Who holds a certificate of this cluster.
+/// The identity in a certificate of this cluster.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Caller {
-    /// A node; the id is proven to belong to its key.
+    /// A node. The id has been verified against its key.
     Node(NodeId),
-    /// A client, by the name the authority gave it.
+    /// A client, by the name in its certificate.
     Client(String),
 }
 
@@ -74,12 +75,12 @@ impl fmt::Display for Caller {
     }
 }
 
-/// Who must answer when we dial.
+/// The peer that an outgoing connection accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expect {
-    /// Whichever node of the cluster has the address.
+    /// Any node of the cluster.
     AnyNode,
-    /// The same, unless it is this one.
+    /// Any node of the cluster except this one.
     AnyNodeBut(NodeId),
     /// This node and no other.
     Node(NodeId),
@@ -95,7 +96,7 @@ pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
     format!("{node}.{cluster}.farshore")
 }
 
-/// URI name that says who holds a certificate.
+/// The URI name that identifies a certificate's holder.
 #[doc(hidden)]
 pub fn identity_uri(cluster: ClusterId, who: &Caller) -> String {
     match who {
@@ -104,18 +105,18 @@ pub fn identity_uri(cluster: ClusterId, who: &Caller) -> String {
     }
 }
 
-/// Lets foreign clients in this process, such as that of a bucket, use the same cryptography as we do. They ask for the
-/// process's default, which may be set once; a second call changes nothing.
+/// Installs ring as the process's default rustls provider, for other TLS clients such as the bucket
+/// client. Idempotent.
 pub fn share_cryptography() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// Both directions' configuration of one process.
+/// The client and server TLS configuration of one process.
 pub struct Tls {
     cluster: ClusterId,
     own: Caller,
     clock: Arc<dyn WallClock>,
-    /// Each connection takes its own clone, so that new ones can take their place without touching open connections.
+    /// Each connection clones these, so that renewal does not affect open connections.
     configs: RwLock<Configs>,
 }
 
@@ -127,13 +128,13 @@ struct Configs {
 }
 
 impl Tls {
-    /// Checks the credentials and prepares both directions.
+    /// Validates the credentials and builds the client and server configurations.
     pub fn new(credentials: &Credentials, clock: Arc<dyn WallClock>) -> Result<Tls, TlsError> {
         let (own, configs) = Self::prepare(credentials, clock.clone())?;
         Ok(Tls { cluster: credentials.cluster, own, clock, configs: RwLock::new(configs) })
     }
 
-    /// Takes up new certificates of the same holder. Connections that are open go on with the old ones.
+    /// Switches to renewed certificates of the same holder. Open connections keep the old ones.
     pub fn renew(&self, credentials: &Credentials) -> Result<(), TlsError> {
         let (own, configs) = Self::prepare(credentials, self.clock.clone())?;
         if own != self.own || credentials.cluster != self.cluster {
@@ -146,7 +147,7 @@ impl Tls {
         Ok(())
     }
 
-    /// For how many whole days the certificate in use is good still.
+    /// Whole days until the current certificate expires; 0 if it is not valid.
     pub fn days_left(&self) -> u64 {
         days_left(&self.configs().shown, self.clock.now_ms()).ok().flatten().unwrap_or(0)
     }
@@ -170,7 +171,7 @@ impl Tls {
         let connector = client_config(&provider, &time, &roots, chain.clone(), key.clone_key())
             .map_err(|e| bad("TLS", &e))?;
         let acceptor = server_config(&provider, &time, &roots, chain, key)?;
-        // The key is nobody's business here.
+        // This copy is only for expiry checks, so drop the key.
         let shown = Arc::new(Credentials { key_pem: String::new(), ..credentials.clone() });
         Ok((own, Configs { connector: Arc::new(connector), acceptor: Arc::new(acceptor), shown }))
     }
@@ -180,7 +181,7 @@ impl Tls {
         self.cluster
     }
 
-    /// Who we are.
+    /// Our own identity.
     pub fn own(&self) -> &Caller {
         &self.own
     }
@@ -193,10 +194,10 @@ impl Tls {
         }
     }
 
-    /// Shakes hands on a stream we dialled and tells which node answered. The caller sets the deadline.
+    /// Performs the client handshake and returns the peer's node id. The caller sets the deadline.
     ///
-    /// In TLS 1.3 the dialling side is done before the other has looked at its certificate. HTTP/2 servers speak
-    /// first, so this waits for their first byte: whoever gets a stream has been accepted.
+    /// In TLS 1.3 the client finishes before the server has checked its certificate. An HTTP/2
+    /// server speaks first, so this waits for its first byte: a returned stream has been accepted.
     pub async fn connect(
         &self,
         stream: Box<dyn ByteStream>,
@@ -212,13 +213,13 @@ impl Tls {
             .await
             .map_err(handshake_error)?;
         let who = peer(stream.get_ref().1.peer_certificates(), self.cluster)?;
-        // A buffer this small is used once; longer reads pass it by.
+        // Such a small buffer is used only once, because larger reads bypass it.
         let mut stream = BufReader::with_capacity(FIRST_BYTES, stream);
         if stream.fill_buf().await.map_err(handshake_error)?.is_empty() {
             return Err(TlsError::Handshake("the other side hung up".into()));
         }
         match (who, expect) {
-            // The authority has signed the name; the key must agree with it too.
+            // The CA signed the DNS name, but the key must match as well.
             (Caller::Node(id), Expect::Node(wanted)) if id != wanted => {
                 Err(TlsError::Identity(format!("node {id} answered instead of node {wanted}")))
             }
@@ -230,7 +231,8 @@ impl Tls {
         }
     }
 
-    /// Shakes hands on a stream that was accepted and tells who called. The caller sets the deadline.
+    /// Performs the server handshake and returns the caller's identity. The caller sets the
+    /// deadline.
     pub async fn accept(
         &self,
         stream: Box<dyn ByteStream>,
@@ -238,7 +240,7 @@ impl Tls {
         self.accept_as(self.configs().acceptor, stream).await
     }
 
-    /// The same for who speaks HTTP/1.1 and not gRPC.
+    /// Like [`Tls::accept`], for HTTP/1.1 instead of gRPC.
     pub async fn accept_web(
         &self,
         stream: Box<dyn ByteStream>,
@@ -259,7 +261,7 @@ impl Tls {
     }
 }
 
-/// Server's side of a line on which only the server shows a certificate. The caller sets the deadline.
+/// Performs the server handshake without client authentication. The caller sets the deadline.
 pub async fn accept_guest(
     cert_pem: &str,
     key_pem: &str,
@@ -275,7 +277,8 @@ pub async fn accept_guest(
     Ok(Box::new(TlsAcceptor::from(Arc::new(config)).accept(stream).await.map_err(handshake_error)?))
 }
 
-/// Client's side of it: the server must show a certificate for `name` that this authority has signed.
+/// Performs the client handshake without a client certificate. The server must present a
+/// certificate for `name` that this CA has signed.
 pub async fn visit(
     ca_pem: &str,
     name: &'static str,
@@ -290,7 +293,8 @@ pub async fn visit(
     Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(handshake_error)?))
 }
 
-/// For how many whole days from now on a certificate and its authority are good; nothing if they are not good now. At most a century.
+/// Whole days until the certificate expires, capped at a century. `None` if it is not valid now or
+/// was not signed by one of the CA certificates.
 pub fn days_left(credentials: &Credentials, now_ms: u64) -> Result<Option<u64>, TlsError> {
     let authorities = certificates(&credentials.ca_pem, "authority certificate")?;
     let anchors: Vec<_> =
@@ -304,7 +308,6 @@ pub fn days_left(credentials: &Credentials, now_ms: u64) -> Result<Option<u64>, 
         let (algorithms, usage) = (&[webpki::ring::ECDSA_P256_SHA256][..], webpki::KeyUsage::client_auth());
         leaf.verify_for_usage(algorithms, &anchors, &[], at, usage, None, None).is_ok()
     };
-    // The first day on which it is not good any more.
     let (mut from, mut to) = (0, 36_525);
     while from < to {
         let day = (from + to) / 2;
@@ -313,19 +316,19 @@ pub fn days_left(credentials: &Credentials, now_ms: u64) -> Result<Option<u64>, 
     Ok(from.checked_sub(1))
 }
 
-/// Who holds this certificate.
+/// The identity of a PEM certificate's holder. Does not verify the signature.
 pub fn whose(cert_pem: &str, cluster: ClusterId) -> Result<Caller, TlsError> {
     peer(Some(&certificates(cert_pem, "certificate")?), cluster)
 }
 
 const FIRST_BYTES: usize = 16;
 
-/// Tells a wrong certificate, which no retry heals, from all that may pass.
+/// Distinguishes a rejected certificate, which a retry cannot fix, from transient failures.
 fn handshake_error(e: std::io::Error) -> TlsError {
     use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error};
     let text = e.to_string();
     match e.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        // The address belongs to another node now; the topology will tell where ours is.
+        // Another node has this address now. The topology will supply the right one.
         Some(Error::InvalidCertificate(
             Certificate::NotValidForName | Certificate::NotValidForNameContext { .. },
         )) => TlsError::Handshake(text),
@@ -408,13 +411,13 @@ fn peer(chain: Option<&[CertificateDer<'_>]>, cluster: ClusterId) -> Result<Call
     identify(leaf, cluster)
 }
 
-/// Reads who holds a certificate. The signature has been checked before; this checks what the names say.
+/// Extracts and validates a certificate's identity. The caller has already verified the signature.
 #[doc(hidden)]
 pub fn identify(certificate: &CertificateDer<'_>, cluster: ClusterId) -> Result<Caller, TlsError> {
     let refuse = |why: String| TlsError::Identity(why);
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|e| refuse(e.to_string()))?;
     let uris: Vec<&str> = parsed.valid_uri_names().collect();
-    // Two names could be read as either by different readers.
+    // With two names, different readers could pick different identities.
     let [uri] = uris.as_slice() else {
         return Err(refuse(format!("{} URI names where one is expected", uris.len())));
     };
@@ -428,7 +431,7 @@ pub fn identify(certificate: &CertificateDer<'_>, cluster: ClusterId) -> Result<
     Ok(who)
 }
 
-/// Who holds a certificate with this URI name.
+/// Parses a certificate's URI name into an identity.
 #[doc(hidden)]
 pub fn parse_identity(uri: &str, cluster: ClusterId) -> Result<Caller, TlsError> {
     let refuse = |why: &str| TlsError::Identity(format!("{why} in its URI name {uri:?}"));
@@ -451,7 +454,7 @@ pub fn parse_identity(uri: &str, cluster: ClusterId) -> Result<Caller, TlsError>
     }
 }
 
-/// The clock seam in the form rustls asks for.
+/// Adapts the host's wall clock to rustls.
 struct Calendar(Arc<dyn WallClock>);
 
 impl fmt::Debug for Calendar {

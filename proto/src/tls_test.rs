@@ -1,4 +1,4 @@
-//! Who is let in, and who is told apart: real handshakes over streams in memory.
+//! Tests of authentication with real handshakes over in-memory streams.
 
 use crate::pki::{Authority, PkiError, Validity};
 use crate::testing::{FixedClock, NOW_MS, World};
@@ -7,7 +7,7 @@ use farshore_core::id::{ClusterId, NodeId};
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 
-/// Shakes hands; the accepting side speaks first, as an HTTP/2 server does.
+/// Performs a handshake. The accepting side speaks first, as an HTTP/2 server does.
 async fn shake(
     dialler: &Tls,
     listener: &Tls,
@@ -52,7 +52,7 @@ async fn another_cluster_is_refused_by_both_sides() {
     let (_, their_node) = theirs.node();
     assert!(is_stranger(shake(&ours.client("laptop"), &their_node, Expect::AnyNode).await.0));
 
-    // Same cluster id, other authority: a forger knows our id but not our key. He trusts everybody.
+    // Same cluster id, different CA: the forger knows our id but not our key, and trusts our CA.
     let forger = World::new(1);
     let forged = forger.authority.issue_node(Validity::ten_years(NOW_MS)).unwrap();
     let gullible = Tls::new(
@@ -112,7 +112,7 @@ fn an_authority_lives_on_in_its_files() {
 
     let other = Authority::create(ClusterId([3; 16]), Validity::ten_years(NOW_MS)).unwrap();
     assert!(matches!(Authority::load(&cert, &other.ca_key_pem()), Err(PkiError::Authority(_))));
-    // While one replaces the other, each signs with its own.
+    // During rotation, each CA signs with its own key.
     let both = format!("{}{cert}", other.ca_cert_pem());
     assert!([&key, &other.ca_key_pem()].iter().all(|key| Authority::load(&both, key).is_ok()));
     let node = created.issue_node(Validity::ten_years(NOW_MS)).unwrap();

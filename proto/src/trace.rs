@@ -1,5 +1,8 @@
-//! The trace that a call belongs to, told across the wire in the header of W3C Trace Context
-//! (<https://www.w3.org/TR/trace-context/>). Without a collector there is no trace, no header and no span.
+//! Propagates traces in the `traceparent` header of W3C Trace Context
+//! (<https://www.w3.org/TR/trace-context/>). Without a collector there is no header and no span.
+//!
+//! The SDK's propagator is not used: it also forwards `tracestate` and drops unknown flags, and its
+//! adapters would be as long as this parser.
 
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState};
@@ -11,7 +14,7 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// Name of the header.
 const HEADER: &str = "traceparent";
 
-/// Tells with every call which trace it belongs to.
+/// An interceptor that adds the current trace context to each call.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traced;
 
@@ -24,7 +27,7 @@ impl Interceptor for Traced {
     }
 }
 
-/// A step of the trace that the running task is part of; nothing if there is none.
+/// A child span of the current trace, or a disabled span if there is no trace.
 pub fn step(name: &'static str) -> Span {
     match current() {
         Some(_) => tracing::info_span!("step", otel.name = name),
@@ -32,13 +35,14 @@ pub fn step(name: &'static str) -> Span {
     }
 }
 
-/// A span for a call that came with a trace; nothing for all others, such as the heartbeats that never end.
+/// A server span for a call that carries a trace context. Other calls, such as the constant
+/// heartbeats, get a disabled span.
 pub(crate) fn of_call<B>(request: &http::Request<B>) -> Span {
     let parent = request.headers().get(HEADER).and_then(|text| read(text.to_str().ok()?));
     let Some(parent) = parent else { return Span::none() };
     let route = request.uri().path().trim_start_matches("/farshore.v1.");
     let span = tracing::info_span!("call", otel.name = route, otel.kind = "server");
-    // It fails where nobody collects.
+    // This fails if no collector is configured.
     let _ = span.set_parent(Context::new().with_remote_span_context(parent));
     span
 }
@@ -54,7 +58,7 @@ pub fn header(of: &SpanContext) -> String {
     format!("00-{}-{}-{:02x}", of.trace_id(), of.span_id(), of.trace_flags())
 }
 
-/// Reads a header of version 00, or what a later version begins with.
+/// Parses a version 00 header, or the same leading fields of a later version.
 #[doc(hidden)]
 pub fn read(text: &str) -> Option<SpanContext> {
     let mut parts = text.split('-');

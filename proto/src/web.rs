@@ -1,5 +1,5 @@
-//! HTTP beside gRPC, for monitors, scripts and browsers: a listener of its own, HTTP/1.1, and the same services inside the process. Who
-//! may do what is decided by the services themselves, as for every other call.
+//! The HTTP/1.1 listener for monitoring, scripts and browsers. Its handlers call the gRPC services
+//! in-process, so the same authorization applies.
 
 use crate::lobby::{Knock, Lobby};
 use crate::serve::{Serving, next_connection};
@@ -23,12 +23,12 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Service, ServiceExt};
 
-/// The services of this process, called as `caller` would call them over the wire.
+/// Calls this process's gRPC services directly, on behalf of `caller`.
 #[derive(Clone)]
 pub struct Inside {
-    /// What it answers.
+    /// The services to call.
     pub routes: Routes,
-    /// For whom.
+    /// The identity attached to each request.
     pub caller: Caller,
 }
 
@@ -46,12 +46,12 @@ impl Service<http::Request<Body>> for Inside {
     }
 }
 
-/// Who is behind a listener's connections.
+/// How a listener authenticates its connections.
 #[derive(Clone)]
 pub enum Door {
-    /// Whoever shows a certificate of the cluster.
+    /// Requires a certificate of the cluster.
     Locked(Arc<Tls>),
-    /// Anybody on this machine; counts as this caller.
+    /// No authentication: every local connection counts as this caller.
     Loopback(Caller),
 }
 
@@ -119,7 +119,7 @@ async fn connection<S, B>(
         Err(error) => return lobby.refuse(&from, &error),
     };
     drop(knock);
-    // Whoever is known waits for a place, for a moment.
+    // An authenticated caller waits briefly for a free slot.
     let place = tokio::time::timeout(Duration::from_millis(CONNECT_MS), slots.acquire_owned());
     let Ok(Ok(_place)) = place.await else { return };
     let service = answer.map_request(move |mut request: http::Request<Incoming>| {
@@ -131,7 +131,7 @@ async fn connection<S, B>(
         .header_read_timeout(Duration::from_millis(WEB_HEADER_MS))
         .auto_date_header(false);
     let served = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
-    // Nobody needs one connection for longer, so the slow and the idle give way.
+    // Cap the connection's lifetime, so that slow and idle clients release their slots.
     let ended = tokio::time::timeout(Duration::from_millis(WEB_REQUEST_MS), served);
     if let Ok(Err(error)) = ended.await {
         tracing::debug!(%from, %error, "connection ended");
@@ -162,7 +162,7 @@ mod tests {
     use farshore_core::limits::{HANDSHAKES_MAX, STRANGER_TRIES_MAX};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    /// Answers every request at `node:80` with nothing.
+    /// Answers every request at `node:80` with an empty body.
     async fn serve_nothing(world: &World, door: Door) -> task::Owned {
         let listener = world.net.listen("node:80").await.unwrap();
         let answer = tower::service_fn(|_: http::Request<Incoming>| async {

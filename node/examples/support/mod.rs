@@ -1,4 +1,4 @@
-//! What the measuring programs share: a synthetic catalogue's commands, a meter of this process, and latencies.
+//! Shared by the benchmarks: synthetic catalogue commands, a process meter and latency statistics.
 #![allow(dead_code, reason = "each program uses its part")]
 
 use bytes::Bytes;
@@ -29,14 +29,14 @@ use std::time::{Duration, Instant};
 pub const REPO: RepoId = RepoId([7; 16]);
 /// Nodes that hold its shards, in three regions.
 pub const NODES: u64 = 6;
-/// Length of every pack, about; its chunks share it.
+/// Approximate length of every pack, divided evenly among its chunks.
 const PACK_BYTES: u32 = 32_000_000;
 
 /// Numbers after the fixed arguments, as `name=value`.
 pub struct Args(BTreeMap<String, u64>);
 
 impl Args {
-    /// The arguments before the first pair, and the pairs.
+    /// Returns the positional arguments and the `name=value` pairs.
     pub fn read() -> (Vec<String>, Args) {
         let (pairs, fixed): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|arg| arg.contains('='));
         let pair = |arg: String| {
@@ -50,7 +50,7 @@ impl Args {
     }
 }
 
-/// Numbers that look random and are the same in each run.
+/// A deterministic pseudo-random generator.
 pub struct Draw(pub u64);
 
 impl Draw {
@@ -64,7 +64,7 @@ fn id(kind: &[u8], number: u64) -> [u8; 32] {
     hash_parts(&[kind, &number.to_le_bytes()])
 }
 
-/// Id of a chunk by its number, known or not.
+/// The id of the chunk with this number.
 pub fn chunk(number: u64) -> ChunkId {
     ChunkId(id(b"chunk", number))
 }
@@ -102,7 +102,7 @@ pub fn pack(number: u64, chunks: impl Iterator<Item = u64>) -> PackCommit {
     }
 }
 
-/// A snapshot that needs these ordinals.
+/// A snapshot that references these ordinals.
 pub fn snapshot(number: u64, live: &RoaringTreemap) -> SnapshotRecord {
     let mut live = live.clone();
     live.optimize();
@@ -121,7 +121,7 @@ pub fn snapshot(number: u64, live: &RoaringTreemap) -> SnapshotRecord {
     }
 }
 
-/// A new cluster with its nodes and the repository.
+/// The commands that create a cluster, its nodes and the repository.
 pub fn prologue() -> Vec<Command> {
     let node = |number: u64| NodeRecord {
         id: NodeId(number),
@@ -148,12 +148,12 @@ pub fn prologue() -> Vec<Command> {
 /// The cluster of all shards made here.
 pub const CLUSTER: ClusterId = ClusterId([9; 16]);
 
-/// The real seams below a directory.
+/// A real host rooted at `dir`.
 pub fn host(dir: &Path, disk: RealDisk) -> Host {
     Host { disk: Arc::new(disk), kv: Arc::new(RealKv::new(dir)), ..client_host() }
 }
 
-/// A shard to be put, or written where a store has it.
+/// A generated shard, to be put or written directly as a file.
 pub struct Made {
     pub header: ShardHeader,
     pub payload: Bytes,
@@ -162,7 +162,7 @@ pub struct Made {
 }
 
 impl Made {
-    /// Where it lies below the data directory (docs/format.md).
+    /// Its path below the data directory (docs/reference/data-directory.md).
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -172,7 +172,7 @@ impl Made {
     }
 }
 
-/// A shard with a payload of this many bytes; its number makes its id and its bytes.
+/// Generates a shard with a payload of `bytes` bytes. `number` determines its id and content.
 pub fn made_shard(number: u64, bytes: usize) -> Made {
     let scheme = Scheme::new(1, 1, 1).expect("1+1 is a code");
     let pack = PackId(id(b"made", number));
@@ -188,25 +188,25 @@ pub fn made_shard(number: u64, bytes: usize) -> Made {
     Made { header: info.header(0, hash), payload: payload.into(), sums, name }
 }
 
-/// A command with a time that goes on with the log.
+/// A proposal whose timestamp advances with the log index.
 pub fn stamped(index: u64, command: Command) -> Proposal {
     Proposal { time_ms: 1_700_000_000_000 + index, actor: Actor::Node(NodeId(1)), command }
 }
 
-/// This process, as the kernel sees it.
+/// Measures this process's time and memory.
 pub struct Meter {
     began: Instant,
     cpu_ms: u64,
 }
 
 impl Meter {
-    /// Begins to count, and forgets the highest memory so far.
+    /// Starts measuring and resets the peak memory.
     pub fn start() -> Self {
         // 5 resets the peak (proc(5)); where that is not allowed, the peak is that of the whole run.
         let _ = std::fs::write("/proc/self/clear_refs", "5");
         Meter { began: Instant::now(), cpu_ms: cpu_ms() }
     }
-    /// Wall and processor time since, and memory in MiB: now and at most.
+    /// Formats the elapsed wall and CPU time, and the current and peak memory.
     pub fn read(&self) -> String {
         let wall = self.began.elapsed().as_secs_f64();
         let cpu = (cpu_ms() - self.cpu_ms) as f64 / 1000.0;
@@ -240,7 +240,7 @@ fn status_mib(name: &str) -> u64 {
 pub fn disk_mib(dir: &Path) -> f64 {
     fn blocks(dir: &Path) -> u64 {
         let Ok(entries) = std::fs::read_dir(dir) else { return 0 };
-        // A file may vanish meanwhile: the engines tidy up.
+        // Compaction may delete a file during the walk.
         let each = entries.flatten().map(|entry| match entry.metadata() {
             Ok(meta) if meta.is_dir() => blocks(&entry.path()),
             Ok(meta) => meta.blocks(),
@@ -251,7 +251,7 @@ pub fn disk_mib(dir: &Path) -> f64 {
     blocks(dir) as f64 * 512.0 / (1 << 20) as f64
 }
 
-/// Durations, and what to say about them.
+/// Latency samples, printed as percentiles.
 #[derive(Default)]
 pub struct Latencies(Vec<Duration>);
 

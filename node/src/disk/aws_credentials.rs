@@ -96,7 +96,7 @@ impl Profile {
         format!("the profile {:?} in {} and {}", self.name, self.credentials.display(), self.config.display())
     }
 
-    /// Its settings. Those in the credentials file win.
+    /// Reads the profile's settings. The credentials file takes precedence.
     async fn read(&self) -> Result<Settings, String> {
         let is_prefixed = |section: &str| section.split_whitespace().eq(["profile", &self.name]);
         let in_config =
@@ -152,7 +152,7 @@ impl Source {
     }
 }
 
-/// What a `credential_process` prints.
+/// The output of a `credential_process`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ProcessOutput {
@@ -184,7 +184,7 @@ async fn run_process(command: &str) -> Result<AwsCredential, String> {
     })
 }
 
-/// A profile's credentials, read again from time to time so that they can be rotated.
+/// A profile's credentials, reloaded periodically so that they can be rotated.
 #[derive(Debug)]
 struct ProfileCredentials {
     profile: Profile,

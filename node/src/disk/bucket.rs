@@ -1,8 +1,8 @@
-//! Files as objects of a bucket: S3, Azure Blob or Google Cloud Storage, below one prefix that belongs to one node.
+//! A [`Disk`] backed by S3, Azure Blob or Google Cloud Storage, below a prefix that one node owns.
 //!
-//! An object appears whole or not at all, and is durable once it appears. What the provider says is taken for damage or
-//! loss of a file only where it can be nothing else: an object counts as absent only while the owner's note beside it can
-//! be read, and every other failure says nothing about the object.
+//! Object writes are atomic, and an object is durable once it is visible. Provider errors are
+//! interpreted conservatively: an object counts as absent only while the `owner` object is
+//! readable, and no other failure implies anything about the object.
 
 use super::check_name;
 use super::provider::{BucketOptions, BucketUrl, Connection, connect};
@@ -25,21 +25,21 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-/// Where the owner's note lies. Below no directory that anybody lists as shards.
+/// The object that names the prefix's owner. It is outside the shard directories.
 const OWNER: &str = "owner";
 
-/// A bucket's prefix that is ours.
+/// A bucket prefix that this node owns.
 pub struct BucketDisk {
     store: Arc<dyn ObjectStore>,
     versions: Option<Versions>,
     url: BucketUrl,
     owner: String,
-    /// When it was last asked, the bucket was not known to be there and ours.
+    /// The last ownership check failed.
     doubted: AtomicBool,
 }
 
 impl BucketDisk {
-    /// Connects, and takes the prefix for `owner` or checks that it is the owner's.
+    /// Connects, then claims the prefix for `owner` or checks an existing claim.
     pub async fn open(options: &BucketOptions, owner: String) -> io::Result<Self> {
         Self::claimed(connect_to(options).await?, options.url.clone(), owner).await
     }
@@ -53,11 +53,11 @@ impl BucketDisk {
         BucketDisk { store, versions, url, owner, doubted: AtomicBool::new(false) }
     }
 
-    /// As [`BucketDisk::open`], on a connection that is there.
+    /// Like [`BucketDisk::open`], on an existing connection.
     pub(super) async fn claimed(connection: Connection, url: BucketUrl, owner: String) -> io::Result<Self> {
         let disk = BucketDisk::new(connection, url, owner);
         let began = Instant::now();
-        // Asks for the right to list, too, which an answer "not found" needs.
+        // This also tests the list permission, without which S3 does not answer "not found".
         let there = disk.list("").await?;
         if disk.found_owner().await?.is_none() {
             if let Some(name) = there.first() {
@@ -70,14 +70,15 @@ impl BucketDisk {
                 ));
             }
             disk.put_owner().await?;
-            // Where PUT is not conditional the last claim wins, so give a rival's time to arrive.
+            // Without conditional PUT the last claim wins, so wait for a competing claim to arrive.
             tokio::time::sleep((began.elapsed() * 4).min(Duration::from_millis(BUCKET_CLAIM_MS_MAX))).await;
         }
         disk.check_owner().await?;
         Ok(disk)
     }
 
-    /// Two nodes may do this at once: the first one's note stays, where the provider can tell which that is.
+    /// Writes the `owner` object. If two nodes race, the first wins where the provider supports
+    /// conditional PUT.
     async fn put_owner(&self) -> io::Result<()> {
         let key = self.key(OWNER)?;
         let payload = || self.owner.clone().into();
@@ -106,8 +107,8 @@ impl BucketDisk {
         }
     }
 
-    /// The bucket is there and this part of it ours. Asked before any object is believed to be absent: a bucket that
-    /// was removed, or another one in its place, answers "not found" too.
+    /// Checks that the bucket exists and that the prefix is ours. This runs before an object is
+    /// treated as absent, because a deleted or replaced bucket also answers "not found".
     async fn check_owner(&self) -> io::Result<()> {
         let found = self.found_owner().await;
         let is_ours = matches!(&found, Ok(Some(found)) if *found == self.owner);
@@ -130,7 +131,7 @@ impl BucketDisk {
         told(&self.url, error)
     }
 
-    /// The object of a name below the prefix.
+    /// The object key for a file name.
     fn key(&self, name: &str) -> io::Result<Path> {
         check_name(name)?;
         let prefix = if self.url.prefix.is_empty() { None } else { Some(self.url.prefix.as_str()) };
@@ -146,10 +147,10 @@ impl BucketDisk {
         }
     }
 
-    /// An object's description and some of its bytes.
+    /// Fetches an object's metadata and a range of its bytes.
     async fn fetch(&self, name: &str, offset: u64, len: usize) -> io::Result<Option<(ObjectMeta, Bytes)>> {
         let key = self.key(name)?;
-        // Nobody has anything to say about no bytes, nor about those beyond any end.
+        // An empty or overflowing range cannot be requested.
         let end = offset.checked_add(len as u64).filter(|end| *end > offset);
         let Some(end) = end else { return Ok(self.head(name).await?.map(|meta| (meta, Bytes::new()))) };
         let range = GetOptions { range: Some(GetRange::Bounded(offset..end)), ..GetOptions::default() };
@@ -161,7 +162,8 @@ impl BucketDisk {
         match got.await {
             Ok(got) => Ok(Some(got)),
             Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
-            // A range that begins behind the end is refused, and each provider has its own words for that.
+            // A range that starts past the end is rejected, and each provider words that
+            // differently.
             Err(e) if is_refusal(&e) => match self.head(name).await? {
                 Some(meta) if offset >= meta.size => Ok(Some((meta, Bytes::new()))),
                 _ => Err(self.told(e)),
@@ -177,7 +179,7 @@ impl BucketDisk {
             (dir, _) => Some(self.key(dir)?),
         };
         let found = match self.store.list_with_delimiter(prefix.as_ref()).await {
-            // A directory that is not there has no entries; so this is about the bucket itself.
+            // An absent directory lists as empty, so this error is about the bucket itself.
             Err(Error::NotFound { .. }) => return Err(self.fail(ErrorKind::Other, "is gone")),
             found => found.map_err(|e| self.told(e))?,
         };
@@ -208,7 +210,7 @@ impl Disk for BucketDisk {
     async fn len(&self, name: &str) -> io::Result<Option<u64>> {
         Ok(self.head(name).await?.map(|meta| meta.size))
     }
-    /// An object cannot be changed in place: it is read, changed and put again, whole.
+    /// Objects are immutable, so this reads, modifies and rewrites the whole object.
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let end = offset.saturating_add(bytes.len() as u64);
         if end > BUCKET_SLOT_BYTES_MAX {
@@ -242,7 +244,7 @@ impl Disk for BucketDisk {
         if let Some(versions) = &self.versions
             && versions.delete_all(&key).await.map_err(|e| self.told(e))?
         {
-            // "Not found" is also what a bucket says that is gone.
+            // A deleted bucket also answers "not found".
             return self.check_owner().await;
         }
         match self.store.delete(&key).await {
@@ -256,10 +258,10 @@ impl Disk for BucketDisk {
     async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         Ok(self.entries(dir).await?.into_iter().map(|(name, _)| name).collect())
     }
-    /// Nobody can say; the node's capacity is the bound.
+    /// A bucket reports no size. The node's capacity is the only limit.
     async fn space(&self) -> io::Result<Space> {
-        // A bucket that is emptied name by name loses the owner's note first, and last what each heartbeat looks for: its
-        // node must not count as up meanwhile.
+        // A bucket that is emptied in key order loses `owner` first and the marker that heartbeats
+        // check last. Its node must not count as up in between.
         if self.doubted.load(Ordering::Relaxed) {
             self.check_owner().await?;
         }
@@ -282,8 +284,8 @@ impl Disk for BucketDisk {
     }
 }
 
-/// An object on its way. One that is not synced never appears; parts that a killed process had uploaded stay until the
-/// bucket's own rules remove them.
+/// An object being uploaded. It becomes visible only when synced. Parts that a killed process
+/// uploaded remain until a lifecycle rule removes them.
 struct BucketFile {
     url: BucketUrl,
     writer: BufWriter,
@@ -295,13 +297,13 @@ impl DiskFile for BucketFile {
         match self.writer.put(bytes).await {
             Ok(()) => Ok(()),
             Err(e) => {
-                // A part that failed: the others must not stay and be paid for.
+                // Abort the multipart upload, or its other parts would be billed.
                 let _ = self.writer.abort().await;
                 Err(told(&self.url, e))
             }
         }
     }
-    /// Once only, and last.
+    /// Must be called once, after the last append.
     async fn sync(&mut self) -> io::Result<()> {
         self.writer.shutdown().await.map_err(|e| match e.downcast::<Error>() {
             Ok(e) => told(&self.url, e),
@@ -317,17 +319,18 @@ async fn connect_to(options: &BucketOptions) -> io::Result<Connection> {
     connect(options).await.map_err(failed)
 }
 
-/// The start of an error's text, which may be a whole page.
+/// The start of an error's text on one line. The full text may be a whole page.
 fn one_line(error: &impl ToString, chars_max: usize) -> String {
     error.to_string().split_whitespace().collect::<Vec<_>>().join(" ").chars().take(chars_max).collect()
 }
 
-/// The request was answered, and with no: it is no failure on the way.
+/// Whether the server rejected the request, as opposed to a transport failure.
 fn is_refusal(error: &Error) -> bool {
     matches!(error, Error::Generic { source, .. } if !source.to_string().contains("HTTP error"))
 }
 
-/// A provider's error as a disk's. Nothing becomes `NotFound` here, nor anything that a store takes for damage.
+/// Converts a provider error to an I/O error. The result is never `NotFound`, nor a kind that the
+/// store treats as corruption.
 fn told(url: &BucketUrl, error: Error) -> io::Error {
     let kind = match &error {
         Error::PermissionDenied { source, .. } | Error::Generic { source, .. }
@@ -342,7 +345,7 @@ fn told(url: &BucketUrl, error: Error) -> io::Error {
     io::Error::new(kind, format!("bucket {url}: {}", one_line(&error, ERROR_TEXT_BYTES_MAX / 2)))
 }
 
-/// Servers of one's own have an end, and say so with these words.
+/// Whether the error is one that self-hosted servers return when they are full.
 fn is_full(source: &(dyn std::error::Error + Send + Sync)) -> bool {
     let text = source.to_string();
     ["QuotaExceeded", "XMinioStorageFull", "507 Insufficient Storage"].iter().any(|word| text.contains(word))

@@ -1,4 +1,4 @@
-//! Buckets: in this process, where they can be made to fail, and on real servers (tests/buckets.py starts them).
+//! Bucket tests: in memory with fault injection, and on real servers that tests/buckets.py starts.
 
 use super::bucket::BucketDisk;
 use super::mount::Mount;
@@ -23,20 +23,20 @@ use tokio::time::Instant;
 
 pub(crate) const ME: &str = "node 1 of cluster 1";
 
-/// What is wrong with a bucket.
+/// A fault to inject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ill {
     /// It was removed, or another server answers under its name.
     Gone,
-    /// The credentials are no longer good.
+    /// The credentials are rejected.
     Denied,
-    /// The server is there and does not answer as it should.
+    /// The server is overloaded.
     Busy,
-    /// A server of one's own has no room.
+    /// A self-hosted server is full.
     Full,
 }
 
-/// A bucket in this process. It counts requests and fails them all while it is ill.
+/// An in-memory bucket that counts requests and fails all of them while a fault is set.
 #[derive(Clone, Debug)]
 pub(crate) struct Sick {
     store: Arc<InMemory>,
@@ -120,7 +120,7 @@ impl ObjectStore for Sick {
     }
 }
 
-/// The servers that were started for these tests, from a list of `url=endpoint`. There is no test without them.
+/// The test servers, from a list of `url=endpoint`. Panics if there are none.
 pub(crate) fn servers() -> Vec<BucketOptions> {
     let list = std::env::var("FARSHORE_TEST_BUCKETS").expect("tests/buckets.py starts servers and runs this");
     let servers: Vec<_> = list.split_whitespace().map(server).collect();
@@ -134,7 +134,7 @@ fn server(text: &str) -> BucketOptions {
     BucketOptions { url: url.parse().unwrap(), endpoint, region: None, account: None, allow_http: true }
 }
 
-/// Part of a server's bucket that nobody else has used.
+/// An unused prefix in a server's bucket.
 pub(crate) fn fresh(server: &BucketOptions) -> BucketOptions {
     let prefix = format!("test/{:016x}", u64::from_le_bytes(random(&OsEntropy)));
     BucketOptions { url: BucketUrl { prefix, ..server.url.clone() }, ..server.clone() }
@@ -144,19 +144,19 @@ fn shared(disk: impl Disk + 'static) -> Arc<dyn Disk> {
     Arc::new(disk)
 }
 
-/// The suite on one bucket, its numbered disks being prefixes or, in memory, buckets.
+/// Runs the conformance suite. Its numbered disks are prefixes or in-memory buckets.
 async fn conforms<F: Future<Output = BucketDisk>>(open: impl Fn(u32) -> F) {
     run(|number| {
         let opened = open(number);
         async { shared(opened.await) }
     })
     .await;
-    // Names on both sides of every border that the suite crosses.
+    // Mount at each directory that the suite's renames cross.
     for at in ["final", "d", "dir", "meta", "new/dir"] {
         let own = tempfile::tempdir().unwrap();
         let own = |number: u32| shared(RealDisk::new(own.path().join(number.to_string())));
         run(|number| {
-            // Each border has disks of its own.
+            // Each mount point gets its own disks.
             let opened = open(number + 100 * (1 + at.len() as u32));
             let own = own(number);
             async move { shared(Mount::new(own, shared(opened.await), at, "tmp")) }
@@ -217,7 +217,7 @@ async fn owned_by_one(open: impl AsyncFn(&str) -> std::io::Result<BucketDisk>) {
     assert!(open(&format!("{won} of cluster 2")).await.is_err());
     assert_eq!(disk.list("").await.unwrap(), [""; 0], "the owner's note is nobody's file");
 
-    // Whoever removes the note does not make the objects' absence true, nor anybody their owner.
+    // Without the `owner` object, "not found" is not trusted and the prefix cannot be claimed.
     disk.write_slot("shards/here", 0, b"here").await.unwrap();
     assert_eq!(disk.len("shards/other").await.unwrap(), None);
     disk.remove("owner").await.unwrap();
@@ -293,7 +293,7 @@ async fn a_failure_on_the_way_says_nothing_about_a_file() {
     assert_eq!(disk.read("shards/here", 0, 9).await.unwrap(), b"here"[..]);
 }
 
-/// Larger than a part, in pieces that do not divide it.
+/// Writes an object of several parts, in pieces that do not align with them.
 async fn large_object(disk: &dyn Disk) {
     let piece = Bytes::from((0..999_983u32).map(|i| (i % 251) as u8).collect::<Vec<_>>());
     let len = BUCKET_PART_BYTES as u64 * 2 + 1_000_000;
@@ -332,7 +332,7 @@ async fn a_large_object_is_put_together_from_parts() {
 #[ignore = "needs servers: tests/buckets.py"]
 async fn real_servers_put_large_objects_together_from_parts() {
     for server in servers() {
-        // The one server that stands in for Google's does not know their way of parts.
+        // The GCS emulator does not support multipart uploads.
         if !server.url.to_string().starts_with("gs:") {
             large_object(&BucketDisk::open(&fresh(&server), ME.into()).await.unwrap()).await;
         }
@@ -356,7 +356,7 @@ async fn what_is_being_written_reaches_the_bucket_only_when_it_is_whole() {
     assert!(mount.list("shards/tmp").await.unwrap().is_empty());
     assert!(std::path::Path::new(&own.path().join("identity")).exists());
 
-    // What cannot be uploaded stays what it was: a temp file.
+    // A file that cannot be uploaded remains a temp file.
     let mut file = mount.create("shards/tmp/y").await.unwrap();
     file.append(Bytes::from_static(b"whole")).await.unwrap();
     store.fall(Some(Ill::Busy));
@@ -366,7 +366,7 @@ async fn what_is_being_written_reaches_the_bucket_only_when_it_is_whole() {
     assert_eq!(mount.list("shards/tmp").await.unwrap(), ["y"]);
 }
 
-/// With less than four gigabytes left there, its node counted as full, and was emptied.
+/// A small local disk must not make a bucket node count as full and get drained.
 #[tokio::test]
 async fn a_bucket_has_room_however_small_the_disk_beside_it() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! What every disk behind the Disk seam must do, as calls that panic on the first difference. Run on the real disk
-//! here and on the simulator's there, which adds power loss. Nothing in it knows which disk it drives.
+//! The conformance suite for [`Disk`]. It runs on the real disk here, and in the simulator on the
+//! simulated disk, which adds power loss.
 
 use bytes::Bytes;
 use farshore_core::host::{Disk, publish};
@@ -7,11 +7,12 @@ use std::future::Future;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-/// Runs the whole suite. `open` opens the one disk named by its number, empty at first; the suite drops its handle
-/// before it opens the same number again.
+/// Runs the whole suite. `open` opens the disk with the given number, which is initially empty. The
+/// suite drops its handle before it reopens a number.
 ///
 /// # Panics
-/// On the first difference between the disk and its contract.
+///
+/// On the first violation of the contract.
 pub async fn run<F: Future<Output = Arc<dyn Disk>>>(open: impl Fn(u32) -> F) {
     absent(open(0).await.as_ref()).await;
     files(open(1).await.as_ref()).await;

@@ -1,10 +1,13 @@
-//! Syncing a whole file system at once, and whether its word can be relied on.
+//! Syncing a whole file system with `syncfs`, where its result can be trusted.
 //!
-//! `syncfs` covers the data and the names of everything written before it. Where it tells of a failed write, it does so
-//! once for each open handle, so that the error of one file may be told to the caller of another and be kept from its
-//! own. Hence: the handle is opened before anything is written that it will vouch for, one caller at a time asks, an
-//! error is told to all who waited, and after the first error a file system is never again synced this way: each file's
-//! own handle still knows what has become of that file.
+//! `syncfs` covers the data and the names of all earlier writes. It reports a write error only once
+//! per open handle, so one file's error could reach another file's caller and be hidden from its
+//! own. Therefore:
+//!
+//! - The handle is opened before any write that it will cover.
+//! - Only one caller at a time uses the handle, and an error goes to all waiters.
+//! - After the first error, files are synced individually, since each file's own handle still
+//!   reports that file's errors.
 #![expect(clippy::disallowed_methods, reason = "this file is a seam to the file system")]
 
 use std::collections::BTreeMap;
@@ -13,18 +16,19 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Kernels tell of failed writes in `syncfs` since 5.8, and of what the file system itself found then since 5.17.
+/// `syncfs` reports write errors since Linux 5.8, and the file system's own errors since 5.17.
 const KERNEL_MIN: (u32, u32) = (5, 17);
-/// ext2 to ext4 and XFS. Others may keep what goes wrong below them to themselves, as stacked and network file systems do.
+/// ext2 to ext4, and XFS. Others, such as stacked and network file systems, may hide errors from
+/// the layers below.
 const TRUSTED: [u64; 2] = [0xef53, 0x5846_5342];
 
-/// The file systems below one directory; usually it is one.
+/// The file systems below one directory, by device number. Usually there is one.
 pub(super) struct Devices {
     by_number: Mutex<BTreeMap<u64, Device>>,
     allowed: bool,
 }
 
-/// A handle to sync through, if that can be relied on.
+/// The handle for `syncfs`, or `None` if it cannot be trusted.
 #[derive(Clone)]
 struct Device(Option<Arc<Mutex<Handle>>>);
 
@@ -34,13 +38,13 @@ struct Handle {
 }
 
 impl Devices {
-    /// `allowed`: whether to sync whole file systems at all.
+    /// `allowed` says whether to use `syncfs` at all.
     pub(super) fn new(allowed: bool) -> Self {
         let allowed = allowed && kernel().is_some_and(|kernel| kernel >= KERNEL_MIN);
         Devices { by_number: Mutex::default(), allowed }
     }
 
-    /// Makes ready to sync the file system of this number, which `dir` lies on. To be called before anything is written.
+    /// Opens the handle for device `number`, which holds `dir`. Must be called before any write.
     pub(super) fn prepare(&self, number: u64, dir: &Path) {
         if self.allowed && !self.devices().contains_key(&number) {
             self.devices().entry(number).or_insert_with(|| Device::open(dir));
@@ -52,7 +56,7 @@ impl Devices {
         self.devices().values().any(|device| device.0.is_some())
     }
 
-    /// Syncs a file system, or answers `None` if that cannot be relied on.
+    /// Syncs a file system. Returns `None` if `syncfs` cannot be trusted there.
     pub(super) fn sync(&self, number: u64) -> Option<io::Result<()>> {
         let handle = self.devices().get(&number)?.0.clone()?;
         let mut handle = handle.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,7 @@
-//! The real disk below a node's data directory, and buckets beside it. Files only: what they mean is decided above, and
-//! the order of data, name and directory in `host::publish`.
+//! Implementations of [`Disk`]: the local file system below a node's data directory, and buckets.
+//!
+//! This layer handles plain files and does not interpret them. `host::publish` defines the order of
+//! data sync, rename and directory sync.
 #![expect(clippy::disallowed_methods, reason = "this file is the seam to the file system")]
 
 pub mod conformance;
@@ -39,13 +41,13 @@ use std::time::Duration;
 use sync::{Syncs, System};
 use tokio::time::Instant;
 
-/// Fewer that wait are synced each by itself.
+/// With fewer waiting requests than this, each is synced individually.
 const ROUND_MIN: usize = 4;
-/// A round writes out everything that was written and not synced, also by those who do not wait. With more than this for
-/// each that waits, they are better synced one by one.
+/// A round (`syncfs`) also flushes data that no caller waits for. With more unsynced bytes than
+/// this per waiter, individual syncs are faster.
 const ROUND_BYTES_EACH: u64 = 1 << 20;
 
-/// Files below one directory. Cheap to clone.
+/// The files below one local directory. Cheap to clone.
 #[derive(Clone)]
 pub struct RealDisk(Arc<Syncs<Root>>);
 
@@ -54,31 +56,33 @@ struct Root {
     devices: Devices,
     /// Bytes appended to open files and not synced.
     unsynced: AtomicU64,
-    /// Times the system was asked to sync something.
+    /// Number of sync system calls made.
     syncs: AtomicU64,
-    /// Names, of directories and slots, that this process has made durable in their parents. A name that an earlier
-    /// process made may have been lost to a crash before it was synced, so each process syncs every name once.
+    /// The directories and slots whose names this process has synced in their parents. An earlier
+    /// process may have crashed before it synced a name, so each process syncs every name once.
     durable: Mutex<BTreeSet<String>>,
-    /// What the catalogue beside the files may come to need, and when that was measured.
+    /// Cached space reserve for the catalogue: when it was measured, and its size in bytes.
     kept: Mutex<Option<(Instant, u64)>>,
 }
 
-/// Where the catalogue lies below the root.
+/// The catalogue's directory below the root.
 pub const CATALOGUE_DIR: &str = "catalogue";
-/// Where the shards lie below the root, perhaps on a disk of their own.
+/// The shards' directory below the root. It may be a separate mount.
 pub const SHARDS_DIR: &str = "shards";
-/// The catalogue may come to need so many times its size: a new one is learnt beside the old, and tables are merged.
+/// Space reserved for the catalogue, as a multiple of its size. A Raft snapshot is installed beside
+/// the old state, and compaction rewrites tables.
 const CATALOGUE_GROWTH: u64 = 2;
-/// Its size is looked up this often.
+/// How often the catalogue's size is measured.
 const MEASURED_EVERY: Duration = Duration::from_secs(60);
 
 impl RealDisk {
-    /// Files below `root`, which comes into being with the first of them.
+    /// Uses the files below `root`, which is created with the first file.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self::with_rounds(root, true)
     }
 
-    /// As [`RealDisk::new`]; without rounds every file and directory is synced by itself, for comparison.
+    /// Like [`RealDisk::new`]. With `rounds` off, every file and directory is synced individually,
+    /// which is useful for benchmarks.
     pub fn with_rounds(root: impl Into<PathBuf>, rounds: bool) -> Self {
         let root = Root {
             path: root.into(),
@@ -91,7 +95,7 @@ impl RealDisk {
         RealDisk(Arc::new(Syncs::new(root)))
     }
 
-    /// How often the system was asked to sync a file, a directory or a whole file system.
+    /// The number of sync system calls made, for files, directories and whole file systems.
     pub fn syncs(&self) -> u64 {
         self.root().syncs.load(Ordering::Relaxed)
     }
@@ -116,13 +120,14 @@ async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send 
 }
 
 impl Root {
-    /// The path of a file, if its name stays below the root.
+    /// The path of a file. Fails if the name would escape the root.
     fn file(&self, name: &str) -> io::Result<PathBuf> {
         check_name(name)?;
         Ok(self.path.join(name))
     }
 
-    /// Bytes that no shard may take: a node whose catalogue cannot grow ends, and then nothing is deleted there either.
+    /// Bytes reserved for the catalogue's growth. A node whose catalogue cannot grow stops, and
+    /// then cannot delete anything either.
     fn kept(&self) -> io::Result<u64> {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -136,7 +141,7 @@ impl Root {
         Ok(bytes)
     }
 
-    /// Room on the disk of the shards, unless the one with all else could run full.
+    /// Space on the shards' disk, or on the data directory's disk if that one is nearly full.
     fn space(&self) -> io::Result<Space> {
         std::fs::create_dir_all(&self.path)?;
         let own = space_at(&self.path)?;
@@ -164,8 +169,8 @@ impl Root {
         self.durable.lock().unwrap_or_else(PoisonError::into_inner).insert(name.into());
     }
 
-    /// Makes the names in a directory durable, and the directory's own name up to the root and the root's in its
-    /// parent, as far as this process has not done so before.
+    /// Syncs a directory. The first time in this process, also syncs its ancestors up to the root's
+    /// parent.
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         let path = self.dir(dir)?;
         match self.sync_path(&path) {
@@ -185,7 +190,7 @@ impl Root {
         Ok(())
     }
 
-    /// A full disk tells the operator what is full.
+    /// Adds the path and advice to a disk-full error.
     fn told(&self, error: io::Error) -> io::Error {
         DiskFull::explain(error, &self.path)
     }
@@ -200,7 +205,7 @@ impl Root {
         self.syncs.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Creates a file on a file system that is ready for rounds.
+    /// Creates a file and prepares its file system for sync rounds.
     fn create(&self, path: &Path) -> io::Result<File> {
         make_parent(path)?;
         let file = File::create(path)?;
@@ -210,11 +215,11 @@ impl Root {
         Ok(file)
     }
 
-    /// Number of the file system whose sync is all that a target needs, if there is one.
+    /// The device whose `syncfs` fully covers the target, if there is one.
     fn device_of(&self, target: &Target) -> Option<u64> {
         let metadata = match target {
             Target::File(file) => file.metadata(),
-            // Its own name would have to become durable too, perhaps on another file system.
+            // The directory's own name must be synced too, possibly on another file system.
             Target::Dir(dir) if !self.is_durable(dir) => return None,
             Target::Dir(dir) => self.dir(dir).and_then(std::fs::metadata),
         };
@@ -236,7 +241,7 @@ impl Root {
     }
 }
 
-/// What is synced.
+/// A file or directory to sync.
 enum Target {
     File(Arc<File>),
     Dir(String),
@@ -287,7 +292,7 @@ impl System for Root {
     }
 }
 
-/// A name stays below the root.
+/// Fails if a name would escape the root.
 fn check_name(name: &str) -> io::Result<()> {
     let part = |part: &str| !part.is_empty() && part != "." && part != ".." && !part.contains('\0');
     if name.split('/').all(part) {
@@ -300,7 +305,7 @@ fn make_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all)
 }
 
-/// `Ok(None)` where there is no such file or directory.
+/// Maps "not found" to `Ok(None)`.
 fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
@@ -308,7 +313,7 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Reads until `len` bytes or the end of the file. Takes memory for what is there, not for what was asked.
+/// Reads up to `len` bytes. Allocates only as much as the file holds.
 fn read_at(path: &Path, offset: u64, len: usize) -> io::Result<Bytes> {
     let file = File::open(path)?;
     let there = file.metadata()?.len().saturating_sub(offset);
@@ -326,12 +331,12 @@ fn read_at(path: &Path, offset: u64, len: usize) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Names of the entries, and their files' lengths if `sized`.
+/// Lists a directory, with file lengths if `sized`.
 fn list(path: &Path, sized: bool) -> io::Result<Vec<(String, Option<u64>)>> {
     let mut entries = vec![];
     for entry in found(std::fs::read_dir(path))?.into_iter().flatten() {
         let entry = entry?;
-        // A name that is not UTF-8 is none of ours: nothing here could open it.
+        // We never create names that are not UTF-8.
         let Ok(mut name) = entry.file_name().into_string() else { continue };
         let kind = entry.file_type()?;
         if kind.is_dir() {
@@ -340,7 +345,7 @@ fn list(path: &Path, sized: bool) -> io::Result<Vec<(String, Option<u64>)>> {
         entries.push((entry.ino(), name, (sized && kind.is_file()).then_some(entry)));
     }
     if sized {
-        // In the order in which they lie on the disk: a listing is in that of a hash.
+        // Stat in inode order, which follows the disk layout. Listings come in hash order.
         entries.sort_unstable_by_key(|(number, ..)| *number);
     }
     let mut names = Vec::with_capacity(entries.len());
@@ -383,7 +388,7 @@ impl Disk for RealDisk {
     }
     async fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.root().file(name)?;
-        // A slot that is written under this name later has to become durable anew.
+        // A slot that is later written under this name must have its name synced again.
         self.root().forget_durable(name);
         blocking(move || found(std::fs::remove_file(path)).map(|_| ())).await
     }
@@ -411,7 +416,7 @@ fn space_at(path: &Path) -> io::Result<Space> {
     Ok(Space { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail) })
 }
 
-/// Bytes that a directory takes on the disk; what vanishes meanwhile counts nothing.
+/// Disk usage of a directory in bytes. Files that disappear during the walk are skipped.
 fn size_of(dir: &Path) -> io::Result<u64> {
     let (mut bytes, mut todo) = (0, vec![dir.to_path_buf()]);
     while let Some(dir) = todo.pop() {
@@ -427,7 +432,7 @@ fn size_of(dir: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Not cancel-safe: a cancelled append may still reach the file, so its caller gives the file up.
+/// Not cancel-safe: a cancelled append may still reach the file, so the caller must abandon it.
 struct RealFile {
     file: Arc<File>,
     unsynced: u64,
@@ -435,7 +440,7 @@ struct RealFile {
 }
 
 impl RealFile {
-    /// What was appended is synced, or nobody wants it any more.
+    /// Stops counting this file's bytes as unsynced, because it was synced or dropped.
     fn settle(&mut self) {
         self.syncs.system.unsynced.fetch_sub(std::mem::take(&mut self.unsynced), Ordering::Relaxed);
     }
@@ -468,7 +473,7 @@ impl DiskFile for RealFile {
 mod tests {
     use super::*;
 
-    /// Shards filled the disk, the catalogue could not grow, and the node never started again.
+    /// If shards fill the disk, the catalogue cannot grow and the node cannot start.
     #[test]
     fn room_is_kept_for_the_catalogue_to_grow() {
         let dir = tempfile::tempdir().unwrap();
@@ -481,7 +486,7 @@ mod tests {
         assert_eq!(RealDisk::new(dir.path().join("elsewhere")).root().kept().unwrap(), 0);
     }
 
-    /// Nodes were full or took too much by what another disk had left. `/proc` is one without any room.
+    /// Free space must come from the shards' disk. `/proc` stands in for one that has none.
     #[tokio::test]
     async fn room_is_that_of_the_disk_with_the_shards() {
         let dir = tempfile::tempdir().unwrap();
@@ -516,7 +521,7 @@ mod tests {
         conformance::run(|n| std::future::ready(Arc::new(open(n)) as Arc<dyn Disk>)).await;
     }
 
-    /// `/dev/full` takes nothing, as a disk without a byte left.
+    /// `/dev/full` stands in for a full disk.
     #[tokio::test]
     async fn a_full_disk_says_which_it_is_and_what_to_do() {
         let dir = tempfile::tempdir().unwrap();
@@ -531,7 +536,7 @@ mod tests {
         assert!(full.to_string().contains(place) && full.to_string().contains("free some space"), "{full}");
     }
 
-    /// It was taken for durable under a name that had been removed: power lost after a slot was written anew could take it.
+    /// Otherwise a power loss could undo the creation of the new slot.
     #[tokio::test]
     async fn a_slot_written_again_under_a_removed_name_becomes_durable_anew() {
         let dir = tempfile::tempdir().unwrap();

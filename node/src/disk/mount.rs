@@ -1,9 +1,8 @@
-//! Two disks as one: names below one directory belong to one disk, all others to the node's own. So the shards lie in a
-//! bucket, and identity, catalogue and index where they always do.
+//! Combines two disks: one directory is on a mounted disk, and everything else is local. This puts
+//! the shards in a bucket while identity, catalogue and index stay in the data directory.
 //!
-//! Files that are still being written stay on the node's own disk, below a directory whose content no start needs, and
-//! cross over when they get their final name: a shard that is refused or cut off costs no request, and none takes
-//! memory.
+//! Files being written are spooled on the local disk and uploaded when they get their final name. A
+//! rejected or interrupted shard therefore costs no request, and no shard is buffered in memory.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -16,7 +15,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Bytes read at a time of a file that crosses over.
+/// Read size when a file is copied between the disks.
 const CROSSING_BYTES: usize = 16 * SHARD_BLOCK_BYTES;
 
 /// One disk mounted below a directory of another.
@@ -31,7 +30,7 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Files below the directory `at` lie on `mounted`, except those below `spool`, and all others on `own`.
+    /// Routes files below `at` to `mounted`, except those below `spool`. All others go to `own`.
     pub fn new(own: Arc<dyn Disk>, mounted: Arc<dyn Disk>, at: &str, spool: &str) -> Self {
         let crossings = Semaphore::new(BUCKET_UPLOADS_MAX);
         Mount { own, mounted, at: format!("{at}/"), spool: format!("{spool}/"), crossings }
@@ -54,7 +53,7 @@ impl Mount {
         self.disk(&format!("{dir}/"))
     }
 
-    /// What is mounted in a directory, if it does not lie deeper and there is anything in it.
+    /// The mount point's name, if it is directly inside `dir` and is not empty.
     async fn mounted_in(&self, dir: &str) -> io::Result<Option<String>> {
         let below =
             if dir.is_empty() { Some(self.at.as_str()) } else { self.at.strip_prefix(&format!("{dir}/")) };
@@ -67,7 +66,7 @@ impl Mount {
         }
     }
 
-    /// Durable on the other disk before it goes from this one.
+    /// Moves a file between the disks. The copy is durable before the source is removed.
     async fn cross(&self, from: &str, to: &str) -> io::Result<()> {
         let _turn = self.crossings.acquire().await.map_err(io::Error::other)?;
         let (source, target) = (self.disk(from), self.disk(to));
@@ -127,14 +126,14 @@ impl Disk for Mount {
         }
         Ok(names)
     }
-    /// The mounted disk's, unless the own one could run full of files that wait to cross over.
+    /// The mounted disk's space, or the local disk's if spooled files could fill it.
     async fn space(&self) -> io::Result<Space> {
         match self.own.space().await? {
             own if own.free >= SPOOL_BYTES => self.mounted.space().await,
             own => Ok(own),
         }
     }
-    /// The mounted disk's, as long as a single file can cross over.
+    /// The mounted disk's free space, as long as the local disk can spool one shard.
     async fn room(&self) -> io::Result<u64> {
         let (own, mounted) = (self.own.space().await?.free, self.mounted.space().await?.free);
         Ok(if own > DISK_RESERVE_BYTES + SHARD_BYTES_MAX as u64 { mounted } else { own })
@@ -159,7 +158,7 @@ impl Disk for Mount {
     }
 }
 
-/// A file that need not survive a crash where it is: nobody looks for it before it has crossed over.
+/// A spooled file. It needs no sync, because it is not used after a crash.
 struct Spooled(Box<dyn DiskFile>);
 
 #[async_trait]

@@ -1,5 +1,5 @@
-//! Which buckets there are, how the configuration names them, and how they are reached.
-//! Credentials come from the environment, shared files or the instance, never from the configuration.
+//! Object storage providers: bucket URLs, connection options and client setup. Credentials come
+//! from the environment, shared files or the instance, never from the configuration.
 
 use super::timeouts::AdaptiveTimeouts;
 use super::versions::Versions;
@@ -18,10 +18,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Who runs a bucket.
+/// An object storage provider.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Provider {
-    /// S3 or anything that speaks it.
+    /// Amazon S3 or a compatible service.
     S3,
     /// Azure Blob; the bucket is a container.
     Azure,
@@ -29,14 +29,14 @@ pub enum Provider {
     Google,
 }
 
-/// Where a bucket is, as in `s3://bucket/prefix`.
+/// A bucket location such as `s3://bucket/prefix`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BucketUrl {
     /// From `s3://`, `az://` or `gs://`.
     pub provider: Provider,
     /// The bucket or container.
     pub bucket: String,
-    /// Below which everything lies; may be empty.
+    /// The prefix of all object keys. May be empty.
     pub prefix: String,
 }
 
@@ -53,7 +53,7 @@ impl FromStr for BucketUrl {
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_end_matches('/');
-        // Nothing that an URL escapes, and no place for a password.
+        // Allow no characters that need URL escaping, and no embedded credentials.
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         let plain = |part: &str| check_name(part).is_ok() && part.chars().all(plain);
         if !plain(bucket) || !(prefix.is_empty() || prefix.split('/').all(plain)) {
@@ -74,10 +74,10 @@ impl fmt::Display for BucketUrl {
     }
 }
 
-/// How to reach a bucket. What is not said here is taken from the environment.
+/// Connection options for a bucket. Unset options are taken from the environment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BucketOptions {
-    /// Which one.
+    /// The bucket and prefix.
     pub url: BucketUrl,
     /// `http://` or `https://` and a host. Default: the provider's own.
     pub endpoint: Option<String>,
@@ -85,7 +85,8 @@ pub struct BucketOptions {
     pub region: Option<String>,
     /// Storage account of an Azure container. Default: the environment's.
     pub account: Option<String>,
-    /// Speak to an endpoint without TLS. Default: no, since requests show what is stored and may be altered.
+    /// Allows an endpoint without TLS. Off by default, because such requests can be read and
+    /// altered.
     pub allow_http: bool,
 }
 
@@ -103,7 +104,7 @@ const GOOGLE_SOURCES: &str = "GOOGLE_SERVICE_ACCOUNT; GOOGLE_APPLICATION_CREDENT
 
 type ConnectError = Box<dyn Error + Send + Sync>;
 
-/// Makes the client of a bucket and obtains its credentials. The bucket itself is not asked yet.
+/// Creates the client and obtains its credentials. Sends no request to the bucket.
 pub(super) async fn connect(options: &BucketOptions) -> Result<Connection, ConnectError> {
     farshore_proto::tls::share_cryptography();
     match options.url.provider {
@@ -135,7 +136,7 @@ async fn connect_s3(options: &BucketOptions) -> Result<Connection, ConnectError>
 }
 
 fn s3_builder(options: &BucketOptions) -> AmazonS3Builder {
-    // One object a request: not every server knows how to remove several.
+    // Not every server supports bulk delete.
     let mut to =
         AmazonS3Builder::from_env().with_bucket_name(&options.url.bucket).with_disable_bulk_delete(true);
     for (key, value) in client_config(options) {
@@ -211,7 +212,7 @@ fn retry() -> RetryConfig {
 mod tests {
     use super::*;
 
-    /// The account stood in the environment of the service alone, where commands that are typed do not find it.
+    /// The account must not depend on the service's environment, which interactive commands lack.
     #[test]
     fn the_configuration_is_enough_to_find_a_container() {
         let url = "az://shards/a1".parse().unwrap();

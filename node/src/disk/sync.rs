@@ -1,8 +1,8 @@
-//! How callers share syncs of files and directories. A few are synced each by itself, side by side; many that wait are
-//! synced in one round. It knows neither files nor file systems: those are [`super::device`]'s.
+//! Group commit for file and directory syncs. A few requests are synced individually and in
+//! parallel; many are synced together in one *round*. [`super::device`] does the file system work.
 //!
-//! A request is answered by a sync that began after the request was made, and never by an earlier one, which may have
-//! missed what it is for. An error of a round is told to everyone in it.
+//! A request is answered only by a sync that started after it, because an earlier sync may have
+//! missed its writes. A round's error goes to every request in the round.
 #![expect(clippy::disallowed_methods, reason = "a sync blocks, so it runs on the blocking pool")]
 
 use std::collections::VecDeque;
@@ -10,37 +10,37 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// Syncs at work at a time, each on a thread of its own: enough to keep a disk busy that takes several writes at once.
-/// Requests beyond them wait, which is what makes rounds.
+/// Concurrent syncs, each on its own thread: enough to saturate a disk with a deep queue. Further
+/// requests wait, and so accumulate into rounds.
 const WORKERS_MAX: usize = 4;
-/// Requests that a round takes at most; each is a caller that waits, and callers are bounded.
+/// Maximum requests per round. The queue is bounded because each request is a waiting caller.
 const ROUND_MAX: usize = 1_024;
 
-/// What the system does; tests have their own.
+/// The sync system calls. Tests substitute their own.
 pub(super) trait System: Send + Sync + 'static {
-    /// What can be synced. Two that are equal are covered by one sync.
+    /// A thing to sync. One sync covers equal targets.
     type Target: PartialEq + Send + 'static;
-    /// Whether this many that wait are better synced in one round.
+    /// Whether a round is cheaper than individual syncs for this many requests.
     fn round_pays(&self, waiting: usize) -> bool;
-    /// Syncs one by itself.
+    /// Syncs one target.
     fn sync(&self, target: &Self::Target) -> io::Result<()>;
-    /// Syncs many, with an answer for each.
+    /// Syncs many targets and returns a result for each.
     fn sync_round(&self, targets: &[&Self::Target]) -> Vec<io::Result<()>>;
 }
 
-/// Requests for syncs, and who is at work on them.
+/// The queue of sync requests and its workers.
 pub(super) struct Syncs<S: System> {
-    /// What is asked to sync.
+    /// Performs the syncs.
     pub(super) system: S,
     state: Mutex<State<S::Target>>,
-    /// Told when a round ends.
+    /// Notified when a round ends.
     round_over: Condvar,
 }
 
 struct State<T> {
     waiting: VecDeque<Request<T>>,
     workers: usize,
-    /// While a round is at work no other sync begins: whoever comes meanwhile is in the next.
+    /// No other sync starts during a round. Requests that arrive meanwhile wait for the next.
     in_round: bool,
 }
 
@@ -55,8 +55,8 @@ impl<S: System> Syncs<S> {
         Syncs { system, state: Mutex::new(state), round_over: Condvar::new() }
     }
 
-    /// Returns when a sync that began after this call has made the target durable. Cancel-safe: the sync of a caller
-    /// that goes away is carried out all the same.
+    /// Returns once a sync that started after this call has made the target durable. Cancel-safe:
+    /// the sync runs even if the caller is dropped.
     pub(super) async fn sync(self: &Arc<Self>, target: S::Target) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         if let Some(worker) = self.ask(Request { target, answer }) {
@@ -65,7 +65,7 @@ impl<S: System> Syncs<S> {
         answered.await.unwrap_or_else(|_| Err(io::Error::other("a sync was cut short")))
     }
 
-    /// Has a request wait, and a worker begin unless enough are at work.
+    /// Queues a request. Returns a new worker to run, unless enough are running.
     fn ask(self: &Arc<Self>, request: Request<S::Target>) -> Option<Worker<S>> {
         let mut state = self.state();
         state.waiting.push_back(request);
@@ -81,10 +81,10 @@ impl<S: System> Syncs<S> {
     }
 }
 
-/// One thread that syncs until nothing waits.
+/// A thread that syncs until the queue is empty.
 struct Worker<S: System> {
     syncs: Arc<Syncs<S>>,
-    /// Counted among the workers.
+    /// Whether it is counted in `State::workers`.
     at_work: bool,
     in_round: bool,
 }
@@ -102,15 +102,16 @@ impl<S: System> Worker<S> {
             };
             self.end_round();
             for (request, outcome) in requests.into_iter().zip(outcomes) {
-                // Nobody may be waiting any more.
+                // The caller may have been cancelled.
                 let _ = request.answer.send(outcome);
             }
         }
     }
 
-    /// All that wait, for a round; or the first, with those that want the same. Nothing that comes later is added to
-    /// what was taken. `None` once nothing waits; in the same step this worker ceases to count, so that no request is
-    /// left to a worker that has looked for the last time.
+    /// Takes the whole queue for a round, or else the first request and those with the same target.
+    ///
+    /// Returns `None` if the queue is empty. The worker deregisters under the same lock, so that no
+    /// request is left to a worker that is exiting.
     fn take(&mut self) -> Option<Vec<Request<S::Target>>> {
         let mut state = self.syncs.state();
         while state.in_round {
@@ -141,8 +142,8 @@ impl<S: System> Worker<S> {
 }
 
 impl<S: System> Drop for Worker<S> {
-    /// At work only if it never began, since the runtime is ending, or if it panicked: then nobody may be left to serve
-    /// those that wait, and their channels close.
+    /// A worker is still counted here only if it panicked or never ran because the runtime is
+    /// shutting down. There may be no worker left, so the waiting requests are failed.
     fn drop(&mut self) {
         self.end_round();
         if self.at_work {
@@ -153,7 +154,7 @@ impl<S: System> Drop for Worker<S> {
     }
 }
 
-/// The same outcome for another who waited for it.
+/// Clones a result for another waiter.
 pub(super) fn copy(outcome: &io::Result<()>) -> io::Result<()> {
     match outcome {
         Ok(()) => Ok(()),
@@ -169,7 +170,7 @@ mod tests {
     use farshore_core::host::task;
     use std::collections::BTreeSet;
 
-    /// A system whose every sync waits until it is let through.
+    /// A system whose syncs block until the test releases them.
     #[derive(Default)]
     struct Gated {
         gate: Mutex<Gate>,
@@ -181,14 +182,14 @@ mod tests {
 
     #[derive(Default)]
     struct Gate {
-        /// What was written, and how much of it the syncs have covered.
+        /// The targets that were written; `durable` has those that a sync covered.
         written: BTreeSet<u32>,
         durable: BTreeSet<u32>,
         singles: usize,
         rounds: usize,
-        /// Syncs that stand at the gate.
+        /// Syncs that are blocked at the gate.
         inside: usize,
-        /// Syncs of one, and rounds, that may still pass.
+        /// How many single syncs and how many rounds may still pass.
         open: [usize; 2],
         fail: bool,
     }
@@ -197,7 +198,7 @@ mod tests {
         fn gate(&self) -> MutexGuard<'_, Gate> {
             self.gate.lock().unwrap()
         }
-        /// Covers what was written when it began, and only that.
+        /// Covers only what was written before it started.
         fn pass(&self, kind: usize, covered: impl Fn(&u32) -> bool) -> io::Result<()> {
             let mut gate = self.gate();
             let covers: Vec<u32> = gate.written.iter().copied().filter(covered).collect();
@@ -216,7 +217,7 @@ mod tests {
             self.gate().open[kind] += syncs;
             self.moved.notify_all();
         }
-        /// Waits until this many syncs stand at the gate. Blocks.
+        /// Blocks until this many syncs are at the gate.
         fn wait_inside(&self, count: usize) {
             drop(self.moved.wait_while(self.gate(), |gate| gate.inside != count).unwrap());
         }
@@ -240,7 +241,7 @@ mod tests {
 
     type Call = tokio::task::JoinHandle<io::Result<bool>>;
 
-    /// Writes and syncs; whether it was durable when the call returned.
+    /// Writes and syncs. Returns whether the write was durable when the call returned.
     fn put(syncs: &Arc<Syncs<Gated>>, target: u32) -> Call {
         syncs.system.gate().written.insert(target);
         let syncs = syncs.clone();
@@ -256,7 +257,7 @@ mod tests {
         }
     }
 
-    /// Fills all workers with syncs of these, each by itself.
+    /// Occupies every worker with a single sync.
     async fn busy(syncs: &Arc<Syncs<Gated>>) -> Vec<Call> {
         let mut calls = vec![];
         for target in 0..WORKERS_MAX as u32 {
@@ -314,7 +315,7 @@ mod tests {
         all_durable(first).await;
         let round = syncs.clone();
         tokio::task::spawn_blocking(move || round.system.wait_inside(1)).await.unwrap();
-        // New ones, and one that is in the round already and has been written to since.
+        // New targets, and one that is already in the round but was written again.
         let late: Vec<_> = (200..210).chain([100]).map(|target| put(&syncs, target)).collect();
         waiting(&syncs, 11).await;
         syncs.system.open(ROUND, 1);

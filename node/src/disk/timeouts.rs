@@ -1,7 +1,7 @@
-//! Time-outs of requests to a bucket that follow the size of the request and the speed of the link.
+//! Timeouts for bucket requests that adapt to the request size and the link speed.
 //!
-//! A download may take any time while bytes keep arriving. The progress of an upload cannot be
-//! seen from here, so its deadline comes from its size and the speed of the last large upload.
+//! A download may take any time while bytes keep arriving. The progress of an upload is not visible
+//! here, so its deadline is derived from its size and the speed of the last large upload.
 
 use async_trait::async_trait;
 use farshore_core::limits::{
@@ -16,14 +16,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Makes HTTP clients with these time-outs.
+/// Creates HTTP clients with these timeouts.
 #[derive(Debug)]
 pub(super) struct AdaptiveTimeouts;
 
 impl HttpConnector for AdaptiveTimeouts {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let untimed = options.clone().with_timeout_disabled().with_read_timeout_disabled();
-        // The read time-out would also count the time that a body takes to send.
+        // Only for downloads: the read timeout would also count the time spent sending a body.
         let reading = untimed.clone().with_read_timeout(Duration::from_millis(BUCKET_REQUEST_MS));
         let connector = ReqwestConnector::default();
         let (downloads, uploads) = (connector.connect(&reading)?, connector.connect(&untimed)?);
@@ -35,7 +35,7 @@ impl HttpConnector for AdaptiveTimeouts {
 struct Link {
     downloads: HttpClient,
     uploads: HttpClient,
-    /// Speed of the last large upload; 0 before the first one and after a time-out.
+    /// Speed of the last large upload; 0 before the first one and after a timeout.
     bytes_per_ms: AtomicU64,
 }
 
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    /// A server behind a link of so many bytes a millisecond.
+    /// A server behind a link with this speed in bytes per millisecond.
     #[derive(Debug)]
     struct Server(Arc<AtomicU64>);
 

@@ -1,5 +1,5 @@
-//! Deletes old versions of objects in S3 buckets that keep them, as every Backblaze B2 bucket does.
-//! A plain DELETE there only hides the object, which is then paid for without end.
+//! Deletes old object versions in versioned S3 buckets, which include all Backblaze B2 buckets.
+//! There a plain DELETE only hides the object, and it is billed indefinitely.
 
 use farshore_core::limits::{BUCKET_REQUEST_MS, BUCKET_VERSIONS_MAX};
 use object_store::aws::AmazonS3;
@@ -13,13 +13,13 @@ use std::time::Duration;
 /// A signed request is valid for this long, which allows for as much clock skew as S3 itself does.
 const SIGNED_FOR: Duration = Duration::from_millis(15 * 60_000 + BUCKET_REQUEST_MS);
 
-/// The versions in one bucket.
+/// Version handling for one bucket.
 pub(super) struct Versions {
     store: AmazonS3,
     http: HttpClient,
-    /// The server has named a version of some object.
+    /// The server has returned a version id, so the bucket is versioned.
     seen: AtomicBool,
-    /// The operator has been told that versions stay.
+    /// The warning about undeletable versions has been logged.
     warned: AtomicBool,
 }
 
@@ -28,7 +28,8 @@ impl Versions {
         Versions { store, http, seen: AtomicBool::new(false), warned: AtomicBool::new(false) }
     }
 
-    /// Notes the version that a read has returned. Other buckets then cost no further requests.
+    /// Records the version id that a read returned. Unversioned buckets thus cost no extra
+    /// requests.
     pub fn note(&self, version: Option<&str>) {
         if version.is_some_and(|version| version != "null") {
             self.seen.store(true, Ordering::Relaxed);

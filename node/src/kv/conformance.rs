@@ -1,5 +1,5 @@
-//! What every store behind the Kv seam must do, as calls that panic on the first difference. Run on both engines here
-//! and on the simulator's store there. Nothing in it knows which store it drives.
+//! The conformance suite for [`Kv`]. It runs on both engines here, and in the simulator on the
+//! simulated store.
 
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table};
 use farshore_core::host::task::splitmix;
@@ -8,18 +8,19 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 
-/// What the store under test promises beyond the common part.
+/// Optional capabilities of the store under test.
 #[derive(Clone, Copy)]
 pub struct Traits {
     /// `freeze` works; otherwise it must answer [`KvError::Unsupported`].
     pub freezes: bool,
 }
 
-/// Runs the whole suite. `open` opens the one store named by its number, creating it if there is none; the suite
-/// drops its handle before it opens the same number again.
+/// Runs the whole suite. `open` opens or creates the store with the given number. The suite drops
+/// its handle before it reopens a number.
 ///
 /// # Panics
-/// On the first difference between the store and its contract.
+///
+/// On the first violation of the contract.
 pub async fn run<F: Future<Output = Arc<dyn Kv>>>(traits: Traits, open: impl Fn(u32) -> F) {
     reads(open(0).await.as_ref());
     bounds(open(1).await.as_ref());
@@ -140,10 +141,10 @@ fn frozen(store: &dyn Kv, traits: Traits) {
     drop(view);
 }
 
-/// A table of the model.
+/// The reference model: the expected contents of all tables.
 type Model = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-/// A small deterministic source, so that a failure comes back with the same seed.
+/// A small deterministic RNG, so that failures are reproducible.
 struct Dice(u64);
 
 impl Dice {
@@ -191,7 +192,7 @@ fn agree(store: &(impl KvRead + ?Sized), model: &Model, dice: &mut Dice) {
     assert_eq!(store.scan(table, &from, &to, limit).unwrap(), want[..limit.min(want.len())]);
 }
 
-/// Random batches against a `BTreeMap`, with views and reopenings in between.
+/// Compares random batches with a `BTreeMap`, across frozen views and reopens.
 async fn model<F: Future<Output = Arc<dyn Kv>>>(open: &impl Fn(u32) -> F, number: u32, traits: Traits) {
     let (mut dice, mut model) = (Dice(number.into()), Model::new());
     let mut store = open(number).await;
@@ -216,7 +217,7 @@ async fn model<F: Future<Output = Arc<dyn Kv>>>(open: &impl Fn(u32) -> F, number
     }
 }
 
-/// After a stop without a flush the store holds a prefix of the batches: none half, none without its predecessors.
+/// After a stop without a flush, the store holds a prefix of the batches, each one complete.
 async fn prefix<F: Future<Output = Arc<dyn Kv>>>(open: &impl Fn(u32) -> F, number: u32) {
     let store = open(number).await;
     for n in 0..200u32 {
@@ -237,7 +238,7 @@ async fn prefix<F: Future<Output = Arc<dyn Kv>>>(open: &impl Fn(u32) -> F, numbe
     assert!((1..3).all(|table| all(store.as_ref(), table) == kept), "a batch is half there");
 }
 
-/// Readers never see half a batch while it is written, and flushes from many tasks all return.
+/// Writes from concurrent tasks are visible at once, and all their flushes return.
 async fn concurrent(store: Arc<dyn Kv>) {
     let mut tasks = vec![];
     for writer in 0..4u8 {

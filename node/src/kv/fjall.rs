@@ -1,7 +1,7 @@
-//! The engine for what must never be lost: Raft log, vote and catalogue. The one home of `fjall`.
+//! The `fjall` engine, for data that must not be lost: the Raft log, the vote and the catalogue.
 //!
-//! All tables share one journal, so batches across tables are atomic and become durable in the order written. Never
-//! used inside the simulator, which has its own store.
+//! All tables share one journal, so batches across tables are atomic and become durable in write
+//! order. The simulator uses its own store instead.
 #![expect(clippy::disallowed_methods, reason = "this file is the seam to the engine and its files")]
 
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
@@ -18,16 +18,16 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Journals are kept until their contents are in tables; the least the engine allows.
+/// Size limit for journals whose contents are not yet in tables. This is the engine's minimum.
 const JOURNALS_BYTES: u64 = 64 << 20;
-/// With this many journals, the active one included, the engine is helped to remove the old ones.
+/// With this many journals, the active one included, `release_journals` steps in.
 const JOURNALS_MAX: usize = 3;
 /// The key of a row that only keeps a table from being empty. It sorts after every key and bound.
 const ANCHOR: [u8; KV_KEY_BYTES_MAX + 1] = [0xff; KV_KEY_BYTES_MAX + 1];
-/// A table's changes are written out when this much is in memory. Small, because there are about a dozen tables and
-/// what they hold in memory is what pins the journals on disk.
+/// Memtable size per table. It is small because there are about a dozen tables, and unflushed
+/// memtables keep journals on disk.
 const MEMTABLE_BYTES: u64 = 8 << 20;
-/// The engine's own threads, for writing out and merging.
+/// The engine's background threads for flushes and compaction.
 const WORKERS: usize = 2;
 
 /// An open database.
@@ -75,8 +75,9 @@ impl FjallStore {
         Ok(store)
     }
 
-    /// Refuses if a table holds a later batch than the last of the journals. The engine syncs the journal before it
-    /// writes a table out, so durable batches are gone from the journal, and the tables no longer fit each other.
+    /// Fails if a table holds a later batch than the journals. The engine syncs the journal before
+    /// it flushes a table, so this means that the journal lost durable batches and the tables are
+    /// inconsistent with each other.
     fn refuse_ahead(&self, last: Option<u64>) -> Result<(), KvError> {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
         let newest = tables.values().filter_map(|keyspace| keyspace.tree.get_highest_persisted_seqno()).max();
@@ -90,7 +91,7 @@ impl FjallStore {
         }
     }
 
-    /// Makes the directories durable that the engine makes but does not sync.
+    /// Syncs the directories that the engine creates but does not sync.
     fn sync_names(&self) -> Result<(), KvError> {
         let mut dirs = vec![self.path.join("keyspaces"), self.path.clone()];
         dirs.extend(self.path.parent().map(Path::to_path_buf));
@@ -127,8 +128,8 @@ impl FjallStore {
         self.tables.read().unwrap_or_else(PoisonError::into_inner).get(&table).cloned()
     }
 
-    /// The table, created if need be. Its creation is durable before its first batch can be: the engine skips
-    /// batches of unknown tables when it recovers.
+    /// The table, created if necessary. Its creation must be durable before its first batch,
+    /// because recovery skips the batches of unknown tables.
     fn table_for_write(&self, table: Table) -> Result<Keyspace, KvError> {
         if let Some(keyspace) = self.table(table) {
             return Ok(keyspace);
@@ -141,7 +142,7 @@ impl FjallStore {
     }
 }
 
-/// Opens, waiting a moment for a lock that is about to go.
+/// Opens the database, retrying briefly while a closing store still holds the lock.
 fn open_locked(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>), KvError> {
     for _ in 0..LOCK_TRIES {
         match mend_and_open(path, cache_bytes) {
@@ -152,8 +153,8 @@ fn open_locked(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>),
     Err(KvError::InUse)
 }
 
-/// The database and the sequence of its last batch in a journal. Some damage makes the engine panic; that must be an
-/// error.
+/// Truncates torn journals and opens the database. Also returns the sequence number of the last
+/// journalled batch. Some corruption makes the engine panic, which becomes an error here.
 fn mend_and_open(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>), KvError> {
     let last = journal::mend(path)?;
     let builder = Database::builder(path)
@@ -179,13 +180,13 @@ fn table_of(name: &str) -> Option<Table> {
     name.strip_prefix('t')?.parse().ok()
 }
 
-/// What the engine cannot make sense of is damage; what the system refuses is not.
+/// Classifies an engine error: unparsable data is corruption, and a failed system call is not.
 fn engine(error: fjall::Error) -> KvError {
     use fjall::Error::*;
     let text = error.to_string();
     match error {
         Io(error) | Storage(fjall::LsmError::Io(error)) => match error.kind() {
-            // A name that was misread, or a file that is gone.
+            // A corrupt file name, or a missing file.
             ErrorKind::InvalidData | ErrorKind::UnexpectedEof | ErrorKind::NotFound => KvError::Damaged(text),
             _ => io_error(error),
         },
@@ -195,14 +196,14 @@ fn engine(error: fjall::Error) -> KvError {
     }
 }
 
-/// Some damage makes the engine panic where it reads; that must be an error.
+/// Converts a panic of the engine on corrupt data into an error.
 fn guarded<T>(read: impl FnOnce() -> Result<T, KvError>) -> Result<T, KvError> {
     catch_unwind(AssertUnwindSafe(read))
         .unwrap_or_else(|_| Err(KvError::Damaged("the engine panicked over what it read".into())))
 }
 
 impl KvRead for FjallStore {
-    // Reads go through a snapshot: a plain read could see half of a batch that is just being applied.
+    // Reads go through a snapshot, because a plain read could see a half-applied batch.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         self.table(table).map_or(Ok(None), |keyspace| get(&self.snapshot(), &keyspace, key))
     }
@@ -241,7 +242,7 @@ impl Kv for FjallStore {
     }
     async fn flush(&self) -> Result<(), KvError> {
         let db = self.db.clone();
-        // The journal only ever grows at its end, so `fdatasync` (which covers the length) is enough.
+        // The journal is append-only, so `fdatasync` (which covers the length) is enough.
         self.sync.run(move || db.persist(PersistMode::SyncData).map_err(engine)).await
     }
     fn freeze(&self) -> Result<Arc<dyn KvRead>, KvError> {

@@ -1,5 +1,6 @@
-//! Tells a full disk from a failed one, whatever the engine makes of it: one engine names the error, another panics, and
-//! what either says afterwards names its own state only. An operator has to know.
+//! Distinguishes a full disk from a failed one, so that the operator gets the real cause. The
+//! engines obscure it: one returns the error, the other panics, and afterwards both report only
+//! their own state.
 
 use async_trait::async_trait;
 use farshore_core::host::DiskFull;
@@ -7,10 +8,10 @@ use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// With less than this left, an engine that fails has failed for want of room.
+/// An I/O error with less free space than this is attributed to a full disk.
 const FULL_BYTES: u64 = 1 << 20;
 
-/// A store below a directory that may run full.
+/// A store whose errors pass through [`explain`].
 pub(super) struct Watched {
     store: Arc<dyn Kv>,
     root: PathBuf,
@@ -22,7 +23,7 @@ impl Watched {
     }
 }
 
-/// What an error below `root` comes to.
+/// Returns [`KvError::Full`] with the path if the disk at `root` is full, or else the error.
 pub(super) fn explain(error: KvError, root: &Path) -> KvError {
     match error {
         KvError::Full(_) => KvError::Full(DiskFull(root.display().to_string())),
@@ -32,7 +33,7 @@ pub(super) fn explain(error: KvError, root: &Path) -> KvError {
 }
 
 fn is_full(root: &Path) -> bool {
-    // One that does not say how large it is does not say what is left either.
+    // A file system that reports no size does not report free space either.
     let full = |stat: rustix::fs::StatVfs| {
         stat.f_blocks > 0 && stat.f_bavail.saturating_mul(stat.f_frsize) < FULL_BYTES
     };

@@ -1,19 +1,23 @@
-//! The journals of the engine behind `fjall.rs`, read here before the engine reads them, because it takes the torn end
-//! that a power loss leaves for damage and refuses to open, and takes some damage for a torn end and cuts it silently
-//! (docs/decisions/0003). This file cuts what is torn, keeps what it cut, and refuses what no power loss explains. It
-//! never looks into a value and never writes to a journal.
+//! Validates fjall's journals before the engine opens them (docs/decisions/0003).
 //!
-//! It knows one format, that of fjall 3: the file `version` begins with `FJL` and the byte 3. A journal `<number>.jnl`
-//! is batches back to back, then perhaps zeros, because it is made 64 MiB long. Numbers are little-endian.
+//! The engine refuses to open after some torn writes that a power loss leaves, and silently
+//! truncates some real corruption. This module truncates a torn tail, saves the removed bytes, and
+//! rejects damage that a power loss cannot explain. It never interprets a value and never adds to a
+//! journal.
+//!
+//! Only the format of fjall 3 is supported: the file `version` begins with `FJL` and the byte 3. A
+//! journal `<number>.jnl` holds consecutive batches, possibly followed by zeros, because it is
+//! preallocated to 64 MiB. Numbers are little-endian.
 //!
 //! ```text
 //! batch  1 | entries: u32 | sequence: u64 | entry … | 3 | XXH3-64 of all entries: u64 | "FJL" 3
-//! entry  2 | kind: u8 | compression: u8 | table: u64 | key length: u16 | length: u32 | stored length: u32 | key | value
-//!    or  4 | table: u64                                                            (the table was emptied)
+//! entry  2 | kind: u8 | compression: u8 | table: u64 | key length: u16 | length: u32
+//!          | stored length: u32 | key | value
+//!    or  4 | table: u64                                                 (the table was cleared)
 //! ```
 //!
-//! Each batch has a higher sequence than the one before it, across all journals; no checksum covers it, so that is
-//! checked here too. All journals but the newest were synced before the next one began.
+//! Sequence numbers increase across all journals. No checksum covers them, so their order is
+//! checked here too. Every journal but the newest was synced before the next one began.
 #![expect(clippy::disallowed_methods, reason = "part of the seam to the engine and its files")]
 
 use farshore_core::host::kv::KvError;
@@ -31,29 +35,29 @@ const START: u8 = 1;
 const ITEM: u8 = 2;
 const END: u8 = 3;
 const CLEAR: u8 = 4;
-/// Kinds the engine writes into a journal: a value, and two ways to remove one.
+/// The entry kinds: a value and two kinds of tombstone.
 const KINDS: std::ops::RangeInclusive<u8> = 0..=2;
 const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
 
-/// Bytes read, compared and copied in one go.
+/// Buffer size for reading, comparing and copying.
 const STEP: usize = 64 << 10;
 static ZEROS: [u8; STEP] = [0; STEP];
 
-/// What a journal holds.
+/// The result of scanning one journal.
 struct Survey {
     path: PathBuf,
-    /// Bytes of the batches before the first that is not whole.
+    /// Length of the prefix of valid batches.
     good: u64,
-    /// Sequence of the last of them.
+    /// Sequence number of the last valid batch.
     last: Option<u64>,
     len: u64,
-    /// Whether there is anything but zeros behind them.
+    /// Whether anything but zeros follows the valid batches.
     torn: bool,
 }
 
-/// Cuts the torn end off the journals of the database in `dir`, if they have one, so that the engine can open it.
-/// Answers with the sequence of the last batch; `None` if there is none, also if there is no database yet.
+/// Truncates any torn tail of the journals in `dir`, so that the engine can open them. Returns the
+/// sequence number of the last batch, or `None` if there is no batch or no database.
 pub(super) fn mend(dir: &Path) -> Result<Option<u64>, KvError> {
     if !dir.try_exists().map_err(|e| failed(dir, e))? {
         return Ok(None);
@@ -81,7 +85,7 @@ fn failed(path: &Path, error: io::Error) -> KvError {
     KvError::Io(format!("mend {}: {error}", path.display()))
 }
 
-/// Holds the engine's own lock, so that no journal is cut that somebody else has open.
+/// Takes the engine's own lock, so that a journal in use is never truncated.
 fn lock(dir: &Path) -> Result<File, KvError> {
     let path = dir.join(LOCK_FILE);
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
@@ -93,7 +97,7 @@ fn lock(dir: &Path) -> Result<File, KvError> {
     }
 }
 
-/// The first bytes of the version file; empty if there is none or it is.
+/// The first bytes of the version file. Empty if the file is missing or empty.
 fn read_version(dir: &Path) -> Result<Vec<u8>, KvError> {
     let path = dir.join(VERSION_FILE);
     let mut version = Vec::new();
@@ -103,8 +107,9 @@ fn read_version(dir: &Path) -> Result<Vec<u8>, KvError> {
     }
 }
 
-/// The version file is synced before the engine takes its first batch. Without it, a power loss cut the making of the
-/// database short; what is there is empty, and would keep the engine from making it anew.
+/// Removes a half-created database. The version file is synced before the first batch, so without
+/// it a power loss interrupted the creation. The empty leftovers would keep the engine from
+/// creating the database again.
 fn clear_unborn(dir: &Path, journals: &[Survey]) -> Result<Option<u64>, KvError> {
     let used = journals.iter().any(|journal| journal.good > 0 || journal.torn);
     if used || has_tables(dir).map_err(|e| failed(dir, e))? {
@@ -123,8 +128,8 @@ fn clear_unborn(dir: &Path, journals: &[Survey]) -> Result<Option<u64>, KvError>
     Ok(None)
 }
 
-/// Refuses what no power loss leaves behind. Cutting is allowed only if it leaves a beginning of what was written:
-/// then the Raft mark tells whether anything acknowledged was in what is gone.
+/// Rejects damage that a power loss cannot cause. Truncation is allowed only if it leaves a prefix
+/// of the writes; the Raft high-water mark then shows whether acknowledged data was lost.
 fn refuse_rot(dir: &Path, journals: &[Survey], last: Option<u64>) -> Result<(), KvError> {
     if journals.is_empty() {
         return Err(KvError::Damaged(format!("the journals in {} are gone", dir.display())));
@@ -134,7 +139,7 @@ fn refuse_rot(dir: &Path, journals: &[Survey], last: Option<u64>) -> Result<(), 
     let why = if later.iter().any(|journal| journal.good > 0) {
         "although it was synced before the next journal began"
     } else if last.is_none() && has_tables(dir).map_err(|e| failed(dir, e))? {
-        // Whether the tables hold more than what would be left can be told only by comparing sequences.
+        // Only a sequence number can show whether the tables are ahead of the remaining journal.
         "and no batch is left to tell whether the tables have lost anything"
     } else {
         return Ok(());
@@ -146,7 +151,7 @@ fn refuse_rot(dir: &Path, journals: &[Survey], last: Option<u64>) -> Result<(), 
     )))
 }
 
-/// Whether anything was written out of the journals yet. Table 0 is the engine's own list of tables.
+/// Whether any table has been flushed to disk. Table 0 is the engine's own list of tables.
 fn has_tables(dir: &Path) -> io::Result<bool> {
     let tables = match fs::read_dir(dir.join("keyspaces")) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -162,7 +167,7 @@ fn has_tables(dir: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// All journals, oldest first. Names the engine does not understand are left for it to refuse.
+/// Scans all journals, oldest first. Unrecognized file names are left for the engine to reject.
 fn survey_all(dir: &Path) -> Result<Vec<Survey>, KvError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir).map_err(|e| failed(dir, e))? {
@@ -187,7 +192,8 @@ fn survey_all(dir: &Path) -> Result<Vec<Survey>, KvError> {
     Ok(journals)
 }
 
-/// Reads a journal up to its end or its first batch that is not whole. `before` is the last sequence before it.
+/// Scans a journal up to its end or its first invalid batch. `before` is the last sequence number
+/// of the preceding journals.
 fn survey(path: PathBuf, before: Option<u64>) -> Result<Survey, Flaw> {
     let mut file = File::open(&path)?;
     let len = file.metadata()?.len();
@@ -197,7 +203,8 @@ fn survey(path: PathBuf, before: Option<u64>) -> Result<Survey, Flaw> {
     Ok(Survey { path, good, last, len, torn })
 }
 
-/// Bytes of the whole batches that a journal of `len` bytes begins with, and the sequence of the last of them.
+/// Returns the length of the prefix of valid batches in a journal of `len` bytes, and the sequence
+/// number of the last one.
 pub fn whole_batches(file: impl BufRead, len: u64, before: Option<u64>) -> Result<(u64, Option<u64>), Flaw> {
     let mut reader = Reader { file, left: len };
     let (mut good, mut last) = (0, None);
@@ -215,9 +222,9 @@ pub fn whole_batches(file: impl BufRead, len: u64, before: Option<u64>) -> Resul
 /// Why a batch cannot be read.
 #[derive(Debug)]
 pub enum Flaw {
-    /// The file cannot.
+    /// Reading the file failed.
     Io(io::Error),
-    /// It is not whole.
+    /// The batch is truncated or corrupt.
     Broken,
     /// Another version of the engine wrote it.
     OtherFormat,
@@ -228,14 +235,14 @@ impl From<io::Error> for Flaw {
     }
 }
 
-/// Reads batches; never further than the file was long, and never a value into memory.
+/// Parses batches. It never reads past the file's length and never buffers a whole value.
 struct Reader<F> {
     file: F,
     left: u64,
 }
 
 impl<F: BufRead> Reader<F> {
-    /// Reads a batch and answers with its sequence.
+    /// Reads a batch and returns its sequence number.
     fn batch(&mut self) -> Result<u64, Flaw> {
         let mut sum = Xxh3::new();
         if self.take()? != [START] {
@@ -318,8 +325,8 @@ fn is_zero(bytes: &[u8]) -> bool {
     ZEROS.starts_with(bytes)
 }
 
-/// Hands the next `len` bytes to `step`, piece by piece with the place of each, until it answers false; whether it
-/// never did.
+/// Passes the next `len` bytes to `step` in pieces, each with its offset. Stops and returns false
+/// as soon as `step` does.
 fn steps(
     file: &mut File,
     len: u64,
@@ -337,7 +344,7 @@ fn steps(
     Ok(true)
 }
 
-/// Cuts what is not whole off a journal and keeps it beside. A crash in between leaves the journal as it was.
+/// Saves a journal's torn tail, then truncates it. A crash in between leaves the journal unchanged.
 fn cut(dir: &Path, journal: &Survey) -> io::Result<()> {
     let kept = keep(dir, journal)?;
     let file = OpenOptions::new().write(true).open(&journal.path)?;
@@ -352,11 +359,11 @@ fn cut(dir: &Path, journal: &Survey) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies what will be cut to `<journal>.damaged-<number>`, durable on return.
+/// Durably copies the torn tail to `<journal>.damaged-<number>`.
 fn keep(dir: &Path, journal: &Survey) -> io::Result<PathBuf> {
     let tails = tails(dir)?;
-    // A node that the mark refused writes no more and so tears nothing more. That there is something to keep means
-    // that it went on after each of these.
+    // Old tails can be deleted. A node that fails the high-water mark check writes nothing more, so
+    // a new torn tail proves that it recovered after each earlier one.
     let dead = tails.len().saturating_sub(KV_JOURNAL_TAILS_KEPT - 1);
     tails.iter().take(dead).try_for_each(|(_, path)| fs::remove_file(path))?;
     let number = tails.last().map_or(1, |(number, _)| number.saturating_add(1));
@@ -368,7 +375,7 @@ fn keep(dir: &Path, journal: &Survey) -> io::Result<PathBuf> {
     let mut to = File::create(&part)?;
     let len = journal.len - journal.good;
     steps(&mut from, len, |at, bytes| {
-        // Most of a young journal is a hole, and stays one.
+        // A new journal is mostly a hole. Keep the copy sparse.
         if !is_zero(bytes) {
             to.seek(SeekFrom::Start(at))?;
             to.write_all(bytes)?;
@@ -382,7 +389,7 @@ fn keep(dir: &Path, journal: &Survey) -> io::Result<PathBuf> {
     Ok(name)
 }
 
-/// What was cut before, oldest first.
+/// The tails saved earlier, oldest first.
 fn tails(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut tails = Vec::new();
     for entry in fs::read_dir(dir)? {

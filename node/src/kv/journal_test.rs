@@ -1,4 +1,5 @@
-//! Torn and rotten journals under the engine: what was flushed is always there, what is refused is not touched.
+//! Tests of torn and corrupt journals: flushed data always survives, and a rejected database is not
+//! modified.
 #![expect(clippy::disallowed_methods, reason = "these tests damage the files of the engine")]
 
 use super::fjall::FjallStore;
@@ -14,7 +15,7 @@ use tempfile::TempDir;
 const PAGE: usize = 4096;
 const FLUSHED: u32 = 20;
 const UNFLUSHED: u32 = 12;
-/// As in the catalogue's store: entries first, then, in a batch of its own, what they did.
+/// Mirrors the catalogue's store: log entries first, then their effects in a separate batch.
 const LOG: u8 = 1;
 const STATE: u8 = 2;
 
@@ -28,17 +29,17 @@ fn applied(n: u32) -> Vec<KvOp> {
     vec![put(STATE, n.to_be_bytes(), 1, b"applied"), put(STATE, *b"applied", 1, &n.to_be_bytes())]
 }
 
-/// A database whose journal was flushed at one point and holds more behind it.
+/// A database whose journal has a flushed prefix and further writes after it.
 struct Trial {
     home: TempDir,
-    /// The journal as it was after the flush, and with everything written.
+    /// Length of the journal at the flush.
     flushed: usize,
     whole: Vec<u8>,
 }
 
 impl Trial {
     async fn new() -> Self {
-        // What a sync keeps is decided below, so that none has to wait for a disk.
+        // The test simulates durability itself, so use memory and avoid waiting for a disk.
         let home = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let store = FjallStore::open(&home.path().join("db"), 1 << 20).unwrap();
         let write = |n: u32| {
@@ -68,7 +69,8 @@ impl Trial {
         dir
     }
 
-    /// The journal as a power loss may leave it: each page behind the flush is there or not, and so is the end.
+    /// The journal after a simulated power loss: any page after the flush, and the end, may be
+    /// lost.
     fn torn(&self, case: u64) -> Vec<u8> {
         let mut bytes = self.whole.clone();
         let random = |n: u64| splitmix(splitmix(0x70f0, case), n) as usize;
@@ -87,7 +89,7 @@ impl Trial {
                 continue;
             }
             match case % 5 {
-                // What is there instead may be an older page, or rubbish.
+                // A lost page may hold stale data or garbage.
                 0 => lost.copy_from_slice(&self.whole[fate % self.flushed..][..lost.len()]),
                 1 => lost.iter_mut().zip(0..).for_each(|(b, i)| *b = splitmix(case, i) as u8),
                 _ => lost.fill(0),
@@ -118,7 +120,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     plain.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
-/// Opens and checks that what is there is a beginning of what was written; how many entries there are.
+/// Opens the database, checks that it holds a prefix of the writes, and counts its entries.
 fn entries(dir: &Path, what: &str) -> u32 {
     let store = FjallStore::open(dir, 1 << 20).unwrap_or_else(|e| panic!("{what}: {e}"));
     let records = Records::new(store);
@@ -154,7 +156,7 @@ async fn a_torn_journal_always_opens_with_all_that_was_flushed() {
             None => kept_all += 1,
         }
         if case % 12 == 0 {
-            // It takes and keeps batches as if nothing had been there.
+            // The recovered database accepts and keeps new batches.
             let store = FjallStore::open(&dir, 1 << 20).unwrap();
             store.write(applied(count - 1)).unwrap();
             store.write(entry(count, 5_000)).unwrap();
@@ -180,13 +182,13 @@ async fn a_flipped_byte_in_a_sealed_journal_is_refused() {
     let (sealed, active) = trial.whole.split_at(trial.flushed);
     let dir = trial.with(&[("0.jnl", sealed), ("1.jnl", active)]);
     assert_eq!(entries(&dir, "two journals"), FLUSHED + UNFLUSHED);
-    // Behind its batches a sealed journal may have zeros, and in front of nothing it may be torn.
+    // A sealed journal may end in zeros, and may be torn if no later batch exists.
     let padded = [sealed, &[0; 100_000]].concat();
     assert_eq!(entries(&trial.with(&[("0.jnl", &padded), ("1.jnl", active)]), "zeros"), FLUSHED + UNFLUSHED);
     let halved = &sealed[..sealed.len() - 100];
     assert_eq!(entries(&trial.with(&[("0.jnl", halved), ("1.jnl", &[0; 9])]), "no later batch"), FLUSHED);
     for case in 0..60 {
-        // No checksum covers a sequence, and the first batch has none before it to compare.
+        // Skip the first sequence number: it has no checksum and no predecessor to compare with.
         let at = 13 + splitmix(case, 1) as usize % (sealed.len() - 13);
         let mut rotten = sealed.to_vec();
         rotten[at] ^= 1 << (case % 8);

@@ -1,5 +1,5 @@
-//! A store in memory, for tests and for whoever needs a Kv that forgets. It keeps the contract of the seam but for
-//! durability: a flush is a formality, and nothing outlives the process.
+//! An in-memory [`Kv`] for tests and temporary state. It meets the contract except for durability:
+//! `flush` does nothing.
 
 use async_trait::async_trait;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, settle};

@@ -1,5 +1,5 @@
-//! The two engines behind the Kv seam, each where its failure modes allow (docs/decisions/0001), and the checked
-//! records above them.
+//! The two engines that implement [`Kv`], and checksummed records on top of them. Each engine is
+//! used where its failure modes are acceptable (docs/decisions/0001).
 #![expect(clippy::disallowed_methods, reason = "this file makes and removes the directories of the engines")]
 
 pub mod conformance;
@@ -35,12 +35,13 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// Memory that the engines use for what they have read, in bytes.
+/// Sizes of the engines' read caches in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KvCache {
-    /// Of the store that holds Raft log and catalogue. Default 64 MiB: filters and index blocks of 10 million chunks fit.
+    /// For the Raft log and the catalogue. The default, 64 MiB, fits the filters and index blocks
+    /// of 10 million chunks.
     pub catalogue: u64,
-    /// Of the shard index. Default 8 MiB: it is asked for one shard at a time.
+    /// For the shard index. The default is only 8 MiB, because lookups are for single shards.
     pub index: u64,
 }
 
@@ -58,12 +59,12 @@ pub struct RealKv {
 }
 
 impl RealKv {
-    /// Stores below `root`, which comes into being with the first of them.
+    /// Uses the stores below `root`, which is created with the first store.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self::with_cache(root, KvCache::default())
     }
 
-    /// The same with caches of other sizes.
+    /// Like [`RealKv::new`], with explicit cache sizes.
     pub fn with_cache(root: impl Into<PathBuf>, cache: KvCache) -> Self {
         RealKv { root: root.into(), cache, open: Mutex::default() }
     }
@@ -125,7 +126,7 @@ impl KvFactory for RealKv {
     }
 }
 
-/// A full disk is told by its own name; where it is, [`full::explain`] adds.
+/// Converts an I/O error. For a full disk, [`full::explain`] adds the path later.
 fn io_error(error: std::io::Error) -> KvError {
     match DiskFull::is(&error) {
         true => KvError::Full(DiskFull("the node's stores".into())),
@@ -150,7 +151,7 @@ fn make_root(root: &Path) -> std::io::Result<()> {
     root.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
-/// A crash in between leaves the damaged store where it was, or one under the other name.
+/// Renames a damaged store to `away`. After a crash it is under one of the two names.
 fn put_away(root: &Path, path: &Path, away: &Path) -> std::io::Result<()> {
     if !path.exists() {
         return Ok(());

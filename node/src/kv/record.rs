@@ -1,8 +1,10 @@
-//! Checked records: what the Raft log, the catalogue and the shard index store goes through here and nowhere else.
+//! Checksummed records. The Raft log, the catalogue and the shard index store all their data
+//! through this module.
 //!
-//! A stored value is a version byte, the payload, and a checksum over table, key, version and payload. A flipped bit,
-//! a cut value and a value that turns up under another key are all a typed error; neither engine promises that by
-//! itself (docs/decisions/0001). It never repairs and never interprets a payload.
+//! A stored value is a version byte, the payload, and a checksum over table, key, version and
+//! payload. A flipped bit, a truncated value or a value under the wrong key becomes a typed error,
+//! which neither engine guarantees (docs/decisions/0001). Payloads are never repaired or
+//! interpreted here.
 
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvRead, Table};
 use farshore_core::id::sum_parts;
@@ -10,14 +12,14 @@ use farshore_core::mutant::{Mutant, mutant};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Bytes of the checksum at the end of a record: enough against accidents, which is all it is for.
+/// Length of a record's checksum. It protects against accidents, not attacks.
 const SUM_BYTES: usize = 8;
 
 fn checksum(table: Table, key: &[u8], version: u8, payload: &[u8]) -> [u8; SUM_BYTES] {
     sum_parts(&[b"farshore record", &[table], key, &[version], payload])
 }
 
-/// The value to store for a payload. `version` is the payload's own format.
+/// Encodes a payload as a record. `version` is the payload's format version.
 pub fn seal_record(table: Table, key: &[u8], version: u8, payload: &[u8]) -> Vec<u8> {
     let mut value = Vec::with_capacity(1 + payload.len() + SUM_BYTES);
     value.push(version);
@@ -26,7 +28,8 @@ pub fn seal_record(table: Table, key: &[u8], version: u8, payload: &[u8]) -> Vec
     value
 }
 
-/// Version and payload of a stored value, or [`KvError::Corrupt`] if it is not what was stored under this key.
+/// Decodes a record into version and payload. Fails with [`KvError::Corrupt`] on a checksum
+/// mismatch.
 pub fn open_record(table: Table, key: &[u8], value: &[u8]) -> Result<(u8, Vec<u8>), KvError> {
     let corrupt =
         |what: &str| KvError::Corrupt { table, what: format!("{what}, key {}", farshore_core::id::hex(key)) };
@@ -39,14 +42,14 @@ pub fn open_record(table: Table, key: &[u8], value: &[u8]) -> Result<(u8, Vec<u8
     Ok((*version, payload.to_vec()))
 }
 
-/// The change that stores a payload.
+/// The operation that stores a payload.
 pub fn put(table: Table, key: impl Into<Vec<u8>>, version: u8, payload: &[u8]) -> KvOp {
     let key = key.into();
     let value = seal_record(table, &key, version, payload);
     KvOp::Put(table, key, value)
 }
 
-/// The change that removes a record; not an error if there is none.
+/// The operation that deletes a record. It is idempotent.
 pub fn delete(table: Table, key: impl Into<Vec<u8>>) -> KvOp {
     KvOp::Delete(table, key.into())
 }
@@ -54,24 +57,24 @@ pub fn delete(table: Table, key: impl Into<Vec<u8>>) -> KvOp {
 /// A record with its key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Row {
-    /// The key.
+    /// The record's key within its table.
     pub key: Vec<u8>,
-    /// Format of the payload.
+    /// Format version of the payload.
     pub version: u8,
-    /// What was stored.
+    /// The verified payload.
     pub payload: Vec<u8>,
 }
 
-/// Checked access to a store, or to a frozen view of one ([`FrozenRecords`]). Cheap to clone.
+/// Checksummed access to a store, or to a frozen view of one ([`FrozenRecords`]). Cheap to clone.
 pub struct Records<K: KvRead + ?Sized = dyn Kv> {
     store: Arc<K>,
-    /// Why the store has stopped taking anything, if it has.
+    /// The reason, once a write has failed.
     failed: Arc<watch::Sender<Option<String>>>,
-    /// The first record found that is not what was written.
+    /// The first corruption found.
     damaged: Arc<watch::Sender<Option<String>>>,
 }
 
-/// Checked access to a frozen view.
+/// Checksummed access to a frozen view.
 pub type FrozenRecords = Records<dyn KvRead>;
 
 impl<K: KvRead + ?Sized> Clone for Records<K> {
@@ -81,7 +84,7 @@ impl<K: KvRead + ?Sized> Clone for Records<K> {
 }
 
 impl<K: KvRead + ?Sized> Records<K> {
-    /// Checked access to `store`.
+    /// Wraps `store`.
     pub fn new(store: Arc<K>) -> Self {
         let nothing = || Arc::new(watch::Sender::new(None));
         Records { store, failed: nothing(), damaged: nothing() }
@@ -99,7 +102,7 @@ impl<K: KvRead + ?Sized> Records<K> {
         };
         self.looked(read())
     }
-    /// As [`Records::scan`], but ends after the record with which `bytes_max` is reached.
+    /// Like [`Records::scan`], but stops after the record that reaches `bytes_max`.
     pub fn scan_some(
         &self,
         table: Table,
@@ -119,19 +122,19 @@ impl<K: KvRead + ?Sized> Records<K> {
         let read = || self.store.last(table, from, to)?.map(|pair| open_row(table, pair)).transpose();
         self.looked(read())
     }
-    /// The first damage that was met, if any.
+    /// The first corruption found, if any.
     pub fn damage(&self) -> Option<String> {
         self.damaged.borrow().clone()
     }
-    /// Notes damage that was found in another way than by reading a record.
+    /// Records corruption that was detected by other means than a record's checksum.
     pub fn note_damage(&self, what: String) {
         self.damaged.send_if_modified(|known| known.is_none() && known.replace(what).is_none());
     }
-    /// Ends once a record was met that is not what was written, with what is wrong. Cancel-safe.
+    /// Resolves with a description once corruption has been found. Cancel-safe.
     pub async fn damaged(&self) -> String {
         let mut damaged = self.damaged.subscribe();
         let what = damaged.wait_for(Option::is_some).await.ok().and_then(|what| what.clone());
-        // The sender is ours and outlives this call.
+        // `self` owns the sender, so the channel cannot close.
         what.unwrap_or_default()
     }
 
@@ -159,15 +162,16 @@ impl Records {
         let store = self.looked(self.store.freeze())?;
         Ok(Records { store, failed: self.failed.clone(), damaged: self.damaged.clone() })
     }
-    /// Ends once a change could not be stored, with the reason: an engine takes nothing more after that until it is
-    /// opened again, so a node that stayed would look alive and never learn anything. Cancel-safe.
+    /// Resolves with the reason once a write has failed. The engine then rejects all writes until
+    /// it is reopened, so a node that kept running would look healthy but make no progress.
+    /// Cancel-safe.
     pub async fn failed(&self) -> String {
         let mut failed = self.failed.subscribe();
         loop {
             if let Some(why) = failed.borrow_and_update().clone().filter(|_| !mutant(Mutant::FailedStays)) {
                 return why;
             }
-            // The sender is ours and outlives this call.
+            // `self` owns the sender, so the channel cannot close.
             failed.changed().await.unwrap_or_default();
         }
     }

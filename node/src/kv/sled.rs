@@ -1,7 +1,8 @@
-//! The engine for the shard index, which can always be rebuilt from the shard files. The one home of `sled`.
+//! The `sled` engine, for the shard index, which can always be rebuilt from the shard files.
 //!
-//! sled 0.34 panics on some damage and its flush is no durability barrier (docs/decisions/0001). Here every panic
-//! becomes an error and every flush ends with an `fdatasync` of its file. Never used inside the simulator.
+//! sled 0.34 panics on some corruption, and its flush is not a durability barrier
+//! (docs/decisions/0001). This wrapper turns panics into errors and follows each flush with
+//! `fdatasync`. The simulator uses its own store instead.
 #![expect(clippy::disallowed_methods, reason = "this file is the seam to the engine and its files")]
 
 use super::io_error;
@@ -15,12 +16,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// An open index. All tables share one tree, with the table's number in front of each key, because the engine's
-/// batches are atomic within one tree only.
+/// An open index. All tables share one tree, with the table number as a key prefix, because sled's
+/// batches are atomic only within a tree.
 pub struct SledStore {
     db: sled::Db,
     file: Arc<File>,
-    /// Set by the first panic inside the engine: what it holds in memory can no longer be trusted.
+    /// Set by the engine's first panic, after which its in-memory state cannot be trusted.
     broken: Arc<AtomicBool>,
     sync: GroupSync,
 }
@@ -33,7 +34,7 @@ impl SledStore {
             .path(path)
             .cache_capacity(cache_bytes)
             .mode(sled::Mode::LowSpace)
-            // Nothing rests on the engine's own timer: `flush` is called when it matters.
+            // No background flush: callers flush explicitly.
             .flush_every_ms(None);
         let db = open_locked(&config, &broken)?;
         let file = sync_names(path).map_err(io_error)?;
@@ -45,11 +46,11 @@ impl SledStore {
     }
 }
 
-/// Opens, waiting a moment for a lock that is about to go.
+/// Opens the database, retrying briefly while a closing store still holds the lock.
 fn open_locked(config: &sled::Config, broken: &AtomicBool) -> Result<sled::Db, KvError> {
     for _ in 0..LOCK_TRIES {
         match guarded(broken, || config.open()) {
-            // The engine has no word of its own for a lock.
+            // sled has no error variant for a held lock.
             Err(KvError::Io(what)) if what.contains("could not acquire lock") => {
                 std::thread::sleep(LOCK_PAUSE)
             }
@@ -59,7 +60,7 @@ fn open_locked(config: &sled::Config, broken: &AtomicBool) -> Result<sled::Db, K
     Err(KvError::InUse)
 }
 
-/// Runs a call into the engine; a panic in it is an error, and so is every call after that.
+/// Calls the engine. A panic becomes an error, and all later calls fail.
 fn guarded<T>(broken: &AtomicBool, call: impl FnOnce() -> sled::Result<T>) -> Result<T, KvError> {
     if broken.load(Ordering::SeqCst) {
         return Err(KvError::Io("the index engine has panicked before and must be reopened".into()));
@@ -75,7 +76,8 @@ fn guarded<T>(broken: &AtomicBool, call: impl FnOnce() -> sled::Result<T>) -> Re
     }
 }
 
-/// Makes the names durable that the engine creates but does not sync; gives its data file.
+/// Syncs the files and directories that the engine creates but does not sync. Returns the data
+/// file.
 fn sync_names(path: &Path) -> std::io::Result<File> {
     for name in ["db", "conf", "blobs", ""] {
         File::open(path.join(name))?.sync_all()?;
@@ -86,7 +88,7 @@ fn sync_names(path: &Path) -> std::io::Result<File> {
     File::open(path.join("db"))
 }
 
-/// A key with its table in front.
+/// Prefixes a key with its table number.
 fn tabled(table: Table, key: &[u8]) -> Vec<u8> {
     let mut whole = Vec::with_capacity(1 + key.len());
     whole.push(table);
@@ -134,7 +136,7 @@ impl Kv for SledStore {
         let (db, file, broken) = (self.db.clone(), self.file.clone(), self.broken.clone());
         let sync = move || {
             guarded(&broken, || db.flush())?;
-            // The engine has only asked the kernel to start writing; this waits until it is on the disk.
+            // sled only starts the writeback. This waits until the data is on disk.
             file.sync_data().map_err(io_error)
         };
         self.sync.run(sync).await

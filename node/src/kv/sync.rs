@@ -1,4 +1,4 @@
-//! How callers share syncs of one engine. It knows nothing of the engines.
+//! Group commit for the flushes of one engine.
 #![expect(clippy::disallowed_methods, reason = "a sync blocks, so it runs on the blocking pool")]
 
 use farshore_core::host::DiskFull;
@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A closing store may keep its lock for a moment, until a flush that nobody waits for any more has ended.
+/// Attempts to take an engine's lock. A closing store holds it until an abandoned flush ends.
 pub(super) const LOCK_TRIES: usize = 50;
 /// Pause between two attempts to take the lock.
 pub(super) const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Group commit: callers that come while a sync runs share the next one. A caller is served only by a sync that
-/// started after it called, because an earlier one may have missed its batch.
+/// Callers that arrive during a sync share the next one. A caller is served only by a sync that
+/// started after its call, because an earlier one may have missed its batch.
 #[derive(Default)]
 pub(super) struct GroupSync {
     started: AtomicU64,
@@ -21,7 +21,7 @@ pub(super) struct GroupSync {
     ended: Arc<tokio::sync::Mutex<Ended>>,
 }
 
-/// Syncs by their numbers; the first is 1.
+/// The outcomes of finished syncs, which are numbered from 1.
 #[derive(Default)]
 struct Ended {
     /// The last that succeeded.
@@ -30,7 +30,7 @@ struct Ended {
     failed: (u64, Failure),
 }
 
-/// Why a sync failed, for everyone it was for.
+/// A cloneable sync error for all the callers that shared the sync.
 enum Failure {
     Full(DiskFull),
     Io(String),
@@ -59,10 +59,11 @@ impl Failure {
 }
 
 impl GroupSync {
-    /// Cancel-safe: the sync of a caller that goes away is carried out, and counts, all the same.
+    /// Runs `sync`, or shares another caller's. Cancel-safe: a started sync completes and counts
+    /// even if its caller is dropped.
     ///
-    /// A sync that failed fails for everyone who had called before it began, whatever a later one says: the system
-    /// tells once of what it could not write, and then takes it for written.
+    /// A failed sync fails every caller that arrived before it started, even if a later sync
+    /// succeeds. The kernel reports a write error only once and then treats the pages as clean.
     pub(super) async fn run(
         &self,
         sync: impl FnOnce() -> Result<(), KvError> + Send + 'static,
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
     use farshore_core::host::task;
 
-    /// A store that counts what was written, what is synced and how often.
+    /// A fake store that counts writes, synced writes and syncs.
     #[derive(Default)]
     struct Counts {
         written: AtomicU64,
@@ -153,7 +154,7 @@ mod tests {
         while group.started.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
-        // Both come while the first runs; the next is for both.
+        // Both arrive during the first sync and share the second.
         let call = |fails: bool| {
             let group = group.clone();
             task::spawn(async move {

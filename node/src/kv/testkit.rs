@@ -1,4 +1,4 @@
-//! A store in memory that remembers how much is read from it, for tests of what must not read too much.
+//! An in-memory store that counts its reads, for tests that bound the cost of scans.
 
 use super::memory::MemoryKv;
 use async_trait::async_trait;
@@ -7,22 +7,22 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// What scans have given since this was last taken.
+/// Scan statistics since they were last taken.
 #[derive(Default)]
 pub struct Scanned {
     rows: AtomicUsize,
     largest: AtomicUsize,
-    /// Keys that were removed: an engine walks over them for as long as it has not merged them away.
+    /// Deleted keys. A real engine must skip their tombstones until compaction removes them.
     removed: Mutex<BTreeSet<(Table, Vec<u8>)>>,
     passed: AtomicUsize,
 }
 
 impl Scanned {
-    /// Rows of all scans, and the bytes of the largest.
+    /// Takes the total rows scanned and the bytes of the largest scan.
     pub fn take(&self) -> (usize, usize) {
         (self.rows.swap(0, Ordering::Relaxed), self.largest.swap(0, Ordering::Relaxed))
     }
-    /// Removed keys that lay before what was found.
+    /// Takes the number of tombstones that scans skipped.
     pub fn passed(&self) -> usize {
         self.passed.swap(0, Ordering::Relaxed)
     }
@@ -40,14 +40,14 @@ impl Scanned {
     }
 }
 
-/// A store whose scans are watched, and so are those of its frozen views.
+/// A store that records its scans and those of its frozen views.
 pub struct Watched<K: ?Sized> {
     scanned: Arc<Scanned>,
     kv: Arc<K>,
 }
 
 impl Watched<MemoryKv> {
-    /// An empty store, and what its scans give.
+    /// An empty store and its scan statistics.
     pub fn new() -> (Arc<Self>, Arc<Scanned>) {
         let scanned = Arc::new(Scanned::default());
         (Arc::new(Watched { scanned: scanned.clone(), kv: Arc::new(MemoryKv::new()) }), scanned)

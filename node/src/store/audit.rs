@@ -1,5 +1,6 @@
-//! The audit at every start: squares the index with the files and finishes or undoes what a crash left half done. It
-//! reads headers only; whole shards are the scrubber's work. It removes temp files, and never a shard.
+//! Startup reconciliation: brings the index in line with the shard files and cleans up after a
+//! crash. It reads only headers; the scrubber verifies payloads. It removes temp files, but never a
+//! shard.
 
 use super::get::is_damage;
 use super::index::{self, Entry, Index};
@@ -11,34 +12,35 @@ use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, file_len};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 
-/// What the audit found and did.
+/// The outcome of startup reconciliation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AuditReport {
     /// Shards now in the index, bad ones included.
     pub shards: u64,
-    /// Bytes of their files.
+    /// Total size of their files in bytes.
     pub used: u64,
-    /// Files that had no entry and were taken in by their header, bad ones included.
+    /// Files that had no index entry and were indexed from their header, bad ones included.
     pub adopted: u64,
     /// Unfinished uploads removed.
     pub temps_removed: u64,
-    /// Files below `shards/` that are no shards; left alone.
+    /// Files below `shards/` that are not shards. They are left in place.
     pub strangers: u64,
-    /// Shards the index knew whose file is gone. The catalogue should be told.
+    /// Indexed shards whose file is gone. The caller should report them to the catalogue.
     pub missing: Vec<ShardId>,
-    /// Shards whose file is damaged, now or already before. The catalogue should be told.
+    /// Shards whose file is damaged, newly or not. The caller should report them to the catalogue.
     pub bad: Vec<ShardId>,
-    /// The index was unreadable, or empty although there are shards, and was made anew: `missing` cannot tell what was
-    /// lost, and the sessions of the shards are forgotten.
+    /// The index was rebuilt, because it was unreadable or was empty although shard files exist. In
+    /// that case `missing` cannot list lost shards, and the shards' session ids are lost.
     pub rebuilt: bool,
 }
 
-/// Directories squared side by side, on all processors: the files of one are listed while the index is read for another.
-/// Memory is theirs.
+/// Directories reconciled in parallel, so that listing one overlaps with index reads for another.
+/// This also bounds memory use.
 const DIRS_AT_ONCE: usize = 4;
-/// Entries written in one batch. Larger ones make the engine many times slower and take gigabytes for a million shards.
+/// Index entries per write batch. Larger batches slow the engine down many times over and take
+/// gigabytes of memory for a million shards.
 const ENTRIES_A_BATCH: usize = 256;
-/// Headers read side by side, of each directory.
+/// Concurrent header reads per directory.
 const HEADERS_AT_ONCE: usize = 16;
 
 impl AuditReport {
@@ -59,7 +61,7 @@ impl AuditReport {
     }
 }
 
-/// Squares index and files, a few directories at a time so that memory stays small.
+/// Reconciles the index with the files, a few directories at a time to bound memory use.
 pub(super) async fn audit(host: &Host, cluster: ClusterId, index: &Index) -> Result<AuditReport, StoreError> {
     let mut report = AuditReport::default();
     remove_temps(host, &mut report).await?;
@@ -70,7 +72,7 @@ pub(super) async fn audit(host: &Host, cluster: ClusterId, index: &Index) -> Res
         uncut(async move { square(&host, cluster, &index, first, is_empty).await })
     });
     let (mut squared, mut failed) = (stream::iter(dirs).buffered(DIRS_AT_ONCE), Ok(()));
-    // To the end in any case: while one of them is at work, the index is in use and cannot be thrown away.
+    // Drain the stream even after an error: the index cannot be discarded while a task uses it.
     while let Some(part) = squared.next().await {
         match part {
             Ok(part) => report.add(part),
@@ -84,7 +86,7 @@ pub(super) async fn audit(host: &Host, cluster: ClusterId, index: &Index) -> Res
     Ok(report)
 }
 
-/// Squares one directory with its part of the index.
+/// Reconciles one directory with its part of the index.
 async fn square(
     host: &Host,
     cluster: ClusterId,
@@ -107,7 +109,8 @@ async fn square(
         };
         match entries.remove(&id) {
             Some(entry) if entry.file_len == len && entry.payload_len > 0 => report.count(id, &entry),
-            // Cut, grown, unreadable before, or replaced just before a crash: the file itself is asked again.
+            // Truncated, grown, previously unreadable, or replaced just before a crash: re-read the
+            // header.
             Some(old) => asked.push((id, len, old.session)),
             None => {
                 report.adopted += 1;
@@ -126,12 +129,12 @@ async fn square(
         changes.push(index::set(id, &entry));
     }
     if !changes.is_empty() {
-        // The process that put these files may have died before their names were durable; a receipt for a
-        // repeated put will vouch for them.
+        // The process that wrote these files may have died before it synced the directory. A
+        // repeated put will acknowledge them without writing, so sync now.
         host.disk.sync_dir(&shard_dir(first)).await?;
     }
     if !entries.is_empty() {
-        // The disk may have gone since the audit began.
+        // The disk may have been unmounted since reconciliation began.
         check_not_vanished(host, index).await?;
     }
     changes.extend(entries.keys().map(|id| index::forget(*id)));
@@ -163,7 +166,7 @@ fn entries_under(index: &Index, first: u8) -> Result<BTreeMap<ShardId, Entry>, S
     }
 }
 
-/// The entry that a file's header asks for. The payload is checked when it is read.
+/// Builds an index entry from a shard file's header. The payload is verified when it is read.
 pub(super) async fn adopt(
     host: &Host,
     cluster: ClusterId,

@@ -1,4 +1,4 @@
-//! Shards, and an index of them, that are not what was written.
+//! Tests of corrupt shard files and a corrupt index.
 #![expect(clippy::disallowed_methods, reason = "damage is done behind the store's back")]
 
 use super::testkit::*;
@@ -37,7 +37,7 @@ async fn every_flipped_byte_is_found_and_a_mended_file_is_good_again(place: Plac
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 }
 
-/// Damage that hides itself: sums and blocks fit each other, but not the recorded hash.
+/// The block checksums match the blocks, but not the recorded root hash.
 async fn a_payload_exchanged_together_with_its_sums_is_found(place: Place) {
     let bench = Bench::new(&place).await;
     let (store, _) = bench.open().await;
@@ -115,12 +115,12 @@ async fn the_index_is_rebuilt_from_the_files(place: Place) {
         let index = bench.dir.path().join("index");
         match damage {
             "gone" => std::fs::remove_dir_all(&index).unwrap(),
-            // The engine takes this for an empty store and says nothing.
+            // sled silently treats this as an empty store.
             "rubbish" => {
                 let len = std::fs::metadata(index.join("db")).unwrap().len() as usize;
                 std::fs::write(index.join("db"), vec![0xa5; len]).unwrap();
             }
-            // The engine refuses this.
+            // sled refuses to open this.
             _ => std::fs::write(
                 index.join("conf"),
                 "segment_size: 1024\nuse_compression: false\nversion: 0.1\n",
@@ -152,7 +152,7 @@ async fn files_that_are_not_what_their_name_says_are_bad(place: Place) {
     }
 }
 
-/// Stores on a disk without a byte left.
+/// A store factory on a full disk.
 struct NoRoom;
 
 #[async_trait]
@@ -168,7 +168,7 @@ impl KvFactory for NoRoom {
     }
 }
 
-/// It was thrown away, and with it the sessions of all shards, when a node started on a full disk.
+/// Discarding the index on a full disk would lose the session ids of all shards.
 #[tokio::test]
 async fn an_index_that_lacks_room_is_not_thrown_away() {
     let bench = Bench::directory().await;

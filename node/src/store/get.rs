@@ -1,4 +1,4 @@
-//! Reading a shard: nothing leaves before it has been checked against the recorded hash.
+//! Reading a shard. Every byte is verified against the recorded hash before it is returned.
 
 use super::audit::adopt;
 use super::index::{self, Entry};
@@ -19,11 +19,11 @@ use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-/// Blocks read, checked and handed out at a time.
+/// Blocks read, verified and returned per call.
 const BLOCKS_PER_PIECE: u64 = (FRAME_BYTES / SHARD_BLOCK_BYTES) as u64;
 const _: () = assert!(BLOCKS_PER_PIECE > 0);
 
-/// Verified blocks of one shard, a piece at a time, ascending and each block once.
+/// Streams the verified blocks of one shard in ascending order, each block once.
 pub struct Reader {
     store: Arc<ShardStore>,
     id: ShardId,
@@ -31,15 +31,15 @@ pub struct Reader {
     sums: Arc<ShardSums>,
     /// Runs of blocks still to be read.
     runs: VecDeque<Range<u64>>,
-    /// Bytes read along for the next pieces, and their offset in the file.
+    /// The read-ahead buffer and its offset in the file.
     ahead: (u64, Bytes),
-    /// The room they take.
+    /// The permit to keep a read-ahead buffer.
     room: Option<OwnedSemaphorePermit>,
 }
 
 impl ShardStore {
-    /// Opens a shard for reading the blocks that hold `ranges`. Header and sums are read and checked against `hash`
-    /// here, blocks by [`Reader::next`].
+    /// Opens a shard to read the blocks that cover `ranges`. The header and the block checksums are
+    /// verified against `hash` here; [`Reader::next`] verifies the blocks.
     pub async fn read(
         self: &Arc<Self>,
         id: ShardId,
@@ -57,12 +57,12 @@ impl ShardStore {
         self.open_reader(id, hash, entry.payload_len, runs).await
     }
 
-    /// The repository that a shard here belongs to; `None` if it is not here or cannot even say what it is.
+    /// The repository of a shard, or `None` if the shard is absent or its header is unreadable.
     pub fn repo_of(&self, id: ShardId) -> Result<Option<RepoId>, StoreError> {
         Ok(self.index.get(id)?.filter(|entry| entry.payload_len > 0).map(|entry| entry.repo))
     }
 
-    /// What a shard says of itself, from its file.
+    /// Reads a shard's header from its file.
     pub async fn header(&self, id: ShardId) -> Result<ShardHeader, StoreError> {
         let bytes = self.host.disk.read(&file_name(id), 0, SHARD_HEADER_BYTES).await?;
         let header = ShardHeader::decode(&bytes).map_err(|e| StoreError::Corrupt(id, e.to_string()))?;
@@ -72,7 +72,8 @@ impl ShardStore {
         Err(StoreError::Corrupt(id, "its header is another shard's".into()))
     }
 
-    /// All blocks that hold `ranges`, in pieces of up to [`FRAME_BYTES`], and the sums to check them with.
+    /// Returns the block checksums and all blocks that cover `ranges`, in pieces of up to
+    /// [`FRAME_BYTES`].
     pub async fn get_blocks(
         self: &Arc<Self>,
         id: ShardId,
@@ -87,8 +88,8 @@ impl ShardStore {
         Ok((reader.sums().clone(), pieces))
     }
 
-    /// Reads a whole shard and compares it with `hash`, also one that was found damaged before. The outcome is
-    /// remembered.
+    /// Verifies a whole shard against `hash`, even one that is marked bad, and records the result
+    /// in the index.
     pub async fn verify(self: &Arc<Self>, id: ShardId, hash: ShardHash) -> Result<(), StoreError> {
         let mut entry = self.index.get(id)?.ok_or(StoreError::Missing(id))?;
         if entry.payload_len == 0 {
@@ -103,7 +104,7 @@ impl ShardStore {
         self.mark(id, hash, false).await
     }
 
-    /// A file whose header could not be read at the start may say by now what it is.
+    /// Retries a header that could not be read at startup.
     async fn ask_again(&self, id: ShardId) -> Result<Entry, StoreError> {
         let lock = self.lock_of(id);
         let _held = lock.lock().await;
@@ -126,7 +127,7 @@ impl ShardStore {
         Ok(Reader { store: self.clone(), id, hash, sums, runs, ahead: (0, Bytes::new()), room: None })
     }
 
-    /// The checked block sums of a shard.
+    /// Reads and verifies a shard's block checksums.
     async fn open_sums(
         &self,
         id: ShardId,
@@ -149,7 +150,7 @@ impl ShardStore {
         {
             return Err(corrupt(&"its header describes another shard"));
         }
-        // At most 32 bytes for each 64 KiB of a payload of bounded length.
+        // Bounded: 32 bytes per 64 KiB of payload, and the payload length has a limit.
         let bytes = self.read_at(id, sums_offset(payload_len), sums_len(payload_len) as usize).await?;
         let sums = ShardSums::decode(&bytes, payload_len).map_err(|e| corrupt(&e))?;
         if sums.root(id) != hash {
@@ -158,7 +159,7 @@ impl ShardStore {
         Ok(sums)
     }
 
-    /// Exactly `len` bytes of a shard's file.
+    /// Reads exactly `len` bytes of a shard's file.
     async fn read_at(&self, id: ShardId, offset: u64, len: usize) -> Result<Bytes, StoreError> {
         let _place = self.reads.acquire().await.expect("nobody closes this semaphore");
         let begun = Instant::now();
@@ -171,7 +172,8 @@ impl ShardStore {
         }
     }
 
-    /// Remembers damage that a read has come upon, so that the shard is not offered again and may be replaced.
+    /// Records corruption or loss that a read found, so that the shard is no longer served and can
+    /// be replaced.
     async fn noted<T>(
         &self,
         id: ShardId,
@@ -187,7 +189,7 @@ impl ShardStore {
                 self.check_place().await?;
                 let lock = self.lock_of(id);
                 let _held = lock.lock().await;
-                // It may have been put again meanwhile.
+                // A concurrent put may have restored it.
                 if self.host.disk.len(&file_name(id)).await?.is_none() {
                     self.drop_entry(id)?;
                 }
@@ -198,7 +200,7 @@ impl ShardStore {
     }
 }
 
-/// What a shard is whose file could not be read.
+/// Classifies a failed read as a missing shard, a corrupt shard or an I/O error.
 fn unread(id: ShardId, error: io::Error) -> StoreError {
     match error {
         e if e.kind() == io::ErrorKind::NotFound => StoreError::Missing(id),
@@ -207,13 +209,13 @@ fn unread(id: ShardId, error: io::Error) -> StoreError {
     }
 }
 
-/// Whether a read error says that the medium is damaged, and not that the process is short of something.
+/// Whether a read error means damaged media, as opposed to a lack of resources in the process.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
         || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
-/// The blocks that hold the ranges, sorted and merged so that no block is read twice.
+/// The blocks that cover the ranges, sorted and merged so that no block is read twice.
 fn runs_of(payload_len: u64, ranges: &[ShardRange]) -> Result<VecDeque<Range<u64>>, StoreError> {
     if ranges.len() > SHARD_RANGES_MAX {
         return Err(StoreError::Refused(format!("more than {SHARD_RANGES_MAX} ranges")));
@@ -234,12 +236,13 @@ fn runs_of(payload_len: u64, ranges: &[ShardRange]) -> Result<VecDeque<Range<u64
 }
 
 impl Reader {
-    /// Sums of all blocks of the shard; their root is the hash asked for.
+    /// The checksums of all blocks of the shard. Their root is the requested hash.
     pub fn sums(&self) -> &ShardSums {
         &self.sums
     }
 
-    /// The next checked blocks: number of the first, and their bytes, up to [`FRAME_BYTES`]. `None` at the end.
+    /// The next verified blocks, up to [`FRAME_BYTES`], with the number of the first. `None` at the
+    /// end.
     pub async fn next(&mut self) -> Result<Option<(u64, Bytes)>, StoreError> {
         let Some(run) = self.runs.front_mut() else { return Ok(None) };
         let first = run.start;
@@ -253,14 +256,14 @@ impl Reader {
         Ok(Some((first, bytes)))
     }
 
-    /// Where blocks lie in the file.
+    /// The file offset and length of these blocks.
     fn place(&self, blocks: Range<u64>) -> (u64, usize) {
         let offset = SHARD_HEADER_BYTES as u64 + blocks.start * SHARD_BLOCK_BYTES as u64;
         let spans = blocks.map_while(|block| block_span(self.sums.payload_len, block));
         (offset, spans.map(|span| span.len).sum::<u64>() as usize)
     }
 
-    /// The blocks of `piece`. Where the disk likes long reads, some of the `rest` of the run are read along and kept.
+    /// Reads the blocks of `piece`. If the disk prefers large reads, this reads ahead into `rest`.
     async fn blocks(&mut self, piece: Range<u64>, rest: Range<u64>) -> Result<Bytes, StoreError> {
         let (offset, len) = self.place(piece);
         let skip = offset.wrapping_sub(self.ahead.0);

@@ -1,5 +1,5 @@
-//! What the node remembers of each shard it holds. Everything but the session can be read again from the shard file,
-//! so losing the index loses no shard.
+//! The shard index: one entry per shard on this node. Every field but the session id can be
+//! recovered from the shard file, so losing the index loses no shard.
 
 use crate::kv::record::{Records, delete, put};
 use farshore_core::host::kv::{KvError, KvOp, Table};
@@ -7,12 +7,13 @@ use farshore_core::id::{PackId, RepoId, SessionId, ShardHash, ShardId, StripeId}
 use farshore_core::shard::ShardHeader;
 use serde::{Deserialize, Serialize};
 
-/// The one table of the index store. Key: stripe ‖ index.
+/// The table of entries. Key: stripe ‖ index.
 const SHARDS: Table = 1;
-/// Table of one mark: its absence tells an index that is new, or has lost everything without saying so.
+/// The table of the `formed` marker. Without it, the index is new or has silently lost its
+/// contents.
 const MARKS: Table = 0;
 const FORMED: &[u8] = b"formed";
-/// Format of [`Entry`] and of the mark.
+/// Format version of [`Entry`] and of the marker.
 const VERSION: u8 = 1;
 
 /// One shard in the index.
@@ -20,24 +21,26 @@ const VERSION: u8 = 1;
 pub struct Entry {
     /// Root hash over the payload.
     pub hash: ShardHash,
-    /// Bytes of the payload.
+    /// Payload length in bytes.
     pub payload_len: u64,
-    /// Bytes of the file, which differ from what the payload needs only if the file is bad.
+    /// File length in bytes. It is inconsistent with `payload_len` only if the file is bad.
     pub file_len: u64,
-    /// Repository it belongs to.
+    /// The repository that owns the shard.
     pub repo: RepoId,
-    /// Pack it codes.
+    /// The pack that the shard is part of.
     pub pack: PackId,
-    /// Session that sent it last, `None` for repair and for files found without an entry.
+    /// The session that last uploaded it. `None` for repaired shards and for files that were found
+    /// without an entry.
     pub session: Option<SessionId>,
-    /// When all its bytes were last checked, Unix milliseconds; 0 if not since it was found.
+    /// Time of the last full verification in Unix milliseconds, or 0 if there was none since the
+    /// file was indexed.
     pub last_verified_ms: u64,
     /// Known to be damaged: it is not served, and a new copy may replace it.
     pub bad: bool,
 }
 
 impl Entry {
-    /// The entry of a sound file with this header.
+    /// The entry for an intact file with this header.
     pub(super) fn of(header: &ShardHeader, session: Option<SessionId>, last_verified_ms: u64) -> Self {
         Entry {
             hash: header.hash,
@@ -50,7 +53,7 @@ impl Entry {
             bad: false,
         }
     }
-    /// The entry of a file that cannot even say what it is.
+    /// The entry for a file whose header is unreadable.
     pub(crate) fn unreadable(file_len: u64) -> Self {
         Entry {
             hash: ShardHash([0; 32]),
@@ -79,13 +82,13 @@ impl Index {
         let found = self.readable(self.records.get(SHARDS, &key(id)))?;
         found.map(|(version, payload)| decode(version, &payload)).transpose()
     }
-    /// Up to `limit` entries after `after`, by stripe and index.
+    /// Up to `limit` entries after `after`, ordered by stripe and index.
     pub(super) fn list(
         &self,
         after: Option<ShardId>,
         limit: usize,
     ) -> Result<Vec<(ShardId, Entry)>, KvError> {
-        // The first key after a key is that key with a zero behind it.
+        // Appending a zero byte gives the smallest key greater than `after`.
         let from = after.map_or(vec![], |id| [&key(id)[..], &[0]].concat());
         self.scan(&from, &[0xff; KEY_BYTES + 1], limit)
     }
@@ -100,7 +103,7 @@ impl Index {
         let to = first.checked_add(1).map_or(vec![0xff; KEY_BYTES + 1], |next| vec![next]);
         self.scan(&from, &to, limit)
     }
-    /// Whether an audit of this index has ever been completed.
+    /// Whether this index has ever been fully reconciled.
     pub(super) fn is_formed(&self) -> Result<bool, KvError> {
         Ok(self.records.get(MARKS, FORMED)?.is_some())
     }
@@ -113,7 +116,7 @@ impl Index {
     pub(super) async fn flush(&self) -> Result<(), KvError> {
         self.records.flush().await
     }
-    /// Ends once a change could not be stored, or something could not be read, with the reason. It can be made anew.
+    /// Resolves with the reason once a write or a read has failed. The index can be rebuilt.
     pub(super) async fn failed(&self) -> String {
         tokio::select! {
             biased;
@@ -122,7 +125,8 @@ impl Index {
         }
     }
 
-    /// Every change reads first, so whatever cannot be read would never fail as a change.
+    /// Records a read error as damage. Every update reads first, so an unreadable entry would never
+    /// show up as a failed write.
     fn readable<T>(&self, read: Result<T, KvError>) -> Result<T, KvError> {
         if let Err(KvError::Io(why)) = &read {
             self.records.note_damage(why.clone());
@@ -136,13 +140,13 @@ impl Index {
     }
 }
 
-/// The change that sets an entry.
+/// The operation that writes an entry.
 pub(super) fn set(id: ShardId, entry: &Entry) -> KvOp {
     let payload = postcard::to_stdvec(entry).expect("an entry has no part that cannot be written");
     put(SHARDS, key(id), VERSION, &payload)
 }
 
-/// The change that removes an entry.
+/// The operation that deletes an entry.
 pub(super) fn forget(id: ShardId) -> KvOp {
     delete(SHARDS, key(id))
 }
@@ -178,7 +182,7 @@ mod tests {
     use farshore_core::host::kv::{Kv, KvPair, KvRead, Table};
     use std::sync::Arc;
 
-    /// Takes everything and gives nothing back.
+    /// A store that accepts every write and fails every read.
     struct Unreadable;
 
     fn unreadable<T>() -> Result<T, KvError> {
@@ -210,7 +214,8 @@ mod tests {
         }
     }
 
-    /// The node seemed well, refused the shards of that page and never had them made anew.
+    /// Otherwise the node looks healthy but refuses the shards on that page, and they are never
+    /// rebuilt.
     #[tokio::test]
     async fn an_index_that_cannot_be_read_has_failed() {
         let index = Index::new(Records::new(Arc::new(Unreadable) as Arc<dyn Kv>));

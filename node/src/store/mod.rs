@@ -1,7 +1,11 @@
-//! The shards of one node: files below `shards/`, and an index of them.
+//! The shard store of one node: files below `shards/`, and an index of them.
 //!
-//! put: reserve → temp file → check hash → publish → index → answer. get: header, sums and every block are checked
-//! before a byte leaves. Only the sweeper removes. At the start `audit` squares directory and index.
+//! - `put`: reserve space → temp file → verify hash → publish → index → acknowledge.
+//! - `get`: verify the header, the checksums and each block before returning it.
+//! - `reconcile`: match the index to the files at startup.
+//! - `ownership`: check that the disk or bucket belongs to this node.
+//!
+//! Only background maintenance deletes shards; see [`ShardStore::remove`].
 
 pub mod index;
 
@@ -53,63 +57,66 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
-/// How much the store may take.
+/// Space limits of the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoreOptions {
     /// Bytes offered for shard files.
     pub capacity: u64,
-    /// Bytes of the file system that are left free whatever the capacity, for catalogue, index and logs.
+    /// Bytes of the file system that stay free for the catalogue, the index and logs, regardless of
+    /// `capacity`.
     pub reserve: u64,
 }
 
 /// Why a call on the store failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// No room; refused before anything was written.
+    /// Not enough free space. The put was refused.
     #[error("no room for {need} bytes: {left} are left")]
     Full {
         /// Bytes the shard needs.
         need: u64,
-        /// Bytes that could still be taken.
+        /// Bytes available.
         left: u64,
     },
-    /// No such shard here.
+    /// The shard is not stored on this node.
     #[error("shard {0} is not here")]
     Missing(ShardId),
-    /// The bytes are not what was recorded; it counts as missing.
+    /// The shard does not match its recorded hash. It counts as missing.
     #[error("shard {0} is corrupt: {1}")]
     Corrupt(ShardId, String),
-    /// The caller asks for something that can never be right.
+    /// The request is invalid; a retry cannot succeed.
     #[error("refused: {0}")]
     Refused(String),
-    /// The bytes that came are not those the header names.
+    /// The received payload does not match the hash in its header.
     #[error("the payload of shard {0} does not have the hash in its header")]
     WrongHash(ShardId),
-    /// The shard changed while the call went on; the same call may now succeed.
+    /// The shard changed during the call; a retry may succeed.
     #[error("shard {0} went away while it was sent once more")]
     Raced(ShardId),
     /// The disk failed.
     #[error("storage failed: {0}")]
     Io(#[from] io::Error),
-    /// The directory of the shards is not the one they were put into, or is gone: nothing can be said about any.
+    /// The shard directory is absent or is not the one that the index describes, so the state of
+    /// every shard is unknown.
     #[error(
         "the shards' directory has vanished: is a disk not mounted? If it is lost for good, put an empty file `{HERE_FILE}` \
          in its place, and what it held is made anew"
     )]
     Vanished,
-    /// What lies there is another node's, or somebody with a copy of this directory has gone on in its bucket.
+    /// The shards belong to another node, or a clone of this data directory has used the bucket
+    /// since.
     #[error(
         "the shards here are not as this data directory left them: if disks were exchanged, put them back; if this is a copy of \
          a node that still runs, stop it; if its machine was put back to an old state, `farshore node rejoin`"
     )]
     Strange,
-    /// The index failed. After a restart it is rebuilt if need be.
+    /// The index failed. A restart rebuilds it if necessary.
     #[error("shard index failed: {0}")]
     Index(#[from] KvError),
 }
 
 impl StoreError {
-    /// The same as others see it.
+    /// Converts to the error that remote callers see.
     pub fn on_node(self, node: farshore_core::id::NodeId) -> ShardError {
         let text = self.to_string();
         match self {
@@ -126,38 +133,41 @@ impl StoreError {
     }
 }
 
-/// Shards that nobody else changes while this lives, see [`ShardStore::hold`].
+/// Exclusive locks on a set of shards; see [`ShardStore::hold`].
 pub struct Held(Vec<(ShardId, tokio::sync::OwnedMutexGuard<()>)>);
 
 impl Held {
-    /// Lets go of the others.
+    /// Releases the locks of the shards that `keep` rejects.
     pub fn retain(&mut self, keep: impl Fn(ShardId) -> bool) {
         self.0.retain(|(id, _)| keep(*id));
     }
 }
 
-/// The shards of one node.
+/// The shard store of one node.
 pub struct ShardStore {
     host: Host,
     cluster: ClusterId,
     options: StoreOptions,
     index: Index,
     account: Account,
-    /// Publishing, removing and marking of one shard exclude each other; different shards do not wait.
+    /// Per-shard locks that serialize publishing, removing and marking.
     locks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
-    /// How long the disk takes.
+    /// Recent disk latency.
     pace: DiskPace,
-    /// Makes names of temp files differ.
+    /// Counter for unique temp file names.
     next_temp: AtomicU64,
-    /// Readers that may read long pieces at a time; slow ones keep them in memory.
+    /// Limits the readers with a read-ahead buffer, because a slow reader keeps its buffer in
+    /// memory.
     ahead: Arc<Semaphore>,
-    /// Reads of the disk under way.
+    /// Limits concurrent disk reads.
     reads: Semaphore,
 }
 
 impl ShardStore {
-    /// Opens the store and squares its index with its files. An index that cannot be read is thrown away and made
-    /// anew from the files; the sessions in it are lost, nothing else. One that only lacks room is whole.
+    /// Opens the store and reconciles its index with its files.
+    ///
+    /// An unreadable index is discarded and rebuilt from the files, which loses only the session
+    /// ids. An index that fails because the disk is full is intact and is kept.
     pub async fn open(
         host: &Host,
         cluster: ClusterId,
@@ -187,8 +197,8 @@ impl ShardStore {
         Ok((Arc::new(store), report))
     }
 
-    /// Fails if the directory of the shards has gone: a disk that was unmounted shows every shard as missing, and none
-    /// is lost.
+    /// Fails if the shard directory is absent. An unmounted disk makes every shard look missing
+    /// although none is lost.
     pub async fn check_place(&self) -> Result<(), StoreError> {
         self.host.disk.len(HERE_FILE).await?.map(drop).ok_or(StoreError::Vanished)
     }
@@ -198,47 +208,50 @@ impl ShardStore {
         !self.host.disk.can_be_unmounted(HERE_FILE)
     }
 
-    /// As [`ShardStore::check_place`] where a disk can be unmounted. A bucket cannot be, and charges for each question.
+    /// Like [`ShardStore::check_present`], but skips buckets: they cannot be unmounted, and each
+    /// request costs money.
     async fn check_mounted(&self) -> Result<(), StoreError> {
         if self.is_in_bucket() { Ok(()) } else { self.check_place().await }
     }
 
-    /// Says that this node still works in its bucket, if it has one. A copy of the machine that was made before does not start
-    /// there any more, and of two that run already one notices. Only one task may call this.
+    /// Advances the ownership marker in this node's bucket, if it has one. This fences off older
+    /// clones of the machine: they no longer start, and of two running clones one notices. Only one
+    /// task may call this.
     pub async fn keep_place(&self) -> Result<(), StoreError> {
         place::keep(self.host.disk.as_ref()).await
     }
 
-    /// As [`ShardStore::check_place`], and the disk must be ours and take a few bytes: another node's, or one that fails every
-    /// call, is not a witness against single shards.
+    /// Like [`ShardStore::check_present`], but also checks that the disk is this node's and is
+    /// writable. A foreign or failed disk is no evidence that individual shards are lost.
     pub async fn check_disk(&self) -> Result<(), StoreError> {
         self.check_place().await?;
         place::check(self.host.disk.as_ref()).await?;
-        // Not all of it: an operator's mark is empty, and would become that of an earlier release.
+        // Write one byte only. The full prefix would turn an operator's empty marker into the
+        // marker of an earlier release.
         match self.host.disk.write_slot(HERE_FILE, 0, &HERE[..1]).await {
             Err(why) if !DiskFull::is(&why) => Err(StoreError::Io(why)),
             _ => Ok(()),
         }
     }
 
-    /// What is held and promised.
+    /// Shard count, used space and reserved space.
     pub fn stats(&self) -> Stats {
         self.account.stats()
     }
 
-    /// How long the disk takes for a MiB or for a call about less, the usual one of the last calls; `None` if there were few
-    /// of late.
+    /// Median recent disk latency per MiB (per call for smaller calls), or `None` if there are too
+    /// few recent samples.
     pub fn disk_pace(&self) -> Option<std::time::Duration> {
         self.pace.usual()
     }
 
-    /// What it may take.
+    /// The store's space limits.
     pub fn options(&self) -> StoreOptions {
         self.options
     }
 
-    /// Ends once the index can take nothing more before it is opened again, with the reason. A node that stayed would
-    /// look alive and refuse every shard.
+    /// Resolves with the reason once the index has failed and must be reopened. A node that kept
+    /// running would look healthy but refuse every shard.
     pub async fn failed(&self) -> String {
         format!("the shard index failed: {}", self.index.failed().await)
     }
@@ -248,15 +261,17 @@ impl ShardStore {
         Ok(self.index.get(id)?)
     }
 
-    /// Up to `limit` shards after `after` (but no more than [`PAGE_ROWS_MAX`]), by stripe and index.
+    /// Up to `limit` shards after `after`, ordered by stripe and index. At most [`PAGE_ROWS_MAX`].
     pub fn list(&self, after: Option<ShardId>, limit: usize) -> Result<Vec<(ShardId, Entry)>, StoreError> {
         Ok(self.index.list(after, limit.min(PAGE_ROWS_MAX))?)
     }
 
-    /// Removes shards; it is no error if one is not there. Only the sweeper may call this, for shards that a confirmed
-    /// catalogue index condemns, and the report worker, for spoilt ones that a confirmed index does not know. What is told
-    /// to be removed is gone durably. One that cannot be removed keeps none of the others: the last such error is told.
-    /// Cancel-safe: once begun it is carried through.
+    /// Durably removes shards. Idempotent and cancel-safe: once started, it runs to completion.
+    ///
+    /// Only background maintenance may call this, for example the sweeper for shards that the
+    /// catalogue condemns at a confirmed log index, and the scrubber for corrupt shards that the
+    /// catalogue does not reference. A failure on one shard does not stop the others; the last
+    /// error is returned.
     pub async fn remove(self: &Arc<Self>, held: Held) -> Removed {
         let store = self.clone();
         let removing = uncut(async move {
@@ -275,22 +290,24 @@ impl ShardStore {
 
     async fn remove_one(&self, id: ShardId) -> Result<(), StoreError> {
         let name = file_name(id);
-        // Where a disk is unmounted there is nothing to remove, and the file will be back with it. Asked before and after,
-        // since the disk may come or go meanwhile.
+        // On an unmounted disk the removal does nothing, and the file returns with the disk. Check
+        // before and after, because the disk may come or go in between.
         self.check_mounted().await?;
-        // The file goes first: an entry without a file is noticed at the next start, a file without an entry would be
-        // taken in again.
+        // Remove the file first. The next start notices an entry without a file, but would re-index
+        // a file without an entry.
         self.host.disk.remove(&name).await?;
         self.host.disk.sync_dir(dir_of(&name)).await?;
         self.check_mounted().await?;
         self.drop_entry(id)
     }
 
-    /// Holds shards, or places where they would be: until this is dropped no put of one of them is answered. Whoever
-    /// wants to remove shards holds them *before* asking whether they are condemned, or a copy that came back
-    /// meanwhile, with a receipt, would be removed on the word of an old answer.
+    /// Locks shards, whether or not they exist. Puts of these shards block until the result is
+    /// dropped.
+    ///
+    /// A caller that removes shards must lock them *before* it asks whether they are condemned.
+    /// Otherwise it could act on a stale answer and remove a copy that was acknowledged in between.
     pub async fn hold(&self, ids: impl IntoIterator<Item = ShardId>) -> Held {
-        // Ascending, so that two holders never wait for each other crosswise.
+        // Lock in ascending order to avoid deadlock.
         let mut held = vec![];
         for id in ids.into_iter().collect::<BTreeSet<_>>() {
             held.push((id, self.lock_of(id).lock_owned().await));
@@ -298,7 +315,7 @@ impl ShardStore {
         Held(held)
     }
 
-    /// Forgets a shard whose file is gone. The caller holds its lock.
+    /// Drops the index entry of a shard whose file is gone. The caller holds its lock.
     fn drop_entry(&self, id: ShardId) -> Result<(), StoreError> {
         if let Some(entry) = self.index.get(id)? {
             self.index.write(vec![index::forget(id)])?;
@@ -307,7 +324,8 @@ impl ShardStore {
         Ok(())
     }
 
-    /// Remembers what a full check or a failed read found, unless the shard has been replaced since.
+    /// Records the result of a full verification or a failed read, unless the shard has been
+    /// replaced since.
     async fn mark(&self, id: ShardId, hash: ShardHash, bad: bool) -> Result<(), StoreError> {
         let lock = self.lock_of(id);
         let _held = lock.lock().await;
@@ -320,7 +338,7 @@ impl ShardStore {
             entry.last_verified_ms = self.host.clock.now_ms();
         }
         entry.bad = bad;
-        // Not flushed: what a crash loses here is found again by the next check.
+        // Not flushed: if a crash loses this, the next verification finds it again.
         Ok(self.index.write(vec![index::set(id, &entry)])?)
     }
 
@@ -333,12 +351,12 @@ impl ShardStore {
     }
 }
 
-/// What became of shards that were to be removed.
+/// The outcome of [`ShardStore::remove`].
 #[derive(Debug)]
 pub struct Removed {
-    /// Gone for good.
+    /// The shards that were durably removed.
     pub shards: Vec<ShardId>,
-    /// Why another one is not, if so.
+    /// The last error, if any shard could not be removed.
     pub failed: Result<(), StoreError>,
 }
 
@@ -348,7 +366,7 @@ impl Default for Removed {
     }
 }
 
-/// Locks that nobody holds are forgotten once this many have piled up.
+/// Unused locks are dropped once the lock table has this many entries.
 const LOCKS_BEFORE_TIDY: usize = 1024;
 
 async fn audited(host: &Host, cluster: ClusterId) -> Result<(Index, AuditReport), StoreError> {
@@ -360,15 +378,15 @@ async fn audited(host: &Host, cluster: ClusterId) -> Result<(Index, AuditReport)
     Ok((index, report))
 }
 
-/// Runs steps that belong together to their end even if the caller goes away in between. They are short and end by
-/// themselves, so the task needs no other owner.
+/// Runs `steps` to completion even if the caller is cancelled. The steps are short and finite, so
+/// the task needs no owner.
 async fn uncut<T: Send + 'static>(
     steps: impl Future<Output = Result<T, StoreError>> + Send + 'static,
 ) -> Result<T, StoreError> {
     task::spawn(steps).await.unwrap_or_else(|e| Err(StoreError::Io(io::Error::other(e))))
 }
 
-/// Where temp files lie. Nothing in here survives a start.
+/// The directory of temp files. It is emptied at every start.
 pub const TEMP_DIR: &str = "shards/tmp";
 
 /// Directory of all shards whose stripe begins with this byte.
@@ -376,12 +394,12 @@ fn shard_dir(first: u8) -> String {
     format!("shards/{first:02x}")
 }
 
-/// Where a shard lies on its node's disk.
+/// The path of a shard's file, relative to the data directory.
 pub fn file_name(id: ShardId) -> String {
     format!("{}/{id}.shard", shard_dir(id.stripe.0[0]))
 }
 
-/// The shard that a file name means, if it is the name we would have given it.
+/// Parses a shard file name. Accepts only the canonical spelling.
 fn id_of_name(name: &str) -> Option<ShardId> {
     let (stripe, index) = name.strip_suffix(".shard")?.split_once('-')?;
     let id = ShardId { stripe: stripe.parse().ok()?, index: index.parse().ok()? };

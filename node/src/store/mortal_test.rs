@@ -1,4 +1,5 @@
-//! Processes that die at any call, and disks and buckets that fail, go and come back: no shard is lost by that.
+//! Fault injection: a crash at any call, or a disk or bucket that fails, disappears or returns,
+//! must not lose a shard.
 #![expect(clippy::disallowed_methods, reason = "damage is done behind the store's back")]
 
 use super::testkit::*;
@@ -20,7 +21,7 @@ everywhere! {
     verify_accepts_a_half_published_shard_only_after_a_directory_sync
 }
 
-/// A disk that stops for good at its n-th call, in the middle of an append.
+/// A disk that fails permanently from its n-th call on. A failing append writes half its bytes.
 #[derive(Clone)]
 struct MortalDisk {
     disk: Arc<dyn Disk>,
@@ -29,9 +30,10 @@ struct MortalDisk {
     sick: Arc<Mutex<BTreeSet<String>>>,
     /// Directories that were synced.
     synced: Arc<Mutex<BTreeSet<String>>>,
-    /// Directories cannot be synced.
+    /// Makes directory syncs fail.
     stubborn: Arc<AtomicBool>,
-    /// From where to where a directory moves at the next listing or after the next removal: a disk goes, or comes back.
+    /// A rename to perform at the next listing or after the next removal. It simulates an unmount
+    /// or a remount.
     moves: Arc<Mutex<Option<[PathBuf; 2]>>>,
 }
 
@@ -186,7 +188,7 @@ async fn a_vanished_disk_is_not_a_thousand_lost_shards() {
     std::fs::rename(&shards, &away).unwrap();
     assert!(matches!(put(&store, &late, &late_payload).await, Err(StoreError::Vanished)));
     assert!(!shards.exists(), "nothing comes in its place");
-    // What was under way leaves a directory there, which was taken for that of the shards.
+    // The put in flight recreates the directory, which must not pass for the shard directory.
     begun.write(late_payload.into()).await.unwrap();
     assert!(begun.finish().await.is_err() && shards.exists());
     assert!(matches!(store.verify(header.id, header.hash).await, Err(StoreError::Vanished)));
@@ -205,7 +207,7 @@ async fn a_vanished_disk_is_not_a_thousand_lost_shards() {
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 }
 
-/// Once it was back, all that it held would have been told to be missing.
+/// Otherwise all its shards would be reported missing when the disk returns.
 #[tokio::test]
 async fn a_disk_that_vanishes_during_the_audit_is_not_a_thousand_lost_shards() {
     let bench = Bench::directory().await;
@@ -224,7 +226,7 @@ async fn a_disk_that_vanishes_during_the_audit_is_not_a_thousand_lost_shards() {
     assert_eq!((report.shards, report.adopted), (1, 0));
 }
 
-/// Each told that all it had held was lost, and deleted what was the other's.
+/// With swapped disks, each node would report its own shards lost and delete the other's.
 #[tokio::test]
 async fn the_disk_of_another_node_is_not_a_thousand_lost_shards() {
     let (bench, other) = (Bench::directory().await, Bench::directory().await);
@@ -241,18 +243,18 @@ async fn the_disk_of_another_node_is_not_a_thousand_lost_shards() {
         ShardStore::open(&host, CLUSTER, ROOMY).await.map(|(_, report)| report)
     };
     assert!(matches!(open().await, Err(StoreError::Strange)));
-    // Exchanged while this node was upgraded, and the other had been before, or not yet.
+    // Swapped during this node's upgrade; the other node may or may not be upgraded.
     std::fs::remove_file(bench.dir.path().join("place")).unwrap();
     assert!(matches!(open().await, Err(StoreError::Vanished)));
     std::fs::write(shards.join("here"), HERE).unwrap();
     assert!(matches!(open().await, Err(StoreError::Vanished)));
-    // An operator's word that the old disk is lost.
+    // An empty marker is the operator's confirmation that the old disk is lost.
     std::fs::write(shards.join("here"), "").unwrap();
     let report = open().await.unwrap();
     assert_eq!((report.missing.len(), report.adopted), (1, 1));
 }
 
-/// Nothing is told to be lost, and whose the shards are is known from then on.
+/// No shard is reported lost, and ownership markers are written.
 #[tokio::test]
 async fn a_directory_of_an_earlier_release_is_taken_as_it_is() {
     let bench = Bench::directory().await;
@@ -261,7 +263,7 @@ async fn a_directory_of_an_earlier_release_is_taken_as_it_is() {
     put(&store, &header, &payload).await.unwrap();
     drop(store);
     let (place, here) = (bench.dir.path().join("place"), bench.dir.path().join(HERE_FILE));
-    // Power may fail between the two, and before the second is whole.
+    // Power may fail between the two marker writes, or during the second.
     for (own, beside) in [(false, HERE), (true, HERE), (true, &HERE[..9]), (true, &HERE[..0])] {
         if !own {
             std::fs::remove_file(&place).unwrap();
@@ -273,7 +275,7 @@ async fn a_directory_of_an_earlier_release_is_taken_as_it_is() {
     }
 }
 
-/// The node looked at the new disk before it was started again, and took the operator's word for an old mark then.
+/// A disk check before the restart must not turn the operator's empty marker into a legacy one.
 #[tokio::test]
 async fn a_disk_that_is_given_up_while_the_node_runs_is_given_up_at_the_next_start() {
     let bench = Bench::directory().await;
@@ -290,7 +292,7 @@ async fn a_disk_that_is_given_up_while_the_node_runs_is_given_up_at_the_next_sta
     assert_eq!(report.missing, [header.id]);
 }
 
-/// It took what the original had stored since for garbage.
+/// A clone would treat the shards that the original stored since as garbage.
 #[tokio::test]
 async fn a_copy_of_a_machine_does_not_go_on_in_its_bucket() {
     let dir = tempfile::tempdir().unwrap();
@@ -299,7 +301,7 @@ async fn a_copy_of_a_machine_does_not_go_on_in_its_bucket() {
     let (store, _) = bench.open().await;
     let place = bench.dir.path().join("place");
     let copied = std::fs::read(&place).unwrap();
-    // Once more than a power loss could take back.
+    // One more renewal than a power loss could undo.
     store.keep_place().await.unwrap();
     store.keep_place().await.unwrap();
     store.check_disk().await.unwrap();
@@ -312,14 +314,14 @@ async fn a_copy_of_a_machine_does_not_go_on_in_its_bucket() {
     assert!(matches!(opened, Err(StoreError::Strange)), "{opened:?}");
     std::fs::write(&place, &newest).unwrap();
     drop(bench.open().await);
-    // An operator's word that there is no other.
+    // The operator confirms that no other copy runs.
     std::fs::write(&place, copied).unwrap();
     forget_place(bench.disk.as_ref()).await.unwrap();
     drop(bench.open().await);
     assert_eq!(std::fs::read(place).unwrap(), newest);
 }
 
-/// It was called deleted, came back with its disk, and stayed for nothing.
+/// Otherwise the file returns with its disk and wastes space without an index entry.
 #[tokio::test]
 async fn a_shard_whose_disk_comes_back_during_its_removal_is_not_forgotten() {
     let bench = Bench::directory().await;
@@ -349,8 +351,8 @@ async fn a_bad_sector_in_a_header_does_not_keep_the_node_from_starting(place: Pl
     assert_eq!(get(&store, &good).await.unwrap(), payload);
 }
 
-/// A process killed between rename and sync leaves a name that a power loss may still take; after the restart a
-/// repeated put gets its receipt without writing anything.
+/// A process killed between rename and sync leaves a name that a power loss can still undo. After
+/// the restart, a repeated put is acknowledged without writing anything.
 async fn names_that_a_killed_process_left_are_made_durable_before_a_receipt_vouches_for_them(place: Place) {
     let bench = Bench::new(&place).await;
     let (store, _) = bench.open().await;
@@ -367,8 +369,8 @@ async fn names_that_a_killed_process_left_are_made_durable_before_a_receipt_vouc
     assert_eq!(put(&store, &header, &payload).await.unwrap(), header.hash);
 }
 
-/// Found by the simulator, storm seed 11: a put whose directory could not be synced left a file that nothing knew of, and
-/// that stayed for nothing until the node was started again.
+/// If the directory sync fails, the file must still be indexed. Otherwise it wastes space until the
+/// next start.
 async fn a_put_that_fails_after_its_rename_leaves_nothing_unknown(place: Place) {
     let bench = Bench::new(&place).await;
     let disk = MortalDisk::immortal(&bench);
@@ -401,7 +403,7 @@ async fn verify_accepts_a_half_published_shard_only_after_a_directory_sync(place
     assert_eq!(store.vouch(&header).await.unwrap(), Some(header.hash));
 }
 
-/// What a bucket answers while it cannot be used is no word about any shard: none is lost, none is rotten.
+/// Errors from an unavailable bucket must not mark any shard as missing or corrupt.
 #[tokio::test]
 async fn a_bucket_that_cannot_be_used_loses_no_shard() {
     let sick = Sick::new();

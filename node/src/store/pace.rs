@@ -1,4 +1,4 @@
-//! How long the disk takes. A disk that is dying answers still, and ever later.
+//! Tracks disk latency. A failing disk often keeps answering, but ever more slowly.
 
 use farshore_core::limits::{DISK_PACE_MS, DISK_PACES_KEPT, DISK_PACES_MIN};
 use std::collections::VecDeque;
@@ -6,12 +6,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The last calls of a store to its disk: when each ended, and how long it took for a MiB.
+/// The most recent disk calls: when each ended, and its duration per MiB.
 #[derive(Default)]
 pub(super) struct DiskPace(Mutex<VecDeque<(Instant, Duration)>>);
 
 impl DiskPace {
-    /// A call about so many bytes, begun at `begun`, has ended.
+    /// Records a call of `bytes` bytes that started at `begun` and has just ended.
     pub(super) fn note(&self, bytes: u64, begun: Instant) {
         let now = Instant::now();
         let mib = (bytes >> 20).clamp(1, u64::from(u32::MAX)) as u32;
@@ -22,7 +22,8 @@ impl DiskPace {
         kept.push_back((now, now.duration_since(begun) / mib));
     }
 
-    /// The one in the middle, of those that are not long ago: a node that is spared because it was slow is tried again.
+    /// The median of the recent samples. Samples expire, so that a node that is avoided for being
+    /// slow gets tried again.
     pub(super) fn usual(&self) -> Option<Duration> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let fresh = kept.iter().filter(|(at, _)| at.elapsed() < Duration::from_millis(DISK_PACE_MS));

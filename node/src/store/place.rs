@@ -1,6 +1,8 @@
-//! Whose shards these are. A mark lies beside them, and the node's own directory has a copy of it: so a disk that is not
-//! mounted, one of another node, and a bucket in which a copy of this machine has gone on are noticed before a shard is called
-//! lost, or garbage.
+//! Ownership markers, which tie the shards to a data directory.
+//!
+//! One marker is stored with the shards and a copy in the data directory. Comparing them detects an
+//! unmounted disk, another node's disk, and a bucket that a clone of this machine has used. That
+//! check comes before any shard is treated as lost or as garbage.
 
 use super::get::is_damage;
 use super::index::Index;
@@ -9,24 +11,24 @@ use farshore_core::host::{Disk, DiskFull, Host, random};
 use farshore_core::id::sum_parts;
 use std::io;
 
-/// Lies beside the shards, and so tells a directory without shards from one that is not there.
+/// The marker stored with the shards. It distinguishes an empty shard directory from an absent one.
 pub(super) const HERE_FILE: &str = "shards/here";
-/// What was last written there, in the node's own directory.
+/// The data directory's copy of the marker.
 const PLACE_FILE: &str = "place";
-/// How a mark begins. Those of earlier releases end here.
+/// The prefix of a marker. The markers of earlier releases consist of this alone.
 pub(super) const HERE: &[u8] = b"farshore shards\n";
-/// Start, token, count, checksum.
+/// Prefix, token, count and checksum.
 const MARK_BYTES: usize = HERE.len() + 16 + 8 + 8;
 
-/// Shards whose files are looked for where the marks do not say whose place it is.
+/// How many indexed shards to look for on disk when the markers are inconclusive.
 const LOOKED_FOR: usize = 16;
 
-/// What tells one place from all others.
+/// Identifies one shard directory or bucket prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Mark {
-    /// Drawn when the place was new.
+    /// Generated randomly on first use.
     token: [u8; 16],
-    /// Rises while the node works in a bucket. A copy of its machine knows only how far it was then.
+    /// Increases while the node uses a bucket. A clone of the machine has an outdated count.
     count: u64,
 }
 
@@ -38,7 +40,7 @@ impl Mark {
         bytes
     }
 
-    /// None of an operator's mark, which is empty, nor of that of an earlier release.
+    /// Returns `None` for an operator's empty marker and for the marker of an earlier release.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, sum) = bytes.split_last_chunk::<8>()?;
         let (token, count) = body.strip_prefix(HERE)?.split_first_chunk::<16>()?;
@@ -51,7 +53,7 @@ fn checksum(body: &[u8]) -> [u8; 8] {
     sum_parts(&[b"farshore place", body])
 }
 
-/// The mark beside the shards, and the one in the node's own directory.
+/// The marker stored with the shards (`here`) and the data directory's copy (`own`).
 struct Marks {
     here: Option<Mark>,
     own: Option<Mark>,
@@ -62,8 +64,8 @@ impl Marks {
         Ok(Marks { here: read(disk, HERE_FILE).await?, own: read(disk, PLACE_FILE).await? })
     }
 
-    /// What both say; fails if the shards are not those that this directory left. `None` if one of them says nothing, or ours
-    /// is behind by one: a disk may have lost the last word with the power.
+    /// Returns the marker if both agree, and fails if they conflict. Returns `None` if either is
+    /// absent, or if our copy is behind by one: a power loss may have undone the last write.
     fn agreed(&self) -> Result<Option<Mark>, StoreError> {
         let Some((here, own)) = self.here.zip(self.own) else { return Ok(None) };
         match here.count.saturating_sub(own.count) {
@@ -82,13 +84,13 @@ async fn read(disk: &dyn Disk, name: &str) -> io::Result<Option<Mark>> {
     }
 }
 
-/// In our own directory first: what lies beside the shards is never ahead of it.
+/// Writes the data directory's copy first, so that the marker with the shards is never ahead.
 async fn write(disk: &dyn Disk, mark: Mark) -> Result<(), StoreError> {
     let bytes = mark.encode();
     for name in [PLACE_FILE, HERE_FILE] {
         match disk.write_slot(name, 0, &bytes).await {
             Ok(()) => {}
-            // That keeps nobody from starting.
+            // A full disk must not prevent startup.
             Err(why) if DiskFull::is(&why) => return Ok(()),
             Err(why) => return Err(io::Error::new(why.kind(), format!("write `{name}`: {why}")).into()),
         }
@@ -96,8 +98,8 @@ async fn write(disk: &dyn Disk, mark: Mark) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// An index full of shards and a place that is not theirs, whatever else may lie in it: better not to start than to report
-/// them all lost. Whether the marks agree.
+/// Fails if the shard directory is not the one that the index describes: refusing to start is
+/// better than reporting every shard as lost. Returns whether the markers agree.
 pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<bool, StoreError> {
     let disk = host.disk.as_ref();
     let marks = Marks::read(disk).await?;
@@ -105,9 +107,10 @@ pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<boo
         return Ok(true);
     }
     let is_ours = match marks.here {
-        // Another node's disk may have come in the place of ours, but no other's bucket: that says whose it is.
+        // Disks can be swapped between nodes. Buckets cannot, because they have an `owner` object.
         Some(_) => !disk.can_be_unmounted(HERE_FILE),
-        // An operator's word is empty. What earlier releases wrote is the same on every disk.
+        // An operator's marker is empty. A legacy marker is the same on every disk and proves
+        // nothing.
         None => disk.len(HERE_FILE).await?.is_some_and(|len| len != HERE.len() as u64),
     };
     if !is_ours {
@@ -122,11 +125,12 @@ pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<boo
     Ok(false)
 }
 
-/// Marks a place that was found to be ours. A data directory that is new takes over what is there.
+/// Writes both markers once the storage is known to be ours. A new data directory adopts the marker
+/// that it finds.
 pub(super) async fn take(host: &Host) -> Result<(), StoreError> {
     let disk = host.disk.as_ref();
     let marks = Marks::read(disk).await?;
-    // A mark that exists and could not be read may be readable again, and would contradict a fresh one.
+    // An unreadable marker may become readable again, and would then conflict with a fresh one.
     if marks.here.or(marks.own).is_none()
         && disk.len(HERE_FILE).await?.is_some()
         && (has_mark(disk, HERE_FILE).await? || has_mark(disk, PLACE_FILE).await?)
@@ -137,7 +141,7 @@ pub(super) async fn take(host: &Host) -> Result<(), StoreError> {
     write(disk, marks.here.or(marks.own).unwrap_or_else(fresh)).await
 }
 
-/// Whether a file is unreadable, or holds a mark after all.
+/// Whether a file holds a valid marker or is unreadable.
 async fn has_mark(disk: &dyn Disk, name: &str) -> io::Result<bool> {
     match disk.open(name, MARK_BYTES).await {
         Err(why) if is_damage(&why) => Ok(true),
@@ -145,12 +149,12 @@ async fn has_mark(disk: &dyn Disk, name: &str) -> io::Result<bool> {
     }
 }
 
-/// Fails if the shards of another node have come in the place of ours.
+/// Fails if the markers conflict, which means that the shards are another node's.
 pub(super) async fn check(disk: &dyn Disk) -> Result<(), StoreError> {
     Marks::read(disk).await?.agreed().map(drop)
 }
 
-/// Says in a bucket that we still work there.
+/// Increments the marker's count if the shards are in a bucket.
 pub(super) async fn keep(disk: &dyn Disk) -> Result<(), StoreError> {
     if disk.can_be_unmounted(HERE_FILE) {
         return Ok(());
@@ -161,8 +165,8 @@ pub(super) async fn keep(disk: &dyn Disk) -> Result<(), StoreError> {
     }
 }
 
-/// Has a node take over its bucket at the next start, however far that has gone on without this data directory. A disk stays
-/// whose it is.
+/// Makes the node take over its bucket at the next start, even if the bucket's marker is ahead of
+/// this data directory. Does nothing for a local disk.
 pub async fn forget_place(disk: &dyn Disk) -> io::Result<()> {
     if disk.can_be_unmounted(HERE_FILE) { Ok(()) } else { disk.remove(PLACE_FILE).await }
 }

@@ -1,5 +1,5 @@
-//! Receiving a shard: into a temp file while its block sums are made, and under its name only when its hash is right
-//! and all of it is durable.
+//! Receiving a shard. It is written to a temp file while its block checksums are computed, and gets
+//! its final name only once its hash matches and its data is durable.
 
 use super::index::{self, Entry};
 use super::space::Reservation;
@@ -14,24 +14,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
-/// A shard on its way in. Dropping it removes what was written and gives the room back.
+/// An upload in progress. Dropping it removes the temp file and releases the reserved space.
 pub struct Put {
     store: Arc<ShardStore>,
     header: ShardHeader,
     session: Option<SessionId>,
     received: u64,
-    /// `None` if the store has this very shard already: then the payload is taken in and thrown away.
+    /// `None` if the store already has this shard. The payload is then discarded.
     upload: Option<Upload>,
 }
 
-/// What is written so far.
+/// The temp file and the checksums computed so far.
 struct Upload {
     file: Box<dyn DiskFile>,
     sums: SumBuilder,
     temp: Temp,
 }
 
-/// The name of a temp file and the room for it; dropping removes the first and then gives back the second.
+/// A temp file's name and space reservation. Dropping it removes the file, then releases the space.
 struct Temp {
     host: Host,
     name: String,
@@ -56,8 +56,8 @@ impl Drop for Temp {
 }
 
 impl ShardStore {
-    /// Begins to receive a shard: checks the header and sets room aside. `session` is `None` when the cluster
-    /// repairs. Several puts of one shard may run at once; each is whole or absent, and the last one wins.
+    /// Starts an upload: validates the header and reserves space. `session` is `None` for repair.
+    /// Concurrent puts of one shard are allowed; each is atomic, and the last one wins.
     pub async fn begin_put(
         self: &Arc<Self>,
         header: ShardHeader,
@@ -74,7 +74,8 @@ impl ShardStore {
         Ok(Put { store: self.clone(), header, session, received: 0, upload })
     }
 
-    /// The sound entry of this very shard, if there is one. A sound shard is never replaced by one with another hash.
+    /// The entry of this shard if an intact copy is stored. An intact shard is never replaced by
+    /// one with a different hash.
     fn held(&self, header: &ShardHeader) -> Result<Option<Entry>, StoreError> {
         match self.index.get(header.id)?.filter(|entry| !entry.bad) {
             Some(entry) if entry.hash != header.hash => {
@@ -84,7 +85,8 @@ impl ShardStore {
         }
     }
 
-    /// A receipt for a shard that is here already, after all of it was read; `None` if it is not, or no longer whole.
+    /// Verifies a stored copy of this shard and returns its hash as a receipt. `None` if it is
+    /// absent or corrupt.
     pub async fn vouch(self: &Arc<Self>, header: &ShardHeader) -> Result<Option<ShardHash>, StoreError> {
         if self.held(header)?.is_none() {
             return Ok(None);
@@ -97,7 +99,7 @@ impl ShardStore {
     }
 
     async fn begin_upload(&self, header: &ShardHeader) -> Result<Upload, StoreError> {
-        // Where a disk was unmounted, another directory would come into being.
+        // On an unmounted disk, the put would recreate the directory on the wrong file system.
         self.check_mounted().await?;
         // A corrupt copy is replaced, so its space counts as free. Otherwise it could block its own repair.
         let corrupt = self.index.get(header.id)?.filter(|_| !mutant(Mutant::CorruptTakesSpace));
@@ -115,7 +117,7 @@ impl ShardStore {
     }
 }
 
-/// A disk that runs full in spite of the reservation is still a full disk.
+/// Maps a disk that fills up despite the reservation to [`StoreError::Full`].
 fn full(error: std::io::Error) -> StoreError {
     match DiskFull::is(&error) {
         true => StoreError::Full { need: 1, left: 0 },
@@ -124,7 +126,7 @@ fn full(error: std::io::Error) -> StoreError {
 }
 
 impl Put {
-    /// Takes the next bytes of the payload. After an error, or when cancelled, the put must be dropped.
+    /// Appends to the payload. After an error or a cancellation, the put must be dropped.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
         self.received = self.received.saturating_add(bytes.len() as u64);
         if self.received > self.header.payload_len {
@@ -148,8 +150,8 @@ impl Put {
         Ok(())
     }
 
-    /// Checks length and hash, makes the shard durable under its name, and gives its hash: a receipt. Cancel-safe:
-    /// once the hash is right the rest is carried through.
+    /// Verifies length and hash, durably publishes the shard and returns its hash as the receipt.
+    /// Cancel-safe: the work runs to completion.
     pub async fn finish(self) -> Result<ShardHash, StoreError> {
         if self.received != self.header.payload_len {
             let (have, need) = (self.received, self.header.payload_len);
@@ -192,7 +194,7 @@ async fn finish_upload(
         note_half_published(store, id, entry, old.is_some()).await;
         return Err(full(error));
     }
-    // From here on there is no temp file, and the room is taken.
+    // The temp file is gone now, and the reserved space counts as used.
     let room = temp.room.take();
     store.account.replace(old.map(|old| old.file_len), Some(entry.file_len));
     drop(room);
@@ -201,8 +203,8 @@ async fn finish_upload(
     Ok(hash)
 }
 
-/// A shard that got its name and may lose it in a power cut was not promised to anybody. Unless the index knows of it, as
-/// one that is not to be relied on, it would stay for nothing until the next start.
+/// Indexes as bad a shard that was renamed but may not survive a power loss. It was never
+/// acknowledged, and without an entry it would waste space until the next start.
 async fn note_half_published(store: &ShardStore, id: ShardId, entry: Entry, known: bool) {
     if known || !matches!(store.host.disk.len(&file_name(id)).await, Ok(Some(_))) {
         return;
@@ -214,7 +216,8 @@ async fn note_half_published(store: &ShardStore, id: ShardId, entry: Entry, know
     }
 }
 
-/// The shard was here when the put began. A receipt says that it is here, whole, now: so it is read once more.
+/// Finishes the put of a shard that was already stored. A receipt promises that the shard is intact
+/// now, so it is verified again.
 async fn finish_duplicate(
     store: &Arc<ShardStore>,
     header: ShardHeader,
@@ -225,7 +228,7 @@ async fn finish_duplicate(
     let lock = store.lock_of(id);
     let _held = lock.lock().await;
     let mut entry = store.held(&header)?.ok_or(StoreError::Raced(id))?;
-    // Repair sends for no session, and must not take the shard away from one.
+    // Repair has no session and must not clear the shard's.
     if session.is_some() && entry.session != session {
         entry.session = session;
         store.index.write(vec![index::set(id, &entry)])?;

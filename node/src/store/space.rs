@@ -1,20 +1,20 @@
-//! Exact count of the bytes shards take and will take, so that a full node refuses before it writes.
+//! Exact accounting of used and reserved space, so that a full node refuses a put before writing.
 
 use super::StoreError;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What the store holds.
+/// Shard count and space usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stats {
-    /// Shards held, bad ones included.
+    /// Shards stored, bad ones included.
     pub shards: u64,
-    /// Bytes of their files.
+    /// Total size of their files in bytes.
     pub used: u64,
-    /// Bytes set aside for shards that are being received.
+    /// Bytes reserved for uploads in progress.
     pub reserved: u64,
 }
 
-/// The count, shared by the store and what it has promised room to.
+/// The counters, shared by the store and its reservations.
 #[derive(Clone, Default)]
 pub(super) struct Account(Arc<Mutex<Stats>>);
 
@@ -28,7 +28,7 @@ impl Account {
     pub(super) fn stats(&self) -> Stats {
         *self.lock()
     }
-    /// Sets `bytes` aside, if they fit both into `capacity` and into what the disk has `free`.
+    /// Reserves `bytes` if they fit both within `capacity` and within the disk's `free` space.
     pub(super) fn reserve(&self, bytes: u64, capacity: u64, free: u64) -> Result<Reservation, StoreError> {
         let mut stats = self.lock();
         let left = capacity.saturating_sub(stats.used).min(free).saturating_sub(stats.reserved);
@@ -38,7 +38,7 @@ impl Account {
         stats.reserved += bytes;
         Ok(Reservation { account: self.clone(), bytes })
     }
-    /// A file of `new` bytes has taken the place of one of `old` bytes; `None` for no file.
+    /// Records that a file of `new` bytes replaced one of `old` bytes. `None` means no file.
     pub(super) fn replace(&self, old: Option<u64>, new: Option<u64>) {
         let mut stats = self.lock();
         stats.shards = (stats.shards + u64::from(new.is_some())).saturating_sub(u64::from(old.is_some()));
@@ -46,7 +46,7 @@ impl Account {
     }
 }
 
-/// Room set aside, given back when dropped.
+/// Reserved space, released on drop.
 pub(super) struct Reservation {
     account: Account,
     bytes: u64,

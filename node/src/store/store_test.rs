@@ -1,5 +1,5 @@
-//! The shard store on the real index and on every kind of disk: a directory, a bucket in this process, buckets on real
-//! servers.
+//! Tests of the shard store with the real index on every backend: a directory, an in-memory bucket
+//! and real bucket servers.
 #![expect(clippy::disallowed_methods, reason = "damage is done behind the store's back")]
 
 use super::testkit::*;
@@ -157,14 +157,14 @@ async fn a_receipt_for_a_repeated_put_is_true(place: Place) {
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
 
-    // Removed while the second put is on its way: no receipt.
+    // Removed during the second put: no receipt.
     let mut again = store.begin_put(header.clone(), None).await.unwrap();
     again.write(payload.clone().into()).await.unwrap();
     remove(&store, header.id).await.unwrap();
     assert!(matches!(again.finish().await, Err(StoreError::Raced(_))));
     put(&store, &header, &payload).await.unwrap();
 
-    // Rotten without anybody having noticed: no receipt, and the next put mends it.
+    // Undetected bit rot: no receipt, and the next put repairs it.
     let mut bytes = bench.bytes(header.id).await;
     bytes[300] ^= 1;
     bench.exchange(header.id, &bytes).await;
@@ -172,7 +172,7 @@ async fn a_receipt_for_a_repeated_put_is_true(place: Place) {
     put(&store, &header, &payload).await.unwrap();
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 
-    // Repair does not take a shard away from its session.
+    // Repair does not clear a shard's session.
     let mut repair = store.begin_put(header.clone(), None).await.unwrap();
     repair.write(payload.clone().into()).await.unwrap();
     repair.finish().await.unwrap();
@@ -211,7 +211,7 @@ async fn many_puts_and_removes_of_one_shard_leave_it_whole_or_absent(place: Plac
     settled(&bench, &store).await;
 }
 
-/// One file that could not be removed used to keep all others, and the word that they are gone, from being done.
+/// A file that cannot be removed must not block the removal of the others.
 #[tokio::test]
 async fn what_cannot_be_removed_holds_up_nothing_else() {
     let bench = Bench::directory().await;
@@ -219,7 +219,7 @@ async fn what_cannot_be_removed_holds_up_nothing_else() {
     let ((stuck, stuck_payload), (free, payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
     put(&store, &stuck, &stuck_payload).await.unwrap();
     put(&store, &free, &payload).await.unwrap();
-    // Not even root removes a directory that has something in it as if it were a file.
+    // Unlinking a directory fails even for root.
     bench.lose(stuck.id).await;
     std::fs::create_dir_all(bench.dir.path().join(file_name(stuck.id)).join("inside")).unwrap();
     let removed = store.remove(store.hold([stuck.id, free.id]).await).await;
@@ -228,8 +228,8 @@ async fn what_cannot_be_removed_holds_up_nothing_else() {
     assert!(!bench.has(free.id).await);
 }
 
-/// The sweeper used to ask first and to remove then, so that a copy which repair had put back in between was removed
-/// on the word of the old answer.
+/// The sweeper locks before it asks the leader. Otherwise a stale answer could remove a copy that
+/// repair has just put back.
 async fn a_copy_put_back_during_a_sweep_is_not_removed(place: Place) {
     let bench = Bench::new(&place).await;
     let (store, _) = bench.open().await;

@@ -1,4 +1,4 @@
-//! Shards, and data directories and buckets to put them into, for the tests of this module.
+//! Test shards and test backends for the shard store.
 #![expect(clippy::disallowed_methods, reason = "looks behind the store's back")]
 
 use super::*;
@@ -18,7 +18,7 @@ use farshore_core::shard::{PackInfo, ShardHeader, ShardRange, hash_shard};
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub const ROOMY: StoreOptions = StoreOptions { capacity: 1 << 30, reserve: 0 };
 
-/// Where a test's shards lie.
+/// Where a test stores its shards.
 #[derive(Clone)]
 pub enum Place {
     Directory,
@@ -32,12 +32,12 @@ impl Place {
     }
 }
 
-/// A data directory, a place for shards, and stores opened on them, one at a time.
+/// A data directory and a shard backend, on which one store at a time can be opened.
 pub struct Bench {
     pub dir: tempfile::TempDir,
-    /// What the store sees.
+    /// The disk that the store uses.
     pub disk: Arc<dyn Disk>,
-    /// Behind the store's back.
+    /// Direct access to the backend, bypassing the store.
     raw: Arc<dyn Disk>,
 }
 
@@ -98,7 +98,7 @@ impl Bench {
     }
 }
 
-/// Runs each of these tests on every kind of place.
+/// Runs each of these tests on every backend.
 macro_rules! everywhere {
     ($($test:ident)*) => {$(
         mod $test {
@@ -123,7 +123,7 @@ macro_rules! everywhere {
 }
 pub(super) use everywhere;
 
-/// A shard whose payload follows from a seed.
+/// A shard whose payload is derived from `seed`.
 pub fn shard(seed: u8, pack_len: u64, k: u8) -> (ShardHeader, Vec<u8>) {
     let info = PackInfo {
         cluster: CLUSTER,
@@ -161,7 +161,7 @@ pub async fn remove(store: &Arc<ShardStore>, id: ShardId) -> Result<(), StoreErr
     store.remove(store.hold([id]).await).await.failed
 }
 
-/// Waits until dropped puts have cleaned up behind themselves.
+/// Waits until dropped puts have been cleaned up.
 pub async fn settled(bench: &Bench, store: &ShardStore) {
     for _ in 0..500 {
         if bench.temps() == 0 && store.stats().reserved == 0 {

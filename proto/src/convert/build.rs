@@ -1,4 +1,4 @@
-//! Sums of shards, and orders to make a shard of them.
+//! Conversions for shard rebuilds: partial parity sums and build orders.
 
 use super::common::node_id;
 use super::{at_most, list, narrow, required};
@@ -26,7 +26,7 @@ impl TryFrom<wire::Term> for Term {
     }
 }
 
-/// The shards of one sum: at least one, all equally long.
+/// Validates the terms of one sum: at least one, all of the same length.
 pub fn terms(terms: Vec<wire::Term>) -> Result<Vec<Term>, ApiError> {
     let terms = list(terms, STRIPE_SHARDS_MAX, "shards in a sum", Term::try_from)?;
     let first = terms.first().ok_or_else(|| ApiError::Invalid("a sum of no shards".into()))?;
@@ -103,7 +103,7 @@ impl TryFrom<wire::Built> for Built {
     type Error = ApiError;
     fn try_from(built: wire::Built) -> Result<Self, ApiError> {
         at_most(built.crossed.len(), STRIPE_SHARDS_MAX, "regions")?;
-        // Budgets are charged with this, so no more is believed than the largest stripe has.
+        // Budgets are charged with this number, so cap it at the size of the largest stripe.
         let most = STRIPE_SHARDS_MAX as u64 * PACK_BYTES_MAX as u64;
         let crossed = built.crossed.into_iter().map(|c| Ok((c.region.parse()?, c.bytes.min(most))));
         Ok(Built {

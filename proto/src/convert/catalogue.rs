@@ -1,4 +1,4 @@
-//! Repositories, packs and snapshots.
+//! Conversions of repositories, packs and snapshots.
 
 use super::common::{bytes, opt_node_id, payload_len};
 use super::{at_most, exactly, list, required};
@@ -41,7 +41,7 @@ impl TryFrom<wire::Repository> for RepoRecord {
     }
 }
 
-/// As many key slots as a repository may have, none larger than it may be.
+/// Validates the number and sizes of key slots.
 pub(super) fn key_slots(slots: Vec<bytes::Bytes>) -> Result<Vec<Vec<u8>>, ApiError> {
     list(slots, KEY_SLOTS_MAX, "key slots", |slot| {
         at_most(slot.len(), KEY_SLOT_BYTES_MAX, "bytes of a key slot")?;
@@ -118,7 +118,7 @@ fn pack_len(len: u64) -> Result<u64, ApiError> {
     Ok(len)
 }
 
-/// One entry for each shard of the scheme.
+/// Requires exactly one entry per shard of the scheme.
 fn holders(shards: Vec<wire::ShardHolder>, scheme: Scheme) -> Result<Vec<ShardRecord>, ApiError> {
     let shards = list(shards, STRIPE_SHARDS_MAX, "shards of a stripe", ShardRecord::try_from)?;
     if shards.len() != scheme.n() {
@@ -127,12 +127,12 @@ fn holders(shards: Vec<wire::ShardHolder>, scheme: Scheme) -> Result<Vec<ShardRe
     Ok(shards)
 }
 
-/// The packs of one commit call.
+/// Validates the packs of one commit call.
 pub fn pack_commits(packs: Vec<wire::PackCommit>) -> Result<Vec<PackCommit>, ApiError> {
     list(packs, COMMIT_PACKS_MAX, "packs", PackCommit::try_from)
 }
 
-/// The ids of one lookup or locate call.
+/// Validates the chunk ids of one lookup or locate call.
 pub fn chunk_ids(ids: Vec<bytes::Bytes>) -> Result<Vec<ChunkId>, ApiError> {
     list(ids, LOOKUP_CHUNKS_MAX, "chunk ids", |id| Ok(ChunkId::from_slice(&id)?))
 }
@@ -241,7 +241,7 @@ fn snapshot_kind(word: &str) -> Result<SnapshotKind, ApiError> {
         .ok_or_else(|| ApiError::Invalid(format!("no snapshot is {word:?}")))
 }
 
-/// Empty stands for "none".
+/// Converts an optional snapshot id, where empty means none.
 pub fn opt_snapshot_id(id: &[u8]) -> Result<Option<SnapshotId>, ApiError> {
     if id.is_empty() { Ok(None) } else { Ok(Some(SnapshotId::from_slice(id)?)) }
 }

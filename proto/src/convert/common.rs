@@ -1,4 +1,4 @@
-//! Schemes, shard references, nodes and policies.
+//! Conversions of schemes, shard references, nodes and policies.
 
 use super::{at_most, narrow, required};
 use crate::status::ApiError;
@@ -65,7 +65,7 @@ impl TryFrom<wire::ShardRef> for ShardRef {
     }
 }
 
-/// A shard's payload has at least one byte and at most the limit.
+/// Validates a shard's payload length.
 pub(super) fn payload_len(len: u64) -> Result<u64, ApiError> {
     if len == 0 || len > SHARD_BYTES_MAX as u64 {
         return Err(ApiError::Invalid(format!("no shard is {len} bytes long")));
@@ -98,7 +98,8 @@ impl TryFrom<wire::Node> for NodeRecord {
             zone: if node.zone.is_empty() { None } else { Some(node.zone.parse()?) },
             addr: node.addr,
             capacity: node.capacity,
-            // A state of a later release: what lies there may be read, and nothing new is sent. No command goes by it.
+            // Treat an unknown state from a later release as draining: readable, but not a target
+            // for new shards. No command depends on this value.
             state: state.unwrap_or(NodeState::Draining),
         })
     }
@@ -117,12 +118,12 @@ impl TryFrom<wire::TopologyChange> for Change {
     }
 }
 
-/// Zero stands for "none" on the wire, so no node may have it.
+/// Converts a required node id. Zero means none on the wire, so it is rejected.
 pub fn node_id(id: u64) -> Result<NodeId, ApiError> {
     opt_node_id(id).ok_or_else(|| ApiError::Invalid("node id is missing".into()))
 }
 
-/// Zero stands for "none".
+/// Converts an optional node id, where zero means none.
 pub fn opt_node_id(id: u64) -> Option<NodeId> {
     (id != 0).then_some(NodeId(id))
 }
@@ -149,7 +150,7 @@ impl TryFrom<wire::Policy> for Policy {
     }
 }
 
-/// Ids are short: copying them is the price of owning the message.
+/// Copies an id into a message field.
 pub(super) fn bytes(id: &[u8]) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(id)
 }

@@ -1,4 +1,4 @@
-//! Everything survives the way to the wire and back, and what breaks a limit does not come in.
+//! Tests that values round-trip through the wire format and that limits are enforced.
 
 use super::*;
 use crate::wire;
@@ -176,7 +176,7 @@ fn change() -> impl Strategy<Value = RepoChange> {
     ]
 }
 
-/// To the wire, through its bytes, and back.
+/// Asserts that a value survives conversion, encoding and decoding.
 fn trip<W, C>(core: &C)
 where
     C: Clone + PartialEq + std::fmt::Debug + TryFrom<W, Error = ApiError>,
@@ -229,7 +229,7 @@ proptest! {
         trip::<wire::HeartbeatRequest, _>(&beat);
     }
 
-    /// Whatever bytes arrive: a value or an error, never a panic.
+    /// Arbitrary bytes give a value or an error, never a panic.
     #[test]
     fn rubbish_never_panics(bytes in vec(any::<u8>(), 0..200)) {
         let bytes = bytes.as_slice();

@@ -1,4 +1,4 @@
-//! Conversions of what agents report of their jobs.
+//! Conversions of the agents' job reports.
 
 use super::{exactly, required};
 use crate::status::ApiError;
@@ -118,7 +118,7 @@ impl TryFrom<wire::Job> for JobRecord {
     }
 }
 
-/// A report with all that names it.
+/// Splits a request into its repository id, job name and report.
 pub fn asked(
     request: wire::ReportJobRequest,
 ) -> Result<(bytes::Bytes, farshore_core::topology::Name, JobReport), ApiError> {

@@ -1,5 +1,5 @@
-//! Wire to core and back. What comes from the wire is checked here, once: lengths, limits, names, codes; what passes
-//! is a core value that cannot be wrong. Nothing here talks to anyone.
+//! Conversions between wire messages and core types. All incoming lengths, limits, names and codes
+//! are validated here, once, so that a core value is always valid. This module does no I/O.
 
 pub mod build;
 
@@ -38,12 +38,12 @@ impl From<BadName> for ApiError {
     }
 }
 
-/// A message field that must be there.
+/// Unwraps a required message field.
 pub fn required<T>(field: Option<T>, what: &str) -> Result<T, ApiError> {
     field.ok_or_else(|| ApiError::Invalid(format!("{what} is missing")))
 }
 
-/// Refuses more than `max` of something, before anything is made of it.
+/// Fails if `count` exceeds `max`. Call it before processing the items.
 pub fn at_most(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
     if count > max {
         return Err(ApiError::Invalid(format!("{count} {what} are more than the {max} allowed")));
@@ -51,12 +51,12 @@ pub fn at_most(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Bytes of exactly this length.
+/// Converts bytes to an array of exactly `N`.
 pub fn exactly<const N: usize>(bytes: &[u8], what: &str) -> Result<[u8; N], ApiError> {
     bytes.try_into().map_err(|_| ApiError::Invalid(format!("{what} has {N} bytes")))
 }
 
-/// Makes core values of a list of at most `max` wire values.
+/// Converts a list of at most `max` wire values.
 pub fn list<W, C>(
     wire: Vec<W>,
     max: usize,
@@ -67,7 +67,7 @@ pub fn list<W, C>(
     wire.into_iter().map(each).collect()
 }
 
-/// A number that the wire carries wider than it is.
+/// Narrows an integer that has a wider type on the wire.
 fn narrow<T: TryFrom<u32>>(wide: u32, what: &str) -> Result<T, ApiError> {
     T::try_from(wide).map_err(|_| ApiError::Invalid(format!("{what} {wide} is out of range")))
 }

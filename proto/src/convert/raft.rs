@@ -1,4 +1,4 @@
-//! What nodes tell each other besides openraft's own bytes: heartbeats.
+//! Conversions of node heartbeats. openraft's own messages travel as opaque bytes.
 
 use super::required;
 use crate::status::ApiError;
@@ -6,30 +6,30 @@ use crate::wire;
 use farshore_core::level::LEVEL_FIRST;
 use farshore_core::topology::NodeRecord;
 
-/// A sign of life, and what the node holds.
+/// A node's liveness signal and usage statistics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Heartbeat {
-    /// Who it is and where; its state is the leader's business and ignored.
+    /// The sender's identity and address. Its `state` is ignored, because the leader decides that.
     pub node: NodeRecord,
-    /// Bytes of shards held.
+    /// Bytes of shards stored.
     pub used: u64,
-    /// Bytes the disk still has.
+    /// Free bytes on the disk.
     pub free: u64,
-    /// Number of shards held.
+    /// Number of shards stored.
     pub shards: u64,
     /// Shards it has found missing or corrupt since it started.
     pub bad_found: u64,
-    /// Of its data directory; 0 from a release that drew none.
+    /// The incarnation of its data directory; 0 from releases without incarnations.
     pub incarnation: u64,
-    /// Feature level that its program can do.
+    /// The highest feature level that its binary supports.
     pub level: u32,
-    /// Era of its log, if it has one.
+    /// The era (recovery epoch) of its log, if it has a log.
     pub era: Option<u32>,
-    /// What its calendar shows, milliseconds since 1970; 0 from a release that does not say.
+    /// Its wall clock in Unix milliseconds; 0 from releases that do not send it.
     pub clock_ms: u64,
-    /// Of its last heartbeats the quickest, there and back, microseconds; 0 if it does not know.
+    /// The lowest round-trip time of its recent heartbeats in microseconds; 0 if unknown.
     pub rtt_us: u64,
-    /// Its disk, for a MiB or for a call about less, microseconds; 0 if it does not know.
+    /// Its disk latency per MiB (per call for smaller calls) in microseconds; 0 if unknown.
     pub disk_us: u64,
 }
 
@@ -57,7 +57,7 @@ impl TryFrom<wire::HeartbeatRequest> for Heartbeat {
         let node = required(beat.node, "node")?.try_into()?;
         let (used, free, shards, bad_found) = (beat.used, beat.free, beat.shards, beat.bad_found);
         let era = era_from_wire(beat.era_plus_one);
-        // A release that says none was the first.
+        // A release that sends no level supports only the first.
         let (incarnation, level) = (beat.incarnation, beat.feature_level.max(LEVEL_FIRST));
         let (clock_ms, rtt_us, disk_us) = (beat.clock_ms, beat.rtt_us, beat.disk_us);
         Ok(Heartbeat {
@@ -76,11 +76,11 @@ impl TryFrom<wire::HeartbeatRequest> for Heartbeat {
     }
 }
 
-/// An era as messages carry it: none is 0.
+/// Encodes an optional era as era + 1, or 0 for none.
 pub fn era_to_wire(era: Option<u32>) -> u32 {
     era.map_or(0, |era| era.saturating_add(1))
 }
-/// The era a message carries.
+/// The inverse of [`era_to_wire`].
 pub fn era_from_wire(era_plus_one: u32) -> Option<u32> {
     era_plus_one.checked_sub(1)
 }

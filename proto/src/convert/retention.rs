@@ -1,4 +1,5 @@
-//! Conversions of what operators change in a repository: snapshots forgotten and locked, settings, reports on garbage.
+//! Conversions of repository changes: forgetting and locking snapshots, labels, quotas and
+//! settings.
 
 use super::catalogue::key_slots;
 use super::{at_most, exactly, list, required};

@@ -1,4 +1,4 @@
-//! Ranges of a shard, and the request that asks for them.
+//! Conversions of shard ranges and read requests.
 
 use super::{list, required};
 use crate::status::ApiError;
@@ -25,7 +25,7 @@ impl TryFrom<wire::Range> for ShardRange {
     }
 }
 
-/// A request to read.
+/// Builds a read request.
 pub fn get_request(shard: ShardRef, ranges: &[ShardRange]) -> wire::GetRequest {
     wire::GetRequest {
         shard: Some(shard.into()),
@@ -33,7 +33,7 @@ pub fn get_request(shard: ShardRef, ranges: &[ShardRange]) -> wire::GetRequest {
     }
 }
 
-/// What a request to read asks for: every range lies inside the payload it names.
+/// Validates a read request. Every range must lie within the shard's payload.
 pub fn from_get_request(request: wire::GetRequest) -> Result<(ShardRef, Vec<ShardRange>), ApiError> {
     let shard: ShardRef = required(request.shard, "shard")?.try_into()?;
     let ranges = list(request.ranges, SHARD_RANGES_MAX, "ranges", |range| {

@@ -1,4 +1,4 @@
-//! Migrations, budgets and records of what was read again.
+//! Conversions of migrations and maintenance settings.
 
 use super::list;
 use crate::status::ApiError;

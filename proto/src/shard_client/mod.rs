@@ -1,5 +1,6 @@
-//! Shards on other nodes over gRPC. It believes nobody: a receipt must carry the hash we computed, and every byte read
-//! is checked against the recorded hash before anyone sees it. It never decides where to ask next.
+//! The gRPC client for shards on other nodes. It trusts no node: a receipt must carry the hash that
+//! we computed, and every byte read is verified against the recorded hash. The caller decides which
+//! node to try next.
 
 mod ranges;
 
@@ -32,13 +33,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
 
-/// [`ShardIo`] over the cluster's channels. Whoever owns the [`Peers`] keeps their addresses up to date.
+/// [`ShardIo`] over the cluster's channels. The owner of the [`Peers`] keeps their addresses
+/// current.
 pub struct GrpcShards {
     peers: Arc<Peers>,
 }
 
 impl GrpcShards {
-    /// Asks the nodes in this book.
+    /// Creates a client for the nodes in `peers`.
     pub fn new(peers: Arc<Peers>) -> Self {
         GrpcShards { peers }
     }
@@ -86,7 +88,7 @@ impl ShardIo for GrpcShards {
         }
         let mut client = self.client(node)?;
         let asked = client.get(get_request(shard, ranges));
-        // It may have to wait for its turn at the disk.
+        // The request may queue for the node's disk.
         let mut parts = within(FRAME_MS, asked).await.map_err(|e| at.error(e))?.into_inner();
 
         let Some(get_reply::Part::Sums(sums)) = next_part(&mut parts, at).await? else {
@@ -136,8 +138,9 @@ impl SumIo for GrpcShards {
 }
 
 impl GrpcShards {
-    /// Has a node make a shard and keep it. Waits for as long as there is progress. Cancel-safe: an order nobody waits for
-    /// is given up. `made` is told how many bytes are there, also if it fails then.
+    /// Asks a node to rebuild and store a shard, and waits as long as it makes progress. `made`
+    /// receives the bytes built so far, even if the call then fails. Cancel-safe: dropping the call
+    /// cancels the rebuild.
     pub async fn build(
         &self,
         builder: NodeId,
@@ -148,7 +151,8 @@ impl GrpcShards {
         let at = At { node: builder, shard };
         let expected = order.pack.stripe.shards.get(usize::from(order.index)).map(|shard| shard.hash);
         let mut client = self.client(builder)?;
-        // A builder reports after each piece, and a piece may have to wait for one stall of a source, and then for its turn.
+        // The builder reports after each piece. A piece may wait for one stalled source, and then
+        // queue.
         let limit_ms = piece_ms(order.pack.stripe.shard_len).max(FRAME_MS) + FRAME_MS + SHARD_STALL_MS;
         let asked = client.build(BuildRequest::from(order));
         let asked = tokio::time::timeout(Duration::from_millis(limit_ms), asked).await;
@@ -175,10 +179,10 @@ impl GrpcShards {
     }
 }
 
-/// Why a shard was not built.
+/// Why a shard was not rebuilt.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// The node does not know such orders: it is of an older release.
+    /// The node runs an older release without the `Build` RPC.
     #[error("the node does not know how to rebuild a shard")]
     Unknown,
     /// The node or a source failed.
@@ -186,12 +190,13 @@ pub enum BuildError {
     Failed(#[from] ShardError),
 }
 
-/// Deadline for one piece of a sum of shards of this length. Nothing is seen of it before its end, however thin the line.
+/// Timeout for one piece of a partial parity sum. A piece shows no progress until it is complete,
+/// so this allows for the slowest supported link.
 fn piece_ms(shard_len: u64) -> u64 {
     SHARD_STALL_MS + shard_len.min(SUM_PIECE_BYTES as u64) / PUT_BYTES_PER_MS_THIN
 }
 
-/// Whom an error is about.
+/// The node and shard that an error refers to.
 #[derive(Clone, Copy)]
 struct At {
     node: NodeId,
@@ -208,7 +213,7 @@ impl At {
             ApiError::Missing(_) | ApiError::NotFound(_) => ShardError::Missing(self.node, self.shard),
             ApiError::Corrupt(why) => self.corrupt(why),
             ApiError::Full(why) => ShardError::Full(self.node, why),
-            // A broken node may be mended; until then it is as good as away.
+            // A node with an internal error may recover. Until then, treat it as unreachable.
             ApiError::Unreachable(_)
             | ApiError::TooBusy(_)
             | ApiError::NoQuorum(_)
@@ -226,7 +231,7 @@ impl At {
     }
 }
 
-/// The messages of an upload: header, then slices of the payload, none of it copied here.
+/// The messages of an upload: the header, then zero-copy slices of the payload.
 fn upload(shard: ShardPut, progress: Progress) -> impl Iterator<Item = PutRequest> {
     let open = PutOpen {
         header: Bytes::copy_from_slice(&shard.header.encode()),
@@ -256,16 +261,16 @@ async fn within<T>(limit_ms: u64, call: impl Future<Output = Result<T, Status>>)
     }
 }
 
-/// How far an upload got, and how long its next frame may take. Flow control takes no frame from us while the node takes none,
-/// but what was taken may still wait for the line.
+/// Tracks an upload to detect stalls. Backpressure stops the frames when the node stops reading,
+/// but frames that the transport has accepted may still be buffered on a slow link.
 #[derive(Clone)]
 struct Progress {
     began: Instant,
-    /// Bytes that may wait.
+    /// Bytes that may be buffered in the transport.
     held: u64,
-    /// Bytes of the whole payload.
+    /// Payload length in bytes.
     len: usize,
-    /// When a frame was last taken off our hands, and the bytes before it.
+    /// When the transport last accepted a frame, and that frame's offset.
     taken: Arc<Mutex<(Instant, usize)>>,
 }
 
@@ -280,11 +285,11 @@ impl Progress {
         *self.taken.lock().expect("no holder of this lock panics") = (Instant::now(), before);
     }
 
-    /// What waits may go at a quarter of the pace of what went before it.
+    /// The stall deadline. Buffered bytes may drain at a quarter of the rate observed so far.
     fn deadline(&self) -> Instant {
         let (last, before) = *self.taken.lock().expect("no holder of this lock panics");
         let gone = before.saturating_sub(PUT_BUFFERED_BYTES) as u64;
-        // The system takes some at once, however thin the line.
+        // The kernel accepts an initial burst even on a slow link.
         let ms = ((last - self.began).as_millis() as u64).max(SHARD_STALL_MS);
         let pace = (gone / ms / 4).clamp(PUT_BYTES_PER_MS_THIN, PUT_BYTES_PER_MS_FAIR);
         // After the last frame, a node with a bucket has to upload the whole shard.
@@ -293,12 +298,12 @@ impl Progress {
         last + Duration::from_millis(SHARD_STALL_MS + storing.max(self.held / pace))
     }
 
-    /// Waits for the reply for as long as there is progress. The node's own work after the last frame, making the
-    /// shard durable, has at least the same time.
+    /// Waits for the reply as long as the upload makes progress. After the last frame, the node has
+    /// at least the stall timeout to make the shard durable.
     async fn watch<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, ApiError> {
         let mut call = std::pin::pin!(call);
         loop {
-            // The deadline comes nearer when the line shows what it carries.
+            // Recheck periodically: the deadline moves closer once the link proves to be fast.
             let look = self.deadline().min(Instant::now() + Duration::from_millis(SHARD_STALL_MS));
             match tokio::time::timeout_at(look, call.as_mut()).await {
                 Ok(reply) => return reply.map_err(ApiError::from_status),

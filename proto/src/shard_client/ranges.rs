@@ -1,4 +1,4 @@
-//! From verified blocks to the ranges that were asked. Pure: no network, no clock.
+//! Verifies received blocks and assembles the requested ranges from them. No I/O.
 
 use bytes::{Bytes, BytesMut};
 use farshore_core::limits::SHARD_BLOCK_BYTES;
@@ -8,20 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const BLOCK: u64 = SHARD_BLOCK_BYTES as u64;
 
-/// Collects the blocks of one answer. The memory it holds is bounded by what was asked, whatever arrives.
+/// Collects the blocks of one response. Its memory use is bounded by the request.
 pub struct Ranges {
     sums: ShardSums,
     asked: Vec<ShardRange>,
-    /// Blocks some range touches.
+    /// The blocks that some range overlaps.
     wanted: BTreeSet<u64>,
     /// Verified runs of blocks, by the number of their first block.
     runs: BTreeMap<u64, Bytes>,
-    /// Blocks that may still arrive; a block that several ranges touch may be sent for each of them.
+    /// How many more blocks may arrive. A block may be sent once for each range that overlaps it.
     left: u64,
 }
 
 impl Ranges {
-    /// `None` if a range is empty or leaves the shard.
+    /// Returns `None` if a range is empty or exceeds the shard.
     pub fn new(sums: ShardSums, asked: &[ShardRange]) -> Option<Self> {
         let mut wanted = BTreeSet::new();
         let mut left = 0;
@@ -33,7 +33,7 @@ impl Ranges {
         Some(Ranges { sums, asked: asked.to_vec(), wanted, runs: BTreeMap::new(), left })
     }
 
-    /// Takes consecutive whole blocks; every one must be wanted and right.
+    /// Adds consecutive whole blocks. Each must have been requested and must match its checksum.
     pub fn take(&mut self, first: u64, bytes: Bytes) -> Result<(), String> {
         if bytes.is_empty() {
             return Err("a frame without blocks".into());
@@ -49,19 +49,19 @@ impl Ranges {
                 return Err(format!("block {number} is not what was recorded"));
             }
         }
-        // The longer of two runs that begin alike serves both.
+        // Of two runs with the same start, the longer covers both.
         if self.runs.get(&first).is_none_or(|run| run.len() < bytes.len()) {
             self.runs.insert(first, bytes);
         }
         Ok(())
     }
 
-    /// The ranges in the order asked; `None` if some block never came.
+    /// The ranges in request order, or `None` if a block is missing.
     pub fn finish(self) -> Option<Vec<Bytes>> {
         self.asked.iter().map(|range| self.cut(*range)).collect()
     }
 
-    /// A range inside one run is a slice of it; a longer one is put together.
+    /// Slices a range from one run, or copies it together from several.
     fn cut(&self, range: ShardRange) -> Option<Bytes> {
         let whole = self.run_from(range.offset)?;
         if whole.len() as u64 >= range.len {
@@ -76,10 +76,11 @@ impl Ranges {
         Some(out.freeze())
     }
 
-    /// What is known from this byte on, at least one byte.
+    /// The received bytes from `offset` to the end of a run; at least one byte.
     fn run_from(&self, offset: u64) -> Option<Bytes> {
         let block = offset / BLOCK;
-        // A run that begins earlier may be short and hide none: look back until one reaches this far.
+        // The nearest earlier run may end before `offset`, so search backwards for one that covers
+        // it.
         self.runs.range(..=block).rev().find_map(|(first, run)| {
             let skip = usize::try_from(offset - first * BLOCK).ok()?;
             (skip < run.len()).then(|| run.slice(skip..))

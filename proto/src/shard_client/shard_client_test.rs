@@ -1,4 +1,4 @@
-//! Shards sent and read through real TLS and HTTP/2, from nodes that are honest and nodes that are not.
+//! Tests of shard transfers over real TLS and HTTP/2, with correct and faulty nodes.
 
 use super::{BuildError, GrpcShards, Progress};
 use crate::peers::Peers;
@@ -33,7 +33,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A node in this mood, and a shard for it that is larger than a stream's window.
+    /// A node with this behaviour, and a shard that is larger than a stream's window.
     async fn new(mood: Mood) -> Self {
         let world = World::new(1);
         let (node, tls) = world.node();
@@ -58,7 +58,7 @@ impl Fixture {
         let header = &self.put.header;
         ShardRef { repo: header.repo, id: header.id, hash: header.hash, payload_len: header.payload_len }
     }
-    /// The node holds the shard already.
+    /// Stores the shard on the node directly.
     fn place(&self) {
         self.store.shards.lock().unwrap().insert(self.put.header.id, self.put.payload.clone());
     }
@@ -172,7 +172,7 @@ async fn a_node_of_an_older_release_is_known_by_its_answer() {
         Err(BuildError::Unknown)
     ));
 
-    // Without any, only what the node has already can help.
+    // An order without sources is valid: the node may already have the shard.
     let none = BuildOrder { sums: Vec::new(), ..order.clone() };
     assert_eq!(BuildOrder::try_from(BuildRequest::from(none.clone())).unwrap(), none);
     let wrong: [fn(&mut BuildRequest); 5] = [
@@ -189,18 +189,19 @@ async fn a_node_of_an_older_release_is_known_by_its_answer() {
     }
 }
 
-/// Regression: below some 13 Mbit/s no backup of more than a few MiB ever ended well.
+/// The deadline must cover buffered data, or large uploads always time out on slow links.
 #[test]
 fn what_http_still_holds_of_an_upload_has_its_time() {
     let left = |len| Progress::start(len).deadline() - Instant::now();
     assert!(left(8 << 20) > Duration::from_secs(200) && left(1) < Duration::from_secs(11));
-    // A node whose disk hangs takes frames, too: that is not waited for where the line has shown that it carries more.
+    // A node with a hung disk also accepts frames. On a link known to be fast, that times out
+    // sooner.
     let progress = Progress::start(8 << 20);
     progress.touch(7 << 20);
     assert!(progress.deadline() - Instant::now() < Duration::from_secs(70));
 }
 
-/// A line as thin as a shard may have it, with what a system keeps for it.
+/// A network at the slowest supported speed, with a socket buffer.
 struct ThinNet(Arc<MemoryNet>);
 
 #[async_trait]
@@ -227,8 +228,7 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     Ok(())
 }
 
-/// A ping that waited behind the upload ended its connection, each time. Of a sum no piece came in time, and its relay was
-/// blamed.
+/// Neither a keepalive ping queued behind the upload nor a slow piece of a sum may time out.
 #[tokio::test(start_paused = true)]
 async fn a_shard_and_a_sum_arrive_over_a_thin_line() {
     let f = Fixture::new(Mood::Honest).await;

@@ -1,4 +1,4 @@
-//! The engine under damage, concurrent readers and long use.
+//! Tests of the engine under corruption, concurrent readers and long use.
 
 use super::*;
 use crate::kv::record::{Records, Row, put};
@@ -20,7 +20,7 @@ fn sizes(dir: &Path) -> (u64, u64) {
     (stats.iter().map(|m| m.blocks() * 512).sum(), stats.iter().map(|m| m.len()).sum())
 }
 
-/// Nodes are compared by what their disks hold, so an engine that preallocates would look like lost space.
+/// Nodes are compared by disk usage, so preallocation would look like leaked space.
 #[tokio::test]
 async fn a_small_database_is_small_on_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -52,8 +52,8 @@ fn journal(dir: &Path) -> PathBuf {
     files(dir).into_iter().find(|path| path.extension().is_some_and(|e| e == "jnl")).unwrap()
 }
 
-/// A byte of any file turns over at rest. What is read then is what was written, or is called damaged; only what the
-/// journal lost at its end may be missing, which the log's mark notices.
+/// Flips a byte in each file at rest. Reads return either the written data or a corruption error.
+/// Only the journal's tail may go missing, which the Raft high-water mark detects.
 #[tokio::test]
 async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
     let dir = tempfile::tempdir().unwrap();
@@ -61,7 +61,7 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
     let value = |n: u64| [splitmix(n, 7).to_be_bytes(); 64].concat();
     {
         let store = FjallStore::open(&path, 1 << 20).unwrap();
-        // More than is kept in memory, so that there are tables on disk, and then some in the journal alone.
+        // Exceed the memtables, so that some data is in tables and some only in the journal.
         for n in 0..24_000u64 {
             store.write(vec![put((n % 3) as Table + 1, n.to_be_bytes(), 1, &value(n))]).unwrap();
         }
@@ -92,7 +92,7 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
                 Ok(rows)
             });
             match read {
-                // What says a format may say another one than it did.
+                // A flipped version byte may name another format.
                 Err(error) => {
                     let unknown = matches!(error, KvError::Unsupported(_)) && file.ends_with("version");
                     assert!(error.is_damage() || unknown, "{case}: {error}");
@@ -110,8 +110,7 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
     assert!(tables > 0 && damaged > 9, "{tables} tables, {damaged} damaged");
 }
 
-/// Power loss as far as files can tell: of the journal behind the last flush any part may be there, as it was
-/// written, as zeros or as rubbish.
+/// Simulates a power loss: after the last flush, the journal may be truncated, zeroed or garbage.
 #[tokio::test]
 async fn what_was_flushed_survives_any_damage_behind_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -183,7 +182,7 @@ async fn a_journal_that_ends_before_a_table_is_refused() {
         rotten[at] ^= 1;
         let refused = open_with(&rotten).err();
         assert!(matches!(refused, Some(KvError::Damaged(_))), "byte {at}: {refused:?}");
-        // The first attempt may have cut the journal; that makes nothing better.
+        // The first attempt may have truncated the journal. A retry must still fail.
         let again = FjallStore::open(&dir.path().join("copy"), 1 << 20).err();
         assert!(matches!(again, Some(KvError::Damaged(_))), "byte {at}, opened again: {again:?}");
     }
