@@ -13,7 +13,7 @@ pub mod web;
 
 pub mod serve;
 
-mod lobby;
+mod admission;
 
 pub mod convert;
 

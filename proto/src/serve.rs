@@ -5,8 +5,8 @@
 //! The accept loop is our own, so that every task stays in the node's scope and every limit is
 //! explicit.
 
+use crate::admission::{Knock, Lobby};
 use crate::exec::Scoped;
-use crate::lobby::{Knock, Lobby};
 use crate::tls::{Caller, Tls, TlsError};
 use crate::trace;
 use crate::wire::access_server::{Access, AccessServer};
@@ -235,5 +235,4 @@ pub fn recovery<T: Recovery>(service: Arc<T>) -> RecoveryServer<T> {
 }
 
 #[cfg(test)]
-#[path = "serve_test.rs"]
 mod tests;

@@ -469,5 +469,4 @@ impl TimeProvider for Calendar {
 }
 
 #[cfg(test)]
-#[path = "tls_test.rs"]
 mod tests;

@@ -1,7 +1,7 @@
 //! The HTTP/1.1 listener for monitoring, scripts and browsers. Its handlers call the gRPC services
 //! in-process, so the same authorization applies.
 
-use crate::lobby::{Knock, Lobby};
+use crate::admission::{Knock, Lobby};
 use crate::serve::{Serving, next_connection};
 use crate::tls::{Caller, Tls, TlsError};
 use bytes::Bytes;

@@ -350,3 +350,6 @@ fn is_full(source: &(dyn std::error::Error + Send + Sync)) -> bool {
     let text = source.to_string();
     ["QuotaExceeded", "XMinioStorageFull", "507 Insufficient Storage"].iter().any(|word| text.contains(word))
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -22,9 +22,6 @@ mod sync;
 
 mod device;
 
-#[cfg(test)]
-pub(crate) mod bucket_test;
-
 use async_trait::async_trait;
 use bytes::Bytes;
 use device::Devices;

@@ -405,3 +405,6 @@ fn tails(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,9 +20,6 @@ pub mod journal;
 mod sync;
 
 #[cfg(test)]
-mod journal_test;
-
-#[cfg(test)]
 pub(crate) mod testkit;
 
 use crate::disk::CATALOGUE_DIR;

@@ -1,8 +1,8 @@
 //! Reading a shard. Every byte is verified against the recorded hash before it is returned.
 
-use super::audit::adopt;
 use super::index::{self, Entry};
-use super::{ShardStore, StoreError, file_name};
+use super::reconcile::adopt;
+use super::{ShardStore, StoreError, file_name, is_damage};
 use bytes::Bytes;
 use farshore_core::host::compute;
 use farshore_core::id::{RepoId, ShardHash, ShardId};
@@ -207,12 +207,6 @@ fn unread(id: ShardId, error: io::Error) -> StoreError {
         e if is_damage(&e) => StoreError::Corrupt(id, format!("its file cannot be read: {e}")),
         e => StoreError::Io(e),
     }
-}
-
-/// Whether a read error means damaged media, as opposed to a lack of resources in the process.
-pub(super) fn is_damage(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::InvalidData
-        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 /// The blocks that cover the ranges, sorted and merged so that no block is read twice.

@@ -7,38 +7,32 @@
 //!
 //! Only background maintenance deletes shards; see [`ShardStore::remove`].
 
-pub mod index;
-
-mod audit;
+mod put;
 
 mod get;
 
-mod pace;
+mod reconcile;
 
-mod place;
+mod ownership;
 
-mod put;
+pub mod index;
 
 mod space;
 
-#[cfg(test)]
-mod damage_test;
+mod latency;
 
 #[cfg(test)]
-mod mortal_test;
-
-#[cfg(test)]
-mod store_test;
+mod tests;
 
 #[cfg(test)]
 mod testkit;
 
 pub use crate::disk::SHARDS_DIR;
-pub use audit::AuditReport;
 pub use get::Reader;
 pub use index::Entry;
-pub use place::forget_place;
+pub use ownership::forget_place;
 pub use put::Put;
+pub use reconcile::AuditReport;
 pub use space::Stats;
 
 use crate::kv::record::Records;
@@ -47,8 +41,8 @@ use farshore_core::id::{ClusterId, ShardHash, ShardId};
 use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX};
 use farshore_core::peer::ShardError;
 use index::Index;
-use pace::DiskPace;
-use place::{HERE, HERE_FILE, check_not_vanished};
+use latency::DiskPace;
+use ownership::{HERE, HERE_FILE, check_not_vanished};
 use space::Account;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -131,6 +125,12 @@ impl StoreError {
             | StoreError::Strange => ShardError::Unreachable(node, text),
         }
     }
+}
+
+/// Whether a read error means damaged media, as opposed to a lack of resources in the process.
+fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData
+        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 /// Exclusive locks on a set of shards; see [`ShardStore::hold`].
@@ -218,14 +218,14 @@ impl ShardStore {
     /// clones of the machine: they no longer start, and of two running clones one notices. Only one
     /// task may call this.
     pub async fn keep_place(&self) -> Result<(), StoreError> {
-        place::keep(self.host.disk.as_ref()).await
+        ownership::keep(self.host.disk.as_ref()).await
     }
 
     /// Like [`ShardStore::check_present`], but also checks that the disk is this node's and is
     /// writable. A foreign or failed disk is no evidence that individual shards are lost.
     pub async fn check_disk(&self) -> Result<(), StoreError> {
         self.check_place().await?;
-        place::check(self.host.disk.as_ref()).await?;
+        ownership::check(self.host.disk.as_ref()).await?;
         // Write one byte only. The full prefix would turn an operator's empty marker into the
         // marker of an earlier release.
         match self.host.disk.write_slot(HERE_FILE, 0, &HERE[..1]).await {
@@ -372,9 +372,9 @@ const LOCKS_BEFORE_TIDY: usize = 1024;
 async fn audited(host: &Host, cluster: ClusterId) -> Result<(Index, AuditReport), StoreError> {
     let index = Index::new(Records::new(host.kv.open(KvRole::Index).await?));
     if !check_not_vanished(host, &index).await? {
-        place::take(host).await?;
+        ownership::take(host).await?;
     }
-    let report = audit::audit(host, cluster, &index).await?;
+    let report = reconcile::audit(host, cluster, &index).await?;
     Ok((index, report))
 }
 

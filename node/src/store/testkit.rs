@@ -4,7 +4,7 @@
 use super::*;
 use crate::disk::RealDisk;
 use crate::disk::bucket::BucketDisk;
-use crate::disk::bucket_test::{ME, Sick, fresh, servers};
+use crate::disk::bucket::tests::{ME, Sick, fresh, servers};
 use crate::disk::mount::Mount;
 use crate::disk::provider::BucketOptions;
 use crate::kv::RealKv;

@@ -73,4 +73,4 @@ fn narrow<T: TryFrom<u32>>(wide: u32, what: &str) -> Result<T, ApiError> {
 }
 
 #[cfg(test)]
-mod convert_test;
+mod tests;

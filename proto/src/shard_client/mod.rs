@@ -315,4 +315,4 @@ impl Progress {
 }
 
 #[cfg(test)]
-mod shard_client_test;
+mod tests;

@@ -2,8 +2,8 @@
 //! modified.
 #![expect(clippy::disallowed_methods, reason = "these tests damage the files of the engine")]
 
-use super::fjall::FjallStore;
-use super::record::{Records, Row, put};
+use crate::kv::fjall::FjallStore;
+use crate::kv::record::{Records, Row, put};
 use farshore_core::host::kv::{KvError, KvOp};
 use farshore_core::host::task::splitmix;
 use farshore_core::limits::KV_JOURNAL_TAILS_KEPT;
@@ -261,5 +261,5 @@ async fn an_open_store_is_left_alone() {
     let trial = Trial::new().await;
     let dir = trial.with(&[("0.jnl", &trial.whole)]);
     let _store = FjallStore::open(&dir, 1 << 20).unwrap();
-    assert!(matches!(super::journal::mend(&dir), Err(KvError::InUse)));
+    assert!(matches!(super::mend(&dir), Err(KvError::InUse)));
 }

@@ -2,10 +2,13 @@
 //! and real bucket servers.
 #![expect(clippy::disallowed_methods, reason = "damage is done behind the store's back")]
 
-use super::testkit::*;
-use super::*;
+mod corruption;
+mod faults;
+
 use crate::disk::RealDisk;
-use crate::disk::bucket_test::Sick;
+use crate::disk::bucket::tests::Sick;
+use crate::store::testkit::*;
+use crate::store::*;
 use bytes::Bytes;
 use farshore_core::id::SessionId;
 use farshore_core::shard::{ShardHeader, ShardRange, file_len, hash_shard};

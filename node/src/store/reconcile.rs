@@ -2,9 +2,8 @@
 //! crash. It reads only headers; the scrubber verifies payloads. It removes temp files, but never a
 //! shard.
 
-use super::get::is_damage;
 use super::index::{self, Entry, Index};
-use super::{SHARDS_DIR, StoreError, TEMP_DIR, check_not_vanished, id_of_name, shard_dir, uncut};
+use super::{SHARDS_DIR, StoreError, TEMP_DIR, check_not_vanished, id_of_name, is_damage, shard_dir, uncut};
 use farshore_core::host::Host;
 use farshore_core::id::{ClusterId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;

@@ -1,9 +1,9 @@
 //! Bucket tests: in memory with fault injection, and on real servers that tests/buckets.py starts.
 
-use super::bucket::BucketDisk;
-use super::mount::Mount;
-use super::provider::{BucketOptions, BucketUrl, Connection};
-use super::{RealDisk, conformance::run};
+use crate::disk::bucket::BucketDisk;
+use crate::disk::mount::Mount;
+use crate::disk::provider::{BucketOptions, BucketUrl, Connection};
+use crate::disk::{RealDisk, conformance::run};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::{Disk, random, real::OsEntropy};

@@ -2,11 +2,11 @@
 //! must not lose a shard.
 #![expect(clippy::disallowed_methods, reason = "damage is done behind the store's back")]
 
-use super::testkit::*;
-use super::*;
 use crate::disk::RealDisk;
-use crate::disk::bucket_test::{Ill, Sick};
+use crate::disk::bucket::tests::{Ill, Sick};
 use crate::kv::RealKv;
+use crate::store::testkit::*;
+use crate::store::*;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::host::{Disk, DiskFile, KvFactory, Space};

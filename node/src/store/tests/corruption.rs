@@ -1,8 +1,8 @@
 //! Tests of corrupt shard files and a corrupt index.
 #![expect(clippy::disallowed_methods, reason = "damage is done behind the store's back")]
 
-use super::testkit::*;
-use super::*;
+use crate::store::testkit::*;
+use crate::store::*;
 use async_trait::async_trait;
 use farshore_core::host::KvFactory;
 use farshore_core::shard::{file_len, hash_shard};

@@ -4,9 +4,8 @@
 //! unmounted disk, another node's disk, and a bucket that a clone of this machine has used. That
 //! check comes before any shard is treated as lost or as garbage.
 
-use super::get::is_damage;
 use super::index::Index;
-use super::{StoreError, file_name};
+use super::{StoreError, file_name, is_damage};
 use farshore_core::host::{Disk, DiskFull, Host, random};
 use farshore_core::id::sum_parts;
 use std::io;
