@@ -40,22 +40,22 @@ const FLUSH_EVERY: u64 = 64;
 async fn main() {
     let (fixed, args) = Args::read();
     let [mode, dir] = fixed.as_slice() else { panic!("usage: catalogue MODE DIR [name=value]") };
-    let place = Place { dir: dir.into(), cache_mib: args.number("cache", 64) };
+    let setup = Setup { dir: dir.into(), cache_mib: args.number("cache", 64) };
     match mode.as_str() {
-        "build" => build(&place, &args).await,
-        "lookups" => lookups(&place).await,
-        "image" => image(&place).await,
-        "garbage" => garbage(&place).await,
+        "build" => build(&setup, &args).await,
+        "lookups" => lookups(&setup).await,
+        "image" => image(&setup).await,
+        "garbage" => garbage(&setup).await,
         other => panic!("no mode {other}"),
     }
 }
 
-struct Place {
+struct Setup {
     dir: PathBuf,
     cache_mib: u64,
 }
 
-impl Place {
+impl Setup {
     async fn open(&self) -> Replica {
         let meter = Meter::start();
         let replica = Replica::open(&self.dir, self.cache_mib).await;
@@ -101,16 +101,16 @@ impl Replica {
     }
 }
 
-async fn build(place: &Place, args: &Args) {
+async fn build(setup: &Setup, args: &Args) {
     let (chunks, packs) = (args.number("chunks", 1_000_000), args.number("packs", 31_250));
     let (snapshots, replaced) = (args.number("snapshots", 200), args.number("replaced", 20));
     let per_pack = chunks.div_ceil(packs);
     let steps = snapshots - 1;
     let first = (chunks * 1_000 / (1_000 + replaced * steps)).max(1);
     let step = (chunks - first).checked_div(steps).unwrap_or(0);
-    let mut replica = place.open().await;
+    let mut replica = setup.open().await;
     prologue().into_iter().for_each(|command| drop(replica.apply(command)));
-    let (mut live, mut draw) = (RoaringTreemap::new(), Draw(1));
+    let (mut live, mut rng) = (RoaringTreemap::new(), Rng(1));
     let (mut given, mut packs_made) = (0, 0);
     let meter = Meter::start();
     for number in 0..snapshots {
@@ -136,13 +136,13 @@ async fn build(place: &Place, args: &Args) {
                 replica.catalogue.flush().await.expect("flush");
             }
         }
-        replace(&mut live, step, args.number("file", 8), &mut draw);
+        replace(&mut live, step, args.number("file", 8), &mut rng);
         live.insert_range(from..given);
         replica.apply(Command::CommitSnapshot { session, snapshot: snapshot(number, &live), replaces: None });
         replica.apply(Command::EndSessions { sessions: vec![session] });
         if number == 0 || (number + 1) % snapshots.div_ceil(10) == 0 || number + 1 == snapshots {
             replica.catalogue.flush().await.expect("flush");
-            let (disk, bytes) = (disk_mib(&place.dir), snapshot(number, &live).live.len());
+            let (disk, bytes) = (disk_mib(&setup.dir), snapshot(number, &live).live.len());
             println!(
                 "{:4} snapshots: disk {disk:8.1} MiB  live set {bytes} bytes  {}",
                 number + 1,
@@ -154,29 +154,29 @@ async fn build(place: &Place, args: &Args) {
     let counts = replica.catalogue.view().expect("view").counts();
     println!("{counts:?}");
     replica.commits.print("commit of up to 64 packs in one proposal");
-    println!("disk {:.1} MiB", disk_mib(&place.dir));
+    println!("disk {:.1} MiB", disk_mib(&setup.dir));
 }
 
 /// Removes about `count` ordinals from a live set, in whole files.
-fn replace(live: &mut RoaringTreemap, count: u64, file: u64, draw: &mut Draw) {
+fn replace(live: &mut RoaringTreemap, count: u64, file: u64, rng: &mut Rng) {
     let mut gone = 0;
     while gone < count && !live.is_empty() {
-        let first = live.select(draw.below(live.len())).unwrap_or(0) / file * file;
+        let first = live.select(rng.below(live.len())).unwrap_or(0) / file * file;
         gone += live.remove_range(first..first + file);
     }
 }
 
-async fn lookups(place: &Place) {
-    let replica = place.open().await;
+async fn lookups(setup: &Setup) {
+    let replica = setup.open().await;
     let given = replica.chunks_given();
     println!("{:?}", replica.catalogue.view().expect("view").counts());
     for round in ["first after opening", "again"] {
         println!("{round}:");
         let meter = Meter::start();
-        let mut draw = Draw(given);
+        let mut rng = Rng(given);
         for (count, batch) in [(20_000, 1), (300, 1_000)] {
             let mut latencies = Latencies::default();
-            (0..count).for_each(|_| ask(&replica.catalogue, given, batch, &mut draw, &mut latencies));
+            (0..count).for_each(|_| timed_lookup(&replica.catalogue, given, batch, &mut rng, &mut latencies));
             latencies.print(&format!("lookup of {batch}, a tenth of them unknown"));
         }
         println!("  {}", meter.read());
@@ -184,12 +184,12 @@ async fn lookups(place: &Place) {
 }
 
 /// Times one deduplication lookup, done as the server does it.
-fn ask(catalogue: &Catalogue, given: u64, batch: usize, draw: &mut Draw, latencies: &mut Latencies) {
-    let known = |draw: &mut Draw| if draw.below(10) == 0 { 0 } else { given };
+fn timed_lookup(catalogue: &Catalogue, given: u64, batch: usize, rng: &mut Rng, latencies: &mut Latencies) {
+    let known = |rng: &mut Rng| if rng.below(10) == 0 { 0 } else { given };
     let ids: Vec<_> = (0..batch)
-        .map(|_| match known(draw) {
-            0 => chunk(given + draw.below(given)),
-            known => chunk(draw.below(known)),
+        .map(|_| match known(rng) {
+            0 => chunk(given + rng.below(given)),
+            known => chunk(rng.below(known)),
         })
         .collect();
     let began = Instant::now();
@@ -199,18 +199,18 @@ fn ask(catalogue: &Catalogue, given: u64, batch: usize, draw: &mut Draw, latenci
 }
 
 /// Streams a Raft snapshot into a second store while lookups continue.
-async fn image(place: &Place) {
-    let replica = place.open().await;
+async fn image(setup: &Setup) {
+    let replica = setup.open().await;
     let given = replica.chunks_given();
-    let into = place.dir.with_extension("copy");
-    let copy = Replica::open(&into, place.cache_mib).await;
+    let into = setup.dir.with_extension("copy");
+    let copy = Replica::open(&into, setup.cache_mib).await;
     let meter = Meter::start();
     let writer = ImageWriter::begin(&replica.catalogue).expect("freeze");
     let reader = ImageReader::begin(&copy.catalogue).expect("stage");
     println!("frozen: {}", meter.read());
     let (send, receive) = sync_channel::<Page>(4);
     let streaming = AtomicBool::new(true);
-    let (mut ones, mut thousands, mut draw) = (Latencies::default(), Latencies::default(), Draw(3));
+    let (mut ones, mut thousands, mut rng) = (Latencies::default(), Latencies::default(), Rng(3));
     let bytes = std::thread::scope(|scope| {
         let sent = scope.spawn(|| stream(writer, send));
         let staged = scope.spawn(|| {
@@ -218,8 +218,8 @@ async fn image(place: &Place) {
             streaming.store(false, Ordering::Relaxed);
         });
         while streaming.load(Ordering::Relaxed) {
-            (0..50).for_each(|_| ask(&replica.catalogue, given, 1, &mut draw, &mut ones));
-            ask(&replica.catalogue, given, 1_000, &mut draw, &mut thousands);
+            (0..50).for_each(|_| timed_lookup(&replica.catalogue, given, 1, &mut rng, &mut ones));
+            timed_lookup(&replica.catalogue, given, 1_000, &mut rng, &mut thousands);
         }
         staged.join().expect("staging went well");
         sent.join().expect("streaming went well")
@@ -234,7 +234,7 @@ async fn image(place: &Place) {
         copy.catalogue.view().expect("view").state_hash(),
         replica.catalogue.view().expect("view").state_hash()
     );
-    println!("disk {:.1} MiB, of the copy {:.1} MiB", disk_mib(&place.dir), disk_mib(&into));
+    println!("disk {:.1} MiB, of the copy {:.1} MiB", disk_mib(&setup.dir), disk_mib(&into));
     drop(copy);
     std::fs::remove_dir_all(&into).expect("remove the copy");
 }
@@ -265,10 +265,10 @@ fn stage(mut reader: ImageReader, from: Receiver<Page>) {
 }
 
 /// Forgets the older half of the snapshots and collects what that frees, as the leader does.
-async fn garbage(place: &Place) {
-    let mut replica = place.open().await;
+async fn garbage(setup: &Setup) {
+    let mut replica = setup.open().await;
     let before = replica.catalogue.view().expect("view").counts();
-    println!("{before:?}\ndisk {:.1} MiB", disk_mib(&place.dir));
+    println!("{before:?}\ndisk {:.1} MiB", disk_mib(&setup.dir));
     let whole = Meter::start();
 
     let meter = Meter::start();
@@ -287,7 +287,7 @@ async fn garbage(place: &Place) {
     println!("purge: {}", meter.read());
 
     let meter = Meter::start();
-    let (plan, totals, _) = look(&replica.catalogue);
+    let (plan, totals, _) = plan_collection(&replica.catalogue);
     println!("look: {}\n  {totals:?}", meter.read());
 
     let meter = Meter::start();
@@ -298,7 +298,7 @@ async fn garbage(place: &Place) {
     println!("condemn {condemned} packs: {}", meter.read());
 
     let meter = Meter::start();
-    let (plan, totals, looked) = look(&replica.catalogue);
+    let (plan, totals, looked) = plan_collection(&replica.catalogue);
     println!("look again: {}\n  {totals:?}", meter.read());
 
     let meter = Meter::start();
@@ -326,7 +326,7 @@ async fn garbage(place: &Place) {
     }
     println!("swept {swept} copies: {}", meter.read());
 
-    println!("the whole: wall {:.3} s, disk {:.1} MiB", whole.seconds(), disk_mib(&place.dir));
+    println!("the whole: wall {:.3} s, disk {:.1} MiB", whole.seconds(), disk_mib(&setup.dir));
     let after = replica.catalogue.view().expect("view").counts();
     println!("{after:?}");
     assert_eq!(after.packs + dropped, before.packs);
@@ -338,7 +338,7 @@ async fn garbage(place: &Place) {
 
 /// Plans garbage collection for the repository as the leader does. Also returns the log index of
 /// the scan.
-fn look(catalogue: &Catalogue) -> (GarbagePlan, Totals, u64) {
+fn plan_collection(catalogue: &Catalogue) -> (GarbagePlan, Totals, u64) {
     let view = catalogue.view().expect("view");
     let of = view.repo_use(REPO).expect("what is needed");
     let (mut whole, mut totals, mut from) = (GarbagePlan::default(), Totals::default(), Some(PackNo(0)));

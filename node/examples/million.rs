@@ -22,7 +22,7 @@ use support::*;
 /// Payload size. It is tiny because only the number of files matters.
 const PAYLOAD_BYTES: usize = 16;
 /// Threads that write files.
-const MAKERS: u64 = 2;
+const WRITERS: u64 = 2;
 
 #[tokio::main]
 async fn main() {
@@ -44,10 +44,10 @@ fn make(dir: &Path, shards: u64) {
     }
     std::fs::write(dir.join("shards/here"), "farshore shards\n").expect("write the mark");
     std::thread::scope(|scope| {
-        for maker in 0..MAKERS {
+        for writer in 0..WRITERS {
             scope.spawn(move || {
-                for number in (maker..shards).step_by(MAKERS as usize) {
-                    let made = made_shard(number, PAYLOAD_BYTES);
+                for number in (writer..shards).step_by(WRITERS as usize) {
+                    let made = test_shard(number, PAYLOAD_BYTES);
                     std::fs::write(dir.join(made.name()), made.file()).expect("write a shard");
                 }
             });

@@ -64,7 +64,7 @@ async fn turn(dir: &Path, rounds: bool, shards: usize, bytes: usize, at_once: us
     for first in 0..=u8::MAX {
         host.disk.write_slot(&format!("shards/{first:02x}/made"), 0, b"x").await.expect("make a directory");
     }
-    let made: Vec<_> = (0..shards).map(|number| made_shard(1_000 + number as u64, bytes)).collect();
+    let made: Vec<_> = (0..shards).map(|number| test_shard(1_000 + number as u64, bytes)).collect();
     // Keep other processes' dirty pages out of the measurement.
     settle(dir);
     let (began, before) = (Instant::now(), disk.syncs());
@@ -72,7 +72,7 @@ async fn turn(dir: &Path, rounds: bool, shards: usize, bytes: usize, at_once: us
     let putting = (0..at_once).map(|_| {
         let (store, left) = (store.clone(), left.clone());
         tokio::spawn(async move {
-            while let Some(made) = { left.lock().expect("no holder panics").pop() } {
+            while let Some(made) = { left.lock().expect("lock poisoned").pop() } {
                 put(&store, made).await;
             }
         })
@@ -93,7 +93,7 @@ fn settle(dir: &Path) {
     rustix::fs::syncfs(dir).expect("sync the file system");
 }
 
-async fn put(store: &Arc<ShardStore>, made: Made) {
+async fn put(store: &Arc<ShardStore>, made: TestShard) {
     let mut put = store.begin_put(made.header, None).await.expect("begin");
     put.write(made.payload).await.expect("write");
     put.finish().await.expect("finish");

@@ -144,16 +144,16 @@ pub struct Config {
 impl Config {
     /// Parses and validates a configuration.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let typed: Typed =
+        let raw: RawConfig =
             toml::from_str(text).map_err(|e| ConfigError::Syntax(e.to_string().trim().to_string()))?;
-        typed.check()
+        raw.check()
     }
 }
 
 /// The configuration as written, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Typed {
+struct RawConfig {
     cluster: String,
     name: String,
     region: String,
@@ -168,16 +168,16 @@ struct Typed {
     http: Option<String>,
     #[serde(default)]
     admins: Vec<String>,
-    store: Option<TypedStore>,
-    credentials: TypedCredentials,
+    store: Option<RawStore>,
+    credentials: RawCredentials,
     #[serde(default)]
-    peers: Vec<TypedSeed>,
+    peers: Vec<RawSeed>,
     #[serde(default)]
-    timing: TypedTiming,
+    timing: RawTiming,
     #[serde(default)]
-    raft: TypedRaft,
+    raft: RawRaft,
     #[serde(default)]
-    cache: TypedCache,
+    cache: RawCache,
 }
 
 /// A node's role.
@@ -191,7 +191,7 @@ enum Role {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TypedStore {
+struct RawStore {
     url: String,
     endpoint: Option<String>,
     region: Option<String>,
@@ -202,7 +202,7 @@ struct TypedStore {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TypedCredentials {
+struct RawCredentials {
     ca: PathBuf,
     cert: PathBuf,
     key: PathBuf,
@@ -210,14 +210,14 @@ struct TypedCredentials {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TypedSeed {
+struct RawSeed {
     id: String,
     addr: String,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
-struct TypedTiming {
+struct RawTiming {
     heartbeat: Option<String>,
     suspect_after: Option<String>,
     down_after: Option<String>,
@@ -233,7 +233,7 @@ struct TypedTiming {
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
-struct TypedRaft {
+struct RawRaft {
     heartbeat: Option<String>,
     election_min: Option<String>,
     election_max: Option<String>,
@@ -243,16 +243,16 @@ struct TypedRaft {
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
-struct TypedCache {
+struct RawCache {
     catalogue: Option<String>,
     index: Option<String>,
 }
 
-impl Typed {
+impl RawConfig {
     fn check(self) -> Result<Config, ConfigError> {
         let credentials = self.credentials;
-        if self.advertise.is_none() && is_any(&self.listen) {
-            return Err(value("advertise", "is needed, since nobody can dial the address in `listen`"));
+        if self.advertise.is_none() && is_wildcard(&self.listen) {
+            return Err(value("advertise", "is required, because `listen` is a wildcard address"));
         }
         Ok(Config {
             cluster: read("cluster", &self.cluster)?,
@@ -277,15 +277,15 @@ impl Typed {
     }
 }
 
-fn feature_level(typed: Option<u32>) -> Result<u32, ConfigError> {
-    let level = typed.unwrap_or(FEATURE_LEVEL);
+fn feature_level(raw: Option<u32>) -> Result<u32, ConfigError> {
+    let level = raw.unwrap_or(FEATURE_LEVEL);
     if (LEVEL_FIRST..=FEATURE_LEVEL).contains(&level) {
         return Ok(level);
     }
-    Err(value("feature_level_max", format!("this program can do {LEVEL_FIRST} to {FEATURE_LEVEL}")))
+    Err(value("feature_level_max", format!("this release supports levels {LEVEL_FIRST} to {FEATURE_LEVEL}")))
 }
 
-impl TypedTiming {
+impl RawTiming {
     fn check(self) -> Result<Timing, ConfigError> {
         let d = Timing::default();
         let timing = Timing {
@@ -307,27 +307,27 @@ impl TypedTiming {
         if timing.session_lease <= Duration::from_millis(SESSION_RENEW_MS) {
             return Err(value(
                 "timing.session_lease",
-                "must be longer than 20s: clients renew theirs that often",
+                "must be longer than 20s: clients renew their leases at that interval",
             ));
         }
-        longer("timing.suspect_after", timing.suspect_after, "timing.heartbeat", timing.heartbeat)?;
+        require_longer("timing.suspect_after", timing.suspect_after, "timing.heartbeat", timing.heartbeat)?;
         if timing.compact_below > 100 {
             return Err(value("timing.compact_below", "is a percentage: at most 100"));
         }
-        longer("timing.down_after", timing.down_after, "timing.suspect_after", timing.suspect_after)?;
+        require_longer("timing.down_after", timing.down_after, "timing.suspect_after", timing.suspect_after)?;
         Ok(timing)
     }
 }
 
-impl TypedRaft {
+impl RawRaft {
     fn check(self) -> Result<RaftTuning, ConfigError> {
         let d = RaftTuning::default();
         let ms = Duration::from_millis;
         let heartbeat = duration("raft.heartbeat", self.heartbeat, ms(d.heartbeat_ms))?;
         let election_min = duration("raft.election_min", self.election_min, ms(d.election_min_ms))?;
         let election_max = duration("raft.election_max", self.election_max, ms(d.election_max_ms))?;
-        longer("raft.election_min", election_min, "raft.heartbeat", heartbeat)?;
-        longer("raft.election_max", election_max, "raft.election_min", election_min)?;
+        require_longer("raft.election_min", election_min, "raft.heartbeat", heartbeat)?;
+        require_longer("raft.election_max", election_max, "raft.election_min", election_min)?;
         let snapshot_logs = self.snapshot_logs.unwrap_or(d.snapshot_logs);
         if snapshot_logs == 0 {
             return Err(value("raft.snapshot_logs", "must be at least 1"));
@@ -343,7 +343,7 @@ impl TypedRaft {
     }
 }
 
-impl TypedCache {
+impl RawCache {
     fn check(self) -> Result<KvCache, ConfigError> {
         let d = KvCache::default();
         Ok(KvCache {
@@ -378,26 +378,28 @@ fn capacity(role: Role, text: Option<&str>) -> Result<u64, ConfigError> {
     match (role, text) {
         (Role::Witness, None) => Ok(0),
         (Role::Witness, Some(_)) => Err(value("capacity", "a witness keeps no shards; leave it out")),
-        (Role::Storage, None) => Err(value("capacity", "is needed: bytes offered for shards, such as 500G")),
+        (Role::Storage, None) => {
+            Err(value("capacity", "is required: bytes offered for shards, such as 500G"))
+        }
         (Role::Storage, Some(text)) => match size("capacity", text)? {
             0 => Err(value(
                 "capacity",
-                "must be more than nothing; a node that only votes has role = \"witness\"",
+                "must be greater than zero; a node that only votes has role = \"witness\"",
             )),
             bytes => Ok(bytes),
         },
     }
 }
 
-fn bucket(role: Role, typed: Option<TypedStore>) -> Result<Option<BucketOptions>, ConfigError> {
-    match (role, typed) {
+fn bucket(role: Role, raw: Option<RawStore>) -> Result<Option<BucketOptions>, ConfigError> {
+    match (role, raw) {
         (_, None) => Ok(None),
         (Role::Witness, Some(_)) => Err(value("store", "a witness keeps no shards; leave it out")),
-        (Role::Storage, Some(typed)) => typed.check().map(Some),
+        (Role::Storage, Some(raw)) => raw.check().map(Some),
     }
 }
 
-impl TypedStore {
+impl RawStore {
     fn check(self) -> Result<BucketOptions, ConfigError> {
         let url: BucketUrl = read("store.url", &self.url)?;
         if let Some(endpoint) = &self.endpoint {
@@ -408,13 +410,13 @@ impl TypedStore {
                 Some(("http", rest)) if plain(rest) => {
                     return Err(value(
                         "store.endpoint",
-                        "is without TLS; `allow_http = true` if that is meant",
+                        "does not use TLS; set `allow_http = true` to allow that",
                     ));
                 }
-                _ => return Err(value("store.endpoint", "is not like https://host:port")),
+                _ => return Err(value("store.endpoint", "must have the form https://host:port")),
             }
         }
-        let TypedStore { endpoint, region, account, allow_http, .. } = self;
+        let RawStore { endpoint, region, account, allow_http, .. } = self;
         Ok(BucketOptions { url, endpoint, region, account, allow_http })
     }
 }
@@ -422,12 +424,12 @@ impl TypedStore {
 fn duration(key: &'static str, text: Option<String>, default: Duration) -> Result<Duration, ConfigError> {
     let Some(text) = text else { return Ok(default) };
     match parse_duration(&text).map_err(|e| value(key, e))? {
-        Duration::ZERO => Err(value(key, "must be longer than nothing")),
+        Duration::ZERO => Err(value(key, "must be greater than zero")),
         time => Ok(time),
     }
 }
 
-fn longer(
+fn require_longer(
     key: &'static str,
     time: Duration,
     other: &'static str,
@@ -441,24 +443,24 @@ fn address(key: &'static str, text: String, zero_port: bool) -> Result<String, C
     let port =
         text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).and_then(|(_, p)| p.parse::<u16>().ok());
     match port {
-        Some(0) if !zero_port => Err(value(key, "needs a real port")),
+        Some(0) if !zero_port => Err(value(key, "needs a nonzero port")),
         Some(_) => Ok(text),
         None => Err(value(key, format!("{text:?} is not host:port"))),
     }
 }
 
 /// Whether this is a wildcard address, which others cannot dial.
-fn is_any(addr: &str) -> bool {
+fn is_wildcard(addr: &str) -> bool {
     addr.rsplit_once(':').is_some_and(|(host, _)| matches!(host, "0.0.0.0" | "[::]" | "*"))
 }
 
-fn seeds(typed: Vec<TypedSeed>) -> Result<Vec<Seed>, ConfigError> {
-    if typed.len() > NODES_MAX {
+fn seeds(raw: Vec<RawSeed>) -> Result<Vec<Seed>, ConfigError> {
+    if raw.len() > NODES_MAX {
         return Err(value("peers", format!("more than {NODES_MAX} nodes")));
     }
     let seed =
-        |s: TypedSeed| Ok(Seed { id: read("peers.id", &s.id)?, addr: address("peers.addr", s.addr, false)? });
-    typed.into_iter().map(seed).collect()
+        |s: RawSeed| Ok(Seed { id: read("peers.id", &s.id)?, addr: address("peers.addr", s.addr, false)? });
+    raw.into_iter().map(seed).collect()
 }
 
 #[cfg(test)]
@@ -513,7 +515,7 @@ mod tests {
         assert!(bucket("url = \"gs://b/p\"").is_ok());
         let azure = bucket("url = \"az://b/p\"\naccount = \"shore\"").unwrap();
         assert_eq!(azure.account.as_deref(), Some("shore"));
-        let complaint = |text: &str| bucket(text).unwrap_err().to_string();
+        let error_of = |text: &str| bucket(text).unwrap_err().to_string();
         for bad in [
             "b/p",
             "ftp://b/p",
@@ -524,13 +526,13 @@ mod tests {
             "s3://b//p",
             "s3://b/p?x",
         ] {
-            assert!(complaint(&format!("url = {bad:?}")).contains("`store.url`"), "{bad}");
+            assert!(error_of(&format!("url = {bad:?}")).contains("`store.url`"), "{bad}");
         }
         for bad in ["http://h:1", "h:1", "https://", "https://key@h"] {
             let text = format!("url = \"s3://b\"\nendpoint = {bad:?}");
-            assert!(complaint(&text).contains("`store.endpoint`"), "{bad}");
+            assert!(error_of(&text).contains("`store.endpoint`"), "{bad}");
         }
-        assert!(complaint("url = \"s3://b\"\nsecret_key = \"x\"").contains("secret_key"));
+        assert!(error_of("url = \"s3://b\"\nsecret_key = \"x\"").contains("secret_key"));
         let witness = GOOD.replace("capacity = \"1.5TiB\"", "role = \"witness\"");
         let refused = Config::parse(&format!("{witness}\n[store]\nurl = \"s3://b\"")).unwrap_err();
         assert!(refused.to_string().contains("`store`"));
@@ -548,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn every_complaint_names_its_key() {
+    fn every_error_names_its_key() {
         let wrong = |from: &str, to: &str| {
             assert!(GOOD.contains(from));
             Config::parse(&GOOD.replace(from, to)).unwrap_err().to_string()

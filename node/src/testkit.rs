@@ -34,7 +34,7 @@ impl Fixtures {
     /// encoding may change only with its version byte. A missing fixture fails the test in `end`.
     pub fn kept(&mut self, name: &str, today: &[u8]) -> Vec<u8> {
         let kept = self.readable(name, today);
-        assert_eq!(hex(&kept), hex(today), "{name}: the bytes of today are others");
+        assert_eq!(hex(&kept), hex(today), "{name}: the encoding has changed");
         kept
     }
 

@@ -15,22 +15,22 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
-pub(crate) struct Lobby {
+pub(crate) struct Admission {
     slots: Arc<Semaphore>,
     /// Maximum connections per caller.
-    each: usize,
-    guests: Mutex<Guests>,
+    per_caller_max: usize,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
-struct Guests {
+struct State {
     /// Handshakes in progress, in arrival order. Dropping a sender aborts its handshake.
-    shaking: BTreeMap<u64, oneshot::Sender<()>>,
+    handshakes: BTreeMap<u64, oneshot::Sender<()>>,
     next: u64,
     /// Open connections by caller, in arrival order. Dropping a sender closes its connection.
-    inside: BTreeMap<Caller, BTreeMap<u64, oneshot::Sender<()>>>,
+    connections: BTreeMap<Caller, BTreeMap<u64, oneshot::Sender<()>>>,
     /// For each host that presented bad certificates: when counting began, and the count.
-    strangers: BTreeMap<String, (Instant, u32)>,
+    bad_certificates: BTreeMap<String, (Instant, u32)>,
     /// When a refusal was last logged. `unlogged` counts the refusals since.
     logged: Option<Instant>,
     unlogged: u64,
@@ -39,88 +39,100 @@ struct Guests {
 /// Rate limit for logging refusals, which any peer can provoke.
 const REFUSALS_LOG_PAUSE: Duration = Duration::from_secs(10);
 
-impl Lobby {
-    pub(crate) fn new(each: usize) -> Arc<Self> {
-        Arc::new(Lobby { slots: Arc::new(Semaphore::new(CONNECTIONS_MAX)), each, guests: Mutex::default() })
+impl Admission {
+    pub(crate) fn new(per_caller_max: usize) -> Arc<Self> {
+        Arc::new(Admission {
+            slots: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            per_caller_max,
+            state: Mutex::default(),
+        })
     }
 
-    fn guests(&self) -> MutexGuard<'_, Guests> {
-        self.guests.lock().expect("no holder of this lock panics")
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("lock poisoned")
     }
 
     /// Admits a connection to the handshake. Returns `None` if its host is temporarily blocked.
-    pub(crate) fn knock(self: &Arc<Self>, from: &str) -> Option<Knock> {
-        let mut guests = self.guests();
+    pub(crate) fn begin_handshake(self: &Arc<Self>, from: &str) -> Option<HandshakeSlot> {
+        let mut state = self.state();
         let pause = Duration::from_millis(STRANGER_PAUSE_MS);
-        guests.strangers.retain(|_, (since, _)| since.elapsed() < pause);
+        state.bad_certificates.retain(|_, (since, _)| since.elapsed() < pause);
         // Legitimate callers may share the host, so block it only under load.
-        let crowded = guests.shaking.len() >= HANDSHAKES_MAX / 2;
-        let tries = guests.strangers.get(host_of(from)).map_or(0, |(_, tries)| *tries);
+        let crowded = state.handshakes.len() >= HANDSHAKES_MAX / 2;
+        let tries = state.bad_certificates.get(host_of(from)).map_or(0, |(_, tries)| *tries);
         if crowded && tries >= STRANGER_TRIES_MAX {
             return None;
         }
-        if guests.shaking.len() >= HANDSHAKES_MAX {
-            guests.shaking.pop_first();
+        if state.handshakes.len() >= HANDSHAKES_MAX {
+            state.handshakes.pop_first();
         }
-        let (number, (staying, pushed)) = (guests.next, oneshot::channel());
-        guests.next += 1;
-        guests.shaking.insert(number, staying);
-        Some(Knock { lobby: self.clone(), number, pushed })
+        let (number, (keep_alive, eviction)) = (state.next, oneshot::channel());
+        state.next += 1;
+        state.handshakes.insert(number, keep_alive);
+        Some(HandshakeSlot { admission: self.clone(), number, eviction })
     }
 
     /// Grants a connection slot to an authenticated caller, if the limits allow.
-    pub(crate) fn enter(self: &Arc<Self>, who: &Caller) -> Result<Seat, TlsError> {
-        let mut guests = self.guests();
-        let mine = guests.inside.get(who).map_or(0, BTreeMap::len);
-        if mine >= self.each {
+    pub(crate) fn admit(self: &Arc<Self>, who: &Caller) -> Result<ConnectionSlot, TlsError> {
+        let mut state = self.state();
+        let mine = state.connections.get(who).map_or(0, BTreeMap::len);
+        if mine >= self.per_caller_max {
             return Err(TlsError::Handshake(format!("{who} has {mine} connections already")));
         }
         let is_crowded = self.slots.available_permits() <= CONNECTIONS_OF_NODES;
-        if matches!(who, Caller::Client(_)) && is_crowded && !guests.make_room(mine) {
-            return Err(TlsError::Handshake("what is left is for nodes".into()));
+        if matches!(who, Caller::Client(_)) && is_crowded && !state.evict_for(mine) {
+            return Err(TlsError::Handshake("the remaining connections are reserved for nodes".into()));
         }
         let slot = self.slots.clone().try_acquire_owned();
         let slot =
             slot.map_err(|_| TlsError::Handshake(format!("{CONNECTIONS_MAX} connections are open")))?;
-        let (number, (staying, pushed)) = (guests.next, oneshot::channel());
-        guests.next += 1;
-        guests.inside.entry(who.clone()).or_default().insert(number, staying);
-        let window = guests.window(who);
-        Ok(Seat { lobby: self.clone(), who: who.clone(), number, pushed, window, _slot: slot })
+        let (number, (keep_alive, eviction)) = (state.next, oneshot::channel());
+        state.next += 1;
+        state.connections.entry(who.clone()).or_default().insert(number, keep_alive);
+        let window = state.window(who);
+        Ok(ConnectionSlot {
+            admission: self.clone(),
+            who: who.clone(),
+            number,
+            eviction,
+            window,
+            _slot: slot,
+        })
     }
 
     /// Resolves once all connections have closed.
-    pub(crate) async fn empty(&self) {
+    pub(crate) async fn all_closed(&self) {
         // The semaphore is never closed.
         let _ = self.slots.acquire_many(CONNECTIONS_MAX as u32).await;
     }
 
     pub(crate) fn refuse(&self, from: &str, why: &TlsError) {
         tracing::debug!(%from, error = %why, "connection refused");
-        let mut guests = self.guests();
+        let mut state = self.state();
         // Broken connections and timeouts can be accidents. Only a bad certificate counts against a
         // host.
         if matches!(why, TlsError::Stranger(_) | TlsError::Identity(_)) {
             let host = host_of(from).to_string();
-            if guests.strangers.len() < STRANGER_HOSTS_MAX || guests.strangers.contains_key(&host) {
-                guests.strangers.entry(host).or_insert_with(|| (Instant::now(), 0)).1 += 1;
+            if state.bad_certificates.len() < STRANGER_HOSTS_MAX || state.bad_certificates.contains_key(&host)
+            {
+                state.bad_certificates.entry(host).or_insert_with(|| (Instant::now(), 0)).1 += 1;
             }
         }
-        if guests.logged.is_some_and(|at| at.elapsed() < REFUSALS_LOG_PAUSE) {
-            guests.unlogged += 1;
+        if state.logged.is_some_and(|at| at.elapsed() < REFUSALS_LOG_PAUSE) {
+            state.unlogged += 1;
             return;
         }
-        tracing::warn!(%from, error = %why, others = guests.unlogged, "connection refused");
-        (guests.logged, guests.unlogged) = (Some(Instant::now()), 0);
+        tracing::warn!(%from, error = %why, others = state.unlogged, "connection refused");
+        (state.logged, state.unlogged) = (Some(Instant::now()), 0);
     }
 }
 
-impl Guests {
+impl State {
     /// Evicts the newest connection of the client with the most, in favour of a client that has
     /// `mine`. Otherwise a tenant with a few certificates could lock everyone out, including the
     /// administrator who would revoke them.
-    fn make_room(&mut self, mine: usize) -> bool {
-        let clients = self.inside.iter_mut().filter(|(who, _)| matches!(who, Caller::Client(_)));
+    fn evict_for(&mut self, mine: usize) -> bool {
+        let clients = self.connections.iter_mut().filter(|(who, _)| matches!(who, Caller::Client(_)));
         let Some((_, most)) = clients.max_by_key(|(_, open)| open.len()) else { return false };
         most.len() > mine + 1 && most.pop_last().is_some()
     }
@@ -131,7 +143,7 @@ impl Guests {
         if !is_client(who) {
             return CONNECTION_WINDOW_BYTES;
         }
-        let clients = self.inside.iter().filter(|(who, _)| is_client(who));
+        let clients = self.connections.iter().filter(|(who, _)| is_client(who));
         let connections: usize = clients.map(|(_, open)| open.len()).sum();
         CONNECTION_WINDOW_BYTES.min(CLIENT_WINDOWS_BYTES / connections as u32)
     }
@@ -142,50 +154,50 @@ fn host_of(from: &str) -> &str {
 }
 
 /// A slot for one handshake in progress.
-pub(crate) struct Knock {
-    lobby: Arc<Lobby>,
+pub(crate) struct HandshakeSlot {
+    admission: Arc<Admission>,
     number: u64,
-    pushed: oneshot::Receiver<()>,
+    eviction: oneshot::Receiver<()>,
 }
 
-impl Knock {
+impl HandshakeSlot {
     /// Resolves when the handshake is evicted.
-    pub(crate) async fn pushed_out(&mut self) {
-        let _ = (&mut self.pushed).await;
+    pub(crate) async fn evicted(&mut self) {
+        let _ = (&mut self.eviction).await;
     }
 }
 
-impl Drop for Knock {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        self.lobby.guests().shaking.remove(&self.number);
+        self.admission.state().handshakes.remove(&self.number);
     }
 }
 
 /// A slot for one authenticated connection.
-pub(crate) struct Seat {
-    lobby: Arc<Lobby>,
+pub(crate) struct ConnectionSlot {
+    admission: Arc<Admission>,
     who: Caller,
     number: u64,
-    pushed: oneshot::Receiver<()>,
+    eviction: oneshot::Receiver<()>,
     /// Its HTTP/2 flow control window in bytes.
     pub(crate) window: u32,
     _slot: OwnedSemaphorePermit,
 }
 
-impl Seat {
+impl ConnectionSlot {
     /// Resolves when the connection is evicted.
-    pub(crate) async fn pushed_out(&mut self) {
-        let _ = (&mut self.pushed).await;
+    pub(crate) async fn evicted(&mut self) {
+        let _ = (&mut self.eviction).await;
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut guests = self.lobby.guests();
-        if let Some(mine) = guests.inside.get_mut(&self.who) {
+        let mut state = self.admission.state();
+        if let Some(mine) = state.connections.get_mut(&self.who) {
             mine.remove(&self.number);
             if mine.is_empty() {
-                guests.inside.remove(&self.who);
+                state.connections.remove(&self.who);
             }
         }
     }
@@ -198,80 +210,90 @@ mod tests {
     use farshore_core::limits::CONNECTIONS_PER_CALLER_MAX;
 
     #[tokio::test]
-    async fn the_one_who_takes_longest_makes_way() {
-        let lobby = Lobby::new(CONNECTIONS_PER_CALLER_MAX);
-        let mut first = lobby.knock("a:1").unwrap();
-        let others: Vec<Knock> = (1..HANDSHAKES_MAX).map(|_| lobby.knock("a:1").unwrap()).collect();
+    async fn the_oldest_handshake_is_evicted() {
+        let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
+        let mut first = admission.begin_handshake("a:1").unwrap();
+        let others: Vec<HandshakeSlot> =
+            (1..HANDSHAKES_MAX).map(|_| admission.begin_handshake("a:1").unwrap()).collect();
         tokio::select! {
             biased;
-            () = first.pushed_out() => panic!("there was room"),
+            () = first.evicted() => panic!("evicted below the limit"),
             () = tokio::task::yield_now() => {}
         }
-        let _next = lobby.knock("b:1").unwrap();
-        first.pushed_out().await;
+        let _next = admission.begin_handshake("b:1").unwrap();
+        first.evicted().await;
         drop((first, others));
-        assert_eq!(lobby.guests().shaking.len(), 1);
+        assert_eq!(admission.state().handshakes.len(), 1);
     }
 
     #[tokio::test]
-    async fn whoever_shows_wrong_certificates_waits_and_nobody_else_does() {
-        let lobby = Lobby::new(CONNECTIONS_PER_CALLER_MAX);
+    async fn only_a_host_with_bad_certificates_is_blocked() {
+        let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
         for port in 0..STRANGER_TRIES_MAX {
             let from = format!("a:{port}");
-            assert!(lobby.knock(&from).is_some());
-            lobby.refuse(&from, &TlsError::Stranger("expired".into()));
-            lobby.refuse("c:1", &TlsError::Handshake("broken".into()));
+            assert!(admission.begin_handshake(&from).is_some());
+            admission.refuse(&from, &TlsError::Stranger("expired".into()));
+            admission.refuse("c:1", &TlsError::Handshake("broken".into()));
         }
-        assert!(lobby.knock("a:9999").is_some(), "there is room");
-        let _crowd: Vec<Knock> = (0..HANDSHAKES_MAX / 2).map(|_| lobby.knock("d:1").unwrap()).collect();
+        assert!(admission.begin_handshake("a:9999").is_some(), "not under load");
+        let _crowd: Vec<HandshakeSlot> =
+            (0..HANDSHAKES_MAX / 2).map(|_| admission.begin_handshake("d:1").unwrap()).collect();
         assert!(
-            lobby.knock("a:9999").is_none() && lobby.knock("b:1").is_some() && lobby.knock("c:1").is_some()
+            admission.begin_handshake("a:9999").is_none()
+                && admission.begin_handshake("b:1").is_some()
+                && admission.begin_handshake("c:1").is_some()
         );
         let long_ago = Instant::now().checked_sub(Duration::from_millis(STRANGER_PAUSE_MS)).unwrap();
-        lobby.guests().strangers.values_mut().for_each(|(since, _)| *since = long_ago);
-        assert!(lobby.knock("a:9999").is_some());
+        admission.state().bad_certificates.values_mut().for_each(|(since, _)| *since = long_ago);
+        assert!(admission.begin_handshake("a:9999").is_some());
     }
 
     #[tokio::test]
-    async fn nobody_gets_all_connections() {
-        let (lobby, many) = (Lobby::new(CONNECTIONS_PER_CALLER_MAX), Caller::Client("many".into()));
-        let seats: Vec<Seat> = (0..CONNECTIONS_PER_CALLER_MAX).map(|_| lobby.enter(&many).unwrap()).collect();
-        assert!(lobby.enter(&many).is_err() && lobby.enter(&Caller::Client("one".into())).is_ok());
-        drop(seats);
-        assert!(lobby.enter(&many).is_ok());
-        lobby.empty().await;
-        assert!(lobby.guests().inside.is_empty());
+    async fn no_caller_gets_all_connections() {
+        let (admission, many) = (Admission::new(CONNECTIONS_PER_CALLER_MAX), Caller::Client("many".into()));
+        let slots: Vec<ConnectionSlot> =
+            (0..CONNECTIONS_PER_CALLER_MAX).map(|_| admission.admit(&many).unwrap()).collect();
+        assert!(admission.admit(&many).is_err() && admission.admit(&Caller::Client("one".into())).is_ok());
+        drop(slots);
+        assert!(admission.admit(&many).is_ok());
+        admission.all_closed().await;
+        assert!(admission.state().connections.is_empty());
     }
 
     /// A tenant's few certificates must not lock out the administrator who would revoke them.
     #[tokio::test]
-    async fn whoever_has_most_connections_makes_way_for_one_with_few() {
-        let (lobby, client) = (Lobby::new(CONNECTIONS_MAX), |no: usize| Caller::Client(format!("c{no}")));
-        let places = 0..CONNECTIONS_MAX - CONNECTIONS_OF_NODES;
-        let mut seats: Vec<Seat> = places.map(|no| lobby.enter(&client(no.min(1))).unwrap()).collect();
-        assert!(lobby.enter(&client(1)).is_err(), "nobody has more");
-        let _operator = lobby.enter(&client(2)).unwrap();
-        seats.last_mut().unwrap().pushed_out().await;
+    async fn the_client_with_most_connections_is_evicted_for_one_with_few() {
+        let (admission, client) =
+            (Admission::new(CONNECTIONS_MAX), |no: usize| Caller::Client(format!("c{no}")));
+        let numbers = 0..CONNECTIONS_MAX - CONNECTIONS_OF_NODES;
+        let mut slots: Vec<ConnectionSlot> =
+            numbers.map(|no| admission.admit(&client(no.min(1))).unwrap()).collect();
+        assert!(admission.admit(&client(1)).is_err(), "no other client has more");
+        let _operator = admission.admit(&client(2)).unwrap();
+        slots.last_mut().unwrap().evicted().await;
     }
 
     /// Hundreds of restores that share a certificate may all depend on the same node.
     #[test]
     fn a_fleet_may_restore_with_one_credential() {
-        let (lobby, fleet) = (Lobby::new(CONNECTIONS_PER_CALLER_MAX), Caller::Client("restore".into()));
-        let seats: Vec<_> = (0..2 * 300).map(|_| lobby.enter(&fleet)).collect();
-        assert!(seats.iter().all(Result::is_ok) && lobby.enter(&Caller::Client("one".into())).is_ok());
+        let (admission, fleet) =
+            (Admission::new(CONNECTIONS_PER_CALLER_MAX), Caller::Client("restore".into()));
+        let slots: Vec<_> = (0..2 * 300).map(|_| admission.admit(&fleet)).collect();
+        assert!(slots.iter().all(Result::is_ok) && admission.admit(&Caller::Client("one".into())).is_ok());
     }
 
     #[test]
     fn few_clients_may_send_much_ahead_and_many_share_a_budget() {
-        let lobby = Lobby::new(CONNECTIONS_PER_CALLER_MAX);
+        let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
         let client = |no: usize| Caller::Client(format!("c{}", no / CONNECTIONS_PER_CALLER_MAX));
-        let places = 0..CONNECTIONS_MAX - CONNECTIONS_OF_NODES;
-        let seats: Vec<Seat> = places.map(|no| lobby.enter(&client(no)).unwrap()).collect();
-        assert!(seats[..8].iter().all(|seat| seat.window == CONNECTION_WINDOW_BYTES));
-        let sum = |seats: &[Seat]| seats.iter().map(|seat| seat.window as usize >> 10).sum::<usize>() >> 10;
-        assert!(sum(&seats[..200]) <= 533 && sum(&seats) <= 770, "they are {} MiB", sum(&seats));
-        let node = lobby.enter(&Caller::Node(NodeId(1))).unwrap();
+        let numbers = 0..CONNECTIONS_MAX - CONNECTIONS_OF_NODES;
+        let slots: Vec<ConnectionSlot> = numbers.map(|no| admission.admit(&client(no)).unwrap()).collect();
+        assert!(slots[..8].iter().all(|slot| slot.window == CONNECTION_WINDOW_BYTES));
+        let sum = |slots: &[ConnectionSlot]| {
+            slots.iter().map(|slot| slot.window as usize >> 10).sum::<usize>() >> 10
+        };
+        assert!(sum(&slots[..200]) <= 533 && sum(&slots) <= 770, "they are {} MiB", sum(&slots));
+        let node = admission.admit(&Caller::Node(NodeId(1))).unwrap();
         assert_eq!(node.window, CONNECTION_WINDOW_BYTES);
     }
 }

@@ -30,6 +30,9 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
+#[doc(hidden)]
+pub use crate::aliases::channel::*;
+
 type BoxError = Box<dyn Error + Send + Sync>;
 
 /// A channel to one address. Its calls propagate the caller's trace context.
@@ -43,11 +46,11 @@ pub type Answering = Arc<Mutex<Option<NodeId>>>;
 /// It connects at the first call and again after a disconnect. If connecting fails, the call fails
 /// instead of waiting. The channel belongs to the task scope that creates it.
 pub fn connect(net: Arc<dyn Net>, tls: Arc<Tls>, addr: String, expect: Expect) -> Channel {
-    connect_noting(net, tls, addr, expect, Answering::default())
+    connect_tracked(net, tls, addr, expect, Answering::default())
 }
 
 /// Like [`connect`], and records the peer's id in `answering`.
-pub fn connect_noting(
+pub fn connect_tracked(
     net: Arc<dyn Net>,
     tls: Arc<Tls>,
     addr: String,
@@ -59,8 +62,8 @@ pub fn connect_noting(
         let (net, tls, addr, answering) = (net.clone(), tls.clone(), addr.clone(), answering.clone());
         let attempt = move || open(net.clone(), tls.clone(), addr.clone(), expect);
         async move {
-            let (stream, node) = awaited(Duration::from_millis(CONNECT_MS), attempt).await?;
-            *answering.lock().expect("no holder of this lock panics") = Some(node);
+            let (stream, node) = attempt_with_timeout(Duration::from_millis(CONNECT_MS), attempt).await?;
+            *answering.lock().expect("lock poisoned") = Some(node);
             Ok::<_, BoxError>(TokioIo::new(stream))
         }
     });
@@ -92,7 +95,7 @@ async fn open(
 ///
 /// A channel stops polling an attempt when its call is cancelled, and resumes it with the next
 /// call, possibly much later. The old attempt's error then says nothing about the present.
-async fn awaited<T, F>(limit: Duration, attempt: impl Fn() -> F) -> Result<T, BoxError>
+async fn attempt_with_timeout<T, F>(limit: Duration, attempt: impl Fn() -> F) -> Result<T, BoxError>
 where
     F: Future<Output = Result<T, BoxError>>,
 {
@@ -165,20 +168,20 @@ mod tests {
     #[tokio::test]
     async fn an_attempt_that_fails_in_time_is_reported() {
         let tries = Cell::new(0);
-        let result = awaited::<(), _>(LIMIT, || async {
+        let result = attempt_with_timeout::<(), _>(LIMIT, || async {
             tries.set(tries.get() + 1);
             Err("refused".into())
         });
         assert_eq!(result.await.unwrap_err().to_string(), "refused");
         assert_eq!(tries.get(), 1);
-        let hangs = awaited::<(), _>(LIMIT, std::future::pending);
+        let hangs = attempt_with_timeout::<(), _>(LIMIT, std::future::pending);
         assert_eq!(hangs.await.unwrap_err().to_string(), "no connection within 200 ms");
     }
 
     #[tokio::test]
     async fn an_attempt_that_was_left_alone_begins_again() {
         let tries = Cell::new(0);
-        let mut result = std::pin::pin!(awaited(LIMIT, || async {
+        let mut result = std::pin::pin!(attempt_with_timeout(LIMIT, || async {
             tries.set(tries.get() + 1);
             if tries.get() == 1 { std::future::pending().await } else { Ok(tries.get()) }
         }));

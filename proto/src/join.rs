@@ -11,7 +11,7 @@
 //! ```
 
 use crate::pki::{Authority, NewKey, PkiError, Validity};
-use crate::tls::{Caller, TlsError, accept_guest, visit, whose};
+use crate::tls::{Caller, TlsError, accept_guest, connect_guest, identify_pem};
 use farshore_core::host::{ByteStream, Entropy, random};
 use farshore_core::id::{ClusterId, hash_parts, hex, sum_parts, unhex};
 use farshore_core::topology::Name;
@@ -26,7 +26,7 @@ const HOST: &str = "join.farshore";
 /// Maximum message size in either direction.
 const MESSAGE_BYTES_MAX: u32 = 256 << 10;
 /// Timeout for the whole exchange.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A one-time code that lets its holder join the cluster.
 #[derive(Clone, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl fmt::Debug for JoinCode {
 
 /// The text is not a valid join code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this is no join code: `farshore cluster invite` prints one, HOST:PORT/ and 64 digits")]
+#[error("invalid join code: expected HOST:PORT/ and 64 hex digits, as `farshore cluster invite` prints")]
 pub struct BadCode;
 
 impl FromStr for JoinCode {
@@ -85,7 +85,7 @@ impl FromStr for JoinCode {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The server's CA does not match the code.
-    #[error("whoever answers is not the cluster that the code was made for; ask for a new code")]
+    #[error("the server is not the cluster that issued this code; ask for a new code")]
     Stranger,
     /// The code is used, expired or mistyped.
     #[error("refused: {0}")]
@@ -100,7 +100,7 @@ pub enum JoinError {
     #[error("the connection broke: {0}")]
     Io(#[from] std::io::Error),
     /// The peer sent a malformed message.
-    #[error("the answer is not understood: {0}")]
+    #[error("malformed join message: {0}")]
     Odd(String),
 }
 
@@ -168,7 +168,7 @@ pub async fn admit(
         // Compare hashes, so that timing reveals nothing about the secret.
         let same = secret.is_some_and(|secret| hash_parts(&[&secret]) == hash_parts(&[&code.secret]));
         let Some(public) = hex_bytes(&request.public_key).filter(|_| same) else {
-            let refused = "this code is not the one that is waited for".to_owned();
+            let refused = "this code does not match the open invitation".to_owned();
             let answer = Answer { refused: refused.clone(), ..Answer::default() };
             send(&mut stream, &written(&answer)?).await?;
             return Err(JoinError::Refused(refused));
@@ -185,7 +185,7 @@ pub async fn admit(
     };
     // A timeout does not count as a wrong guess.
     let late = |_| Err(JoinError::Io(std::io::ErrorKind::TimedOut.into()));
-    tokio::time::timeout(PATIENCE, all).await.unwrap_or_else(late)
+    tokio::time::timeout(TIMEOUT, all).await.unwrap_or_else(late)
 }
 
 /// Joins with a code. Generates a key unless `key` is given.
@@ -195,11 +195,11 @@ pub async fn join(
     key: Option<NewKey>,
 ) -> Result<Joined, JoinError> {
     let all = async {
-        let ca_pem = String::from_utf8(receive(&mut stream).await?).map_err(odd)?;
+        let ca_pem = String::from_utf8(receive(&mut stream).await?).map_err(malformed)?;
         if fingerprint(&ca_pem) != code.fingerprint {
             return Err(JoinError::Stranger);
         }
-        let mut stream = visit(&ca_pem, HOST, stream).await?;
+        let mut stream = connect_guest(&ca_pem, HOST, stream).await?;
         let key = key.map_or_else(NewKey::make, Ok)?;
         let request = Request { secret: hex(&code.secret), public_key: hex(key.public()) };
         send(&mut stream, &written(&request)?).await?;
@@ -207,28 +207,28 @@ pub async fn join(
         if !answer.refused.is_empty() {
             return Err(JoinError::Refused(answer.refused));
         }
-        let cluster: ClusterId = answer.cluster.parse().map_err(odd)?;
-        let who = whose(&answer.cert_pem, cluster)?;
+        let cluster: ClusterId = answer.cluster.parse().map_err(malformed)?;
+        let who = identify_pem(&answer.cert_pem, cluster)?;
         let (cert_pem, extra) = (answer.cert_pem, answer.extra);
         Ok(Joined { cluster, who, ca_pem, cert_pem, key_pem: key.pem(), extra })
     };
-    tokio::time::timeout(PATIENCE, all)
+    tokio::time::timeout(TIMEOUT, all)
         .await
-        .unwrap_or_else(|_| Err(JoinError::Refused("nobody answers".into())))
+        .unwrap_or_else(|_| Err(JoinError::Refused("the server did not answer in time".into())))
 }
 
-fn odd(error: impl fmt::Display) -> JoinError {
+fn malformed(error: impl fmt::Display) -> JoinError {
     JoinError::Odd(error.to_string())
 }
 
 #[doc(hidden)]
 pub fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, JoinError> {
-    toml::from_str(std::str::from_utf8(bytes).map_err(odd)?).map_err(odd)
+    toml::from_str(std::str::from_utf8(bytes).map_err(malformed)?).map_err(malformed)
 }
 
 #[doc(hidden)]
 pub fn written(message: &impl Serialize) -> Result<Vec<u8>, JoinError> {
-    toml::to_string(message).map(String::into_bytes).map_err(odd)
+    toml::to_string(message).map(String::into_bytes).map_err(malformed)
 }
 
 fn hex_bytes(text: &str) -> Option<Vec<u8>> {
@@ -246,7 +246,7 @@ async fn send(stream: &mut Box<dyn ByteStream>, bytes: &[u8]) -> std::io::Result
 async fn receive(stream: &mut Box<dyn ByteStream>) -> Result<Vec<u8>, JoinError> {
     let len = stream.read_u32().await?;
     if len > MESSAGE_BYTES_MAX {
-        return Err(odd("it is too long"));
+        return Err(malformed("it is too long"));
     }
     let mut bytes = vec![0; len as usize];
     stream.read_exact(&mut bytes).await?;

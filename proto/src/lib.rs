@@ -45,3 +45,5 @@ pub mod wire {
 
 #[cfg(test)]
 mod testing;
+
+mod aliases;

@@ -64,6 +64,6 @@ impl Peers {
     }
 
     fn book(&self) -> MutexGuard<'_, BTreeMap<NodeId, Entry>> {
-        self.book.lock().expect("no holder of this lock panics")
+        self.book.lock().expect("lock poisoned")
     }
 }

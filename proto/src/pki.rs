@@ -106,9 +106,9 @@ pub fn public_key_of(cert_pem: &str) -> Result<Vec<u8>, PkiError> {
 }
 
 /// A public key received from a joiner.
-struct Sent(Vec<u8>);
+struct ReceivedKey(Vec<u8>);
 
-impl PublicKeyData for Sent {
+impl PublicKeyData for ReceivedKey {
     fn der_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -120,10 +120,11 @@ impl PublicKeyData for Sent {
 /// Length of an uncompressed P-256 point.
 const POINT_BYTES: usize = 65;
 
-fn sent(public: Vec<u8>) -> Result<Sent, PkiError> {
-    match public.len() == POINT_BYTES && public[0] == 4 {
-        true => Ok(Sent(public)),
-        false => Err(PkiError::Issue("what was sent is no P-256 key".into())),
+fn received_key(public: Vec<u8>) -> Result<ReceivedKey, PkiError> {
+    if public.len() == POINT_BYTES && public[0] == 4 {
+        Ok(ReceivedKey(public))
+    } else {
+        Err(PkiError::Issue("the public key is not a P-256 key".into()))
     }
 }
 
@@ -155,7 +156,7 @@ impl Authority {
         let all = all.map_err(|e| bad("certificate", &e))?;
         let mut readable = all.iter().filter_map(|der| webpki::EndEntityCert::try_from(der).ok());
         let own = readable.find(|cert| *cert.subject_public_key_info() == *public);
-        let own = own.ok_or_else(|| bad("certificate", &"there is none of this key"))?;
+        let own = own.ok_or_else(|| bad("certificate", &"none matches this key"))?;
         let cluster =
             own.valid_uri_names().find_map(cluster_of).ok_or_else(|| bad("certificate", &NO_CLUSTER))?;
         // The distinguished name is derived from the cluster id, so the issuer can be
@@ -193,7 +194,7 @@ impl Authority {
 
     /// Signs a certificate for a node's existing public key, on joining or renewal.
     pub fn certify_node(&self, public: Vec<u8>, validity: Validity) -> Result<(Caller, String), PkiError> {
-        let (id, cert_pem) = self.sign_node(&sent(public)?, validity)?;
+        let (id, cert_pem) = self.sign_node(&received_key(public)?, validity)?;
         Ok((Caller::Node(id), cert_pem))
     }
 
@@ -206,7 +207,7 @@ impl Authority {
     ) -> Result<(Caller, String), PkiError> {
         let who = Caller::Client(name.to_string());
         let cert_pem =
-            self.sign(&sent(public)?, &who, &[], &[ExtendedKeyUsagePurpose::ClientAuth], validity)?;
+            self.sign(&received_key(public)?, &who, &[], &[ExtendedKeyUsagePurpose::ClientAuth], validity)?;
         Ok((who, cert_pem))
     }
 

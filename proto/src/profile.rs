@@ -128,7 +128,7 @@ fn check_pem(key: &'static str, pem: &str, label: &str) -> Result<(), ProfileErr
     }
     Err(ProfileError::Value {
         key,
-        why: format!("holds no whole PEM block of a {}", label.to_ascii_lowercase()),
+        why: format!("holds no complete PEM block of a {}", label.to_ascii_lowercase()),
     })
 }
 

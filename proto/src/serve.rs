@@ -5,7 +5,7 @@
 //! The accept loop is our own, so that every task stays in the node's scope and every limit is
 //! explicit.
 
-use crate::admission::{Knock, Lobby};
+use crate::admission::{Admission, HandshakeSlot};
 use crate::exec::Scoped;
 use crate::tls::{Caller, Tls, TlsError};
 use crate::trace;
@@ -66,9 +66,9 @@ pub async fn serve(
     routes: Routes,
     stop: impl Future<Output = ()> + Send,
 ) {
-    let lobby = Lobby::new(CONNECTIONS_PER_CALLER_MAX);
+    let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
     let (open, stopping) = watch::channel(());
-    let shared = Arc::new(Shared { tls, routes: routes.prepare(), lobby: lobby.clone() });
+    let shared = Arc::new(Shared { tls, routes: routes.prepare(), admission: admission.clone() });
     let mut stop = pin!(stop);
     loop {
         let next = tokio::select! {
@@ -77,20 +77,20 @@ pub async fn serve(
             next = next_connection(listener.as_mut()) => next,
         };
         let (stream, from) = next;
-        let Some(knock) = lobby.knock(&from) else { continue };
+        let Some(handshake_slot) = admission.begin_handshake(&from) else { continue };
         // The task is detached, but ends when `open` is dropped.
-        drop(task::spawn(connection(shared.clone(), stream, from, knock, stopping.clone())));
+        drop(task::spawn(connection(shared.clone(), stream, from, handshake_slot, stopping.clone())));
     }
     drop(listener);
     drop(open);
     // Each connection applies the same timeout, so waiting longer would gain nothing.
-    let _ = tokio::time::timeout(Duration::from_millis(SERVE_STOP_MS), lobby.empty()).await;
+    let _ = tokio::time::timeout(Duration::from_millis(SERVE_STOP_MS), admission.all_closed()).await;
 }
 
 struct Shared {
     tls: Arc<Tls>,
     routes: Routes,
-    lobby: Arc<Lobby>,
+    admission: Arc<Admission>,
 }
 
 /// Accepts the next connection and returns it with the peer's address. Retries on errors.
@@ -113,26 +113,26 @@ async fn connection(
     shared: Arc<Shared>,
     stream: Box<dyn ByteStream>,
     from: String,
-    mut knock: Knock,
+    mut handshake_slot: HandshakeSlot,
     mut stopping: watch::Receiver<()>,
 ) {
-    let shake = tokio::time::timeout(Duration::from_millis(CONNECT_MS), shared.tls.accept(stream));
-    let shaken = tokio::select! {
+    let handshake = tokio::time::timeout(Duration::from_millis(CONNECT_MS), shared.tls.accept(stream));
+    let outcome = tokio::select! {
         biased;
         _ = stopping.changed() => return,
-        () = knock.pushed_out() => return shared.lobby.refuse(&from, &TlsError::Handshake("others wait".into())),
-        shaken = shake => shaken,
+        () = handshake_slot.evicted() => return shared.admission.refuse(&from, &TlsError::Handshake("evicted: too many handshakes in progress".into())),
+        outcome = handshake => outcome,
     };
-    let (stream, who) = match shaken {
+    let (stream, who) = match outcome {
         Ok(Ok(accepted)) => accepted,
-        Ok(Err(e)) => return shared.lobby.refuse(&from, &e),
-        Err(_) => return shared.lobby.refuse(&from, &TlsError::Handshake("too slow".into())),
+        Ok(Err(e)) => return shared.admission.refuse(&from, &e),
+        Err(_) => return shared.admission.refuse(&from, &TlsError::Handshake("too slow".into())),
     };
-    let mut seat = match shared.lobby.enter(&who) {
-        Ok(seat) => seat,
-        Err(e) => return shared.lobby.refuse(&from, &e),
+    let mut slot = match shared.admission.admit(&who) {
+        Ok(slot) => slot,
+        Err(e) => return shared.admission.refuse(&from, &e),
     };
-    drop(knock);
+    drop(handshake_slot);
     tracing::debug!(%from, %who, "connection accepted");
 
     let caller = who.clone();
@@ -143,15 +143,15 @@ async fn connection(
         routes.clone().oneshot(request).instrument(span)
     });
     let (stream, service) = (TokioIo::new(stream), TowerToHyperService::new(service));
-    let mut running = pin!(http(seat.window).serve_connection(stream, service));
+    let mut running = pin!(http(slot.window).serve_connection(stream, service));
     let ended = tokio::select! {
         biased;
         _ = stopping.changed() => {
             running.as_mut().graceful_shutdown();
             tokio::time::timeout(Duration::from_millis(SERVE_STOP_MS), running).await.unwrap_or(Ok(()))
         }
-        () = seat.pushed_out() => {
-            tracing::debug!(%from, %who, "connection makes way for others");
+        () = slot.evicted() => {
+            tracing::debug!(%from, %who, "connection evicted for another client");
             return;
         }
         ended = running.as_mut() => ended,
@@ -164,14 +164,14 @@ async fn connection(
 /// HTTP/2 settings for a connection whose flow control window is `window` bytes.
 fn http(window: u32) -> http2::Builder<Scoped> {
     // A stream gets only a share, so that a waiting upload does not block the active ones.
-    let of_a_stream = window / (CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES);
+    let stream_window = window / (CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES);
     let mut builder = http2::Builder::new(Scoped);
     builder
         .timer(TokioTimer::new())
         // The Date header would read the system clock and bypass the host's.
         .auto_date_header(false)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-        .initial_stream_window_size(of_a_stream)
+        .initial_stream_window_size(stream_window)
         .initial_connection_window_size(window)
         .keep_alive_interval(Duration::from_millis(KEEPALIVE_INTERVAL_MS))
         .keep_alive_timeout(Duration::from_millis(KEEPALIVE_TIMEOUT_MS));

@@ -12,6 +12,9 @@ use std::error::Error;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
+#[doc(hidden)]
+pub use crate::aliases::status::*;
+
 /// Trailer that holds an encoded `ErrorDetail`.
 pub const ERROR_TRAILER: &str = "farshore-error-bin";
 
@@ -19,14 +22,14 @@ pub const ERROR_TRAILER: &str = "farshore-error-bin";
 const STALE_HEADER: &str = "farshore-stale";
 
 /// Builds a request that allows a stale read.
-pub fn as_found<T>(message: T) -> tonic::Request<T> {
+pub fn stale_request<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert(STALE_HEADER, MetadataValue::from_static("1"));
     request
 }
 
 /// Whether a request allows a stale read.
-pub fn takes_stale<T>(request: &tonic::Request<T>) -> bool {
+pub fn allows_stale<T>(request: &tonic::Request<T>) -> bool {
     request.metadata().contains_key(STALE_HEADER)
 }
 
@@ -101,7 +104,7 @@ impl ApiError {
     }
 
     /// The stable error code used in the trailer and in JSON.
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         use ApiError::*;
         match self {
             NotFound(_) => "not-found",
@@ -127,7 +130,9 @@ impl ApiError {
     /// Converts a status from our handlers or from the transport.
     pub fn from_status(status: Status) -> Self {
         let detail = detail_of(&status).and_then(|detail| from_detail(&detail, status.message()));
-        detail.or_else(|| stranger(&status)).unwrap_or_else(|| from_code(status.code(), &full_text(&status)))
+        detail
+            .or_else(|| rejected_certificate(&status))
+            .unwrap_or_else(|| from_code(status.code(), &full_text(&status)))
     }
 
     fn code(&self) -> Code {
@@ -147,7 +152,7 @@ impl ApiError {
     }
 
     fn detail(&self) -> ErrorDetail {
-        let mut detail = ErrorDetail { code: self.word().into(), ..Default::default() };
+        let mut detail = ErrorDetail { code: self.as_str().into(), ..Default::default() };
         match self {
             // Trailers have a size limit. The next attempt reports the remaining ordinals.
             ApiError::ChunksGone(gone) => {
@@ -165,7 +170,7 @@ impl From<ApiError> for Status {
     fn from(error: ApiError) -> Status {
         let mut trailer = MetadataMap::new();
         trailer.insert_bin(ERROR_TRAILER, MetadataValue::from_bytes(&error.detail().encode_to_vec()));
-        Status::with_metadata(error.code(), cut(error.to_string()), trailer)
+        Status::with_metadata(error.code(), truncate(error.to_string()), trailer)
     }
 }
 
@@ -210,7 +215,7 @@ impl From<Refusal> for ApiError {
 }
 
 /// Truncates a message at a character boundary to fit the header size limit.
-fn cut(mut text: String) -> String {
+fn truncate(mut text: String) -> String {
     if text.len() > ERROR_TEXT_BYTES_MAX {
         let end = (0..=ERROR_TEXT_BYTES_MAX).rev().find(|&i| text.is_char_boundary(i)).unwrap_or(0);
         text.truncate(end);
@@ -249,7 +254,7 @@ fn from_detail(detail: &ErrorDetail, message: &str) -> Option<ApiError> {
 }
 
 /// Maps a certificate that either side rejected to [`ApiError::Denied`].
-fn stranger(status: &Status) -> Option<ApiError> {
+fn rejected_certificate(status: &Status) -> Option<ApiError> {
     let refused = causes(status).find_map(|cause| match cause.downcast_ref() {
         Some(TlsError::Stranger(_)) => Some(cause.to_string()),
         _ => None,

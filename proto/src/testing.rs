@@ -35,7 +35,7 @@ pub(crate) struct MemoryNet(Mutex<BTreeMap<String, mpsc::UnboundedSender<Accepte
 #[async_trait]
 impl Net for MemoryNet {
     async fn dial(&self, addr: &str) -> io::Result<Box<dyn ByteStream>> {
-        let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "nobody listens");
+        let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "no listener");
         let (near, far) = tokio::io::duplex(64 << 10);
         let listener = self.0.lock().unwrap().get(addr).cloned().ok_or_else(refused)?;
         listener.send((Box::new(far), "test".into())).map_err(|_| refused())?;
@@ -121,7 +121,7 @@ pub(crate) struct Served {
 
 /// How the shard service answers.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) enum Mood {
+pub(crate) enum Behaviour {
     #[default]
     Honest,
     /// One bit of the first block sent is wrong.
@@ -145,20 +145,20 @@ pub(crate) enum Mood {
 /// Shards in a map.
 #[derive(Default)]
 pub(crate) struct Store {
-    pub mood: Mutex<Mood>,
+    pub behaviour: Mutex<Behaviour>,
     pub shards: Mutex<BTreeMap<ShardId, Bytes>>,
     pub callers: Mutex<Vec<Option<Caller>>>,
 }
 
 impl Store {
-    pub(crate) fn with(mood: Mood) -> Arc<Self> {
-        Arc::new(Store { mood: Mutex::new(mood), ..Default::default() })
+    pub(crate) fn with(behaviour: Behaviour) -> Arc<Self> {
+        Arc::new(Store { behaviour: Mutex::new(behaviour), ..Default::default() })
     }
-    fn enter<T>(&self, request: &Request<T>) -> Result<Mood, Status> {
+    fn enter<T>(&self, request: &Request<T>) -> Result<Behaviour, Status> {
         self.callers.lock().unwrap().push(caller(request).cloned());
-        match self.mood.lock().unwrap().clone() {
-            Mood::Fails(error) => Err(error.into()),
-            mood => Ok(mood),
+        match self.behaviour.lock().unwrap().clone() {
+            Behaviour::Fails(error) => Err(error.into()),
+            behaviour => Ok(behaviour),
         }
     }
 }
@@ -176,7 +176,7 @@ impl Shards for Store {
 
     /// Computes the linear combination from local shards only.
     async fn sum(&self, request: Request<SumRequest>) -> Result<Response<Self::SumStream>, Status> {
-        let mood = self.enter(&request)?;
+        let behaviour = self.enter(&request)?;
         let terms = crate::convert::build::terms(request.into_inner().terms)?;
         let mut sum = vec![0; terms[0].shard.payload_len as usize];
         for term in terms {
@@ -185,7 +185,7 @@ impl Shards for Store {
             mul_add(term.factor, &payload, &mut sum).unwrap();
         }
         let sum = Bytes::from(sum);
-        let cut = sum.len() - if mood == Mood::Short { SUM_PIECE_BYTES } else { 0 };
+        let cut = sum.len() - if behaviour == Behaviour::Short { SUM_PIECE_BYTES } else { 0 };
         let pieces: Vec<_> = (0..cut)
             .step_by(SUM_PIECE_BYTES)
             .map(|from| Ok(SumReply { piece: sum.slice(from..cut.min(from + SUM_PIECE_BYTES)) }))
@@ -199,8 +199,8 @@ impl Shards for Store {
     }
 
     async fn put(&self, request: Request<Streaming<PutRequest>>) -> Result<Response<PutReply>, Status> {
-        let mood = self.enter(&request)?;
-        if mood == Mood::Deaf {
+        let behaviour = self.enter(&request)?;
+        if behaviour == Behaviour::Deaf {
             std::future::pending::<()>().await;
         }
         let mut parts = request.into_inner();
@@ -214,7 +214,7 @@ impl Shards for Store {
         }
         let payload = payload.freeze();
         let (mut hash, _) = hash_shard(header.id, &payload);
-        if mood == Mood::WrongReceipt {
+        if behaviour == Behaviour::WrongReceipt {
             hash.0[0] ^= 1;
         }
         self.shards.lock().unwrap().insert(header.id, payload);
@@ -224,13 +224,14 @@ impl Shards for Store {
     type GetStream = BoxStream<'static, Result<GetReply, Status>>;
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Self::GetStream>, Status> {
-        let mood = self.enter(&request)?;
+        let behaviour = self.enter(&request)?;
         let (shard, ranges) = crate::convert::shard::from_get_request(request.into_inner())?;
         let held = self.shards.lock().unwrap().get(&shard.id).cloned();
         let payload = held.ok_or_else(|| ApiError::Missing("no such shard".into()))?;
         let bad = flip(&payload);
-        let (_, sums) = hash_shard(shard.id, if mood == Mood::WrongSums { &bad } else { &payload });
-        let sent = if matches!(mood, Mood::WrongSums | Mood::FlippedBit) { bad } else { payload };
+        let (_, sums) = hash_shard(shard.id, if behaviour == Behaviour::WrongSums { &bad } else { &payload });
+        let sent =
+            if matches!(behaviour, Behaviour::WrongSums | Behaviour::FlippedBit) { bad } else { payload };
 
         let mut parts = vec![get_reply::Part::Sums(sums.encode().into())];
         let per_frame = FRAME_BYTES / SHARD_BLOCK_BYTES;
@@ -242,13 +243,13 @@ impl Shards for Store {
                 parts.push(get_reply::Part::Blocks(Blocks { first, bytes: sent.slice(from..to) }));
             }
         }
-        match mood {
-            Mood::Short => drop(parts.pop()),
-            Mood::Unordered => parts.reverse(),
+        match behaviour {
+            Behaviour::Short => drop(parts.pop()),
+            Behaviour::Unordered => parts.reverse(),
             _ => {}
         }
         let reply = |part| Ok(GetReply { part: Some(part) });
-        if mood == Mood::Endless {
+        if behaviour == Behaviour::Endless {
             let again = parts[1].clone();
             let endless = stream::iter(parts).chain(stream::repeat(again)).map(reply);
             return Ok(Response::new(Box::pin(endless)));

@@ -20,6 +20,9 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+#[doc(hidden)]
+pub use crate::aliases::tls::*;
+
 /// What a node or client needs to authenticate itself and its peers.
 #[derive(Clone)]
 pub struct Credentials {
@@ -124,7 +127,7 @@ pub struct Tls {
 struct Configs {
     connector: Arc<ClientConfig>,
     acceptor: Arc<ServerConfig>,
-    shown: Arc<Credentials>,
+    public: Arc<Credentials>,
 }
 
 impl Tls {
@@ -143,17 +146,17 @@ impl Tls {
                 self.own
             )));
         }
-        *self.configs.write().expect("no holder of this lock panics") = configs;
+        *self.configs.write().expect("lock poisoned") = configs;
         Ok(())
     }
 
     /// Whole days until the current certificate expires; 0 if it is not valid.
     pub fn days_left(&self) -> u64 {
-        days_left(&self.configs().shown, self.clock.now_ms()).ok().flatten().unwrap_or(0)
+        days_left(&self.configs().public, self.clock.now_ms()).ok().flatten().unwrap_or(0)
     }
 
     fn configs(&self) -> Configs {
-        self.configs.read().expect("no holder of this lock panics").clone()
+        self.configs.read().expect("lock poisoned").clone()
     }
 
     fn prepare(credentials: &Credentials, clock: Arc<dyn WallClock>) -> Result<(Caller, Configs), TlsError> {
@@ -167,13 +170,13 @@ impl Tls {
             .map_err(|e| bad("private key", &e))?;
 
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let time: Arc<dyn TimeProvider> = Arc::new(Calendar(clock));
+        let time: Arc<dyn TimeProvider> = Arc::new(HostTime(clock));
         let connector = client_config(&provider, &time, &roots, chain.clone(), key.clone_key())
             .map_err(|e| bad("TLS", &e))?;
         let acceptor = server_config(&provider, &time, &roots, chain, key)?;
         // This copy is only for expiry checks, so drop the key.
-        let shown = Arc::new(Credentials { key_pem: String::new(), ..credentials.clone() });
-        Ok((own, Configs { connector: Arc::new(connector), acceptor: Arc::new(acceptor), shown }))
+        let public = Arc::new(Credentials { key_pem: String::new(), ..credentials.clone() });
+        Ok((own, Configs { connector: Arc::new(connector), acceptor: Arc::new(acceptor), public }))
     }
 
     /// Cluster both sides must belong to.
@@ -279,7 +282,7 @@ pub async fn accept_guest(
 
 /// Performs the client handshake without a client certificate. The server must present a
 /// certificate for `name` that this CA has signed.
-pub async fn visit(
+pub async fn connect_guest(
     ca_pem: &str,
     name: &'static str,
     stream: Box<dyn ByteStream>,
@@ -317,7 +320,7 @@ pub fn days_left(credentials: &Credentials, now_ms: u64) -> Result<Option<u64>, 
 }
 
 /// The identity of a PEM certificate's holder. Does not verify the signature.
-pub fn whose(cert_pem: &str, cluster: ClusterId) -> Result<Caller, TlsError> {
+pub fn identify_pem(cert_pem: &str, cluster: ClusterId) -> Result<Caller, TlsError> {
     peer(Some(&certificates(cert_pem, "certificate")?), cluster)
 }
 
@@ -455,14 +458,14 @@ pub fn parse_identity(uri: &str, cluster: ClusterId) -> Result<Caller, TlsError>
 }
 
 /// Adapts the host's wall clock to rustls.
-struct Calendar(Arc<dyn WallClock>);
+struct HostTime(Arc<dyn WallClock>);
 
-impl fmt::Debug for Calendar {
+impl fmt::Debug for HostTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Calendar")
+        f.write_str("HostTime")
     }
 }
-impl TimeProvider for Calendar {
+impl TimeProvider for HostTime {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_millis(self.0.now_ms())))
     }

@@ -1,7 +1,7 @@
 //! The HTTP/1.1 listener for monitoring, scripts and browsers. Its handlers call the gRPC services
 //! in-process, so the same authorization applies.
 
-use crate::admission::{Knock, Lobby};
+use crate::admission::{Admission, HandshakeSlot};
 use crate::serve::{Serving, next_connection};
 use crate::tls::{Caller, Tls, TlsError};
 use bytes::Bytes;
@@ -23,16 +23,19 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Service, ServiceExt};
 
+#[doc(hidden)]
+pub use crate::aliases::web::*;
+
 /// Calls this process's gRPC services directly, on behalf of `caller`.
 #[derive(Clone)]
-pub struct Inside {
+pub struct InProcess {
     /// The services to call.
     pub routes: Routes,
     /// The identity attached to each request.
     pub caller: Caller,
 }
 
-impl Service<http::Request<Body>> for Inside {
+impl Service<http::Request<Body>> for InProcess {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = <Routes as Service<http::Request<Body>>>::Future;
@@ -48,7 +51,7 @@ impl Service<http::Request<Body>> for Inside {
 
 /// How a listener authenticates its connections.
 #[derive(Clone)]
-pub enum Door {
+pub enum Authentication {
     /// Requires a certificate of the cluster.
     Locked(Arc<Tls>),
     /// No authentication: every local connection counts as this caller.
@@ -56,7 +59,7 @@ pub enum Door {
 }
 
 /// Serves until dropped. `answer` gets requests with the [`Caller`] among their extensions.
-pub async fn serve<S, B>(mut listener: Box<dyn Listener>, door: Door, answer: S)
+pub async fn serve<S, B>(mut listener: Box<dyn Listener>, auth: Authentication, answer: S)
 where
     S: Service<http::Request<Incoming>, Response = http::Response<B>, Error = Infallible>
         + Clone
@@ -66,18 +69,18 @@ where
     B: hyper::body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let lobby = Lobby::new(WEB_CONNECTIONS_PER_CALLER_MAX);
+    let admission = Admission::new(WEB_CONNECTIONS_PER_CALLER_MAX);
     let slots = Arc::new(Semaphore::new(WEB_CONNECTIONS_MAX));
     loop {
         let (stream, from) = next_connection(listener.as_mut()).await;
-        let Some(knock) = lobby.knock(&from) else { continue };
+        let Some(handshake_slot) = admission.begin_handshake(&from) else { continue };
         drop(task::spawn(connection(
             stream,
             from,
-            door.clone(),
+            auth.clone(),
             answer.clone(),
-            lobby.clone(),
-            knock,
+            admission.clone(),
+            handshake_slot,
             slots.clone(),
         )));
     }
@@ -86,10 +89,10 @@ where
 async fn connection<S, B>(
     stream: Box<dyn ByteStream>,
     from: String,
-    door: Door,
+    auth: Authentication,
     answer: S,
-    lobby: Arc<Lobby>,
-    mut knock: Knock,
+    admission: Arc<Admission>,
+    mut handshake_slot: HandshakeSlot,
     slots: Arc<Semaphore>,
 ) where
     S: Service<http::Request<Incoming>, Response = http::Response<B>, Error = Infallible>
@@ -100,28 +103,28 @@ async fn connection<S, B>(
     B: hyper::body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let (stream, caller) = match door {
-        Door::Loopback(caller) => (stream, caller),
-        Door::Locked(tls) => {
-            let shake = tokio::time::timeout(Duration::from_millis(CONNECT_MS), tls.accept_web(stream));
-            let shaken = tokio::select! {
-                () = knock.pushed_out() => return,
-                shaken = shake => shaken,
+    let (stream, caller) = match auth {
+        Authentication::Loopback(caller) => (stream, caller),
+        Authentication::Locked(tls) => {
+            let handshake = tokio::time::timeout(Duration::from_millis(CONNECT_MS), tls.accept_web(stream));
+            let outcome = tokio::select! {
+                () = handshake_slot.evicted() => return,
+                outcome = handshake => outcome,
             };
-            match shaken.unwrap_or_else(|_| Err(TlsError::Handshake("too slow".into()))) {
+            match outcome.unwrap_or_else(|_| Err(TlsError::Handshake("too slow".into()))) {
                 Ok(accepted) => accepted,
-                Err(error) => return lobby.refuse(&from, &error),
+                Err(error) => return admission.refuse(&from, &error),
             }
         }
     };
-    let _seat = match lobby.enter(&caller) {
-        Ok(seat) => seat,
-        Err(error) => return lobby.refuse(&from, &error),
+    let _slot = match admission.admit(&caller) {
+        Ok(slot) => slot,
+        Err(error) => return admission.refuse(&from, &error),
     };
-    drop(knock);
+    drop(handshake_slot);
     // An authenticated caller waits briefly for a free slot.
-    let place = tokio::time::timeout(Duration::from_millis(CONNECT_MS), slots.acquire_owned());
-    let Ok(Ok(_place)) = place.await else { return };
+    let permit = tokio::time::timeout(Duration::from_millis(CONNECT_MS), slots.acquire_owned());
+    let Ok(Ok(_permit)) = permit.await else { return };
     let service = answer.map_request(move |mut request: http::Request<Incoming>| {
         Serving::mark(&mut request, &caller);
         request
@@ -139,7 +142,11 @@ async fn connection<S, B>(
 }
 
 /// Serves a listener in the background until the result is dropped.
-pub fn start<S, B>(listener: Box<dyn Listener>, door: Door, answer: S) -> farshore_core::host::task::Owned
+pub fn start<S, B>(
+    listener: Box<dyn Listener>,
+    auth: Authentication,
+    answer: S,
+) -> farshore_core::host::task::Owned
 where
     S: Service<http::Request<Incoming>, Response = http::Response<B>, Error = Infallible>
         + Clone
@@ -149,7 +156,7 @@ where
     B: hyper::body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let serving: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(serve(listener, door, answer));
+    let serving: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(serve(listener, auth, answer));
     farshore_core::host::task::Owned::spawn(serving)
 }
 
@@ -157,27 +164,27 @@ where
 mod tests {
     use super::*;
     use crate::testing::World;
-    use crate::tls::visit;
+    use crate::tls::connect_guest;
     use farshore_core::host::Net;
     use farshore_core::limits::{HANDSHAKES_MAX, STRANGER_TRIES_MAX};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Answers every request at `node:80` with an empty body.
-    async fn serve_nothing(world: &World, door: Door) -> task::Owned {
+    async fn serve_nothing(world: &World, auth: Authentication) -> task::Owned {
         let listener = world.net.listen("node:80").await.unwrap();
         let answer = tower::service_fn(|_: http::Request<Incoming>| async {
             Ok::<_, Infallible>(http::Response::new(Body::empty()))
         });
-        start(listener, door, answer)
+        start(listener, auth, answer)
     }
 
     #[tokio::test]
-    async fn strangers_who_keep_coming_wait_while_there_is_little_room() {
-        let (world, strangers) = (World::new(1), World::new(2));
-        let _serving = serve_nothing(&world, Door::Locked(world.node().1)).await;
+    async fn repeated_bad_certificates_are_blocked_under_load() {
+        let (world, foreign) = (World::new(1), World::new(2));
+        let _serving = serve_nothing(&world, Authentication::Locked(world.node().1)).await;
         for _ in 0..STRANGER_TRIES_MAX {
             let stream = world.net.dial("node:80").await.unwrap();
-            assert!(visit(strangers.authority.ca_cert_pem(), "node.farshore", stream).await.is_err());
+            assert!(connect_guest(foreign.authority.ca_cert_pem(), "node.farshore", stream).await.is_err());
         }
         let mut crowd = Vec::new();
         for _ in 0..HANDSHAKES_MAX / 2 {
@@ -189,9 +196,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_caller_leaves_places_to_others() {
+    async fn one_caller_leaves_slots_for_others() {
         let world = World::new(1);
-        let _serving = serve_nothing(&world, Door::Loopback(Caller::Client("one".into()))).await;
+        let _serving = serve_nothing(&world, Authentication::Loopback(Caller::Client("one".into()))).await;
         let mut open = Vec::new();
         for _ in 0..=WEB_CONNECTIONS_PER_CALLER_MAX {
             open.push(world.net.dial("node:80").await.unwrap());

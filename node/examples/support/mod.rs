@@ -51,9 +51,9 @@ impl Args {
 }
 
 /// A deterministic pseudo-random generator.
-pub struct Draw(pub u64);
+pub struct Rng(pub u64);
 
-impl Draw {
+impl Rng {
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 24) % bound.max(1)
@@ -154,14 +154,14 @@ pub fn host(dir: &Path, disk: RealDisk) -> Host {
 }
 
 /// A generated shard, to be put or written directly as a file.
-pub struct Made {
+pub struct TestShard {
     pub header: ShardHeader,
     pub payload: Bytes,
     sums: ShardSums,
     name: String,
 }
 
-impl Made {
+impl TestShard {
     /// Its path below the data directory (docs/reference/data-directory.md).
     pub fn name(&self) -> &str {
         &self.name
@@ -173,19 +173,19 @@ impl Made {
 }
 
 /// Generates a shard with a payload of `bytes` bytes. `number` determines its id and content.
-pub fn made_shard(number: u64, bytes: usize) -> Made {
+pub fn test_shard(number: u64, bytes: usize) -> TestShard {
     let scheme = Scheme::new(1, 1, 1).expect("1+1 is a code");
     let pack = PackId(id(b"made", number));
     let info = PackInfo { cluster: CLUSTER, repo: REPO, pack, pack_len: bytes as u64, scheme };
     let mut payload = vec![0; info.scheme.shard_len(bytes as u64) as usize];
-    let mut draw = Draw(number);
+    let mut rng = Rng(number);
     payload
         .chunks_mut(8)
-        .for_each(|part| part.copy_from_slice(&draw.below(u64::MAX).to_le_bytes()[..part.len()]));
+        .for_each(|part| part.copy_from_slice(&rng.below(u64::MAX).to_le_bytes()[..part.len()]));
     let shard = info.shard(0);
     let (hash, sums) = hash_shard(shard, &payload);
     let name = file_name(shard);
-    Made { header: info.header(0, hash), payload: payload.into(), sums, name }
+    TestShard { header: info.header(0, hash), payload: payload.into(), sums, name }
 }
 
 /// A proposal whose timestamp advances with the log index.

@@ -35,13 +35,13 @@ pub struct BucketDisk {
     url: BucketUrl,
     owner: String,
     /// The last ownership check failed.
-    doubted: AtomicBool,
+    ownership_in_doubt: AtomicBool,
 }
 
 impl BucketDisk {
     /// Connects, then claims the prefix for `owner` or checks an existing claim.
     pub async fn open(options: &BucketOptions, owner: String) -> io::Result<Self> {
-        Self::claimed(connect_to(options).await?, options.url.clone(), owner).await
+        Self::claim(connect_to(options).await?, options.url.clone(), owner).await
     }
 
     /// Checks that the prefix can be listed. Writes nothing.
@@ -50,21 +50,21 @@ impl BucketDisk {
     }
 
     fn new(Connection { store, versions }: Connection, url: BucketUrl, owner: String) -> Self {
-        BucketDisk { store, versions, url, owner, doubted: AtomicBool::new(false) }
+        BucketDisk { store, versions, url, owner, ownership_in_doubt: AtomicBool::new(false) }
     }
 
     /// Like [`BucketDisk::open`], on an existing connection.
-    pub(super) async fn claimed(connection: Connection, url: BucketUrl, owner: String) -> io::Result<Self> {
+    pub(super) async fn claim(connection: Connection, url: BucketUrl, owner: String) -> io::Result<Self> {
         let disk = BucketDisk::new(connection, url, owner);
         let began = Instant::now();
         // This also tests the list permission, without which S3 does not answer "not found".
         let there = disk.list("").await?;
-        if disk.found_owner().await?.is_none() {
+        if disk.read_owner().await?.is_none() {
             if let Some(name) = there.first() {
                 return Err(disk.fail(
                     ErrorKind::AlreadyExists,
                     &format!(
-                        "holds `{name}` but no `{OWNER}`: if that is this node's, put an object `{OWNER}` there that says `{}`",
+                        "holds `{name}` but no `{OWNER}`: if the data is this node's, create an object `{OWNER}` containing `{}`",
                         disk.owner
                     ),
                 ));
@@ -86,8 +86,8 @@ impl BucketDisk {
             Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(()),
             // Servers without conditional PUT refuse it in different ways, Backblaze B2 with 501.
             // Any other cause fails the plain PUT as well.
-            Err(_) if self.found_owner().await?.is_some() => Ok(()),
-            Err(_) => self.store.put(&key, payload()).await.map(drop).map_err(|e| self.told(e)),
+            Err(_) if self.read_owner().await?.is_some() => Ok(()),
+            Err(_) => self.store.put(&key, payload()).await.map(drop).map_err(|e| self.to_io_error(e)),
         }
     }
 
@@ -95,7 +95,7 @@ impl BucketDisk {
         self.versions.iter().for_each(|versions| versions.note(meta.version.as_deref()));
     }
 
-    async fn found_owner(&self) -> io::Result<Option<String>> {
+    async fn read_owner(&self) -> io::Result<Option<String>> {
         let key = self.key(OWNER)?;
         let got = async {
             self.store.get(&key).await.inspect(|found| self.note_version(&found.meta))?.bytes().await
@@ -103,23 +103,23 @@ impl BucketDisk {
         match got.await {
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().into())),
             Err(Error::NotFound { .. }) => Ok(None),
-            Err(e) => Err(self.told(e)),
+            Err(e) => Err(self.to_io_error(e)),
         }
     }
 
     /// Checks that the bucket exists and that the prefix is ours. This runs before an object is
     /// treated as absent, because a deleted or replaced bucket also answers "not found".
     async fn check_owner(&self) -> io::Result<()> {
-        let found = self.found_owner().await;
+        let found = self.read_owner().await;
         let is_ours = matches!(&found, Ok(Some(found)) if *found == self.owner);
-        self.doubted.store(!is_ours, Ordering::Relaxed);
+        self.ownership_in_doubt.store(!is_ours, Ordering::Relaxed);
         match found? {
             Some(_) if is_ours => Ok(()),
             Some(found) => {
                 let why = format!("belongs to {found}, and this is {}", self.owner);
                 Err(self.fail(ErrorKind::PermissionDenied, &why))
             }
-            None => Err(self.fail(ErrorKind::Other, &format!("is gone, or its object `{OWNER}` is"))),
+            None => Err(self.fail(ErrorKind::Other, &format!("is gone, or its `{OWNER}` object is missing"))),
         }
     }
 
@@ -127,8 +127,8 @@ impl BucketDisk {
         io::Error::new(kind, format!("bucket {} {why}", self.url))
     }
 
-    fn told(&self, error: Error) -> io::Error {
-        told(&self.url, error)
+    fn to_io_error(&self, error: Error) -> io::Error {
+        to_io_error(&self.url, error)
     }
 
     /// The object key for a file name.
@@ -143,7 +143,7 @@ impl BucketDisk {
         match self.store.head(&self.key(name)?).await.inspect(|meta| self.note_version(meta)) {
             Ok(meta) => Ok(Some(meta)),
             Err(Error::NotFound { .. }) => self.check_owner().await.map(|()| None),
-            Err(e) => Err(self.told(e)),
+            Err(e) => Err(self.to_io_error(e)),
         }
     }
 
@@ -166,22 +166,22 @@ impl BucketDisk {
             // differently.
             Err(e) if is_refusal(&e) => match self.head(name).await? {
                 Some(meta) if offset >= meta.size => Ok(Some((meta, Bytes::new()))),
-                _ => Err(self.told(e)),
+                _ => Err(self.to_io_error(e)),
             },
-            Err(e) => Err(self.told(e)),
+            Err(e) => Err(self.to_io_error(e)),
         }
     }
 
     async fn entries(&self, dir: &str) -> io::Result<Vec<(String, Option<u64>)>> {
         let prefix = match (dir, self.url.prefix.as_str()) {
             ("", "") => None,
-            ("", prefix) => Some(Path::parse(prefix).map_err(|e| self.told(e.into()))?),
+            ("", prefix) => Some(Path::parse(prefix).map_err(|e| self.to_io_error(e.into()))?),
             (dir, _) => Some(self.key(dir)?),
         };
         let found = match self.store.list_with_delimiter(prefix.as_ref()).await {
             // An absent directory lists as empty, so this error is about the bucket itself.
             Err(Error::NotFound { .. }) => return Err(self.fail(ErrorKind::Other, "is gone")),
-            found => found.map_err(|e| self.told(e))?,
+            found => found.map_err(|e| self.to_io_error(e))?,
         };
         let below = |path: &Path| path.filename().map(str::to_owned);
         let dirs = found.common_prefixes.iter().filter_map(|path| Some((below(path)? + "/", None)));
@@ -221,7 +221,7 @@ impl Disk for BucketDisk {
         slot.resize(slot.len().max(end as usize), 0);
         slot[offset as usize..end as usize].copy_from_slice(bytes);
         let key = self.key(name)?;
-        self.store.put(&key, slot.into()).await.map_err(|e| self.told(e))?;
+        self.store.put(&key, slot.into()).await.map_err(|e| self.to_io_error(e))?;
         if let Some((versions, version)) = self.versions.as_ref().zip(version)
             && let Err(error) = versions.delete_replaced(&key, &version).await
         {
@@ -236,20 +236,20 @@ impl Disk for BucketDisk {
                 self.check_owner().await?;
                 Err(io::Error::new(ErrorKind::NotFound, format!("no object {from}")))
             }
-            Err(e) => Err(self.told(e)),
+            Err(e) => Err(self.to_io_error(e)),
         }
     }
     async fn remove(&self, name: &str) -> io::Result<()> {
         let key = self.key(name)?;
         if let Some(versions) = &self.versions
-            && versions.delete_all(&key).await.map_err(|e| self.told(e))?
+            && versions.delete_all(&key).await.map_err(|e| self.to_io_error(e))?
         {
             // A deleted bucket also answers "not found".
             return self.check_owner().await;
         }
         match self.store.delete(&key).await {
             Err(Error::NotFound { .. }) => self.check_owner().await,
-            removed => removed.map_err(|e| self.told(e)),
+            removed => removed.map_err(|e| self.to_io_error(e)),
         }
     }
     async fn sync_dir(&self, dir: &str) -> io::Result<()> {
@@ -262,7 +262,7 @@ impl Disk for BucketDisk {
     async fn space(&self) -> io::Result<Space> {
         // A bucket that is emptied in key order loses `owner` first and the marker that heartbeats
         // check last. Its node must not count as up in between.
-        if self.doubted.load(Ordering::Relaxed) {
+        if self.ownership_in_doubt.load(Ordering::Relaxed) {
             self.check_owner().await?;
         }
         Ok(Space { total: BUCKET_SPACE_BYTES, free: BUCKET_SPACE_BYTES })
@@ -299,14 +299,14 @@ impl DiskFile for BucketFile {
             Err(e) => {
                 // Abort the multipart upload, or its other parts would be billed.
                 let _ = self.writer.abort().await;
-                Err(told(&self.url, e))
+                Err(to_io_error(&self.url, e))
             }
         }
     }
     /// Must be called once, after the last append.
     async fn sync(&mut self) -> io::Result<()> {
         self.writer.shutdown().await.map_err(|e| match e.downcast::<Error>() {
-            Ok(e) => told(&self.url, e),
+            Ok(e) => to_io_error(&self.url, e),
             Err(other) => other,
         })
     }
@@ -331,7 +331,7 @@ fn is_refusal(error: &Error) -> bool {
 
 /// Converts a provider error to an I/O error. The result is never `NotFound`, nor a kind that the
 /// store treats as corruption.
-fn told(url: &BucketUrl, error: Error) -> io::Error {
+fn to_io_error(url: &BucketUrl, error: Error) -> io::Error {
     let kind = match &error {
         Error::PermissionDenied { source, .. } | Error::Generic { source, .. }
             if is_full(source.as_ref()) =>

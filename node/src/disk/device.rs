@@ -8,7 +8,7 @@
 //! - Only one caller at a time uses the handle, and an error goes to all waiters.
 //! - After the first error, files are synced individually, since each file's own handle still
 //!   reports that file's errors.
-#![expect(clippy::disallowed_methods, reason = "this file is a seam to the file system")]
+#![expect(clippy::disallowed_methods, reason = "this file wraps the file system")]
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -2,7 +2,7 @@
 //!
 //! This layer handles plain files and does not interpret them. `host::publish` defines the order of
 //! data sync, rename and directory sync.
-#![expect(clippy::disallowed_methods, reason = "this file is the seam to the file system")]
+#![expect(clippy::disallowed_methods, reason = "this file wraps the file system")]
 
 pub mod conformance;
 
@@ -59,7 +59,7 @@ struct Root {
     /// process may have crashed before it synced a name, so each process syncs every name once.
     durable: Mutex<BTreeSet<String>>,
     /// Cached space reserve for the catalogue: when it was measured, and its size in bytes.
-    kept: Mutex<Option<(Instant, u64)>>,
+    catalogue_reserve: Mutex<Option<(Instant, u64)>>,
 }
 
 /// The catalogue's directory below the root.
@@ -70,7 +70,7 @@ pub const SHARDS_DIR: &str = "shards";
 /// the old state, and compaction rewrites tables.
 const CATALOGUE_GROWTH: u64 = 2;
 /// How often the catalogue's size is measured.
-const MEASURED_EVERY: Duration = Duration::from_secs(60);
+const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 impl RealDisk {
     /// Uses the files below `root`, which is created with the first file.
@@ -87,7 +87,7 @@ impl RealDisk {
             unsynced: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             durable: Mutex::default(),
-            kept: Mutex::default(),
+            catalogue_reserve: Mutex::default(),
         };
         RealDisk(Arc::new(Syncs::new(root)))
     }
@@ -106,7 +106,7 @@ impl RealDisk {
         job: impl FnOnce(&Root) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let syncs = self.0.clone();
-        blocking(move || job(&syncs.system)).await.map_err(|e| self.root().told(e))
+        blocking(move || job(&syncs.system)).await.map_err(|e| self.root().explain(e))
     }
 }
 
@@ -125,16 +125,16 @@ impl Root {
 
     /// Bytes reserved for the catalogue's growth. A node whose catalogue cannot grow stops, and
     /// then cannot delete anything either.
-    fn kept(&self) -> io::Result<u64> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+    fn catalogue_reserve(&self) -> io::Result<u64> {
+        let mut catalogue_reserve = self.catalogue_reserve.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        if let Some((at, bytes)) = *kept
-            && now - at < MEASURED_EVERY
+        if let Some((at, bytes)) = *catalogue_reserve
+            && now - at < MEASURE_EVERY
         {
             return Ok(bytes);
         }
         let bytes = size_of(&self.path.join(CATALOGUE_DIR))? * CATALOGUE_GROWTH;
-        *kept = Some((now, bytes));
+        *catalogue_reserve = Some((now, bytes));
         Ok(bytes)
     }
 
@@ -142,7 +142,7 @@ impl Root {
     fn space(&self) -> io::Result<Space> {
         std::fs::create_dir_all(&self.path)?;
         let own = space_at(&self.path)?;
-        let own = Space { free: own.free.saturating_sub(self.kept()?), ..own };
+        let own = Space { free: own.free.saturating_sub(self.catalogue_reserve()?), ..own };
         let (device, shards) = (std::fs::metadata(&self.path)?.dev(), self.path.join(SHARDS_DIR));
         match found(std::fs::metadata(&shards))? {
             Some(stat) if stat.dev() != device && own.free >= DISK_RESERVE_BYTES => space_at(&shards),
@@ -188,7 +188,7 @@ impl Root {
     }
 
     /// Adds the path and advice to a disk-full error.
-    fn told(&self, error: io::Error) -> io::Error {
+    fn explain(&self, error: io::Error) -> io::Error {
         DiskFull::explain(error, &self.path)
     }
 
@@ -257,7 +257,7 @@ impl PartialEq for Target {
 impl System for Root {
     type Target = Target;
 
-    fn round_pays(&self, waiting: usize) -> bool {
+    fn prefers_round(&self, waiting: usize) -> bool {
         let unsynced = self.unsynced.load(Ordering::Relaxed);
         waiting >= ROUND_MIN && unsynced <= waiting as u64 * ROUND_BYTES_EACH && self.devices.any()
     }
@@ -391,7 +391,7 @@ impl Disk for RealDisk {
     }
     async fn sync_dir(&self, dir: &str) -> io::Result<()> {
         self.root().dir(dir)?;
-        self.0.sync(Target::Dir(dir.to_owned())).await.map_err(|e| self.root().told(e))
+        self.0.sync(Target::Dir(dir.to_owned())).await.map_err(|e| self.root().explain(e))
     }
     async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let path = self.root().dir(dir)?;
@@ -456,11 +456,11 @@ impl DiskFile for RealFile {
         self.unsynced += len;
         self.syncs.system.unsynced.fetch_add(len, Ordering::Relaxed);
         let appended = blocking(move || (&*file).write_all(&bytes)).await;
-        appended.map_err(|e| self.syncs.system.told(e))
+        appended.map_err(|e| self.syncs.system.explain(e))
     }
     async fn sync(&mut self) -> io::Result<()> {
         let synced = self.syncs.sync(Target::File(self.file.clone())).await;
-        synced.map_err(|e| self.syncs.system.told(e))?;
+        synced.map_err(|e| self.syncs.system.explain(e))?;
         self.settle();
         Ok(())
     }
@@ -472,20 +472,20 @@ mod tests {
 
     /// If shards fill the disk, the catalogue cannot grow and the node cannot start.
     #[test]
-    fn room_is_kept_for_the_catalogue_to_grow() {
+    fn space_is_reserved_for_the_catalogue_to_grow() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(dir.path());
         let tables = dir.path().join(CATALOGUE_DIR).join("tables");
         std::fs::create_dir_all(&tables).unwrap();
         std::fs::write(tables.join("1"), vec![1; 1 << 20]).unwrap();
-        let kept = disk.root().kept().unwrap();
-        assert!((2 << 20..3 << 20).contains(&kept), "{kept}");
-        assert_eq!(RealDisk::new(dir.path().join("elsewhere")).root().kept().unwrap(), 0);
+        let catalogue_reserve = disk.root().catalogue_reserve().unwrap();
+        assert!((2 << 20..3 << 20).contains(&catalogue_reserve), "{catalogue_reserve}");
+        assert_eq!(RealDisk::new(dir.path().join("elsewhere")).root().catalogue_reserve().unwrap(), 0);
     }
 
     /// Free space must come from the shards' disk. `/proc` stands in for one that has none.
     #[tokio::test]
-    async fn room_is_that_of_the_disk_with_the_shards() {
+    async fn free_space_is_that_of_the_shards_disk() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(dir.path());
         let own = disk.space().await.unwrap();
@@ -535,7 +535,7 @@ mod tests {
 
     /// Otherwise a power loss could undo the creation of the new slot.
     #[tokio::test]
-    async fn a_slot_written_again_under_a_removed_name_becomes_durable_anew() {
+    async fn a_slot_written_again_under_a_removed_name_is_synced_again() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(dir.path());
         for _ in 0..2 {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// Read size when a file is copied between the disks.
-const CROSSING_BYTES: usize = 16 * SHARD_BLOCK_BYTES;
+const COPY_BYTES: usize = 16 * SHARD_BLOCK_BYTES;
 
 /// One disk mounted below a directory of another.
 pub struct Mount {
@@ -26,14 +26,14 @@ pub struct Mount {
     at: String,
     /// With a trailing `/`.
     spool: String,
-    crossings: Semaphore,
+    uploads: Semaphore,
 }
 
 impl Mount {
     /// Routes files below `at` to `mounted`, except those below `spool`. All others go to `own`.
     pub fn new(own: Arc<dyn Disk>, mounted: Arc<dyn Disk>, at: &str, spool: &str) -> Self {
-        let crossings = Semaphore::new(BUCKET_UPLOADS_MAX);
-        Mount { own, mounted, at: format!("{at}/"), spool: format!("{spool}/"), crossings }
+        let uploads = Semaphore::new(BUCKET_UPLOADS_MAX);
+        Mount { own, mounted, at: format!("{at}/"), spool: format!("{spool}/"), uploads }
     }
 
     fn is_spooled(&self, name: &str) -> bool {
@@ -67,15 +67,15 @@ impl Mount {
     }
 
     /// Moves a file between the disks. The copy is durable before the source is removed.
-    async fn cross(&self, from: &str, to: &str) -> io::Result<()> {
-        let _turn = self.crossings.acquire().await.map_err(io::Error::other)?;
+    async fn move_across(&self, from: &str, to: &str) -> io::Result<()> {
+        let _permit = self.uploads.acquire().await.map_err(io::Error::other)?;
         let (source, target) = (self.disk(from), self.disk(to));
         let missing = || io::Error::new(ErrorKind::NotFound, format!("no file {from}"));
         let len = source.len(from).await?.ok_or_else(missing)?;
         let mut file = target.create(to).await?;
         let mut offset = 0;
         while offset < len {
-            let bytes = source.read(from, offset, CROSSING_BYTES).await?;
+            let bytes = source.read(from, offset, COPY_BYTES).await?;
             if bytes.is_empty() {
                 return Err(io::Error::new(ErrorKind::UnexpectedEof, format!("{from} became shorter")));
             }
@@ -84,7 +84,7 @@ impl Mount {
         }
         file.sync().await?;
         if let Err(why) = source.remove(from).await {
-            tracing::warn!(%why, from, "a file that has crossed over stays behind until the next start");
+            tracing::warn!(%why, from, "cannot remove a spooled file; the next start removes it");
         }
         Ok(())
     }
@@ -109,7 +109,7 @@ impl Disk for Mount {
         if self.is_mounted(from) == self.is_mounted(to) {
             return self.disk(from).rename(from, to).await;
         }
-        self.cross(from, to).await
+        self.move_across(from, to).await
     }
     async fn remove(&self, name: &str) -> io::Result<()> {
         self.disk(name).remove(name).await
@@ -142,9 +142,10 @@ impl Disk for Mount {
         self.disk_of_dir(dir).filled(dir).await
     }
     async fn list_sized(&self, dir: &str) -> io::Result<Vec<(String, Option<u64>)>> {
-        match self.is_mounted(&format!("{dir}/")) {
-            true => self.mounted.list_sized(dir).await,
-            false => Ok(self.list(dir).await?.into_iter().map(|name| (name, None)).collect()),
+        if self.is_mounted(&format!("{dir}/")) {
+            self.mounted.list_sized(dir).await
+        } else {
+            Ok(self.list(dir).await?.into_iter().map(|name| (name, None)).collect())
         }
     }
     async fn open(&self, name: &str, len: usize) -> io::Result<Option<(u64, Bytes)>> {

@@ -44,7 +44,7 @@ impl FromStr for BucketUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (scheme, rest) = text.split_once("://").ok_or("is not like s3://bucket/prefix")?;
+        let (scheme, rest) = text.split_once("://").ok_or("must have the form s3://bucket/prefix")?;
         let provider = match scheme {
             "s3" => Provider::S3,
             "az" => Provider::Azure,

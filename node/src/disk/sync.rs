@@ -21,7 +21,7 @@ pub(super) trait System: Send + Sync + 'static {
     /// A thing to sync. One sync covers equal targets.
     type Target: PartialEq + Send + 'static;
     /// Whether a round is cheaper than individual syncs for this many requests.
-    fn round_pays(&self, waiting: usize) -> bool;
+    fn prefers_round(&self, waiting: usize) -> bool;
     /// Syncs one target.
     fn sync(&self, target: &Self::Target) -> io::Result<()>;
     /// Syncs many targets and returns a result for each.
@@ -59,21 +59,21 @@ impl<S: System> Syncs<S> {
     /// the sync runs even if the caller is dropped.
     pub(super) async fn sync(self: &Arc<Self>, target: S::Target) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
-        if let Some(worker) = self.ask(Request { target, answer }) {
+        if let Some(worker) = self.enqueue(Request { target, answer }) {
             tokio::task::spawn_blocking(move || worker.work());
         }
-        answered.await.unwrap_or_else(|_| Err(io::Error::other("a sync was cut short")))
+        answered.await.unwrap_or_else(|_| Err(io::Error::other("a sync was aborted")))
     }
 
     /// Queues a request. Returns a new worker to run, unless enough are running.
-    fn ask(self: &Arc<Self>, request: Request<S::Target>) -> Option<Worker<S>> {
+    fn enqueue(self: &Arc<Self>, request: Request<S::Target>) -> Option<Worker<S>> {
         let mut state = self.state();
         state.waiting.push_back(request);
         if state.workers >= WORKERS_MAX {
             return None;
         }
         state.workers += 1;
-        Some(Worker { syncs: self.clone(), at_work: true, in_round: false })
+        Some(Worker { syncs: self.clone(), registered: true, in_round: false })
     }
 
     fn state(&self) -> MutexGuard<'_, State<S::Target>> {
@@ -85,7 +85,7 @@ impl<S: System> Syncs<S> {
 struct Worker<S: System> {
     syncs: Arc<Syncs<S>>,
     /// Whether it is counted in `State::workers`.
-    at_work: bool,
+    registered: bool,
     in_round: bool,
 }
 
@@ -119,10 +119,10 @@ impl<S: System> Worker<S> {
         }
         let Some(first) = state.waiting.pop_front() else {
             state.workers -= 1;
-            self.at_work = false;
+            self.registered = false;
             return None;
         };
-        if self.syncs.system.round_pays(state.waiting.len() + 1) {
+        if self.syncs.system.prefers_round(state.waiting.len() + 1) {
             (state.in_round, self.in_round) = (true, true);
             let others = state.waiting.len().min(ROUND_MAX - 1);
             return Some(std::iter::once(first).chain(state.waiting.drain(..others)).collect());
@@ -146,7 +146,7 @@ impl<S: System> Drop for Worker<S> {
     /// shutting down. There may be no worker left, so the waiting requests are failed.
     fn drop(&mut self) {
         self.end_round();
-        if self.at_work {
+        if self.registered {
             let mut state = self.syncs.state();
             state.workers -= 1;
             state.waiting.clear();
@@ -225,7 +225,7 @@ mod tests {
 
     impl System for Gated {
         type Target = u32;
-        fn round_pays(&self, waiting: usize) -> bool {
+        fn prefers_round(&self, waiting: usize) -> bool {
             waiting >= 3
         }
         fn sync(&self, target: &u32) -> io::Result<()> {
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_round_fails_everyone_in_it_and_nobody_else() {
+    async fn a_failed_round_fails_only_its_own_requests() {
         let syncs = new();
         let first = busy(&syncs).await;
         let failing: Vec<_> = (100..110).map(|target| put(&syncs, target)).collect();

@@ -145,9 +145,9 @@ fn frozen(store: &dyn Kv, traits: Traits) {
 type Model = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
 /// A small deterministic RNG, so that failures are reproducible.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(1);
         splitmix(self.0, 0x9e37_79b9_7f4a_7c15) % bound
@@ -177,9 +177,9 @@ fn apply(model: &mut Model, batch: &[KvOp]) {
     }
 }
 
-fn agree(store: &(impl KvRead + ?Sized), model: &Model, dice: &mut Dice) {
-    let (table, mut from, mut to) = (dice.below(3) as Table, dice.key(), dice.key());
-    let limit = 1 + dice.below(9) as usize;
+fn agree(store: &(impl KvRead + ?Sized), model: &Model, rng: &mut Rng) {
+    let (table, mut from, mut to) = (rng.below(3) as Table, rng.key(), rng.key());
+    let limit = 1 + rng.below(9) as usize;
     if from > to {
         std::mem::swap(&mut from, &mut to);
     }
@@ -194,18 +194,18 @@ fn agree(store: &(impl KvRead + ?Sized), model: &Model, dice: &mut Dice) {
 
 /// Compares random batches with a `BTreeMap`, across frozen views and reopens.
 async fn model<F: Future<Output = Arc<dyn Kv>>>(open: &impl Fn(u32) -> F, number: u32, traits: Traits) {
-    let (mut dice, mut model) = (Dice(number.into()), Model::new());
+    let (mut rng, mut model) = (Rng(number.into()), Model::new());
     let mut store = open(number).await;
     let mut view: Option<(Arc<dyn KvRead>, Model)> = None;
     for step in 0..600 {
-        let batch = dice.batch();
+        let batch = rng.batch();
         apply(&mut model, &batch);
         store.write(batch).unwrap();
-        agree(store.as_ref(), &model, &mut dice);
+        agree(store.as_ref(), &model, &mut rng);
         if let Some((view, then)) = &view {
-            agree(view.as_ref(), then, &mut dice);
+            agree(view.as_ref(), then, &mut rng);
         }
-        if traits.freezes && dice.below(20) == 0 {
+        if traits.freezes && rng.below(20) == 0 {
             view = Some((store.freeze().unwrap(), model.clone()));
         }
         if step % 200 == 199 {

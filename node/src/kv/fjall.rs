@@ -2,7 +2,7 @@
 //!
 //! All tables share one journal, so batches across tables are atomic and become durable in write
 //! order. The simulator uses its own store instead.
-#![expect(clippy::disallowed_methods, reason = "this file is the seam to the engine and its files")]
+#![expect(clippy::disallowed_methods, reason = "this file wraps the engine and its files")]
 
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
 use super::{io_error, journal};
@@ -70,7 +70,7 @@ impl FjallStore {
             commit: RwLock::default(),
             journals: AtomicUsize::new(0),
         };
-        store.refuse_ahead(last)?;
+        store.check_tables_not_ahead(last)?;
         store.sync_names()?;
         Ok(store)
     }
@@ -78,13 +78,13 @@ impl FjallStore {
     /// Fails if a table holds a later batch than the journals. The engine syncs the journal before
     /// it flushes a table, so this means that the journal lost durable batches and the tables are
     /// inconsistent with each other.
-    fn refuse_ahead(&self, last: Option<u64>) -> Result<(), KvError> {
+    fn check_tables_not_ahead(&self, last: Option<u64>) -> Result<(), KvError> {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
         let newest = tables.values().filter_map(|keyspace| keyspace.tree.get_highest_persisted_seqno()).max();
         match last.zip(newest) {
             Some((last, newest)) if newest > last => Err(KvError::Damaged(format!(
                 "the journals in {} end with batch {last}, but tables hold batch {newest}; \
-                 what was cut off a journal lies beside it",
+                 any truncated tail is saved beside its journal",
                 self.path.display()
             ))),
             _ => Ok(()),
@@ -145,7 +145,7 @@ impl FjallStore {
 /// Opens the database, retrying briefly while a closing store still holds the lock.
 fn open_locked(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>), KvError> {
     for _ in 0..LOCK_TRIES {
-        match mend_and_open(path, cache_bytes) {
+        match recover_and_open(path, cache_bytes) {
             Err(KvError::InUse) => std::thread::sleep(LOCK_PAUSE),
             opened => return opened,
         }
@@ -155,8 +155,8 @@ fn open_locked(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>),
 
 /// Truncates torn journals and opens the database. Also returns the sequence number of the last
 /// journalled batch. Some corruption makes the engine panic, which becomes an error here.
-fn mend_and_open(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>), KvError> {
-    let last = journal::mend(path)?;
+fn recover_and_open(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>), KvError> {
+    let last = journal::truncate_torn_tails(path)?;
     let builder = Database::builder(path)
         .cache_size(cache_bytes)
         .max_journaling_size(JOURNALS_BYTES)
@@ -199,7 +199,7 @@ fn engine(error: fjall::Error) -> KvError {
 /// Converts a panic of the engine on corrupt data into an error.
 fn guarded<T>(read: impl FnOnce() -> Result<T, KvError>) -> Result<T, KvError> {
     catch_unwind(AssertUnwindSafe(read))
-        .unwrap_or_else(|_| Err(KvError::Damaged("the engine panicked over what it read".into())))
+        .unwrap_or_else(|_| Err(KvError::Damaged("the engine panicked on corrupt data".into())))
 }
 
 impl KvRead for FjallStore {

@@ -85,9 +85,9 @@ mod tests {
     fn a_full_disk_is_told_from_a_failed_one_and_named() {
         let dir = tempfile::tempdir().unwrap();
         for kind in [ErrorKind::StorageFull, ErrorKind::QuotaExceeded] {
-            let told = explain(io_error(Error::from(kind)), dir.path());
-            assert!(matches!(told, KvError::Full(_)), "{told}");
-            assert!(told.to_string().contains(dir.path().to_str().unwrap()), "{told}");
+            let error = explain(io_error(Error::from(kind)), dir.path());
+            assert!(matches!(error, KvError::Full(_)), "{error}");
+            assert!(error.to_string().contains(dir.path().to_str().unwrap()), "{error}");
         }
         assert!(matches!(explain(io_error(Error::from(ErrorKind::NotFound)), dir.path()), KvError::Io(_)));
     }

@@ -18,7 +18,7 @@
 //!
 //! Sequence numbers increase across all journals. No checksum covers them, so their order is
 //! checked here too. Every journal but the newest was synced before the next one began.
-#![expect(clippy::disallowed_methods, reason = "part of the seam to the engine and its files")]
+#![expect(clippy::disallowed_methods, reason = "this file reads and truncates the engine's files")]
 
 use farshore_core::host::kv::KvError;
 use farshore_core::limits::KV_JOURNAL_TAILS_KEPT;
@@ -45,7 +45,7 @@ const STEP: usize = 64 << 10;
 static ZEROS: [u8; STEP] = [0; STEP];
 
 /// The result of scanning one journal.
-struct Survey {
+struct JournalScan {
     path: PathBuf,
     /// Length of the prefix of valid batches.
     good: u64,
@@ -58,23 +58,28 @@ struct Survey {
 
 /// Truncates any torn tail of the journals in `dir`, so that the engine can open them. Returns the
 /// sequence number of the last batch, or `None` if there is no batch or no database.
-pub(super) fn mend(dir: &Path) -> Result<Option<u64>, KvError> {
+pub(super) fn truncate_torn_tails(dir: &Path) -> Result<Option<u64>, KvError> {
     if !dir.try_exists().map_err(|e| failed(dir, e))? {
         return Ok(None);
     }
     let _lock = lock(dir)?;
     let version = read_version(dir)?;
     match version.as_slice() {
-        [] => return clear_unborn(dir, &survey_all(dir)?),
+        [] => return remove_half_created(dir, &scan_journals(dir)?),
         known if known == MAGIC => {}
         [b'F', b'J', b'L', _] => return Err(OTHER_FORMAT),
-        _ => return Err(KvError::Damaged(format!("{} says no version", dir.join(VERSION_FILE).display()))),
+        _ => {
+            return Err(KvError::Damaged(format!(
+                "{} holds no valid version",
+                dir.join(VERSION_FILE).display()
+            )));
+        }
     }
-    let journals = survey_all(dir)?;
+    let journals = scan_journals(dir)?;
     let last = journals.iter().filter_map(|journal| journal.last).next_back();
-    refuse_rot(dir, &journals, last)?;
+    reject_corruption(dir, &journals, last)?;
     for journal in journals.iter().filter(|journal| journal.torn) {
-        cut(dir, journal).map_err(|e| failed(&journal.path, e))?;
+        truncate(dir, journal).map_err(|e| failed(&journal.path, e))?;
     }
     Ok(last)
 }
@@ -82,7 +87,7 @@ pub(super) fn mend(dir: &Path) -> Result<Option<u64>, KvError> {
 const OTHER_FORMAT: KvError = KvError::Unsupported("read a database of any format but fjall 3's");
 
 fn failed(path: &Path, error: io::Error) -> KvError {
-    KvError::Io(format!("mend {}: {error}", path.display()))
+    KvError::Io(format!("recover journal {}: {error}", path.display()))
 }
 
 /// Takes the engine's own lock, so that a journal in use is never truncated.
@@ -110,7 +115,7 @@ fn read_version(dir: &Path) -> Result<Vec<u8>, KvError> {
 /// Removes a half-created database. The version file is synced before the first batch, so without
 /// it a power loss interrupted the creation. The empty leftovers would keep the engine from
 /// creating the database again.
-fn clear_unborn(dir: &Path, journals: &[Survey]) -> Result<Option<u64>, KvError> {
+fn remove_half_created(dir: &Path, journals: &[JournalScan]) -> Result<Option<u64>, KvError> {
     let used = journals.iter().any(|journal| journal.good > 0 || journal.torn);
     if used || has_tables(dir).map_err(|e| failed(dir, e))? {
         return Err(KvError::Damaged(format!(
@@ -130,7 +135,7 @@ fn clear_unborn(dir: &Path, journals: &[Survey]) -> Result<Option<u64>, KvError>
 
 /// Rejects damage that a power loss cannot cause. Truncation is allowed only if it leaves a prefix
 /// of the writes; the Raft high-water mark then shows whether acknowledged data was lost.
-fn refuse_rot(dir: &Path, journals: &[Survey], last: Option<u64>) -> Result<(), KvError> {
+fn reject_corruption(dir: &Path, journals: &[JournalScan], last: Option<u64>) -> Result<(), KvError> {
     if journals.is_empty() {
         return Err(KvError::Damaged(format!("the journals in {} are gone", dir.display())));
     }
@@ -168,7 +173,7 @@ fn has_tables(dir: &Path) -> io::Result<bool> {
 }
 
 /// Scans all journals, oldest first. Unrecognized file names are left for the engine to reject.
-fn survey_all(dir: &Path) -> Result<Vec<Survey>, KvError> {
+fn scan_journals(dir: &Path) -> Result<Vec<JournalScan>, KvError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir).map_err(|e| failed(dir, e))? {
         let name = entry.map_err(|e| failed(dir, e))?.file_name();
@@ -179,7 +184,7 @@ fn survey_all(dir: &Path) -> Result<Vec<Survey>, KvError> {
     let (mut journals, mut last) = (Vec::new(), None);
     for number in numbers {
         let path = dir.join(format!("{number}.jnl"));
-        let journal = survey(path.clone(), last).map_err(|flaw| match flaw {
+        let journal = scan_journal(path.clone(), last).map_err(|flaw| match flaw {
             Flaw::Io(e) => failed(&path, e),
             // No checksum covers the version byte of a batch.
             Flaw::OtherFormat | Flaw::Broken => {
@@ -194,13 +199,13 @@ fn survey_all(dir: &Path) -> Result<Vec<Survey>, KvError> {
 
 /// Scans a journal up to its end or its first invalid batch. `before` is the last sequence number
 /// of the preceding journals.
-fn survey(path: PathBuf, before: Option<u64>) -> Result<Survey, Flaw> {
+fn scan_journal(path: PathBuf, before: Option<u64>) -> Result<JournalScan, Flaw> {
     let mut file = File::open(&path)?;
     let len = file.metadata()?.len();
     let (good, last) = whole_batches(BufReader::with_capacity(STEP, &file), len, before)?;
     file.seek(SeekFrom::Start(good))?;
-    let torn = !steps(&mut file, len - good, |_, bytes| Ok(is_zero(bytes)))?;
-    Ok(Survey { path, good, last, len, torn })
+    let torn = !for_each_piece(&mut file, len - good, |_, bytes| Ok(is_zero(bytes)))?;
+    Ok(JournalScan { path, good, last, len, torn })
 }
 
 /// Returns the length of the prefix of valid batches in a journal of `len` bytes, and the sequence
@@ -327,7 +332,7 @@ fn is_zero(bytes: &[u8]) -> bool {
 
 /// Passes the next `len` bytes to `step` in pieces, each with its offset. Stops and returns false
 /// as soon as `step` does.
-fn steps(
+fn for_each_piece(
     file: &mut File,
     len: u64,
     mut step: impl FnMut(u64, &[u8]) -> io::Result<bool>,
@@ -345,8 +350,8 @@ fn steps(
 }
 
 /// Saves a journal's torn tail, then truncates it. A crash in between leaves the journal unchanged.
-fn cut(dir: &Path, journal: &Survey) -> io::Result<()> {
-    let kept = keep(dir, journal)?;
+fn truncate(dir: &Path, journal: &JournalScan) -> io::Result<()> {
+    let kept = save_tail(dir, journal)?;
     let file = OpenOptions::new().write(true).open(&journal.path)?;
     file.set_len(journal.good)?;
     file.sync_all()?;
@@ -354,13 +359,13 @@ fn cut(dir: &Path, journal: &Survey) -> io::Result<()> {
         journal = %journal.path.display(),
         bytes = journal.len - journal.good,
         kept = %kept.display(),
-        "cut the torn end off a journal; it is kept beside it"
+        "truncated a journal's torn tail and saved a copy beside it"
     );
     Ok(())
 }
 
 /// Durably copies the torn tail to `<journal>.damaged-<number>`.
-fn keep(dir: &Path, journal: &Survey) -> io::Result<PathBuf> {
+fn save_tail(dir: &Path, journal: &JournalScan) -> io::Result<PathBuf> {
     let tails = tails(dir)?;
     // Old tails can be deleted. A node that fails the high-water mark check writes nothing more, so
     // a new torn tail proves that it recovered after each earlier one.
@@ -374,7 +379,7 @@ fn keep(dir: &Path, journal: &Survey) -> io::Result<PathBuf> {
     from.seek(SeekFrom::Start(journal.good))?;
     let mut to = File::create(&part)?;
     let len = journal.len - journal.good;
-    steps(&mut from, len, |at, bytes| {
+    for_each_piece(&mut from, len, |at, bytes| {
         // A new journal is mostly a hole. Keep the copy sparse.
         if !is_zero(bytes) {
             to.seek(SeekFrom::Start(at))?;

@@ -25,7 +25,7 @@ impl MemoryKv {
         Self::default()
     }
     fn now(&self) -> Rows {
-        self.rows.lock().expect("no holder of this lock panics").clone()
+        self.rows.lock().expect("lock poisoned").clone()
     }
 }
 
@@ -65,7 +65,7 @@ impl KvRead for MemoryKv {
 impl Kv for MemoryKv {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
         let changes = settle(batch)?;
-        let mut rows = self.rows.lock().expect("no holder of this lock panics");
+        let mut rows = self.rows.lock().expect("lock poisoned");
         // Copies only while a frozen view is alive.
         let rows = Arc::make_mut(&mut rows.0);
         for (at, value) in changes {

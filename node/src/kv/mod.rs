@@ -125,9 +125,10 @@ impl KvFactory for RealKv {
 
 /// Converts an I/O error. For a full disk, [`full::explain`] adds the path later.
 fn io_error(error: std::io::Error) -> KvError {
-    match DiskFull::is(&error) {
-        true => KvError::Full(DiskFull("the node's stores".into())),
-        false => KvError::Io(error.to_string()),
+    if DiskFull::is(&error) {
+        KvError::Full(DiskFull("the node's stores".into()))
+    } else {
+        KvError::Io(error.to_string())
     }
 }
 
@@ -136,7 +137,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, KvError> {
     tokio::task::spawn_blocking(job)
         .await
-        .unwrap_or_else(|e| Err(KvError::Io(format!("the engine was cut short: {e}"))))
+        .unwrap_or_else(|e| Err(KvError::Io(format!("the engine's task was aborted: {e}"))))
 }
 
 /// Creates the root and makes its own name durable.

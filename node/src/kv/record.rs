@@ -92,7 +92,7 @@ impl<K: KvRead + ?Sized> Records<K> {
     /// Version and payload under a key.
     pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<(u8, Vec<u8>)>, KvError> {
         let read = || self.store.get(table, key)?.map(|value| open_record(table, key, &value)).transpose();
-        self.looked(read())
+        self.record_corruption(read())
     }
     /// Up to `limit` records with `from <= key < to`, ascending. One bad record fails the call.
     pub fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
@@ -100,7 +100,7 @@ impl<K: KvRead + ?Sized> Records<K> {
             let pairs = self.store.scan(table, from, to, limit)?;
             pairs.into_iter().map(|pair| open_row(table, pair)).collect()
         };
-        self.looked(read())
+        self.record_corruption(read())
     }
     /// Like [`Records::scan`], but stops after the record that reaches `bytes_max`.
     pub fn scan_some(
@@ -115,12 +115,12 @@ impl<K: KvRead + ?Sized> Records<K> {
             let pairs = self.store.scan_some(table, from, to, limit, bytes_max)?;
             pairs.into_iter().map(|pair| open_row(table, pair)).collect()
         };
-        self.looked(read())
+        self.record_corruption(read())
     }
     /// The record with the greatest key in `from <= key < to`.
     pub fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<Row>, KvError> {
         let read = || self.store.last(table, from, to)?.map(|pair| open_row(table, pair)).transpose();
-        self.looked(read())
+        self.record_corruption(read())
     }
     /// The first corruption found, if any.
     pub fn damage(&self) -> Option<String> {
@@ -138,7 +138,7 @@ impl<K: KvRead + ?Sized> Records<K> {
         what.unwrap_or_default()
     }
 
-    fn looked<T>(&self, outcome: Result<T, KvError>) -> Result<T, KvError> {
+    fn record_corruption<T>(&self, outcome: Result<T, KvError>) -> Result<T, KvError> {
         if let Err(error) = &outcome
             && error.is_damage()
         {
@@ -151,15 +151,15 @@ impl<K: KvRead + ?Sized> Records<K> {
 impl Records {
     /// Applies a batch made with [`put`] and [`delete`]: atomic, visible at once, durable after a flush.
     pub fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        self.noted(self.store.write(batch))
+        self.record_failure(self.store.write(batch))
     }
     /// Durability barrier.
     pub async fn flush(&self) -> Result<(), KvError> {
-        self.noted(self.store.flush().await)
+        self.record_failure(self.store.flush().await)
     }
     /// A view that later writes do not change.
     pub fn freeze(&self) -> Result<FrozenRecords, KvError> {
-        let store = self.looked(self.store.freeze())?;
+        let store = self.record_corruption(self.store.freeze())?;
         Ok(Records { store, failed: self.failed.clone(), damaged: self.damaged.clone() })
     }
     /// Resolves with the reason once a write has failed. The engine then rejects all writes until
@@ -175,13 +175,13 @@ impl Records {
             failed.changed().await.unwrap_or_default();
         }
     }
-    fn noted<T>(&self, outcome: Result<T, KvError>) -> Result<T, KvError> {
+    fn record_failure<T>(&self, outcome: Result<T, KvError>) -> Result<T, KvError> {
         match &outcome {
             Err(KvError::Io(why)) => drop(self.failed.send_replace(Some(why.clone()))),
             Err(KvError::Full(why)) => drop(self.failed.send_replace(Some(why.to_string()))),
             _ => {}
         }
-        self.looked(outcome)
+        self.record_corruption(outcome)
     }
 }
 

@@ -3,7 +3,7 @@
 //! sled 0.34 panics on some corruption, and its flush is not a durability barrier
 //! (docs/decisions/0001). This wrapper turns panics into errors and follows each flush with
 //! `fdatasync`. The simulator uses its own store instead.
-#![expect(clippy::disallowed_methods, reason = "this file is the seam to the engine and its files")]
+#![expect(clippy::disallowed_methods, reason = "this file wraps the engine and its files")]
 
 use super::io_error;
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
@@ -89,7 +89,7 @@ fn sync_names(path: &Path) -> std::io::Result<File> {
 }
 
 /// Prefixes a key with its table number.
-fn tabled(table: Table, key: &[u8]) -> Vec<u8> {
+fn prefixed(table: Table, key: &[u8]) -> Vec<u8> {
     let mut whole = Vec::with_capacity(1 + key.len());
     whole.push(table);
     whole.extend_from_slice(key);
@@ -102,20 +102,20 @@ fn pair((key, value): (sled::IVec, sled::IVec)) -> KvPair {
 
 impl KvRead for SledStore {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.guarded(|| Ok(self.db.get(tabled(table, key))?.map(|value| value.to_vec())))
+        self.guarded(|| Ok(self.db.get(prefixed(table, key))?.map(|value| value.to_vec())))
     }
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<KvPair>, KvError> {
         if from >= to {
             return Ok(vec![]);
         }
-        let range = tabled(table, from)..tabled(table, to);
+        let range = prefixed(table, from)..prefixed(table, to);
         self.guarded(|| self.db.range(range).take(limit).map(|row| row.map(pair)).collect())
     }
     fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError> {
         if from >= to {
             return Ok(None);
         }
-        let range = tabled(table, from)..tabled(table, to);
+        let range = prefixed(table, from)..prefixed(table, to);
         self.guarded(|| self.db.range(range).next_back().map(|row| row.map(pair)).transpose())
     }
 }
@@ -126,8 +126,8 @@ impl Kv for SledStore {
         let mut writes = sled::Batch::default();
         for ((table, key), value) in settle(batch)? {
             match value {
-                Some(value) => writes.insert(tabled(table, &key), value),
-                None => writes.remove(tabled(table, &key)),
+                Some(value) => writes.insert(prefixed(table, &key), value),
+                None => writes.remove(prefixed(table, &key)),
             }
         }
         self.guarded(|| self.db.apply_batch(writes))

@@ -87,7 +87,7 @@ impl GroupSync {
         };
         tokio::task::spawn_blocking(counted)
             .await
-            .unwrap_or_else(|e| Err(KvError::Io(format!("sync was cut short: {e}"))))
+            .unwrap_or_else(|e| Err(KvError::Io(format!("sync was aborted: {e}"))))
     }
 }
 

@@ -29,7 +29,7 @@ impl Scanned {
     fn note(&self, table: Table, from: &[u8], to: &[u8], pairs: Vec<KvPair>) -> Vec<KvPair> {
         let end = pairs.last().map_or(to, |(key, _)| key);
         if from < end {
-            let removed = self.removed.lock().expect("no holder of this lock panics");
+            let removed = self.removed.lock().expect("lock poisoned");
             let passed = removed.range((table, from.to_vec())..(table, end.to_vec())).count();
             self.passed.fetch_add(passed, Ordering::Relaxed);
         }
@@ -79,7 +79,7 @@ impl<K: KvRead + ?Sized> KvRead for Watched<K> {
 #[async_trait]
 impl Kv for Watched<MemoryKv> {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        let mut removed = self.scanned.removed.lock().expect("no holder of this lock panics");
+        let mut removed = self.scanned.removed.lock().expect("lock poisoned");
         for op in &batch {
             match op {
                 KvOp::Put(table, key, _) => removed.remove(&(*table, key.clone())),

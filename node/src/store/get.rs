@@ -32,9 +32,9 @@ pub struct Reader {
     /// Runs of blocks still to be read.
     runs: VecDeque<Range<u64>>,
     /// The read-ahead buffer and its offset in the file.
-    ahead: (u64, Bytes),
+    read_ahead: (u64, Bytes),
     /// The permit to keep a read-ahead buffer.
-    room: Option<OwnedSemaphorePermit>,
+    read_ahead_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ShardStore {
@@ -48,10 +48,10 @@ impl ShardStore {
     ) -> Result<Reader, StoreError> {
         let entry = self.index.get(id)?.ok_or(StoreError::Missing(id))?;
         if entry.bad {
-            return Err(StoreError::Corrupt(id, "found damaged before".into()));
+            return Err(StoreError::Corrupt(id, "an earlier read found it damaged".into()));
         }
         if entry.hash != hash {
-            return Err(StoreError::Corrupt(id, "it has another hash than the catalogue records".into()));
+            return Err(StoreError::Corrupt(id, "its hash differs from the catalogue's".into()));
         }
         let runs = runs_of(entry.payload_len, ranges)?;
         self.open_reader(id, hash, entry.payload_len, runs).await
@@ -69,7 +69,7 @@ impl ShardStore {
         if header.id == id && header.cluster == self.cluster {
             return Ok(header);
         }
-        Err(StoreError::Corrupt(id, "its header is another shard's".into()))
+        Err(StoreError::Corrupt(id, "its header describes another shard".into()))
     }
 
     /// Returns the block checksums and all blocks that cover `ranges`, in pieces of up to
@@ -93,10 +93,10 @@ impl ShardStore {
     pub async fn verify(self: &Arc<Self>, id: ShardId, hash: ShardHash) -> Result<(), StoreError> {
         let mut entry = self.index.get(id)?.ok_or(StoreError::Missing(id))?;
         if entry.payload_len == 0 {
-            entry = self.ask_again(id).await?;
+            entry = self.reread_header(id).await?;
         }
         if entry.hash != hash {
-            return Err(StoreError::Corrupt(id, "it has another hash than the catalogue records".into()));
+            return Err(StoreError::Corrupt(id, "its hash differs from the catalogue's".into()));
         }
         let whole = std::iter::once(0..block_count(entry.payload_len)).collect();
         let mut reader = self.open_reader(id, hash, entry.payload_len, whole).await?;
@@ -105,7 +105,7 @@ impl ShardStore {
     }
 
     /// Retries a header that could not be read at startup.
-    async fn ask_again(&self, id: ShardId) -> Result<Entry, StoreError> {
+    async fn reread_header(&self, id: ShardId) -> Result<Entry, StoreError> {
         let lock = self.lock_of(id);
         let _held = lock.lock().await;
         let old = self.index.get(id)?.ok_or(StoreError::Missing(id))?;
@@ -122,23 +122,31 @@ impl ShardStore {
         payload_len: u64,
         runs: VecDeque<Range<u64>>,
     ) -> Result<Reader, StoreError> {
-        let opened = self.open_sums(id, hash, payload_len).await;
-        let sums = Arc::new(self.noted(id, hash, opened).await?);
-        Ok(Reader { store: self.clone(), id, hash, sums, runs, ahead: (0, Bytes::new()), room: None })
+        let opened = self.read_checksums(id, hash, payload_len).await;
+        let sums = Arc::new(self.record_damage(id, hash, opened).await?);
+        Ok(Reader {
+            store: self.clone(),
+            id,
+            hash,
+            sums,
+            runs,
+            read_ahead: (0, Bytes::new()),
+            read_ahead_permit: None,
+        })
     }
 
     /// Reads and verifies a shard's block checksums.
-    async fn open_sums(
+    async fn read_checksums(
         &self,
         id: ShardId,
         hash: ShardHash,
         payload_len: u64,
     ) -> Result<ShardSums, StoreError> {
         let opened = {
-            let _place = self.reads.acquire().await.expect("nobody closes this semaphore");
+            let _permit = self.reads.acquire().await.expect("the semaphore is never closed");
             self.host.disk.open(&file_name(id), SHARD_HEADER_BYTES).await
         };
-        let (len, bytes) = opened.map_err(|e| unread(id, e))?.ok_or(StoreError::Missing(id))?;
+        let (len, bytes) = opened.map_err(|e| classify_read_error(id, e))?.ok_or(StoreError::Missing(id))?;
         if len != file_len(payload_len) {
             let need = file_len(payload_len);
             return Err(StoreError::Corrupt(id, format!("its file has {len} bytes instead of {need}")));
@@ -154,27 +162,27 @@ impl ShardStore {
         let bytes = self.read_at(id, sums_offset(payload_len), sums_len(payload_len) as usize).await?;
         let sums = ShardSums::decode(&bytes, payload_len).map_err(|e| corrupt(&e))?;
         if sums.root(id) != hash {
-            return Err(corrupt(&"its block sums do not make its hash"));
+            return Err(corrupt(&"its block checksums do not match its hash"));
         }
         Ok(sums)
     }
 
     /// Reads exactly `len` bytes of a shard's file.
     async fn read_at(&self, id: ShardId, offset: u64, len: usize) -> Result<Bytes, StoreError> {
-        let _place = self.reads.acquire().await.expect("nobody closes this semaphore");
+        let _permit = self.reads.acquire().await.expect("the semaphore is never closed");
         let begun = Instant::now();
         let read = self.host.disk.read(&file_name(id), offset, len).await;
-        self.pace.note(len as u64, begun);
+        self.latency.record(len as u64, begun);
         match read {
             Ok(bytes) if bytes.len() == len => Ok(bytes),
             Ok(_) => Err(StoreError::Corrupt(id, "its file is too short".into())),
-            Err(e) => Err(unread(id, e)),
+            Err(e) => Err(classify_read_error(id, e)),
         }
     }
 
     /// Records corruption or loss that a read found, so that the shard is no longer served and can
     /// be replaced.
-    async fn noted<T>(
+    async fn record_damage<T>(
         &self,
         id: ShardId,
         hash: ShardHash,
@@ -186,7 +194,7 @@ impl ShardStore {
                 self.mark(id, hash, true).await?;
             }
             Err(StoreError::Missing(_)) => {
-                self.check_place().await?;
+                self.check_present().await?;
                 let lock = self.lock_of(id);
                 let _held = lock.lock().await;
                 // A concurrent put may have restored it.
@@ -201,7 +209,7 @@ impl ShardStore {
 }
 
 /// Classifies a failed read as a missing shard, a corrupt shard or an I/O error.
-fn unread(id: ShardId, error: io::Error) -> StoreError {
+fn classify_read_error(id: ShardId, error: io::Error) -> StoreError {
     match error {
         e if e.kind() == io::ErrorKind::NotFound => StoreError::Missing(id),
         e if is_damage(&e) => StoreError::Corrupt(id, format!("its file cannot be read: {e}")),
@@ -215,7 +223,7 @@ fn runs_of(payload_len: u64, ranges: &[ShardRange]) -> Result<VecDeque<Range<u64
         return Err(StoreError::Refused(format!("more than {SHARD_RANGES_MAX} ranges")));
     }
     let outside =
-        || StoreError::Refused(format!("a range is empty or leaves the payload of {payload_len} bytes"));
+        || StoreError::Refused(format!("a range is empty or exceeds the payload of {payload_len} bytes"));
     let blocks = ranges.iter().map(|range| blocks_for(payload_len, *range).ok_or_else(outside));
     let mut runs = blocks.collect::<Result<Vec<_>, _>>()?;
     runs.sort_by_key(|run| run.start);
@@ -245,13 +253,13 @@ impl Reader {
         if run.is_empty() {
             self.runs.pop_front();
         }
-        let checked = self.checked(piece, rest).await;
-        let bytes = self.store.noted(self.id, self.hash, checked).await?;
+        let verified = self.read_verified(piece, rest).await;
+        let bytes = self.store.record_damage(self.id, self.hash, verified).await?;
         Ok(Some((first, bytes)))
     }
 
     /// The file offset and length of these blocks.
-    fn place(&self, blocks: Range<u64>) -> (u64, usize) {
+    fn file_range(&self, blocks: Range<u64>) -> (u64, usize) {
         let offset = SHARD_HEADER_BYTES as u64 + blocks.start * SHARD_BLOCK_BYTES as u64;
         let spans = blocks.map_while(|block| block_span(self.sums.payload_len, block));
         (offset, spans.map(|span| span.len).sum::<u64>() as usize)
@@ -259,25 +267,25 @@ impl Reader {
 
     /// Reads the blocks of `piece`. If the disk prefers large reads, this reads ahead into `rest`.
     async fn blocks(&mut self, piece: Range<u64>, rest: Range<u64>) -> Result<Bytes, StoreError> {
-        let (offset, len) = self.place(piece);
-        let skip = offset.wrapping_sub(self.ahead.0);
-        if skip.checked_add(len as u64).is_some_and(|end| end <= self.ahead.1.len() as u64) {
-            return Ok(self.ahead.1.slice(skip as usize..skip as usize + len));
+        let (offset, len) = self.file_range(piece);
+        let skip = offset.wrapping_sub(self.read_ahead.0);
+        if skip.checked_add(len as u64).is_some_and(|end| end <= self.read_ahead.1.len() as u64) {
+            return Ok(self.read_ahead.1.slice(skip as usize..skip as usize + len));
         }
         let stride = self.store.host.disk.stride(&file_name(self.id));
-        if self.room.is_none() && stride > len {
-            self.room = self.store.ahead.clone().try_acquire_owned().ok();
+        if self.read_ahead_permit.is_none() && stride > len {
+            self.read_ahead_permit = self.store.read_ahead.clone().try_acquire_owned().ok();
         }
-        if self.room.is_none() {
+        if self.read_ahead_permit.is_none() {
             return self.store.read_at(self.id, offset, len).await;
         }
-        let long = self.store.read_at(self.id, offset, stride.min(self.place(rest).1)).await?;
+        let long = self.store.read_at(self.id, offset, stride.min(self.file_range(rest).1)).await?;
         let bytes = long.slice(..len);
-        self.ahead = (offset, long);
+        self.read_ahead = (offset, long);
         Ok(bytes)
     }
 
-    async fn checked(&mut self, piece: Range<u64>, rest: Range<u64>) -> Result<Bytes, StoreError> {
+    async fn read_verified(&mut self, piece: Range<u64>, rest: Range<u64>) -> Result<Bytes, StoreError> {
         let bytes = self.blocks(piece.clone(), rest).await?;
         let (sums, checking) = (self.sums.clone(), bytes.clone());
         let bad = compute(self.store.host.compute.as_ref(), move || {
@@ -287,7 +295,7 @@ impl Reader {
         match bad.await {
             None => Ok(bytes),
             Some(_) if mutant(Mutant::CorruptIsGood) || mutant(Mutant::UnverifiedRead) => Ok(bytes),
-            Some(no) => Err(StoreError::Corrupt(self.id, format!("block {no} does not have its sum"))),
+            Some(no) => Err(StoreError::Corrupt(self.id, format!("block {no} does not match its checksum"))),
         }
     }
 }

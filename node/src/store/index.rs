@@ -79,7 +79,7 @@ impl Index {
         Index { records }
     }
     pub(super) fn get(&self, id: ShardId) -> Result<Option<Entry>, KvError> {
-        let found = self.readable(self.records.get(SHARDS, &key(id)))?;
+        let found = self.record_read_error(self.records.get(SHARDS, &key(id)))?;
         found.map(|(version, payload)| decode(version, &payload)).transpose()
     }
     /// Up to `limit` entries after `after`, ordered by stripe and index.
@@ -127,7 +127,7 @@ impl Index {
 
     /// Records a read error as damage. Every update reads first, so an unreadable entry would never
     /// show up as a failed write.
-    fn readable<T>(&self, read: Result<T, KvError>) -> Result<T, KvError> {
+    fn record_read_error<T>(&self, read: Result<T, KvError>) -> Result<T, KvError> {
         if let Err(KvError::Io(why)) = &read {
             self.records.note_damage(why.clone());
         }
@@ -135,14 +135,14 @@ impl Index {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(ShardId, Entry)>, KvError> {
-        let rows = self.readable(self.records.scan(SHARDS, from, to, limit))?;
+        let rows = self.record_read_error(self.records.scan(SHARDS, from, to, limit))?;
         rows.into_iter().map(|row| Ok((id_of(&row.key)?, decode(row.version, &row.payload)?))).collect()
     }
 }
 
 /// The operation that writes an entry.
 pub(super) fn set(id: ShardId, entry: &Entry) -> KvOp {
-    let payload = postcard::to_stdvec(entry).expect("an entry has no part that cannot be written");
+    let payload = postcard::to_stdvec(entry).expect("an entry always serializes");
     put(SHARDS, key(id), VERSION, &payload)
 }
 

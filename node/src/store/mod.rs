@@ -30,9 +30,9 @@ mod testkit;
 pub use crate::disk::SHARDS_DIR;
 pub use get::Reader;
 pub use index::Entry;
-pub use ownership::forget_place;
+pub use ownership::reset_ownership;
 pub use put::Put;
-pub use reconcile::AuditReport;
+pub use reconcile::ReconcileReport;
 pub use space::Stats;
 
 use crate::kv::record::Records;
@@ -41,7 +41,7 @@ use farshore_core::id::{ClusterId, ShardHash, ShardId};
 use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX};
 use farshore_core::peer::ShardError;
 use index::Index;
-use latency::DiskPace;
+use latency::DiskLatency;
 use ownership::{HERE, HERE_FILE, check_not_vanished};
 use space::Account;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +50,9 @@ use std::io;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
+
+#[doc(hidden)]
+pub use crate::aliases::storage::store::*;
 
 /// Space limits of the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +68,7 @@ pub struct StoreOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Not enough free space. The put was refused.
-    #[error("no room for {need} bytes: {left} are left")]
+    #[error("not enough free space: {need} bytes needed, {left} available")]
     Full {
         /// Bytes the shard needs.
         need: u64,
@@ -85,7 +88,7 @@ pub enum StoreError {
     #[error("the payload of shard {0} does not have the hash in its header")]
     WrongHash(ShardId),
     /// The shard changed during the call; a retry may succeed.
-    #[error("shard {0} went away while it was sent once more")]
+    #[error("shard {0} was removed or found corrupt during a repeated put; retry it")]
     Raced(ShardId),
     /// The disk failed.
     #[error("storage failed: {0}")]
@@ -93,15 +96,15 @@ pub enum StoreError {
     /// The shard directory is absent or is not the one that the index describes, so the state of
     /// every shard is unknown.
     #[error(
-        "the shards' directory has vanished: is a disk not mounted? If it is lost for good, put an empty file `{HERE_FILE}` \
-         in its place, and what it held is made anew"
+        "the shards' directory has vanished: check that its disk is mounted. If the disk is \
+         permanently lost, create an empty file `{HERE_FILE}`, and its shards will be rebuilt"
     )]
     Vanished,
     /// The shards belong to another node, or a clone of this data directory has used the bucket
     /// since.
     #[error(
-        "the shards here are not as this data directory left them: if disks were exchanged, put them back; if this is a copy of \
-         a node that still runs, stop it; if its machine was put back to an old state, `farshore node rejoin`"
+        "the shards do not match this data directory: if disks were swapped, swap them back; if this is a \
+         clone of a running node, stop it; if the machine was rolled back, run `farshore node rejoin`"
     )]
     Strange,
     /// The index failed. A restart rebuilds it if necessary.
@@ -153,12 +156,12 @@ pub struct ShardStore {
     /// Per-shard locks that serialize publishing, removing and marking.
     locks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
     /// Recent disk latency.
-    pace: DiskPace,
+    latency: DiskLatency,
     /// Counter for unique temp file names.
     next_temp: AtomicU64,
     /// Limits the readers with a read-ahead buffer, because a slow reader keeps its buffer in
     /// memory.
-    ahead: Arc<Semaphore>,
+    read_ahead: Arc<Semaphore>,
     /// Limits concurrent disk reads.
     reads: Semaphore,
 }
@@ -172,13 +175,13 @@ impl ShardStore {
         host: &Host,
         cluster: ClusterId,
         options: StoreOptions,
-    ) -> Result<(Arc<Self>, AuditReport), StoreError> {
-        let (index, report) = match audited(host, cluster).await {
+    ) -> Result<(Arc<Self>, ReconcileReport), StoreError> {
+        let (index, report) = match open_index(host, cluster).await {
             Err(StoreError::Index(why)) if !matches!(why, KvError::InUse | KvError::Full(_)) => {
                 tracing::warn!(%why, "shard index is unreadable and is rebuilt from the shard files");
                 host.kv.discard(KvRole::Index).await?;
-                let (index, report) = audited(host, cluster).await?;
-                (index, AuditReport { rebuilt: true, ..report })
+                let (index, report) = open_index(host, cluster).await?;
+                (index, ReconcileReport { rebuilt: true, ..report })
             }
             other => other?,
         };
@@ -189,9 +192,9 @@ impl ShardStore {
             index,
             account: Account::new(report.shards, report.used),
             locks: Mutex::default(),
-            pace: DiskPace::default(),
+            latency: DiskLatency::default(),
             next_temp: AtomicU64::new(0),
-            ahead: Arc::new(Semaphore::new(READERS_AHEAD_MAX)),
+            read_ahead: Arc::new(Semaphore::new(READERS_AHEAD_MAX)),
             reads: Semaphore::new(READS_IN_FLIGHT_MAX),
         };
         Ok((Arc::new(store), report))
@@ -199,7 +202,7 @@ impl ShardStore {
 
     /// Fails if the shard directory is absent. An unmounted disk makes every shard look missing
     /// although none is lost.
-    pub async fn check_place(&self) -> Result<(), StoreError> {
+    pub async fn check_present(&self) -> Result<(), StoreError> {
         self.host.disk.len(HERE_FILE).await?.map(drop).ok_or(StoreError::Vanished)
     }
 
@@ -211,20 +214,20 @@ impl ShardStore {
     /// Like [`ShardStore::check_present`], but skips buckets: they cannot be unmounted, and each
     /// request costs money.
     async fn check_mounted(&self) -> Result<(), StoreError> {
-        if self.is_in_bucket() { Ok(()) } else { self.check_place().await }
+        if self.is_in_bucket() { Ok(()) } else { self.check_present().await }
     }
 
     /// Advances the ownership marker in this node's bucket, if it has one. This fences off older
     /// clones of the machine: they no longer start, and of two running clones one notices. Only one
     /// task may call this.
-    pub async fn keep_place(&self) -> Result<(), StoreError> {
-        ownership::keep(self.host.disk.as_ref()).await
+    pub async fn renew_ownership(&self) -> Result<(), StoreError> {
+        ownership::renew(self.host.disk.as_ref()).await
     }
 
     /// Like [`ShardStore::check_present`], but also checks that the disk is this node's and is
     /// writable. A foreign or failed disk is no evidence that individual shards are lost.
     pub async fn check_disk(&self) -> Result<(), StoreError> {
-        self.check_place().await?;
+        self.check_present().await?;
         ownership::check(self.host.disk.as_ref()).await?;
         // Write one byte only. The full prefix would turn an operator's empty marker into the
         // marker of an earlier release.
@@ -241,8 +244,8 @@ impl ShardStore {
 
     /// Median recent disk latency per MiB (per call for smaller calls), or `None` if there are too
     /// few recent samples.
-    pub fn disk_pace(&self) -> Option<std::time::Duration> {
-        self.pace.usual()
+    pub fn disk_latency(&self) -> Option<std::time::Duration> {
+        self.latency.median()
     }
 
     /// The store's space limits.
@@ -274,7 +277,7 @@ impl ShardStore {
     /// error is returned.
     pub async fn remove(self: &Arc<Self>, held: Held) -> Removed {
         let store = self.clone();
-        let removing = uncut(async move {
+        let removing = run_to_completion(async move {
             let mut removed = Removed::default();
             for (id, lock) in held.0 {
                 match store.remove_one(id).await {
@@ -344,7 +347,7 @@ impl ShardStore {
 
     fn lock_of(&self, id: ShardId) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-        if locks.len() >= LOCKS_BEFORE_TIDY {
+        if locks.len() >= LOCK_TABLE_PRUNE_AT {
             locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         }
         locks.entry(id).or_default().clone()
@@ -367,20 +370,20 @@ impl Default for Removed {
 }
 
 /// Unused locks are dropped once the lock table has this many entries.
-const LOCKS_BEFORE_TIDY: usize = 1024;
+const LOCK_TABLE_PRUNE_AT: usize = 1024;
 
-async fn audited(host: &Host, cluster: ClusterId) -> Result<(Index, AuditReport), StoreError> {
+async fn open_index(host: &Host, cluster: ClusterId) -> Result<(Index, ReconcileReport), StoreError> {
     let index = Index::new(Records::new(host.kv.open(KvRole::Index).await?));
     if !check_not_vanished(host, &index).await? {
-        ownership::take(host).await?;
+        ownership::claim(host).await?;
     }
-    let report = reconcile::audit(host, cluster, &index).await?;
+    let report = reconcile::reconcile(host, cluster, &index).await?;
     Ok((index, report))
 }
 
 /// Runs `steps` to completion even if the caller is cancelled. The steps are short and finite, so
 /// the task needs no owner.
-async fn uncut<T: Send + 'static>(
+async fn run_to_completion<T: Send + 'static>(
     steps: impl Future<Output = Result<T, StoreError>> + Send + 'static,
 ) -> Result<T, StoreError> {
     task::spawn(steps).await.unwrap_or_else(|e| Err(StoreError::Io(io::Error::other(e))))

@@ -17,21 +17,21 @@ const PLACE_FILE: &str = "place";
 /// The prefix of a marker. The markers of earlier releases consist of this alone.
 pub(super) const HERE: &[u8] = b"farshore shards\n";
 /// Prefix, token, count and checksum.
-const MARK_BYTES: usize = HERE.len() + 16 + 8 + 8;
+const MARKER_BYTES: usize = HERE.len() + 16 + 8 + 8;
 
 /// How many indexed shards to look for on disk when the markers are inconclusive.
-const LOOKED_FOR: usize = 16;
+const SAMPLED_SHARDS: usize = 16;
 
 /// Identifies one shard directory or bucket prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Mark {
+struct Marker {
     /// Generated randomly on first use.
     token: [u8; 16],
     /// Increases while the node uses a bucket. A clone of the machine has an outdated count.
     count: u64,
 }
 
-impl Mark {
+impl Marker {
     fn encode(self) -> Vec<u8> {
         let mut bytes = [HERE, &self.token, &self.count.to_be_bytes()].concat();
         let sum = checksum(&bytes);
@@ -44,7 +44,7 @@ impl Mark {
         let (body, sum) = bytes.split_last_chunk::<8>()?;
         let (token, count) = body.strip_prefix(HERE)?.split_first_chunk::<16>()?;
         let count = u64::from_be_bytes(count.try_into().ok()?);
-        (checksum(body) == *sum).then_some(Mark { token: *token, count })
+        (checksum(body) == *sum).then_some(Marker { token: *token, count })
     }
 }
 
@@ -53,19 +53,19 @@ fn checksum(body: &[u8]) -> [u8; 8] {
 }
 
 /// The marker stored with the shards (`here`) and the data directory's copy (`own`).
-struct Marks {
-    here: Option<Mark>,
-    own: Option<Mark>,
+struct Markers {
+    here: Option<Marker>,
+    own: Option<Marker>,
 }
 
-impl Marks {
+impl Markers {
     async fn read(disk: &dyn Disk) -> io::Result<Self> {
-        Ok(Marks { here: read(disk, HERE_FILE).await?, own: read(disk, PLACE_FILE).await? })
+        Ok(Markers { here: read(disk, HERE_FILE).await?, own: read(disk, PLACE_FILE).await? })
     }
 
     /// Returns the marker if both agree, and fails if they conflict. Returns `None` if either is
     /// absent, or if our copy is behind by one: a power loss may have undone the last write.
-    fn agreed(&self) -> Result<Option<Mark>, StoreError> {
+    fn agreed(&self) -> Result<Option<Marker>, StoreError> {
         let Some((here, own)) = self.here.zip(self.own) else { return Ok(None) };
         match here.count.saturating_sub(own.count) {
             0 if here.token == own.token => Ok(Some(own)),
@@ -75,17 +75,17 @@ impl Marks {
     }
 }
 
-async fn read(disk: &dyn Disk, name: &str) -> io::Result<Option<Mark>> {
-    match disk.open(name, MARK_BYTES).await {
+async fn read(disk: &dyn Disk, name: &str) -> io::Result<Option<Marker>> {
+    match disk.open(name, MARKER_BYTES).await {
         // One bad sector must not keep a node with a million good shards from starting.
         Err(why) if is_damage(&why) => Ok(None),
-        found => Ok(found?.and_then(|(_, bytes)| Mark::decode(&bytes))),
+        found => Ok(found?.and_then(|(_, bytes)| Marker::decode(&bytes))),
     }
 }
 
 /// Writes the data directory's copy first, so that the marker with the shards is never ahead.
-async fn write(disk: &dyn Disk, mark: Mark) -> Result<(), StoreError> {
-    let bytes = mark.encode();
+async fn write(disk: &dyn Disk, marker: Marker) -> Result<(), StoreError> {
+    let bytes = marker.encode();
     for name in [PLACE_FILE, HERE_FILE] {
         match disk.write_slot(name, 0, &bytes).await {
             Ok(()) => {}
@@ -101,11 +101,11 @@ async fn write(disk: &dyn Disk, mark: Mark) -> Result<(), StoreError> {
 /// better than reporting every shard as lost. Returns whether the markers agree.
 pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<bool, StoreError> {
     let disk = host.disk.as_ref();
-    let marks = Marks::read(disk).await?;
-    if marks.agreed()?.is_some() {
+    let markers = Markers::read(disk).await?;
+    if markers.agreed()?.is_some() {
         return Ok(true);
     }
-    let is_ours = match marks.here {
+    let is_ours = match markers.here {
         // Disks can be swapped between nodes. Buckets cannot, because they have an `owner` object.
         Some(_) => !disk.can_be_unmounted(HERE_FILE),
         // An operator's marker is empty. A legacy marker is the same on every disk and proves
@@ -113,7 +113,7 @@ pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<boo
         None => disk.len(HERE_FILE).await?.is_some_and(|len| len != HERE.len() as u64),
     };
     if !is_ours {
-        let (known, mut found) = (index.list(None, LOOKED_FOR)?, 0);
+        let (known, mut found) = (index.list(None, SAMPLED_SHARDS)?, 0);
         for (id, _) in &known {
             found += usize::from(disk.len(&file_name(*id)).await?.is_some());
         }
@@ -126,47 +126,47 @@ pub(super) async fn check_not_vanished(host: &Host, index: &Index) -> Result<boo
 
 /// Writes both markers once the storage is known to be ours. A new data directory adopts the marker
 /// that it finds.
-pub(super) async fn take(host: &Host) -> Result<(), StoreError> {
+pub(super) async fn claim(host: &Host) -> Result<(), StoreError> {
     let disk = host.disk.as_ref();
-    let marks = Marks::read(disk).await?;
+    let markers = Markers::read(disk).await?;
     // An unreadable marker may become readable again, and would then conflict with a fresh one.
-    if marks.here.or(marks.own).is_none()
+    if markers.here.or(markers.own).is_none()
         && disk.len(HERE_FILE).await?.is_some()
-        && (has_mark(disk, HERE_FILE).await? || has_mark(disk, PLACE_FILE).await?)
+        && (has_marker(disk, HERE_FILE).await? || has_marker(disk, PLACE_FILE).await?)
     {
         return Ok(());
     }
-    let fresh = || Mark { token: random(host.entropy.as_ref()), count: 0 };
-    write(disk, marks.here.or(marks.own).unwrap_or_else(fresh)).await
+    let fresh = || Marker { token: random(host.entropy.as_ref()), count: 0 };
+    write(disk, markers.here.or(markers.own).unwrap_or_else(fresh)).await
 }
 
 /// Whether a file holds a valid marker or is unreadable.
-async fn has_mark(disk: &dyn Disk, name: &str) -> io::Result<bool> {
-    match disk.open(name, MARK_BYTES).await {
+async fn has_marker(disk: &dyn Disk, name: &str) -> io::Result<bool> {
+    match disk.open(name, MARKER_BYTES).await {
         Err(why) if is_damage(&why) => Ok(true),
-        found => Ok(found?.is_some_and(|(_, bytes)| Mark::decode(&bytes).is_some())),
+        found => Ok(found?.is_some_and(|(_, bytes)| Marker::decode(&bytes).is_some())),
     }
 }
 
 /// Fails if the markers conflict, which means that the shards are another node's.
 pub(super) async fn check(disk: &dyn Disk) -> Result<(), StoreError> {
-    Marks::read(disk).await?.agreed().map(drop)
+    Markers::read(disk).await?.agreed().map(drop)
 }
 
 /// Increments the marker's count if the shards are in a bucket.
-pub(super) async fn keep(disk: &dyn Disk) -> Result<(), StoreError> {
+pub(super) async fn renew(disk: &dyn Disk) -> Result<(), StoreError> {
     if disk.can_be_unmounted(HERE_FILE) {
         return Ok(());
     }
-    match Marks::read(disk).await?.agreed()? {
-        Some(mark) => write(disk, Mark { count: mark.count.saturating_add(1), ..mark }).await,
+    match Markers::read(disk).await?.agreed()? {
+        Some(marker) => write(disk, Marker { count: marker.count.saturating_add(1), ..marker }).await,
         None => Ok(()),
     }
 }
 
 /// Makes the node take over its bucket at the next start, even if the bucket's marker is ahead of
 /// this data directory. Does nothing for a local disk.
-pub async fn forget_place(disk: &dyn Disk) -> io::Result<()> {
+pub async fn reset_ownership(disk: &dyn Disk) -> io::Result<()> {
     if disk.can_be_unmounted(HERE_FILE) { Ok(()) } else { disk.remove(PLACE_FILE).await }
 }
 
@@ -176,16 +176,16 @@ mod tests {
     use crate::testkit::Fixtures;
 
     #[test]
-    fn a_mark_is_read_as_ever_and_every_flipped_byte_is_noticed() {
-        let (mark, mut fixtures) = (Mark { token: [7; 16], count: 9 }, Fixtures::of("place"));
-        let bytes = fixtures.kept("mark", &mark.encode());
+    fn the_marker_fixture_decodes_and_every_flipped_byte_is_noticed() {
+        let (marker, mut fixtures) = (Marker { token: [7; 16], count: 9 }, Fixtures::of("place"));
+        let bytes = fixtures.kept("mark", &marker.encode());
         fixtures.end();
-        assert_eq!((Mark::decode(&bytes), bytes.len()), (Some(mark), MARK_BYTES));
+        assert_eq!((Marker::decode(&bytes), bytes.len()), (Some(marker), MARKER_BYTES));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
-            assert_eq!(Mark::decode(&damaged), None, "byte {at}");
-            assert_eq!(Mark::decode(&bytes[..at]), None, "{at} bytes");
+            assert_eq!(Marker::decode(&damaged), None, "byte {at}");
+            assert_eq!(Marker::decode(&bytes[..at]), None, "{at} bytes");
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::index::{self, Entry};
 use super::space::Reservation;
-use super::{ShardStore, StoreError, TEMP_DIR, file_name, uncut};
+use super::{ShardStore, StoreError, TEMP_DIR, file_name, run_to_completion};
 use bytes::Bytes;
 use farshore_core::host::{DiskFile, DiskFull, Host, compute, publish, task};
 use farshore_core::id::{SessionId, ShardHash, ShardId};
@@ -35,12 +35,12 @@ struct Upload {
 struct Temp {
     host: Host,
     name: String,
-    room: Option<Reservation>,
+    reservation: Option<Reservation>,
 }
 
 impl Drop for Temp {
     fn drop(&mut self) {
-        let Some(room) = self.room.take() else { return };
+        let Some(reservation) = self.reservation.take() else { return };
         // Without a runtime the process is ending, and the next start removes the file.
         if tokio::runtime::Handle::try_current().is_err() {
             return;
@@ -48,9 +48,9 @@ impl Drop for Temp {
         let (host, name) = (self.host.clone(), std::mem::take(&mut self.name));
         task::spawn(async move {
             if let Err(why) = host.disk.remove(&name).await {
-                tracing::warn!(%why, name, "a temp file stays until the next start");
+                tracing::warn!(%why, name, "cannot remove a temp file; the next start removes it");
             }
-            drop(room);
+            drop(reservation);
         });
     }
 }
@@ -67,7 +67,7 @@ impl ShardStore {
         if header.cluster != self.cluster {
             return Err(StoreError::Refused(format!("the shard belongs to cluster {}", header.cluster)));
         }
-        let upload = match self.held(&header)? {
+        let upload = match self.intact_entry(&header)? {
             Some(_) => None,
             None => Some(self.begin_upload(&header).await?),
         };
@@ -76,10 +76,10 @@ impl ShardStore {
 
     /// The entry of this shard if an intact copy is stored. An intact shard is never replaced by
     /// one with a different hash.
-    fn held(&self, header: &ShardHeader) -> Result<Option<Entry>, StoreError> {
+    fn intact_entry(&self, header: &ShardHeader) -> Result<Option<Entry>, StoreError> {
         match self.index.get(header.id)?.filter(|entry| !entry.bad) {
             Some(entry) if entry.hash != header.hash => {
-                Err(StoreError::Refused(format!("shard {} is here with another hash", header.id)))
+                Err(StoreError::Refused(format!("shard {} is already stored with another hash", header.id)))
             }
             held => Ok(held),
         }
@@ -87,8 +87,11 @@ impl ShardStore {
 
     /// Verifies a stored copy of this shard and returns its hash as a receipt. `None` if it is
     /// absent or corrupt.
-    pub async fn vouch(self: &Arc<Self>, header: &ShardHeader) -> Result<Option<ShardHash>, StoreError> {
-        if self.held(header)?.is_none() {
+    pub async fn verify_existing(
+        self: &Arc<Self>,
+        header: &ShardHeader,
+    ) -> Result<Option<ShardHash>, StoreError> {
+        if self.intact_entry(header)?.is_none() {
             return Ok(None);
         }
         match finish_duplicate(self, header.clone(), None).await {
@@ -107,10 +110,10 @@ impl ShardStore {
         let free = self.host.disk.space().await.map_err(full)?.free;
         let free = free.saturating_add(replaced).saturating_sub(self.options.reserve).min(free);
         let capacity = self.options.capacity.saturating_add(replaced);
-        let room = self.account.reserve(file_len(header.payload_len), capacity, free)?;
+        let reservation = self.account.reserve(file_len(header.payload_len), capacity, free)?;
         let number = self.next_temp.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMP_DIR}/{}-{number}", header.id);
-        let temp = Temp { host: self.host.clone(), name, room: Some(room) };
+        let temp = Temp { host: self.host.clone(), name, reservation: Some(reservation) };
         let mut file = self.host.disk.create(&temp.name).await.map_err(full)?;
         file.append(Bytes::copy_from_slice(&header.encode())).await.map_err(full)?;
         Ok(Upload { file, sums: SumBuilder::new(), temp })
@@ -119,10 +122,7 @@ impl ShardStore {
 
 /// Maps a disk that fills up despite the reservation to [`StoreError::Full`].
 fn full(error: std::io::Error) -> StoreError {
-    match DiskFull::is(&error) {
-        true => StoreError::Full { need: 1, left: 0 },
-        false => StoreError::Io(error),
-    }
+    if DiskFull::is(&error) { StoreError::Full { need: 1, left: 0 } } else { StoreError::Io(error) }
 }
 
 impl Put {
@@ -155,9 +155,9 @@ impl Put {
     pub async fn finish(self) -> Result<ShardHash, StoreError> {
         if self.received != self.header.payload_len {
             let (have, need) = (self.received, self.header.payload_len);
-            return Err(StoreError::Refused(format!("{have} bytes came of the {need} announced")));
+            return Err(StoreError::Refused(format!("received {have} of the {need} announced bytes")));
         }
-        uncut(async move {
+        run_to_completion(async move {
             match self.upload {
                 Some(upload) => finish_upload(&self.store, self.header, self.session, upload).await,
                 None => finish_duplicate(&self.store, self.header, self.session).await,
@@ -184,20 +184,20 @@ async fn finish_upload(
 
     let lock = store.lock_of(id);
     let _held = lock.lock().await;
-    store.held(&header)?;
+    store.intact_entry(&header)?;
     let old = store.index.get(id)?;
     let begun = Instant::now();
     let published = publish(store.host.disk.as_ref(), file, &temp.name, &file_name(id)).await;
-    store.pace.note(header.payload_len, begun);
+    store.latency.record(header.payload_len, begun);
     let entry = Entry::of(&header, session, store.host.clock.now_ms());
     if let Err(error) = published {
-        note_half_published(store, id, entry, old.is_some()).await;
+        index_half_published(store, id, entry, old.is_some()).await;
         return Err(full(error));
     }
     // The temp file is gone now, and the reserved space counts as used.
-    let room = temp.room.take();
+    let reservation = temp.reservation.take();
     store.account.replace(old.map(|old| old.file_len), Some(entry.file_len));
-    drop(room);
+    drop(reservation);
     store.index.write(vec![index::set(id, &entry)])?;
     store.index.flush().await?;
     Ok(hash)
@@ -205,14 +205,14 @@ async fn finish_upload(
 
 /// Indexes as bad a shard that was renamed but may not survive a power loss. It was never
 /// acknowledged, and without an entry it would waste space until the next start.
-async fn note_half_published(store: &ShardStore, id: ShardId, entry: Entry, known: bool) {
+async fn index_half_published(store: &ShardStore, id: ShardId, entry: Entry, known: bool) {
     if known || !matches!(store.host.disk.len(&file_name(id)).await, Ok(Some(_))) {
         return;
     }
     store.account.replace(None, Some(entry.file_len));
     let noted = store.index.write(vec![index::set(id, &Entry { bad: true, ..entry })]);
     if let Err(error) = noted {
-        tracing::warn!(%id, %error, "a shard without a place in the index stays until the next start");
+        tracing::warn!(%id, %error, "cannot index a half-published shard; the next start indexes it");
     }
 }
 
@@ -227,7 +227,7 @@ async fn finish_duplicate(
     store.verify(id, header.hash).await.map_err(|_| StoreError::Raced(id))?;
     let lock = store.lock_of(id);
     let _held = lock.lock().await;
-    let mut entry = store.held(&header)?.ok_or(StoreError::Raced(id))?;
+    let mut entry = store.intact_entry(&header)?.ok_or(StoreError::Raced(id))?;
     // Repair has no session and must not clear the shard's.
     if session.is_some() && entry.session != session {
         entry.session = session;

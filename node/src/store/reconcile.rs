@@ -3,7 +3,9 @@
 //! shard.
 
 use super::index::{self, Entry, Index};
-use super::{SHARDS_DIR, StoreError, TEMP_DIR, check_not_vanished, id_of_name, is_damage, shard_dir, uncut};
+use super::{
+    SHARDS_DIR, StoreError, TEMP_DIR, check_not_vanished, id_of_name, is_damage, run_to_completion, shard_dir,
+};
 use farshore_core::host::Host;
 use farshore_core::id::{ClusterId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
@@ -13,7 +15,7 @@ use std::collections::BTreeMap;
 
 /// The outcome of startup reconciliation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct AuditReport {
+pub struct ReconcileReport {
     /// Shards now in the index, bad ones included.
     pub shards: u64,
     /// Total size of their files in bytes.
@@ -35,15 +37,15 @@ pub struct AuditReport {
 
 /// Directories reconciled in parallel, so that listing one overlaps with index reads for another.
 /// This also bounds memory use.
-const DIRS_AT_ONCE: usize = 4;
+const DIRS_IN_FLIGHT: usize = 4;
 /// Index entries per write batch. Larger batches slow the engine down many times over and take
 /// gigabytes of memory for a million shards.
-const ENTRIES_A_BATCH: usize = 256;
+const ENTRIES_PER_BATCH: usize = 256;
 /// Concurrent header reads per directory.
-const HEADERS_AT_ONCE: usize = 16;
+const HEADERS_IN_FLIGHT: usize = 16;
 
-impl AuditReport {
-    fn add(&mut self, part: AuditReport) {
+impl ReconcileReport {
+    fn add(&mut self, part: ReconcileReport) {
         self.shards += part.shards;
         self.used += part.used;
         self.adopted += part.adopted;
@@ -61,18 +63,22 @@ impl AuditReport {
 }
 
 /// Reconciles the index with the files, a few directories at a time to bound memory use.
-pub(super) async fn audit(host: &Host, cluster: ClusterId, index: &Index) -> Result<AuditReport, StoreError> {
-    let mut report = AuditReport::default();
+pub(super) async fn reconcile(
+    host: &Host,
+    cluster: ClusterId,
+    index: &Index,
+) -> Result<ReconcileReport, StoreError> {
+    let mut report = ReconcileReport::default();
     remove_temps(host, &mut report).await?;
     let filled = host.disk.filled(SHARDS_DIR).await?;
     let is_empty = |first: u8| filled.as_ref().is_some_and(|dirs| !dirs.contains(&format!("{first:02x}/")));
     let dirs = (0..=u8::MAX).map(|first| {
         let (host, index, is_empty) = (host.clone(), index.clone(), is_empty(first));
-        uncut(async move { square(&host, cluster, &index, first, is_empty).await })
+        run_to_completion(async move { reconcile_dir(&host, cluster, &index, first, is_empty).await })
     });
-    let (mut squared, mut failed) = (stream::iter(dirs).buffered(DIRS_AT_ONCE), Ok(()));
+    let (mut parts, mut failed) = (stream::iter(dirs).buffered(DIRS_IN_FLIGHT), Ok(()));
     // Drain the stream even after an error: the index cannot be discarded while a task uses it.
-    while let Some(part) = squared.next().await {
+    while let Some(part) = parts.next().await {
         match part {
             Ok(part) => report.add(part),
             Err(error) => failed = failed.and(Err(error)),
@@ -86,17 +92,17 @@ pub(super) async fn audit(host: &Host, cluster: ClusterId, index: &Index) -> Res
 }
 
 /// Reconciles one directory with its part of the index.
-async fn square(
+async fn reconcile_dir(
     host: &Host,
     cluster: ClusterId,
     index: &Index,
     first: u8,
     is_empty: bool,
-) -> Result<AuditReport, StoreError> {
-    let mut report = AuditReport::default();
+) -> Result<ReconcileReport, StoreError> {
+    let mut report = ReconcileReport::default();
     let names = if is_empty { vec![] } else { host.disk.list_sized(&shard_dir(first)).await? };
     let mut entries = entries_under(index, first)?;
-    let mut asked = vec![];
+    let mut to_read = vec![];
     for (name, len) in names {
         let Some(id) = id_of_name(&name).filter(|id| id.stripe.0[0] == first) else {
             report.strangers += 1;
@@ -110,18 +116,18 @@ async fn square(
             Some(entry) if entry.file_len == len && entry.payload_len > 0 => report.count(id, &entry),
             // Truncated, grown, previously unreadable, or replaced just before a crash: re-read the
             // header.
-            Some(old) => asked.push((id, len, old.session)),
+            Some(old) => to_read.push((id, len, old.session)),
             None => {
                 report.adopted += 1;
-                asked.push((id, len, None));
+                to_read.push((id, len, None));
             }
         }
     }
-    let adopting = asked.into_iter().map(async |(id, len, session)| {
+    let adopting = to_read.into_iter().map(async |(id, len, session)| {
         let entry = Entry { session, ..adopt(host, cluster, id, len).await? };
         Ok::<_, StoreError>((id, entry))
     });
-    let mut adopted = stream::iter(adopting).buffered(HEADERS_AT_ONCE);
+    let mut adopted = stream::iter(adopting).buffered(HEADERS_IN_FLIGHT);
     let mut changes = vec![];
     while let Some((id, entry)) = adopted.try_next().await? {
         report.count(id, &entry);
@@ -139,13 +145,13 @@ async fn square(
     changes.extend(entries.keys().map(|id| index::forget(*id)));
     report.missing.extend(entries.into_keys());
     while !changes.is_empty() {
-        let rest = changes.split_off(changes.len().min(ENTRIES_A_BATCH));
+        let rest = changes.split_off(changes.len().min(ENTRIES_PER_BATCH));
         index.write(std::mem::replace(&mut changes, rest))?;
     }
     Ok(report)
 }
 
-async fn remove_temps(host: &Host, report: &mut AuditReport) -> Result<(), StoreError> {
+async fn remove_temps(host: &Host, report: &mut ReconcileReport) -> Result<(), StoreError> {
     for name in host.disk.list(TEMP_DIR).await? {
         host.disk.remove(&format!("{TEMP_DIR}/{name}")).await?;
         report.temps_removed += 1;

@@ -4,7 +4,7 @@
 use super::*;
 use crate::disk::RealDisk;
 use crate::disk::bucket::BucketDisk;
-use crate::disk::bucket::tests::{ME, Sick, fresh, servers};
+use crate::disk::bucket::tests::{FaultyBucket, ME, fresh, servers};
 use crate::disk::mount::Mount;
 use crate::disk::provider::BucketOptions;
 use crate::kv::RealKv;
@@ -16,19 +16,19 @@ use farshore_core::id::{PackId, RepoId, SessionId};
 use farshore_core::shard::{PackInfo, ShardHeader, ShardRange, hash_shard};
 
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
-pub const ROOMY: StoreOptions = StoreOptions { capacity: 1 << 30, reserve: 0 };
+pub const LARGE: StoreOptions = StoreOptions { capacity: 1 << 30, reserve: 0 };
 
 /// Where a test stores its shards.
 #[derive(Clone)]
-pub enum Place {
+pub enum Backend {
     Directory,
     Bucket,
     Server(BucketOptions),
 }
 
-impl Place {
-    pub fn servers() -> Vec<Place> {
-        servers().into_iter().map(Place::Server).collect()
+impl Backend {
+    pub fn servers() -> Vec<Backend> {
+        servers().into_iter().map(Backend::Server).collect()
     }
 }
 
@@ -42,13 +42,13 @@ pub struct Bench {
 }
 
 impl Bench {
-    pub async fn new(place: &Place) -> Self {
+    pub async fn new(backend: &Backend) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let own: Arc<dyn Disk> = Arc::new(RealDisk::new(dir.path()));
-        match place {
-            Place::Directory => Bench { dir, disk: own.clone(), raw: own },
-            Place::Bucket => Self::on_bucket(dir, own, Sick::new().disk().await),
-            Place::Server(server) => {
+        match backend {
+            Backend::Directory => Bench { dir, disk: own.clone(), raw: own },
+            Backend::Bucket => Self::on_bucket(dir, own, FaultyBucket::new().disk().await),
+            Backend::Server(server) => {
                 Self::on_bucket(dir, own, BucketDisk::open(&fresh(server), ME.into()).await.unwrap())
             }
         }
@@ -58,7 +58,7 @@ impl Bench {
         Bench { dir, disk: Arc::new(Mount::new(own, raw.clone(), SHARDS_DIR, TEMP_DIR)), raw }
     }
     pub async fn directory() -> Self {
-        Self::new(&Place::Directory).await
+        Self::new(&Backend::Directory).await
     }
     pub fn host(&self, disk: Arc<dyn Disk>) -> Host {
         Host {
@@ -70,11 +70,11 @@ impl Bench {
             compute: Arc::new(Processors::new()),
         }
     }
-    pub async fn open_with(&self, options: StoreOptions) -> (Arc<ShardStore>, AuditReport) {
+    pub async fn open_with(&self, options: StoreOptions) -> (Arc<ShardStore>, ReconcileReport) {
         ShardStore::open(&self.host(self.disk.clone()), CLUSTER, options).await.unwrap()
     }
-    pub async fn open(&self) -> (Arc<ShardStore>, AuditReport) {
-        self.open_with(ROOMY).await
+    pub async fn open(&self) -> (Arc<ShardStore>, ReconcileReport) {
+        self.open_with(LARGE).await
     }
     pub fn temps(&self) -> usize {
         std::fs::read_dir(self.dir.path().join(TEMP_DIR)).map_or(0, Iterator::count)
@@ -82,7 +82,7 @@ impl Bench {
     pub async fn bytes(&self, id: ShardId) -> Vec<u8> {
         self.raw.read(&file_name(id), 0, 1 << 30).await.unwrap().to_vec()
     }
-    pub async fn exchange(&self, id: ShardId, bytes: &[u8]) {
+    pub async fn overwrite(&self, id: ShardId, bytes: &[u8]) {
         self.write(&file_name(id), bytes).await;
     }
     pub async fn write(&self, name: &str, bytes: &[u8]) {
@@ -99,29 +99,29 @@ impl Bench {
 }
 
 /// Runs each of these tests on every backend.
-macro_rules! everywhere {
+macro_rules! on_every_backend {
     ($($test:ident)*) => {$(
         mod $test {
-            use super::Place;
+            use super::Backend;
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn in_a_directory() {
-                super::$test(Place::Directory).await;
+                super::$test(Backend::Directory).await;
             }
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn in_a_bucket() {
-                super::$test(Place::Bucket).await;
+                super::$test(Backend::Bucket).await;
             }
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "needs servers: tests/buckets.py"]
             async fn in_real_buckets() {
-                for server in Place::servers() {
+                for server in Backend::servers() {
                     super::$test(server).await;
                 }
             }
         }
     )*};
 }
-pub(super) use everywhere;
+pub(super) use on_every_backend;
 
 /// A shard whose payload is derived from `seed`.
 pub fn shard(seed: u8, pack_len: u64, k: u8) -> (ShardHeader, Vec<u8>) {
@@ -162,7 +162,7 @@ pub async fn remove(store: &Arc<ShardStore>, id: ShardId) -> Result<(), StoreErr
 }
 
 /// Waits until dropped puts have been cleaned up.
-pub async fn settled(bench: &Bench, store: &ShardStore) {
+pub async fn wait_for_cleanup(bench: &Bench, store: &ShardStore) {
     for _ in 0..500 {
         if bench.temps() == 0 && store.stats().reserved == 0 {
             return;

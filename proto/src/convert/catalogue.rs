@@ -113,7 +113,7 @@ fn pack_kind(tree: bool) -> PackKind {
 
 fn pack_len(len: u64) -> Result<u64, ApiError> {
     if len == 0 || len > PACK_BYTES_MAX as u64 {
-        return Err(ApiError::Invalid(format!("no pack is {len} bytes long")));
+        return Err(ApiError::Invalid(format!("invalid pack length: {len} bytes")));
     }
     Ok(len)
 }
@@ -238,7 +238,7 @@ fn snapshot_kind(word: &str) -> Result<SnapshotKind, ApiError> {
     [SnapshotKind::Full, SnapshotKind::Incremental, SnapshotKind::Differential]
         .into_iter()
         .find(|kind| kind.word() == word)
-        .ok_or_else(|| ApiError::Invalid(format!("no snapshot is {word:?}")))
+        .ok_or_else(|| ApiError::Invalid(format!("unknown snapshot kind {word:?}")))
 }
 
 /// Converts an optional snapshot id, where empty means none.

@@ -37,7 +37,7 @@ impl TryFrom<wire::ShardId> for ShardId {
     type Error = ApiError;
     fn try_from(id: wire::ShardId) -> Result<Self, ApiError> {
         if id.index as usize >= STRIPE_SHARDS_MAX {
-            return Err(ApiError::Invalid(format!("no stripe has a shard {}", id.index)));
+            return Err(ApiError::Invalid(format!("shard index {} is out of range", id.index)));
         }
         Ok(ShardId { stripe: StripeId::from_slice(&id.stripe)?, index: narrow(id.index, "shard index")? })
     }
@@ -68,7 +68,7 @@ impl TryFrom<wire::ShardRef> for ShardRef {
 /// Validates a shard's payload length.
 pub(super) fn payload_len(len: u64) -> Result<u64, ApiError> {
     if len == 0 || len > SHARD_BYTES_MAX as u64 {
-        return Err(ApiError::Invalid(format!("no shard is {len} bytes long")));
+        return Err(ApiError::Invalid(format!("invalid shard length: {len} bytes")));
     }
     Ok(len)
 }
@@ -113,7 +113,7 @@ impl From<Change> for wire::TopologyChange {
 impl TryFrom<wire::TopologyChange> for Change {
     type Error = ApiError;
     fn try_from(change: wire::TopologyChange) -> Result<Self, ApiError> {
-        let unknown = || ApiError::Invalid(format!("no topology change is called {:?}", change.kind));
+        let unknown = || ApiError::Invalid(format!("unknown topology change {:?}", change.kind));
         Change::of(&change.kind, node_id(change.node)?).ok_or_else(unknown)
     }
 }

@@ -7,12 +7,15 @@ use farshore_core::catalogue::{JobDrill, JobFailed, JobRecord, JobReport, JobRun
 use farshore_core::id::SnapshotId;
 use wire::report_job_request::Report;
 
+#[doc(hidden)]
+pub use crate::aliases::jobs::*;
+
 fn run_id(bytes: &[u8]) -> Result<[u8; 16], ApiError> {
     exactly(bytes, "a run's id")
 }
 
 fn code(code: u32) -> Result<u8, ApiError> {
-    u8::try_from(code).map_err(|_| ApiError::Invalid("no program ends with this code".into()))
+    u8::try_from(code).map_err(|_| ApiError::Invalid("the exit code is out of range".into()))
 }
 
 impl From<JobReport> for Report {
@@ -58,7 +61,7 @@ impl TryFrom<Report> for JobReport {
             Report::Gone(true) => JobReport::Gone,
             Report::Planned(planned) => JobReport::Planned { promised_ms: planned.promised_ms },
             Report::Gone(false) => {
-                return Err(ApiError::Invalid("a job is gone, or nothing is said of it".into()));
+                return Err(ApiError::Invalid("`gone` must be true if it is set".into()));
             }
         })
     }
@@ -89,13 +92,15 @@ impl From<JobRecord> for wire::Job {
 impl TryFrom<wire::Job> for JobRecord {
     type Error = ApiError;
     fn try_from(job: wire::Job) -> Result<Self, ApiError> {
-        let run = match job.run.is_empty() {
-            true => None,
-            false => Some(JobRun { id: run_id(&job.run)?, until_ms: job.run_until_ms }),
+        let run = if job.run.is_empty() {
+            None
+        } else {
+            Some(JobRun { id: run_id(&job.run)?, until_ms: job.run_until_ms })
         };
-        let saved = match job.snapshot.is_empty() {
-            true => None,
-            false => Some(JobSaved { at_ms: job.saved_ms, snapshot: SnapshotId::from_slice(&job.snapshot)? }),
+        let saved = if job.snapshot.is_empty() {
+            None
+        } else {
+            Some(JobSaved { at_ms: job.saved_ms, snapshot: SnapshotId::from_slice(&job.snapshot)? })
         };
         let failed = match code(job.failed_code)? {
             0 => None,
@@ -119,7 +124,7 @@ impl TryFrom<wire::Job> for JobRecord {
 }
 
 /// Splits a request into its repository id, job name and report.
-pub fn asked(
+pub fn from_report_request(
     request: wire::ReportJobRequest,
 ) -> Result<(bytes::Bytes, farshore_core::topology::Name, JobReport), ApiError> {
     let report = required(request.report, "report")?.try_into()?;

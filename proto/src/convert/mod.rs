@@ -53,7 +53,7 @@ pub fn at_most(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
 
 /// Converts bytes to an array of exactly `N`.
 pub fn exactly<const N: usize>(bytes: &[u8], what: &str) -> Result<[u8; N], ApiError> {
-    bytes.try_into().map_err(|_| ApiError::Invalid(format!("{what} has {N} bytes")))
+    bytes.try_into().map_err(|_| ApiError::Invalid(format!("{what} must have {N} bytes")))
 }
 
 /// Converts a list of at most `max` wire values.

@@ -30,7 +30,7 @@ impl TryFrom<wire::SnapshotLabel> for SnapshotLabel {
     fn try_from(label: wire::SnapshotLabel) -> Result<Self, ApiError> {
         let offset = |minutes| i16::try_from(minutes).ok().filter(|m| m.unsigned_abs() < 24 * 60);
         let offset = label.utc_offset_min.map(|minutes| {
-            offset(minutes).ok_or_else(|| ApiError::Invalid("no time zone is a day away from UTC".into()))
+            offset(minutes).ok_or_else(|| ApiError::Invalid("the UTC offset must be less than a day".into()))
         });
         Ok(SnapshotLabel {
             time_ms: label.time_ms,

@@ -17,7 +17,7 @@ impl TryFrom<wire::Range> for ShardRange {
     fn try_from(range: wire::Range) -> Result<Self, ApiError> {
         if range.len == 0 || range.offset.checked_add(range.len).is_none() {
             return Err(ApiError::Invalid(format!(
-                "no range begins at {} with {} bytes",
+                "invalid range: offset {}, length {}",
                 range.offset, range.len
             )));
         }

@@ -2,10 +2,10 @@
 //! and reconnection.
 
 use crate::channel::Channel;
-use crate::channel::{Answering, connect, connect_noting, shards};
+use crate::channel::{Answering, connect, connect_tracked, shards};
 use crate::peers::Peers;
 use crate::status::ApiError;
-use crate::testing::{Mood, Store, World};
+use crate::testing::{Behaviour, Store, World};
 use crate::tls::{Caller, Expect, Tls};
 use crate::wire::{PutRequest, VerifyRequest, put_request};
 use farshore_core::host::{ByteStream, Net};
@@ -31,7 +31,7 @@ async fn call(channel: &Channel) -> Result<(), ApiError> {
 
 #[tokio::test]
 async fn every_request_says_who_calls() {
-    let (world, store) = (World::new(1), Store::with(Mood::Honest));
+    let (world, store) = (World::new(1), Store::with(Behaviour::Honest));
     let (id, node) = world.node();
     let _served = world.serve(ADDR, node, store.clone()).await;
     let (other_id, other) = world.node();
@@ -43,16 +43,16 @@ async fn every_request_says_who_calls() {
 
     // The client also learns which node answered.
     let (net, tls, answering) = (world.net.clone(), world.client("laptop"), Answering::default());
-    call(&connect_noting(net, tls, ADDR.into(), Expect::AnyNode, answering.clone())).await.unwrap();
+    call(&connect_tracked(net, tls, ADDR.into(), Expect::AnyNode, answering.clone())).await.unwrap();
     assert_eq!(*answering.lock().unwrap(), Some(id));
 }
 
 #[tokio::test]
-async fn wrong_credentials_are_told_from_broken_lines() {
-    let (world, strangers) = (World::new(1), World::new(2));
+async fn wrong_credentials_are_distinguished_from_broken_connections() {
+    let (world, foreign) = (World::new(1), World::new(2));
     let (id, node) = world.node();
-    let served = world.serve(ADDR, node, Store::with(Mood::Honest)).await;
-    let denied = call(&dial(&world, strangers.client("laptop"), Expect::AnyNode)).await;
+    let served = world.serve(ADDR, node, Store::with(Behaviour::Honest)).await;
+    let denied = call(&dial(&world, foreign.client("laptop"), Expect::AnyNode)).await;
     assert!(matches!(denied, Err(ApiError::Denied(_))), "{denied:?}");
     let moved = call(&dial(&world, world.client("laptop"), Expect::Node(NodeId(7)))).await;
     assert!(matches!(moved, Err(ApiError::Unreachable(_))), "{moved:?}");
@@ -75,7 +75,7 @@ async fn poke(mut stream: Box<dyn ByteStream>, bytes: &[u8]) {
 async fn garbage_closes_its_connection_and_nothing_else() {
     let world = World::new(1);
     let (id, node) = world.node();
-    let _served = world.serve(ADDR, node, Store::with(Mood::Honest)).await;
+    let _served = world.serve(ADDR, node, Store::with(Behaviour::Honest)).await;
     let laptop = world.client("laptop");
     let steady = dial(&world, laptop.clone(), Expect::Node(id));
     call(&steady).await.unwrap();
@@ -101,7 +101,7 @@ async fn garbage_closes_its_connection_and_nothing_else() {
 async fn an_oversized_message_is_refused_with_a_typed_error() {
     let world = World::new(1);
     let (id, node) = world.node();
-    let _served = world.serve(ADDR, node, Store::with(Mood::Honest)).await;
+    let _served = world.serve(ADDR, node, Store::with(Behaviour::Honest)).await;
     let channel = dial(&world, world.client("laptop"), Expect::Node(id));
     let request = async |len: usize| {
         let shard = crate::wire::ShardRef { repo: vec![0; len].into(), ..Default::default() };
@@ -115,10 +115,10 @@ async fn an_oversized_message_is_refused_with_a_typed_error() {
 
 /// When a whole fleet starts at once, most uploads wait. Flow control must bound their buffers.
 #[tokio::test]
-async fn a_client_among_many_sends_little_that_nobody_reads() {
+async fn a_client_among_many_gets_a_small_window() {
     let world = World::new(1);
     let (id, node) = world.node();
-    let _served = world.serve(ADDR, node, Store::with(Mood::Deaf)).await;
+    let _served = world.serve(ADDR, node, Store::with(Behaviour::Deaf)).await;
     let laptop = world.client("laptop");
     let fleet: Vec<Channel> = (0..64).map(|_| dial(&world, laptop.clone(), Expect::Node(id))).collect();
     for channel in &fleet {
@@ -147,7 +147,7 @@ async fn a_client_among_many_sends_little_that_nobody_reads() {
 
 #[tokio::test]
 async fn errors_keep_their_meaning_on_the_way() {
-    let (world, store) = (World::new(1), Store::with(Mood::Honest));
+    let (world, store) = (World::new(1), Store::with(Behaviour::Honest));
     let (id, node) = world.node();
     let _served = world.serve(ADDR, node, store.clone()).await;
     let channel = dial(&world, world.client("laptop"), Expect::Node(id));
@@ -161,7 +161,7 @@ async fn errors_keep_their_meaning_on_the_way() {
         (gone(10 * ERROR_ORDINALS_MAX), gone(ERROR_ORDINALS_MAX)),
         (long(100 * ERROR_TEXT_BYTES_MAX), long(ERROR_TEXT_BYTES_MAX)),
     ] {
-        *store.mood.lock().unwrap() = Mood::Fails(error);
+        *store.behaviour.lock().unwrap() = Behaviour::Fails(error);
         assert_eq!(call(&channel).await, Err(arrives));
     }
 }
@@ -170,13 +170,13 @@ async fn errors_keep_their_meaning_on_the_way() {
 async fn stopping_ends_connections_and_a_restarted_node_is_found_again() {
     let world = World::new(1);
     let (id, node) = world.node();
-    let served = world.serve(ADDR, node.clone(), Store::with(Mood::Honest)).await;
+    let served = world.serve(ADDR, node.clone(), Store::with(Behaviour::Honest)).await;
     let channel = dial(&world, world.client("laptop"), Expect::Node(id));
     call(&channel).await.unwrap();
     served.stop.send(()).unwrap();
     served.done.await.unwrap();
     assert!(matches!(call(&channel).await, Err(ApiError::Unreachable(_))));
-    let _served = world.serve(ADDR, node, Store::with(Mood::Honest)).await;
+    let _served = world.serve(ADDR, node, Store::with(Behaviour::Honest)).await;
     call(&channel).await.unwrap();
 }
 
@@ -190,7 +190,7 @@ async fn peers_follow_a_node_to_its_new_address() {
     let first = peers.channel(id).unwrap();
     assert!(matches!(call(&first).await, Err(ApiError::Unreachable(_))));
     peers.set(id, ADDR);
-    let _served = world.serve(ADDR, node, Store::with(Mood::Honest)).await;
+    let _served = world.serve(ADDR, node, Store::with(Behaviour::Honest)).await;
     call(&peers.channel(id).unwrap()).await.unwrap();
     assert_eq!(peers.known(), [id]);
     assert_eq!(peers.addr(id).as_deref(), Some(ADDR));

@@ -92,17 +92,17 @@ impl ShardIo for GrpcShards {
         let mut parts = within(FRAME_MS, asked).await.map_err(|e| at.error(e))?.into_inner();
 
         let Some(get_reply::Part::Sums(sums)) = next_part(&mut parts, at).await? else {
-            return Err(at.corrupt("the answer does not begin with block sums"));
+            return Err(at.corrupt("the answer does not begin with block checksums"));
         };
         let sums = ShardSums::decode(&sums, shard.payload_len).map_err(|e| at.corrupt(e.to_string()))?;
         if sums.root(shard.id) != shard.hash {
-            return Err(at.corrupt("its block sums do not make the recorded hash"));
+            return Err(at.corrupt("its block checksums do not match the recorded hash"));
         }
         let mut wanted = Ranges::new(sums, ranges)
-            .ok_or_else(|| ShardError::Refused(node, "a range leaves the shard".into()))?;
+            .ok_or_else(|| ShardError::Refused(node, "a range exceeds the shard".into()))?;
         while let Some(part) = next_part(&mut parts, at).await? {
             let get_reply::Part::Blocks(blocks) = part else {
-                return Err(at.corrupt("a second list of block sums"));
+                return Err(at.corrupt("a second list of block checksums"));
             };
             wanted.take(blocks.first, blocks.bytes).map_err(|why| at.corrupt(why))?;
         }
@@ -159,7 +159,11 @@ impl GrpcShards {
         let parts = match asked {
             Ok(Err(status)) if status.code() == Code::Unimplemented => return Err(BuildError::Unknown),
             Ok(parts) => parts.map_err(|status| at.error(ApiError::from_status(status)))?,
-            Err(_) => return Err(at.error(ApiError::Unreachable("it does not begin".into())).into()),
+            Err(_) => {
+                return Err(at
+                    .error(ApiError::Unreachable("the rebuild did not start in time".into()))
+                    .into());
+            }
         };
         let mut parts = parts.into_inner();
         loop {
@@ -169,7 +173,7 @@ impl GrpcShards {
                 Some(build_reply::Part::Built(built)) => {
                     let built = Built::try_from(built).map_err(|e| at.corrupt(format!("its answer: {e}")))?;
                     if Some(built.hash) != expected {
-                        return Err(at.corrupt("it has built another shard than it was to").into());
+                        return Err(at.corrupt("the rebuilt shard has the wrong hash").into());
                     }
                     return Ok(built);
                 }
@@ -183,7 +187,7 @@ impl GrpcShards {
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     /// The node runs an older release without the `Build` RPC.
-    #[error("the node does not know how to rebuild a shard")]
+    #[error("the node's release does not support rebuilding shards")]
     Unknown,
     /// The node or a source failed.
     #[error(transparent)]
@@ -257,7 +261,7 @@ async fn next_part(parts: &mut Streaming<GetReply>, at: At) -> Result<Option<get
 async fn within<T>(limit_ms: u64, call: impl Future<Output = Result<T, Status>>) -> Result<T, ApiError> {
     match tokio::time::timeout(Duration::from_millis(limit_ms), call).await {
         Ok(reply) => reply.map_err(ApiError::from_status),
-        Err(_) => Err(ApiError::Unreachable(format!("nothing happened for {limit_ms} ms"))),
+        Err(_) => Err(ApiError::Unreachable(format!("no progress for {limit_ms} ms"))),
     }
 }
 
@@ -267,7 +271,7 @@ async fn within<T>(limit_ms: u64, call: impl Future<Output = Result<T, Status>>)
 struct Progress {
     began: Instant,
     /// Bytes that may be buffered in the transport.
-    held: u64,
+    buffered: u64,
     /// Payload length in bytes.
     len: usize,
     /// When the transport last accepted a frame, and that frame's offset.
@@ -277,25 +281,25 @@ struct Progress {
 impl Progress {
     fn start(len: usize) -> Self {
         let began = Instant::now();
-        let held = len.min(PUT_BUFFERED_BYTES) as u64;
-        Progress { began, held, len, taken: Arc::new(Mutex::new((began, 0))) }
+        let buffered = len.min(PUT_BUFFERED_BYTES) as u64;
+        Progress { began, buffered, len, taken: Arc::new(Mutex::new((began, 0))) }
     }
 
     fn touch(&self, before: usize) {
-        *self.taken.lock().expect("no holder of this lock panics") = (Instant::now(), before);
+        *self.taken.lock().expect("lock poisoned") = (Instant::now(), before);
     }
 
     /// The stall deadline. Buffered bytes may drain at a quarter of the rate observed so far.
     fn deadline(&self) -> Instant {
-        let (last, before) = *self.taken.lock().expect("no holder of this lock panics");
+        let (last, before) = *self.taken.lock().expect("lock poisoned");
         let gone = before.saturating_sub(PUT_BUFFERED_BYTES) as u64;
         // The kernel accepts an initial burst even on a slow link.
         let ms = ((last - self.began).as_millis() as u64).max(SHARD_STALL_MS);
-        let pace = (gone / ms / 4).clamp(PUT_BYTES_PER_MS_THIN, PUT_BYTES_PER_MS_FAIR);
+        let rate = (gone / ms / 4).clamp(PUT_BYTES_PER_MS_THIN, PUT_BYTES_PER_MS_FAIR);
         // After the last frame, a node with a bucket has to upload the whole shard.
         let storing =
             if before + FRAME_BYTES >= self.len { self.len as u64 / BUCKET_BYTES_PER_MS_MIN } else { 0 };
-        last + Duration::from_millis(SHARD_STALL_MS + storing.max(self.held / pace))
+        last + Duration::from_millis(SHARD_STALL_MS + storing.max(self.buffered / rate))
     }
 
     /// Waits for the reply as long as the upload makes progress. After the last frame, the node has
@@ -304,8 +308,8 @@ impl Progress {
         let mut call = std::pin::pin!(call);
         loop {
             // Recheck periodically: the deadline moves closer once the link proves to be fast.
-            let look = self.deadline().min(Instant::now() + Duration::from_millis(SHARD_STALL_MS));
-            match tokio::time::timeout_at(look, call.as_mut()).await {
+            let recheck_at = self.deadline().min(Instant::now() + Duration::from_millis(SHARD_STALL_MS));
+            match tokio::time::timeout_at(recheck_at, call.as_mut()).await {
                 Ok(reply) => return reply.map_err(ApiError::from_status),
                 Err(_) if Instant::now() < self.deadline() => {}
                 Err(_) => return Err(ApiError::Unreachable("the upload has stalled".into())),

@@ -46,7 +46,7 @@ impl Ranges {
                 return Err(format!("block {number} was not asked for"));
             }
             if !self.sums.verify_block(number as usize, block) && !mutant(Mutant::UnverifiedRead) {
-                return Err(format!("block {number} is not what was recorded"));
+                return Err(format!("block {number} does not match its checksum"));
             }
         }
         // Of two runs with the same start, the longer covers both.
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn lies_are_seen() {
+    fn invalid_blocks_are_rejected() {
         let payload = payload(2 * SHARD_BLOCK_BYTES + 10);
         let fresh = || Ranges::new(sums(&payload), &[ShardRange { offset: 0, len: BLOCK + 1 }]).unwrap();
         let mut bad = span(&payload, 0, 1).to_vec();

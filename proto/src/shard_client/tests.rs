@@ -3,7 +3,7 @@
 use super::{BuildError, GrpcShards, Progress};
 use crate::peers::Peers;
 use crate::status::ApiError;
-use crate::testing::{MemoryNet, Mood, Served, Store, World};
+use crate::testing::{Behaviour, MemoryNet, Served, Store, World};
 use crate::wire::BuildRequest;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -34,10 +34,10 @@ struct Fixture {
 
 impl Fixture {
     /// A node with this behaviour, and a shard that is larger than a stream's window.
-    async fn new(mood: Mood) -> Self {
+    async fn new(behaviour: Behaviour) -> Self {
         let world = World::new(1);
         let (node, tls) = world.node();
-        let store = Store::with(mood);
+        let store = Store::with(behaviour);
         let served = world.serve("node:1", tls, store.clone()).await;
         let peers = Peers::new(world.net.clone(), world.client("laptop"));
         peers.set(node, "node:1");
@@ -71,7 +71,7 @@ const BLOCK: u64 = SHARD_BLOCK_BYTES as u64;
 
 #[tokio::test]
 async fn what_is_put_is_got() {
-    let f = Fixture::new(Mood::Honest).await;
+    let f = Fixture::new(Behaviour::Honest).await;
     let receipt = f.shards.put(f.node, f.put.clone()).await.unwrap();
     assert_eq!((receipt.node, receipt.shard, receipt.hash), (f.node, f.put.header.id, f.put.header.hash));
     let len = f.put.header.payload_len;
@@ -91,29 +91,35 @@ async fn what_is_put_is_got() {
 }
 
 #[tokio::test]
-async fn a_lying_node_is_caught() {
-    for mood in [Mood::FlippedBit, Mood::WrongSums, Mood::Endless, Mood::Short, Mood::Unordered] {
-        let f = Fixture::new(mood.clone()).await;
+async fn corrupt_responses_are_detected() {
+    for behaviour in [
+        Behaviour::FlippedBit,
+        Behaviour::WrongSums,
+        Behaviour::Endless,
+        Behaviour::Short,
+        Behaviour::Unordered,
+    ] {
+        let f = Fixture::new(behaviour.clone()).await;
         f.place();
         let got = f.get(&[ShardRange { offset: 0, len: 9 * BLOCK }]).await;
-        assert!(matches!(got, Err(ShardError::Corrupt(..))), "{mood:?}: {got:?}");
+        assert!(matches!(got, Err(ShardError::Corrupt(..))), "{behaviour:?}: {got:?}");
     }
-    let f = Fixture::new(Mood::WrongReceipt).await;
+    let f = Fixture::new(Behaviour::WrongReceipt).await;
     assert!(matches!(f.shards.put(f.node, f.put.clone()).await, Err(ShardError::Corrupt(..))));
 }
 
 #[tokio::test]
 async fn errors_arrive_as_what_they_are() {
-    let f = Fixture::new(Mood::Honest).await;
+    let f = Fixture::new(Behaviour::Honest).await;
     let whole = [ShardRange { offset: 0, len: 1 }];
     assert_eq!(f.get(&whole).await, Err(ShardError::Missing(f.node, f.put.header.id)));
     f.place();
     let beyond = [ShardRange { offset: f.put.header.payload_len, len: 1 }];
     assert!(matches!(f.get(&beyond).await, Err(ShardError::Refused(..))));
-    let stranger = f.shards.get(NodeId(99), f.reference(), &whole).await;
-    assert!(matches!(stranger, Err(ShardError::Unreachable(NodeId(99), _))));
+    let unknown = f.shards.get(NodeId(99), f.reference(), &whole).await;
+    assert!(matches!(unknown, Err(ShardError::Unreachable(NodeId(99), _))));
 
-    let fails = |error| *f.store.mood.lock().unwrap() = Mood::Fails(error);
+    let fails = |error| *f.store.behaviour.lock().unwrap() = Behaviour::Fails(error);
     fails(ApiError::Full("no room".into()));
     assert!(matches!(f.shards.put(f.node, f.put.clone()).await, Err(ShardError::Full(..))));
     fails(ApiError::Corrupt("bit rot".into()));
@@ -126,7 +132,7 @@ async fn errors_arrive_as_what_they_are() {
 
 #[tokio::test]
 async fn a_sum_comes_piece_by_piece() {
-    let f = Fixture::new(Mood::Honest).await;
+    let f = Fixture::new(Behaviour::Honest).await;
     f.place();
     let term = Term { node: f.node, shard: f.reference(), factor: 3 };
     let pieces = f.shards.sum(f.node, &[term, Term { factor: 2, ..term }]).await.unwrap();
@@ -136,13 +142,13 @@ async fn a_sum_comes_piece_by_piece() {
     );
     assert_eq!(pieces.concat(), f.put.payload, "3 and 2 add up to 1");
     assert!(f.shards.sum(f.node, &[]).await.is_err());
-    *f.store.mood.lock().unwrap() = Mood::Fails(ApiError::Unreachable("a source is gone".into()));
+    *f.store.behaviour.lock().unwrap() = Behaviour::Fails(ApiError::Unreachable("a source is gone".into()));
     assert!(matches!(f.shards.sum(f.node, &[term]).await.err(), Some(ShardError::Unreachable(..))));
 }
 
 #[tokio::test]
 async fn a_node_of_an_older_release_is_known_by_its_answer() {
-    let f = Fixture::new(Mood::Honest).await;
+    let f = Fixture::new(Behaviour::Honest).await;
     let (header, scheme) = (&f.put.header, f.put.header.scheme);
     let shard = ShardRecord { node: Some(f.node), hash: header.hash };
     let stripe = StripeRecord {
@@ -182,9 +188,9 @@ async fn a_node_of_an_older_release_is_known_by_its_answer() {
         |r| r.sums[0].terms[0].factor = 256,
         |r| r.sums[0].terms[0].shard.as_mut().unwrap().payload_len -= 1,
     ];
-    for (case, spoil) in wrong.into_iter().enumerate() {
+    for (case, corrupt) in wrong.into_iter().enumerate() {
         let mut request = BuildRequest::from(order.clone());
-        spoil(&mut request);
+        corrupt(&mut request);
         assert!(BuildOrder::try_from(request).is_err(), "case {case}");
     }
 }
@@ -202,10 +208,10 @@ fn what_http_still_holds_of_an_upload_has_its_time() {
 }
 
 /// A network at the slowest supported speed, with a socket buffer.
-struct ThinNet(Arc<MemoryNet>);
+struct SlowNet(Arc<MemoryNet>);
 
 #[async_trait]
-impl Net for ThinNet {
+impl Net for SlowNet {
     async fn dial(&self, addr: &str) -> io::Result<Box<dyn ByteStream>> {
         let (from_far, to_far) = tokio::io::split(self.0.dial(addr).await?);
         let (near, ours) = tokio::io::duplex(64 << 10);
@@ -230,9 +236,9 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
 
 /// Neither a keepalive ping queued behind the upload nor a slow piece of a sum may time out.
 #[tokio::test(start_paused = true)]
-async fn a_shard_and_a_sum_arrive_over_a_thin_line() {
-    let f = Fixture::new(Mood::Honest).await;
-    let peers = Peers::new(Arc::new(ThinNet(f.world.net.clone())), f.world.client("home"));
+async fn a_shard_and_a_sum_arrive_over_a_slow_link() {
+    let f = Fixture::new(Behaviour::Honest).await;
+    let peers = Peers::new(Arc::new(SlowNet(f.world.net.clone())), f.world.client("home"));
     peers.set(f.node, "node:1");
     let shards = GrpcShards::new(Arc::new(peers));
     shards.put(f.node, f.put.clone()).await.unwrap();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 
 /// Performs a handshake. The accepting side speaks first, as an HTTP/2 server does.
-async fn shake(
+async fn handshake(
     dialler: &Tls,
     listener: &Tls,
     expect: Expect,
@@ -24,7 +24,7 @@ async fn shake(
     (dialled.map(|(_, id)| id), accepted.map(|(_, who)| who))
 }
 
-fn is_stranger<T>(result: Result<T, TlsError>) -> bool {
+fn is_rejected<T>(result: Result<T, TlsError>) -> bool {
     matches!(result, Err(TlsError::Stranger(_)))
 }
 
@@ -37,25 +37,28 @@ async fn members_know_each_other() {
     let laptop = world.client("laptop");
     assert_eq!(laptop.own_id(), None);
 
-    assert_eq!(shake(&a, &b, Expect::Node(b_id)).await, (Ok(b_id), Ok(Caller::Node(a_id))));
-    assert_eq!(shake(&laptop, &b, Expect::AnyNode).await, (Ok(b_id), Ok(Caller::Client("laptop".into()))));
-    assert_eq!(shake(&laptop, &a, Expect::Node(a_id)).await.0, Ok(a_id));
-    assert_eq!(shake(&laptop, &a, Expect::AnyNodeBut(b_id)).await.0, Ok(a_id));
-    assert!(matches!(shake(&laptop, &a, Expect::AnyNodeBut(a_id)).await.0, Err(TlsError::Identity(_))));
+    assert_eq!(handshake(&a, &b, Expect::Node(b_id)).await, (Ok(b_id), Ok(Caller::Node(a_id))));
+    assert_eq!(
+        handshake(&laptop, &b, Expect::AnyNode).await,
+        (Ok(b_id), Ok(Caller::Client("laptop".into())))
+    );
+    assert_eq!(handshake(&laptop, &a, Expect::Node(a_id)).await.0, Ok(a_id));
+    assert_eq!(handshake(&laptop, &a, Expect::AnyNodeBut(b_id)).await.0, Ok(a_id));
+    assert!(matches!(handshake(&laptop, &a, Expect::AnyNodeBut(a_id)).await.0, Err(TlsError::Identity(_))));
 }
 
 #[tokio::test]
 async fn another_cluster_is_refused_by_both_sides() {
     let (ours, theirs) = (World::new(1), World::new(2));
-    let ((id, node), stranger) = (ours.node(), theirs.client("laptop"));
-    assert!(is_stranger(shake(&stranger, &node, Expect::Node(id)).await.0));
+    let ((id, node), outsider) = (ours.node(), theirs.client("laptop"));
+    assert!(is_rejected(handshake(&outsider, &node, Expect::Node(id)).await.0));
     let (_, their_node) = theirs.node();
-    assert!(is_stranger(shake(&ours.client("laptop"), &their_node, Expect::AnyNode).await.0));
+    assert!(is_rejected(handshake(&ours.client("laptop"), &their_node, Expect::AnyNode).await.0));
 
     // Same cluster id, different CA: the forger knows our id but not our key, and trusts our CA.
     let forger = World::new(1);
     let forged = forger.authority.issue_node(Validity::ten_years(NOW_MS)).unwrap();
-    let gullible = Tls::new(
+    let impostor = Tls::new(
         &Credentials {
             cluster: ours.authority.cluster(),
             ca_pem: ours.authority.ca_cert_pem().into(),
@@ -65,29 +68,29 @@ async fn another_cluster_is_refused_by_both_sides() {
         Arc::new(FixedClock(NOW_MS)),
     )
     .unwrap();
-    let (dialled, accepted) = shake(&gullible, &node, Expect::Node(id)).await;
-    assert!(is_stranger(accepted), "the node must refuse him");
-    assert!(is_stranger(dialled), "and he must be told before he believes to be connected");
+    let (dialled, accepted) = handshake(&impostor, &node, Expect::Node(id)).await;
+    assert!(is_rejected(accepted), "the node must refuse the forger");
+    assert!(is_rejected(dialled), "the forger's connect must fail too");
 }
 
 #[tokio::test]
 async fn another_node_at_the_address_is_refused_but_may_move_away() {
     let world = World::new(1);
     let ((_, a), (b_id, b), (c_id, _)) = (world.node(), world.node(), world.node());
-    assert!(matches!(shake(&a, &b, Expect::Node(c_id)).await.0, Err(TlsError::Handshake(_))));
-    assert_eq!(shake(&a, &b, Expect::Node(b_id)).await.0, Ok(b_id));
+    assert!(matches!(handshake(&a, &b, Expect::Node(c_id)).await.0, Err(TlsError::Handshake(_))));
+    assert_eq!(handshake(&a, &b, Expect::Node(b_id)).await.0, Ok(b_id));
 }
 
 #[tokio::test]
 async fn a_client_cannot_pose_as_a_node() {
     let world = World::new(1);
     let ((id, node), client) = (world.node(), world.client("laptop"));
-    assert!(shake(&node, &client, Expect::AnyNode).await.0.is_err());
-    assert!(shake(&node, &client, Expect::Node(id)).await.0.is_err());
+    assert!(handshake(&node, &client, Expect::AnyNode).await.0.is_err());
+    assert!(handshake(&node, &client, Expect::Node(id)).await.0.is_err());
 }
 
 #[tokio::test]
-async fn certificates_end_by_the_clock_of_the_seam() {
+async fn certificates_expire_by_the_host_clock() {
     let world = World::new(1);
     let issued =
         world.authority.issue_client(&"laptop".parse().unwrap(), Validity::days(NOW_MS, 30)).unwrap();
@@ -96,7 +99,7 @@ async fn certificates_end_by_the_clock_of_the_seam() {
     for (days, accepted) in [(29, true), (31, false)] {
         let later = world.tls(&node.cert_pem, &node.key_pem, NOW_MS + days * 86_400_000);
         assert_eq!(
-            shake(&laptop, &later, Expect::Node(node.id)).await.0.is_ok(),
+            handshake(&laptop, &later, Expect::Node(node.id)).await.0.is_ok(),
             accepted,
             "after {days} days"
         );
@@ -129,7 +132,7 @@ async fn what_a_loaded_authority_signs_is_accepted() {
     let loaded = Authority::load(world.authority.ca_cert_pem(), &world.authority.ca_key_pem()).unwrap();
     let late = loaded.issue_node(Validity::ten_years(NOW_MS)).unwrap();
     let tls = world.tls(&late.cert_pem, &late.key_pem, NOW_MS);
-    assert_eq!(shake(&tls, &node, Expect::Node(id)).await, (Ok(id), Ok(Caller::Node(late.id))));
+    assert_eq!(handshake(&tls, &node, Expect::Node(id)).await, (Ok(id), Ok(Caller::Node(late.id))));
 }
 
 #[test]

@@ -25,7 +25,7 @@ pub(crate) const ME: &str = "node 1 of cluster 1";
 
 /// A fault to inject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ill {
+pub(crate) enum Fault {
     /// It was removed, or another server answers under its name.
     Gone,
     /// The credentials are rejected.
@@ -38,55 +38,55 @@ pub(crate) enum Ill {
 
 /// An in-memory bucket that counts requests and fails all of them while a fault is set.
 #[derive(Clone, Debug)]
-pub(crate) struct Sick {
+pub(crate) struct FaultyBucket {
     store: Arc<InMemory>,
-    ill: Arc<Mutex<Option<Ill>>>,
-    asked: Arc<Mutex<BTreeMap<&'static str, usize>>>,
+    fault: Arc<Mutex<Option<Fault>>>,
+    requests: Arc<Mutex<BTreeMap<&'static str, usize>>>,
 }
 
-impl Sick {
+impl FaultyBucket {
     pub(crate) fn new() -> Self {
-        Sick { store: Arc::default(), ill: Arc::default(), asked: Arc::default() }
+        FaultyBucket { store: Arc::default(), fault: Arc::default(), requests: Arc::default() }
     }
-    pub(crate) fn fall(&self, ill: Option<Ill>) {
-        *self.ill.lock().unwrap() = ill;
+    pub(crate) fn inject(&self, fault: Option<Fault>) {
+        *self.fault.lock().unwrap() = fault;
     }
     /// Requests since the last call, by kind.
-    pub(crate) fn asked(&self) -> BTreeMap<&'static str, usize> {
-        std::mem::take(&mut self.asked.lock().unwrap())
+    pub(crate) fn take_requests(&self) -> BTreeMap<&'static str, usize> {
+        std::mem::take(&mut self.requests.lock().unwrap())
     }
     pub(crate) async fn disk(&self) -> BucketDisk {
         let url = "s3://memory/some/prefix".parse().unwrap();
-        BucketDisk::claimed(self.connection(), url, ME.into()).await.unwrap()
+        BucketDisk::claim(self.connection(), url, ME.into()).await.unwrap()
     }
     fn connection(&self) -> Connection {
         Connection { store: Arc::new(self.clone()), versions: None }
     }
-    fn ask(&self, what: &'static str) -> Result<()> {
-        *self.asked.lock().unwrap().entry(what).or_default() += 1;
+    fn count_request(&self, what: &'static str) -> Result<()> {
+        *self.requests.lock().unwrap().entry(what).or_default() += 1;
         let (path, source) = (String::new(), "in a test".into());
-        match *self.ill.lock().unwrap() {
+        match *self.fault.lock().unwrap() {
             None => Ok(()),
-            Some(Ill::Gone) => Err(Error::NotFound { path, source }),
-            Some(Ill::Denied) => Err(Error::PermissionDenied { path, source }),
-            Some(Ill::Busy) => Err(Error::Generic { store: "test", source: "HTTP error: 503".into() }),
-            Some(Ill::Full) => {
+            Some(Fault::Gone) => Err(Error::NotFound { path, source }),
+            Some(Fault::Denied) => Err(Error::PermissionDenied { path, source }),
+            Some(Fault::Busy) => Err(Error::Generic { store: "test", source: "HTTP error: 503".into() }),
+            Some(Fault::Full) => {
                 Err(Error::Generic { store: "test", source: "<Code>XMinioStorageFull".into() })
             }
         }
     }
 }
 
-impl std::fmt::Display for Sick {
+impl std::fmt::Display for FaultyBucket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a bucket that can fall ill")
+        f.write_str("a faulty bucket")
     }
 }
 
 #[async_trait]
-impl ObjectStore for Sick {
+impl ObjectStore for FaultyBucket {
     async fn put_opts(&self, at: &Path, payload: PutPayload, how: PutOptions) -> Result<PutResult> {
-        self.ask("put")?;
+        self.count_request("put")?;
         self.store.put_opts(at, payload, how).await
     }
     async fn put_multipart_opts(
@@ -94,15 +94,15 @@ impl ObjectStore for Sick {
         at: &Path,
         how: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.ask("parts")?;
+        self.count_request("parts")?;
         self.store.put_multipart_opts(at, how).await
     }
     async fn get_opts(&self, at: &Path, how: GetOptions) -> Result<GetResult> {
-        self.ask(if how.head { "head" } else { "get" })?;
+        self.count_request(if how.head { "head" } else { "get" })?;
         self.store.get_opts(at, how).await
     }
     fn delete_stream(&self, at: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        match self.ask("delete") {
+        match self.count_request("delete") {
             Ok(()) => self.store.delete_stream(at),
             Err(e) => futures_util::stream::iter([Err(e)]).boxed(),
         }
@@ -111,11 +111,11 @@ impl ObjectStore for Sick {
         self.store.list(below)
     }
     async fn list_with_delimiter(&self, below: Option<&Path>) -> Result<ListResult> {
-        self.ask("list")?;
+        self.count_request("list")?;
         self.store.list_with_delimiter(below).await
     }
     async fn copy_opts(&self, from: &Path, to: &Path, how: CopyOptions) -> Result<()> {
-        self.ask("copy")?;
+        self.count_request("copy")?;
         self.store.copy_opts(from, to, how).await
     }
 }
@@ -167,8 +167,8 @@ async fn conforms<F: Future<Output = BucketDisk>>(open: impl Fn(u32) -> F) {
 
 #[tokio::test]
 async fn a_bucket_in_memory_conforms() {
-    let buckets = Mutex::new(BTreeMap::<u32, Sick>::new());
-    let bucket = |n| buckets.lock().unwrap().entry(n).or_insert_with(Sick::new).clone();
+    let buckets = Mutex::new(BTreeMap::<u32, FaultyBucket>::new());
+    let bucket = |n| buckets.lock().unwrap().entry(n).or_insert_with(FaultyBucket::new).clone();
     conforms(|n| {
         let bucket = bucket(n);
         async move { bucket.disk().await }
@@ -192,7 +192,7 @@ async fn real_servers_conform() {
 
 #[tokio::test]
 async fn names_stay_below_the_prefix() {
-    let disk = Sick::new().disk().await;
+    let disk = FaultyBucket::new().disk().await;
     for bad in ["", "/etc/passwd", "..", "a/../b", "./a", "a//b", "a/", "a\0b"] {
         assert_eq!(disk.create(bad).await.err().unwrap().kind(), ErrorKind::InvalidInput, "{bad:?}");
         assert!(disk.read(bad, 0, 1).await.is_err(), "{bad:?}");
@@ -215,14 +215,14 @@ async fn owned_by_one(open: impl AsyncFn(&str) -> std::io::Result<BucketDisk>) {
     assert!(lost.contains(&format!("belongs to {won} of cluster 1")), "{lost}");
     let disk = open(&format!("{won} of cluster 1")).await.unwrap();
     assert!(open(&format!("{won} of cluster 2")).await.is_err());
-    assert_eq!(disk.list("").await.unwrap(), [""; 0], "the owner's note is nobody's file");
+    assert_eq!(disk.list("").await.unwrap(), [""; 0], "the owner object is not listed");
 
     // Without the `owner` object, "not found" is not trusted and the prefix cannot be claimed.
     disk.write_slot("shards/here", 0, b"here").await.unwrap();
     assert_eq!(disk.len("shards/other").await.unwrap(), None);
     disk.remove("owner").await.unwrap();
     assert_eq!(disk.len("shards/other").await.unwrap_err().kind(), ErrorKind::Other);
-    assert!(disk.space().await.is_err(), "a node that says how much room it has counts as up");
+    assert!(disk.space().await.is_err(), "a node that reports free space counts as up");
     let refused = open(&format!("{won} of cluster 1")).await.err().unwrap().to_string();
     assert!(refused.contains("holds `shards/` but no `owner`"), "{refused}");
     let mut note = disk.create("owner").await.unwrap();
@@ -236,10 +236,9 @@ async fn owned_by_one(open: impl AsyncFn(&str) -> std::io::Result<BucketDisk>) {
 
 #[tokio::test]
 async fn a_prefix_belongs_to_one_node() {
-    let store = Sick::new();
+    let store = FaultyBucket::new();
     let url: BucketUrl = "s3://memory/p".parse().unwrap();
-    owned_by_one(async |owner| BucketDisk::claimed(store.connection(), url.clone(), owner.into()).await)
-        .await;
+    owned_by_one(async |owner| BucketDisk::claim(store.connection(), url.clone(), owner.into()).await).await;
 }
 
 #[tokio::test]
@@ -264,11 +263,11 @@ async fn a_bucket_that_is_not_there_is_refused() {
 
 #[tokio::test]
 async fn a_failure_on_the_way_says_nothing_about_a_file() {
-    let store = Sick::new();
+    let store = FaultyBucket::new();
     let disk = store.disk().await;
     disk.write_slot("shards/here", 0, b"here").await.unwrap();
-    for ill in [Ill::Gone, Ill::Denied, Ill::Busy, Ill::Full] {
-        store.fall(Some(ill));
+    for fault in [Fault::Gone, Fault::Denied, Fault::Busy, Fault::Full] {
+        store.inject(Some(fault));
         let all = [
             disk.read("shards/here", 0, 9).await.unwrap_err(),
             disk.open("shards/here", 9).await.unwrap_err(),
@@ -280,16 +279,16 @@ async fn a_failure_on_the_way_says_nothing_about_a_file() {
             disk.write_slot("shards/here", 0, b"h").await.unwrap_err(),
         ];
         for error in all {
-            let kinds = match ill {
-                Ill::Gone | Ill::Busy => [ErrorKind::Other; 2],
-                Ill::Denied => [ErrorKind::PermissionDenied; 2],
-                Ill::Full => [ErrorKind::StorageFull; 2],
+            let kinds = match fault {
+                Fault::Gone | Fault::Busy => [ErrorKind::Other; 2],
+                Fault::Denied => [ErrorKind::PermissionDenied; 2],
+                Fault::Full => [ErrorKind::StorageFull; 2],
             };
-            assert!(kinds.contains(&error.kind()), "{ill:?}: {error:?}");
+            assert!(kinds.contains(&error.kind()), "{fault:?}: {error:?}");
             assert_eq!(error.raw_os_error(), None, "no bad sector");
         }
     }
-    store.fall(None);
+    store.inject(None);
     assert_eq!(disk.read("shards/here", 0, 9).await.unwrap(), b"here"[..]);
 }
 
@@ -323,9 +322,9 @@ async fn large_object(disk: &dyn Disk) {
 
 #[tokio::test]
 async fn a_large_object_is_put_together_from_parts() {
-    let store = Sick::new();
+    let store = FaultyBucket::new();
     large_object(&store.disk().await).await;
-    assert_eq!(store.asked().get("parts"), Some(&1));
+    assert_eq!(store.take_requests().get("parts"), Some(&1));
 }
 
 #[tokio::test]
@@ -341,17 +340,17 @@ async fn real_servers_put_large_objects_together_from_parts() {
 
 #[tokio::test]
 async fn what_is_being_written_reaches_the_bucket_only_when_it_is_whole() {
-    let (own, store) = (tempfile::tempdir().unwrap(), Sick::new());
+    let (own, store) = (tempfile::tempdir().unwrap(), FaultyBucket::new());
     let mount =
         Mount::new(shared(RealDisk::new(own.path())), shared(store.disk().await), "shards", "shards/tmp");
-    store.asked();
+    store.take_requests();
     let mut file = mount.create("shards/tmp/x").await.unwrap();
     file.append(Bytes::from_static(b"whole")).await.unwrap();
     assert_eq!(mount.list("shards/tmp").await.unwrap(), ["x"]);
     mount.create("identity").await.unwrap();
-    assert_eq!(store.asked(), BTreeMap::new());
+    assert_eq!(store.take_requests(), BTreeMap::new());
     farshore_core::host::publish(&mount, file, "shards/tmp/x", "shards/ab/x").await.unwrap();
-    assert_eq!(store.asked(), BTreeMap::from([("put", 1)]));
+    assert_eq!(store.take_requests(), BTreeMap::from([("put", 1)]));
     assert_eq!(mount.list_sized("shards/ab").await.unwrap(), [("x".to_owned(), Some(5))]);
     assert!(mount.list("shards/tmp").await.unwrap().is_empty());
     assert!(std::path::Path::new(&own.path().join("identity")).exists());
@@ -359,24 +358,25 @@ async fn what_is_being_written_reaches_the_bucket_only_when_it_is_whole() {
     // A file that cannot be uploaded remains a temp file.
     let mut file = mount.create("shards/tmp/y").await.unwrap();
     file.append(Bytes::from_static(b"whole")).await.unwrap();
-    store.fall(Some(Ill::Busy));
+    store.inject(Some(Fault::Busy));
     assert!(farshore_core::host::publish(&mount, file, "shards/tmp/y", "shards/ab/y").await.is_err());
-    store.fall(None);
+    store.inject(None);
     assert_eq!(mount.len("shards/ab/y").await.unwrap(), None);
     assert_eq!(mount.list("shards/tmp").await.unwrap(), ["y"]);
 }
 
 /// A small local disk must not make a bucket node count as full and get drained.
 #[tokio::test]
-async fn a_bucket_has_room_however_small_the_disk_beside_it() {
+async fn a_small_local_disk_does_not_make_a_bucket_full() {
     let dir = tempfile::tempdir().unwrap();
     let own = RealDisk::new(dir.path());
-    let mount = Mount::new(shared(own.clone()), shared(Sick::new().disk().await), "shards", "shards/tmp");
+    let mount =
+        Mount::new(shared(own.clone()), shared(FaultyBucket::new().disk().await), "shards", "shards/tmp");
     let free = own.space().await.unwrap().free;
-    let keep = |bytes| *own.root().kept.lock().unwrap() = Some((Instant::now(), bytes));
+    let keep = |bytes| *own.root().catalogue_reserve.lock().unwrap() = Some((Instant::now(), bytes));
     keep(free.saturating_sub(SPOOL_BYTES / 2));
-    assert!(mount.space().await.unwrap().free < SPOOL_BYTES, "so much may wait to cross over");
+    assert!(mount.space().await.unwrap().free < SPOOL_BYTES, "limited by the spool");
     assert_eq!(mount.room().await.unwrap(), BUCKET_SPACE_BYTES);
     keep(u64::MAX);
-    assert_eq!(mount.room().await.unwrap(), 0, "nothing can cross over");
+    assert_eq!(mount.room().await.unwrap(), 0, "nothing can be spooled");
 }

@@ -78,12 +78,12 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
             let Some(last) = bytes.len().checked_sub(1) else { continue };
             let at = last * eighth / 8;
             let case = format!("byte {at} of {}", file.strip_prefix(&path).unwrap().display());
-            let spoilt = dir.path().join("spoilt");
-            copy(&path, &spoilt);
+            let corrupt = dir.path().join("spoilt");
+            copy(&path, &corrupt);
             let mut flipped = bytes.clone();
             flipped[at] ^= 0x10;
-            std::fs::write(spoilt.join(file.strip_prefix(&path).unwrap()), flipped).unwrap();
-            let read = FjallStore::open(&spoilt, 1 << 20).and_then(|store| {
+            std::fs::write(corrupt.join(file.strip_prefix(&path).unwrap()), flipped).unwrap();
+            let read = FjallStore::open(&corrupt, 1 << 20).and_then(|store| {
                 let records = Records::new(store);
                 let mut rows = Vec::new();
                 for table in 1..=3 {
@@ -104,7 +104,7 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
                     assert!(rows.len() == 24_000 || is_journal, "{case}: {} rows", rows.len());
                 }
             }
-            std::fs::remove_dir_all(&spoilt).unwrap();
+            std::fs::remove_dir_all(&corrupt).unwrap();
         }
     }
     assert!(tables > 0 && damaged > 9, "{tables} tables, {damaged} damaged");

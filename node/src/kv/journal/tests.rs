@@ -221,7 +221,7 @@ async fn another_format_is_refused() {
 }
 
 #[tokio::test]
-async fn a_database_that_was_never_finished_is_made_anew() {
+async fn a_database_that_was_never_finished_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     for marker in [None, Some(b"")] {
         let path = dir.path().join(format!("{}", marker.is_some()));
@@ -261,5 +261,5 @@ async fn an_open_store_is_left_alone() {
     let trial = Trial::new().await;
     let dir = trial.with(&[("0.jnl", &trial.whole)]);
     let _store = FjallStore::open(&dir, 1 << 20).unwrap();
-    assert!(matches!(super::mend(&dir), Err(KvError::InUse)));
+    assert!(matches!(super::truncate_torn_tails(&dir), Err(KvError::InUse)));
 }

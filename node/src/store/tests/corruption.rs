@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use farshore_core::host::KvFactory;
 use farshore_core::shard::{file_len, hash_shard};
 
-everywhere! {
-    every_flipped_byte_is_found_and_a_mended_file_is_good_again
-    a_payload_exchanged_together_with_its_sums_is_found
+on_every_backend! {
+    every_flipped_byte_is_found_and_a_repaired_file_is_good_again
+    a_payload_replaced_together_with_its_checksums_is_found
     a_file_of_another_length_is_bad_now_and_after_a_start_and_can_be_replaced
     a_corrupt_copy_does_not_take_the_space_of_its_replacement
     a_lost_file_is_reported_missing
@@ -17,8 +17,8 @@ everywhere! {
     files_that_are_not_what_their_name_says_are_bad
 }
 
-async fn every_flipped_byte_is_found_and_a_mended_file_is_good_again(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn every_flipped_byte_is_found_and_a_repaired_file_is_good_again(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 60, 1);
     put(&store, &header, &payload).await.unwrap();
@@ -26,39 +26,39 @@ async fn every_flipped_byte_is_found_and_a_mended_file_is_good_again(place: Plac
     for at in 0..good.len() {
         let mut bytes = good.clone();
         bytes[at] ^= 0x10;
-        bench.exchange(header.id, &bytes).await;
+        bench.overwrite(header.id, &bytes).await;
         let found = get(&store, &header).await;
         assert!(matches!(found, Err(StoreError::Corrupt(..))), "byte {at}: {found:?}");
         assert!(store.entry(header.id).unwrap().unwrap().bad);
         assert!(matches!(store.verify(header.id, header.hash).await, Err(StoreError::Corrupt(..))));
-        bench.exchange(header.id, &good).await;
+        bench.overwrite(header.id, &good).await;
         store.verify(header.id, header.hash).await.unwrap();
     }
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 }
 
 /// The block checksums match the blocks, but not the recorded root hash.
-async fn a_payload_exchanged_together_with_its_sums_is_found(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_payload_replaced_together_with_its_checksums_is_found(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 200_000, 1);
     put(&store, &header, &payload).await.unwrap();
     let other: Vec<u8> = payload.iter().map(|byte| byte ^ 1).collect();
     let sums = hash_shard(header.id, &other).1.encode();
-    bench.exchange(header.id, &[&header.encode()[..], &other, &sums].concat()).await;
+    bench.overwrite(header.id, &[&header.encode()[..], &other, &sums].concat()).await;
     assert!(matches!(get(&store, &header).await, Err(StoreError::Corrupt(..))));
 }
 
-async fn a_file_of_another_length_is_bad_now_and_after_a_start_and_can_be_replaced(place: Place) {
+async fn a_file_of_another_length_is_bad_now_and_after_a_start_and_can_be_replaced(backend: Backend) {
     for change in [-1i64, 1] {
-        let bench = Bench::new(&place).await;
+        let bench = Bench::new(&backend).await;
         let (store, _) = bench.open().await;
         let (header, payload) = shard(1, 100_000, 1);
         put(&store, &header, &payload).await.unwrap();
         let len = file_len(header.payload_len).checked_add_signed(change).unwrap();
         let mut bytes = bench.bytes(header.id).await;
         bytes.resize(len as usize, 0);
-        bench.exchange(header.id, &bytes).await;
+        bench.overwrite(header.id, &bytes).await;
         assert!(matches!(get(&store, &header).await, Err(StoreError::Corrupt(..))));
         drop(store);
         let (store, report) = bench.open().await;
@@ -70,23 +70,23 @@ async fn a_file_of_another_length_is_bad_now_and_after_a_start_and_can_be_replac
     }
 }
 
-async fn a_corrupt_copy_does_not_take_the_space_of_its_replacement(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_corrupt_copy_does_not_take_the_space_of_its_replacement(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (header, payload) = shard(1, 100_000, 1);
     let capacity = file_len(header.payload_len);
     let (store, _) = bench.open_with(StoreOptions { capacity, reserve: 0 }).await;
     put(&store, &header, &payload).await.unwrap();
     let mut bytes = bench.bytes(header.id).await;
     bytes[1_000] ^= 1;
-    bench.exchange(header.id, &bytes).await;
+    bench.overwrite(header.id, &bytes).await;
     assert!(matches!(get(&store, &header).await, Err(StoreError::Corrupt(..))));
     put(&store, &header, &payload).await.unwrap();
     assert_eq!(get(&store, &header).await.unwrap(), payload);
     assert_eq!(store.stats().used, capacity);
 }
 
-async fn a_lost_file_is_reported_missing(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_lost_file_is_reported_missing(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let shards: Vec<_> = (0..3).map(|seed| shard(seed, 1000, 1)).collect();
     for (header, payload) in &shards {
@@ -102,9 +102,9 @@ async fn a_lost_file_is_reported_missing(place: Place) {
     assert_eq!(store.stats().used, file_len(shards[2].0.payload_len));
 }
 
-async fn the_index_is_rebuilt_from_the_files(place: Place) {
+async fn the_index_is_rebuilt_from_the_files(backend: Backend) {
     for damage in ["gone", "rubbish", "other settings"] {
-        let bench = Bench::new(&place).await;
+        let bench = Bench::new(&backend).await;
         let (store, _) = bench.open().await;
         let (header, payload) = shard(1, 500_000, 1);
         put(&store, &header, &payload).await.unwrap();
@@ -134,16 +134,16 @@ async fn the_index_is_rebuilt_from_the_files(place: Place) {
     }
 }
 
-async fn files_that_are_not_what_their_name_says_are_bad(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn files_that_are_not_what_their_name_says_are_bad(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
     drop(store);
     let other = ShardId { index: 2, ..header.id };
-    bench.exchange(other, &bench.bytes(header.id).await).await;
+    bench.overwrite(other, &bench.bytes(header.id).await).await;
     let empty = ShardId { index: 0, ..header.id };
-    bench.exchange(empty, b"").await;
+    bench.overwrite(empty, b"").await;
     for _ in 0..2 {
         let (store, report) = bench.open().await;
         assert_eq!((report.bad, report.missing, report.shards), (vec![empty, other], vec![], 3));
@@ -153,10 +153,10 @@ async fn files_that_are_not_what_their_name_says_are_bad(place: Place) {
 }
 
 /// A store factory on a full disk.
-struct NoRoom;
+struct FullDisk;
 
 #[async_trait]
-impl KvFactory for NoRoom {
+impl KvFactory for FullDisk {
     async fn open(&self, _: KvRole) -> Result<Arc<dyn farshore_core::host::Kv>, KvError> {
         Err(KvError::Full(DiskFull("here".into())))
     }
@@ -170,9 +170,9 @@ impl KvFactory for NoRoom {
 
 /// Discarding the index on a full disk would lose the session ids of all shards.
 #[tokio::test]
-async fn an_index_that_lacks_room_is_not_thrown_away() {
+async fn an_index_on_a_full_disk_is_not_discarded() {
     let bench = Bench::directory().await;
-    let host = Host { kv: Arc::new(NoRoom), ..bench.host(bench.disk.clone()) };
-    let told = ShardStore::open(&host, CLUSTER, ROOMY).await.err().unwrap().to_string();
-    assert!(told.contains("the disk that holds here is full"), "{told}");
+    let host = Host { kv: Arc::new(FullDisk), ..bench.host(bench.disk.clone()) };
+    let message = ShardStore::open(&host, CLUSTER, LARGE).await.err().unwrap().to_string();
+    assert!(message.contains("the disk that holds here is full"), "{message}");
 }

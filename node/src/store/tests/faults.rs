@@ -3,7 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "damage is done behind the store's back")]
 
 use crate::disk::RealDisk;
-use crate::disk::bucket::tests::{Ill, Sick};
+use crate::disk::bucket::tests::{Fault, FaultyBucket};
 use crate::kv::RealKv;
 use crate::store::testkit::*;
 use crate::store::*;
@@ -13,43 +13,43 @@ use farshore_core::host::{Disk, DiskFile, KvFactory, Space};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-everywhere! {
+on_every_backend! {
     a_process_that_dies_anywhere_leaves_the_shard_whole_or_absent
     a_bad_sector_in_a_header_does_not_keep_the_node_from_starting
-    names_that_a_killed_process_left_are_made_durable_before_a_receipt_vouches_for_them
+    names_that_a_killed_process_left_are_made_durable_before_they_are_acknowledged
     a_put_that_fails_after_its_rename_leaves_nothing_unknown
     verify_accepts_a_half_published_shard_only_after_a_directory_sync
 }
 
 /// A disk that fails permanently from its n-th call on. A failing append writes half its bytes.
 #[derive(Clone)]
-struct MortalDisk {
+struct FaultyDisk {
     disk: Arc<dyn Disk>,
     calls_left: Arc<AtomicI64>,
     /// Files whose sectors cannot be read.
-    sick: Arc<Mutex<BTreeSet<String>>>,
+    bad_sectors: Arc<Mutex<BTreeSet<String>>>,
     /// Directories that were synced.
     synced: Arc<Mutex<BTreeSet<String>>>,
     /// Makes directory syncs fail.
-    stubborn: Arc<AtomicBool>,
+    fail_dir_sync: Arc<AtomicBool>,
     /// A rename to perform at the next listing or after the next removal. It simulates an unmount
     /// or a remount.
     moves: Arc<Mutex<Option<[PathBuf; 2]>>>,
 }
 
-impl MortalDisk {
+impl FaultyDisk {
     fn new(bench: &Bench, calls_left: Arc<AtomicI64>) -> Self {
         let disk = bench.disk.clone();
-        MortalDisk {
+        FaultyDisk {
             disk,
             calls_left,
-            sick: Arc::default(),
+            bad_sectors: Arc::default(),
             synced: Arc::default(),
-            stubborn: Arc::default(),
+            fail_dir_sync: Arc::default(),
             moves: Arc::default(),
         }
     }
-    fn immortal(bench: &Bench) -> Self {
+    fn healthy(bench: &Bench) -> Self {
         Self::new(bench, Arc::new(AtomicI64::new(i64::MAX)))
     }
     fn live(&self) -> io::Result<()> {
@@ -64,10 +64,10 @@ impl MortalDisk {
     }
 }
 
-struct MortalFile(Box<dyn DiskFile>, MortalDisk);
+struct FaultyFile(Box<dyn DiskFile>, FaultyDisk);
 
 #[async_trait]
-impl DiskFile for MortalFile {
+impl DiskFile for FaultyFile {
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
         let died = self.1.live();
         let len = if died.is_err() { bytes.len() / 2 } else { bytes.len() };
@@ -81,14 +81,14 @@ impl DiskFile for MortalFile {
 }
 
 #[async_trait]
-impl Disk for MortalDisk {
+impl Disk for FaultyDisk {
     async fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         self.live()?;
-        Ok(Box::new(MortalFile(self.disk.create(name).await?, self.clone())))
+        Ok(Box::new(FaultyFile(self.disk.create(name).await?, self.clone())))
     }
     async fn read(&self, name: &str, offset: u64, len: usize) -> io::Result<Bytes> {
         self.live()?;
-        if self.sick.lock().unwrap().contains(name) {
+        if self.bad_sectors.lock().unwrap().contains(name) {
             return Err(io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error()));
         }
         self.disk.read(name, offset, len).await
@@ -112,7 +112,7 @@ impl Disk for MortalDisk {
     }
     async fn sync_dir(&self, dir: &str) -> io::Result<()> {
         self.live()?;
-        if self.stubborn.load(Ordering::SeqCst) {
+        if self.fail_dir_sync.load(Ordering::SeqCst) {
             return Err(io::Error::other("the directory cannot be synced"));
         }
         self.synced.lock().unwrap().insert(dir.into());
@@ -129,15 +129,15 @@ impl Disk for MortalDisk {
     }
 }
 
-async fn a_process_that_dies_anywhere_leaves_the_shard_whole_or_absent(place: Place) {
+async fn a_process_that_dies_anywhere_leaves_the_shard_whole_or_absent(backend: Backend) {
     let (kept, kept_payload) = shard(1, 1000, 1);
     let (header, payload) = shard(2, 150_000, 1);
     let mut outcomes = (0, 0);
     for calls in 0.. {
-        let bench = Bench::new(&place).await;
+        let bench = Bench::new(&backend).await;
         let calls_left = Arc::new(AtomicI64::new(i64::MAX));
-        let disk = MortalDisk::new(&bench, calls_left.clone());
-        let (store, _) = ShardStore::open(&bench.host(Arc::new(disk)), CLUSTER, ROOMY).await.unwrap();
+        let disk = FaultyDisk::new(&bench, calls_left.clone());
+        let (store, _) = ShardStore::open(&bench.host(Arc::new(disk)), CLUSTER, LARGE).await.unwrap();
         put(&store, &kept, &kept_payload).await.unwrap();
         calls_left.store(calls, Ordering::SeqCst);
         let acknowledged = put(&store, &header, &payload).await.is_ok();
@@ -147,7 +147,7 @@ async fn a_process_that_dies_anywhere_leaves_the_shard_whole_or_absent(place: Pl
         let (store, report) = loop {
             // A task of the dead process may still hold the index for a moment.
             let host = bench.host(bench.disk.clone());
-            match ShardStore::open(&host, CLUSTER, ROOMY).await {
+            match ShardStore::open(&host, CLUSTER, LARGE).await {
                 Err(StoreError::Index(KvError::InUse)) => {}
                 opened => break opened.unwrap(),
             }
@@ -198,7 +198,7 @@ async fn a_vanished_disk_is_not_a_thousand_lost_shards() {
     assert!(store.entry(header.id).unwrap().is_some(), "nothing is forgotten meanwhile");
     drop(store);
     let host = bench.host(bench.disk.clone());
-    let opened = ShardStore::open(&host, CLUSTER, ROOMY).await.map(|(_, report)| report);
+    let opened = ShardStore::open(&host, CLUSTER, LARGE).await.map(|(_, report)| report);
     assert!(matches!(opened, Err(StoreError::Vanished)), "{opened:?}");
     std::fs::remove_dir_all(&shards).unwrap();
     std::fs::rename(&away, &shards).unwrap();
@@ -209,17 +209,17 @@ async fn a_vanished_disk_is_not_a_thousand_lost_shards() {
 
 /// Otherwise all its shards would be reported missing when the disk returns.
 #[tokio::test]
-async fn a_disk_that_vanishes_during_the_audit_is_not_a_thousand_lost_shards() {
+async fn a_disk_that_vanishes_during_reconciliation_is_not_a_thousand_lost_shards() {
     let bench = Bench::directory().await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
     drop(store);
     let (shards, away) = (bench.dir.path().join(SHARDS_DIR), bench.dir.path().join("away"));
-    let disk = MortalDisk::immortal(&bench);
+    let disk = FaultyDisk::healthy(&bench);
     *disk.moves.lock().unwrap() = Some([shards.clone(), away.clone()]);
     let host = bench.host(Arc::new(disk));
-    let opened = ShardStore::open(&host, CLUSTER, ROOMY).await.map(|(_, report)| report);
+    let opened = ShardStore::open(&host, CLUSTER, LARGE).await.map(|(_, report)| report);
     assert!(matches!(opened, Err(StoreError::Vanished)), "{opened:?}");
     std::fs::rename(away, shards).unwrap();
     let (_, report) = bench.open().await;
@@ -240,7 +240,7 @@ async fn the_disk_of_another_node_is_not_a_thousand_lost_shards() {
     std::fs::rename(other.dir.path().join(SHARDS_DIR), &shards).unwrap();
     let open = async || {
         let host = bench.host(bench.disk.clone());
-        ShardStore::open(&host, CLUSTER, ROOMY).await.map(|(_, report)| report)
+        ShardStore::open(&host, CLUSTER, LARGE).await.map(|(_, report)| report)
     };
     assert!(matches!(open().await, Err(StoreError::Strange)));
     // Swapped during this node's upgrade; the other node may or may not be upgraded.
@@ -294,29 +294,29 @@ async fn a_disk_that_is_given_up_while_the_node_runs_is_given_up_at_the_next_sta
 
 /// A clone would treat the shards that the original stored since as garbage.
 #[tokio::test]
-async fn a_copy_of_a_machine_does_not_go_on_in_its_bucket() {
+async fn a_clone_of_a_machine_is_fenced_off_from_its_bucket() {
     let dir = tempfile::tempdir().unwrap();
     let own = Arc::new(RealDisk::new(dir.path()));
-    let bench = Bench::on_bucket(dir, own, Sick::new().disk().await);
+    let bench = Bench::on_bucket(dir, own, FaultyBucket::new().disk().await);
     let (store, _) = bench.open().await;
     let place = bench.dir.path().join("place");
     let copied = std::fs::read(&place).unwrap();
     // One more renewal than a power loss could undo.
-    store.keep_place().await.unwrap();
-    store.keep_place().await.unwrap();
+    store.renew_ownership().await.unwrap();
+    store.renew_ownership().await.unwrap();
     store.check_disk().await.unwrap();
     let newest = std::fs::read(&place).unwrap();
     std::fs::write(&place, &copied).unwrap();
-    assert!(matches!(store.keep_place().await, Err(StoreError::Strange)), "of two that run one notices");
+    assert!(matches!(store.renew_ownership().await, Err(StoreError::Strange)), "of two that run one notices");
     drop(store);
     let host = bench.host(bench.disk.clone());
-    let opened = ShardStore::open(&host, CLUSTER, ROOMY).await.map(|(_, report)| report);
+    let opened = ShardStore::open(&host, CLUSTER, LARGE).await.map(|(_, report)| report);
     assert!(matches!(opened, Err(StoreError::Strange)), "{opened:?}");
     std::fs::write(&place, &newest).unwrap();
     drop(bench.open().await);
     // The operator confirms that no other copy runs.
     std::fs::write(&place, copied).unwrap();
-    forget_place(bench.disk.as_ref()).await.unwrap();
+    reset_ownership(bench.disk.as_ref()).await.unwrap();
     drop(bench.open().await);
     assert_eq!(std::fs::read(place).unwrap(), newest);
 }
@@ -325,8 +325,8 @@ async fn a_copy_of_a_machine_does_not_go_on_in_its_bucket() {
 #[tokio::test]
 async fn a_shard_whose_disk_comes_back_during_its_removal_is_not_forgotten() {
     let bench = Bench::directory().await;
-    let disk = MortalDisk::immortal(&bench);
-    let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, ROOMY).await.unwrap();
+    let disk = FaultyDisk::healthy(&bench);
+    let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, LARGE).await.unwrap();
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
     let (shards, away) = (bench.dir.path().join(SHARDS_DIR), bench.dir.path().join("away"));
@@ -336,34 +336,34 @@ async fn a_shard_whose_disk_comes_back_during_its_removal_is_not_forgotten() {
     assert!(store.entry(header.id).unwrap().is_some());
 }
 
-async fn a_bad_sector_in_a_header_does_not_keep_the_node_from_starting(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_bad_sector_in_a_header_does_not_keep_the_node_from_starting(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let ((good, payload), (bad, bad_payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
     put(&store, &good, &payload).await.unwrap();
     put(&store, &bad, &bad_payload).await.unwrap();
     drop(store);
     RealKv::new(bench.dir.path()).discard(KvRole::Index).await.unwrap();
-    let disk = MortalDisk::immortal(&bench);
-    disk.sick.lock().unwrap().insert(file_name(bad.id));
-    let (store, report) = ShardStore::open(&bench.host(Arc::new(disk)), CLUSTER, ROOMY).await.unwrap();
+    let disk = FaultyDisk::healthy(&bench);
+    disk.bad_sectors.lock().unwrap().insert(file_name(bad.id));
+    let (store, report) = ShardStore::open(&bench.host(Arc::new(disk)), CLUSTER, LARGE).await.unwrap();
     assert_eq!((report.shards, report.bad), (2, vec![bad.id]));
     assert_eq!(get(&store, &good).await.unwrap(), payload);
 }
 
 /// A process killed between rename and sync leaves a name that a power loss can still undo. After
 /// the restart, a repeated put is acknowledged without writing anything.
-async fn names_that_a_killed_process_left_are_made_durable_before_a_receipt_vouches_for_them(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn names_that_a_killed_process_left_are_made_durable_before_they_are_acknowledged(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
     store.index.write(vec![index::forget(header.id)]).unwrap();
     store.index.flush().await.unwrap();
     drop(store);
-    let disk = MortalDisk::immortal(&bench);
+    let disk = FaultyDisk::healthy(&bench);
     let (store, report) =
-        ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, ROOMY).await.unwrap();
+        ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, LARGE).await.unwrap();
     assert_eq!(report.adopted, 1);
     assert!(disk.synced.lock().unwrap().contains(dir_of(&file_name(header.id))));
     assert_eq!(put(&store, &header, &payload).await.unwrap(), header.hash);
@@ -371,66 +371,66 @@ async fn names_that_a_killed_process_left_are_made_durable_before_a_receipt_vouc
 
 /// If the directory sync fails, the file must still be indexed. Otherwise it wastes space until the
 /// next start.
-async fn a_put_that_fails_after_its_rename_leaves_nothing_unknown(place: Place) {
-    let bench = Bench::new(&place).await;
-    let disk = MortalDisk::immortal(&bench);
-    let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, ROOMY).await.unwrap();
+async fn a_put_that_fails_after_its_rename_leaves_nothing_unknown(backend: Backend) {
+    let bench = Bench::new(&backend).await;
+    let disk = FaultyDisk::healthy(&bench);
+    let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, LARGE).await.unwrap();
     let (header, payload) = shard(1, 1000, 1);
-    disk.stubborn.store(true, Ordering::SeqCst);
+    disk.fail_dir_sync.store(true, Ordering::SeqCst);
     assert!(put(&store, &header, &payload).await.is_err());
     assert!(bench.has(header.id).await);
     let entry = store.entry(header.id).unwrap().expect("the index knows it");
     assert!(entry.bad, "and does not rely on it");
     assert_eq!((store.stats().shards, store.stats().used), (1, entry.file_len));
-    disk.stubborn.store(false, Ordering::SeqCst);
+    disk.fail_dir_sync.store(false, Ordering::SeqCst);
     put(&store, &header, &payload).await.unwrap();
     assert_eq!(get(&store, &header).await.unwrap(), payload);
     assert_eq!(store.stats().shards, 1);
 }
 
-async fn verify_accepts_a_half_published_shard_only_after_a_directory_sync(place: Place) {
-    let bench = Bench::new(&place).await;
-    let disk = MortalDisk::immortal(&bench);
-    let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, ROOMY).await.unwrap();
+async fn verify_accepts_a_half_published_shard_only_after_a_directory_sync(backend: Backend) {
+    let bench = Bench::new(&backend).await;
+    let disk = FaultyDisk::healthy(&bench);
+    let (store, _) = ShardStore::open(&bench.host(Arc::new(disk.clone())), CLUSTER, LARGE).await.unwrap();
     let (header, payload) = shard(1, 1000, 1);
-    disk.stubborn.store(true, Ordering::SeqCst);
+    disk.fail_dir_sync.store(true, Ordering::SeqCst);
     assert!(put(&store, &header, &payload).await.is_err());
     assert!(store.verify(header.id, header.hash).await.is_err());
-    assert_eq!(store.vouch(&header).await.unwrap(), None);
-    disk.stubborn.store(false, Ordering::SeqCst);
+    assert_eq!(store.verify_existing(&header).await.unwrap(), None);
+    disk.fail_dir_sync.store(false, Ordering::SeqCst);
     store.verify(header.id, header.hash).await.unwrap();
     assert!(disk.synced.lock().unwrap().contains(dir_of(&file_name(header.id))));
-    assert_eq!(store.vouch(&header).await.unwrap(), Some(header.hash));
+    assert_eq!(store.verify_existing(&header).await.unwrap(), Some(header.hash));
 }
 
 /// Errors from an unavailable bucket must not mark any shard as missing or corrupt.
 #[tokio::test]
 async fn a_bucket_that_cannot_be_used_loses_no_shard() {
-    let sick = Sick::new();
+    let bucket = FaultyBucket::new();
     let dir = tempfile::tempdir().unwrap();
     let own = Arc::new(RealDisk::new(dir.path()));
-    let bench = Bench::on_bucket(dir, own, sick.disk().await);
+    let bench = Bench::on_bucket(dir, own, bucket.disk().await);
     let (mut store, _) = bench.open().await;
     let ((header, payload), (other, other_payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
     put(&store, &header, &payload).await.unwrap();
-    for ill in [Ill::Gone, Ill::Denied, Ill::Busy, Ill::Full] {
-        sick.fall(Some(ill));
-        assert!(matches!(get(&store, &header).await, Err(StoreError::Io(_))), "{ill:?}");
-        assert!(matches!(store.verify(header.id, header.hash).await, Err(StoreError::Io(_))), "{ill:?}");
-        assert!(store.check_place().await.is_err(), "{ill:?}");
+    for fault in [Fault::Gone, Fault::Denied, Fault::Busy, Fault::Full] {
+        bucket.inject(Some(fault));
+        assert!(matches!(get(&store, &header).await, Err(StoreError::Io(_))), "{fault:?}");
+        assert!(matches!(store.verify(header.id, header.hash).await, Err(StoreError::Io(_))), "{fault:?}");
+        assert!(store.check_present().await.is_err(), "{fault:?}");
         let refused = put(&store, &other, &other_payload).await;
-        assert_eq!(matches!(refused, Err(StoreError::Full { .. })), ill == Ill::Full, "{refused:?}");
-        assert!(remove(&store, header.id).await.is_err(), "{ill:?}");
-        assert!(!store.entry(header.id).unwrap().expect("it is known").bad, "{ill:?}");
+        assert_eq!(matches!(refused, Err(StoreError::Full { .. })), fault == Fault::Full, "{refused:?}");
+        assert!(remove(&store, header.id).await.is_err(), "{fault:?}");
+        assert!(!store.entry(header.id).unwrap().expect("it is known").bad, "{fault:?}");
         drop(store);
         let host = bench.host(bench.disk.clone());
-        let opened = ShardStore::open(&host, CLUSTER, ROOMY).await.map(|(_, report)| report);
-        assert!(matches!(opened, Err(StoreError::Io(_))), "{ill:?}: {opened:?}");
-        sick.fall(None);
+        let opened = ShardStore::open(&host, CLUSTER, LARGE).await.map(|(_, report)| report);
+        assert!(matches!(opened, Err(StoreError::Io(_))), "{fault:?}: {opened:?}");
+        bucket.inject(None);
         let report;
         (store, report) = bench.open().await;
-        assert_eq!((report.shards, report.missing, report.bad), (1, vec![], vec![]), "{ill:?}");
+        assert_eq!((report.shards, report.missing, report.bad), (1, vec![], vec![]), "{fault:?}");
         assert_eq!(get(&store, &header).await.unwrap(), payload);
     }
-    settled(&bench, &store).await;
+    wait_for_cleanup(&bench, &store).await;
 }

@@ -6,7 +6,7 @@ mod corruption;
 mod faults;
 
 use crate::disk::RealDisk;
-use crate::disk::bucket::tests::Sick;
+use crate::disk::bucket::tests::FaultyBucket;
 use crate::store::testkit::*;
 use crate::store::*;
 use bytes::Bytes;
@@ -14,10 +14,10 @@ use farshore_core::id::SessionId;
 use farshore_core::shard::{ShardHeader, ShardRange, file_len, hash_shard};
 use proptest::prelude::*;
 
-everywhere! {
+on_every_backend! {
     a_shard_survives_reopening_with_its_entry
     wrong_shards_are_refused_and_leave_nothing
-    a_full_store_refuses_early_and_a_dropped_put_gives_its_room_back
+    a_full_store_refuses_early_and_a_dropped_put_releases_its_space
     a_removed_shard_is_gone_for_good_and_can_come_again
     a_receipt_for_a_repeated_put_is_true
     many_puts_and_removes_of_one_shard_leave_it_whole_or_absent
@@ -41,8 +41,8 @@ proptest! {
         pack_len in 1u64..900_000, k in 1u8..4, seed: u8, at: prop::sample::Index, len: prop::sample::Index,
     ) {
         block_on(async {
-            for place in [Place::Directory, Place::Bucket] {
-            let bench = Bench::new(&place).await;
+            for backend in [Backend::Directory, Backend::Bucket] {
+            let bench = Bench::new(&backend).await;
             let (store, _) = bench.open().await;
             let (header, payload) = shard(seed, pack_len, k);
             assert_eq!(put(&store, &header, &payload).await.unwrap(), header.hash);
@@ -63,25 +63,25 @@ proptest! {
     }
 }
 
-async fn a_shard_survives_reopening_with_its_entry(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_shard_survives_reopening_with_its_entry(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, report) = bench.open().await;
-    assert_eq!(report, AuditReport::default());
+    assert_eq!(report, ReconcileReport::default());
     let (header, payload) = shard(1, 300_000, 2);
     put(&store, &header, &payload).await.unwrap();
     let entry = store.entry(header.id).unwrap().unwrap();
     drop(store);
     let (store, report) = bench.open().await;
     let used = file_len(header.payload_len);
-    assert_eq!(report, AuditReport { shards: 1, used, ..AuditReport::default() });
+    assert_eq!(report, ReconcileReport { shards: 1, used, ..ReconcileReport::default() });
     assert_eq!(store.entry(header.id).unwrap(), Some(entry.clone()));
     assert_eq!(store.list(None, 10).unwrap(), [(header.id, entry)]);
     assert_eq!(store.list(Some(header.id), 10).unwrap(), []);
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 }
 
-async fn wrong_shards_are_refused_and_leave_nothing(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn wrong_shards_are_refused_and_leave_nothing(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 200_000, 1);
     let refused = |outcome: Result<ShardHash, StoreError>| {
@@ -97,7 +97,7 @@ async fn wrong_shards_are_refused_and_leave_nothing(place: Place) {
     assert!(refused(put(&store, &header, &flipped).await));
     assert!(refused(put(&store, &header, &payload[..payload.len() - 1]).await));
     assert!(refused(put(&store, &header, &[&payload[..], b"x"].concat()).await));
-    settled(&bench, &store).await;
+    wait_for_cleanup(&bench, &store).await;
     assert!(matches!(get(&store, &header).await, Err(StoreError::Missing(_))));
     assert_eq!(store.stats(), Stats::default());
 
@@ -114,20 +114,23 @@ async fn wrong_shards_are_refused_and_leave_nothing(place: Place) {
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 }
 
-async fn a_full_store_refuses_early_and_a_dropped_put_gives_its_room_back(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_full_store_refuses_early_and_a_dropped_put_releases_its_space(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let ((first, payload), (second, _)) = (shard(1, 100_000, 1), shard(2, 100_000, 1));
     let capacity = file_len(first.payload_len) * 2 - 1;
     let (store, _) = bench.open_with(StoreOptions { capacity, reserve: 0 }).await;
     let mut dropped = store.begin_put(second.clone(), None).await.unwrap();
     dropped.write(Bytes::from_static(b"a few bytes")).await.unwrap();
-    assert!(matches!(put(&store, &first, &payload).await, Err(StoreError::Full { .. })), "room is promised");
+    assert!(
+        matches!(put(&store, &first, &payload).await, Err(StoreError::Full { .. })),
+        "the space is reserved"
+    );
     assert_eq!(bench.temps(), 1);
     drop(dropped);
-    settled(&bench, &store).await;
+    wait_for_cleanup(&bench, &store).await;
     put(&store, &first, &payload).await.unwrap();
     assert!(matches!(store.begin_put(second.clone(), None).await, Err(StoreError::Full { .. })));
-    put(&store, &first, &payload).await.expect("a repeated put needs no room");
+    put(&store, &first, &payload).await.expect("a repeated put needs no space");
     remove(&store, first.id).await.unwrap();
     store.begin_put(second, None).await.unwrap();
     drop(store);
@@ -138,8 +141,8 @@ async fn a_full_store_refuses_early_and_a_dropped_put_gives_its_room_back(place:
     );
 }
 
-async fn a_removed_shard_is_gone_for_good_and_can_come_again(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_removed_shard_is_gone_for_good_and_can_come_again(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 1000, 1);
     remove(&store, header.id).await.expect("removing nothing is no error");
@@ -149,13 +152,13 @@ async fn a_removed_shard_is_gone_for_good_and_can_come_again(place: Place) {
     assert_eq!(store.stats(), Stats::default());
     drop(store);
     let (store, report) = bench.open().await;
-    assert_eq!(report, AuditReport::default());
+    assert_eq!(report, ReconcileReport::default());
     put(&store, &header, &payload).await.unwrap();
     assert_eq!(get(&store, &header).await.unwrap(), payload);
 }
 
-async fn a_receipt_for_a_repeated_put_is_true(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_receipt_for_a_repeated_put_is_true(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 1000, 1);
     put(&store, &header, &payload).await.unwrap();
@@ -170,7 +173,7 @@ async fn a_receipt_for_a_repeated_put_is_true(place: Place) {
     // Undetected bit rot: no receipt, and the next put repairs it.
     let mut bytes = bench.bytes(header.id).await;
     bytes[300] ^= 1;
-    bench.exchange(header.id, &bytes).await;
+    bench.overwrite(header.id, &bytes).await;
     assert!(matches!(put(&store, &header, &payload).await, Err(StoreError::Raced(_))));
     put(&store, &header, &payload).await.unwrap();
     assert_eq!(get(&store, &header).await.unwrap(), payload);
@@ -182,8 +185,8 @@ async fn a_receipt_for_a_repeated_put_is_true(place: Place) {
     assert_eq!(store.entry(header.id).unwrap().unwrap().session, Some(SessionId([5; 16])));
 }
 
-async fn many_puts_and_removes_of_one_shard_leave_it_whole_or_absent(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn many_puts_and_removes_of_one_shard_leave_it_whole_or_absent(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 200_000, 1);
     let mut tasks = vec![];
@@ -211,7 +214,7 @@ async fn many_puts_and_removes_of_one_shard_leave_it_whole_or_absent(place: Plac
     assert_eq!(store.entry(header.id).unwrap().is_some(), held);
     let stats = store.stats();
     assert_eq!((stats.shards, stats.used), if held { (1, file_len(header.payload_len)) } else { (0, 0) });
-    settled(&bench, &store).await;
+    wait_for_cleanup(&bench, &store).await;
 }
 
 /// A file that cannot be removed must not block the removal of the others.
@@ -233,8 +236,8 @@ async fn what_cannot_be_removed_holds_up_nothing_else() {
 
 /// The sweeper locks before it asks the leader. Otherwise a stale answer could remove a copy that
 /// repair has just put back.
-async fn a_copy_put_back_during_a_sweep_is_not_removed(place: Place) {
-    let bench = Bench::new(&place).await;
+async fn a_copy_put_back_during_a_sweep_is_not_removed(backend: Backend) {
+    let bench = Bench::new(&backend).await;
     let (store, _) = bench.open().await;
     let ((swept, payload), (spared, spared_payload)) = (shard(1, 1000, 1), shard(2, 1000, 1));
     put(&store, &swept, &payload).await.unwrap();
@@ -242,7 +245,10 @@ async fn a_copy_put_back_during_a_sweep_is_not_removed(place: Place) {
     let mut held = store.hold([swept.id, spared.id]).await;
     let mut again = std::pin::pin!(put(&store, &swept, &payload));
     let pause = std::time::Duration::from_millis(100);
-    assert!(tokio::time::timeout(pause, again.as_mut()).await.is_err(), "answered under the sweeper's hands");
+    assert!(
+        tokio::time::timeout(pause, again.as_mut()).await.is_err(),
+        "acknowledged while the sweeper held the lock"
+    );
     // The leader confirms one of the two.
     held.retain(|id| id == swept.id);
     store.remove(held).await.failed.unwrap();
@@ -255,24 +261,28 @@ async fn a_copy_put_back_during_a_sweep_is_not_removed(place: Place) {
 /// Requests cost money and a round trip.
 #[tokio::test]
 async fn a_bucket_is_asked_seldom_and_listed_only_at_a_start() {
-    let sick = Sick::new();
+    let bucket = FaultyBucket::new();
     let dir = tempfile::tempdir().unwrap();
     let own = Arc::new(RealDisk::new(dir.path()));
-    let bench = Bench::on_bucket(dir, own, sick.disk().await);
+    let bench = Bench::on_bucket(dir, own, bucket.disk().await);
     let (store, _) = bench.open().await;
     let (header, payload) = shard(1, 9_000_000, 1);
-    sick.asked();
+    bucket.take_requests();
     put(&store, &header, &payload).await.unwrap();
-    assert_eq!(sick.asked(), [("put", 1)].into());
+    assert_eq!(bucket.take_requests(), [("put", 1)].into());
     let first = ShardRange { offset: 0, len: 1 };
     store.get_blocks(header.id, header.hash, &[first]).await.unwrap();
-    assert_eq!(sick.asked(), [("get", 3)].into(), "header, sums, one block");
+    assert_eq!(bucket.take_requests(), [("get", 3)].into(), "header, sums, one block");
     assert_eq!(get(&store, &header).await.unwrap(), payload);
-    assert_eq!(sick.asked(), [("get", 5)].into(), "header, sums, three long reads");
+    assert_eq!(bucket.take_requests(), [("get", 5)].into(), "header, sums, three long reads");
     drop(store);
     let (store, report) = bench.open().await;
     assert_eq!(report.shards, 1);
-    assert_eq!(sick.asked(), [("get", 1), ("list", 2)].into(), "one listing a directory, no request a shard");
+    assert_eq!(
+        bucket.take_requests(),
+        [("get", 1), ("list", 2)].into(),
+        "one listing a directory, no request a shard"
+    );
     remove(&store, header.id).await.unwrap();
-    assert_eq!(sick.asked(), [("delete", 1)].into());
+    assert_eq!(bucket.take_requests(), [("delete", 1)].into());
 }
