@@ -305,18 +305,23 @@ pub fn days_left(credentials: &Credentials, now_ms: u64) -> Result<Option<u64>, 
     let chain = certificates(&credentials.cert_pem, "own certificate")?;
     let leaf =
         webpki::EndEntityCert::try_from(&chain[0]).map_err(|e| TlsError::Credentials(e.to_string()))?;
-    let good = |days: u64| {
-        let at =
-            UnixTime::since_unix_epoch(Duration::from_millis(now_ms) + Duration::from_secs(days * 86_400));
-        let (algorithms, usage) = (&[webpki::ring::ECDSA_P256_SHA256][..], webpki::KeyUsage::client_auth());
-        leaf.verify_for_usage(algorithms, &anchors, &[], at, usage, None, None).is_ok()
-    };
-    let (mut from, mut to) = (0, 36_525);
-    while from < to {
-        let day = (from + to) / 2;
-        if good(day) { from = day + 1 } else { to = day }
+    let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
+    let (algorithms, usage) = (&[webpki::ring::ECDSA_P256_SHA256][..], webpki::KeyUsage::client_auth());
+    if leaf.verify_for_usage(algorithms, &anchors, &[], now, usage, None, None).is_err() {
+        return Ok(None);
     }
-    Ok(from.checked_sub(1))
+    let seconds_left = not_after(&chain[0])?.saturating_sub(now.as_secs());
+    Ok(Some((seconds_left / 86_400).min(DAYS_LEFT_MAX)))
+}
+
+/// The cap on [`days_left`]: a century.
+const DAYS_LEFT_MAX: u64 = 36_524;
+
+/// The end of a certificate's validity, in Unix seconds.
+fn not_after(certificate: &CertificateDer<'_>) -> Result<u64, TlsError> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
+        .map_err(|e| TlsError::Credentials(format!("own certificate: {e}")))?;
+    Ok(u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0))
 }
 
 /// The identity of a PEM certificate's holder. Does not verify the signature.

@@ -2,7 +2,7 @@
 
 use crate::pki::{Authority, PkiError, Validity};
 use crate::testing::{FixedClock, NOW_MS, World};
-use crate::tls::{Caller, Credentials, Expect, Tls, TlsError};
+use crate::tls::{Caller, Credentials, DAYS_LEFT_MAX, Expect, Tls, TlsError, days_left};
 use farshore_core::id::{ClusterId, NodeId};
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
@@ -157,4 +157,27 @@ fn unusable_credentials_are_named() {
     refused(Credentials { ca_pem: String::new(), ..good.clone() });
     refused(Credentials { cert_pem: good.cert_pem[..200].into(), ..good.clone() });
     refused(Credentials { key_pem: "rubbish".into(), ..good });
+}
+
+#[test]
+fn days_left_counts_whole_days_of_a_valid_certificate() {
+    const DAY_MS: u64 = 86_400_000;
+    let (world, other) = (World::new(1), World::new(1));
+    let left = |ca: &World, lifetime_days: u64, now_ms: u64| {
+        let issued = world.authority.issue_node(Validity::days(NOW_MS, lifetime_days)).unwrap();
+        let credentials = Credentials {
+            cluster: world.authority.cluster(),
+            ca_pem: ca.authority.ca_cert_pem().into(),
+            cert_pem: issued.cert_pem,
+            key_pem: issued.key_pem,
+        };
+        days_left(&credentials, now_ms).unwrap()
+    };
+    assert_eq!(left(&world, 30, NOW_MS), Some(30));
+    assert_eq!(left(&world, 30, NOW_MS + 1_000), Some(29));
+    assert_eq!(left(&world, 30, NOW_MS + 30 * DAY_MS), Some(0));
+    assert_eq!(left(&world, 30, NOW_MS + 30 * DAY_MS + 1_000), None, "expired");
+    assert_eq!(left(&world, 30, NOW_MS - 2 * DAY_MS), None, "not valid yet");
+    assert_eq!(left(&other, 30, NOW_MS), None, "signed by another CA");
+    assert_eq!(left(&world, 100_000, NOW_MS), Some(DAYS_LEFT_MAX));
 }
