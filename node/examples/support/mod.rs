@@ -202,7 +202,8 @@ pub struct Meter {
 impl Meter {
     /// Starts measuring and resets the peak memory.
     pub fn start() -> Self {
-        // 5 resets the peak (proc(5)); where that is not allowed, the peak is that of the whole run.
+        // 5 resets the peak (proc(5)); where that is not allowed, the peak is that of the whole
+        // run.
         let _ = std::fs::write("/proc/self/clear_refs", "5");
         Meter { began: Instant::now(), cpu_ms: cpu_ms() }
     }

@@ -44,7 +44,8 @@ pub struct FjallStore {
 }
 
 impl FjallStore {
-    /// Opens or creates the database in `path`, with `cache_bytes` for blocks read from disk. Blocks the thread.
+    /// Opens or creates the database in `path`, with `cache_bytes` for blocks read from disk.
+    /// Blocks the thread.
     pub fn open(path: &Path, cache_bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
         Ok(Arc::new(Self::open_own(path, cache_bytes)?))
     }
@@ -53,7 +54,8 @@ impl FjallStore {
         let fresh = !path.exists();
         let (mut db, mut last) = open_locked(path, cache_bytes)?;
         if fresh {
-            // A new journal is 64 MiB long (and empty: a sparse file). Opened again it is as long as its contents.
+            // A new journal is 64 MiB long (and empty: a sparse file). Opened again it is as long
+            // as its contents.
             drop(db);
             (db, last) = open_locked(path, cache_bytes)?;
         }

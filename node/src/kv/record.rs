@@ -149,7 +149,8 @@ impl<K: KvRead + ?Sized> Records<K> {
 }
 
 impl Records {
-    /// Applies a batch made with [`put`] and [`delete`]: atomic, visible at once, durable after a flush.
+    /// Applies a batch made with [`put`] and [`delete`]: atomic, visible at once, durable after a
+    /// flush.
     pub fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
         self.record_failure(self.store.write(batch))
     }

@@ -334,7 +334,8 @@ impl ShardStore {
         let _held = lock.lock().await;
         let Some(mut entry) = self.index.get(id)?.filter(|entry| entry.hash == hash) else { return Ok(()) };
         if entry.bad && !bad {
-            // A put whose directory sync failed leaves an intact file under a name that is not durable yet.
+            // A put whose directory sync failed leaves an intact file under a name that is not
+            // durable yet.
             self.host.disk.sync_dir(dir_of(&file_name(id))).await?;
         }
         if !bad {

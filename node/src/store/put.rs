@@ -104,7 +104,8 @@ impl ShardStore {
     async fn begin_upload(&self, header: &ShardHeader) -> Result<Upload, StoreError> {
         // On an unmounted disk, the put would recreate the directory on the wrong file system.
         self.check_mounted().await?;
-        // A corrupt copy is replaced, so its space counts as free. Otherwise it could block its own repair.
+        // A corrupt copy is replaced, so its space counts as free. Otherwise it could block its own
+        // repair.
         let corrupt = self.index.get(header.id)?.filter(|_| !mutant(Mutant::CorruptTakesSpace));
         let replaced = corrupt.map_or(0, |entry| entry.file_len);
         let free = self.host.disk.space().await.map_err(full)?.free;

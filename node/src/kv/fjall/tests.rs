@@ -78,7 +78,7 @@ async fn a_flipped_byte_in_any_file_is_damage_and_never_another_value() {
             let Some(last) = bytes.len().checked_sub(1) else { continue };
             let at = last * eighth / 8;
             let case = format!("byte {at} of {}", file.strip_prefix(&path).unwrap().display());
-            let corrupt = dir.path().join("spoilt");
+            let corrupt = dir.path().join("corrupt");
             copy(&path, &corrupt);
             let mut flipped = bytes.clone();
             flipped[at] ^= 0x10;
@@ -150,7 +150,8 @@ async fn what_was_flushed_survives_any_damage_behind_it() {
     }
 }
 
-/// A table that is ahead of the journal would be ahead of the other tables too, and no later check would notice.
+/// A table that is ahead of the journal would be ahead of the other tables too, and no later check
+/// would notice.
 #[tokio::test]
 async fn a_journal_that_ends_before_a_table_is_refused() {
     let dir = tempfile::tempdir().unwrap();
