@@ -1,4 +1,5 @@
-//! The procedures of docs/operations.md, typed in its own words against clusters that were wrecked for them.
+//! Runs the commands of the recovery runbooks and the upgrade guide as written, against clusters
+//! that were damaged for the purpose.
 
 use crate::harness::Dev;
 use std::fs;
@@ -6,30 +7,27 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Blocks for a shell in a section: where each is to be typed, and its lines.
-fn blocks(section: &str) -> Vec<(&'static str, Vec<&'static str>)> {
-    let text = include_str!("../docs/operations.md");
-    let level = &section[..section.find(' ').unwrap() + 1];
-    let part = text.split(&format!("\n{section}\n")).nth(1).unwrap();
-    let part = part.split(&format!("\n{level}")).next().unwrap();
+/// Returns the code blocks of a page that are tagged `sh PLACE`: where to run each, and its lines.
+fn blocks(page: &'static str) -> Vec<(&'static str, Vec<&'static str>)> {
     let block = |rest: &'static str| {
         let mut lines = rest.split("```").next().unwrap().lines().map(str::trim);
         (lines.next().unwrap(), lines.filter(|line| !line.is_empty()).collect())
     };
-    part.split("```sh ").skip(1).map(block).collect()
+    page.split("```sh ").skip(1).map(block).collect()
 }
 
-/// A cluster, what it was trusted with, and those who are left.
-struct Wreck {
+/// A local cluster with three snapshots, on which a procedure is run.
+struct Scenario {
     work: tempfile::TempDir,
     dev: Dev,
-    left: Vec<String>,
-    /// What stays when it is typed.
-    staying: Vec<Child>,
+    /// Names of the nodes that are not permanently lost.
+    survivors: Vec<String>,
+    /// Commands that keep running while the procedure continues.
+    background: Vec<Child>,
 }
 
-impl Wreck {
-    /// Three backups of a tree that changes.
+impl Scenario {
+    /// Starts the cluster and makes three backups of a growing tree.
     fn new(nodes_per_region: &str) -> Self {
         let work = tempfile::tempdir().unwrap();
         let args = ["--nodes-per-region", nodes_per_region, "--grace", "5m"];
@@ -41,33 +39,35 @@ impl Wreck {
             fs::write(source.join(format!("file-{round}")), format!("{round}").repeat(100_000)).unwrap();
             dev.ok(&["backup", source.to_str().unwrap()]);
         }
-        let left = dev.nodes().iter().map(|node| node["name"].as_str().unwrap().to_owned()).collect();
-        Wreck { work, dev, left, staying: Vec::new() }
+        let survivors = dev.nodes().iter().map(|node| node["name"].as_str().unwrap().to_owned()).collect();
+        Scenario { work, dev, survivors, background: Vec::new() }
     }
 
     fn node(&self, name: &str) -> PathBuf {
         self.work.path().join("dev/nodes").join(name)
     }
 
-    /// Follows a procedure from its first line to its last.
-    fn follow(&mut self, section: &str) {
-        let blocks = blocks(section);
-        assert!(!blocks.is_empty(), "{section} has nothing to type");
+    /// Runs the tagged blocks of a page in order.
+    fn follow(&mut self, page: &'static str) {
+        let blocks = blocks(page);
+        assert!(!blocks.is_empty(), "the page has no tagged code block");
         for (place, lines) in blocks {
             let nodes = match place {
                 "anywhere" => vec![String::new()],
-                "every node that is left" | "each node, one after the other" => self.left.clone(),
-                "the chosen node" => self.left[..1].to_vec(),
-                "every other node that is left" => self.left[1..].to_vec(),
-                _ => panic!("nobody knows where {place:?} is"),
+                "every surviving node" | "each node in turn" => self.survivors.clone(),
+                "the chosen node" => self.survivors[..1].to_vec(),
+                "every other surviving node" => self.survivors[1..].to_vec(),
+                _ => panic!("unknown place {place:?}"),
             };
             for node in nodes {
-                lines.iter().for_each(|line| self.type_line(&node, line));
+                lines.iter().for_each(|line| self.run_line(&node, line));
             }
         }
     }
 
-    fn type_line(&mut self, node: &str, line: &str) {
+    /// Runs one line for a node. In its comment, `keeps running` starts it in the background, and
+    /// `exits with N` allows that exit code.
+    fn run_line(&mut self, node: &str, line: &str) {
         match line {
             "systemctl stop farshore-node" => return self.dev.kill_nodes(&[node]),
             "systemctl start farshore-node" => return self.dev.start_node(node),
@@ -78,7 +78,7 @@ impl Wreck {
         let here = self.work.path().to_str().unwrap();
         let typed = line
             .replace("sudo -u farshore ", "")
-            .replace("/tmp/", &format!("{here}/")) // first, since all that follows may lie there
+            .replace("/tmp/", &format!("{here}/")) // first, because the paths below may be in /tmp
             .replace("/etc/farshore", self.node(node).to_str().unwrap())
             .replace("/usr/local/bin", &format!("{here}/bin"))
             .replace("CLUSTER_ID", cluster);
@@ -86,40 +86,40 @@ impl Wreck {
         let mut shell = Command::new("bash");
         shell.args(["-c", &typed]).current_dir(self.work.path()).envs(self.dev.env());
         shell.env("PATH", format!("{program}:{}", std::env::var("PATH").unwrap()));
-        if line.contains("# stays") {
+        if line.contains("# keeps running") {
             let log = self.node(node).join("recover.log");
             shell.stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap());
-            self.staying.push(shell.spawn().unwrap());
+            self.background.push(shell.spawn().unwrap());
             self.dev.listens(node);
-            return assert!(fs::read_to_string(&log).unwrap().contains("shards audited"), "it is silent");
+            return assert!(fs::read_to_string(&log).unwrap().contains("shards audited"), "no startup log");
         }
-        let foretold =
-            line.split("ends with ").nth(1).and_then(|rest| rest.split(',').next()?.parse::<i32>().ok());
-        // What was started a moment ago may not listen yet, as it would before the next line is typed by hand.
+        let expected =
+            line.split("exits with ").nth(1).and_then(|rest| rest.split(',').next()?.parse::<i32>().ok());
+        // Retries exit code 13, because a node that has just started may not be listening yet.
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             let output = shell.output().unwrap();
             let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
             match output.status.code() {
                 Some(0) => return,
-                Some(code) if foretold == Some(code) => return,
+                Some(code) if expected == Some(code) => return,
                 Some(13) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(200)),
-                code => panic!("{line} on {node:?} ended with {code:?}: {said}"),
+                code => panic!("{line} on {node:?} exited with {code:?}: {said}"),
             }
         }
     }
 
-    /// Everything that was backed up comes back.
-    fn is_whole(&self) {
+    /// Checks that the source restores and that all three snapshots are listed.
+    fn assert_intact(&self) {
         let source = self.work.path().join("source");
         self.dev.restores("latest", &source, &source);
         assert_eq!(self.dev.ok(&["snapshots", "--json"]).matches("\"short_id\"").count(), 3);
     }
 }
 
-impl Drop for Wreck {
+impl Drop for Scenario {
     fn drop(&mut self) {
-        for child in &mut self.staying {
+        for child in &mut self.background {
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -127,64 +127,67 @@ impl Drop for Wreck {
 }
 
 #[test]
-fn one_voter_goes_on_alone_as_it_is_written() {
-    let mut wreck = Wreck::new("2");
-    let status = wreck.dev.status();
+fn the_lost_quorum_runbook_runs_as_written() {
+    let mut scenario = Scenario::new("2");
+    let status = scenario.dev.status();
     let voters = status["nodes"].as_array().unwrap().iter().filter(|node| node["voter"] == true);
     let voters: Vec<&str> = voters.map(|node| node["name"].as_str().unwrap()).collect();
-    wreck.dev.kill_nodes(&voters[1..]);
+    scenario.dev.kill_nodes(&voters[1..]);
     for gone in &voters[1..] {
-        fs::remove_dir_all(wreck.node(gone).join("data")).unwrap();
+        fs::remove_dir_all(scenario.node(gone).join("data")).unwrap();
     }
-    wreck.left.retain(|name| !voters[1..].contains(&name.as_str()));
-    wreck.left.sort_by_key(|name| name != voters[0]);
-    // One that is left has lost its data directory and has its shards, as a node on a bucket does with its disk.
-    let emptied = wreck.left.last().unwrap().clone();
-    wreck.dev.kill_nodes(&[&emptied]);
-    let data = wreck.node(&emptied).join("data");
+    scenario.survivors.retain(|name| !voters[1..].contains(&name.as_str()));
+    scenario.survivors.sort_by_key(|name| name != voters[0]);
+    // One survivor keeps only its shards, like a bucket node that has lost its disk.
+    let emptied = scenario.survivors.last().unwrap().clone();
+    scenario.dev.kill_nodes(&[&emptied]);
+    let data = scenario.node(&emptied).join("data");
     for gone in ["raft", "catalogue", "index"] {
         fs::remove_dir_all(data.join(gone)).unwrap();
     }
     fs::remove_file(data.join("identity")).unwrap();
-    wreck.follow("### One voter goes on alone");
-    for node in wreck.left.clone() {
-        wreck.type_line(&node, "farshore node ready --config /etc/farshore/node.toml");
+    scenario.follow(include_str!("../docs/runbooks/lost-quorum.md"));
+    for node in scenario.survivors.clone() {
+        scenario.run_line(&node, "farshore node ready --config /etc/farshore/node.toml");
     }
-    wreck.is_whole();
+    scenario.assert_intact();
 }
 
-/// The rebuilt catalogue refused whoever had lost `identity` too, as every node on a bucket does with its disk.
+/// The rebuilt cluster must accept nodes that have also lost `identity`, as every bucket node does
+/// when its disk is lost.
 #[test]
-fn the_catalogue_is_rebuilt_as_it_is_written() {
-    let mut wreck = Wreck::new("2");
-    wreck.dev.ok(&["cluster", "export"]);
-    wreck.dev.kill_all();
-    for name in &wreck.left {
+fn the_rebuild_catalogue_runbook_runs_as_written() {
+    let mut scenario = Scenario::new("2");
+    scenario.dev.ok(&["cluster", "export"]);
+    scenario.dev.kill_all();
+    for name in &scenario.survivors {
         for gone in ["raft", "catalogue", "index"] {
-            fs::remove_dir_all(wreck.node(name).join("data").join(gone)).unwrap();
+            fs::remove_dir_all(scenario.node(name).join("data").join(gone)).unwrap();
         }
     }
-    // One has moved a damaged replica away, and knows its founding still.
-    let (_, emptied) = wreck.left.split_last().unwrap();
+    // One node keeps `identity`, as if it had only moved a damaged replica away.
+    let (_, emptied) = scenario.survivors.split_last().unwrap();
     for name in emptied {
-        fs::remove_file(wreck.node(name).join("data/identity")).unwrap();
+        fs::remove_file(scenario.node(name).join("data/identity")).unwrap();
     }
-    wreck.follow("### The catalogue is rebuilt");
-    for node in wreck.left.clone() {
-        wreck.type_line(&node, "farshore node ready --config /etc/farshore/node.toml");
+    scenario.follow(include_str!("../docs/runbooks/rebuild-catalogue.md"));
+    for node in scenario.survivors.clone() {
+        scenario.run_line(&node, "farshore node ready --config /etc/farshore/node.toml");
     }
-    wreck.is_whole();
+    scenario.assert_intact();
 }
 
 #[test]
-fn nodes_are_upgraded_as_it_is_written() {
-    let mut wreck = Wreck::new("1");
-    let bin = wreck.work.path().join("bin");
+fn the_upgrade_guide_runs_as_written() {
+    let mut scenario = Scenario::new("1");
+    let bin = scenario.work.path().join("bin");
     fs::create_dir(&bin).unwrap();
-    fs::hard_link(env!("CARGO_BIN_EXE_farshore"), wreck.work.path().join("farshore"))
-        .or_else(|_| fs::copy(env!("CARGO_BIN_EXE_farshore"), wreck.work.path().join("farshore")).map(drop))
+    fs::hard_link(env!("CARGO_BIN_EXE_farshore"), scenario.work.path().join("farshore"))
+        .or_else(|_| {
+            fs::copy(env!("CARGO_BIN_EXE_farshore"), scenario.work.path().join("farshore")).map(drop)
+        })
         .unwrap();
-    wreck.follow("## Upgrade");
+    scenario.follow(include_str!("../docs/how-to/upgrade.md"));
     assert!(bin.join("farshore").exists());
-    wreck.is_whole();
+    scenario.assert_intact();
 }
