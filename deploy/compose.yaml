@@ -8,7 +8,7 @@
 #   docker compose -f deploy/compose.yaml up -d
 #   docker compose -f deploy/compose.yaml run --rm client cluster status
 #
-# Each node's directory is writable to it: the founding node puts its permission to found the cluster away.
+# The configuration directories are writable, because the bootstrap node renames bootstrap.json.
 
 x-node: &node
   image: farshore
@@ -18,7 +18,7 @@ x-node: &node
   command: ["node", "run", "--config", "/etc/farshore/node.toml"]
   expose: ["7400"]
   networks: [wan]
-  # A node syncs before it answers; give it time to finish what it has promised.
+  # Lets requests in flight finish. Acknowledged writes are already synced.
   stop_grace_period: 20s
 
 services:
@@ -41,7 +41,7 @@ services:
     <<: *node
     volumes: ["./cluster/nodes/c2:/etc/farshore", "c2:/var/lib/farshore"]
 
-  # Any farshore command inside the network: docker compose run --rm client snapshots
+  # Runs any command inside the network: docker compose run --rm client snapshots
   client:
     image: farshore
     user: "${FARSHORE_UID:-0}"

@@ -1,4 +1,4 @@
-# The nodes of one region, in that region's Kubernetes cluster. Three regions are three clusters, each with its own copy of this folder.
+# The nodes of one region. Each region is a Kubernetes cluster with its own copy of this folder.
 #
 #   docker build -f deploy/Dockerfile -t registry.example.org/farshore . && docker push registry.example.org/farshore
 #   farshore cluster init --dir cluster --config-dir /var/lib/farshore/etc \
@@ -8,10 +8,12 @@
 #   mkdir -p deploy/kubernetes/node-1 && cp cluster/nodes/north-1/* deploy/kubernetes/node-1/
 #   kubectl apply -k deploy/kubernetes
 #
-# registry.example.org stands for your own registry, below as well. Change files in cluster/nodes alone; the last three lines, typed again,
-# bring what is new there, certificates too, to pods that start afterwards: kubectl -n farshore rollout restart statefulset farshore.
-# Give each of the services farshore-0 and farshore-1 the DNS name that its node was set up with. The node that founds the cluster has a
-# bootstrap.json too: add it to the files of its secret, once.
+# - Replace registry.example.org with your registry, here and below.
+# - Point each node's DNS name at its service, farshore-0 or farshore-1.
+# - The bootstrap node also has a bootstrap.json. Add it to the files of that node's secret.
+# - To change configuration or certificates, edit cluster/nodes and repeat the last three commands.
+#   Pods read their files at startup, so then run:
+#   kubectl -n farshore rollout restart statefulset farshore
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: farshore

@@ -1,4 +1,4 @@
-# Each pod is one storage node with a disk of its own. Which one follows from its name.
+# Each pod is one storage node with its own volume. The pod's ordinal selects its secret.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -7,7 +7,7 @@ metadata:
 spec:
   serviceName: farshore
   replicas: 2
-  # All at once: a founding waits for all founders.
+  # The bootstrap waits for all initial voters, so the pods must start together.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   selector:
@@ -16,7 +16,7 @@ spec:
     metadata:
       labels: {app: farshore}
     spec:
-      # A node syncs before it answers; it only finishes what is under way.
+      # Lets requests in flight finish. Acknowledged writes are already synced.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       securityContext:
@@ -29,14 +29,14 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
-          # Two nodes on one machine are lost together, and count as two.
+          # Placement assumes that nodes fail independently, so they must not share a machine.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: farshore}
       initContainers:
-        # The founding node renames a file beside its configuration, and a node finds new certificates there: so it has a place of its own.
-        # The image of Farshore has no shell.
+        # Copies the secret to the volume, because the bootstrap node must rename bootstrap.json.
+        # It uses busybox, because the Farshore image has no shell.
         - name: configuration
           image: busybox:1.37
           command: ["/bin/sh", "-c"]
@@ -64,13 +64,13 @@ spec:
           resources:
             requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 2Gi}
-          # The HTTP interface listens on the pod's own loopback, so it is asked from inside.
+          # HTTP listens on the pod's loopback address, so the probe runs inside the pod.
           readinessProbe: &ready
             exec:
               command: ["/usr/local/bin/farshore", "node", "ready", "--config", "/var/lib/farshore/etc/node.toml"]
             periodSeconds: 10
             timeoutSeconds: 6
-          # Others may have to come up first, and a replica may have to be learnt.
+          # Startup may wait for other nodes, or for a resync of the catalogue.
           startupProbe:
             tcpSocket: {port: grpc}
             periodSeconds: 5
@@ -92,5 +92,6 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          # Only for new volumes, and fixed while the StatefulSet is there. To enlarge one: kubectl -n farshore edit pvc data-farshore-0
+          # Applies to new volumes only, and cannot change while the StatefulSet exists.
+          # To enlarge a volume: kubectl -n farshore edit pvc data-farshore-0
           requests: {storage: 1Ti}

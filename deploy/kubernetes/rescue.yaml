@@ -1,18 +1,18 @@
-# The node farshore-0 for a command that wants it stopped: on its volume, where its keys lie too since its last start, and at its address.
-# Part of no deployment; docs/operations.md says when it is needed, under "Disaster".
+# Runs one recovery command for the stopped node farshore-0, with its volume, keys and address.
+# This pod is not part of the deployment; see docs/runbooks/containers.md.
 #
 #   kubectl -n farshore scale statefulset farshore --replicas 0
 #   kubectl apply -f deploy/kubernetes/rescue.yaml
 #   kubectl -n farshore logs -f rescue-0
 #   kubectl -n farshore delete pod rescue-0
 #
-# Another node: sed s/-0/-1/ deploy/kubernetes/rescue.yaml | kubectl apply -f -
+# For another node: sed s/-0/-1/ deploy/kubernetes/rescue.yaml | kubectl apply -f -
 apiVersion: v1
 kind: Pod
 metadata:
   name: rescue-0
   namespace: farshore
-  # By this the service of the node finds it.
+  # The node's service selects this label.
   labels: {statefulset.kubernetes.io/pod-name: farshore-0}
 spec:
   restartPolicy: Never
@@ -26,9 +26,10 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: node
-      # That of the nodes: kubectl -n farshore get statefulset farshore -o jsonpath='{.spec.template.spec.containers[0].image}'
+      # Use the nodes' image:
+      # kubectl -n farshore get statefulset farshore -o jsonpath='{.spec.template.spec.containers[0].image}'
       image: farshore
-      # Without a confirmation it changes nothing.
+      # Changes nothing without the confirmation flag.
       args: ["node", "recover-quorum", "--config", "/var/lib/farshore/etc/node.toml"]
       securityContext:
         allowPrivilegeEscalation: false

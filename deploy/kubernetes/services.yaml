@@ -10,7 +10,8 @@ spec:
   ports:
     - {name: grpc, port: 7400}
 ---
-# Other regions and clients reach each node by itself, so each has an address of its own. TLS ends in the node.
+# Clients and other regions connect to each node directly, so each needs its own address.
+# The node terminates TLS.
 # Port 7480 answers once the node's node.toml has http = "0.0.0.0:7480".
 apiVersion: v1
 kind: Service

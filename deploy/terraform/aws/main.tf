@@ -1,4 +1,4 @@
-# Storage nodes in one region of AWS. Their shards lie in one bucket, each node under its own prefix.
+# Storage nodes in one region of AWS. They share one bucket, with a prefix for each node.
 terraform {
   required_providers {
     aws = { source = "hashicorp/aws", version = "~> 5.0" }
@@ -11,7 +11,7 @@ variable "binary" { type = string }
 variable "ssh_key" { type = string }
 variable "operators" {
   type        = list(string)
-  description = "Networks from which people log in and metrics are read, such as 198.51.100.7/32"
+  description = "Networks that may reach SSH and the metrics, such as 198.51.100.7/32"
 }
 variable "nodes" {
   type        = map(string)
@@ -129,7 +129,7 @@ resource "aws_instance" "node" {
     unit   = file("${path.module}/../../systemd/farshore-node.service")
   })
   tags = { Name = "farshore-${each.key}" }
-  # A node is its disk: its replica and its key lie there.
+  # The disk holds the node's key and catalogue replica.
   lifecycle {
     prevent_destroy = true
     ignore_changes  = [ami, key_name, user_data]

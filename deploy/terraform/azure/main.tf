@@ -1,4 +1,4 @@
-# Storage nodes in one region of Azure. Their shards lie in one container, each node under its own prefix.
+# Storage nodes in one region of Azure. They share one container, with a prefix for each node.
 terraform {
   required_providers {
     azurerm = { source = "hashicorp/azurerm", version = "~> 4.0" }
@@ -9,13 +9,13 @@ variable "subscription" { type = string }
 variable "region" { type = string }
 variable "account" {
   type        = string
-  description = "Name of the storage account: 3 to 24 small letters and digits, new in all of Azure"
+  description = "Name of the storage account: 3 to 24 lower-case letters and digits, unique in Azure"
 }
 variable "binary" { type = string }
 variable "ssh_key" { type = string }
 variable "operators" {
   type        = list(string)
-  description = "Networks from which people log in and metrics are read, such as 198.51.100.7/32"
+  description = "Networks that may reach SSH and the metrics, such as 198.51.100.7/32"
 }
 variable "nodes" {
   type        = map(string)
@@ -44,7 +44,7 @@ resource "azurerm_storage_account" "shards" {
   account_tier                    = "Standard"
   account_replication_type        = "LRS"
   allow_nested_items_to_be_public = false
-  # Unlike a bucket, it would go with all that is in it.
+  # Unlike a bucket, this can be destroyed while it still holds shards.
   lifecycle { prevent_destroy = true }
 }
 
@@ -129,7 +129,7 @@ resource "azurerm_linux_virtual_machine" "node" {
   resource_group_name   = azurerm_resource_group.farshore.name
   size                  = var.machine
   network_interface_ids = [each.value.id]
-  # Debian has a group called operator, and so makes no user of that name.
+  # Debian has a group called operator, so it cannot create a user of that name.
   admin_username = "ops"
   admin_ssh_key {
     username   = "ops"
@@ -154,7 +154,7 @@ resource "azurerm_linux_virtual_machine" "node" {
     place  = "account = \"${var.account}\""
     unit   = file("${path.module}/../../systemd/farshore-node.service")
   }))
-  # A node is its disk: its replica and its key lie there.
+  # The disk holds the node's key and catalogue replica.
   lifecycle {
     prevent_destroy = true
     ignore_changes  = [admin_ssh_key, custom_data, source_image_reference]

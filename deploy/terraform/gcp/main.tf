@@ -1,4 +1,4 @@
-# Storage nodes in one region of Google Cloud. Their shards lie in one bucket, each node under its own prefix.
+# Storage nodes in one region of Google Cloud. They share one bucket, with a prefix for each node.
 terraform {
   required_providers {
     google = { source = "hashicorp/google", version = "~> 6.0" }
@@ -12,7 +12,7 @@ variable "bucket" { type = string }
 variable "binary" { type = string }
 variable "operators" {
   type        = list(string)
-  description = "Networks from which people log in and metrics are read, such as 198.51.100.7/32"
+  description = "Networks that may reach SSH and the metrics, such as 198.51.100.7/32"
 }
 variable "nodes" {
   type        = map(string)
@@ -39,7 +39,7 @@ resource "google_storage_bucket" "shards" {
   location                    = var.region
   uniform_bucket_level_access = true
   public_access_prevention    = "enforced"
-  # What the cluster deletes is gone: it keeps parity, not versions.
+  # Deletions are final: the cluster relies on parity, not on old versions.
   soft_delete_policy { retention_duration_seconds = 0 }
   lifecycle_rule {
     condition { age = 1 }
@@ -129,7 +129,7 @@ resource "google_compute_instance" "node" {
     place  = ""
     unit   = file("${path.module}/../../systemd/farshore-node.service")
   })
-  # A node is its disk: its replica and its key lie there.
+  # The disk holds the node's key and catalogue replica.
   lifecycle {
     prevent_destroy = true
     ignore_changes  = [boot_disk, metadata_startup_script]
