@@ -118,7 +118,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Bytes offered for shards, and the node's placement weight. 0 for a witness.
     pub capacity: u64,
-    /// A bucket for the shards; `None` keeps them in the data directory. Its credentials come from the environment.
+    /// A bucket for the shards; `None` keeps them in the data directory. Its credentials come from
+    /// the environment.
     pub bucket: Option<BucketOptions>,
     /// Paths of the PEM files.
     pub credentials: CredentialFiles,
@@ -154,28 +155,61 @@ impl Config {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawConfig {
+    /// The cluster's id. The node's certificate must match it.
     cluster: String,
+    /// The node's name for operators.
     name: String,
+    /// The node's failure domain as `provider/region`, such as `aws/eu-west-1`.
     region: String,
+    /// A smaller failure domain inside the region.
+    /// Default: none.
     zone: Option<String>,
+    /// `host:port` to listen on. Port 0 picks a free port.
     listen: String,
+    /// `host:port` at which others reach the node. Required if `listen` is a wildcard address. If
+    /// the name has several addresses, the first that answers is used.
+    /// Default: the listen address.
     advertise: Option<String>,
+    /// The directory for all of the node's state, except shards in a bucket.
     data_dir: PathBuf,
+    /// `storage` or `witness`. A witness votes and holds the catalogue, but stores no shards.
+    /// Default: `"storage"`.
     #[serde(default)]
     role: Role,
+    /// Space offered for shards, such as `500G`. It is also the node's placement weight. A witness
+    /// must not set it.
+    /// Default: required for a storage node.
     capacity: Option<String>,
+    /// Holds the node, and therefore the cluster, at this feature level. See
+    /// [Upgrade](../how-to/upgrade.md).
+    /// Default: the highest level of this release.
     feature_level_max: Option<u32>,
+    /// `host:port` of the HTTP interface. On a loopback address it is open to every local user;
+    /// elsewhere it requires a certificate of the cluster. See [Monitor](../how-to/monitor.md).
+    /// Default: none.
     http: Option<String>,
+    /// Clients that are administrators from the start. The node obeys only them while it has no
+    /// catalogue. If the list is empty, every client is an administrator until the first grant. See
+    /// [Access control](../how-to/access-control.md).
+    /// Default: `[]`.
     #[serde(default)]
     admins: Vec<String>,
+    /// Optional. Stores the shards in a bucket instead of `data_dir`. The bucket's credentials
+    /// never go in this file. See [Object storage](../how-to/object-storage.md).
     store: Option<RawStore>,
+    /// The PEM files of the node's identity.
     credentials: RawCredentials,
+    /// Optional, one table per node. The nodes to contact before the catalogue is available.
     #[serde(default)]
     peers: Vec<RawSeed>,
+    /// Intervals for failure detection and background maintenance.
     #[serde(default)]
     timing: RawTiming,
+    /// Raft timeouts and log retention.
     #[serde(default)]
     raft: RawRaft,
+    /// Read caches of the storage engines. Write buffers take additional memory. See
+    /// [Performance](../explanation/performance.md).
     #[serde(default)]
     cache: RawCache,
 }
@@ -192,10 +226,19 @@ enum Role {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawStore {
+    /// `s3://bucket/prefix`, `az://container/prefix` or `gs://bucket/prefix`.
     url: String,
+    /// The bucket's server, such as `https://minio.example:9000`.
+    /// Default: the provider's.
     endpoint: Option<String>,
+    /// The region of an S3 bucket.
+    /// Default: from the environment, else us-east-1.
     region: Option<String>,
+    /// The storage account of an Azure container.
+    /// Default: from the environment.
     account: Option<String>,
+    /// Allows an endpoint without TLS.
+    /// Default: `false`.
     #[serde(default)]
     allow_http: bool,
 }
@@ -203,48 +246,102 @@ struct RawStore {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawCredentials {
+    /// Path of the cluster's CA certificate.
     ca: PathBuf,
+    /// Path of the node's certificate.
     cert: PathBuf,
+    /// Path of the node's private key.
     key: PathBuf,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawSeed {
+    /// The peer's node id.
     id: String,
+    /// The peer's `host:port`.
     addr: String,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 struct RawTiming {
+    /// Interval between heartbeats to the leader.
+    /// Default: `"1s"`.
     heartbeat: Option<String>,
+    /// Time without a heartbeat after which a node gets no new shards while others can take them.
+    /// Must exceed `heartbeat`.
+    /// Default: `"3s"`.
     suspect_after: Option<String>,
+    /// Time without a heartbeat after which a node is marked down. Must exceed `suspect_after`. The
+    /// default outlasts a process restart.
+    /// Default: `"8s"`.
     down_after: Option<String>,
+    /// How long to wait for a down node before its shards are rebuilt elsewhere. A reboot or a
+    /// short network fault should not move terabytes.
+    /// Default: `"15m"`.
     grace: Option<String>,
+    /// Every shard is verified within this period.
+    /// Default: `"14d"`.
     scrub_period: Option<String>,
+    /// A client that does not renew its write lease for this long loses it. Must exceed 20 s, the
+    /// clients' renewal interval.
+    /// Default: `"120s"`.
     session_lease: Option<String>,
+    /// Interval between passes of the repair planner and the sweeper.
+    /// Default: `"2s"`.
     maintain_every: Option<String>,
+    /// Minimum interval between passes of garbage collection and retention. Use the same value on
+    /// every node.
+    /// Default: `"1m"`.
     collect_every: Option<String>,
+    /// Packs with less than this percentage of live chunks are compacted. 0 disables compaction;
+    /// 100 compacts every pack that holds any garbage.
+    /// Default: `60`.
     compact_below: Option<u8>,
+    /// Minimum interval between exports of the catalogue to the shard stores. Changes older than
+    /// about this survive the loss of every replica. `0s` disables exports. See [Rebuild the
+    /// catalogue](../runbooks/rebuild-catalogue.md).
+    /// Default: `"10s"`.
     export_every: Option<String>,
+    /// Catalogue scrub: every row of the node's replica is re-read and checked against the state
+    /// hash within this period, and at each start.
+    /// Default: `"1d"`.
     prove_every: Option<String>,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 struct RawRaft {
+    /// Interval between the leader's Raft heartbeats. Keep it above the longest round trip, or each
+    /// read costs a log entry.
+    /// Default: `"300ms"`.
     heartbeat: Option<String>,
+    /// Lower bound of the random election timeout. Must exceed `heartbeat`.
+    /// Default: `"1s"`.
     election_min: Option<String>,
+    /// Upper bound of the random election timeout. Must exceed `election_min`. Voters trust an
+    /// unreachable leader for this long, then wait the random timeout before an election. See
+    /// [Performance](../explanation/performance.md).
+    /// Default: `"2s"`.
     election_max: Option<String>,
+    /// The log is compacted after this many entries, or at 1 GiB if that comes first. It keeps
+    /// growing while a node receives a Raft snapshot.
+    /// Default: `5000`.
     snapshot_logs: Option<u64>,
+    /// Entries kept after log compaction, so that a slightly lagging node needs no Raft snapshot.
+    /// Default: `1000`.
     keep_logs: Option<u64>,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 struct RawCache {
+    /// Cache for the Raft log and the catalogue. At least `1M`.
+    /// Default: `"64M"`.
     catalogue: Option<String>,
+    /// Cache for the shard index. At least `1M`.
+    /// Default: `"8M"`.
     index: Option<String>,
 }
 
@@ -464,112 +561,4 @@ fn seeds(raw: Vec<RawSeed>) -> Result<Vec<Seed>, ConfigError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const GOOD: &str = r#"
-        cluster = "000102030405060708090a0b0c0d0e0f"
-        name = "a1"
-        region = "aws/eu-west-1"
-        listen = "127.0.0.1:0"
-        data_dir = "/var/lib/farshore"
-        capacity = "1.5TiB"
-        [credentials]
-        ca = "ca.pem"
-        cert = "node.pem"
-        key = "node.key"
-        [[peers]]
-        id = "0123456789abcdef"
-        addr = "10.0.0.2:7400"
-        [timing]
-        grace = "20s"
-    "#;
-
-    #[test]
-    fn a_short_file_takes_the_defaults() {
-        let config = Config::parse(GOOD).unwrap();
-        assert_eq!(config.capacity, 3 << 39);
-        assert_eq!(config.timing, Timing { grace: Duration::from_secs(20), ..Timing::default() });
-        assert_eq!(config.raft, RaftTuning::default());
-        assert_eq!(config.cache, KvCache::default());
-        assert_eq!(config.peers[0].id, NodeId(0x0123_4567_89ab_cdef));
-        assert_eq!(config.bootstrap, None);
-    }
-
-    #[test]
-    fn a_witness_offers_nothing() {
-        let text = GOOD.replace("capacity = \"1.5TiB\"", "role = \"witness\"");
-        assert_eq!(Config::parse(&text).unwrap().capacity, 0);
-    }
-
-    #[test]
-    fn a_bucket_is_named_without_secrets() {
-        let bucket =
-            |text: &str| Config::parse(&format!("{GOOD}\n[store]\n{text}")).map(|c| c.bucket.unwrap());
-        let plain = bucket("url = \"s3://shards/farshore/a1/\"").unwrap();
-        assert_eq!((plain.url.bucket.as_str(), plain.url.prefix.as_str()), ("shards", "farshore/a1"));
-        assert_eq!((plain.endpoint, plain.region, plain.allow_http), (None, None, false));
-        let own =
-            "url = \"s3://b\"\nregion = \"eu-1\"\nallow_http = true\nendpoint = \"http://127.0.0.1:9000\"";
-        assert_eq!(bucket(own).unwrap().endpoint.as_deref(), Some("http://127.0.0.1:9000"));
-        assert!(bucket("url = \"gs://b/p\"").is_ok());
-        let azure = bucket("url = \"az://b/p\"\naccount = \"shore\"").unwrap();
-        assert_eq!(azure.account.as_deref(), Some("shore"));
-        let error_of = |text: &str| bucket(text).unwrap_err().to_string();
-        for bad in [
-            "b/p",
-            "ftp://b/p",
-            "s3://",
-            "s3:///p",
-            "s3://key:secret@b/p",
-            "s3://b/../p",
-            "s3://b//p",
-            "s3://b/p?x",
-        ] {
-            assert!(error_of(&format!("url = {bad:?}")).contains("`store.url`"), "{bad}");
-        }
-        for bad in ["http://h:1", "h:1", "https://", "https://key@h"] {
-            let text = format!("url = \"s3://b\"\nendpoint = {bad:?}");
-            assert!(error_of(&text).contains("`store.endpoint`"), "{bad}");
-        }
-        assert!(error_of("url = \"s3://b\"\nsecret_key = \"x\"").contains("secret_key"));
-        let witness = GOOD.replace("capacity = \"1.5TiB\"", "role = \"witness\"");
-        let refused = Config::parse(&format!("{witness}\n[store]\nurl = \"s3://b\"")).unwrap_err();
-        assert!(refused.to_string().contains("`store`"));
-    }
-
-    #[test]
-    fn caches_are_set_one_by_one() {
-        let cache =
-            |text: &str| Config::parse(&format!("{GOOD}\n[cache]\n{text}")).map(|config| config.cache);
-        let default = KvCache::default();
-        assert_eq!(cache("catalogue = \"256M\""), Ok(KvCache { catalogue: 256 << 20, ..default }));
-        assert_eq!(cache("index = \"32MiB\""), Ok(KvCache { index: 32 << 20, ..default }));
-        assert!(cache("index = \"1k\"").unwrap_err().to_string().contains("`cache.index`"));
-        assert!(cache("indices = \"1M\"").is_err());
-    }
-
-    #[test]
-    fn every_error_names_its_key() {
-        let wrong = |from: &str, to: &str| {
-            assert!(GOOD.contains(from));
-            Config::parse(&GOOD.replace(from, to)).unwrap_err().to_string()
-        };
-        assert!(wrong("1.5TiB", "much").contains("`capacity`"));
-        assert!(wrong("1.5TiB", "0").contains("`capacity`"));
-        assert!(wrong("capacity = \"1.5TiB\"", "").contains("`capacity`"));
-        assert!(wrong("name = \"a1\"", "name = \"a1\"\nrole = \"witness\"").contains("`capacity`"));
-        assert!(wrong("name = \"a1\"", "name = \"a1\"\nrole = \"king\"").contains("role"));
-        assert!(wrong("aws/eu-west-1", "aws").contains("`region`"));
-        assert!(wrong("10.0.0.2:7400", "10.0.0.2:0").contains("`peers.addr`"));
-        assert!(wrong("127.0.0.1:0", ":7").contains("`listen`"));
-        assert!(wrong("127.0.0.1:0", "0.0.0.0:7").contains("`advertise`"));
-        assert!(wrong("grace", "graze").contains("graze"));
-        assert!(wrong("grace = \"20s\"", "down_after = \"2s\"").contains("`timing.down_after`"));
-        assert!(wrong("grace = \"20s\"", "session_lease = \"20s\"").contains("`timing.session_lease`"));
-        assert!(wrong("grace = \"20s\"", "compact_below = 101").contains("`timing.compact_below`"));
-        // 100 is valid: erasing data for good requires compacting every pack that has any garbage.
-        assert!(Config::parse(&GOOD.replace("grace = \"20s\"", "compact_below = 100")).is_ok());
-        assert!(wrong("name = \"a1\"", "").contains("name"));
-    }
-}
+mod tests;
