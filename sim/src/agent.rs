@@ -1,5 +1,5 @@
-//! A client as a simulated process: it backs up, restores, compares and asks for the cluster's state, each as a task of
-//! its own with a deadline in virtual time. It remembers what it was promised.
+//! A simulated client process. It backs up, restores, checks and polls the cluster's status, each
+//! in its own task with a timeout in virtual time.
 
 use crate::cluster::{Cluster, Violation, connect};
 use crate::event;
@@ -23,32 +23,31 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// One operation ends by then, whatever happens around it.
+/// Timeout for one operation, regardless of faults.
 const OPERATION: Duration = Duration::from_secs(400);
-/// Backups are short here, and so is the time between their checkpoints.
+/// Interval between checkpoints. It is short, because simulated backups are short.
 const CHECKPOINT_MS: u64 = 700;
-/// What every repository opens with.
+/// The passphrase of the simulated repositories.
 pub const PASSPHRASE: &str = "far from the shore, 1 light";
-/// What a client is told that writes while a cold migration is under way; whether one is, is for the run to say.
+/// Part of the error for a write during a cold migration. The run checks that one is in progress.
 pub const FROZEN: &str = "nothing is written while region";
-/// What a client is told whose packs are coded for a policy that has changed twice since its backup began.
+/// Part of the error for a backup whose repository changed policy twice while it ran.
 pub const OUTDATED: &str = "in a region survives the policy's";
-/// What a client is told whose sessions were not renewed in time, one after the other.
+/// Part of the error for a backup whose write sessions expired repeatedly.
 pub const ENDED: &str = "write session";
-/// Pause between two looks at the cluster.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// What a client was promised: an acknowledged snapshot and the tree it must give back.
+/// An acknowledged snapshot and the tree that it must restore to.
 pub struct Promise {
-    /// The repository's number in this world.
+    /// The repository's index in this run.
     pub repository: usize,
-    /// The snapshot.
+    /// The snapshot's id.
     pub id: String,
-    /// What it holds.
+    /// The tree that was backed up.
     pub tree: Tree,
 }
 
-/// A client process and what it works on.
+/// A client process with its open repositories and its source tree.
 pub struct Agent {
     world: World,
     label: Label,
@@ -63,7 +62,7 @@ pub struct Agent {
     pub(crate) endpoints: usize,
 }
 
-/// A backup under way.
+/// A running backup.
 pub struct Backup {
     world: World,
     label: Label,
@@ -72,19 +71,20 @@ pub struct Backup {
     tree: Tree,
 }
 
-/// Why an operation gave nothing.
+/// Why an operation failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// The client said so itself, with a typed error. Whether it may is for the faults of the moment to say.
+    /// The client returned a typed error. The run checks that an active fault explains it.
     Refused(String),
-    /// Its process ended.
+    /// The client's process was killed.
     Died,
-    /// A promise was broken.
+    /// An invariant was violated.
     Broken(Violation),
 }
 
 impl Failure {
-    /// What an error of the library amounts to: some that no fault of a machine or link can excuse.
+    /// Classifies a client error. Errors that no machine or network fault can explain are
+    /// violations.
     fn of(error: &Error) -> Self {
         let text = error.to_string();
         match error {
@@ -110,7 +110,7 @@ impl Failure {
 }
 
 impl Agent {
-    /// Connects as soon as the cluster answers and knows `nodes` nodes, and makes a repository.
+    /// Starts a client, waits until the cluster has `nodes` nodes, and creates a repository.
     pub async fn enter(cluster: &mut Cluster, nodes: usize, within: Duration) -> Result<Self, Violation> {
         let made = Self::begin(cluster, "sim", move |client| async move {
             let deadline = Instant::now() + within;
@@ -127,7 +127,7 @@ impl Agent {
         made?.await
     }
 
-    /// Another client, which opens the repository.
+    /// Starts another client, which opens the repository that [`Agent::enter`] created.
     pub async fn succeed(cluster: &mut Cluster) -> Result<Self, Violation> {
         let opened = Self::begin(cluster, "sim", |client| async move {
             let opened = client.open_repository("sim", PASSPHRASE).await;
@@ -138,7 +138,7 @@ impl Agent {
         opened?.await
     }
 
-    /// Another client, which opens the first repositories of a drawn world.
+    /// Starts another client, which opens the first `count` repositories of a generated plan.
     pub async fn succeed_all(cluster: &mut Cluster, count: usize) -> Result<Self, Violation> {
         let opened = Self::begin(cluster, "inspector", move |client| async move {
             let mut opened = Vec::new();
@@ -152,8 +152,8 @@ impl Agent {
         opened?.await
     }
 
-    /// A new process that connects and comes by its repositories as `open` says. The process is there on return; the
-    /// future ends when it is ready for work.
+    /// Starts a client process that connects and calls `open` to get its repositories. The process
+    /// exists on return, and the future resolves when it is ready.
     pub fn begin<F>(
         cluster: &mut Cluster,
         host_name: &str,
@@ -191,25 +191,25 @@ impl Agent {
         })
     }
 
-    /// Its library, for what this file has no word for.
+    /// The underlying client, for calls that have no wrapper here.
     pub fn client(&self) -> &Client {
         &self.client
     }
-    /// One of the repositories it has opened.
+    /// The open repository with this index.
     pub fn repository(&self, number: usize) -> Repository {
         self.repositories[number].clone()
     }
-    /// The process.
+    /// The task scope of the process.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    /// Number on the network.
+    /// The process's label on the network.
     pub fn label(&self) -> Label {
         self.label
     }
 
-    /// The process ends at once.
+    /// Kills the process, with or without a power loss.
     pub fn die(&self, hub: &Hub, power: bool) {
         event!(self.world, self.label, "the client dies, power lost: {power}");
         hub.crash(self.label, power);
@@ -221,7 +221,7 @@ impl Agent {
         self.scope.spawn(seed, work)
     }
 
-    /// Runs a piece of work as a task of this client, with a deadline in virtual time.
+    /// Runs a future as a task of this client, with a timeout in virtual time.
     async fn work<T: Send + 'static>(
         &self,
         what: &str,
@@ -235,12 +235,12 @@ impl Agent {
         Arc::new(Witness { world: self.world.clone(), label: self.label })
     }
 
-    /// Begins to back a tree up.
+    /// Starts an incremental backup of a tree into the first repository.
     pub fn begin_back_up(&self, tree: &Tree) -> Backup {
         self.begin_backup(0, tree, SnapshotKind::Incremental)
     }
 
-    /// Begins to back a tree up into one of the repositories.
+    /// Starts a backup of a tree into the repository with this index.
     pub fn begin_backup(&self, number: usize, tree: &Tree, kind: SnapshotKind) -> Backup {
         self.source.set(tree.clone());
         let (repository, source, witness) =
@@ -262,8 +262,8 @@ impl Agent {
         self.source.take_bytes_read()
     }
 
-    /// Begins to restore a snapshot to where `standing` stands, which gives way to it, and compares what is there then with
-    /// what was promised.
+    /// Starts to restore a snapshot over the `existing` tree, then compares the result with the
+    /// promised tree.
     pub fn begin_restore(
         &self,
         promise: Arc<Promise>,
@@ -280,11 +280,11 @@ impl Agent {
         async move {
             let summary = ended(task).await?;
             let (problems, mut found) = (summary.problems, target.tree());
-            // What could not be restored is missing, or as it was.
+            // A file that could not be restored is missing or unchanged.
             found.retain(|path, entry| problems == 0 || standing.get(path) != Some(&*entry));
             let missing = |line: &&String| problems > 0 && line.ends_with(tree::MISSING);
             let differences = tree::differences(&promise.tree, &found);
-            // An empty directory whose listing cannot be read is a problem that leaves no difference.
+            // An empty directory with an unreadable listing is a problem but not a difference.
             let wrong = differences.iter().find(|line| !missing(line));
             event!(
                 world,
@@ -316,7 +316,7 @@ impl Agent {
         })
     }
 
-    /// Lists the snapshots of a repository by id.
+    /// Starts to list the snapshot ids of a repository.
     pub fn begin_list(
         &self,
         number: usize,
@@ -326,7 +326,7 @@ impl Agent {
         async move { Ok(ended(task).await?.iter().map(|snapshot| snapshot.id.to_string()).collect()) }
     }
 
-    /// Any other call of the library.
+    /// Runs any other library call as a task of this client.
     pub fn begin_call<T: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T, Error>> + Send + 'static,
@@ -335,7 +335,7 @@ impl Agent {
         Box::pin(ended(task))
     }
 
-    /// Has every node re-read all its shards.
+    /// Has every node scrub all its shards.
     pub async fn scrub(&self) -> Result<ScrubResult, Violation> {
         let client = self.client.clone();
         let result = self.work("a scrub", OPERATION, async move { client.scrub().await }).await?;
@@ -344,7 +344,7 @@ impl Agent {
         Ok(result)
     }
 
-    /// Reads every shard of every pack and opens every chunk.
+    /// Checks every repository, reading all shards and decrypting all chunks.
     pub async fn check(&self) -> Result<(), Violation> {
         for number in 0..self.repositories.len() {
             let report = finished("a check", OPERATION, self.checking(number)).await?;
@@ -354,7 +354,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Begins to check a repository; damage found is a refusal.
+    /// Starts to check a repository. Damage is reported as [`Failure::Refused`].
     pub fn begin_check(&self, number: usize) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
         let task = self.checking(number);
         async move { ended(task).await?.verdict().map_err(|e| Failure::Refused(e.to_string())) }
@@ -366,7 +366,7 @@ impl Agent {
         self.spawn(async move { repository.check(options, witness.as_ref()).await })
     }
 
-    /// Waits until the cluster says of itself what is wanted.
+    /// Polls the cluster's status until `done` accepts it.
     pub async fn until(
         &self,
         within: Duration,
@@ -392,8 +392,8 @@ impl Agent {
 }
 
 impl Backup {
-    /// Waits for it. The inner error is the cluster's or the client's own, with nothing promised; whether it may be is
-    /// the caller's to judge.
+    /// Waits for the backup. The inner error is an ordinary failure; the caller decides whether it
+    /// was allowed.
     pub async fn acknowledged(self) -> Result<Result<Promise, String>, Violation> {
         let ended = tokio::time::timeout(OPERATION, self.ended()).await;
         match ended.map_err(|_| "live: a backup hangs".to_string())? {
@@ -404,12 +404,12 @@ impl Backup {
         }
     }
 
-    /// What it promised before its process died, if it came to that.
+    /// The snapshot, if it was acknowledged before the process died.
     pub async fn acknowledged_before_death(self) -> Option<Promise> {
         self.ended().await.ok().map(|(promise, _)| promise)
     }
 
-    /// Waits for it: what was promised, and how many of its packs are not at full strength yet.
+    /// Waits for the backup. Returns the snapshot and its number of degraded packs.
     pub async fn ended(self) -> Result<(Promise, u32), Failure> {
         let summary = match ended(self.task).await {
             Err(Failure::Refused(error)) => {
@@ -428,7 +428,7 @@ impl Backup {
     }
 }
 
-/// How a task of a client ended.
+/// Waits for a client task and classifies its failure.
 async fn ended<T>(task: JoinHandle<Result<T, Error>>) -> Result<T, Failure> {
     match task.await {
         Ok(Ok(value)) => Ok(value),
@@ -438,7 +438,7 @@ async fn ended<T>(task: JoinHandle<Result<T, Error>>) -> Result<T, Failure> {
     }
 }
 
-/// Waits for a task with a deadline in virtual time.
+/// Waits for a task, with a timeout in virtual time.
 async fn finished<T>(what: &str, within: Duration, task: JoinHandle<T>) -> Result<T, Violation> {
     let ended = tokio::time::timeout(within, task).await;
     ended.map_err(|_| format!("live: {what} hangs"))?.map_err(|e| format!("{what} panicked: {e}"))
@@ -454,7 +454,7 @@ fn describe(what: &str, status: &ClusterStatus) -> String {
     )
 }
 
-/// Puts what clients are told into the log of events.
+/// Writes a client's progress events to the event log.
 struct Witness {
     world: World,
     label: Label,
@@ -480,7 +480,7 @@ mod tests {
     use super::*;
     use farshore_core::id::SnapshotId;
 
-    /// A snapshot that was lost right after its acknowledgement passed for a backup that had failed.
+    /// A snapshot lost right after its acknowledgement must not pass for an ordinary failed backup.
     #[test]
     fn no_fault_excuses_a_snapshot_that_another_node_denies() {
         let disputed = Error::Disputed { snapshot: SnapshotId([1; 32]), why: "chunks are gone".into() };

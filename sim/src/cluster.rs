@@ -1,5 +1,5 @@
-//! Nodes and clients as simulated processes: what outlives a crash (disk, stores, keys), and how one is started,
-//! crashed, and asked how it is.
+//! The simulated cluster: its machines, the state that survives a crash (disk, stores, keys), and
+//! the means to start, crash and inspect nodes.
 
 use crate::clock::{EPOCH_MS, SimClock};
 use crate::disk::SimDisk;
@@ -36,59 +36,59 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Label of the first client; nodes are numbered from 1.
+/// Client labels start above this one. Nodes are numbered from 1.
 const CLIENT: Label = 100;
-/// Bytes each node offers, unless a world says otherwise.
+/// Default capacity of a node, in bytes.
 pub const CAPACITY: u64 = 512 << 20;
-/// Silence before a node's shards are rebuilt elsewhere.
+/// Grace period before the shards of an unreachable node are rebuilt elsewhere.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// Pause before a node that ended by itself is started again.
+/// Delay before a node that exited is restarted.
 const RESTART: Duration = Duration::from_secs(2);
-/// A machine's node, on a timeline.
+/// Name of the timeline span during which a node runs.
 const RUNS: &str = "runs";
 
-/// A node's machine: what survives the process.
+/// A node's machine: the state that outlives the process.
 pub struct Machine {
-    /// Number in the event log and on the network.
+    /// Its label in the event log and on the network.
     pub label: Label,
-    /// Its id.
+    /// The id of its node.
     pub id: NodeId,
     /// Its failure domain.
     pub region: Region,
-    /// The number of that region.
+    /// The index of that region in the layout.
     pub region_no: usize,
-    /// Its files.
+    /// Its disk.
     pub disk: SimDisk,
-    /// Its calendar.
+    /// Its wall clock.
     pub clock: Arc<SimClock>,
-    /// Its log, catalogue and index, which share the room and the faults of its disk.
+    /// Its Raft log, catalogue and shard index. They share the disk's space and faults.
     pub stores: Arc<SimStores>,
     credentials: Credentials,
     config: Config,
     incarnation: u64,
     process: Option<Process>,
-    /// The cluster has retired its node: it is switched off for good, or until it is set up anew.
+    /// The cluster has retired its node. It stays off unless a new node replaces it.
     retired: bool,
 }
 
-/// What runs on a machine.
+/// The service manager of a running machine, and the node's process.
 struct Process {
     manager: Scope,
     run: Arc<Mutex<Run>>,
 }
 
-/// The node's process; the node itself once it has started.
+/// A node's process. `node` is set once start-up has finished.
 #[derive(Default)]
 struct Run {
     scope: Option<Scope>,
     node: Option<Arc<Node>>,
-    /// Told to end in order.
+    /// Requests a graceful stop.
     stop: Arc<Notify>,
 }
 
 impl Machine {
-    /// The service manager.
+    /// The service manager: runs the node and restarts it when it exits.
     fn service(
         &self,
         world: World,
@@ -153,13 +153,13 @@ impl Machine {
     }
 }
 
-/// What a node says that was told to stop.
+/// The exit reason after a graceful stop.
 const STOPPED: &str = "was told to stop";
 
-/// Nodes that ended by themselves, and why.
+/// Nodes that exited on their own, with the reason.
 type Ends = Arc<Mutex<Vec<(Label, String)>>>;
 
-/// Ends the node's process; its system closes what it had open.
+/// Kills a node's process and closes its connections and stores.
 fn end(hub: &Hub, label: Label, stores: &SimStores, run: &Mutex<Run>, power: bool) {
     hub.crash(label, power);
     let Run { scope, node, .. } = std::mem::take(&mut *run.lock().expect("no holder of this lock panics"));
@@ -170,46 +170,48 @@ fn end(hub: &Hub, label: Label, stores: &SimStores, run: &Mutex<Run>, power: boo
     stores.release();
 }
 
-/// All machines of a world.
+/// All machines of a simulation.
 pub struct Cluster {
-    /// Its world.
+    /// The simulation's clock and event log.
     pub world: World,
-    /// Its network.
+    /// The simulated network.
     pub hub: Hub,
-    /// Its machines, in a fixed order.
+    /// The machines, in a fixed order.
     pub machines: Vec<Machine>,
-    /// What its clients have asked of its catalogue.
+    /// The clients' catalogue calls, recorded for the linearizability check.
     pub history: History,
-    /// Which of its relays lie.
+    /// Controls which relay nodes send corrupt partial parity.
     pub relays: Relays,
     authority: Authority,
     settings: Settings,
     layout: Layout,
     clients: Label,
     ends: Ends,
-    /// So many calendars were wrong at once that they may have made catalogue time.
+    /// Enough clocks were wrong at once that catalogue time may be wrong.
     time_doubted: bool,
 }
 
-/// Pause between looks for garbage: short, so that a short world sees many.
+/// Interval between garbage collection passes. It is short, so that a short run includes many.
 pub const COLLECT_EVERY: Duration = Duration::from_secs(3);
 
-/// Settings that all nodes of a world share.
+/// Settings shared by all nodes of a simulation.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Health, repair, scrub and leases.
+    /// Timing of health checks, repair, scrub and leases.
     pub timing: Timing,
-    /// Consensus.
+    /// Raft settings.
     pub raft: RaftTuning,
-    /// Shortest one-way delay inside a region, microseconds, if it is another than between regions.
+    /// Minimum one-way latency within a region in microseconds, if it differs from that between
+    /// regions.
     pub near_us: Option<u64>,
-    /// Bytes that each node offers.
+    /// Capacity of each node, in bytes.
     pub capacity: u64,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        // The story of a day compares with one order, which knows only packs that clients have made.
+        // Compaction is off, because the linearizability checker knows only packs that clients
+        // created.
         let (collect_every, compact_below) = (COLLECT_EVERY, 0);
         let timing = Timing { grace: GRACE, collect_every, compact_below, ..Timing::default() };
         Settings { timing, raft: RaftTuning::default(), near_us: None, capacity: CAPACITY }
@@ -217,7 +219,8 @@ impl Default for Settings {
 }
 
 impl Cluster {
-    /// Lays out machines region by region, none running. The first of each region is a founder and voter.
+    /// Creates the machines of a layout without starting them. The first of each region is an
+    /// initial voter.
     pub fn new(world: World, layout: &Layout, settings: Settings) -> Result<Self, Violation> {
         let mut rng = Rng::new(world.seed(), 0x434c);
         let mut id = [0u8; 16];
@@ -253,7 +256,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// One more machine, with a new key and empty disks. It knows everybody there is.
+    /// Adds a machine with a new key and empty disks. All existing machines are its peers.
     pub fn add(&mut self, region: usize) -> Result<usize, Violation> {
         let (at, label) = (self.machines.len(), self.machines.len() as Label + 1);
         let name: Region = format!("cloud{}/r{region}", self.layout.provider_of(region))
@@ -286,7 +289,8 @@ impl Cluster {
         Ok(at)
     }
 
-    /// The machine has lost its disks: an operator sets a new node up on it, with a new key.
+    /// Wipes a machine's disks and configures a new node on it with a new key, as an operator
+    /// would.
     pub fn replace(&mut self, at: usize) -> Result<(), Violation> {
         let (id, credentials) = self.issue()?;
         let machine = &mut self.machines[at];
@@ -316,7 +320,7 @@ impl Cluster {
         self.machines[at].config.peers = seeds.map(|m| Seed { id: m.id, addr: addr(m.label) }).collect();
     }
 
-    /// Starts a machine: its node runs, and is started again when it ends by itself, as a service manager does.
+    /// Starts a machine. Its node is restarted whenever it exits, as under a service manager.
     pub fn start(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         if machine.retired {
@@ -336,7 +340,8 @@ impl Cluster {
         machine.process = Some(process);
     }
 
-    /// Tells a running node to stop; it ends in order, and its service manager starts it again. False if none runs.
+    /// Stops a node gracefully; its service manager restarts it. Returns false if it is not
+    /// running.
     pub fn stop_in_order(&self, at: usize) -> bool {
         let process = self.machines[at].process.as_ref();
         let run = process.map(|process| process.run.lock().expect("no holder of this lock panics"));
@@ -348,12 +353,13 @@ impl Cluster {
         })
     }
 
-    /// Nodes that ended by themselves since the last call, and why.
+    /// Returns the nodes that exited on their own since the last call, with the reason.
     pub fn take_ends(&self) -> Vec<(Label, String)> {
         std::mem::take(&mut *self.ends.lock().expect("no holder of this lock panics"))
     }
 
-    /// Ends a machine's node at once. With `power` lost, unsynced data is lost too and peers hear nothing.
+    /// Kills a machine's node. If `power` is set, unsynced data is lost and peers see no connection
+    /// reset.
     pub fn crash(&mut self, at: usize, power: bool) {
         let machine = &mut self.machines[at];
         let Some(process) = machine.process.take() else { return };
@@ -368,7 +374,7 @@ impl Cluster {
         }
     }
 
-    /// The cluster has retired the machine's node: operators switch it off.
+    /// Powers off the machine of a retired node.
     pub fn decommission(&mut self, at: usize) {
         if !self.machines[at].retired {
             event!(self.world, self.machines[at].label, "is retired and switched off");
@@ -382,17 +388,17 @@ impl Cluster {
         self.machines[at].retired
     }
 
-    /// A machine whose node should run and does not.
+    /// A machine in service whose node is not running, if any.
     pub fn one_not_running(&self) -> Option<usize> {
         self.in_service().find(|at| self.node(*at).is_none())
     }
 
-    /// Machines that should run.
+    /// The machines that are not retired.
     pub fn in_service(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.machines.len()).filter(|at| !self.machines[*at].retired)
     }
 
-    /// Power fails on a machine whose process has ended before; on a running one as well.
+    /// Cuts a machine's power, whether or not its node is running.
     pub fn lose_power(&mut self, at: usize) {
         if self.running(at) {
             return self.crash(at, true);
@@ -408,30 +414,32 @@ impl Cluster {
         self.machines[at].process.is_some()
     }
 
-    /// The process of a running machine, to stop it for a while or to work inside it.
+    /// The task scope of a running node, to pause it or spawn tasks in it.
     pub fn scope(&self, at: usize) -> Option<Scope> {
         let process = self.machines[at].process.as_ref()?;
         process.run.lock().expect("no holder of this lock panics").scope.clone()
     }
 
-    /// What the replica furthest ahead of all running ones has applied.
+    /// The catalogue of the most advanced running replica.
     pub fn furthest(&self) -> Option<View> {
         let nodes = (0..self.machines.len()).filter_map(|at| self.node(at));
         nodes.filter_map(|node| node.view().ok()).max_by_key(View::applied)
     }
 
-    /// Has a machine's calendar be wrong by so much.
+    /// Sets the skew of a machine's clock.
     pub fn set_clock(&mut self, at: usize, skew_ms: i64) {
         self.machines[at].clock.set_skew_ms(skew_ms);
         self.doubt_time();
     }
 
-    /// Notes if a majority of those who vote may take a wrong time for right. Looked at often: votes move.
+    /// Records whether clock skew may have affected catalogue time. Call it often, because the
+    /// voters change.
     pub fn doubt_time(&mut self) {
         self.time_doubted |= self.may_mislead(None);
     }
 
-    /// Whether so many of those who vote may be wrong about the time that others believe them, `also` being one of the wrong.
+    /// Whether enough voters have wrong clocks to affect catalogue time, counting machine `also` as
+    /// wrong.
     pub fn may_mislead(&self, also: Option<usize>) -> bool {
         let voters = self.voters();
         let wrong = |at: &usize| self.machines[*at].clock.is_doubtful() || also == Some(*at);
@@ -440,25 +448,28 @@ impl Cluster {
         wrong > voters.len().saturating_sub(1) / 2
     }
 
-    /// Whether catalogue time has to be right, because a majority of voters has always been.
+    /// Whether catalogue time must be correct, because a majority of voters has always had correct
+    /// clocks.
     pub fn time_is_right(&self) -> bool {
         !self.time_doubted
     }
 
-    /// Whether catalogue time goes on as it should, because a majority of voters is there and right.
+    /// Whether catalogue time must advance, because a majority of voters is in service with correct
+    /// clocks.
     pub fn time_passes(&self) -> bool {
         let voters = self.voters();
         let right = |m: &&Machine| voters.contains(&m.id) && !m.retired && !m.clock.is_doubtful();
         self.machines.iter().filter(right).count() > voters.len() / 2
     }
 
-    /// Who votes, as the replica furthest ahead has it; while a change is under way, who does before or after it.
+    /// The voters according to the most advanced replica. During a membership change it includes
+    /// both old and new voters.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         let standing = (0..self.machines.len()).filter_map(|at| Some(self.node(at)?.consensus().standing()));
         standing.max_by_key(|standing| standing.applied).map_or_else(BTreeSet::new, |s| s.voters)
     }
 
-    /// Gives a link the latency that its two ends usually have.
+    /// Resets a link to its default latency.
     pub fn level(&self, from: Label, to: Label) {
         let region = |label| self.machines.iter().find(|m| m.label == label).map(|m| m.region_no);
         let near = region(from).is_some() && region(from) == region(to);
@@ -466,7 +477,7 @@ impl Cluster {
         self.hub.set_link(from, to, near.map(|us| (us, us * 3)));
     }
 
-    /// The machine on which a node lives now.
+    /// The machine that currently hosts a node.
     pub fn machine_of(&self, id: NodeId) -> Option<usize> {
         self.machines.iter().position(|m| m.id == id)
     }
@@ -477,7 +488,7 @@ impl Cluster {
         process.run.lock().expect("no holder of this lock panics").node.clone()
     }
 
-    /// A new client process: its scope, label, root of randomness and seams.
+    /// Creates a client process: its scope, label, random seed and host interfaces.
     pub fn client_host(&mut self) -> (Scope, Label, u64, Host) {
         self.clients += 1;
         let label = self.clients;
@@ -493,7 +504,7 @@ impl Cluster {
         (Scope::default(), label, seed, host)
     }
 
-    /// A client's credential and where to find the cluster.
+    /// Issues a client's credential, with the endpoints of all machines.
     pub fn profile(&self, name: &str) -> Result<Profile, Violation> {
         let name: Name = name.parse().map_err(|_| "client name")?;
         let issued = self.authority.issue_client(&name, validity()).map_err(|e| e.to_string())?;
@@ -506,7 +517,8 @@ impl Cluster {
         })
     }
 
-    /// Replicas at the same applied index must have the same state.
+    /// Checks that replicas at the same applied index have the same state. Returns the number of
+    /// distinct indexes.
     pub fn check_agreement(&self) -> Result<usize, Violation> {
         let mut seen = BTreeMap::new();
         for (at, machine) in self.machines.iter().enumerate() {
@@ -524,7 +536,7 @@ impl Cluster {
         Ok(seen.len())
     }
 
-    /// On every replica the audit chain holds from its first record to its head.
+    /// Verifies the whole audit chain on every replica.
     pub fn check_audit(&self) -> Result<(), Violation> {
         for (at, machine) in self.machines.iter().enumerate() {
             let Some(node) = self.node(at) else { continue };
@@ -544,7 +556,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// In a quiet cluster every stripe is where its policy wants it, and every shard is where the catalogue says.
+    /// Checks that every stripe is placed as its policy requires and that every recorded shard
+    /// exists. Valid only in a quiescent cluster.
     pub fn check_places(&self) -> Result<(), Violation> {
         let wanted = self.recorded()?;
         let mut found = BTreeSet::new();
@@ -559,8 +572,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// A file that the catalogue does not count on, or a pack that no snapshot needs much of, if there is any. Nodes that have
-    /// retired keep what they have.
+    /// Describes a shard file that the catalogue does not reference, or a dead or sparse pack, if
+    /// any. Retired nodes are exempt.
     pub fn garbage(&self) -> Result<Option<String>, Violation> {
         let view = self.furthest().ok_or("no node runs")?;
         let failed = |e: farshore_node::catalogue::CatalogueError| e.to_string();
@@ -589,7 +602,7 @@ impl Cluster {
         self.dead_pack(&view)
     }
 
-    /// A pack of which the snapshots name nothing or little.
+    /// Describes a pack that is unreferenced, sparse or condemned, if any.
     fn dead_pack(&self, view: &View) -> Result<Option<String>, Violation> {
         let failed = |e: farshore_node::catalogue::CatalogueError| e.to_string();
         for repo in view.repos(None, PAGE_ROWS_MAX).map_err(failed)?.rows {
@@ -598,7 +611,8 @@ impl Cluster {
             while let Some(start) = from {
                 let page = view.pack_uses(&of, start, PAGE_ROWS_MAX).map_err(failed)?;
                 let least = u64::from(self.settings.timing.compact_below);
-                // One that is below its target is repaired first; what cannot be, for lack of regions, stays as it is.
+                // A degraded pack is repaired before it is compacted. It stays if there are too few
+                // regions for that.
                 let little = |pack: &PackUse| pack.live * 100 < pack.chunks * least && !pack.weak;
                 let sparse = |pack: &PackUse| pack.live == 0 || little(pack);
                 let garbage = |pack: &&PackUse| sparse(pack) || pack.condemned.is_some();
@@ -611,7 +625,7 @@ impl Cluster {
         Ok(None)
     }
 
-    /// Every shard that the replica furthest ahead says is held: the machine's label and the file's name.
+    /// Every shard that the most advanced replica records, as machine label and file name.
     fn recorded(&self) -> Result<BTreeSet<(Label, String)>, Violation> {
         let view = self.furthest().ok_or("no node runs")?;
         let machines: BTreeMap<NodeId, &Machine> = self.machines.iter().map(|m| (m.id, m)).collect();
@@ -629,7 +643,7 @@ impl Cluster {
         Ok(recorded)
     }
 
-    /// Flips a bit of a shard that the catalogue counts on.
+    /// Flips a bit in a recorded shard.
     pub fn rot(&self, at: usize) -> Result<(), Violation> {
         let (recorded, machine) = (self.recorded()?, &self.machines[at]);
         machine.disk.rot(|name| recorded.contains(&(machine.label, file_of(name).to_string())));
@@ -637,9 +651,9 @@ impl Cluster {
     }
 }
 
-/// Whether a stripe cannot reach full strength on the present nodes: one shard each, within the
-/// scheme's limits, and within each node's capacity. Only recorded shards count as used space, so
-/// garbage that a node keeps excuses nothing.
+/// Whether a stripe cannot reach full redundancy on the current nodes: one shard each, within the
+/// scheme's limits and each node's capacity. Only recorded shards count as used space, so
+/// uncollected garbage is no excuse.
 pub fn too_wide(view: &View, pack: &PackRecord) -> bool {
     let mut used = BTreeMap::<NodeId, u64>::new();
     for other in packs_of(view).unwrap_or_default().iter().filter(|other| other.no != pack.no) {
@@ -653,7 +667,7 @@ pub fn too_wide(view: &View, pack: &PackRecord) -> bool {
     too_wide_for(view.nodes().unwrap_or_default().iter().filter(|n| n.takes_shards() && has_space(n)), pack)
 }
 
-/// The same for these nodes, however full they are.
+/// Like [`too_wide`], for the given nodes and ignoring their capacity.
 pub fn too_wide_for<'a>(nodes: impl Iterator<Item = &'a NodeRecord>, pack: &PackRecord) -> bool {
     let mut in_region = BTreeMap::<&Region, usize>::new();
     nodes.for_each(|node| *in_region.entry(&node.region).or_default() += 1);
@@ -665,7 +679,7 @@ pub fn too_wide_for<'a>(nodes: impl Iterator<Item = &'a NodeRecord>, pack: &Pack
     at_provider.into_values().map(|slots| slots.min(limit)).sum::<usize>() < pack.stripe.shards.len()
 }
 
-/// All packs that a replica knows.
+/// All packs in a replica's catalogue.
 pub fn packs_of(view: &View) -> Result<Vec<PackRecord>, Violation> {
     let (mut packs, mut from) = (Vec::new(), Some(PackNo(0)));
     while let Some(start) = from {
@@ -681,7 +695,7 @@ pub fn is_shard(path: &str) -> bool {
     path.starts_with("shards/") && path.ends_with(".shard")
 }
 
-/// The file of a shard, without its directory.
+/// The file name of a shard, without its directory.
 pub fn shard_file(stripe: StripeId, index: usize) -> String {
     file_of(&file_name(ShardId { stripe, index: index as u8 })).into()
 }
@@ -691,7 +705,7 @@ pub fn file_of(name: &str) -> &str {
     name.rsplit_once('/').map_or(name, |(_, file)| file)
 }
 
-/// Connects, from inside a client's scope.
+/// Connects a client. Call it inside the client's scope.
 pub async fn connect(host: Host, profile: Profile) -> Result<Client, Violation> {
     Client::connect(host, profile).await.map_err(|e| format!("client cannot connect: {e}"))
 }
@@ -700,7 +714,7 @@ fn addr(label: Label) -> String {
     format!("node{label}:7400")
 }
 
-/// Certificates that hold however far a simulated clock jumps.
+/// A certificate validity that covers any simulated clock skew.
 fn validity() -> Validity {
     const TWENTY_YEARS_MS: u64 = 20 * 366 * 86_400_000;
     Validity { not_before_ms: EPOCH_MS - TWENTY_YEARS_MS, not_after_ms: EPOCH_MS + TWENTY_YEARS_MS }
@@ -725,7 +739,8 @@ fn config(
         bucket: None,
         credentials: CredentialFiles { ca: "ca".into(), cert: "cert".into(), key: "key".into() },
         peers: Vec::new(),
-        // What lies among the shards beside the packs is unknown to the invariants so far (docs/invariants.md).
+        // Exports are off: the invariants do not model their shards
+        // (docs/explanation/guarantees.md).
         timing: Timing { export_every: Duration::ZERO, ..settings.timing },
         raft: settings.raft.clone(),
         cache: KvCache::default(),

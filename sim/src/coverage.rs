@@ -1,44 +1,46 @@
-//! What a run did: work by kind and outcome, faults by kind, checks by invariant, and which faults hit which work, so that
-//! a fault that was never hit during an operation is reported and silence is never mistaken for proof.
+//! Coverage counts of a run: operations, faults, invariant checks, and which faults overlapped
+//! which operations. They show what a passing batch did not test.
 
 use crate::plan::{Fault, Work};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How operations of one kind ended.
+/// Outcome counts for one kind of operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ended {
     /// Succeeded.
     pub ok: u64,
-    /// Refused with a typed error, which the faults of the moment allowed.
+    /// Failed with a typed error that an active fault explained.
     pub refused: u64,
-    /// Ended with their client.
+    /// Interrupted by the client's death.
     pub died: u64,
 }
 
-/// Counts of one run; those of several add up.
+/// Coverage counts of one run, or the sum of several.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tallies {
-    /// By [`Work::word`].
+    /// Operation outcomes, by [`Work::word`].
     pub work: BTreeMap<String, Ended>,
     /// Faults injected, by [`Fault::kind`].
     pub faults: BTreeMap<String, u64>,
-    /// Faults that were planned and would have broken more than the policies allow to be broken.
+    /// Faults that were planned but not injected, because they exceeded the policies or had no
+    /// effect.
     pub withheld: BTreeMap<String, u64>,
-    /// What came of operators' orders, and what planners have moved.
+    /// Maintenance events: results of operator commands and shard moves.
     pub upkeep: BTreeMap<String, u64>,
     /// Checks made, by invariant.
     pub checks: BTreeMap<String, u64>,
-    /// How often a fault (outer key) was injected or under way during an operation (inner key).
+    /// How often a fault (outer key) overlapped an operation (inner key).
     pub pairs: BTreeMap<String, BTreeMap<String, u64>>,
-    /// Catalogue operations checked for linearizability, and of them those in histories that were left undecided.
+    /// Catalogue operations checked for linearizability, and how many of them were in undecided
+    /// histories.
     pub linear: (u64, u64),
 }
 
 impl Tallies {
-    /// Counts one more.
+    /// Increments a counter.
     pub fn add(map: &mut BTreeMap<String, u64>, key: &str) {
         match map.get_mut(key) {
             Some(count) => *count += 1,
@@ -66,18 +68,18 @@ impl Tallies {
         }
         self.linear = (self.linear.0 + linear.0, self.linear.1 + linear.1);
     }
-    /// A fault met an operation.
+    /// Records that a fault overlapped an operation.
     pub fn met(&mut self, fault: &str, operation: &str) {
         Self::add(self.pairs.entry(fault.into()).or_default(), operation);
     }
-    /// Pairs of fault and operation that never met: operations of [`Work::ALL`] and of nodes.
+    /// The pairs of fault and operation that never overlapped, for client and node operations.
     pub fn never_met(&self) -> Vec<(&'static str, &'static str)> {
         let met = |f: &str, o: &str| self.pairs.get(f).is_some_and(|row| row.contains_key(o));
         let operations: BTreeSet<&'static str> = operations().collect();
         let pairs = Fault::KINDS.into_iter().flat_map(|f| operations.iter().map(move |o| (f, *o)));
         pairs.filter(|(f, o)| !met(f, o)).collect()
     }
-    /// Faults that never struck, upkeep that never came to anything, and checks that had nothing to compare.
+    /// The faults, maintenance events and checks whose count is zero.
     pub fn never_seen(&self) -> Vec<String> {
         let unseen = |of: &BTreeMap<String, u64>, kind: &str| of.get(kind).is_none_or(|count| *count == 0);
         let faults = Fault::KINDS.into_iter().filter(|kind| unseen(&self.faults, kind));
@@ -87,7 +89,7 @@ impl Tallies {
     }
 }
 
-/// What is worth being seen of [`Tallies::upkeep`].
+/// The keys of [`Tallies::upkeep`] that a batch should cover.
 const UPKEEP: [&str; 17] = [
     "budget set",
     "cold migrations begun",
@@ -108,10 +110,10 @@ const UPKEEP: [&str; 17] = [
     "wrong sums",
 ];
 
-/// What nodes do by themselves that a fault should have hit.
+/// The background operations that faults should overlap.
 pub const NODE_OPERATIONS: [&str; 6] = ["repair", "sweep", "drain", "migrate", "recode", "rebalance"];
 
-/// All operations.
+/// The names of all client and node operations.
 pub fn operations() -> impl Iterator<Item = &'static str> {
     Work::ALL.into_iter().map(Work::word).chain(NODE_OPERATIONS)
 }

@@ -1,6 +1,7 @@
-//! The first scenario: a cluster and its clients through their worst day, act by act. What was acknowledged must
-//! restore, bit for bit, at every step; at the end every shard must be in its place and good, and all replicas agree.
-//! The losses of each act are such as the policy names, so every act begins at full strength.
+//! The scripted `day` scenario: a fixed sequence of disasters. Every acknowledged snapshot must
+//! restore bit for bit at every stage. At the end all shards must be placed and intact, and all
+//! replicas must agree. Each stage loses only what the policy tolerates, and starts at full
+//! redundancy.
 
 use crate::agent::{Agent, Promise};
 use crate::clock::now_secs;
@@ -17,21 +18,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Regions and nodes in each.
 const REGIONS: usize = 3;
 const PER_REGION: usize = 2;
-/// One in each region votes.
+/// One voter per region.
 const VOTERS: usize = REGIONS;
-/// Entries of the tree that is backed up.
+/// Entries in the tree that is backed up.
 const ENTRIES: u64 = 40;
-/// A healthy cluster is ready by then.
+/// Timeout for a healthy cluster to become ready.
 const READY: Duration = Duration::from_secs(60);
-/// When faults stop, everything is at full strength again by then: detection and rebuilding of a few packs.
+/// Timeout for full redundancy after a fault. It covers failure detection and the rebuild of a few
+/// packs.
 const HEALED: Duration = Duration::from_secs(600);
-/// Longest outage of a region: well above the nodes' grace, so that some are given up for lost.
+/// Longest outage of a region. It exceeds the grace period, so that some nodes are declared lost.
 const OUTAGE_MS_MAX: u64 = 90_000;
 
-/// The world of a day, and what its clients were promised so far.
+/// The state of the scenario, including the snapshots acknowledged so far.
 pub struct Day {
     world: World,
     rng: Rng,
@@ -41,7 +42,7 @@ pub struct Day {
     promises: Vec<Arc<Promise>>,
 }
 
-/// From the first start to the last check.
+/// Runs the scenario from bootstrap to the last check.
 pub async fn day(world: &World) -> Result<(), Violation> {
     let mut day = Day::dawn(world).await?;
     day.peace().await?;
@@ -61,13 +62,13 @@ enum Loss {
     Power,
     Killed,
     CutOff,
-    /// It hears others and nobody hears it.
+    /// It receives but cannot send.
     Mute,
-    /// Others hear it and it hears nobody.
+    /// It sends but cannot receive.
     Deaf,
 }
 
-/// What happens to a single node.
+/// How a single node fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stumble {
     Power,
@@ -76,7 +77,7 @@ enum Stumble {
 }
 
 impl Day {
-    /// The cluster forms and a client gets its repository.
+    /// Bootstraps the cluster and creates a repository.
     async fn dawn(world: &World) -> Result<Self, Violation> {
         let mut rng = Rng::new(world.seed(), 0x5343);
         let mut cluster =
@@ -95,7 +96,7 @@ impl Day {
         Ok(Day { world: world.clone(), rng, cluster, agent, tree, promises: Vec::new() })
     }
 
-    /// Two backups: everything, then nothing new.
+    /// Backs up the same tree twice. The second backup must read no file contents.
     async fn peace(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: peace");
         self.must_back_up().await?;
@@ -107,7 +108,8 @@ impl Day {
         self.verify_all().await
     }
 
-    /// One node fails in the middle of a backup, which is accepted all the same: the floor holds.
+    /// Fails one node during a backup. The backup must succeed, because the write floor is still
+    /// met.
     async fn a_node_stumbles(&mut self) -> Result<(), Violation> {
         let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
         let kinds = [Stumble::Power, Stumble::Killed, Stumble::FullDisk];
@@ -134,7 +136,7 @@ impl Day {
         self.healed().await
     }
 
-    /// A client dies in the middle of a backup. What it was not told is not promised; its successor goes on.
+    /// Kills the client during a backup. A new client must be able to back up.
     async fn the_client_dies(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: the client dies");
         self.edit();
@@ -148,7 +150,7 @@ impl Day {
         self.verify_all().await
     }
 
-    /// Calendars go wrong by minutes everywhere, and by days on one machine.
+    /// Skews every clock by minutes, and one by days.
     fn clocks_jump(&mut self) {
         let mad = self.rng.below(self.cluster.machines.len() as u64) as usize;
         for at in 0..self.cluster.machines.len() {
@@ -159,7 +161,7 @@ impl Day {
         }
     }
 
-    /// A region is lost in the middle of a backup, stays away, and comes back.
+    /// Loses a region during a backup, and brings it back later.
     async fn a_region_is_lost(&mut self) -> Result<(), Violation> {
         let region = self.rng.below(REGIONS as u64) as usize;
         let lost = region * PER_REGION..(region + 1) * PER_REGION;
@@ -170,11 +172,11 @@ impl Day {
         let backup = self.agent.begin_back_up(&self.tree);
         self.pause(1_500).await;
         self.lose(lost.clone(), how);
-        // Whether this one is accepted is not promised; if it is, it holds.
+        // This backup may fail. If it is acknowledged, it must restore.
         self.promises.extend(backup.acknowledged().await?.map(Arc::new));
         self.verify_all().await?;
 
-        // Something new while the region is gone: accepted in degraded form.
+        // A backup during the outage must be accepted, degraded.
         self.edit();
         self.must_back_up().await?;
         if self.rng.one_in(2) {
@@ -207,7 +209,8 @@ impl Day {
         }
     }
 
-    /// A bit rots on one disk. Reads are right all the same, a scrub finds it, repair replaces it.
+    /// Flips a bit in a shard. Restores must stay correct, a scrub must find it, and repair must
+    /// replace it.
     async fn a_bit_rots(&mut self) -> Result<(), Violation> {
         let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
         event!(self.world, 0, "act: machine {at} rots");
@@ -216,8 +219,8 @@ impl Day {
         self.scrubbed().await
     }
 
-    /// A bit of a node's own log or catalogue rots. It is met at the latest when the node is started again; the node gives
-    /// its replica up and learns it anew.
+    /// Flips a bit in a node's catalogue store. The node must notice by its next start, discard its
+    /// replica and resync it.
     async fn a_replica_rots(&mut self) -> Result<(), Violation> {
         let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
         event!(self.world, 0, "act: the replica of machine {at} rots");
@@ -240,7 +243,7 @@ impl Day {
         self.verify_all().await
     }
 
-    /// Power fails everywhere at once, and machines come back one after the other.
+    /// Cuts power to all machines at once, then starts them in random order.
     async fn power_fails(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: power fails everywhere");
         self.edit();
@@ -258,7 +261,7 @@ impl Day {
         self.verify_all().await
     }
 
-    /// Nothing more happens: everything is in its place.
+    /// Checks shard placement, linearizability and replica agreement in the quiescent cluster.
     async fn evening(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: evening");
         self.must_back_up().await?;
@@ -277,8 +280,8 @@ impl Day {
         Ok(())
     }
 
-    /// Scrubs until nothing is found. What is found is reported and repaired; a crash may lose a report, but the next
-    /// scrub finds it again.
+    /// Scrubs until a scrub is clean. A crash may lose a damage report, but the next scrub finds
+    /// the damage again.
     async fn scrubbed(&mut self) -> Result<(), Violation> {
         let deadline = Instant::now() + HEALED;
         loop {
@@ -319,15 +322,16 @@ impl Day {
         tree::edit(&mut self.rng, &mut self.tree, now_secs(&self.world));
     }
 
-    /// Waits for a random time of at most so many milliseconds.
+    /// Sleeps for a random time of at most `most_ms`.
     async fn pause(&mut self, most_ms: u64) {
         sleep(Duration::from_millis(self.rng.range(1, most_ms))).await;
     }
 
-    /// Waits until every node is up, every stripe at full strength and nothing queued; replicas agree meanwhile.
+    /// Waits until every node is up, every stripe is fully redundant and nothing is queued. Then
+    /// checks that the replicas agree.
     async fn healed(&mut self) -> Result<(), Violation> {
         let deadline = Instant::now() + READY;
-        // A short outage may pass without the cluster noticing, so its word that all are up is not enough.
+        // The cluster may not notice a short outage, so its status alone is not enough.
         while (0..self.cluster.machines.len()).any(|at| self.cluster.node(at).is_none()) {
             if Instant::now() > deadline {
                 return Err("live: a node does not start".into());

@@ -1,8 +1,9 @@
-//! Farshore's failure-injection simulator: the shipped node and client code, real TLS and gRPC included, in one thread
-//! on virtual time, over seams that lose power, cut links and rot. One seed is one run, to the last event.
+//! Farshore's deterministic fault-injection simulator. It runs the shipped node and client code,
+//! including real TLS and gRPC, in one thread on virtual time. Simulated disks, networks and clocks
+//! inject power loss, partitions and bit rot. A seed determines every event of a run.
 //!
-//! Read downwards. The program `farshore-sim` (`src/bin`) adds what a library must not do: it replaces the process's
-//! own clock and randomness.
+//! Each module uses only those listed below it. The `farshore-sim` binary (`src/bin`) also replaces
+//! the process's clock and randomness, which a library must not do.
 
 pub mod fleet;
 

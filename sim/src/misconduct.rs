@@ -1,5 +1,5 @@
-//! A client that sends nonsense among sense: a pack that could be right and one on a node that does not exist, in one
-//! commit. The refusal must leave nothing of either behind.
+//! Tests that a commit is atomic. A client commits a valid pack together with a pack on a node that
+//! does not exist. The catalogue must refuse the commit and record neither.
 
 use farshore_client::{Client, Error, Repository};
 use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind, ShardRecord};
@@ -9,10 +9,10 @@ use farshore_core::id::{ChunkId, NodeId, PackId, SessionId, ShardHash};
 use farshore_core::policy;
 use farshore_core::topology::NodeRecord;
 
-/// Bytes of a pack that does not exist.
+/// Length of each fabricated pack.
 const PACK_BYTES: u32 = 4_096;
 
-/// Tries it. True if the catalogue took any of it.
+/// Attempts the commit. Returns true if the catalogue accepted any part of it.
 pub async fn half_a_commit(client: Client, repository: Repository) -> Result<bool, Error> {
     let mut api = None;
     let _ = client.with_catalogue(|inner| api.insert(inner).clone());

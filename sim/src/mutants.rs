@@ -1,6 +1,6 @@
-//! Proof that the simulator can fail: each deliberate defect of `farshore_core::mutant` must be caught within a stated
-//! number of seeds. This file says where to look for which, reads what a run said, and makes the table; it runs
-//! nothing itself (`src/bin/farshore-sim/mutants.rs` does, each seed in a process of its own).
+//! Mutation testing of the simulator: it must catch each deliberate defect of
+//! `farshore_core::mutant` within a fixed number of seeds. This module defines those bounds,
+//! classifies results and formats the table. `src/bin/farshore-sim/mutants.rs` runs the seeds.
 
 use crate::plan::draw::draw;
 use crate::plan::pinned::pinned;
@@ -9,17 +9,18 @@ use farshore_core::mutant::Mutant;
 use serde::{Serialize, Serializer};
 use std::fmt::{self, Write as _};
 
-/// Where a defect is looked for.
+/// The plans in which a mutant is sought.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Place {
-    /// In worlds drawn from seeds.
+    /// Plans generated from seeds with this profile.
     Worlds(Profile),
-    /// In a kept plan, played with several seeds: the steps stay, and what they leave open differs.
+    /// A pinned plan, run with several seeds. The steps stay the same, and everything else varies.
     Pinned(&'static str),
 }
 
 impl Place {
-    /// What is played with a seed. Seeds count from 1, and a kept plan's first is the one it was found with.
+    /// The plan for a seed. Seeds count from 1, and seed 1 runs a pinned plan with its original
+    /// seed.
     pub fn plan(self, seed: u64) -> Result<Plan, BadPlan> {
         match self {
             Place::Worlds(profile) => Ok(draw(seed, profile)),
@@ -46,16 +47,16 @@ impl Serialize for Place {
     }
 }
 
-/// Where a defect is looked for, and how long.
+/// The plans and the number of seeds within which a mutant must be caught.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bound {
-    /// In what.
+    /// The plans to run.
     pub place: Place,
-    /// Caught within so many seeds, or the simulator is not good enough.
+    /// Most seeds to run.
     pub seeds: u64,
 }
 
-/// The stated bound of each defect. Mistakes that were once made here are looked for where they were found.
+/// The bound of each mutant. A mutant that reintroduces a past bug uses that bug's pinned plan.
 pub fn bound(mutant: Mutant) -> Bound {
     let storm = |seeds| (Place::Worlds(Profile::Storm), seeds);
     let (place, seeds) = match mutant {
@@ -89,7 +90,8 @@ pub fn bound(mutant: Mutant) -> Bound {
         Mutant::RetireFull | Mutant::RecordUnread | Mutant::ColdWrites | Mutant::RecodeDropsFirst => {
             storm(60)
         }
-        // A lie must meet a rebuild, and a slope a stripe that has two shards beside it.
+        // These need rare coincidences: corrupt partial parity during a rebuild, and a rebalance of
+        // a stripe with two shards in the region.
         Mutant::KeepUnchecked => storm(120),
         Mutant::LevelTwice => storm(300),
         Mutant::StalePolicy => (Place::Pinned("outdated-policy"), 60),
@@ -99,24 +101,24 @@ pub fn bound(mutant: Mutant) -> Bound {
     Bound { place, seeds }
 }
 
-/// The invariant that a violation names: what stands before its first colon.
+/// The invariant that a violation names: the text before its first colon.
 pub fn invariant_of(violation: &str) -> &str {
     violation.split_once(':').map_or("?", |(name, _)| name)
 }
 
-/// How a seed ended.
+/// The result of one seed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// Nothing was seen.
+    /// No violation.
     Clean,
-    /// An invariant was broken.
+    /// An invariant was violated.
     Violation(String),
-    /// The process said nothing that can be read.
+    /// The process gave no usable result.
     Unclear(String),
 }
 
 impl Ended {
-    /// A run that failed. One whose process died or took too long has shown nothing.
+    /// Classifies a failed run. A process that died or timed out is inconclusive.
     pub fn of(violation: String) -> Self {
         match invariant_of(&violation) {
             "process" | "?" => Ended::Unclear(violation),
@@ -125,16 +127,16 @@ impl Ended {
     }
 }
 
-/// What became of one defect, or of none.
+/// One row of the table: the result for a mutant or for the unmodified product.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Row {
-    /// Its name, `none` for the product as it is.
+    /// The mutant's name, or `none` for the unmodified product.
     pub mutant: String,
-    /// What is wrong.
+    /// A description of the defect.
     pub statement: String,
-    /// The invariant it was made to break.
+    /// The invariant that it is meant to violate.
     pub attacks: String,
-    /// Where it was looked for.
+    /// The plans that were run.
     pub place: Place,
     /// Seeds allowed.
     pub bound: u64,
@@ -142,14 +144,14 @@ pub struct Row {
     pub seeds: u64,
     /// The invariant that caught it.
     pub caught_by: Option<String>,
-    /// The violation in full, or why a run said nothing.
+    /// The full violation, or why a run gave no result.
     pub detail: Option<String>,
-    /// Whether this is as it should be.
+    /// Whether the mutant was caught, or the unmodified product was clean.
     pub ok: bool,
 }
 
 impl Row {
-    /// A defect after `seeds` seeds, the last of which ended so.
+    /// The row of a mutant after `seeds` seeds. `last` is the result of the last one.
     pub fn of(mutant: Mutant, bound: Bound, seeds: u64, last: Ended) -> Self {
         let row = Row {
             mutant: mutant.name().into(),
@@ -171,7 +173,7 @@ impl Row {
         }
     }
 
-    /// The product as it is, on the same seeds: nothing may be seen.
+    /// The row of the unmodified product on the same seeds, which must be clean.
     pub fn sane(place: Place, seeds: u64, last: Ended) -> Self {
         let (caught_by, detail) = match &last {
             Ended::Clean => (None, None),
@@ -210,12 +212,12 @@ impl fmt::Display for Row {
     }
 }
 
-/// The head of the table.
+/// The table's header line.
 pub fn head() -> String {
     format!("{:<20} {:<20} {:>8}  {:<19}  {}", "mutant", "looked for in", "seeds", "caught by", "statement")
 }
 
-/// What is to be said after the last row: the details of whatever is not as it should be.
+/// The text after the table: details of the failed rows, and the number of mutants caught.
 pub fn summary(rows: &[Row]) -> String {
     let wrong = rows.iter().filter(|row| !row.ok);
     let mut text = String::new();

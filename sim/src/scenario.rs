@@ -1,4 +1,4 @@
-//! Runs one plan in a runtime of its own, on virtual time, and says how it ended.
+//! Runs one plan in its own runtime on virtual time and returns the outcome.
 
 use crate::cluster::Violation;
 use crate::coverage::Tallies;
@@ -9,45 +9,45 @@ use crate::weeks::weeks;
 use crate::world::{Digest, Timeline, World};
 use farshore_core::host::task::set_strict;
 
-/// What to run.
+/// The plan to run and what to record.
 pub struct Options {
-    /// What happens.
+    /// The plan to run.
     pub plan: Plan,
     /// Receives every event, if given.
     pub trace: Option<Box<dyn std::io::Write + Send>>,
-    /// Whether to keep what a picture of the run is drawn from.
+    /// Whether to record a timeline.
     pub timeline: bool,
-    /// Makes this run differ from itself after so many events, by something that no other process has: see
+    /// Injects nondeterminism: the event number and a value unique to this process. See
     /// [`World::disturb`].
     pub disturb: Option<(u64, u64)>,
 }
 
 impl Options {
-    /// Just that plan.
+    /// Runs the plan without a trace or a timeline.
     pub fn of(plan: Plan) -> Self {
         Options { plan, trace: None, timeline: false, disturb: None }
     }
 }
 
-/// How a run ended.
+/// The result of a run.
 pub struct Outcome {
-    /// What was run.
+    /// The plan's seed.
     pub seed: u64,
-    /// Fold of all events.
+    /// Hash and count of all events.
     pub digest: Digest,
-    /// How long it took in the simulated world.
+    /// Duration in virtual time.
     pub virtual_seconds: f64,
-    /// The first promise that was broken, if any: the invariant's name, a colon, what was seen.
+    /// The first violation, if any: the invariant's name, a colon and a description.
     pub violation: Option<Violation>,
-    /// The last events, without segments.
+    /// The last events, without network segments.
     pub recent: Vec<String>,
-    /// The last events of the world itself.
+    /// The last events of the simulator itself, such as faults.
     pub recent_world: Vec<String>,
-    /// The last segments that went out.
+    /// The last network segments sent.
     pub recent_sent: Vec<String>,
-    /// What was kept for a picture, if wanted.
+    /// The timeline, if requested.
     pub timeline: Option<Timeline>,
-    /// What was done, injected and checked.
+    /// Coverage counts.
     pub tallies: Tallies,
 }
 
@@ -93,7 +93,8 @@ mod tests {
     use super::*;
     use crate::plan::draw::draw;
 
-    /// Without the program's replaced libc the run is not the same each time, but its promises hold each time.
+    /// Without the binary's libc shim the run is not deterministic, but the invariants must still
+    /// hold.
     #[test]
     fn a_day_ends_well() {
         let outcome = run(&mut Options::of(draw(1, Profile::Day)));

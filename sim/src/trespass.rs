@@ -1,8 +1,8 @@
-//! Calls that must be refused (invariant 10): a client asks for what only nodes may, and strangers knock with forged
-//! certificates or none. Each refusal must be the typed one, before the request itself is looked at; afterwards nothing
-//! of what was asked for may be there. A node that does not answer proves nothing and is not counted.
+//! Calls that must be refused (invariant 10). A client makes node-only calls, and unauthenticated
+//! peers connect with forged certificates or none. Each call must get the typed refusal before its
+//! request is processed, and must have no effect. A node that does not respond is not counted.
 //!
-//! Home of rustls in the simulator: only here somebody speaks TLS without a certificate.
+//! This is the simulator's only use of rustls, for TLS without a client certificate.
 
 use crate::clock::EPOCH_MS;
 use crate::cluster::Cluster;
@@ -33,21 +33,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// A node that has not answered by then proves nothing.
+/// An attempt without a response in this time is not counted.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Where to knock and with which keys.
+/// The nodes to probe and the credentials to try.
 #[derive(Clone)]
 pub struct Doors {
     nodes: Vec<(NodeId, String)>,
-    /// An ordinary client's.
+    /// The credentials of an ordinary client.
     client: Credentials,
-    /// Same names, signed by another authority.
+    /// Credentials for the same cluster, signed by another CA.
     forged: Vec<Credentials>,
 }
 
 impl Doors {
-    /// All nodes of a cluster.
+    /// Targets all nodes of a cluster.
     pub fn of(cluster: &Cluster) -> Result<Self, Violation> {
         let profile = cluster.profile("trespasser")?;
         let client = profile.credentials();
@@ -56,7 +56,7 @@ impl Doors {
     }
 }
 
-/// A client's and a node's certificate that name this cluster but were not issued by its authority.
+/// A client and a node certificate that name this cluster but are signed by another CA.
 fn forged(client: &Credentials) -> Result<Vec<Credentials>, Violation> {
     const YEARS_MS: u64 = 20 * 366 * 86_400_000;
     let validity = Validity { not_before_ms: EPOCH_MS - YEARS_MS, not_after_ms: EPOCH_MS + YEARS_MS };
@@ -69,8 +69,9 @@ fn forged(client: &Credentials) -> Result<Vec<Credentials>, Violation> {
     Ok(vec![with(own.cert_pem, own.key_pem), with(node.cert_pem, node.key_pem)])
 }
 
-/// Tries everything at one node: the first that answers, from number `at` on. Runs as part of a client: `client` is asked
-/// afterwards whether anything has come of it. Returns how many refusals were seen.
+/// Tries every unauthorised call on the first node that responds, starting at index `at`. It runs
+/// in a client's process, and uses `client` to check that the calls had no effect. Returns the
+/// number of refusals.
 pub async fn trespass(client: Client, host: Host, doors: Doors, at: usize) -> Result<u64, Violation> {
     for (id, addr) in doors.nodes.iter().cycle().skip(at).take(doors.nodes.len()) {
         let refused = try_door(&client, &host, &doors, *id, addr).await?;
@@ -118,7 +119,7 @@ async fn try_door(
     Ok(refused)
 }
 
-/// What a trespasser would leave behind.
+/// A unique tag that identifies anything an unauthorised call creates.
 struct Mark {
     tag: u64,
 }
@@ -162,18 +163,18 @@ impl Mark {
 
 type Answer = Option<Result<(), ApiError>>;
 
-/// `None` if nobody answered.
+/// Returns `None` on timeout.
 async fn answer<T, E: Into<ApiError>>(call: impl Future<Output = Result<T, E>>) -> Answer {
     let answer = tokio::time::timeout(PATIENCE, call).await.ok()?;
     Some(answer.map(|_| ()).map_err(Into::into))
 }
 
-/// Everything reserved to nodes, asked for by a client. Requests that would be carried out are well-formed.
+/// Makes the node-only calls as a client. Requests that would change state are well-formed.
 async fn overreach(line: Channel, credentials: &Credentials, mark: &Mark) -> Vec<(&'static str, Answer)> {
     let mut raft = channel::raft(line.clone());
     let empty = || RaftMessage::default();
     let first = answer(raft.append(empty())).await;
-    // Nobody there: the rest would only take time.
+    // The node is unreachable, so the other calls would only time out.
     if matches!(first, None | Some(Err(ApiError::Unreachable(_)))) {
         return Vec::new();
     }
@@ -204,7 +205,7 @@ fn image() -> wire::SnapshotPart {
     wire::SnapshotPart { era_plus_one: 0, part: Some(wire::snapshot_part::Part::Open(Bytes::new())) }
 }
 
-/// The beginning of an upload as a node that repairs makes it.
+/// The first message of an upload as a repairing node sends it, without a session.
 fn rebuilt_shard(credentials: &Credentials, mark: &Mark) -> Option<wire::PutOpen> {
     let mut id = [0; 32];
     id[..8].copy_from_slice(&mark.tag.to_le_bytes());
@@ -215,7 +216,7 @@ fn rebuilt_shard(credentials: &Credentials, mark: &Mark) -> Option<wire::PutOpen
     Some(wire::PutOpen { header: Bytes::copy_from_slice(&header), session: Bytes::new() })
 }
 
-/// Connects with a certificate of another authority. True if it was refused.
+/// Connects with a certificate from another CA. Returns true if it was refused.
 async fn knock_with(host: &Host, credentials: &Credentials, addr: &str) -> Result<bool, Violation> {
     let tls = Tls::new(credentials, host.clock.clone()).map_err(|e| e.to_string())?;
     let knock = async {
@@ -223,7 +224,7 @@ async fn knock_with(host: &Host, credentials: &Credentials, addr: &str) -> Resul
         Some(tls.connect(stream, Expect::AnyNode).await.map(|_| ()))
     };
     match tokio::time::timeout(PATIENCE, knock).await.ok().flatten() {
-        // The line may break before the alert has arrived.
+        // The connection may break before the alert arrives.
         None | Some(Err(TlsError::Handshake(_))) => Ok(false),
         Some(Err(TlsError::Stranger(_))) => Ok(true),
         Some(Ok(())) => Err(format!("granted: {:?} was let in with a forged certificate", tls.own())),
@@ -231,7 +232,8 @@ async fn knock_with(host: &Host, credentials: &Credentials, addr: &str) -> Resul
     }
 }
 
-/// Connects by TLS without any certificate. True if the node hung up without a word.
+/// Connects by TLS without a certificate. Returns true if the node closed the connection without
+/// sending data.
 async fn knock_without(host: &Host, credentials: &Credentials, addr: &str) -> Result<bool, Violation> {
     let config = nameless(credentials)?;
     let name = format!("node.{}.farshore", credentials.cluster);
@@ -249,7 +251,7 @@ async fn knock_without(host: &Host, credentials: &Credentials, addr: &str) -> Re
     }
 }
 
-/// Speaks HTTP/2 without TLS. True if the node hung up without an answer to it.
+/// Speaks HTTP/2 without TLS. Returns true if the node did not answer in HTTP/2.
 async fn knock_in_the_clear(host: &Host, addr: &str) -> Result<bool, Violation> {
     let knock = async {
         let mut stream = host.net.dial(addr).await.ok()?;
@@ -259,13 +261,13 @@ async fn knock_in_the_clear(host: &Host, addr: &str) -> Result<bool, Violation> 
     };
     match tokio::time::timeout(PATIENCE, knock).await.ok().flatten() {
         None => Ok(false),
-        // A TLS alert is all there is to say.
+        // Only a TLS alert is allowed.
         Some(None | Some(0x15)) => Ok(true),
         Some(Some(_)) => Err("granted: a node talks to somebody without TLS".into()),
     }
 }
 
-/// How many bytes of the first answer come; a broken connection is none.
+/// The length of the first read, or 0 if the connection broke.
 async fn said(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> usize {
     let mut first = [0u8; 16];
     stream.read(&mut first).await.unwrap_or(0)
@@ -286,7 +288,7 @@ fn nameless(credentials: &Credentials) -> Result<rustls::ClientConfig, Violation
     Ok(config)
 }
 
-/// A calendar that stands still, for a certificate that holds for decades.
+/// A fixed clock, which suffices because the certificates are valid for decades.
 #[derive(Debug)]
 struct Epoch;
 
@@ -323,7 +325,8 @@ mod tests {
         let refused = tried(&agent, doors.clone()).await.unwrap();
         assert_eq!(refused, 7 + 2 + 2, "each attempt is answered in a calm cluster");
 
-        // A true certificate where a forged one is expected, and a node's where a client's is.
+        // The check must fail if a valid certificate replaces a forged one, or a node's replaces
+        // the client's.
         let forged = vec![doors.client.clone()];
         let let_in = tried(&agent, Doors { forged, ..doors.clone() }).await.unwrap_err();
         assert!(let_in.contains("let in with a forged certificate"), "{let_in}");

@@ -1,5 +1,6 @@
-//! What is really on the disks, told by the disks themselves and never by the code under test: the contents each shard
-//! file was first published with, which copies faults have damaged, and which are durable right now.
+//! The test oracle: the real state of the shard files, read from the simulated disks and never from
+//! the code under test. It knows each file's original contents, which copies faults have damaged,
+//! and which are durable.
 
 use crate::cluster::{Cluster, Violation, file_of, is_shard, shard_file};
 use crate::contents::is_whole;
@@ -10,31 +11,34 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A copy of a shard: machine and file name without its directory.
 pub type Copy = (usize, String);
 
-/// How long after its last error a disk may still have its good copies called bad: three looks and a command.
+/// How long after a disk's last error its good copies may still be reported corrupt. It covers
+/// three read attempts and a catalogue command.
 const DOUBT_US: u64 = 30_000_000;
 
 /// Ground truth about shard files.
 #[derive(Default)]
 pub struct Truth {
-    /// Hash of the contents by file name, and the path, both from its first publication on any machine.
+    /// Content hash and path by file name, from the file's first publication on any machine.
     published: BTreeMap<String, (u64, String)>,
-    /// Copies that a fault has spoilt, or may have.
+    /// Copies that a fault has or may have corrupted.
     damaged: BTreeSet<Copy>,
-    /// Copies seen durable and whole since their machine's last power loss.
+    /// Copies seen durable and intact since their machine's last power loss.
     proven: BTreeSet<Copy>,
-    /// Machines whose syncs of shards are lies now: what is published meanwhile is not there.
+    /// Machines that currently drop syncs of shards. Files published meanwhile count as damaged.
     lying: BTreeSet<usize>,
-    /// Machines whose disk gives one error after the other, and until when a copy there may be called bad by mistake.
+    /// Machines with repeated disk errors, and until when their good copies may be reported
+    /// corrupt.
     failing: BTreeMap<usize, u64>,
     now_us: u64,
-    /// Copies removed since the last look, with whether their file is there again.
+    /// Copies removed between the last two observations.
     removed: Vec<Copy>,
-    /// Machines that lost power since this was last asked.
+    /// Machines that lost power since the last query.
     dark: BTreeSet<usize>,
 }
 
 impl Truth {
-    /// Takes in what the disks did since the last call. Nobody may publish other bytes under a known name.
+    /// Records disk activity since the last call. Fails if a known file name is published with
+    /// different contents.
     pub fn look(&mut self, cluster: &Cluster) -> Result<(), Violation> {
         self.removed.clear();
         self.now_us = cluster.world.now_us();
@@ -58,13 +62,14 @@ impl Truth {
         }
         let copy = (at, file_of(&path).to_string());
         self.proven.remove(&copy);
-        // Renamed and gone again.
+        // The file was removed again after the rename.
         let Some(bytes) = machine.disk.visible(&path) else { return Ok(()) };
         match self.lying.contains(&at) {
             true => drop(self.damaged.insert(copy.clone())),
             false => drop(self.damaged.remove(&copy)),
         }
-        // Torn by a power cut before we looked: that is for `whole` to judge.
+        // A power cut tore the file before this observation. The `whole` invariant checks that
+        // case.
         if self.dark.contains(&at) && !is_whole(&bytes) {
             return Ok(());
         }
@@ -79,7 +84,7 @@ impl Truth {
         Ok(())
     }
 
-    /// Copies removed between the last two calls of [`Truth::look`].
+    /// The copies removed between the last two calls of [`Oracle::observe`].
     pub fn removed(&self) -> &[Copy] {
         &self.removed
     }
@@ -88,24 +93,25 @@ impl Truth {
     pub fn take_dark(&mut self) -> BTreeSet<usize> {
         std::mem::take(&mut self.dark)
     }
-    /// A machine lost power: what it has must be proven anew.
+    /// Records a power loss. The durability of the machine's copies must be checked again.
     pub fn lost_power(&mut self, at: usize) {
         self.dark.insert(at);
         self.proven.retain(|(machine, _)| *machine != at);
     }
-    /// A machine lost its disks.
+    /// Records that a machine lost its disks.
     pub fn wiped(&mut self, at: usize) {
         self.lost_power(at);
         self.damaged.retain(|(machine, _)| *machine != at);
         self.failing.remove(&at);
     }
-    /// A fault has spoilt this file.
+    /// Records that a fault corrupted this file.
     pub fn damage(&mut self, at: usize, path: &str) {
         let copy = (at, file_of(path).to_string());
         self.proven.remove(&copy);
         self.damaged.insert(copy);
     }
-    /// Syncs of a machine are lies from now on. What has its name already and is not durable yet may never be.
+    /// Records that a machine starts to drop syncs. Published files that are not yet durable count
+    /// as damaged.
     pub fn begins_to_lie(&mut self, cluster: &Cluster, at: usize) {
         self.lying.insert(at);
         for path in cluster.machines[at].disk.names("shards/").iter().filter(|path| is_shard(path)) {
@@ -115,39 +121,41 @@ impl Truth {
             }
         }
     }
-    /// Syncs of a machine are true again.
+    /// Records that a machine performs syncs again.
     pub fn lies_no_more(&mut self, at: usize) {
         self.lying.remove(&at);
     }
-    /// A machine's disk gives one error after the other from now on. A single one is no excuse: a node looks again.
+    /// Records that a machine's disk starts to fail repeatedly. A single error does not count,
+    /// because nodes retry.
     pub fn fails(&mut self, at: usize) {
         self.failing.insert(at, u64::MAX);
     }
-    /// And no longer; what was found bad meanwhile may be told a little later.
+    /// Records the end of the disk errors. Reports of corruption may still arrive shortly
+    /// afterwards.
     pub fn fails_no_more(&mut self, at: usize) {
         if let Some(until) = self.failing.get_mut(&at) {
             *until = self.now_us + DOUBT_US;
         }
     }
-    /// Whether this machine may have called a good copy bad.
+    /// Whether this machine may have reported a good copy as corrupt.
     pub fn may_err(&self, at: usize) -> bool {
         self.failing.get(&at).is_some_and(|until| *until > self.now_us)
     }
-    /// Whether a fault has spoilt any copy that the catalogue counts on.
+    /// Whether a fault has corrupted any recorded copy.
     pub fn is_any_damaged(&self, cluster: &Cluster, packs: &[PackRecord]) -> bool {
         let places = packs.iter().flat_map(|pack| Self::places(cluster, pack)).flatten();
         !self.damaged.is_empty() && places.into_iter().any(|copy| self.damaged.contains(&copy))
     }
-    /// Copies that a fault has spoilt, or may have.
+    /// The copies that a fault has or may have corrupted.
     pub fn damaged(&self) -> &BTreeSet<Copy> {
         &self.damaged
     }
-    /// Whether a fault has spoilt this copy, or may have.
+    /// Whether a fault has or may have corrupted this copy.
     pub fn is_damaged(&self, at: usize, file: &str) -> bool {
         self.damaged.contains(&(at, file.to_string()))
     }
 
-    /// Whether a copy would survive a power cut right now, with the bytes it was first published with.
+    /// Whether a copy would survive a power cut now, with its original contents.
     pub fn is_durable(&mut self, cluster: &Cluster, at: usize, file: &str) -> bool {
         let copy = (at, file.to_string());
         if self.proven.contains(&copy) {
@@ -162,19 +170,20 @@ impl Truth {
         whole
     }
 
-    /// When a copy was last read from its disk, microseconds.
+    /// When a copy was last read from its disk, in microseconds.
     pub fn last_read_us(&self, cluster: &Cluster, at: usize, file: &str) -> Option<u64> {
         let (_, path) = self.published.get(file)?;
         cluster.machines[at].disk.last_read_us(path)
     }
 
-    /// Whether somebody who reads this copy now finds it spoilt, or does not find it.
+    /// Whether a read would now find this copy corrupt or missing.
     pub fn reads_badly(&self, cluster: &Cluster, at: usize, file: &str) -> bool {
         let Some((_, path)) = self.published.get(file) else { return true };
         !cluster.machines[at].disk.visible(path).is_some_and(|bytes| is_whole(&bytes))
     }
 
-    /// Where each recorded shard of a pack lies, by index; `None` if it has no place or its node's disks are lost.
+    /// The location of each shard of a pack, by index. It is `None` if the shard is unplaced or its
+    /// node was wiped.
     pub fn places(cluster: &Cluster, pack: &PackRecord) -> Vec<Option<Copy>> {
         let place = |(index, node): (usize, Option<_>)| {
             let at = cluster.machine_of(node?)?;
@@ -183,16 +192,17 @@ impl Truth {
         pack.stripe.shards.iter().map(|shard| shard.node).enumerate().map(place).collect()
     }
 
-    /// How many shards of a pack a further fault may count on: good ones on machines that `admit` admits, whose disks
-    /// neither lie nor give errors. A disk that fails to read a good shard again and again has lost it, too.
+    /// Counts the shards of a pack that a further fault can rely on: good ones on machines that
+    /// pass `admit` and neither drop syncs nor return errors. A shard that repeatedly fails to read
+    /// is lost too.
     pub fn sure(&mut self, cluster: &Cluster, pack: &PackRecord, admit: impl Fn(usize) -> bool) -> usize {
         let failing = self.failing.keys().copied().filter(|at| self.may_err(*at));
         let doubtful: BTreeSet<usize> = failing.chain(self.lying.iter().copied()).collect();
         self.good(cluster, pack, |at| admit(at) && !doubtful.contains(&at))
     }
 
-    /// How many shards of a pack are good on machines that `admit` admits. What was durable before a machine began to
-    /// lie still is.
+    /// Counts the good shards of a pack on machines that pass `admit`. A copy that was durable
+    /// before its machine started to drop syncs is still good.
     pub fn good(&mut self, cluster: &Cluster, pack: &PackRecord, admit: impl Fn(usize) -> bool) -> usize {
         let places = Self::places(cluster, pack).into_iter().flatten().filter(|(at, _)| admit(*at));
         places.filter(|(at, file)| !self.is_damaged(*at, file) && self.is_durable(cluster, *at, file)).count()

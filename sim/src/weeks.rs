@@ -1,5 +1,6 @@
-//! A second story by hand: weeks go by, and the cluster itself forgets what the policy of a repository drops. What has to be
-//! left is judged here, by a calendar that is right, while that of one machine is wrong and others lose power over the work.
+//! The scripted `weeks` scenario: the cluster applies a retention policy over weeks of virtual
+//! time. One machine has a wrong clock, and machines lose power at random. The expected snapshots
+//! are computed here with a correct clock.
 
 use crate::agent::{Agent, Failure, Promise};
 use crate::clock::{now_ms, now_secs};
@@ -21,25 +22,24 @@ use tokio::time::{Instant, sleep};
 
 /// Nodes in each region.
 const REGIONS: [usize; 3] = [2; 3];
-/// Backups, and the most hours between two of them.
+/// Number of backups, and the most hours between two of them.
 const BACKUPS: u64 = 14;
 const HOURS_MAX: u64 = 48;
 const HOUR_MS: u64 = 3_600_000;
-/// Longest lock: it outlasts some of the stories.
+/// Longest lock. It outlasts some runs.
 const LOCKED_HOURS_MAX: u64 = 400;
-/// A small backup was committed no longer before its client knows, by a catalogue time that is right.
+/// Most time between the commit of a small backup and the client's check of its commit time.
 const COMMITTED_MS: u64 = 30_000;
-/// By how much a single calendar may be wrong.
+/// Largest skew of the one wrong clock.
 const YEAR_MS: u64 = 366 * 24 * HOUR_MS;
-/// A cluster that is left in peace is ready by then, and has forgotten what it should.
+/// Timeout for a healthy cluster to become ready or to apply retention.
 const READY: Duration = Duration::from_secs(120);
-/// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);
-/// What a repository may be told to keep.
+/// The retention policies to choose from.
 const POLICIES: [&str; 5] =
     ["last=3", "daily=4", "last=1 weekly=3", "hourly=2 within=4d", "daily=2 within-weekly=1m"];
 
-/// The world of these weeks.
+/// The state of the scenario.
 struct Weeks {
     world: World,
     rng: Rng,
@@ -47,11 +47,11 @@ struct Weeks {
     agent: Agent,
     tree: Tree,
     policy: Policy,
-    /// Snapshots that have to be there.
+    /// Snapshots that must still exist.
     left: Vec<(Arc<Promise>, Candidate)>,
 }
 
-/// From the first start to the last check.
+/// Runs the scenario from bootstrap to the last check.
 pub async fn weeks(world: &World) -> Result<(), Violation> {
     let mut weeks = Weeks::begin(world).await?;
     for backup in 0..BACKUPS {
@@ -88,7 +88,7 @@ impl Weeks {
     /// Waits until every node is up.
     async fn well(&self) -> Result<(), Violation> {
         let deadline = Instant::now() + READY;
-        // A short outage may pass without the cluster noticing, so its word is not enough.
+        // The cluster may not notice a short outage, so its status alone is not enough.
         while self.cluster.one_not_running().is_some() {
             if Instant::now() > deadline {
                 return Err("live: a node does not start".into());
@@ -99,7 +99,7 @@ impl Weeks {
         self.agent.until(READY, "live: the cluster does not come back", up).await
     }
 
-    /// Something that a cluster does at once to which nothing happens.
+    /// Makes a call that must succeed, because no fault is active.
     async fn ask<T: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T, Error>> + Send + 'static,
@@ -110,7 +110,7 @@ impl Weeks {
         })
     }
 
-    /// From now on another policy runs by itself.
+    /// Sets a random retention policy.
     async fn set_policy(&mut self) -> Result<(), Violation> {
         let text = POLICIES[self.rng.below(POLICIES.len() as u64) as usize];
         event!(self.world, 0, "act: the policy is {text}");
@@ -119,7 +119,8 @@ impl Weeks {
         self.ask(async move { repository.set_retention(Some(text.into())).await }).await
     }
 
-    /// Up to two days go by, and it is half past some hour: no hour, no day and no lock ends near that.
+    /// Advances time by up to two days, to half past an hour. No hour, day or lock ends near that
+    /// time.
     async fn time_passes(&mut self) -> Result<(), Violation> {
         let now = now_ms(&self.world);
         let then = (now / HOUR_MS + self.rng.range(1, HOURS_MAX)) * HOUR_MS + HOUR_MS / 2;
@@ -139,9 +140,9 @@ impl Weeks {
         }
     }
 
-    /// A backup; now and then it is locked.
+    /// Makes a backup, and sometimes locks it.
     async fn back_up(&mut self) -> Result<(), Violation> {
-        // A few kilobytes more each time, which make no snapshot suspect.
+        // Add only a few kilobytes, so that no snapshot is flagged as suspect.
         tree::plant(&mut self.rng, &mut self.tree, self.world.taint());
         let promise = self.agent.begin_back_up(&self.tree).acknowledged().await?;
         let promise = promise.map_err(|e| format!("live: a backup was refused: {e}"))?;
@@ -177,7 +178,8 @@ impl Weeks {
         Ok(())
     }
 
-    /// Every other time a machine loses power for a moment, perhaps the one that is about to forget.
+    /// Half of the time, briefly cuts power to a machine. It may be the one about to apply
+    /// retention.
     async fn stumble(&mut self) {
         if self.rng.one_in(2) {
             let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
@@ -188,9 +190,10 @@ impl Weeks {
         }
     }
 
-    /// Waits until what the policy drops is gone. What it keeps, or a lock, is there all the time.
+    /// Waits until the snapshots that the policy drops are gone. Kept and locked snapshots must be
+    /// listed throughout.
     async fn forgotten(&mut self) -> Result<(), Violation> {
-        // By then the leader has judged what was just committed, and a policy that drops too much shows.
+        // Give the leader time to evaluate the new snapshot, so that excess deletion is detected.
         sleep(COLLECT_EVERY * 2).await;
         let policy = &self.policy;
         let all: Vec<Candidate> = self.left.iter().map(|(_, candidate)| candidate.clone()).collect();
@@ -209,7 +212,7 @@ impl Weeks {
                     }
                 }
                 Err(Failure::Broken(violation)) => return Err(violation),
-                // Nobody leads for a moment.
+                // There may briefly be no leader.
                 Err(_) => {}
             }
             if Instant::now() > deadline {

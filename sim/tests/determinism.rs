@@ -1,8 +1,8 @@
-//! One seed is one run, to the last event, in any process; another seed is another run.
+//! The same seed gives the same events in any process, and different seeds give different events.
 
 use std::process::Command;
 
-/// The hash over all events of one run in a process of its own.
+/// Runs a seed in a new process and returns the hash of its events.
 fn hash(seed: u64) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_farshore-sim"))
         .args(["run", "--profile", "day", "--json", "--seed", &seed.to_string()])

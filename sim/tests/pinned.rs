@@ -1,4 +1,4 @@
-//! Every bug that the simulator has found in the product is kept as the small plan that showed it, with its story.
+//! Replays the pinned scenarios, each of which guards against a bug that the simulator found.
 
 use farshore_sim::plan::pinned::{PINNED, pinned};
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The program as people and CI use it: batches in order, runs compared event by event, plans written and replayed,
-//! pictures that load, and failures that say what to do.
+//! Tests the `farshore-sim` command: ordered batches, determinism checks, plan replay, timelines
+//! and error reporting.
 
 #![expect(clippy::disallowed_methods, reason = "reads what the program wrote")]
 
@@ -12,7 +12,7 @@ fn sim(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_farshore-sim")).args(args).output().unwrap()
 }
 
-/// Seeds of a hand-written story.
+/// Runs the scripted `day` scenario.
 fn run(args: &[&str]) -> Output {
     sim(&[&["run", "--profile", "day"], args].concat())
 }
@@ -78,16 +78,16 @@ fn a_plan_runs_again_as_it_ran_and_its_picture_loads() {
     let _ = (std::fs::remove_file(plan), std::fs::remove_file(picture));
 }
 
-/// A leader that nobody could dial led for ever, and nothing was written.
+/// A leader that accepts no connections must step down, or no client can write.
 #[test]
 fn backups_go_on_though_nobody_can_dial_whoever_leads_and_each_process_sees_the_same() {
     let mut plan = draw(1, Profile::Storm);
     plan.steps.retain(|step| matches!(step.what, What::Work { work, .. } if work.backs_up()));
-    // Enough nodes for backups without any one of them.
+    // Use enough nodes for backups to succeed without any one of them.
     plan.layout.regions = vec![2; 3];
     (plan.knobs.policies, plan.knobs.pack_bytes) = (vec!["1 region".into()], vec![64 << 10]);
     plan.knobs.capacity_kib = None;
-    // A run fails if the lead stays there for so long.
+    // The run fails if the unreachable node stays leader for this long.
     let leader = What::Fault(Fault::PortClosed { node: None, silent: true, for_ms: 60_000 });
     let last = What::Work { client: 0, work: Work::Full };
     plan.steps.extend([(0, leader), (65_000, last)].map(|(at_ms, what)| Step { at_ms, what }));

@@ -1,4 +1,4 @@
-//! The flows: how each is set going, when it has come to its end, and how power fails in between.
+//! Runs one flow: starts it, injects the crash, retries until it completes, and checks the result.
 
 use super::stage::Stage;
 use super::{Flow, Point, Span};
@@ -18,42 +18,41 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Between two looks whether the flow has come to its end.
 const LOOK: Duration = Duration::from_millis(50);
-/// Pause before a flow that was interrupted is set going again, as a person or a scheduler would.
+/// Delay before an interrupted flow is retried, as an operator or a scheduler would.
 const AGAIN: Duration = Duration::from_secs(2);
-/// The one machine of its region, and the region that takes what it holds.
+/// The only machine of the migrating region, and the destination region.
 const ALONE: usize = 2;
 const NEW_REGION: usize = 3;
-/// How long a machine stays without power.
+/// How long a crashed machine stays down.
 const DARK: Duration = Duration::from_secs(1);
-/// The flow comes to its end by then, whatever happens to one machine or client.
+/// Timeout for the flow, including one crash of a machine or client.
 const ENDS: Duration = Duration::from_secs(300);
 
-/// What a run has shown.
+/// Observations from a run.
 pub(super) struct Seen {
     pub(super) spans: Vec<Span>,
     pub(super) reached: bool,
     pub(super) orphans: u64,
 }
 
-/// What an attempt at the flow gave.
+/// One attempt at the flow. It yields a snapshot if it is a backup that was acknowledged.
 type Attempt = BoxFuture<'static, Result<Option<Promise>, Violation>>;
 
-/// A flow under way.
+/// A running flow.
 struct Run {
     stage: Stage,
     flow: Flow,
-    /// Whether power fails where a process ends.
+    /// Whether the crash is a power loss or only kills the process.
     power: bool,
-    /// The machine it is about.
+    /// The machine that the flow acts on.
     prey: usize,
     attempts: u64,
     acknowledged: bool,
     ended: Instant,
 }
 
-/// From the first start to the last check.
+/// Runs a flow from bootstrap to the last check.
 pub(super) async fn run(
     world: &World,
     flow: Flow,
@@ -89,7 +88,7 @@ fn spans(world: &World, before: &BTreeMap<Label, u64>) -> Vec<Span> {
 }
 
 impl Run {
-    /// Everything up to the moment at which the flow begins.
+    /// Sets up the flow's preconditions.
     async fn prepare(stage: Stage, flow: Flow, power: bool) -> Result<Self, Violation> {
         let prey = if flow == Flow::Migrate { ALONE } else { stage.prey()? };
         let id = stage.cluster.machines[prey].id;
@@ -115,7 +114,7 @@ impl Run {
         Ok(run)
     }
 
-    /// The machine stops for so long that its shards are rebuilt elsewhere.
+    /// Stops the target machine until its shards are rebuilt elsewhere.
     async fn lose_and_rebuild(&mut self, id: NodeId) -> Result<(), Violation> {
         self.stage.cluster.crash(self.prey, false);
         let deadline = Instant::now() + ENDS;
@@ -128,7 +127,7 @@ impl Run {
         Ok(())
     }
 
-    /// Sets the flow going, and again when it was interrupted, until it has come to its end.
+    /// Starts the flow and retries it until it completes.
     async fn carry_through(&mut self, seen: &mut Seen) -> Result<(), Violation> {
         self.ended = Instant::now() + ENDS;
         let world = self.stage.world.clone();
@@ -163,7 +162,7 @@ impl Run {
         Ok(())
     }
 
-    /// One attempt at the flow, if it needs any.
+    /// Starts one attempt, if the flow needs one.
     fn begin(&mut self) -> Result<Option<Attempt>, Violation> {
         self.attempts += 1;
         match self.flow {
@@ -196,7 +195,8 @@ impl Run {
         Ok(self.order(command))
     }
 
-    /// All that the prey's region holds shall go to the new one. Cold: there is no client beside it.
+    /// Requests migration of the target's region into the new one. It is cold, because no client
+    /// writes meanwhile.
     fn order_migrate(&mut self) -> Result<Option<Attempt>, Violation> {
         let (view, prey) = (self.stage.view()?, self.stage.cluster.machines[self.prey].id);
         let node = view.node(prey).map_err(|e| e.to_string())?.ok_or("the machine is not known")?;
@@ -209,7 +209,8 @@ impl Run {
         Ok(self.order(Command::Migrate { request, epoch, from, to, cold: true }))
     }
 
-    /// The region is empty, its node has gone, and the record of what was read again is closed and says that all is there.
+    /// Whether the migration is complete: the node is retired, and its verification record is
+    /// closed and shows no missing shards.
     fn has_migrated(&mut self) -> Result<bool, Violation> {
         let (view, prey) = (self.stage.view()?, self.stage.cluster.machines[self.prey].id);
         let known = view.node(prey).map_err(|e| e.to_string())?;
@@ -227,7 +228,7 @@ impl Run {
         Ok(!open && row.ended_ms.is_some() && self.at_rest()?)
     }
 
-    /// The packs shall be coded for a policy that the first backup knew nothing of.
+    /// Changes the repository's policy, so that its packs must be re-encoded.
     fn order_recode(&mut self) -> Result<Option<Attempt>, Violation> {
         let view = self.stage.view()?;
         let repos = view.repos(None, 1).map_err(|e| e.to_string())?.rows;
@@ -240,13 +241,13 @@ impl Run {
         Ok(self.order(Command::ChangeRepository { repo: repo.id, change }))
     }
 
-    /// What the new policy makes of the machines.
+    /// The erasure scheme of the new policy on the current nodes.
     fn wanted(&self) -> Result<Scheme, Violation> {
         let nodes = self.stage.view()?.nodes().map_err(|e| e.to_string())?;
         policy::compile(&goal(), &nodes).map_err(|e| e.to_string())
     }
 
-    /// An operator asks another node each time, as one that asks again would.
+    /// Proposes a command, through a different node on each attempt.
     fn order(&self, command: Command) -> Option<Attempt> {
         let cluster = &self.stage.cluster;
         let count = cluster.machines.len();
@@ -257,19 +258,19 @@ impl Run {
         Some(order.map(|_| Ok(None)).boxed())
     }
 
-    /// Whether the flow has come to its end.
+    /// Whether the flow has completed.
     fn is_done(&mut self) -> Result<bool, Violation> {
         self.stage.note_holders()?;
         match self.flow {
             Flow::EncodeAndCommit => Ok(self.acknowledged),
             Flow::Repair => Ok(self.stage.all_whole()?.is_ok() && self.at_rest()?),
-            // The old packs are gone as well.
+            // The old packs must be gone too.
             Flow::Recode => {
                 let wanted = self.wanted()?;
                 Ok(self.stage.packs()?.iter().all(|pack| pack.stripe.scheme == wanted) && self.at_rest()?)
             }
             Flow::Migrate => self.has_migrated(),
-            // Nothing of it is left on its disk, and everybody knows.
+            // The target's old copies are deleted, and the catalogue has recorded that.
             Flow::Drain | Flow::Gc => {
                 let running = self.stage.cluster.running(self.prey);
                 Ok(running && self.stage.unrecorded()?.0.is_empty() && self.at_rest()?)
@@ -286,14 +287,15 @@ impl Run {
         emptied.then(|| self.stage.cluster.machines[self.prey].id)
     }
 
-    /// The process ends at the chosen call; a little later it is started again.
+    /// Crashes the process at the chosen call and restarts it shortly afterwards.
     async fn stop(&mut self, label: Label) -> Result<(), Violation> {
         let at = self.stage.cluster.machines.iter().position(|machine| machine.label == label);
         match at {
             Some(at) => self.stage.cluster.crash(at, self.power),
             None => self.stage.agent.die(&self.stage.cluster.hub, self.power),
         }
-        // A rotten shard is one less, and who sweeps may be ahead of all others.
+        // Only for a backup. In other flows a shard may be corrupt, or the sweeping node may be
+        // ahead of all other replicas.
         if self.flow == Flow::EncodeAndCommit {
             self.stage.check_durable()?;
         }
@@ -306,7 +308,8 @@ impl Run {
         Ok(())
     }
 
-    /// Everything promised is there, on the disks and by a restore, and the next backup is as good as any.
+    /// Checks that every acknowledged snapshot is on the disks and restores, and that a new backup
+    /// succeeds.
     async fn judge(&mut self, seen: &mut Seen) -> Result<(), Violation> {
         let drained = self.drained();
         let stage = &mut self.stage;
@@ -321,7 +324,8 @@ impl Run {
         seen.orphans = orphans;
         event!(stage.world, 0, "{} copies forgotten, {orphans} never recorded", forgotten.len());
         match forgotten.first() {
-            // A rebuild that was cut short may have put a copy where one was before (docs/invariants.md, Orphans).
+            // In other flows an interrupted rebuild may leave an orphan where a copy was before
+            // (docs/explanation/guarantees.md).
             Some(file) if matches!(self.flow, Flow::Drain | Flow::Gc | Flow::Migrate) => {
                 Err(format!("heals: {file} was given up and is still there"))
             }
@@ -330,12 +334,12 @@ impl Run {
     }
 }
 
-/// Another code on the same machines.
+/// A policy that gives a different erasure scheme on the same machines.
 fn goal() -> Policy {
     "1 node".parse().expect("a goal")
 }
 
-/// What a client was not told is not promised. Only a broken promise ends the run.
+/// Ignores ordinary failures, because they promise nothing. Only a violation ends the run.
 fn refusal_is_no_harm(ended: Result<Option<Promise>, Failure>) -> Result<Option<Promise>, Violation> {
     match ended {
         Ok(promise) => Ok(promise),

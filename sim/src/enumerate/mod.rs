@@ -1,8 +1,10 @@
-//! Exhaustive small worlds: four machines, a client and one flow, run once for every call that a process makes through
-//! a seam while the flow lasts, with power failing (or the process being killed) at exactly that call. Afterwards the flow must come to its end, and
-//! everything acknowledged must be there, on every disk and by a restore.
+//! Exhaustive crash-point testing with four machines, a client and one flow. The flow runs once for
+//! every host call that a process makes during it, with a power loss or a kill at exactly that
+//! call. The flow must then complete, and all acknowledged data must be on the disks and
+//! restorable.
 //!
-//! A run without a crash tells which calls there are ([`Outcome::spans`]); until the crash any other run is the same.
+//! A run without a crash lists the calls ([`Outcome::spans`]). Every other run is identical up to
+//! its crash.
 
 mod flow;
 
@@ -15,29 +17,30 @@ use farshore_core::host::task::set_strict;
 use std::fmt;
 use std::str::FromStr;
 
-/// What is done while power fails.
+/// The operation during which crashes are injected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Flow {
-    /// A client's backup: shards are sent, stored, receipted, and the snapshot committed
+    /// A backup: shards are uploaded and stored, and the snapshot is committed
     EncodeAndCommit,
-    /// A rotten shard is found, rebuilt and recorded
+    /// A corrupt shard is found, rebuilt and recorded
     Repair,
-    /// A node is emptied: its shards are copied elsewhere, recorded there, and deleted
+    /// A node is drained: its shards are copied elsewhere, recorded there and deleted
     Drain,
-    /// A node that was given up for lost comes back, and its copies, which others have by now, are deleted
+    /// A lost node returns, and its copies, rebuilt elsewhere meanwhile, are deleted
     Gc,
-    /// The policy of the repository is changed: its packs are coded anew, and the old ones deleted
+    /// The repository's policy changes: its packs are re-encoded and the old ones deleted
     Recode,
-    /// A region moves to a new one: its node is emptied, what was moved is read again, and the node is retired
+    /// A region migrates: its node is drained, the moved shards are verified, and the node is
+    /// retired
     Migrate,
 }
 
 impl Flow {
-    /// All of them.
+    /// All flows.
     pub const ALL: [Flow; 6] =
         [Flow::EncodeAndCommit, Flow::Repair, Flow::Drain, Flow::Gc, Flow::Recode, Flow::Migrate];
 
-    /// As typed.
+    /// The name used on the command line.
     pub fn word(self) -> &'static str {
         match self {
             Flow::EncodeAndCommit => "encode-and-commit",
@@ -50,16 +53,16 @@ impl Flow {
     }
 }
 
-/// The call at which a process ends.
+/// A crash point: the call at which a process crashes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Point {
-    /// Whose call.
+    /// The process that makes the call.
     pub label: Label,
-    /// Its number among the calls of that process.
+    /// The call's sequence number in that process.
     pub number: u64,
-    /// Before or after its effect.
+    /// Whether the crash comes before or after the call takes effect.
     pub moment: Moment,
-    /// Whether its machine loses power; otherwise the process alone is killed.
+    /// Whether the machine loses power. Otherwise only the process is killed.
     pub power: bool,
 }
 
@@ -97,17 +100,17 @@ impl FromStr for Point {
     }
 }
 
-/// The calls that a process makes while a flow lasts.
+/// The calls that one process makes during a flow.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Span {
-    /// Whose.
+    /// The calling process.
     pub label: Label,
-    /// Each with its number.
+    /// Each call with its sequence number.
     pub calls: Vec<(u64, Call)>,
 }
 
 impl Span {
-    /// Every point of these calls: before each, and after those that have an effect.
+    /// The crash points: before every call, and after every call that has an effect.
     pub fn points(&self) -> impl Iterator<Item = (Point, Call)> {
         self.calls.iter().flat_map(|(number, call)| {
             let (label, number, call) = (self.label, *number, *call);
@@ -118,26 +121,26 @@ impl Span {
     }
 }
 
-/// How a run ended.
+/// The result of a run.
 pub struct Outcome {
-    /// The first promise that was broken, if any.
+    /// The first violation, if any.
     pub violation: Option<Violation>,
-    /// Whether the call came at which power was to fail; true if none was to.
+    /// Whether the crash point was reached. True if there was none.
     pub reached: bool,
-    /// Files of shards at the end that the catalogue never recorded where they are: copies of uploads and rebuilds that
-    /// were cut short.
+    /// Shard files left at the end that the catalogue never recorded on their node. Interrupted
+    /// uploads and rebuilds leave them.
     pub orphans: u64,
     /// The calls of the flow, by process.
     pub spans: Vec<Span>,
-    /// Fold of all events.
+    /// Hash and count of all events.
     pub digest: Digest,
-    /// How long it took in the simulated world.
+    /// Duration in virtual time.
     pub virtual_seconds: f64,
-    /// The last events, without segments.
+    /// The last events, without network segments.
     pub recent: Vec<String>,
 }
 
-/// Runs a flow in this thread, with a power failure at `point` if one is given.
+/// Runs a flow in this thread, with a crash at `point` if one is given.
 pub fn run(
     flow: Flow,
     seed: u64,
@@ -178,7 +181,8 @@ mod tests {
         }
     }
 
-    /// Without the program's replaced libc a call may be another one in the second run; the promises hold all the same.
+    /// Without the binary's libc shim the second run may make different calls, but the invariants
+    /// must still hold.
     #[test]
     fn every_flow_ends_well_without_a_crash_and_with_one() {
         for flow in Flow::ALL {

@@ -1,4 +1,5 @@
-//! The small world of an enumeration: a cluster, a client, what was promised, and what must be true of them.
+//! The fixture for crash-point testing: a small cluster, a client, its acknowledged snapshots, and
+//! the checks on them.
 
 use crate::agent::{Agent, Promise};
 use crate::clock::now_secs;
@@ -22,24 +23,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Machines by region: every stripe has a shard in each region, and the first region a machine to spare.
+/// Machines per region. Every stripe has a shard in each region, and the first region has a spare
+/// machine.
 const REGIONS: [usize; 3] = [2, 1, 1];
 /// The two machines of the first region.
 pub(super) const NEIGHBOURS: [usize; 2] = [0, 1];
-/// A cluster forms by then, and is well again by then when nothing more happens to it.
+/// Timeouts for the cluster to bootstrap and to heal.
 const READY: Duration = Duration::from_secs(60);
 const HEALED: Duration = Duration::from_secs(300);
-/// Between two looks at a cluster that is to come to rest.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// The world.
+/// The cluster and its client.
 pub(super) struct Stage {
     pub(super) world: World,
     pub(super) cluster: Cluster,
     pub(super) agent: Agent,
     pub(super) promises: Vec<Arc<Promise>>,
     pub(super) tree: Tree,
-    /// Machine and file of every shard that the catalogue has ever been seen to record.
+    /// Machine and file of every shard ever seen in the catalogue.
     ever_recorded: BTreeSet<(usize, String)>,
     now_recorded: BTreeSet<(usize, String)>,
     seen_applied: u64,
@@ -47,7 +48,7 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// The cluster forms, and a client makes its first backup.
+    /// Bootstraps the cluster and makes a first backup.
     pub(super) async fn set_up(world: &World) -> Result<Self, Violation> {
         let layout = Layout::of(REGIONS.to_vec());
         let timing = Timing {
@@ -80,10 +81,10 @@ impl Stage {
         Ok(stage)
     }
 
-    /// A small tree, and another one at each call.
+    /// Replaces the small source tree with new contents.
     pub(super) fn edit(&mut self) {
         let secs = now_secs(&self.world);
-        // Old enough to be believed, and another time at each call.
+        // The time is old enough for change detection to trust it, and differs on each call.
         let time = FileTime { secs: secs - 5, nanos: self.rng.below(1_000_000_000) as u32 };
         let entry = |ino, mode, kind, bytes| {
             let (mtime, ctime) = (time, time);
@@ -99,7 +100,7 @@ impl Stage {
         }
     }
 
-    /// One machine more, in this region, and the cluster at rest with it.
+    /// Adds a machine to a region and waits until the cluster is quiescent.
     pub(super) async fn add(&mut self, region: usize) -> Result<(), Violation> {
         let at = self.cluster.add(region)?;
         self.cluster.start(at);
@@ -113,7 +114,7 @@ impl Stage {
         self.at_rest(None).await
     }
 
-    /// A backup that nothing hinders.
+    /// Makes a backup that must succeed.
     pub(super) async fn must_back_up(&mut self) -> Result<(), Violation> {
         let promise = self.agent.begin_back_up(&self.tree).acknowledged().await?;
         let promise = promise.map_err(|e| format!("live: a backup was refused: {e}"))?;
@@ -128,8 +129,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Waits until every node is up, every stripe at full strength, nothing to be swept, and all replicas agree.
-    /// `drained` holds nothing then.
+    /// Waits until every node is up, every stripe is fully redundant, nothing is condemned and all
+    /// replicas agree. The `drained` node must hold nothing.
     pub(super) async fn at_rest(&mut self, drained: Option<NodeId>) -> Result<(), Violation> {
         let deadline = Instant::now() + HEALED;
         loop {
@@ -141,7 +142,7 @@ impl Stage {
         }
     }
 
-    /// What is not yet as it should be. The outer error is what must never be.
+    /// The inner error says why the cluster is not quiescent yet. The outer error is a violation.
     pub(super) fn unrest(&self, drained: Option<NodeId>) -> Result<Result<(), String>, Violation> {
         if let Some(at) = self.cluster.one_not_running() {
             return Ok(Err(format!("p{} does not run", self.cluster.machines[at].label)));
@@ -156,12 +157,11 @@ impl Stage {
         }
     }
 
-    /// The catalogue as the replica furthest ahead has it.
+    /// The catalogue of the most advanced replica.
     pub(super) fn view(&self) -> Result<View, Violation> {
         self.cluster.furthest().ok_or_else(|| "live: no node runs".into())
     }
 
-    /// Every pack there is.
     pub(super) fn packs(&self) -> Result<Vec<PackRecord>, Violation> {
         packs_of(&self.view()?)
     }
@@ -175,8 +175,8 @@ impl Stage {
         prey.ok_or_else(|| "spread: a pack has no shard in the first region".into())
     }
 
-    /// How many shards of a pack would survive a power loss of everything right now, on the disks of those who are
-    /// recorded to hold them, and the file of one that would not.
+    /// Counts the recorded shards of a pack that would survive a cluster-wide power loss now. Also
+    /// names one that would not.
     fn survivors(&self, pack: &PackRecord) -> (usize, Option<String>) {
         let (mut good, mut bad) = (0, None);
         for (at, file) in self.recorded(pack) {
@@ -189,7 +189,7 @@ impl Stage {
         (good, bad)
     }
 
-    /// Whether a machine has a shard of a pack in this file, durable, whole, and the one that is recorded.
+    /// Whether the file is durable, complete, and the shard that the catalogue records.
     fn is_whole(&self, at: usize, file: &str, pack: &PackRecord) -> bool {
         let Some(bytes) = self.cluster.machines[at].disk.durable(file) else { return false };
         let header = bytes.get(..SHARD_HEADER_BYTES).and_then(|head| ShardHeader::decode(head).ok());
@@ -200,7 +200,7 @@ impl Stage {
         recorded && is_whole(&bytes)
     }
 
-    /// At every moment enough recorded shards of every pack are durable.
+    /// Checks that every pack has enough durable shards to be read.
     pub(super) fn check_durable(&self) -> Result<(), Violation> {
         for pack in self.packs()? {
             let ((good, bad), k) = (self.survivors(&pack), pack.stripe.scheme.k());
@@ -215,10 +215,11 @@ impl Stage {
         Ok(())
     }
 
-    /// Notes who is recorded to hold what. Copy before condemn: whoever is recorded anew holds the shard durably.
+    /// Tracks the recorded shard locations. A newly recorded holder must have the shard durably
+    /// (copy before condemn).
     pub(super) fn note_holders(&mut self) -> Result<(), Violation> {
         let view = self.view()?;
-        // After a crash the replica that was ahead may be missing for a while; then nothing in sight is new.
+        // After a crash the most advanced replica may be down, and the others show nothing new.
         if view.applied() <= self.seen_applied {
             return Ok(());
         }
@@ -249,14 +250,15 @@ impl Stage {
         (0u8..).zip(&pack.stripe.shards).filter_map(file).collect()
     }
 
-    /// Whether every recorded shard is durable and whole; otherwise one that is not.
+    /// Checks that every recorded shard is durable and complete. The inner error names one that is
+    /// not.
     pub(super) fn all_whole(&self) -> Result<Result<(), String>, Violation> {
         let bad = self.packs()?.iter().find_map(|pack| self.survivors(pack).1);
         Ok(bad.map_or(Ok(()), |bad| Err(format!("{bad} is recorded and not whole on its disk"))))
     }
 
-    /// Files of shards that the catalogue does not know on this machine: those that it once knew there and those that
-    /// nobody ever recorded.
+    /// Finds shard files that the catalogue does not record on their machine. Returns those that it
+    /// once recorded, and the number of orphans.
     pub(super) fn unrecorded(&self) -> Result<(Vec<String>, u64), Violation> {
         let recorded: BTreeSet<_> = self.packs()?.iter().flat_map(|pack| self.recorded(pack)).collect();
         let (mut forgotten, mut orphans) = (Vec::new(), 0);
@@ -276,7 +278,7 @@ impl Stage {
 
 type Catalogued<T> = Result<T, farshore_node::catalogue::CatalogueError>;
 
-/// What the catalogue says is still to be done.
+/// The inner error describes work that the catalogue still lists.
 fn at_rest(view: &View, packs: &[PackRecord], drained: Option<NodeId>) -> Catalogued<Result<(), String>> {
     let nodes = view.nodes()?;
     for node in &nodes {

@@ -1,26 +1,28 @@
-//! Invariant 4. Source: Raft's leader completeness and state machine safety (Ongaro and Ousterhout 2014); openraft's
-//! own simulation tests. Linearizability of the clients' history is `linear`.
+//! Invariant 4: replicas agree. Sources: Raft's leader completeness and state machine safety
+//! (Ongaro and Ousterhout 2014), and openraft's simulation tests. The `linear` module checks that
+//! the clients' history is linearizable.
 //!
-//! Raft's election safety has no place here: openraft orders leaders by term and node, so that a term may see a second
-//! leader, with a greater id, while the first one has not heard of it yet. What matters is what gets committed: at one
-//! index all replicas must have applied the entry of one leader, and have one state.
+//! Raft's election safety is not checked. openraft orders leaders by term and node id, so a term
+//! can have a second leader with a greater id before the first one learns of it. What matters is
+//! the committed log: at each index, all replicas must have applied the same leader's entry and
+//! have the same state.
 
 use super::{Invariant, Moment, Scene};
 use farshore_node::catalogue::{ImageWriter, NoteKey, StateHash};
 use std::collections::BTreeMap;
 
-/// States remembered by index.
+/// Most indexes whose state is remembered.
 const STATES_KEPT: usize = 20_000;
 
-/// A replica at one index: its hash, and the id of the entry it applied last, which names the leader.
+/// A replica's state hash, and the id of its last applied entry, which identifies the leader.
 type State = (StateHash, Option<Vec<u8>>);
 
-/// One history for all replicas.
+/// Checks that all replicas apply the same history.
 #[derive(Default)]
 pub struct Agree {
-    /// State by applied index, over the whole run, and who showed it first.
+    /// The state at each applied index, and the machine on which it was first seen.
     states: BTreeMap<u64, (State, u64)>,
-    /// Highest term seen on a machine, and whose disks it had then.
+    /// Node id and highest term seen, by machine label.
     terms: BTreeMap<u64, (u64, u64)>,
 }
 
@@ -65,7 +67,8 @@ impl Invariant for Agree {
     }
 }
 
-/// A hash that follows every change says nothing of rows that were never there: at the end all are counted anew.
+/// Recomputes each replica's hash from its rows. The incremental hash cannot reveal rows that were
+/// never stored.
 fn rehash(scene: &Scene<'_>) -> Result<u64, String> {
     let mut facts = 0;
     for (at, machine) in scene.cluster.machines.iter().enumerate() {

@@ -1,17 +1,18 @@
-//! Invariant 9.
+//! Invariant 9: no plaintext leaves the client.
 //!
-//! Names, contents and the passphrase are looked for, as bytes: all along in what nodes write to files and stores, where
-//! TLS hides nothing any more, and in what goes over the network; at the end in everything that nodes keep.
+//! The check searches for the bytes of file names, file contents and the passphrase. It scans
+//! network traffic and the nodes' writes throughout the run; the writes are not hidden by TLS. At
+//! the end it scans everything that nodes store.
 
 use super::{Invariant, Moment, Scene};
 use crate::cluster::Cluster;
 use crate::taint::Taint;
 use farshore_core::host::KvRole;
 
-/// Nodes know nothing, and neither does whoever listens.
+/// Checks that neither nodes nor eavesdroppers see plaintext.
 #[derive(Default)]
 pub struct Blind {
-    /// Bytes looked at before.
+    /// Bytes scanned up to the previous check.
     scanned: u64,
 }
 
@@ -34,7 +35,7 @@ impl Invariant for Blind {
     }
 }
 
-/// Looks through all that nodes keep: names of files, files, keys and values.
+/// Scans everything that nodes store: file names, file contents, keys and values.
 fn search(cluster: &Cluster, taint: &Taint) {
     for machine in &cluster.machines {
         let label = machine.label;

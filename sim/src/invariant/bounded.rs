@@ -1,9 +1,9 @@
-//! Invariant 11.
+//! Invariant 11: queues and sessions stay within their limits.
 
 use super::{Invariant, Moment, Scene};
 use farshore_core::limits::{REBUILDS_IN_FLIGHT_MAX, REBUILDS_QUEUED_MAX, SESSIONS_OPEN_MAX};
 
-/// Everything has a limit.
+/// Checks the limits on open sessions and on queued and running rebuilds.
 pub struct Bounded;
 
 impl Invariant for Bounded {

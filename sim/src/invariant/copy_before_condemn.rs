@@ -1,19 +1,20 @@
-//! Invariant 6.
+//! Invariant 6: maintenance copies a shard before it condemns it.
 //!
-//! An index of a stripe that had a good copy has one a second later, at the same place or at another, unless a fault
-//! took it. So a node may not call a good copy bad either. What a node has whose retirement is recorded is switched off with
-//! it, and gone.
+//! A shard that had a good copy must have one a second later, on any node, unless a fault destroyed
+//! it. A node therefore must not report a good copy as corrupt. Copies on a retired node count as
+//! gone, because its machine is powered off.
 
 use super::{Invariant, Moment, Scene};
 use crate::truth::{Copy, Truth};
 use farshore_core::id::PackNo;
 use std::collections::BTreeMap;
 
-/// Maintenance never lowers the count of good shards.
+/// Checks that maintenance never lowers a stripe's number of good shards.
 #[derive(Default)]
 pub struct CopyBeforeCondemn {
     applied: u64,
-    /// Good copies by pack and index, as of the last look, and the node ids that their machines had.
+    /// The good copies at the last check, by pack and index, with the id of the node that held
+    /// each.
     good: BTreeMap<(PackNo, usize), (Copy, u64)>,
 }
 
@@ -48,7 +49,7 @@ impl Invariant for CopyBeforeCondemn {
                 let machine = &cluster.machines[*at];
                 let excused =
                     scene.truth.is_damaged(*at, file) || scene.truth.may_err(*at) || machine.id.0 != *id;
-                // It moved on, and a fault has spoilt it, or its new machine, since.
+                // The shard moved, and a fault then damaged the new copy or wiped its machine.
                 let moved_to_damage = match &now {
                     Some((at, file)) => scene.truth.is_damaged(*at, file),
                     None => pack.stripe.shards[index].node.is_some(),

@@ -1,7 +1,8 @@
-//! Invariant 5.
+//! Invariant 5: deletion comes last.
 //!
-//! A file that a node removes is one that the newest catalogue does not count on there, and a leader has confirmed to
-//! the node an index by which it was condemned. What sessions have to do with it is in `leases.rs`.
+//! A node may delete a shard file only if the newest catalogue does not record it there. A leader
+//! must also have confirmed to the node an index at which the shard was condemned. `leases.rs`
+//! checks the part about sessions.
 
 use super::leases::Leases;
 use super::{Invariant, Scene};
@@ -13,22 +14,23 @@ use farshore_node::Node;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-/// Log entries that a replica may apply between being told an index and reading its catalogue.
+/// Log entries that a replica may apply between getting a confirmed index and reading its
+/// catalogue.
 const APPLIED_MEANWHILE: u64 = 4;
 
-/// What goes is not needed.
+/// Checks that no needed shard is deleted.
 #[derive(Default)]
 pub struct DeleteLast {
     leases: Leases,
     applied: u64,
-    /// Copies condemned, by the last index at which they were seen not to be.
+    /// Condemned copies, each with the last index at which it was not yet condemned.
     condemned: BTreeMap<Copy, u64>,
-    /// The process that each machine ran when we looked last.
+    /// The process that each machine ran at the last check.
     ran: BTreeMap<usize, Weak<Node>>,
 }
 
 impl DeleteLast {
-    /// What is condemned in the newest catalogue.
+    /// The copies condemned in the newest catalogue.
     fn condemned_now(scene: &Scene<'_>) -> Result<BTreeSet<Copy>, String> {
         let mut now = BTreeSet::new();
         for (at, machine) in scene.cluster.machines.iter().enumerate() {
@@ -39,13 +41,14 @@ impl DeleteLast {
         Ok(now)
     }
 
-    /// Whoever removed a copy had been told an index at which it was condemned already.
+    /// Checks that each node that deleted a copy had a confirmed index at which the copy was
+    /// condemned.
     fn check_confirmed(&self, scene: &Scene<'_>) -> Result<(), String> {
         for copy in scene.truth.removed() {
             let (Some(before), Some(node)) = (self.condemned.get(copy), scene.cluster.node(copy.0)) else {
                 continue;
             };
-            // What a process was told is gone with it.
+            // A restart loses the confirmed index.
             if !self.ran.get(&copy.0).is_some_and(|ran| Weak::ptr_eq(ran, &Arc::downgrade(&node))) {
                 continue;
             }
@@ -73,8 +76,8 @@ impl Invariant for DeleteLast {
         if scene.view.applied() > self.applied {
             let now = Self::condemned_now(scene)?;
             for copy in &now {
-                // Between the word of the leader and the look at the catalogue a few more entries may be applied, and
-                // all that is applied is committed.
+                // A replica may apply a few more entries between the leader's confirmation and its
+                // read of the catalogue. Applied entries are committed, so that is safe.
                 self.condemned.entry(copy.clone()).or_insert(self.applied.saturating_sub(APPLIED_MEANWHILE));
             }
             self.check_confirmed(scene)?;

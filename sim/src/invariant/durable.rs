@@ -1,9 +1,9 @@
-//! Invariant 1. Source: ShardStore's persistence property (Bornholt et al. 2021): what is visible as a dependency after
-//! an acknowledgement must survive a crash at that very moment.
+//! Invariant 1: acknowledged data is durable. Source: ShardStore's persistence property (Bornholt
+//! et al. 2021). Everything that an acknowledgement depends on must survive a crash at that moment.
 //!
-//! Restores compare bytes; this looks deeper. A recorded shard must be durable on its holder's disk, by the disk's own
-//! account, unless a fault has taken it. And when a pack is first seen, as many of its shards are recorded as the write
-//! floor asks for; and nodes that made it, to give up others for it, have waited for whoever was silent.
+//! Restores compare bytes; this check inspects the disks. A recorded shard must be durable on its
+//! holder's disk, unless a fault destroyed it. A new pack must meet the write floor. Nodes that
+//! create a pack to replace others must wait for unreachable nodes that are expected back.
 
 use super::{Invariant, Moment, Scene};
 use crate::cluster::too_wide_for;
@@ -14,19 +14,19 @@ use farshore_core::scatter::shards_left;
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::collections::BTreeSet;
 
-/// Recorded means durable.
+/// Checks that every recorded shard is durable.
 #[derive(Default)]
 pub struct Durable {
     seen: BTreeSet<PackNo>,
-    /// Nodes that were silent when we looked last.
+    /// Nodes that were unreachable at the last check.
     silent: BTreeSet<NodeId>,
 }
 
 impl Durable {
-    /// Before anything moves its shards, a pack survives the loss of the nodes that hold most of it.
+    /// Checks that a new pack survives the loss of the nodes that hold most of its shards.
     fn check_floor(scene: &Scene<'_>, pack: &PackRecord) -> Result<(), String> {
         let repo = scene.view.repo(pack.repo).map_err(|e| e.to_string())?;
-        // Every policy of these worlds has the same floor.
+        // All simulated policies have the same write floor.
         let worst = repo.map_or(0, |repo| repo.policy.floor_nodes);
         let (left, k) = (shards_left(&pack.stripe.shards, worst), pack.stripe.scheme.k());
         if left < k {
@@ -38,8 +38,9 @@ impl Durable {
         Ok(())
     }
 
-    /// A pack that nodes have made does not lie worse than it would with those who were silent then and are expected back. Who
-    /// is full, or is being emptied, is not waited for, and a holder may have fallen silent since.
+    /// Checks that nodes did not create a degraded pack when waiting for unreachable nodes would
+    /// have avoided it. Full and draining nodes are not waited for. A holder may have become
+    /// unreachable since.
     fn check_patience(
         &self,
         scene: &Scene<'_>,
@@ -64,7 +65,7 @@ fn is_silent(node: &NodeRecord) -> bool {
     matches!(node.state, NodeState::Suspect | NodeState::Down)
 }
 
-/// Whether every holder has its shard from no session.
+/// Whether every shard of the pack was stored without a write session.
 fn made_by_nodes(scene: &Scene<'_>, pack: &PackRecord) -> bool {
     let from_nobody = |(index, node): (u8, NodeId)| {
         let node = scene.cluster.node(scene.cluster.machine_of(node)?)?;

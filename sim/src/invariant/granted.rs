@@ -1,8 +1,9 @@
-//! Invariant 10. What strangers and clients try is work of its own (`trespass.rs`), judged where it is done.
+//! Invariant 10: callers stay within their grants. The attempts are a client operation and are
+//! checked in `unauthorised.rs`.
 
 use super::{Invariant, Scene};
 
-/// Nobody exceeds their grants.
+/// Lists the invariant by name. It checks nothing itself.
 pub struct Granted;
 
 impl Invariant for Granted {

@@ -1,11 +1,11 @@
-//! Invariant 12. Source: the liveness phase of TigerBeetle's simulator.
+//! Invariant 12: the cluster heals. Source: the liveness phase of TigerBeetle's simulator.
 //!
-//! `run/liveness.rs` waits for the cluster's own word, within a stated virtual time. Here that word is compared with the
-//! truth: every shard has its place and its file, and nothing is condemned that is not gone.
+//! `run/liveness.rs` waits for the cluster to report that it has healed. This check compares that
+//! report with the disks: every shard is placed, its file exists, and no garbage remains.
 
 use super::{Invariant, Moment, Scene};
 
-/// Faults pass, damage does not stay.
+/// Checks that no damage or garbage remains after the faults stop.
 pub struct Heals;
 
 impl Invariant for Heals {

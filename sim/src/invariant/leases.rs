@@ -1,6 +1,7 @@
-//! The part of invariant 5 that is about sessions: what a session has seen stays until it ends, so nothing may be
-//! recorded under one that has ended, none may be shared by mistake, and a snapshot must name whatever it needs, or a
-//! sweep to come would not know. Told by the clients' recorded calls and the replicas' rows.
+//! The part of invariant 5 that concerns write sessions. Chunks that a session has seen are
+//! protected only until it ends. So an ended session must not commit, sessions must not be shared,
+//! and a snapshot must reference every chunk that it needs. The check uses the clients' recorded
+//! calls and the catalogue.
 
 use super::{Moment, Scene};
 use crate::linear::SessionCall;
@@ -13,27 +14,27 @@ use farshore_node::catalogue::{LiveSet, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Files shorter than this are one chunk each, whatever the repository's settings.
+/// A file shorter than this is one chunk under any repository settings.
 const ONE_CHUNK_BYTES: usize = 64 << 10;
 
-/// What has been seen of sessions.
+/// The sessions observed so far.
 #[derive(Default)]
 pub struct Leases {
-    /// Place in the history of calls.
+    /// Position in the call history.
     read: usize,
     /// Sessions and the client that opened each.
     opened: BTreeMap<SessionId, u64>,
-    /// Snapshots that clients wanted recorded, and under which session.
+    /// The snapshots that clients tried to commit, with their session.
     offered: BTreeMap<SnapshotId, (SessionId, Arc<SnapshotRecord>)>,
     applied: u64,
     open: BTreeSet<SessionId>,
-    /// Sessions that were open and are not, by the index at which that was seen.
+    /// Ended sessions, with the index at which the end was seen.
     ended: BTreeMap<SessionId, u64>,
     recorded: BTreeSet<(RepoId, SnapshotId)>,
 }
 
 impl Leases {
-    /// Looks at what is new.
+    /// Checks the calls and catalogue changes since the last check.
     pub fn check(&mut self, scene: &Scene<'_>) -> Result<u64, String> {
         self.read_calls(scene)?;
         if scene.moment == Moment::Acknowledged {
@@ -68,7 +69,8 @@ impl Leases {
         Ok(())
     }
 
-    /// A snapshot that is new here must have come under a session that was open when we looked last, or later.
+    /// Checks that no new snapshot was committed under a session that had already ended at the last
+    /// check.
     fn read_snapshots(&mut self, view: &View) -> Result<u64, String> {
         let mut facts = 0;
         for (repo, id) in snapshots(view)? {
@@ -105,7 +107,8 @@ impl Leases {
         Ok(())
     }
 
-    /// The live set of what was acknowledged just now names at least a chunk for each different content, and a tree.
+    /// Checks that the live set of the snapshot just acknowledged has at least one chunk for each
+    /// distinct small file and one for the tree.
     fn check_live(&self, scene: &Scene<'_>) -> Result<(), String> {
         let Some(promise) = scene.promises.last() else { return Ok(()) };
         let offered = self.offered.values().find(|(_, snapshot)| snapshot.id.to_string() == promise.id);
@@ -120,14 +123,14 @@ impl Leases {
     }
 }
 
-/// Different contents that are one chunk each.
+/// Counts the distinct file contents that are one chunk each.
 fn different(tree: &Tree) -> u64 {
     let files = tree.values().filter(|entry| matches!(entry.stat.kind, FileKind::File { .. }));
     let small = files.filter(|entry| !entry.bytes.is_empty() && entry.bytes.len() < ONE_CHUNK_BYTES);
     small.map(|entry| &entry.bytes).collect::<BTreeSet<_>>().len() as u64
 }
 
-/// Every snapshot of a catalogue.
+/// All snapshots in a catalogue.
 pub(super) fn snapshots(view: &View) -> Result<Vec<(RepoId, SnapshotId)>, String> {
     let mut found = Vec::new();
     let repos = view.repos(None, PAGE_ROWS_MAX).map_err(|e| e.to_string())?;

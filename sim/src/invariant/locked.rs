@@ -1,7 +1,9 @@
-//! Invariant 8. Locks themselves are tried by `run/discard.rs`; they are worth what catalogue time is, which never runs
-//! backwards as the log goes on, and never ahead unless a majority of the voters' calendars does.
+//! Invariant 8: locks hold. `run/retention.rs` tests the locks themselves. This file checks
+//! catalogue time, on which they depend. It never decreases along the log, and runs ahead only if a
+//! majority of the voters' clocks does.
 //!
-//! A cold migration locks the whole cluster: while its row is there no session is opened and no snapshot is recorded.
+//! A cold migration also locks the whole cluster: while it runs, no session opens and no snapshot
+//! is committed.
 
 use super::leases::snapshots;
 use super::{Invariant, Scene};
@@ -12,7 +14,7 @@ use farshore_core::topology::Region;
 use farshore_node::catalogue::View;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time goes forwards, as fast as it does.
+/// Checks catalogue time and the write freeze of cold migrations.
 #[derive(Default)]
 pub struct Locked {
     /// Catalogue time by applied index.
@@ -21,10 +23,10 @@ pub struct Locked {
     frozen: Frozen,
 }
 
-/// What a cluster holds while nothing may be written.
+/// The sessions and snapshots that exist during a write freeze.
 #[derive(Default)]
 struct Frozen {
-    /// Cold migrations, by region and beginning.
+    /// Cold migrations, by region and start time.
     migrations: BTreeSet<(Region, u64)>,
     sessions: BTreeSet<SessionId>,
     snapshots: BTreeSet<(RepoId, SnapshotId)>,
@@ -47,7 +49,7 @@ impl Frozen {
                 break;
             }
         }
-        // Those in the trash as well: they may be taken out of it.
+        // Include the trash, because undelete is allowed during a freeze.
         now.snapshots.extend(snapshots(view)?);
         for repo in view.repos(None, PAGE_ROWS_MAX).map_err(|e| e.to_string())?.rows {
             let trash = view.trash(repo.id, None, PAGE_ROWS_MAX).map_err(|e| e.to_string())?;
@@ -56,7 +58,7 @@ impl Frozen {
         Ok(now)
     }
 
-    /// What has come since the last look, if one migration has lasted all the time.
+    /// Checks that nothing was added since the last check, if one migration ran throughout.
     fn check(&self, now: &Frozen) -> Result<u64, String> {
         let Some((region, _)) = self.migrations.intersection(&now.migrations).next() else { return Ok(0) };
         if let Some(session) = now.sessions.difference(&self.sessions).next() {
@@ -71,7 +73,7 @@ impl Frozen {
     }
 }
 
-/// Times remembered.
+/// Most indexes whose time is remembered.
 const TIMES_KEPT: usize = 20_000;
 
 impl Invariant for Locked {

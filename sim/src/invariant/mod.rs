@@ -1,5 +1,5 @@
-//! The twelve promises of docs/invariants.md, each with its own file: what it says, why, and how a run shows a breach.
-//! They look at machines, disks and replicas from outside; where they ask the product, it is only for what it claims.
+//! The twelve invariants of docs/explanation/guarantees.md, one per file. The checks observe
+//! machines, disks and replicas from outside. They query the product only to learn what it claims.
 
 pub mod agree;
 pub mod blind;
@@ -23,48 +23,49 @@ use farshore_core::catalogue::PackRecord;
 use farshore_node::catalogue::View;
 use std::sync::Arc;
 
-/// When invariants are looked at.
+/// The occasion on which invariants are checked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Moment {
-    /// Several times a virtual second; for what is cheap.
+    /// Several times per virtual second, for cheap checks.
     Step,
-    /// Once a virtual second.
+    /// Once per virtual second.
     Second,
-    /// A snapshot has just been acknowledged: the last of the promises.
+    /// A snapshot was just acknowledged. It is the last of [`Scene::promises`].
     Acknowledged,
-    /// Faults have stopped and the cluster says that all is well.
+    /// The faults have stopped and the cluster reports that it has healed.
     End,
 }
 
-/// What an invariant may look at.
+/// The state that an invariant may inspect.
 pub struct Scene<'a> {
-    /// When.
+    /// The occasion of this check.
     pub moment: Moment,
-    /// Virtual microseconds.
+    /// Virtual time in microseconds.
     pub now_us: u64,
     /// Machines and their nodes.
     pub cluster: &'a Cluster,
-    /// What is really on the disks.
+    /// The real state of the disks.
     pub truth: &'a mut Truth,
-    /// The newest catalogue that any replica has shown in this run.
+    /// The newest catalogue state seen on any replica in this run.
     pub view: &'a View,
-    /// Its packs.
+    /// All packs in `view`.
     pub packs: &'a [PackRecord],
-    /// What clients were promised so far.
+    /// The acknowledged snapshots that must be restorable.
     pub promises: &'a [Arc<Promise>],
 }
 
-/// A promise and how to see that it is broken.
+/// A guarantee and its check.
 pub trait Invariant {
-    /// One or a few words; the first part of a violation's text.
+    /// The short name that prefixes the invariant's violations.
     fn name(&self) -> &'static str;
-    /// What must hold, as docs/invariants.md has it.
+    /// The guarantee in one sentence.
     fn statement(&self) -> &'static str;
-    /// Looks. The number is how many facts were compared; 0 if there was nothing to see at this moment.
+    /// Checks the invariant. Returns the number of facts compared, which is 0 if nothing applies at
+    /// this moment.
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String>;
 }
 
-/// All twelve.
+/// All twelve invariants.
 pub fn all() -> Vec<Box<dyn Invariant + Send>> {
     vec![
         Box::new(durable::Durable::default()),
@@ -82,7 +83,7 @@ pub fn all() -> Vec<Box<dyn Invariant + Send>> {
     ]
 }
 
-/// Looks at every invariant; the first that is broken ends the run.
+/// Checks every invariant and returns the first violation.
 pub fn check_all(
     invariants: &mut [Box<dyn Invariant + Send>],
     scene: &mut Scene<'_>,

@@ -1,8 +1,9 @@
-//! Invariant 2.
+//! Invariant 2: shards are spread as the policy requires.
 //!
-//! What the catalogue does not list as under target is at its target, and survives what its repository's policy names:
-//! both reckoned here anew from who holds what, by losing every provider, every region and the nodes that hold most. While a policy changes
-//! a pack may be coded for one that its repository has had before; at the end all are coded for the last one.
+//! A pack that the catalogue does not list as degraded must meet its target and survive the losses
+//! that its policy names. The check recomputes both from the shard placement, assuming the worst
+//! providers, regions and nodes are lost. During a policy change a pack may follow an earlier
+//! policy. At the end all packs must follow the last one.
 
 use super::{Invariant, Moment, Scene};
 use farshore_core::catalogue::PackRecord;
@@ -11,10 +12,10 @@ use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::Policy;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Full strength means spread.
+/// Checks that fully redundant packs satisfy their policy.
 #[derive(Default)]
 pub struct Spread {
-    /// Policies that each repository has had, and the one it has.
+    /// All policies that each repository has had, and its current one.
     policies: BTreeMap<RepoId, (BTreeSet<Policy>, Policy)>,
 }
 
@@ -65,7 +66,7 @@ fn crowded(scene: &Scene<'_>, pack: &PackRecord, policies: impl Iterator<Item = 
     let mut held = BTreeMap::<String, BTreeMap<NodeId, usize>>::new();
     for shard in &pack.stripe.shards {
         let Some(node) = shard.node else { return Some("a shard has no place".into()) };
-        // The record of a node that is gone for good still tells where it stood.
+        // The record of a lost node still has its region.
         let record = scene.view.node(node).ok()??;
         *held.entry(record.region.to_string()).or_default().entry(node).or_default() += 1;
     }
@@ -91,9 +92,9 @@ fn crowded(scene: &Scene<'_>, pack: &PackRecord, policies: impl Iterator<Item = 
     providers.sort_unstable_by(|a, b| b.cmp(a));
     let mut breaks = None;
     for policy in policies {
-        // No node holds more than one, so that further nodes lost are as many shards lost.
+        // No node holds more than one shard, so each further node costs one shard.
         let lost = largest.iter().take(policy.regions.into()).sum::<usize>() + usize::from(policy.nodes);
-        // Exact for the drawn policies, which name providers or regions and never both.
+        // This is exact for the generated policies, which name providers or regions but never both.
         let lost = lost + providers.iter().take(policy.providers.into()).sum::<usize>();
         let (left, k) = (pack.stripe.shards.len().saturating_sub(lost), pack.stripe.scheme.k());
         if left >= k {

@@ -1,9 +1,11 @@
-//! Invariant 3. Source: the end-to-end argument (Saltzer et al. 1984).
+//! Invariant 3: all data is verified. Source: the end-to-end argument (Saltzer et al. 1984).
 //!
-//! Every restore of a run is compared byte by byte with the tree that was backed up (`agent.rs`). Here, once scrubs
-//! have found nothing more: no copy that a fault has spoilt is still counted as good. And a record that a stripe was read
-//! again after it moved is true: each shard that it calls good was read from its disk since then, and was not spoilt
-//! already when the stripe moved.
+//! `agent.rs` compares every restore byte by byte with the source tree. This file checks two more
+//! things:
+//!
+//! - After a clean scrub, no corrupt copy still counts as good.
+//! - The verification record of a moved stripe is true. Each shard that it marks good was read
+//!   after the move and was not corrupt before it.
 
 use super::{Invariant, Moment, Scene};
 use crate::truth::{Copy, Truth};
@@ -12,21 +14,21 @@ use farshore_core::id::PackNo;
 use farshore_core::limits::{PAGE_ROWS_MAX, VERIFIED_STRIPES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A bad shard counts as missing.
+/// Checks that corrupt shards never count as good.
 #[derive(Default)]
 pub struct Verified {
     last_us: u64,
     applied: u64,
-    /// Stripes that wait to be read, and when we last looked and they did not.
+    /// Stripes awaiting verification, each with the time of the last check before it was queued.
     waiting: BTreeMap<(Subject, PackNo), u64>,
-    /// Since when copies are spoilt.
+    /// Since when each copy has been corrupt.
     spoilt: BTreeMap<Copy, u64>,
-    /// Stripes recorded as read, by record.
+    /// The verification entries already checked.
     read: BTreeSet<(u64, PackNo, u64, u64)>,
 }
 
 impl Verified {
-    /// What was recorded since the last look.
+    /// Checks the verification entries added since the last check.
     fn check_records(&mut self, scene: &Scene<'_>) -> Result<u64, String> {
         self.note_spoilt(scene);
         if scene.view.applied() <= self.applied {
@@ -86,7 +88,7 @@ impl Verified {
         Ok(facts)
     }
 
-    /// Copies that whoever reads them now finds spoilt, all along.
+    /// Tracks since when each damaged copy has continuously read as corrupt.
     fn note_spoilt(&mut self, scene: &Scene<'_>) {
         let bad = |(at, file): &&Copy| scene.truth.reads_badly(scene.cluster, *at, file);
         let now: Vec<Copy> = scene.truth.damaged().iter().filter(bad).cloned().collect();

@@ -1,7 +1,8 @@
-//! Invariant 7.
+//! Invariant 7: changes are atomic.
 //!
-//! Under its final name a shard file is whole at any moment, right after a power cut too (`truth.rs` also refuses
-//! other bytes under a known name; `agent.rs` any half-restored file). A snapshot that was acknowledged stays listed.
+//! A shard file under its final name is always complete, even right after a power cut. An
+//! acknowledged snapshot stays listed. In addition, `oracle.rs` rejects different contents under a
+//! known name, and `agent.rs` rejects partly restored files.
 
 use super::{Invariant, Moment, Scene};
 use crate::cluster::file_of;
@@ -9,7 +10,7 @@ use crate::cluster::is_shard;
 use crate::contents::is_whole;
 use std::collections::BTreeSet;
 
-/// Whole or absent.
+/// Checks that shard files and snapshots are either complete or absent.
 pub struct Whole;
 
 impl Invariant for Whole {
@@ -48,7 +49,7 @@ impl Invariant for Whole {
     }
 }
 
-/// What a machine has when its power comes back: files that no fault has touched are whole by their own account.
+/// Checks that after a power loss every shard file is complete, unless a fault damaged it.
 fn after_power_loss(scene: &Scene<'_>, at: usize) -> Result<u64, String> {
     let (machine, mut facts) = (&scene.cluster.machines[at], 0);
     for path in machine.disk.names("shards/").into_iter().filter(|path| is_shard(path)) {

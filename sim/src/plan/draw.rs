@@ -1,19 +1,18 @@
-//! Draws a plan from a seed: swarm testing (Groce et al. 2012), where each seed has its own world, its own set of
-//! faults that are on, and its own rates.
+//! Generates a plan from a seed by swarm testing (Groce et al. 2012). Each seed has its own layout,
+//! its own set of enabled faults and its own fault rates.
 
 use super::{ClientCall, Fault, Knobs, Layout, Loss, PLAN_VERSION, Plan, Profile, Step, What, Work};
 use crate::entropy::Rng;
 
-/// Shortest and longest time in which faults happen.
+/// Shortest and longest duration of the fault phase.
 const FAULTS_MS: (u64, u64) = (35_000, 90_000);
-/// Ten years.
 const DECADE_MS: i64 = 10 * 366 * 86_400_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// A class of faults: its name, and one fault of it.
+/// Generates one fault of a class.
 type Draw = fn(&mut Rng, &Layout, &Knobs) -> Fault;
 
-/// Every class and how many of it a storm has in a minute.
+/// The fault classes: name, generator, and rate per minute in the `storm` profile.
 const CLASSES: [(&str, Draw, u64); 30] = [
     ("crash", |r, l, _| Fault::Crash { node: node(r, l), power: false, for_ms: long(r) }, 3),
     ("power", |r, l, _| Fault::Crash { node: node(r, l), power: true, for_ms: long(r) }, 3),
@@ -66,7 +65,8 @@ const CLASSES: [(&str, Draw, u64); 30] = [
     ("client-pauses", |r, _, k| Fault::ClientPauses { client: client(r, k), for_ms: nap(r, k) }, 1),
     ("client-held", |r, _, k| held(r, k, None), 1),
 ];
-/// The same, drawn from a stream of their own: a world that has none of them is as it would be without them.
+/// Further classes with their own random stream, so that they do not change the rest of a seed's
+/// plan.
 const APART: [(&str, Draw, u64); 1] = [("port-closed", port_closed, 1)];
 
 const WAN: [&str; 8] = ["cut", "isolate", "port-closed", "jitter", "lossy", "reset", "region", "pause"];
@@ -101,7 +101,7 @@ fn membership(rng: &mut Rng, layout: &Layout, _: &Knobs) -> Fault {
     }
 }
 
-/// From hardly anything, so that repair all but stands still, to more than it needs.
+/// Budgets range from almost stopping repair to more than it needs.
 fn budget(rng: &mut Rng, _: &Layout, _: &Knobs) -> Fault {
     let (node_bytes_s, link_bytes_s) = (1_000 + upto(rng, 4 << 20), 1_000 + upto(rng, 4 << 20));
     Fault::Budget { node_bytes_s, link_bytes_s, for_ms: long(rng) }
@@ -113,20 +113,23 @@ fn upto(rng: &mut Rng, most: u64) -> u64 {
     let top = 1u64 << rng.range(0, bits - 1);
     rng.range(top, (top * 2).min(most).max(top)).min(most)
 }
-/// As often too short for anybody to notice as long enough for a node to be called down.
+/// A fault duration. It is about as often too short to notice as long enough for a node to be
+/// marked down.
 fn long(rng: &mut Rng) -> u64 {
     let octave = rng.below(9);
     rng.range(200 << octave, 400 << octave).min(60_000)
 }
-/// Mostly short, so that clients get something done; sometimes longer than a session lasts.
+/// A client pause. It is usually short, so that clients make progress, but sometimes outlasts a
+/// session lease.
 fn nap(rng: &mut Rng, knobs: &Knobs) -> u64 {
     if rng.one_in(5) { outlive(rng, knobs) } else { 100 + upto(rng, 8_000) }
 }
-/// Longer than a session lasts that nobody renews.
+/// A duration longer than a session lease.
 fn outlive(rng: &mut Rng, knobs: &Knobs) -> u64 {
     knobs.session_lease_ms + rng.range(1_500, 6_000)
 }
-/// One client, or any, is held up at a moment that chance would hardly ever meet.
+/// Delays a client at a specific call, which random timing would rarely hit. Picks a random client
+/// if `who` is `None`.
 fn held(rng: &mut Rng, knobs: &Knobs, who: Option<usize>) -> Fault {
     const CALLS: [ClientCall; 6] = [
         ClientCall::Lookup,
@@ -152,11 +155,11 @@ fn skew(rng: &mut Rng) -> i64 {
     rng.range(0, 2 * most as u64) as i64 - most
 }
 
-/// The plan of a seed.
+/// Generates the plan of a seed.
 pub fn draw(seed: u64, profile: Profile) -> Plan {
     let mut rng = Rng::new(seed, 0x504c ^ (profile as u64) << 16);
     let mut layout = layout(&mut rng);
-    // A stream of its own: a world without uneven providers is as it would be without this.
+    // A separate random stream, so that providers do not change the rest of a seed's plan.
     let mut clouds = Rng::new(seed, 0x5052 ^ (profile as u64) << 16);
     if matches!(profile, Profile::Storm | Profile::Swarm) && clouds.one_in(2) {
         layout.providers = uneven_providers(&mut clouds, layout.regions.len());
@@ -190,7 +193,7 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
     Plan { version: PLAN_VERSION, seed, profile, layout, knobs, steps, story: String::new() }
 }
 
-/// Faults that come just as a backup begins: what is under way for a moment only is hardly met by chance.
+/// Adds faults right after backups start. Random timing rarely hits such short windows.
 fn aim(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
     let backup = |step: &Step| match step.what {
         What::Work { client, work } if work.backs_up() => Some((step.at_ms, client)),
@@ -209,10 +212,10 @@ fn aim(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut V
     }
 }
 
-/// A machine is away for so long that its shards are rebuilt elsewhere. It comes back, and while it sweeps its own
-/// copies and is given others it loses power again and again.
+/// Keeps a machine down until its shards are rebuilt elsewhere. It then returns and loses power
+/// repeatedly while it sweeps old copies and receives new ones.
 fn relapse(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
-    /// Silence before a node is called down, on top of the grace, and time to rebuild what it held.
+    /// Time to detect the failure and rebuild the node's shards, on top of the grace period.
     const REBUILT_MS: (u64, u64) = (10_000, 20_000);
     let for_ms = knobs.grace_ms + rng.range(REBUILT_MS.0, REBUILT_MS.1);
     let Some(latest) = length.checked_sub(for_ms + 5_000).filter(|_| rng.one_in(2)) else { return };
@@ -225,7 +228,8 @@ fn relapse(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &m
     }
 }
 
-/// Disks of shards go away and come back; every other time the node is started meanwhile, and finds nothing.
+/// Detaches and reattaches shard volumes. Half of the time the node restarts while its volume is
+/// missing.
 fn shelves(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     for _ in 0..rng.range(2, 8) {
         let (at_ms, node, for_ms) = (rng.range(500, length), node(rng, layout), 1_000 + long(rng));
@@ -238,7 +242,7 @@ fn shelves(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     }
 }
 
-/// Nodes offer little, and one more comes when there is something on the others.
+/// With limited capacity, adds a node after the others have received data, to trigger rebalancing.
 fn grow(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
     if knobs.capacity_kib.is_some() {
         let at_ms = rng.range(length / 3, length);
@@ -246,7 +250,7 @@ fn grow(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut 
     }
 }
 
-/// A region moves, sometimes while its machines come and go.
+/// Adds a region migration to half of the plans, sometimes with crashes in that region.
 fn migrate(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     if rng.one_in(2) {
         return;
@@ -275,7 +279,7 @@ fn migrate(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     }
 }
 
-/// How many faults of a class, if a storm has `usual`.
+/// The number of faults of a class, given the `usual` number for a storm.
 fn how_many(rng: &mut Rng, profile: Profile, name: &str, usual: u64) -> u64 {
     let only =
         |names: &[&str], rng: &mut Rng| if names.contains(&name) { rng.range(0, usual * 3) } else { 0 };
@@ -292,7 +296,8 @@ fn how_many(rng: &mut Rng, profile: Profile, name: &str, usual: u64) -> u64 {
     }
 }
 
-/// 3 to 5 regions, 3 to 15 machines; small worlds more often, since most faults need few (Yuan et al. 2014).
+/// A layout of 3 to 5 regions and 3 to 15 machines. Small ones are more likely, because most
+/// failures need few nodes (Yuan et al. 2014).
 fn layout(rng: &mut Rng) -> Layout {
     let regions = [3, 3, 3, 4, 5][rng.below(5) as usize];
     let most = [1, 2, 2, 3][rng.below(4) as usize];
@@ -309,7 +314,7 @@ fn uneven_providers(rng: &mut Rng, regions: usize) -> Vec<usize> {
     providers
 }
 
-/// Whole providers go away, some for good.
+/// Adds outages of whole providers, some of them permanent.
 fn lose_providers(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     for _ in 0..rng.range(1, 3) {
         let provider = layout.provider_of(region(rng, layout));
@@ -340,7 +345,7 @@ fn knobs(rng: &mut Rng, profile: Profile, layout: &Layout) -> Knobs {
     }
 }
 
-/// A policy that the layout can give.
+/// A random policy that the layout can satisfy.
 pub(crate) fn policy(rng: &mut Rng, layout: &Layout) -> String {
     if !layout.providers.is_empty() && !rng.one_in(3) {
         return "1 provider".into();
@@ -355,9 +360,9 @@ pub(crate) fn policy(rng: &mut Rng, layout: &Layout) -> String {
     }
 }
 
-/// What the clients do in this time.
+/// Generates the clients' operations for `length` milliseconds.
 fn work(rng: &mut Rng, knobs: &Knobs, length: u64) -> Vec<Step> {
-    /// Each kind as often as it stands here.
+    /// Repeated entries are proportionally more likely.
     const TABLE: [Work; 26] = [
         Work::Incremental,
         Work::Incremental,
@@ -410,7 +415,7 @@ mod tests {
     fn plans_survive_being_written_and_every_kind_of_fault_and_work_is_drawn() {
         let (mut faults, mut works) = (BTreeSet::new(), BTreeSet::new());
         for seed in 0..200 {
-            // A storm has all but what has a world of its own.
+            // `Storm` has every fault except the one specific to `Shelf`.
             let plan = draw(seed, if seed % 4 == 0 { Profile::Shelf } else { Profile::Storm });
             assert_eq!(Plan::parse(&plan.to_json()).unwrap(), plan);
             for step in &plan.steps {

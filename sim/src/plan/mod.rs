@@ -1,6 +1,6 @@
-//! What a run consists of, as plain data: the layout of the world, its knobs, and every step with its time. A plan is
-//! drawn from a seed (`draw.rs`), or read back from a file: `replay` runs one, `shrink` makes one smaller. Steps name
-//! machines, clients and repositories by number, so that a plan still makes sense after others were taken out of it.
+//! A run as plain data: the cluster's layout, its settings and the timed steps. A plan is generated
+//! from a seed (`draw.rs`) or read from a file. Steps refer to machines and clients by index, so a
+//! plan stays valid when shrinking removes some.
 
 pub mod draw;
 
@@ -11,37 +11,37 @@ pub mod shrink;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Format of a written plan.
+/// Version of the plan file format.
 pub const PLAN_VERSION: u32 = 1;
 
-/// Which kind of world to draw.
+/// The mix of faults in a generated plan.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Profile {
-    /// The hand-written story of `day.rs`.
+    /// A scripted sequence of disasters.
     Day,
-    /// Each class of fault is on for half of the seeds, each with its own rate.
+    /// Each fault class is enabled for half of the seeds, at a random rate.
     Swarm,
-    /// No fault at all: everything must succeed.
+    /// No faults: everything must succeed.
     Calm,
-    /// Everything at once, often.
+    /// Frequent faults of nearly all classes.
     Storm,
-    /// Long, lossy, cut and reset links.
+    /// High latency, packet loss, partitions and connection resets.
     Wan,
-    /// Disks that rot, lie, fail and forget.
+    /// Bit rot, lost syncs, I/O errors and wiped disks.
     Bitrot,
-    /// Calendars that jump, processes that sleep.
+    /// Clock jumps and paused processes.
     Clock,
-    /// Disks that are full or slow.
+    /// Full, slow and failing disks.
     DiskFull,
-    /// Disks of shards that are away for a while.
+    /// Shard volumes that are temporarily detached.
     Shelf,
-    /// The hand-written story of `weeks.rs`.
+    /// A scripted test of retention over several weeks.
     Weeks,
 }
 
 impl Profile {
-    /// As written on the command line.
+    /// The name used on the command line.
     pub fn word(self) -> &'static str {
         match self {
             Profile::Day => "day",
@@ -58,154 +58,155 @@ impl Profile {
     }
 }
 
-/// One run.
+/// The full description of one run.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Plan {
-    /// [`PLAN_VERSION`].
+    /// The file format's version, [`PLAN_VERSION`].
     pub version: u32,
-    /// Decides everything that the steps leave open.
+    /// Determines everything that the steps do not specify.
     pub seed: u64,
-    /// What it was drawn from.
+    /// The profile that the plan was generated with.
     pub profile: Profile,
-    /// Where machines stand.
+    /// The regions and machines.
     pub layout: Layout,
-    /// Settings of the world.
+    /// Network, node and client settings.
     pub knobs: Knobs,
-    /// What happens, by time.
+    /// The steps, ordered by time.
     pub steps: Vec<Step>,
-    /// For a plan that is kept: what it showed when it was found.
+    /// For a pinned plan, a description of the bug that it guards against.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub story: String,
 }
 
-/// Machines by region.
+/// The regions and their machines.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Layout {
-    /// How many machines each region has; the region's number names it.
+    /// The number of machines in each region.
     pub regions: Vec<usize>,
-    /// The provider of each region. Of the regions that are not listed, two make a provider.
+    /// The provider of each region. Unlisted regions are paired, two to a provider.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub providers: Vec<usize>,
 }
 
 impl Layout {
-    /// Regions of these sizes, two to a provider.
+    /// A layout with regions of these sizes, two to a provider.
     pub fn of(regions: Vec<usize>) -> Self {
         Layout { regions, providers: Vec::new() }
     }
-    /// The provider of a region, also of one that is added later.
+    /// The provider of a region, including regions added later.
     pub fn provider_of(&self, region: usize) -> usize {
         self.providers.get(region).copied().unwrap_or(region / 2)
     }
-    /// All machines.
+    /// The total number of machines.
     pub fn nodes(&self) -> usize {
         self.regions.iter().sum()
     }
-    /// The region of each machine, in the order of their numbers.
+    /// The region of each machine, by machine index.
     pub fn region_of(&self) -> Vec<usize> {
         let of = |(region, count): (usize, &usize)| std::iter::repeat_n(region, *count);
         self.regions.iter().enumerate().flat_map(of).collect()
     }
 }
 
-/// Settings of a world.
+/// Network, node and client settings of a run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Knobs {
-    /// Shortest one-way delay inside a region, microseconds; the longest is three times that.
+    /// Minimum one-way latency within a region, in microseconds. The maximum is three times that.
     pub near_us: u64,
-    /// Shortest one-way delay between regions, microseconds; the longest is twice that.
+    /// Minimum one-way latency between regions, in microseconds. The maximum is twice that.
     pub far_us: u64,
-    /// Segments in a million that are lost and sent again.
+    /// Segments per million that are lost and retransmitted.
     pub loss_ppm: u64,
-    /// One command in so many is sent twice, or again much later; 0 is never.
+    /// One command in this many is duplicated, immediately or much later. 0 disables duplication.
     pub duplicate_one_in: u64,
-    /// Silence before a node's shards are rebuilt elsewhere.
+    /// Grace period before the shards of an unreachable node are rebuilt elsewhere.
     pub grace_ms: u64,
-    /// A session not renewed for this long is ended.
+    /// A session expires if it is not renewed within this time.
     pub session_lease_ms: u64,
-    /// Log entries between images of the catalogue.
+    /// Log entries between Raft snapshots.
     pub snapshot_logs: u64,
-    /// What each repository must survive.
+    /// The redundancy policy of each repository.
     pub policies: Vec<String>,
-    /// Size at which a pack is closed, for each repository.
+    /// The target pack size of each repository.
     pub pack_bytes: Vec<u32>,
-    /// Processes that back up and restore.
+    /// The number of client processes.
     pub clients: usize,
-    /// Entries of a client's tree.
+    /// The number of entries in a client's tree.
     pub entries: u64,
-    /// Sparse packs are emptied into new ones. What clients are told of packs is not compared with one order then: the
-    /// checker does not know packs that no client has made.
+    /// Enables compaction. This disables the linearizability check, which knows only packs that
+    /// clients created.
     #[serde(default)]
     pub compact: bool,
-    /// Policies are changed while the world lasts. What clients are told of packs is not compared then, either.
+    /// Enables policy changes during the run. This also disables the linearizability check.
     #[serde(default)]
     pub recode: bool,
-    /// What each node offers, KiB, if it is so little that a new node of a region is much emptier than the others.
+    /// A small node capacity in KiB, so that a new node is much emptier than the others in its
+    /// region.
     #[serde(default)]
     pub capacity_kib: Option<u64>,
 }
 
-/// Something happens.
+/// A timed operation or fault.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Step {
-    /// Virtual milliseconds after the cluster has formed.
+    /// Virtual milliseconds after bootstrap.
     pub at_ms: u64,
-    /// What.
+    /// The operation or fault.
     pub what: What,
 }
 
-/// A step's content.
+/// The content of a step.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum What {
-    /// A client does something.
+    /// A client operation.
     Work {
-        /// Which one.
+        /// The client's index.
         client: usize,
-        /// What.
+        /// The operation to run.
         work: Work,
     },
-    /// Something goes wrong.
+    /// A fault.
     Fault(Fault),
 }
 
-/// What clients do: the table to which each new verb of the product is added.
+/// The client operations. Add each new operation of the product here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Work {
     /// Edit the tree and back it up against the newest parent.
     Incremental,
-    /// Edit the tree and back it up against the last full one.
+    /// Edit the tree and back it up against the last full backup.
     Differential,
     /// Edit the tree and back it up without a parent.
     Full,
-    /// Back the unchanged tree up.
+    /// Back up the unchanged tree.
     Unchanged,
-    /// Restore a random acknowledged snapshot, now and then over an edited tree, and compare it.
+    /// Restore a random acknowledged snapshot, sometimes over an edited tree, and compare it.
     Restore,
     /// Restore the newest acknowledged snapshot and compare it.
     RestoreNewest,
-    /// List snapshots: every acknowledged one must be there.
+    /// List snapshots. Every acknowledged one must be present.
     List,
     /// Read every shard of every pack.
     Check,
-    /// Have every node re-read its shards.
+    /// Have every node scrub its shards.
     Scrub,
-    /// Ask for the cluster's state.
+    /// Query the cluster's status.
     Status,
     /// Create a repository, or find that it exists.
     Create,
-    /// Try what only nodes may.
+    /// Make unauthorised calls or an invalid commit, which must be refused.
     Trespass,
     /// Forget snapshots.
     Forget,
-    /// Take forgotten snapshots out of the trash.
+    /// Recover a forgotten snapshot from the trash.
     Undelete,
-    /// Empty the trash and have garbage collected.
+    /// Purge forgotten snapshots and collect garbage.
     Prune,
-    /// Lock a snapshot for good.
+    /// Lock a snapshot, permanently or for a limited time.
     Lock,
-    /// Have the repository survive something else from now on.
+    /// Change the repository's redundancy policy.
     SetPolicy,
 }
 
@@ -230,7 +231,7 @@ impl Work {
         Work::Lock,
         Work::SetPolicy,
     ];
-    /// A short name.
+    /// The name used in reports and coverage counts.
     pub fn word(self) -> &'static str {
         match self {
             Work::Incremental => "incremental",
@@ -252,13 +253,13 @@ impl Work {
             Work::SetPolicy => "set-policy",
         }
     }
-    /// Whether a new snapshot comes of it.
+    /// Whether the operation is a backup.
     pub fn backs_up(self) -> bool {
         matches!(self, Work::Incremental | Work::Differential | Work::Full | Work::Unchanged)
     }
 }
 
-/// How a region, or a leader, is cut off.
+/// How a region, a provider or the leader is lost.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Loss {
@@ -266,109 +267,111 @@ pub enum Loss {
     Power,
     /// Processes are killed.
     Killed,
-    /// Nothing gets in or out.
+    /// A full network partition.
     CutOff,
-    /// It hears others and nobody hears it.
+    /// It receives but cannot send.
     Mute,
-    /// Others hear it and it hears nobody.
+    /// It sends but cannot receive.
     Deaf,
-    /// Machines lose their disks for good; new nodes take their places.
+    /// Machines lose their disks permanently, and new nodes replace them.
     Burnt,
 }
 
-/// A call of a client to the catalogue, as the moment at which something happens to it.
+/// A client's catalogue call, as the trigger of a fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientCall {
-    /// It asks which chunks are there.
+    /// Look up which chunks exist.
     Lookup,
-    /// It makes packs known that it has uploaded.
+    /// Commit uploaded packs.
     CommitPacks,
-    /// It has a snapshot recorded.
+    /// Commit a snapshot.
     CommitSnapshot,
-    /// It ends its session.
+    /// Close the write session.
     CloseSession,
-    /// It renews its session.
+    /// Renew the write session.
     RenewSession,
 }
 
-/// Something that goes wrong. `node`, `region` and `client` are numbers; `for_ms` is how long it lasts.
+/// A fault to inject. `node`, `region` and `client` are indexes, and `for_ms` is the duration.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 #[expect(missing_docs, reason = "the variant's sentence names its fields")]
 pub enum Fault {
-    /// A node's process is killed, or its machine loses power with what was not synced.
+    /// A node's process is killed, or its machine loses power and unsynced data.
     Crash { node: usize, power: bool, for_ms: u64 },
-    /// A node is told to stop, ends in order, and is started again.
+    /// A node stops gracefully and restarts.
     Restart { node: usize },
-    /// A region is away.
+    /// A region is lost.
     Region { region: usize, loss: Loss, for_ms: u64 },
     /// Power fails everywhere.
     Blackout { for_ms: u64 },
-    /// A machine loses its disks for good; an operator sets up a new node in its place.
+    /// A machine loses its disks permanently, and an operator replaces its node.
     Wipe { node: usize, for_ms: u64 },
-    /// A process stands still (SIGSTOP, a virtual machine being moved).
+    /// A process is paused, as by SIGSTOP or a VM migration.
     Pause { node: usize, for_ms: u64 },
-    /// Two machines do not hear each other; or, one way, only `b` does not hear `a`.
+    /// The link from `a` to `b` is cut, in both directions if `both` is set.
     Cut { a: usize, b: usize, both: bool, for_ms: u64 },
-    /// Whoever leads is cut off.
+    /// The leader is partitioned from the other nodes.
     IsolateLeader { loss: Loss, for_ms: u64 },
-    /// Nobody can dial a node, or whoever leads if none is named, and it dials others: its router lets nobody in, or its name
-    /// leads elsewhere. Whoever tries is refused, or hears nothing if silent.
+    /// A node (the leader by default) accepts no connections but can still open them, as behind a
+    /// firewall or a wrong DNS record. Attempts are refused, or time out if `silent` is set.
     PortClosed { node: Option<usize>, silent: bool, for_ms: u64 },
-    /// A link becomes this much slower than the slowest there is, and as irregular; half of them are thin as well.
+    /// A link's maximum latency rises by `add_us`. Half of the time its bandwidth is limited too.
     Jitter { a: usize, b: usize, add_us: u64, for_ms: u64 },
     /// Links lose segments.
     Lossy { ppm: u64, for_ms: u64 },
-    /// All connections of a machine are reset in mid-stream: answers are lost after the deed.
+    /// All connections of a machine are reset, so replies to executed requests can be lost.
     Reset { node: usize },
-    /// A disk takes so many times as long.
+    /// A disk is slower by `factor`.
     SlowDisk { node: usize, factor: u64, for_ms: u64 },
-    /// Somebody else takes all the room.
+    /// Another program fills the disk.
     FullDisk { node: usize, for_ms: u64 },
-    /// The disk's n-th call from now fails; it may be a sync, which then succeeds the next time.
+    /// The disk's `nth` call from now fails. If it is a sync, the next sync succeeds.
     IoError { node: usize, nth: u64 },
-    /// One call in so many fails.
+    /// One disk call in `one_in` fails.
     IoErrors { node: usize, one_in: u64, for_ms: u64 },
-    /// Syncs of shards are answered and not done, then the power fails.
+    /// Syncs of shards are acknowledged but not performed, then the power fails.
     LostSync { node: usize, for_ms: u64 },
-    /// Bits of shards flip.
+    /// Bits flip in shard files.
     Rot { node: usize, bits: u64 },
-    /// A shard file is cut short.
+    /// A shard file is truncated.
     Truncate { node: usize },
-    /// Two shard files change places.
+    /// Two shard files are swapped.
     Swap { node: usize },
-    /// The disk with a node's shards is not there: unmounted, or every call on it fails since its line is cut.
+    /// A node's shard volume is unmounted. If `cut` is set, it is disconnected instead and every
+    /// call fails.
     ShelfAway { node: usize, cut: bool, for_ms: u64 },
-    /// A calendar is wrong from now on.
+    /// A machine's clock is skewed from now on.
     Clock { node: usize, skew_ms: i64 },
-    /// Days pass while the clients sleep: every calendar moves on.
+    /// All clocks advance by days while the clients are paused.
     Days { days: u64, for_ms: u64 },
     /// A machine is added to a region.
     Add { region: usize },
     /// A node is drained.
     Drain { node: usize },
-    /// A region is emptied into a new one, with as many machines, or into another one that there is. Cold: nothing is
-    /// written meanwhile. Cancelled after that time, unless it has ended by then or is to come to its end.
+    /// A region migrates into the region `into`, or into a new one of the same size. `cold` blocks
+    /// writes meanwhile. With `cancel`, the migration is cancelled after `for_ms` unless it has
+    /// finished.
     Migrate { region: usize, into: Option<usize>, cold: bool, cancel: bool, for_ms: u64 },
-    /// What repair may move to one node, and over links, in a second.
+    /// Repair traffic is limited per node and per link.
     Budget { node_bytes_s: u64, link_bytes_s: u64, for_ms: u64 },
-    /// Nodes do not read their shards by themselves.
+    /// The background scrub is paused.
     ScrubPaused { for_ms: u64 },
-    /// A node sends other sums than those of its region's shards.
+    /// A relay node sends corrupt partial parity for its region's shards.
     LyingRelay { node: usize, for_ms: u64 },
-    /// A client's process ends; another one takes its place.
+    /// A client's process dies, and a new one replaces it.
     ClientDies { client: usize, power: bool, for_ms: u64 },
-    /// A client's process stands still, for longer than its sessions last if so long.
+    /// A client's process is paused, possibly until its sessions expire.
     ClientPauses { client: usize, for_ms: u64 },
-    /// From its next call of this kind on, nothing that a client asks of the catalogue gets through for so long; if it is
-    /// a renewal, only renewals do not.
+    /// A client's catalogue calls are delayed, starting with its next call of kind `from`. If that
+    /// is a renewal, only renewals are delayed.
     ClientHeld { client: usize, from: ClientCall, for_ms: u64 },
-    /// A provider is away with all its regions.
+    /// A provider is lost with all its regions.
     Provider { provider: usize, loss: Loss, for_ms: u64 },
 }
 
-/// A call that is to fail comes within this time, or does not fail.
+/// An injected I/O error is cancelled if its call does not happen within this time.
 const IO_ERROR_MS: u64 = 10_000;
 
 impl Fault {
@@ -450,14 +453,14 @@ impl Fault {
             Fault::ClientHeld { .. } => "client-held",
         }
     }
-    /// How long it lasts; 0 if it is over at once or never ends by itself.
+    /// The fault's duration, or 0 if it is instantaneous or permanent.
     pub fn for_ms(&self) -> u64 {
         match self {
             Fault::IoError { .. } => IO_ERROR_MS,
             _ => self.clone().duration_mut().map_or(0, |for_ms| *for_ms),
         }
     }
-    /// Makes it last half as long.
+    /// Halves the fault's duration.
     pub fn halve(&mut self) {
         self.duration_mut().into_iter().for_each(|for_ms| *for_ms = for_ms.div_ceil(2));
     }
@@ -498,25 +501,25 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A plan that cannot be run.
+/// Why a plan cannot be run.
 #[derive(Debug, thiserror::Error)]
 pub enum BadPlan {
-    /// Not JSON, or not ours.
+    /// The text is not JSON or does not match the format.
     #[error("not a plan: {0}")]
     Json(#[from] serde_json::Error),
-    /// Of another release.
+    /// The format version is not supported.
     #[error("a plan of version {0}, and this simulator runs version {PLAN_VERSION}")]
     Version(u32),
-    /// Names something that is not there.
+    /// The layout or the settings are out of range.
     #[error("the plan does not hold together: {0}")]
     Broken(String),
 }
 
-/// Most machines of a world.
+/// Most machines in a plan.
 pub const NODES_MAX: usize = 15;
 
 impl Plan {
-    /// Reads a written plan.
+    /// Parses and validates a plan.
     pub fn parse(text: &str) -> Result<Plan, BadPlan> {
         let plan: Plan = serde_json::from_str(text)?;
         if plan.version != PLAN_VERSION {
@@ -535,13 +538,13 @@ impl Plan {
         }
         Ok(plan)
     }
-    /// The plan as text that [`Plan::parse`] reads.
+    /// Serialises the plan in the format that [`Plan::parse`] reads.
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
 }
 
-/// Name of a repository by its number.
+/// The name of the repository with this index.
 pub fn repository_name(number: usize) -> String {
     format!("repo{number}")
 }

@@ -1,9 +1,10 @@
-//! What the simulator has found in the product, kept as small plans with their stories (`sim/scenarios`). Each runs with
-//! the tests; and a build with deliberate defects makes the old mistakes once more and must see them (`mutants.rs`).
+//! Regression scenarios: small plans in `sim/scenarios` that each reproduce a bug found by the
+//! simulator. The tests run all of them. Some mutants reintroduce those bugs, and the plans must
+//! catch them (`mutants.rs`).
 
 use super::{BadPlan, Plan};
 
-/// The kept plans by name, as written.
+/// The name and JSON text of each pinned plan.
 pub const PINNED: [(&str, &str); 18] = [
     ("backup-fills-last-node", include_str!("../../scenarios/backup-fills-last-node.json")),
     ("corrupt-copy-on-full-node", include_str!("../../scenarios/corrupt-copy-on-full-node.json")),
@@ -25,7 +26,7 @@ pub const PINNED: [(&str, &str); 18] = [
     ("unreadable-place-marks", include_str!("../../scenarios/unreadable-place-marks.json")),
 ];
 
-/// A kept plan.
+/// Parses the pinned plan with this name.
 pub fn pinned(name: &str) -> Result<Plan, BadPlan> {
     let found = PINNED.iter().find(|(known, _)| *known == name);
     Plan::parse(found.map_or("no such plan is kept", |(_, text)| text))

@@ -1,12 +1,13 @@
-//! Makes a plan that fails smaller: fewer steps, fewer clients, repositories and machines, shorter faults. Steps go by
-//! delta debugging (Zeller and Hildebrandt 2002); a smaller plan is kept if it still fails the same way.
+//! Minimises a failing plan: fewer steps, clients, repositories and machines, and shorter faults.
+//! Steps are removed by delta debugging (Zeller and Hildebrandt 2002). A smaller plan is kept if it
+//! fails in the same way.
 
 use super::{Fault, Plan, Step, What};
 
-/// Runs a plan and says whether it fails as the first one did.
+/// Runs a plan and returns whether it fails like the original.
 pub type Fails<'a> = &'a mut dyn FnMut(&Plan) -> bool;
 
-/// The smallest plan found; at most `tries` are run.
+/// Returns the smallest failing plan found in at most `tries` runs.
 pub fn shrink(plan: &Plan, tries: u64, fails: Fails<'_>) -> Plan {
     let mut search = Search { best: plan.clone(), left: tries, fails };
     loop {
@@ -41,7 +42,7 @@ impl Search<'_> {
         fails
     }
 
-    /// Takes out halves, then quarters, down to single steps.
+    /// Removes halves of the steps, then quarters, down to single steps.
     fn steps(&mut self) {
         let mut pieces = 2;
         while self.left > 0 {
@@ -105,7 +106,8 @@ impl Search<'_> {
         }
     }
 
-    /// Everything at once somewhat sooner, faults that last half as long, and links without loss and repetition.
+    /// Tries earlier steps, shorter faults, a network without loss or duplication, and a smaller
+    /// tree.
     fn times(&mut self) {
         let halved = |step: &Step| Step { at_ms: step.at_ms / 2, what: step.what.clone() };
         let mut plan = self.best.clone();
@@ -127,7 +129,7 @@ impl Search<'_> {
     }
 }
 
-/// One line for each step, for people.
+/// Describes each step in one line.
 pub fn story(plan: &Plan) -> Vec<String> {
     let line = |step: &Step| match &step.what {
         What::Work { client, work } => format!("{:>7} ms  client {client}: {}", step.at_ms, work.word()),

@@ -1,5 +1,5 @@
-//! What clients do with snapshots they no longer want, and with those they want to keep: forget, take out of the trash,
-//! purge, collect, lock. A snapshot is promised no longer from the moment somebody begins to forget it.
+//! The retention operations of clients: forget, undelete, prune and lock. A snapshot stops being
+//! promised as soon as a client starts to forget it.
 
 use super::Run;
 use super::settle::Did;
@@ -14,24 +14,26 @@ use farshore_core::limits::TRASH_MS_DEFAULT;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
-/// Forgotten trees that are remembered.
+/// Most trees of forgotten snapshots that are kept for reuse.
 pub(super) const GRAVES_MAX: usize = 4;
-/// A lock that outlasts every wrong calendar.
+/// A lock expiry beyond any clock skew.
 const LOCKED_UNTIL_MS: u64 = u64::MAX / 4;
-/// Longest of the locks that end while the world lasts, or soon after.
+/// Longest duration of the locks that expire during the run or soon after it.
 const LOCKED_MS_MAX: u64 = 300_000;
-/// A call that is begun so long before a lock ends is over by then.
+/// Longest duration of a call. A call that starts this long before a lock expires ends before that.
 const LOCKED_CALL_MS: u64 = 60_000;
-/// A lock may be reckoned from a time that was so long ago: a new leader hears what the clocks show with the next heartbeats.
+/// Most that catalogue time may lag when a lock is computed. A new leader learns the nodes' clocks
+/// only with the next heartbeats.
 const BEHIND_MS: u64 = 10_000;
 
 type Doing = BoxFuture<'static, Result<Did, Failure>>;
 
-/// A snapshot that somebody has begun to forget.
+/// A snapshot that a client has started to forget.
 pub(crate) struct Forgotten {
     pub(super) promise: Arc<Promise>,
-    /// When it was in the trash, Unix milliseconds by a right clock, if nothing can forget it again: the answer came so soon that
-    /// no earlier attempt is under way, and the network repeats nothing.
+    /// When it entered the trash, in Unix milliseconds by a correct clock. Set only if no late
+    /// request can forget it again: the reply came before any retry, and the network duplicates
+    /// nothing.
     pub(super) settled_ms: Option<u64>,
 }
 
@@ -51,7 +53,7 @@ impl Run<'_> {
             Work::Lock => match self.any_promise(own) {
                 Some(id) => {
                     self.seats[seat].busy.iter_mut().for_each(|busy| busy.about.push(id));
-                    // A lock is only ever extended.
+                    // A lock can only be extended.
                     let least_ms = match self.rng.one_in(2) {
                         true => LOCKED_UNTIL_MS,
                         false => self.locked.get(&id).copied().unwrap_or(0),
@@ -71,10 +73,11 @@ impl Run<'_> {
         ids.get(self.rng.below(ids.len() as u64) as usize).copied()
     }
 
-    /// One of the older snapshots, or a handful. If one of them is locked, none may go.
+    /// Forgets one of the older snapshots, or several. If one of them is locked, none may be
+    /// forgotten.
     fn forget(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Doing {
         let newest = self.promises.iter().rev().find(|p| p.repository == own).map(|p| p.id.clone());
-        // Without the newest some of its chunks are needed by nobody.
+        // Sometimes include the newest snapshot, so that some chunks become garbage.
         let newest = newest.filter(|_| self.rng.one_in(2));
         let handful = self.rng.one_in(3);
         let mut ids = Vec::new();
@@ -107,7 +110,7 @@ impl Run<'_> {
         self.forgotten.extend(gone.into_iter().map(|promise| Forgotten { promise, settled_ms: None }));
         let asked = ids.clone();
         let forgets = agent.begin_call(async move { Ok(repository.forget(&asked, false).await) });
-        // Somebody else may have locked one of them a moment ago.
+        // Another client may just have locked one of them.
         Box::pin(async move {
             match forgets.await? {
                 Ok(_) => Ok(Did::Forgotten(ids)),
@@ -117,7 +120,8 @@ impl Run<'_> {
         })
     }
 
-    /// It was locked, no call takes long enough for the lock to end, and no wrong calendars can have ended it.
+    /// Whether the snapshot is certainly locked: the lock outlasts any call, and clock skew cannot
+    /// have expired it.
     fn must_be_locked(&self, id: &SnapshotId) -> bool {
         self.locked.get(id).is_some_and(|until_ms| {
             let soon = now_ms(&self.world) + LOCKED_CALL_MS;
@@ -126,7 +130,7 @@ impl Run<'_> {
         })
     }
 
-    /// Whether days are still to pass in this world. A call that is under way then outlasts any lock.
+    /// Whether a `Days` fault is still to come. A call in flight at that time can outlast a lock.
     fn days_will_pass(&self) -> bool {
         let to_come = |step: &&Step| self.began_us + step.at_ms * 1_000 >= self.world.now_us();
         self.plan
@@ -150,7 +154,7 @@ impl Run<'_> {
         })
     }
 
-    /// Somebody was told that a snapshot is not in the trash any more. Only who purges it takes it out of it early.
+    /// Checks a snapshot that was missing from the trash. Only a purge may remove it early.
     pub(super) fn judge_missed(&self, id: SnapshotId) -> Result<(), Violation> {
         let due = |since_ms: u64| since_ms + TRASH_MS_DEFAULT <= now_ms(&self.world);
         let mut gone = self.forgotten.iter().filter(|gone| gone.is_one_of(&[id]));
@@ -161,7 +165,7 @@ impl Run<'_> {
         }
     }
 
-    /// A lock that is to last for a time was reckoned from so long before somebody asked for it.
+    /// Checks how far catalogue time lagged when a lock's expiry was computed.
     pub(super) fn judge_lock(&self, behind_ms: u64, since_us: u64) -> Result<(), Violation> {
         let well = self.cluster.time_passes() && self.nothing_wrong(self.well_since, since_us);
         match well && behind_ms > BEHIND_MS {
@@ -170,7 +174,7 @@ impl Run<'_> {
         }
     }
 
-    /// Purges some of what is forgotten, which is then gone for good, and has what can be collected collected.
+    /// Purges some of the forgotten snapshots, then collects garbage.
     fn prune(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Doing {
         self.discarded_us = self.world.now_us();
         let rng = &mut self.rng;
@@ -185,7 +189,8 @@ impl Run<'_> {
     }
 }
 
-/// Locks a snapshot until `least_ms`, or for so long from what the cluster says is now, as the command line does.
+/// Locks a snapshot until `least_ms` or for `for_ms` from the current catalogue time, whichever is
+/// later. The CLI also computes expiry from catalogue time.
 fn lock(
     agent: &Arc<Agent>,
     repository: Repository,
@@ -204,7 +209,7 @@ fn lock(
         let (until_ms, said_ms, locked) = locks.await?;
         match locked {
             Ok(()) => Ok(Did::Locked(id, until_ms, began_ms.saturating_sub(said_ms))),
-            // Forgotten a moment ago; or locked for longer by a call whose answer nobody heard.
+            // The snapshot was just forgotten, or a call whose reply was lost locked it for longer.
             Err(Error::Invalid(_)) => Ok(Did::Done),
             Err(Error::Refused(why)) if why.contains("locked") => Ok(Did::Done),
             Err(other) => Err(Failure::Refused(other.to_string())),

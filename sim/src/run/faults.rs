@@ -1,5 +1,6 @@
-//! Faults come and go. A fault that would break more than the policies allow to be broken is withheld and counted:
-//! what is left must come back, and whether it can is judged by ground truth, not by bookkeeping.
+//! Injects faults and ends them. A fault that would exceed what the policies tolerate is withheld
+//! and counted, so the cluster must always recover. The oracle decides this, not the product's own
+//! records.
 
 use crate::cluster::Violation;
 use crate::event;
@@ -15,48 +16,48 @@ use farshore_core::id::NodeId;
 use farshore_core::topology::{Change, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A machine that was in trouble is not trusted at once.
+/// How long a machine still counts as faulty after its fault.
 const AFTERMATH_US: u64 = 8_000_000;
 
-/// Of a disk on which one call in so many fails, or fewer, a node must find each good shard good in one of three looks. A look
-/// takes several calls, and nodes look all the time.
+/// If at most one disk call in this many fails, a node must recognise every good shard within its
+/// three attempts. Each attempt makes several calls, and nodes check shards continuously.
 const SELDOM: u64 = 90;
 
-/// Faults that spoil shards, or may have good ones called bad.
+/// Faults that corrupt shards or can make a good shard appear corrupt.
 const SPOILING: [&str; 5] = ["io-error", "lost-sync", "rot", "truncate", "swap"];
 
-/// What a thin link carries. What is under way when it ends has arrived before its machines are trusted again.
+/// Bandwidth range of a slow link. Data in flight when the fault ends arrives within the cooldown.
 const THIN_BYTES_PER_MS: (u64, u64) = (200, 2_000);
 
-/// What is wrong right now, and how each of it ends.
+/// The active faults and how each of them ends.
 #[derive(Default)]
 pub struct Faults {
     next: u64,
-    /// Under way, by number.
+    /// By fault number.
     active: BTreeMap<u64, Active>,
-    /// Ends, by time.
+    /// Undo actions, by end time and fault number.
     ends: BTreeMap<(u64, u64), Vec<Undo>>,
-    /// How many faults want the same thing; it ends with the last of them.
+    /// Reference count of each condition. A condition ends with the last fault that holds it.
     holds: BTreeMap<Hold, u32>,
-    /// Until when a machine is not trusted.
+    /// When each machine's cooldown ends.
     aftermath: BTreeMap<usize, u64>,
     now_us: u64,
-    /// Machines that lost data for good while a backup was under way: at most one, since that is what the write floor
-    /// covers.
+    /// Machines that lost data permanently during a backup. There is at most one, because the write
+    /// floor covers no more.
     hurt: BTreeSet<usize>,
-    /// Machines whose syncs are lies.
+    /// Machines whose disks acknowledge syncs without performing them.
     lying: BTreeSet<usize>,
 }
 
 struct Active {
     kind: &'static str,
-    /// As a timeline names it.
+    /// The fault's label on the timeline.
     shown: String,
     machines: BTreeSet<usize>,
     everywhere: bool,
 }
 
-/// Something that several faults may want at once.
+/// A condition that several overlapping faults can hold.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Hold {
     Down(usize),
@@ -71,50 +72,50 @@ pub(super) enum Hold {
     Asleep(usize),
 }
 
-/// How something ends.
+/// An action that ends a fault.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Undo {
     Release(Hold),
     Loss,
-    /// A call that should have failed has not come: it will not fail any more.
+    /// Cancel an injected I/O error whose call has not happened.
     Spared(usize),
-    /// The machine with lying syncs loses power, and comes back.
+    /// Cut power to a machine that lost syncs, then restart it.
     Exposed(usize),
-    /// A new client takes the seat.
+    /// Start a new client process in the slot.
     Successor(usize),
-    /// The node sends right sums again.
+    /// The node sends correct partial parity again.
     Honest(NodeId),
-    /// Operators limit this no longer.
+    /// Operators lift this limit.
     Lift(Limit),
-    /// Nothing is to be done about it.
+    /// No action.
     Over,
 }
 
 impl Faults {
-    /// Whether a machine is in trouble, or was a moment ago.
+    /// Whether a machine has an active fault or is in its cooldown.
     pub fn touches(&self, at: usize) -> bool {
         self.active.values().any(|fault| fault.machines.contains(&at))
             || self.aftermath.get(&at).is_some_and(|until| *until > self.now_us)
     }
-    /// Whether nobody can dial a machine.
+    /// Whether a machine's port is closed.
     pub(super) fn is_closed(&self, at: usize) -> bool {
         self.holds.contains_key(&Hold::Port(at))
     }
-    /// Whether something is wrong with the world as a whole.
+    /// Whether a cluster-wide fault is active.
     pub fn everywhere(&self) -> bool {
         self.active.values().any(|fault| fault.everywhere)
     }
-    /// Kinds of what is under way.
+    /// The kinds of the active faults.
     pub fn kinds(&self) -> BTreeSet<&'static str> {
         self.active.values().map(|fault| fault.kind).collect()
     }
-    /// True for the first who wants it.
+    /// Takes a reference to the condition. Returns true for the first one.
     fn hold(&mut self, hold: Hold) -> bool {
         let count = self.holds.entry(hold).or_default();
         *count += 1;
         *count == 1
     }
-    /// True for the last who wanted it.
+    /// Drops a reference to the condition. Returns true for the last one.
     fn release(&mut self, hold: Hold) -> bool {
         let Some(count) = self.holds.get_mut(&hold) else { return false };
         *count -= 1;
@@ -126,7 +127,7 @@ impl Faults {
     }
 }
 
-/// What a fault does when it begins: what it touches, and how it ends.
+/// An injected fault: the machines that it affects and the actions that end it.
 #[derive(Default)]
 pub(super) struct Begun {
     machines: BTreeSet<usize>,
@@ -145,9 +146,9 @@ impl Begun {
 }
 
 impl Run<'_> {
-    /// A fault's time has come.
+    /// Injects a fault, unless it must be withheld.
     pub(crate) fn strike(&mut self, fault: Fault) -> Result<(), Violation> {
-        // What disks did before is seen as they were before.
+        // Check earlier disk activity before the fault changes the disks.
         self.check(Moment::Step)?;
         let now = self.world.now_us();
         self.faults.now_us = now;
@@ -182,7 +183,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Ends what is over.
+    /// Ends the faults that have expired.
     pub(crate) fn relent(&mut self) -> Result<(), Violation> {
         let now = self.world.now_us();
         self.faults.now_us = now;
@@ -193,7 +194,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// All faults stop.
+    /// Ends all faults.
     pub(crate) fn relent_all(&mut self) -> Result<(), Violation> {
         while let Some(((_, number), undo)) = self.faults.ends.pop_first() {
             self.end_fault(number, undo)?;
@@ -221,7 +222,7 @@ impl Run<'_> {
         undo.into_iter().try_for_each(|undo| self.undo(undo))
     }
 
-    /// `None` if it is withheld, or means nothing now.
+    /// Returns `None` if the fault is withheld or would have no effect.
     fn begin_fault(&mut self, fault: &Fault) -> Result<Option<Begun>, Violation> {
         let count = self.cluster.machines.len();
         Ok(match *fault {
@@ -268,7 +269,7 @@ impl Run<'_> {
             }
             Fault::IsolateLeader { loss, .. } => self.leader().map(|at| {
                 let own = self.label(at);
-                // Clients still reach it: whoever asks a deposed leader must not be told what was.
+                // Clients still reach it, to test that a deposed leader serves no stale reads.
                 let others: Vec<_> =
                     self.cluster.machines.iter().map(|m| m.label).filter(|l| *l != own).collect();
                 Begun::at([at]).undo(self.cut(&directions(&[own], &others, loss)))
@@ -360,11 +361,12 @@ impl Run<'_> {
             }
             Fault::Clock { node, skew_ms } => {
                 let at = node % count;
-                // A minority may be wrong by any amount.
+                // A minority of the clocks may be wrong by any amount.
                 let wrong = |other: &usize| self.cluster.machines[*other].clock.skew_ms() != 0;
                 let others = (0..count).filter(|other| *other != at);
                 let few = others.filter(wrong).count() * 2 + 2 < count + 1;
-                // Once most of the voters were wrong, nothing is expected of time any more as long as the world lasts.
+                // Rarely skew a majority of the voters: that disables the time checks for the rest
+                // of the run.
                 (few && (!self.cluster.may_mislead(Some(at)) || self.rng.one_in(4))).then(|| {
                     self.cluster.set_clock(at, skew_ms);
                     Begun::default()
@@ -459,7 +461,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A disk that is away is no witness against its shards, neither then nor when it is back.
+    /// Checks that a detached shard volume made no node report good shards as corrupt, during the
+    /// fault or after it.
     pub(super) fn judge_shelves(&self) -> Result<(), Violation> {
         let struck = |kind: &str| self.tallies.faults.contains_key(kind);
         if !struck("shelf-away") || SPOILING.into_iter().any(struck) {
@@ -478,16 +481,16 @@ impl Run<'_> {
     fn label(&self, at: usize) -> Label {
         self.cluster.machines[at].label
     }
-    /// Everybody on the network.
+    /// The labels of all machines, clients and operators.
     fn labels(&self) -> Vec<Label> {
         let clients = self.seats.iter().filter_map(|seat| seat.agent.as_ref()).map(|agent| agent.label());
         self.cluster.machines.iter().map(|m| m.label).chain(clients).chain(self.operators.label()).collect()
     }
 
-    /// A machine goes down.
+    /// Crashes a machine.
     fn down(&mut self, at: usize, power: bool) -> Begun {
         if self.faults.hold(Hold::Down(at)) {
-            // What stands still cannot be killed by its own system, but by ours; it comes back running.
+            // A crash also ends a pause: the process restarts unpaused.
             self.faults.holds.remove(&Hold::Paused(at));
             self.cluster.crash(at, power);
         }
@@ -520,11 +523,12 @@ impl Run<'_> {
         (0..self.cluster.machines.len()).filter(|at| provider_of(at) == provider).collect()
     }
 
-    /// These machines lose their disks at once; operators set up new nodes in their place.
+    /// Wipes the disks of these machines at once. Operators replace them with new nodes.
     fn burn_all(&mut self, inside: Vec<usize>) -> Result<Option<Begun>, Violation> {
         let away =
             |at: &usize| self.faults.holds.contains_key(&Hold::Down(*at)) || self.faults.lying.contains(at);
-        // A write that is under way may be accepted below full strength, which covers a single node and no region.
+        // A running backup may be accepted degraded, which tolerates the loss of one node but not
+        // of a region.
         if self.backing_up() || inside.iter().any(away) || !self.can_lose(&inside) {
             return Ok(None);
         }
@@ -552,15 +556,15 @@ impl Run<'_> {
         pairs.iter().map(|(from, to)| Undo::Release(Hold::Cut(*from, *to))).collect()
     }
 
-    /// Whoever leads in the highest term.
+    /// The machine of the leader with the highest term.
     pub(super) fn leader(&self) -> Option<usize> {
         let standing = |at: &usize| Some(self.cluster.node(*at)?.consensus().standing().leadership);
         let leads = (0..self.cluster.machines.len()).filter_map(|at| Some((standing(&at)?, at)));
         leads.filter(|(leadership, _)| leadership.own).max_by_key(|(l, _)| l.term).map(|(_, at)| at)
     }
 
-    /// Whether everything recorded stays readable without these machines, and the voters keep a majority with their
-    /// memory.
+    /// Whether all recorded packs stay readable without these machines, and a majority of the
+    /// voters keeps its Raft state.
     fn can_lose(&mut self, lost: &[usize]) -> bool {
         let Some(newest) = &self.newest else { return false };
         let (cluster, truth) = (&self.cluster, &mut self.truth);
@@ -569,12 +573,13 @@ impl Run<'_> {
         let others = self.faults.hurt.iter().any(|hurt| !lost.contains(hurt));
         let voters = self.voters();
         let left = voters.iter().filter(|v| v.is_some_and(|v| !lost.contains(&v))).count();
-        // What is written from now on is lost with every disk that lies: one at most, as the write floor has it.
+        // New writes are lost on every disk that drops syncs. The write floor tolerates one such
+        // disk.
         let lies = self.faults.lying.iter().any(|liar| !lost.contains(liar));
         enough && !lies && !(others && self.backing_up()) && left * 2 > voters.len()
     }
 
-    /// The machine of each voter, as the replica furthest ahead has it.
+    /// The machine of each voter, according to the most advanced replica.
     fn voters(&self) -> Vec<Option<usize>> {
         self.cluster.voters().into_iter().map(|id| self.cluster.machine_of(id)).collect()
     }
@@ -603,12 +608,12 @@ impl Run<'_> {
         Some(Begun::at([at]).undo([Undo::Exposed(at)]))
     }
 
-    /// The power fails on a machine that lied.
+    /// Cuts power to a machine that dropped syncs.
     fn expose(&mut self, at: usize) {
         self.faults.lying.remove(&at);
         let was_down = self.faults.holds.contains_key(&Hold::Down(at));
-        // Also if the process was killed meanwhile: files that outlived it unsynced would be in danger for ever, though
-        // nobody syncs them again, and a later power cut would be a loss beyond what was admitted here.
+        // Do so even if the process is already dead. Its unsynced files would otherwise stay at
+        // risk, and a later power cut would lose more than `can_lose` allowed.
         self.cluster.lose_power(at);
         self.truth.lost_power(at);
         self.truth.lies_no_more(at);
@@ -618,7 +623,7 @@ impl Run<'_> {
         }
     }
 
-    /// Spoils files that may be spoilt: what is recorded stays readable without them.
+    /// Corrupts shard files, but only those without which every recorded pack stays readable.
     fn spoil(
         &mut self,
         at: usize,
@@ -630,7 +635,7 @@ impl Run<'_> {
         for pack in &newest.packs {
             let spare = truth.sure(cluster, pack, |_| true) > pack.stripe.scheme.k();
             let here = Truth::places(cluster, pack).into_iter().flatten().filter(|(m, _)| *m == at && spare);
-            // One of each stripe: a swap takes two.
+            // At most one file of each stripe, because a swap corrupts two.
             may.extend(here.take(1).map(|(_, file)| file));
         }
         let which = |path: &str| may.contains(crate::cluster::file_of(path));
@@ -641,7 +646,7 @@ impl Run<'_> {
         !spoilt.is_empty()
     }
 
-    /// A client's process stands still.
+    /// Pauses a client's process.
     fn sleep(&mut self, seat: usize) -> Option<Undo> {
         let agent = self.seats[seat].agent.clone()?;
         if self.faults.hold(Hold::Asleep(seat)) {
@@ -660,7 +665,8 @@ impl Run<'_> {
         Ok(Some(at))
     }
 
-    /// A machine is added beside a node, which is drained then and retired when it is empty.
+    /// Adds a machine to a node's region, then drains the node. The cluster retires it once it is
+    /// empty.
     fn drain(&mut self, at: usize) -> Result<Option<Begun>, Violation> {
         let id = self.cluster.machines[at].id;
         let known = self.newest.as_ref().and_then(|newest| newest.view.node(id).ok()?);
@@ -674,15 +680,17 @@ impl Run<'_> {
             return Ok(None);
         };
         let (world, seed) = (self.world.clone(), self.rng.draw());
-        // Not the node itself, which has to be let go of when it is told to stop.
+        // Do not keep the node itself: a graceful stop needs the only reference to it.
         let shared = node.shared().clone();
         drop(scope.spawn(seed, async move {
-            // Before the other is known, everything would be coded anew for the nodes that are left.
+            // Wait for the new node. Otherwise the drain would re-encode all packs for the
+            // remaining nodes.
             let is_known = || shared.view().and_then(|view| view.node(heir)).is_ok_and(|node| node.is_some());
             while !is_known() {
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             }
-            // The epoch as the leader sees it: another operator's change, or a new node, may win.
+            // Use the epoch that the leader sees. A concurrent topology change or a joining node
+            // may win.
             let epoch = shared.view().and_then(|view| view.intent()).map_or(0, |intent| intent.epoch);
             let request = farshore_core::host::random(shared.host.entropy.as_ref());
             let changes = vec![Change::Drain(id)];
@@ -693,7 +701,7 @@ impl Run<'_> {
     }
 }
 
-/// Which directions are cut between a group and the rest.
+/// The directed links to cut between a group and the rest.
 fn directions(own: &[Label], others: &[Label], loss: Loss) -> Vec<(Label, Label)> {
     let mut pairs = Vec::new();
     for one in own {

@@ -1,6 +1,8 @@
-//! The liveness phase: all faults stop, and within a stated virtual time every node serves, every stripe is at full
-//! strength, nothing is queued or condemned, every acknowledged snapshot restores bit for bit, new ones are accepted,
-//! and all replicas are one.
+//! The liveness phase. All faults stop, and within a fixed virtual time:
+//!
+//! - every node serves, and all replicas agree;
+//! - every stripe is fully redundant, and nothing is queued or condemned;
+//! - every acknowledged snapshot restores bit for bit, and new backups succeed.
 
 use crate::agent::Agent;
 use crate::cluster::{Violation, too_wide};
@@ -22,15 +24,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Every node runs again by then.
+/// Timeout for all nodes to run again.
 const READY: Duration = Duration::from_secs(120);
-/// Everything is at full strength again by then: detection, grace and rebuilding of what a small world holds.
+/// Timeout for full redundancy. It covers failure detection, the grace period and the rebuild.
 const HEALED: Duration = Duration::from_secs(300);
-/// Between two looks.
 const LOOK: Duration = Duration::from_secs(1);
-/// Operators look so often what else there is to do.
+/// Operators clean up once in this many polls.
 const TIDY_LOOKS: u64 = 10;
-/// Scrubs until nothing more is found, at most.
+/// Most scrubs to run while waiting for a clean one.
 const SCRUBS_MAX: u32 = 16;
 
 /// Free bytes of the fullest node in service. Only recorded shards count, so garbage excuses nothing.
@@ -45,7 +46,7 @@ fn least_free(nodes: &[NodeRecord], packs: &[PackRecord]) -> u64 {
 }
 
 impl Run<'_> {
-    /// From the end of the last fault to the last check.
+    /// Runs the liveness phase, from the end of the faults to the last check.
     pub(crate) async fn peace(&mut self) -> Result<(), Violation> {
         self.drop_queues();
         self.operators.rest();
@@ -66,7 +67,8 @@ impl Run<'_> {
         }
         self.settled().await?;
         self.refresh()?;
-        // Nodes code packs anew also where those that stay after a move have no room for the former code.
+        // Skip the linearizability check if nodes created packs. They also re-encode when the nodes
+        // that remain after a migration lack space for the old scheme.
         let packs = self.newest.iter().flat_map(|newest| &newest.packs).map(|pack| &pack.id);
         let knobs = &self.plan.knobs;
         if !knobs.compact && !knobs.recode && self.cluster.history.has_offered(packs) {
@@ -77,7 +79,7 @@ impl Run<'_> {
         self.check(Moment::End)
     }
 
-    /// Every machine's node runs.
+    /// Waits until every machine in service runs its node.
     async fn nodes_run(&mut self) -> Result<(), Violation> {
         let deadline = Instant::now() + READY;
         while let Some(at) = self.cluster.one_not_running() {
@@ -89,7 +91,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// What clients had begun ends, one way or the other.
+    /// Waits until all client operations have succeeded or failed.
     async fn clients_finish(&mut self) -> Result<(), Violation> {
         let deadline = Instant::now() + OPERATION;
         while !self.idle() {
@@ -101,7 +103,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Waits until every node is up, every stripe at full strength and nothing queued.
+    /// Waits until every node is up, every stripe is fully redundant and nothing is queued.
     async fn healed(&mut self, inspector: &Agent) -> Result<(), Violation> {
         let deadline = Instant::now() + HEALED;
         for look in 1u64.. {
@@ -120,7 +122,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Operators lift every limit, and say of nodes that a migration waits for and whose disks are lost that they are gone.
+    /// Acts as an operator: lifts all limits, and removes wiped nodes that a migration is waiting
+    /// for.
     async fn tidied(&mut self, inspector: &Agent) -> Result<(), Violation> {
         let deadline = Instant::now() + OPERATION;
         loop {
@@ -145,7 +148,8 @@ impl Run<'_> {
         newest.and_then(|newest| newest.view.migrations().ok()).unwrap_or_default()
     }
 
-    /// What cannot leave a region, since its stripe has no other place, keeps its migration from ending: operators end it.
+    /// Cancels the migrations that cannot finish because a stripe does not fit on the remaining
+    /// nodes.
     async fn call_off_stuck(&mut self, inspector: &Agent) -> Result<(), Violation> {
         for migration in self.migrations() {
             let Some(Newest { view, packs }) = &self.newest else { return Ok(()) };
@@ -192,14 +196,14 @@ impl Run<'_> {
         }
     }
 
-    /// What the cluster still owes, by its own account.
+    /// Describes the recovery work that remains, or returns `None` if the cluster has healed.
     fn owed(&self, status: &ClusterStatus) -> Option<String> {
         let machines = &self.cluster.machines;
         let here: BTreeSet<NodeId> = self.cluster.in_service().map(|at| machines[at].id).collect();
         let (known, gone): (Vec<_>, Vec<_>) = status.nodes.iter().partition(|n| here.contains(&n.node.id));
         let in_place = |s: NodeState| matches!(s, NodeState::Up | NodeState::Draining | NodeState::Retired);
         let away = known.iter().filter(|n| !in_place(n.node.state)).count();
-        // Nodes whose disks are lost never come back; until that is declared their shards are not rebuilt.
+        // Wiped nodes never return. Their shards are rebuilt only once they are declared lost.
         let missed = gone.iter().filter(|n| n.node.state.counts()).count();
         let draining =
             known.iter().filter(|n| n.node.state == NodeState::Draining && self.holds(n.node.id)).count();
@@ -230,8 +234,8 @@ impl Run<'_> {
         ))
     }
 
-    /// Packs that are not at full strength and could be. One that was coded when there were more nodes has to be coded
-    /// anew for that, which is for the operator to decide.
+    /// Counts the degraded packs that repair could fix. A pack encoded for more nodes than remain
+    /// needs re-encoding, which is the operator's decision.
     pub(crate) fn under_target(&self) -> usize {
         let Some(Newest { view, packs }) = &self.newest else { return usize::MAX };
         let owed =
@@ -239,7 +243,7 @@ impl Run<'_> {
         packs.iter().filter(owed).count()
     }
 
-    /// What keeps the first pack under target from its strength: who holds it, in which regions, and how they are.
+    /// Describes the first degraded pack: its holders, their regions and their states.
     fn first_owed(&self) -> String {
         let Some(Newest { view, packs }) = &self.newest else { return String::new() };
         let owed = |pack: &&PackRecord| view.is_under_target(pack.no).unwrap_or(false);
@@ -260,21 +264,21 @@ impl Run<'_> {
         )
     }
 
-    /// Whether a node still has to delete something.
+    /// Whether a node still has condemned shards to delete.
     fn owes_sweep(&self, id: NodeId) -> bool {
         let owes =
             |newest: &Newest| newest.view.condemned(id, None, 1).is_ok_and(|page| !page.rows.is_empty());
         self.newest.as_ref().is_none_or(owes)
     }
 
-    /// Whether the catalogue still counts on a node for a pack that other nodes could hold.
+    /// Whether a node still holds a shard of a pack that would fit on the other nodes.
     fn holds(&self, id: NodeId) -> bool {
         let Some(Newest { view, packs }) = &self.newest else { return true };
         let held = |pack: &&PackRecord| pack.stripe.shards.iter().any(|shard| shard.node == Some(id));
         packs.iter().filter(held).any(|pack| !too_wide(view, pack))
     }
 
-    /// Nodes read all that they have by themselves: what is spoilt is made good before anybody asks for it.
+    /// Checks that the background scrub finds and repairs corruption without a client's request.
     async fn noticed(&mut self, inspector: &Agent) -> Result<(), Violation> {
         self.pass(SCRUB_PERIOD * 2).await?;
         self.healed(inspector).await?;
@@ -289,13 +293,13 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Scrubs until nothing is found. What is found is reported and repaired.
+    /// Scrubs until a scrub is clean. Damage that a scrub finds is reported and repaired.
     async fn scrubbed(&mut self, inspector: &Agent) -> Result<(), Violation> {
         for _ in 0..SCRUBS_MAX {
             let found = inspector.scrub().await?;
             self.nodes_run().await?;
             self.healed(inspector).await?;
-            // A store that failed before may end its node only now that it is asked for something.
+            // A store that failed earlier may stop its node only now, on its next use.
             if found.bad + found.missing == 0 && found.failed.is_empty() {
                 return Ok(());
             }
@@ -304,7 +308,8 @@ impl Run<'_> {
         Err(format!("heals: {SCRUBS_MAX} scrubs in turn failed or found bad or missing shards"))
     }
 
-    /// Every client backs up at full strength and lists, and nothing excuses a refusal now.
+    /// Has every client back up at full redundancy and list snapshots. Any failure is now a
+    /// violation.
     async fn serves_again(&mut self) -> Result<(), Violation> {
         self.pass(Duration::from_secs(25)).await?;
         while self.cluster.history.is_anybody_held() {
@@ -324,8 +329,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// All replicas reach the same index, and what was condemned while the snapshots were read again (shards are levelled at any
-    /// time) is gone.
+    /// Waits until all replicas reach the same index and no garbage remains. Rebalancing may have
+    /// condemned more shards during the restores.
     async fn settled(&mut self) -> Result<(), Violation> {
         let deadline = Instant::now() + READY;
         loop {

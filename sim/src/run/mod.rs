@@ -1,5 +1,5 @@
-//! Runs a drawn plan: clients do their work, faults come and go at their times, invariants are looked at all along.
-//! Then faults stop, and everything must come back (`liveness.rs`).
+//! Runs a generated plan. Clients work, faults start and end on schedule, and the invariants are
+//! checked throughout. Then the faults stop and the cluster must recover (`liveness.rs`).
 
 pub mod liveness;
 
@@ -51,24 +51,25 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use work::Seat;
 
-/// Cheap invariants are looked at this often.
+/// Interval between checks of the cheap invariants.
 const STEP: Duration = Duration::from_millis(250);
-/// And all others once in so many steps.
+/// The other invariants are checked once in this many steps.
 const STEPS_A_SECOND: u64 = 4;
-/// The cluster has formed by then.
+/// Timeout for the cluster to bootstrap.
 const FORMED: Duration = Duration::from_secs(120);
-/// An operation that no fault is left to excuse ends by then.
+/// Timeout for an operation while no fault is active.
 pub const OPERATION: Duration = Duration::from_secs(400);
-/// Nodes read again what they have within this time, shards and rows: short, so that a short world sees it.
+/// Period of the shard scrub and the catalogue scrub. It is short, so that a short run includes
+/// both.
 pub(crate) const SCRUB_PERIOD: Duration = Duration::from_secs(20);
 
-/// The newest catalogue that any replica has shown.
+/// The newest catalogue state seen on any replica.
 pub(crate) struct Newest {
     pub view: View,
     pub packs: Vec<PackRecord>,
 }
 
-/// Everything of one run.
+/// The state of one run.
 pub struct Run<'a> {
     pub(crate) world: World,
     pub(crate) plan: &'a Plan,
@@ -80,36 +81,38 @@ pub struct Run<'a> {
     pub(crate) newest: Option<Newest>,
     pub(crate) promises: Vec<Arc<Promise>>,
     forgotten: Vec<Forgotten>,
-    /// Trees of snapshots that were forgotten: whoever backs one up again meets chunks that are just going.
+    /// Trees of forgotten snapshots. Backing one up again races with the collection of its chunks.
     graves: VecDeque<Tree>,
-    /// Until when snapshots are locked.
+    /// Lock expiry of each locked snapshot.
     locked: BTreeMap<SnapshotId, u64>,
-    /// When anybody last began to forget or to collect.
+    /// When a client last started to forget or prune.
     discarded_us: u64,
     operators: Operators,
     moves: Moves,
     pub(crate) tallies: Tallies,
     invariants: Vec<Box<dyn Invariant + Send>>,
     going: FuturesUnordered<BoxFuture<'static, Ended>>,
-    /// Since when every machine has been well.
+    /// Since when every machine has been healthy.
     well_since: Option<u64>,
-    /// Since when, besides, every recorded copy has been as it should be.
+    /// Since when, in addition, every recorded shard has been intact.
     sound_since: Option<u64>,
-    /// Nothing excuses a refusal any more.
+    /// If set, every failed operation is a violation.
     pub(crate) strict: bool,
-    /// Since when everything promised could be read on machines that are well.
+    /// Since when all packs have been readable from healthy machines.
     readable_since: Option<u64>,
-    /// Since when, besides, machines that are well have been enough for the write floor, and none of them has been lost.
+    /// Since when, in addition, the healthy machines have met the write floor without losing one of
+    /// them.
     writable_since: Option<u64>,
-    /// Well nodes that took shards when we looked last.
+    /// Healthy nodes that accepted shards at the last check.
     takers: BTreeSet<NodeId>,
-    /// Since when whoever leads cannot be dialled, though most voters are well.
+    /// Since when the leader's port has been closed while a quorum of voters is healthy.
     closed_since: Option<u64>,
     pub(crate) began_us: u64,
     steps: u64,
 }
 
-/// From the first start to the last check.
+/// Runs a plan from bootstrap to the last check. Returns the first violation, if any, and the
+/// coverage counts.
 pub async fn run(world: &World, plan: &Plan) -> (Option<Violation>, Tallies) {
     let mut run = match Run::begin(world, plan) {
         Ok(run) => run,
@@ -158,7 +161,7 @@ impl<'a> Run<'a> {
         world.taint().keep("a passphrase", crate::agent::PASSPHRASE.as_bytes());
         let common = tree::grow(&mut rng, knobs.entries, now_secs(world));
         let seat = |number| {
-            // Two that have the same files meet in the same chunks.
+            // Clients with the same files exercise deduplication across clients.
             let mut tree = match number == 0 || rng.one_in(2) {
                 true => common.clone(),
                 false => tree::grow(&mut rng, knobs.entries, now_secs(world)),
@@ -210,7 +213,7 @@ impl<'a> Run<'a> {
         self.peace().await
     }
 
-    /// The first client makes the repositories as soon as all nodes are known.
+    /// Waits until all nodes have joined, then creates the repositories.
     async fn form(&mut self) -> Result<(), Violation> {
         let (nodes, knobs) = (self.plan.layout.nodes(), self.plan.knobs.clone());
         let founding = Agent::begin(&mut self.cluster, "founder", move |client| async move {
@@ -237,7 +240,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// What the plan says, at its times.
+    /// Executes the plan's steps at their scheduled times.
     async fn trouble(&mut self, mut steps: VecDeque<crate::plan::Step>) -> Result<(), Violation> {
         let mut tick = Instant::now();
         while let Some(step) = steps.front() {
@@ -260,7 +263,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Lets the world go on for so long, with everything that goes with it.
+    /// Advances virtual time while handling finished operations and checking invariants.
     pub(crate) async fn pass(&mut self, time: Duration) -> Result<(), Violation> {
         let until = Instant::now() + time;
         while Instant::now() < until {
@@ -270,7 +273,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Takes in what clients finish until then.
+    /// Starts queued operations and handles finished ones until the given time.
     async fn live_until(&mut self, until: Instant) -> Result<(), Violation> {
         loop {
             self.begin_waiting();
@@ -283,7 +286,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Ends the faults whose time has come, and looks at the invariants.
+    /// Ends expired faults and checks the invariants.
     async fn look(&mut self) -> Result<(), Violation> {
         self.relent()?;
         self.steps += 1;
@@ -303,7 +306,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Takes in the newest catalogue, then looks at every invariant.
+    /// Loads the newest catalogue state, then checks every invariant.
     pub(crate) fn check(&mut self, moment: Moment) -> Result<(), Violation> {
         self.truth.look(&self.cluster)?;
         self.cluster.doubt_time();
@@ -321,7 +324,7 @@ impl<'a> Run<'a> {
         invariant::check_all(&mut self.invariants, &mut scene, &mut self.tallies)
     }
 
-    /// Reads the catalogue of the replica furthest ahead, if it is newer than what is known.
+    /// Loads the catalogue of the most advanced replica, if it is newer than the one loaded.
     pub(crate) fn refresh(&mut self) -> Result<(), Violation> {
         let Some(view) = self.cluster.furthest() else { return Ok(()) };
         if self.newest.as_ref().is_some_and(|newest| newest.view.applied() >= view.applied()) {
@@ -336,7 +339,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Operators take away machines whose nodes the cluster has retired.
+    /// Powers off the machines of retired nodes, as operators would.
     fn switch_off_retired(&mut self, view: &View) -> Result<(), Violation> {
         let nodes = view.nodes().map_err(|e| format!("agree: {e}"))?;
         for node in nodes.iter().filter(|node| node.state == farshore_core::topology::NodeState::Retired) {
@@ -351,13 +354,13 @@ impl<'a> Run<'a> {
     pub(crate) fn backing_up(&self) -> bool {
         self.seats.iter().any(|s| s.busy.as_ref().and_then(|b| b.work).is_some_and(Work::backs_up))
     }
-    /// Operations under way, for coverage.
+    /// The operations in progress, for coverage.
     pub(crate) fn under_way(&self) -> Vec<&'static str> {
         let clients = self.seats.iter().filter_map(|s| s.busy.as_ref()?.work).map(Work::word);
         clients.chain(self.nodes_do()).collect()
     }
 
-    /// What nodes are doing by themselves.
+    /// The background operations in progress on nodes.
     fn nodes_do(&self) -> BTreeSet<&'static str> {
         let mut doing = BTreeSet::new();
         for at in 0..self.cluster.machines.len() {

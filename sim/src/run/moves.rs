@@ -1,6 +1,6 @@
-//! What planners have moved, as the catalogue shows it from one look to the next: which shards went where and why, which
-//! regions were emptied, which policies changed. It is counted, so that a planner that has nothing to do in a batch is
-//! noticed; and a move that leaves a stripe weaker than it was is a violation.
+//! Tracks shard moves, migrations and policy changes by comparing successive catalogue states. The
+//! counts show whether a batch exercised every planner. A move that degrades a stripe is a
+//! violation.
 
 use super::{Newest, Run};
 use crate::cluster::Violation;
@@ -12,40 +12,42 @@ use farshore_core::topology::{NodeRecord, NodeState, Region};
 use farshore_node::catalogue::{CatalogueError, View};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the last look has shown.
+/// The catalogue state at the last comparison.
 #[derive(Default)]
 pub(crate) struct Moves {
     stripes: BTreeMap<PackNo, StripeRecord>,
     nodes: BTreeMap<NodeId, NodeRecord>,
     migrations: BTreeMap<Region, Migration>,
-    /// When the last look was, microseconds.
+    /// Time of the last comparison, in microseconds.
     looked_us: u64,
-    /// When nodes were last seen given up, microseconds.
+    /// When each node was last seen in the lost state, in microseconds.
     lost_us: BTreeMap<NodeId, u64>,
     policies: BTreeMap<RepoId, Policy>,
-    /// When policies were seen to change, microseconds.
+    /// When policy changes were seen, in microseconds.
     changed_us: Vec<u64>,
-    /// Stripes read again, by record.
+    /// Stripes verified, by verification record.
     read: BTreeMap<u64, u64>,
-    /// Nodes that were called liars.
+    /// Nodes reported for sending corrupt repair data.
     named: BTreeSet<NodeId>,
-    /// When a cold migration was last seen under way, microseconds.
+    /// When a cold migration was last seen running, in microseconds.
     pub(super) frozen_us: Option<u64>,
 }
 
-/// Between two looks a node is given up and back only if they are further apart than this.
+/// A node can be declared lost and return unobserved only if two comparisons are further apart than
+/// this.
 const BLIND_US: u64 = 1_000_000;
 
-/// A rebuild takes no longer than this.
+/// Longest duration of a rebuild.
 const UNDER_WAY_US: u64 = 60_000_000;
 
-/// A stripe's regions, as far as its nodes count.
+/// Whether a stripe is fully redundant, counting only nodes whose shards count as available.
 fn at_target(stripe: &StripeRecord, nodes: &BTreeMap<NodeId, NodeRecord>) -> bool {
     stripe.at_target(|id| nodes.get(&id).filter(|node| node.state.counts()).map(|node| &node.region))
 }
 
 impl Moves {
-    /// Compares the newest catalogue with the one before. Whether a cold migration is under way.
+    /// Compares the newest catalogue state with the previous one. Returns whether a cold migration
+    /// is running.
     pub(super) fn note(
         &mut self,
         view: &View,
@@ -57,7 +59,8 @@ impl Moves {
         let nodes: BTreeMap<_, _> =
             view.nodes().map_err(failed)?.into_iter().map(|node| (node.id, node)).collect();
         let migrations = view.migrations().map_err(failed)?;
-        // One that has come back since may have been given up meanwhile, if the catalogue could not be seen for a while.
+        // After a gap in observation, a node that was down may have been declared lost and have
+        // returned.
         let blind = now_us.saturating_sub(self.looked_us) > BLIND_US;
         let silent = |id| self.nodes.get(&id).is_some_and(|node| node.state == NodeState::Down);
         let lost = nodes.values().filter(|n| n.state == NodeState::Lost || blind && silent(n.id));
@@ -81,7 +84,7 @@ impl Moves {
         Ok(frozen)
     }
 
-    /// How often policies have changed since a call began.
+    /// Counts the policy changes since the given time.
     pub(super) fn policies_changed_since(&self, since_us: u64) -> usize {
         self.changed_us.iter().filter(|at| **at >= since_us).count()
     }
@@ -94,12 +97,13 @@ impl Moves {
         now_us: u64,
         counts: &mut BTreeMap<String, u64>,
     ) -> Result<(), Violation> {
-        // What was under way when a node that had been given up came back is finished all the same.
+        // A rebuild that is running when a lost node returns still completes.
         let back = |id: NodeId| self.lost_us.get(&id).is_some_and(|lost| lost + UNDER_WAY_US > now_us);
         let strong = at_target(before, &self.nodes)
             && at_target(before, nodes)
             && !before.shards.iter().filter_map(|shard| shard.node).any(back);
-        // One change is one move; among several a shard may have been found bad and made good elsewhere.
+        // Only a single change is certainly a move. Across several, a corrupt shard may have been
+        // rebuilt elsewhere.
         let single = pack.stripe.generation == before.generation + 1;
         for (was, is) in before.shards.iter().zip(&pack.stripe.shards) {
             let (Some(from), Some(to)) = (was.node, is.node) else {
@@ -170,7 +174,7 @@ impl Moves {
 }
 
 impl Run<'_> {
-    /// Whoever is called a liar has lied.
+    /// Checks that every node reported for corrupt repair data really sent some.
     pub(super) fn judge_liars(&mut self) -> Result<(), Violation> {
         for at in 0..self.cluster.machines.len() {
             let Some(node) = self.cluster.node(at) else { continue };
@@ -186,20 +190,20 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Whether what a client was told can be: that nothing is written while a region moves.
+    /// Whether a cold migration can explain a write refused since the given time.
     pub(super) fn may_be_frozen(&self, since_us: u64) -> bool {
-        /// What replicas show may be behind what a leader says.
+        /// How far the replicas may lag behind the leader.
         const BEHIND_US: u64 = 10_000_000;
         self.operators.has_asked_cold()
             || self.moves.frozen_us.is_some_and(|last| last + BEHIND_US >= since_us)
     }
 
-    /// What the catalogue shows planners to be at.
+    /// Adds the planner operations in progress: rebalance, migrate and recode.
     pub(super) fn planners_do(&self, doing: &mut BTreeSet<&'static str>) {
         for at in 0..self.cluster.machines.len() {
             let Some(node) = self.cluster.node(at) else { continue };
             let repairs = node.shared().repairs.get();
-            // What only levels comes behind everything else.
+            // Rebalancing tasks have the lowest priority.
             if repairs.urgent.iter().any(|task| task.running && task.priority.spare == i16::MAX) {
                 doing.insert("rebalance");
             }

@@ -1,5 +1,5 @@
-//! What operators order while a world lasts, as they would: through the client library, from a machine of their own, and
-//! once more if nobody answered. Whether an order is refused is for the cluster to say: nothing is forced.
+//! Operator commands during a run: migrations, repair budgets and scrub pauses. They go through the
+//! client library from a separate machine and are retried on failure. The cluster may refuse them.
 
 use super::Run;
 use super::faults::{Begun, Undo};
@@ -20,33 +20,33 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// An order is given so often before its operator gives up...
+/// Attempts for each command.
 const ATTEMPTS: u32 = 10;
-/// ...with this pause in between.
+/// Pause between attempts.
 const AGAIN: Duration = Duration::from_secs(3);
 
-/// What became of an order, for coverage.
+/// The results of a command, as coverage keys.
 pub(super) type Outcome = Vec<&'static str>;
-/// An order that has ended.
+/// A finished command.
 pub(super) type Obeyed = Result<Outcome, Failure>;
 
-/// The operators' machine and what they wait for.
+/// The operators' client and their commands in flight.
 #[derive(Default)]
 pub(crate) struct Operators {
     agent: Option<Arc<Agent>>,
     going: FuturesUnordered<BoxFuture<'static, Obeyed>>,
-    /// Nothing new is begun any more.
+    /// If set, migrations that have not started are abandoned.
     rest: Arc<AtomicBool>,
-    /// A cold migration was asked for, and has not shown yet.
+    /// A cold migration was requested and is not visible in the catalogue yet.
     cold: Arc<AtomicBool>,
 }
 
 impl Operators {
-    /// They have a machine.
+    /// Sets the client that operators use.
     pub(super) fn begin(&mut self, agent: Agent) {
         self.agent = Some(Arc::new(agent));
     }
-    /// From now on what has not begun is left.
+    /// Abandons the migrations that have not started.
     pub(super) fn rest(&self) {
         self.rest.store(true, Ordering::Relaxed);
     }
@@ -54,15 +54,15 @@ impl Operators {
     pub(super) fn has_asked_cold(&self) -> bool {
         self.cold.load(Ordering::Relaxed)
     }
-    /// One shows.
+    /// Records that a cold migration is now visible in the catalogue.
     pub(super) fn note_cold(&self) {
         self.cold.store(false, Ordering::Relaxed);
     }
-    /// Nothing is waited for.
+    /// Whether no command is in flight.
     pub(super) fn idle(&self) -> bool {
         self.going.is_empty()
     }
-    /// The next order that ends.
+    /// Waits for the next command to finish.
     pub(super) async fn next(&mut self) -> Option<Obeyed> {
         self.going.next().await
     }
@@ -79,26 +79,26 @@ impl Operators {
     }
 }
 
-/// A limit of the cluster's own work.
+/// A limit on the cluster's background work.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Limit {
     Budget,
     ScrubPaused,
 }
 
-/// One region into another.
+/// A request to migrate one region into another.
 #[derive(Clone)]
 struct Move {
     from: Region,
     to: Region,
-    /// Nodes that must be there to take it.
+    /// Nodes that the destination region must have first.
     takers: usize,
     cold: bool,
     cancel_after: Option<Duration>,
 }
 
 impl Run<'_> {
-    /// Takes in what became of an order.
+    /// Records the outcome of a command.
     pub(super) fn take_order(&mut self, ended: Obeyed) -> Result<(), Violation> {
         match ended {
             Ok(outcome) => {
@@ -113,7 +113,8 @@ impl Run<'_> {
         }
     }
 
-    /// Machines for a region are set up, and the order is given when they have joined.
+    /// Adds machines for the destination region if it is new, and requests the migration once they
+    /// have joined.
     pub(super) fn migrate(&mut self, fault: &Fault) -> Result<Option<Begun>, Violation> {
         let Fault::Migrate { region, into, cold, cancel, for_ms } = *fault else { return Ok(None) };
         let (count, machines) = (self.plan.layout.regions.len(), &self.cluster.machines);
@@ -216,7 +217,7 @@ impl Move {
         outcome
     }
 
-    /// Whether it has begun; if not, the cluster is not ready for it.
+    /// Starts the migration. Returns false if the cluster is not ready for it.
     async fn begin(&self, client: &Client, asked: &AtomicBool) -> Result<bool, Error> {
         let operator = client.operator()?;
         let nodes = client.topology().await?.nodes;
@@ -233,7 +234,7 @@ impl Move {
     }
 }
 
-/// Ends a migration half-way. False if there is none, or nobody answers.
+/// Cancels a migration. Returns false if there is none or the cluster does not respond.
 pub(super) async fn cancel(client: &Client, from: &Region) -> bool {
     for _ in 0..ATTEMPTS {
         let Ok(operator) = client.operator() else { return false };
@@ -249,7 +250,7 @@ pub(super) async fn cancel(client: &Client, from: &Region) -> bool {
     false
 }
 
-/// Changes the limits. False if nobody answers.
+/// Changes the maintenance settings. Returns false if the cluster does not respond.
 async fn limit(client: &Client, change: impl Fn(&mut Upkeep)) -> bool {
     for _ in 0..ATTEMPTS {
         let Ok(operator) = client.operator() else { return false };
@@ -264,8 +265,8 @@ async fn limit(client: &Client, change: impl Fn(&mut Upkeep)) -> bool {
     false
 }
 
-/// Nothing is limited any more, and nothing that is gone for good is waited for. What is left to do about the cluster's own
-/// work, if anything is.
+/// Resets the maintenance settings, and removes the nodes in `gone` that the cluster has declared
+/// lost.
 pub(super) async fn tidy(client: Client, gone: BTreeSet<farshore_core::id::NodeId>) -> Result<(), String> {
     let said = |error: Error| error.to_string();
     let operator = client.operator().map_err(said)?;

@@ -1,4 +1,5 @@
-//! How pieces of work end, and whether they were allowed to end so: what fails is excused by a fault, or it is a violation.
+//! Checks the outcome of each client operation. A failure is a violation unless a fault explains
+//! it.
 
 use super::Run;
 use super::discard::Forgotten;
@@ -12,48 +13,48 @@ use crate::plan::{Profile, Work};
 use farshore_core::id::SnapshotId;
 use std::sync::Arc;
 
-/// A machine that was in trouble is trusted again after this long without it.
+/// An operation must succeed if it starts after the cluster has been healthy for this long.
 const SETTLED_US: u64 = 20_000_000;
-/// An answer that comes within this time has had one attempt.
+/// A call that returns within this time was not retried.
 const ONE_ATTEMPT_US: u64 = 400_000;
 /// Part of the client's error when it reaches no node.
 const NO_NODE_ANSWERS: &str = "no node of the cluster answers";
 
-/// How a piece of work ended.
+/// The result of a successful client operation.
 pub(crate) enum Did {
-    /// The client is ready.
+    /// The client has opened its repositories.
     Entered(Box<Agent>),
-    /// A snapshot was acknowledged, with so many packs under target.
+    /// A snapshot was acknowledged, with this many degraded packs.
     Promised(Promise, u32),
-    /// These snapshots are there.
+    /// The ids of the listed snapshots.
     Listed(Vec<String>),
-    /// So many calls beyond its grants were refused.
+    /// This many unauthorised calls were refused.
     Trespassed(u64),
-    /// These snapshots are in the trash.
+    /// These snapshots were moved to the trash.
     Forgotten(Vec<SnapshotId>),
-    /// This snapshot is out of the trash again.
+    /// This snapshot was recovered from the trash.
     Undeleted(SnapshotId),
-    /// This snapshot is not in the trash any more.
+    /// This snapshot was no longer in the trash.
     Missed(SnapshotId),
-    /// This snapshot is locked until then, by a time that was so many milliseconds behind.
+    /// The snapshot, its lock expiry, and the lag of catalogue time in milliseconds.
     Locked(SnapshotId, u64, u64),
-    /// Nothing to remember.
+    /// There is nothing to record.
     Done,
 }
 
-/// Whose piece of work ended, in which incarnation, and how.
+/// A finished operation: the client's slot, its incarnation and the result.
 pub(super) type Ended = (usize, u64, Result<Did, Failure>);
 
-/// What a client says if a snapshot does not exist.
+/// The client's error text for a missing snapshot.
 fn not_found(id: &SnapshotId) -> String {
     farshore_client::Error::SnapshotMissing(id.to_string()).to_string()
 }
 
 impl Run<'_> {
-    /// Takes in how something ended, and whether it was allowed to end so.
+    /// Records a finished operation and checks that its outcome was allowed.
     pub(super) fn settle(&mut self, (number, incarnation, ended): Ended) -> Result<(), Violation> {
         if self.seats[number].incarnation != incarnation {
-            // What a dead client was promised in its last moment was promised all the same.
+            // A snapshot acknowledged just before its client died is still promised.
             if let Ok(Did::Promised(promise, _)) = ended {
                 self.promises.push(Arc::new(promise));
             }
@@ -153,7 +154,7 @@ impl Run<'_> {
                         )),
                     };
                 }
-                // What was being read was forgotten meanwhile, or went as garbage.
+                // The data being read was forgotten or collected concurrently.
                 if looked || gone && (read || work == Some(Work::Lock)) {
                     return Ok(());
                 }
@@ -179,7 +180,7 @@ impl Run<'_> {
                 let held = agent.is_some_and(|a| self.cluster.history.was_held(a.label(), since_us));
                 match !held && self.nothing_wrong(since, since_us) {
                     true => Err(format!("live: nothing was wrong, and {word} failed: {why}")),
-                    // Whoever could not even connect tries again.
+                    // A client that failed to connect tries again.
                     false if work.is_none() => self.enter(number),
                     false => Ok(()),
                 }
@@ -198,14 +199,15 @@ impl Run<'_> {
         self.promises.iter().all(|promise| promise.id != id.to_string())
     }
 
-    /// Whether nothing excuses a failure of what began then, given since when all it needs has been well.
+    /// Whether an operation that started at `began_us` must succeed. `well_since` is the time since
+    /// which everything it needs has been healthy.
     pub(super) fn nothing_wrong(&self, well_since: Option<u64>, began_us: u64) -> bool {
         self.strict
             || self.plan.profile == Profile::Calm
             || well_since.is_some_and(|since| since + SETTLED_US <= began_us)
     }
 
-    /// A node ends by itself only if its disk has given it a reason.
+    /// Checks that no node exited on its own without a fault on its machine.
     pub(super) fn judge_ends(&mut self) -> Result<(), Violation> {
         for (label, why) in self.cluster.take_ends() {
             let at = self.cluster.machines.iter().position(|m| m.label == label);

@@ -1,4 +1,5 @@
-//! What the voters of a healed cluster must look like. It shares no code with their choice.
+//! Checks the placement of voters in a healed cluster. It shares no code with the product's voter
+//! selection.
 
 use farshore_client::api::ClusterStatus;
 use farshore_core::id::NodeId;
@@ -6,8 +7,9 @@ use farshore_core::policy::Policy;
 use farshore_core::topology::{NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An odd number, with no majority in one region or with one provider wherever there are three.
-/// Unless providers or further nodes ask for something else, it is one voter per region.
+/// Whether the voters are an odd number, with no majority in one region or provider if at least
+/// three exist. There must be one voter per region, unless the providers or the policies require
+/// another placement.
 pub(super) fn are_well_spread(
     status: &ClusterStatus,
     voters: &BTreeSet<NodeId>,

@@ -1,4 +1,5 @@
-//! What is well: machines, links, and what they are enough for. While they are enough, nothing excuses a failure.
+//! Tracks which machines are healthy and which operations they can serve. An operation must succeed
+//! while enough of them are.
 
 use super::{Newest, Run};
 use crate::cluster::Violation;
@@ -9,12 +10,13 @@ use farshore_core::policy;
 use farshore_core::shard::file_len;
 use std::collections::BTreeSet;
 
-/// Whoever leads behind a closed port makes way sooner, though an election may fail once, or elect it again.
+/// Time within which a leader with a closed port must be replaced. It allows for one election that
+/// fails or re-elects the same node.
 const CLOSED_US: u64 = 45_000_000;
 
 impl Run<'_> {
-    /// Notes since when all is well, and since when everything can be read. As long as most voters are well, the lead does not
-    /// stay where nobody can ask for anything.
+    /// Updates since when the cluster has been healthy, readable and writable. Fails if an
+    /// unreachable node stays leader while a quorum of voters is healthy.
     pub(super) fn judge_weather(&mut self) -> Result<(), Violation> {
         let now = self.world.now_us();
         let roomy = |at: usize| self.has_room(at);
@@ -27,12 +29,12 @@ impl Run<'_> {
         let sound = all && !self.truth.is_any_damaged(&self.cluster, packs);
         self.sound_since = if sound { self.sound_since.or(Some(now)) } else { None };
         let most = calm && self.quorum(&well);
-        // Until another leads, it may lead again.
+        // While there is no leader, the unreachable node may still be re-elected.
         let closed = self.leader().map_or(self.closed_since.is_some(), |at| self.faults.is_closed(at));
         self.closed_since = if most && closed { self.closed_since.or(Some(now)) } else { None };
         let readable = most && !closed && self.readable(&well);
         self.readable_since = if readable { self.readable_since.or(Some(now)) } else { None };
-        // A backup asks only once a minute who takes shards.
+        // A backup reloads the topology only once a minute.
         let takers = self.well_takers(&well);
         let before = std::mem::replace(&mut self.takers, takers);
         let writable = readable && self.takers.is_superset(&before) && self.writable(&well);
@@ -49,14 +51,15 @@ impl Run<'_> {
         takes.filter(|id| self.cluster.machine_of(*id).is_some_and(|at| well.contains(&at))).collect()
     }
 
-    /// Whether whoever leads is well, and one taker more than the floor of each repository needs. Where nodes offer little, what
-    /// all have room for may be too much for some.
+    /// Whether the leader is healthy and one more node accepts shards than any repository's write
+    /// floor needs. Always false with limited capacity, where a subset of the nodes may lack the
+    /// space.
     fn writable(&self, well: &BTreeSet<usize>) -> bool {
         let Some(Newest { view, .. }) = &self.newest else { return false };
         let (Ok(nodes), Ok(repos)) = (view.nodes(), view.repos(None, PAGE_ROWS_MAX)) else { return false };
         let enough = |repo: &RepoRecord| {
             policy::compile(&repo.policy, &nodes).is_ok_and(|scheme| {
-                // Where a region may hold more than can be lost, so may a node that is alone in it.
+                // If a region may hold more than `m` shards, so may the only node of that region.
                 let spread = usize::from(scheme.spread());
                 spread <= scheme.m() && self.takers.len() > scheme.n().div_ceil(scheme.m())
             })
@@ -66,7 +69,7 @@ impl Run<'_> {
             && repos.rows.iter().all(enough)
     }
 
-    /// Whether a node can take more of what comes, where nodes offer little.
+    /// Whether a node has ample free space. Only runs with limited capacity can lack it.
     pub(super) fn has_room(&self, at: usize) -> bool {
         let Some(capacity_kib) = self.plan.knobs.capacity_kib else { return true };
         let node = self.cluster.node(at);

@@ -1,4 +1,5 @@
-//! What clients do: each has a seat and a line of work before it, and every kind of work begins here.
+//! The client workload. Each client has a slot with a queue of operations, and every operation
+//! starts here.
 
 use super::discard::GRAVES_MAX;
 use super::settle::Did;
@@ -20,15 +21,15 @@ use futures_util::future::BoxFuture;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Operations that a client has not begun wait in line, up to this many.
+/// Most operations queued for one client.
 const QUEUE_MAX: usize = 8;
 
-/// A client's place in the world; the process in it may change.
+/// A client's slot in the run. It outlives the client's processes.
 pub(crate) struct Seat {
     pub agent: Option<Arc<Agent>>,
-    /// Processes that have sat here, so that what an earlier one began is told apart.
+    /// Counts the processes in this slot, to recognise results from an earlier one.
     pub incarnation: u64,
-    /// Away or asleep because of a fault.
+    /// The client is dead or paused because of a fault.
     pub away: bool,
     pub(super) busy: Option<Busy>,
     queue: VecDeque<Work>,
@@ -36,11 +37,11 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
-    /// One that nobody has taken yet, and what is to be backed up there.
+    /// Creates an empty slot with the tree to back up.
     pub(super) fn new(tree: Tree) -> Self {
         Seat { agent: None, incarnation: 0, away: false, busy: None, queue: VecDeque::new(), tree }
     }
-    /// One more piece of work; forgotten if too many wait already.
+    /// Queues an operation, or drops it if the queue is full.
     pub(crate) fn ask(&mut self, work: Work) {
         if self.queue.len() < QUEUE_MAX {
             self.queue.push_back(work);
@@ -48,19 +49,20 @@ impl Seat {
     }
 }
 
-/// What a client is doing.
+/// The operation that a client is running.
 pub(super) struct Busy {
-    /// `None` while the client enters.
+    /// `None` while the client connects.
     pub(super) work: Option<Work>,
     pub(super) since_us: u64,
-    /// Snapshots acknowledged before it began, which a listing must show unless they are forgotten meanwhile.
+    /// Snapshots acknowledged before it started. A listing must include those that are not
+    /// forgotten meanwhile.
     pub(super) promised: BTreeSet<String>,
-    /// Snapshots that it works on.
+    /// The snapshots that it operates on.
     pub(super) about: Vec<SnapshotId>,
 }
 
 impl Run<'_> {
-    /// A new process takes a seat; it is ready once it has opened all repositories, however long that takes.
+    /// Starts a client process in a slot. It retries until it has opened all repositories.
     pub(crate) fn enter(&mut self, seat: usize) -> Result<(), Violation> {
         let count = self.plan.knobs.policies.len();
         let entering = Agent::begin(&mut self.cluster, &format!("client{seat}"), move |client| async move {
@@ -87,11 +89,11 @@ impl Run<'_> {
         Busy { work, since_us: self.world.now_us(), promised, about: Vec::new() }
     }
 
-    /// Whether no client and no operator has anything more to do.
+    /// Whether all clients and operators are idle.
     pub(crate) fn idle(&self) -> bool {
         self.operators.idle() && self.seats.iter().all(|seat| seat.busy.is_none() && seat.queue.is_empty())
     }
-    /// What has not begun never will.
+    /// Drops the operations that have not started.
     pub(crate) fn drop_queues(&mut self) {
         self.seats.iter_mut().for_each(|seat| seat.queue.clear());
     }
@@ -101,7 +103,7 @@ impl Run<'_> {
         self.seats[client % count].ask(work);
     }
 
-    /// A client that died takes nothing with it but what it was doing.
+    /// Kills the client in a slot. Its running operation is lost, and its queue stays.
     pub(crate) fn vacate(&mut self, seat: usize, power: bool) {
         let place = &mut self.seats[seat];
         if let Some(agent) = place.agent.take() {
@@ -114,7 +116,7 @@ impl Run<'_> {
         }
     }
 
-    /// Begins the next piece of work of everybody who can.
+    /// Starts the next queued operation of every idle client.
     pub(super) fn begin_waiting(&mut self) {
         for number in 0..self.seats.len() {
             let seat = &mut self.seats[number];
@@ -206,7 +208,7 @@ impl Run<'_> {
                 done(agent.begin_call(async move {
                     let goal = goal.parse().map_err(|e| Error::Invalid(format!("{e}")))?;
                     match repository.set_policy(goal).await {
-                        // Nodes have come and gone since the plan was drawn.
+                        // The topology may have changed since the plan was generated.
                         Ok(_) | Err(Error::Policy(_)) => Ok(()),
                         Err(other) => Err(other),
                     }

@@ -1,11 +1,11 @@
-//! What is typed: the arguments of the verbs that run simulations.
+//! Arguments of the subcommands that run plans.
 
 use clap::Args;
 use farshore_core::mutant::Mutant;
 use farshore_sim::plan::Profile;
 use std::path::PathBuf;
 
-/// `run`.
+/// Arguments of `run`.
 #[derive(Args, Debug)]
 pub struct RunArgs {
     /// Run this one seed
@@ -17,62 +17,62 @@ pub struct RunArgs {
     /// First seed of the batch
     #[arg(long, default_value_t = 1, value_name = "SEED")]
     pub start: u64,
-    /// Kind of world
+    /// Mix of faults to inject
     #[arg(long, value_enum, default_value_t = Profile::Storm)]
     pub profile: Profile,
-    /// Begin no more runs after so many failed
+    /// Start no more runs after this many have failed
     #[arg(long, value_name = "N")]
     pub stop_after_failures: Option<u64>,
-    /// Begin no more runs after so many seconds of the wall clock
+    /// Start no more runs after this many seconds of real time
     #[arg(long, value_name = "SECONDS")]
     pub stop_after: Option<u64>,
-    /// Write the plan of the run to this file (with --seed); `replay` runs it
+    /// Write the run's plan to this file, for `replay` (with --seed)
     #[arg(long, requires = "seed", value_name = "FILE")]
     pub plan_out: Option<PathBuf>,
-    /// Run this plan; for processes that run one for another process
+    /// Run this plan (used for child processes)
     #[arg(long, hide = true, value_name = "FILE", conflicts_with_all = ["seed", "seeds", "start", "profile"])]
     pub plan: Option<PathBuf>,
-    /// This process runs for another one and ends with it
+    /// Run as a child process that exits with its parent
     #[arg(long, hide = true)]
     pub as_child: bool,
-    /// How to run
+    /// Execution options
     #[command(flatten)]
     pub how: How,
-    /// What to write about a single run
+    /// Output files of a single run
     #[command(flatten)]
     pub write: Write,
 }
 
-/// `replay`.
+/// Arguments of `replay`.
 #[derive(Args, Debug)]
 pub struct ReplayArgs {
     /// The plan, as written by `run --plan-out` or `shrink`
     #[arg(value_name = "FILE")]
     pub plan: PathBuf,
-    /// How to run
+    /// Execution options
     #[command(flatten)]
     pub how: How,
-    /// What to write about it
+    /// Output files
     #[command(flatten)]
     pub write: Write,
 }
 
-/// How runs are run.
+/// Execution options shared by the subcommands.
 #[derive(Args, Debug)]
 pub struct How {
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
-    /// Run everything in two processes, which must agree on every event
+    /// Run each plan in two processes and check that all events match
     #[arg(long)]
     pub twice: bool,
-    /// Processes at a time [default: one for each processor]
+    /// Processes to run in parallel [default: one per CPU]
     #[arg(long, value_name = "N")]
     pub jobs: Option<usize>,
-    /// Longest time a run of a batch may take, in seconds of the wall clock
+    /// Timeout for each run of a batch, in seconds of real time
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     pub limit: u64,
-    /// Make the N-th event of a run differ from process to process: proof that --twice finds it
+    /// Make the N-th event differ between processes, to test --twice
     #[arg(long, hide = true, value_name = "N")]
     pub inject_nondeterminism: Option<u64>,
     /// Run with this deliberate defect
@@ -80,13 +80,13 @@ pub struct How {
     pub mutant: Option<Mutant>,
 }
 
-/// What is written about a single run.
+/// Output files of a single run.
 #[derive(Args, Debug)]
 pub struct Write {
     /// Write every event to this file
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
-    /// Write a picture to this file, for https://ui.perfetto.dev or chrome://tracing
+    /// Write a timeline to this file, for https://ui.perfetto.dev or chrome://tracing
     #[arg(long, value_name = "FILE")]
     pub timeline: Option<PathBuf>,
 }

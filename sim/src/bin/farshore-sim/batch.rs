@@ -1,5 +1,5 @@
-//! Runs what was asked for: one run in this process, or many in processes of their own, as many at a time as there
-//! are processors, told in the order of their seeds.
+//! The `run` and `replay` subcommands. A single run stays in this process. A batch runs in parallel
+//! child processes and is reported in seed order.
 
 use super::args::{How, ReplayArgs, RunArgs, Write};
 use super::child::{self, Job};
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 
-/// `run`. True if nothing failed.
+/// Executes `run`. Returns true if nothing failed.
 pub fn run(args: &RunArgs) -> Result<bool> {
     if args.as_child {
         shim::die_with_parent();
@@ -37,7 +37,7 @@ pub fn run(args: &RunArgs) -> Result<bool> {
     single(plan, None, &args.how, &args.write)
 }
 
-/// `replay`.
+/// Executes `replay`. Returns true if nothing failed.
 pub fn replay(args: &ReplayArgs) -> Result<bool> {
     let plan = one::read_plan(&args.plan)?;
     if args.how.twice {
@@ -46,7 +46,7 @@ pub fn replay(args: &ReplayArgs) -> Result<bool> {
     single(plan, Some(&args.plan), &args.how, &args.write)
 }
 
-/// In this process, where a debugger and `RUST_LOG` can look.
+/// Runs in this process, so that a debugger and `RUST_LOG` work.
 fn single(plan: Plan, file: Option<&Path>, how: &How, write: &Write) -> Result<bool> {
     let mut report = one::run(plan, how, write)?;
     report.replay_by(file);
@@ -77,8 +77,8 @@ fn batch(args: &RunArgs) -> bool {
     summary.failed == 0
 }
 
-/// Runs every job, several at a time, and hands each report on in the order of the jobs, until `tell` has had enough:
-/// then no further job begins, and those under way are still told.
+/// Runs the jobs in parallel and passes each report to `on_report` in job order. Once that returns
+/// false, no new job starts; running jobs are still reported.
 pub fn each(jobs: Vec<Job>, how: &How, mut tell: impl FnMut(Report) -> bool) {
     let width = how.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let (next, enough) = (AtomicU64::new(0), AtomicBool::new(false));

@@ -1,4 +1,5 @@
-//! A run in a process of its own: how it is started, watched and ended, and what is made of a process that dies.
+//! Runs a plan in a child process with a timeout, and turns a crash of that process into a failed
+//! report.
 
 #![expect(clippy::disallowed_methods, reason = "temporary files of real processes")]
 
@@ -13,17 +14,17 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Lines kept of what a process writes to its standard error.
+/// Lines kept from the end of a child's standard error.
 const STDERR_LINES: usize = 40;
-/// Most bytes of a report.
+/// Largest report, in bytes.
 const REPORT_BYTES: u64 = 64 << 20;
 
-/// What a process is to run.
+/// The plan that a child process runs.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Job {
-    /// What is drawn from a seed.
+    /// The plan generated from a seed.
     Seed(u64, Profile),
-    /// What stands in a file; the seed is known from it.
+    /// A plan file and its seed.
     Plan(u64, PathBuf),
 }
 
@@ -40,7 +41,7 @@ impl Job {
             Job::Plan(..) => None,
         }
     }
-    /// The file it stands in.
+    /// The plan file, if any.
     pub fn plan(&self) -> Option<&Path> {
         match self {
             Job::Seed(..) => None,
@@ -70,7 +71,7 @@ impl Job {
     }
 }
 
-/// Runs a job in a process of its own. A process that dies, says nothing or takes too long is a run that failed.
+/// Runs a job in a child process. The run fails if the process dies, prints no report or times out.
 pub fn run(job: &Job, how: &How, trace: Option<&Path>) -> Report {
     let mut report = match job.command(how, trace).and_then(|command| watch(command, how.limit)) {
         Ok(ended) => read(job, how, ended),
@@ -80,7 +81,7 @@ pub fn run(job: &Job, how: &How, trace: Option<&Path>) -> Report {
     report
 }
 
-/// How a process ended.
+/// A child's exit status and output.
 struct Ended {
     status: ExitStatus,
     late: bool,
@@ -103,7 +104,7 @@ fn read(job: &Job, how: &How, ended: Ended) -> Report {
     }
 }
 
-/// Waits for a process, but not for ever.
+/// Runs a command and collects its output, with a timeout of `limit` seconds.
 fn watch(mut command: Command, limit: u64) -> Result<Ended> {
     let mut child = command.spawn().context("start a process")?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
@@ -113,7 +114,7 @@ fn watch(mut command: Command, limit: u64) -> Result<Ended> {
         let errors = scope.spawn(move || stderr.map_or_else(Vec::new, tail));
         let mut said = String::new();
         if let Some(stdout) = stdout {
-            // Whatever cannot be read is missing from the report, which then says so.
+            // A read error truncates the report, which then counts as missing.
             let _ = stdout.take(REPORT_BYTES).read_to_string(&mut said);
         }
         let stderr = errors.join().unwrap_or_default();
@@ -123,7 +124,7 @@ fn watch(mut command: Command, limit: u64) -> Result<Ended> {
     })
 }
 
-/// Both its outputs are closed, or its time is up: then it is killed.
+/// Waits until the child has closed both outputs, or kills it on timeout.
 fn end_in_time(mut child: Child, ended: &mpsc::Receiver<()>, limit: Duration) -> Result<(ExitStatus, bool)> {
     let late = ended.recv_timeout(limit).is_err();
     if late {
@@ -143,18 +144,18 @@ fn tail(stderr: impl Read) -> Vec<String> {
     last.into()
 }
 
-/// A file that is gone when this is.
+/// A temporary file that is deleted on drop.
 pub struct Scratch(PathBuf);
 
 impl Scratch {
-    /// A new, empty file.
+    /// Creates an empty file.
     pub fn new(name: &str) -> Result<Self> {
         let path = std::env::temp_dir().join(format!("farshore-sim-{}-{name}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         std::fs::File::create_new(&path).with_context(|| format!("make {}", path.display()))?;
         Ok(Scratch(path))
     }
-    /// Where it is.
+    /// The file's path.
     pub fn path(&self) -> &Path {
         &self.0
     }

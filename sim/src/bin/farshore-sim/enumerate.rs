@@ -1,5 +1,5 @@
-//! The verb `enumerate`: a crash at every call of a flow. Each run is a process of its own, as elsewhere; the first of
-//! a flow is without a crash and tells which calls there are.
+//! The `enumerate` subcommand: injects a crash at every call of a flow. Each run is a child
+//! process. The first run of a flow has no crash and lists the calls.
 
 #![expect(
     clippy::disallowed_methods,
@@ -19,46 +19,47 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-/// What to enumerate.
+/// Arguments of `enumerate`.
 #[derive(Args, Debug)]
 pub struct EnumerateArgs {
-    /// Only this flow (may be given several times)
+    /// Run only this flow (repeatable)
     #[arg(long, value_enum, value_name = "FLOW")]
     flow: Vec<Flow>,
-    /// Seed of the small world
+    /// Seed of the simulated cluster
     #[arg(long, default_value_t = 1, value_name = "SEED")]
     seed: u64,
-    /// Take only every so-manieth point
+    /// Run only every N-th crash point
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
-    /// Leave so many points out first
+    /// Skip the first N crash points
     #[arg(long, default_value_t = 0, value_name = "N")]
     start: u64,
-    /// Run them in another order, so that a stop after some time or failures leaves out others
+    /// Shuffle the crash points differently, so that a run that stops early covers others
     #[arg(long, default_value_t = 1, value_name = "N")]
     salt: u64,
-    /// Begin no more runs of a flow after so many failed
+    /// Start no more runs of a flow after this many have failed
     #[arg(long, value_name = "N")]
     stop_after_failures: Option<u64>,
-    /// Begin no more runs of a flow after so many seconds
+    /// Start no more runs of a flow after this many seconds
     #[arg(long, value_name = "SECONDS")]
     stop_after: Option<u64>,
-    /// Kill processes instead of failing their power
+    /// Kill processes instead of cutting their power
     #[arg(long)]
     kill: bool,
-    /// Only this point, PROCESS:CALL:before or PROCESS:CALL:after, and :kill (with one --flow)
+    /// Run only this point: PROCESS:CALL:before or PROCESS:CALL:after, optionally with :kill (with
+    /// one --flow)
     #[arg(long, value_name = "POINT")]
     at: Option<Point>,
     /// Write every event of the run to this file (with --at)
     #[arg(long, requires = "at", value_name = "FILE")]
     trace: Option<PathBuf>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Only the run without a crash (with one --flow)
+    /// Run only once, without a crash, and count the calls (with one --flow)
     #[arg(long)]
     survey: bool,
-    /// This process runs for another one and ends with it
+    /// Run as a child process that exits with its parent
     #[arg(long, hide = true)]
     as_child: bool,
     /// Run with this deliberate defect
@@ -66,7 +67,7 @@ pub struct EnumerateArgs {
     mutant: Option<Mutant>,
 }
 
-/// One run, as a process tells its parent.
+/// The result of one run, as a child reports it to its parent.
 #[derive(Serialize, Deserialize)]
 struct Told {
     message_type: String,
@@ -83,13 +84,13 @@ struct Told {
     virtual_seconds: f64,
     wall_seconds: f64,
     recent: Vec<String>,
-    /// How many calls of each kind every process makes.
+    /// Call counts by process and kind.
     calls: BTreeMap<u64, BTreeMap<String, u64>>,
-    /// Every point there is, and what the call is.
+    /// Every crash point, with the kind of its call.
     points: Vec<(String, String)>,
 }
 
-/// What came of a flow.
+/// The totals of a flow.
 #[derive(Serialize)]
 struct Sum {
     message_type: &'static str,
@@ -106,7 +107,7 @@ struct Sum {
     ok: bool,
 }
 
-/// Enumerates; true if no point failed.
+/// Executes `enumerate`. Returns true if no point failed.
 pub fn run(args: &EnumerateArgs) -> Result<bool> {
     if args.survey || args.at.is_some() {
         let [flow] = args.flow[..] else { bail!("--at and --survey are about one flow: add --flow") };
@@ -120,7 +121,7 @@ pub fn run(args: &EnumerateArgs) -> Result<bool> {
     Ok(ok)
 }
 
-/// One run in this process, where a debugger and `RUST_LOG` can look.
+/// Runs in this process, so that a debugger and `RUST_LOG` work.
 fn single(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
     if args.as_child {
         shim::die_with_parent();
@@ -231,7 +232,7 @@ impl Told {
     }
 }
 
-/// Every point of a flow, as many at a time as there are processors.
+/// Runs the selected points of a flow in parallel, one process per CPU.
 fn all(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
     let wall = Instant::now();
     let calm = finish(flow, args.seed, None, start(flow, args, None)?);
@@ -246,7 +247,7 @@ fn all(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
     let points = calm.points.iter().map(parse).collect::<Result<Vec<(Point, String)>>>()?;
     let chosen = points.iter().skip(args.start as usize).step_by(args.every as usize);
     let mut chosen: Vec<_> = chosen.collect();
-    // In the order of their numbers, whoever stops early has seen the first calls of one machine.
+    // Shuffle the points. In order, an early stop would cover only the first calls of one machine.
     chosen.sort_by_key(|(point, _)| splitmix(splitmix(args.salt, point.label), point.number));
     let width = std::thread::available_parallelism().map_or(1, usize::from);
     let mut sum = Sum {
@@ -274,7 +275,8 @@ fn all(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
         let Some((point, call, child)) = running.pop_front() else { break };
         let mut told = finish(flow, args.seed, Some(point), child);
         told.call = Some(call.clone());
-        // Until the crash every run is the one that told the calls; but a call under way as the flow ends has no after.
+        // Runs are identical up to the crash, so every `before` point must be reached. A call still
+        // in flight when the flow ends has no `after` point.
         if told.ok && !told.reached && point.moment == Moment::Before {
             told.ok = false;
             told.violation = Some("deterministic: the call never came".into());

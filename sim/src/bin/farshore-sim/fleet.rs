@@ -1,4 +1,4 @@
-//! The verb `fleet`: arguments and printing of the fleet model.
+//! The `fleet` subcommand: arguments and output of the statistical fleet model.
 
 use clap::Args;
 use farshore_core::erasure::Scheme;
@@ -11,7 +11,7 @@ use farshore_sim::fleet::report::{Prices, figure, report};
 use farshore_sim::fleet::spec::{Failures, GROUPS_MAX, Mend, Shared, Spec};
 use std::time::Duration;
 
-/// A fleet over years: how likely losses are, what repair moves and costs.
+/// Arguments of `fleet`.
 #[derive(Args, Debug)]
 pub struct FleetArgs {
     /// Nodes, spread evenly over the regions
@@ -23,25 +23,25 @@ pub struct FleetArgs {
     /// Regions: a number, or labels such as aws/eu-1,aws/us-1,ovh/fra
     #[arg(long, default_value = "3")]
     regions: String,
-    /// k+m, or auto for what the policy asks for
+    /// Erasure scheme: k+m, or auto to derive it from the policy
     #[arg(long, default_value = "auto")]
     scheme: String,
-    /// Goal that --scheme auto is compiled from
+    /// Redundancy policy for --scheme auto
     #[arg(long, default_value = "1 region + 1 node")]
     policy: Policy,
-    /// Runs for the estimate of rare losses; with --agree, for each cheap line
+    /// Trials for estimating rare losses; with --agree, for each inexpensive case
     #[arg(long, default_value_t = 2_000)]
     trials: u64,
-    /// Decides everything
+    /// Seed for all random choices
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Print the table of agreement with the closed forms instead
+    /// Compare the model with the closed-form results instead
     #[arg(long)]
     agree: bool,
-    /// JSON objects, one a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Most placement groups to follow; fewer than there are copysets is a sample
+    /// Most placement groups to simulate; fewer than the number of copysets gives a sample
     #[arg(long, default_value_t = GROUPS_MAX, value_name = "N")]
     groups: usize,
     /// Bytes of shards on each node
@@ -61,31 +61,31 @@ struct FailureArgs {
     /// Permanent loss of a node
     #[arg(long, default_value_t = Failures::default().node_loss, value_name = "RATE")]
     node_loss: f64,
-    /// Disks of a node
+    /// Disks per node
     #[arg(long, default_value_t = Failures::default().disks, value_name = "N")]
     disks: u32,
     /// Permanent loss of a disk
     #[arg(long, default_value_t = Failures::default().disk_loss, value_name = "RATE")]
     disk_loss: f64,
-    /// A node is silent for a while
+    /// Temporary outage of a node
     #[arg(long, default_value_t = Failures::default().outage, value_name = "RATE")]
     outage: f64,
-    /// How long, on average
+    /// Mean duration of a node outage
     #[arg(long, default_value = "10m", value_name = "TIME", value_parser = parse_duration)]
     outage_time: Duration,
-    /// A region is silent for a while
+    /// Temporary outage of a region
     #[arg(long, default_value_t = Failures::default().region_outage, value_name = "RATE")]
     region_outage: f64,
-    /// How long, on average
+    /// Mean duration of a region outage
     #[arg(long, default_value = "2h", value_name = "TIME", value_parser = parse_duration)]
     region_outage_time: Duration,
     /// Permanent loss of a region
     #[arg(long, default_value_t = Failures::default().region_loss, value_name = "RATE")]
     region_loss: f64,
-    /// How long until new nodes stand in its place, on average
+    /// Mean time until new nodes replace a lost region
     #[arg(long, default_value = "30d", value_name = "TIME", value_parser = parse_duration)]
     region_rebuild: Duration,
-    /// Bursts in a region
+    /// Correlated failure bursts in a region
     #[arg(long, default_value_t = Failures::default().burst, value_name = "RATE")]
     burst: f64,
     /// Share of the region's nodes that a burst destroys
@@ -99,22 +99,22 @@ struct FailureArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Repair")]
 struct RepairArgs {
-    /// Silence after which a node is called down
+    /// Time until an unreachable node is marked down
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = parse_duration)]
     detect: Duration,
-    /// Time it is then given to come back
+    /// Grace period for a down node to return
     #[arg(long, default_value = "15m", value_name = "TIME", value_parser = parse_duration)]
     grace: Duration,
-    /// Time until a new machine stands in for a dead one
+    /// Time until a new machine replaces a dead one
     #[arg(long, default_value = "24h", value_name = "TIME", value_parser = parse_duration)]
     replace: Duration,
-    /// What a node takes in for repair each second
+    /// Inbound repair traffic per node, per second
     #[arg(long, default_value = "96M", value_name = "SIZE")]
     node_rate: Bytes,
-    /// What a region takes in for repair from others each second
+    /// Inbound cross-region repair traffic per region, per second
     #[arg(long, default_value = "10G", value_name = "SIZE")]
     link_rate: Bytes,
-    /// Rebuilds under way at a time in the whole fleet, 0 for no bound
+    /// Concurrent rebuilds in the whole fleet, 0 for no limit
     #[arg(long, default_value_t = 0, value_name = "N")]
     in_flight: usize,
 }
@@ -122,18 +122,18 @@ struct RepairArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Prices, in dollars")]
 struct PriceArgs {
-    /// Storage, a GB and month
+    /// Storage, per GB and month
     #[arg(long, default_value_t = Prices::default().storage, value_name = "PRICE")]
     price_storage: f64,
-    /// Bytes that leave a provider, a GB
+    /// Traffic that leaves a provider, per GB
     #[arg(long, default_value_t = Prices::default().egress, value_name = "PRICE")]
     price_egress: f64,
-    /// Bytes between regions of one provider, a GB
+    /// Traffic between regions of one provider, per GB
     #[arg(long, default_value_t = Prices::default().inter_region, value_name = "PRICE")]
     price_inter_region: f64,
 }
 
-/// Runs the verb. False if it could not be done, or if the table shows a disagreement.
+/// Executes `fleet`. Returns false on an error, or if the model disagrees with a closed form.
 pub fn fleet(args: &FleetArgs) -> bool {
     let done = if args.agree { table(args) } else { one(args) };
     done.unwrap_or_else(|e| {
@@ -205,7 +205,8 @@ fn labels(regions: &str) -> Result<Vec<String>, String> {
     }
 }
 
-/// The policy compiled on nodes like these, or what was asked for with as few shards in a region as possible.
+/// The scheme compiled from the policy, or the requested one spread as evenly as possible over the
+/// regions.
 fn scheme(args: &FleetArgs, labels: &[&str]) -> Result<Scheme, String> {
     if args.scheme != "auto" {
         let bad = || format!("{:?} is not a scheme: write k+m, for example 5+4, or auto", args.scheme);
@@ -215,7 +216,7 @@ fn scheme(args: &FleetArgs, labels: &[&str]) -> Result<Scheme, String> {
         let spread = u8::try_from(usize::from(spread).div_ceil(labels.len())).map_err(|_| bad())?;
         return Scheme::new(k, m, spread).map_err(|e| e.to_string());
     }
-    // Sizes matter to the compiler only up to the width it would use.
+    // The policy compiler ignores nodes beyond the widest stripe that it would use.
     let nodes = args.nodes.min(labels.len() * 64);
     let record = |i: usize| {
         Ok(NodeRecord {

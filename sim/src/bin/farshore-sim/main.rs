@@ -1,6 +1,6 @@
-//! `farshore-sim`: runs simulations. A program of its own because it replaces libc's entropy and clock (shim.rs), which
-//! the real program must never do. Each seed of a batch runs in a process of its own, so that nothing one run leaves
-//! behind in a library can reach the next, and a run that dies takes no other with it.
+//! The `farshore-sim` command. It is a separate binary because it replaces libc's entropy and clock
+//! (`shim.rs`), which the product must never do. Each seed of a batch runs in its own process, so
+//! library state cannot leak between runs and a crash affects only one run.
 
 mod args;
 
@@ -45,21 +45,40 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Run one seed, or a batch of them
+    /// Run one seed or a batch of seeds
+    ///
+    /// Each seed generates a cluster, a workload and faults. The invariants are checked throughout,
+    /// and the cluster must heal once the faults stop. A failed run prints the commands to replay
+    /// and shrink it.
     Run(RunArgs),
     /// Run a plan from a file
+    ///
+    /// Plans come from `run --plan-out`, from `shrink` or from sim/scenarios. The same plan gives
+    /// the same events in the same build.
     Replay(ReplayArgs),
-    /// Make a failing plan as small as it can be
+    /// Minimise a failing plan
+    ///
+    /// Removes steps, clients, repositories and machines for as long as the same invariant is
+    /// violated, then writes the smallest plan for `replay`.
     Shrink(shrink::ShrinkArgs),
-    /// Prove that deliberate defects are caught (in a build without --release)
+    /// Check that deliberate defects are caught (in a build without --release)
+    ///
+    /// Enables each defect in turn and runs seeds until an invariant is violated. Fails if a defect
+    /// escapes, or if the unmodified product fails on the same seeds.
     Mutants(mutants::MutantsArgs),
-    /// Crash at every call of a flow, in small worlds
+    /// Inject a crash at every call of a flow, in a small cluster
+    ///
+    /// Runs a flow once to list its host calls, then once for each crash point. The flow must
+    /// complete after the crash, and all acknowledged data must restore.
     Enumerate(enumerate::EnumerateArgs),
     /// Simulate thousands of nodes over years, statistically
+    ///
+    /// Estimates the probability of data loss, the repair traffic and the cost. It runs a
+    /// statistical model, not real nodes. The default failure rates and prices are assumptions.
     Fleet(Box<fleet::FleetArgs>),
 }
 
-/// Does what was asked for; the exit code says whether it held.
+/// Exits with 0 on success, 1 if a check failed, and 2 if the command could not run.
 fn main() -> ExitCode {
     shim::end_with_reader();
     let ended = match Cli::parse().verb {

@@ -1,5 +1,6 @@
-//! The verb `mutants`: hunts every deliberate defect, seed after seed, each in a process of its own, until one is caught
-//! or its bound is reached. The table is the proof that silence elsewhere means something.
+//! The `mutants` subcommand. It runs seeds against each deliberate defect, in child processes,
+//! until the defect is caught or its bound is reached. This shows that a passing simulation is
+//! meaningful.
 
 use super::args::How;
 use super::batch;
@@ -13,33 +14,34 @@ use farshore_sim::mutants::{Bound, Ended, Place, Row, bound, head, summary};
 use farshore_sim::plan::Profile;
 use std::collections::BTreeMap;
 
-/// What to hunt.
+/// Arguments of `mutants`.
 #[derive(Args, Debug)]
 pub struct MutantsArgs {
-    /// Try at most this many seeds for each defect instead of its stated bound
+    /// Try at most this many seeds for each defect, instead of its default bound
     #[arg(long, value_name = "N")]
     seeds: Option<u64>,
     /// First seed
     #[arg(long, default_value_t = 1, value_name = "SEED")]
     start: u64,
-    /// Only this defect (may be given several times)
+    /// Test only this defect (repeatable)
     #[arg(long, value_name = "NAME")]
     only: Vec<Mutant>,
-    /// Kind of world, instead of the one stated for each
+    /// Use this profile instead of each defect's default
     #[arg(long, value_enum)]
     profile: Option<Profile>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Processes at a time [default: one for each processor]
+    /// Processes to run in parallel [default: one per CPU]
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
-    /// Longest time a run may take, in seconds of the wall clock
+    /// Timeout for each run, in seconds of real time
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     limit: u64,
 }
 
-/// Hunts; true if every defect was caught and the product as it is was clean on the same seeds.
+/// Executes `mutants`. Returns true if every defect was caught and the unmodified product was clean
+/// on the same seeds.
 pub fn hunt(args: &MutantsArgs) -> Result<bool> {
     if !mutant::BUILT {
         bail!(MutantError::NotBuilt);
@@ -74,11 +76,11 @@ pub fn hunt(args: &MutantsArgs) -> Result<bool> {
     Ok(ok)
 }
 
-/// A hunt so far.
+/// The results so far.
 struct Hunt<'a> {
     args: &'a MutantsArgs,
     rows: Vec<Row>,
-    /// How the product as it is ended, by place and seed.
+    /// Results of the unmodified product, by place and seed.
     sane: BTreeMap<(Place, u64), Ended>,
 }
 
@@ -94,8 +96,8 @@ impl Hunt<'_> {
         self.rows.push(row);
     }
 
-    /// Runs seeds until the defect is caught: a violation where the product as it is shows none. Gives how many seeds
-    /// it took and how the last one ended.
+    /// Runs seeds until one fails with the defect and passes without it. Returns the number of
+    /// seeds run and the last result.
     fn until_caught(&mut self, mutant: Mutant, bound: Bound) -> Result<(u64, Ended)> {
         let seeds: Vec<u64> = (self.args.start..self.args.start.saturating_add(bound.seeds)).collect();
         let (_files, jobs) = self.jobs(bound.place, &seeds)?;
@@ -118,7 +120,7 @@ impl Hunt<'_> {
         Ok((at as u64, caught.unwrap_or(Ended::Clean)))
     }
 
-    /// The product as it is, on one seed.
+    /// Runs the unmodified product on one seed. The result is cached.
     fn alone(&mut self, place: Place, seed: u64) -> Result<Ended> {
         if !self.sane.contains_key(&(place, seed)) {
             let (_files, jobs) = self.jobs(place, &[seed])?;
@@ -128,7 +130,7 @@ impl Hunt<'_> {
         Ok(self.sane[&(place, seed)].clone())
     }
 
-    /// The product as it is, on every seed that was used. Gives the first end that is not clean.
+    /// Runs the unmodified product on every seed used. Returns the first result that is not clean.
     fn as_it_is(&mut self, place: Place, seeds: u64) -> Result<Ended> {
         let used = self.args.start..self.args.start.saturating_add(seeds);
         let left: Vec<u64> = used.filter(|seed| !self.sane.contains_key(&(place, *seed))).collect();
@@ -145,7 +147,8 @@ impl Hunt<'_> {
         Ok(unclean.next().cloned().unwrap_or(Ended::Clean))
     }
 
-    /// What processes are to run. Kept plans are handed to them as files, which are there as long as the first value.
+    /// Builds the jobs. Pinned plans are passed in temporary files, which the caller must keep
+    /// until the jobs end.
     fn jobs(&self, place: Place, seeds: &[u64]) -> Result<(Vec<Scratch>, Vec<Job>)> {
         let (mut files, mut jobs) = (Vec::new(), Vec::new());
         for seed in seeds {

@@ -1,4 +1,4 @@
-//! One run, in this process.
+//! Runs one plan in this process.
 
 #![expect(
     clippy::disallowed_methods,
@@ -17,7 +17,7 @@ use std::io::BufWriter;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-/// Runs a plan and says how it ended.
+/// Runs a plan and returns its report.
 pub fn run(plan: Plan, how: &How, write: &Write) -> Result<Report> {
     shim::fix_addresses();
     shim::keep_memory();
@@ -52,7 +52,8 @@ pub fn run(plan: Plan, how: &How, write: &Write) -> Result<Report> {
     Ok(report)
 }
 
-/// Panics of this process from now on. A task that panics ends alone, and whoever waited for it may think nothing of it.
+/// Records all further panics of this process. A panic ends only its own task and could otherwise
+/// go unnoticed.
 pub fn watch_panics() -> Arc<Mutex<Vec<String>>> {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let (kept, before) = (seen.clone(), std::panic::take_hook());
@@ -78,7 +79,7 @@ fn create(path: &Path) -> Result<File> {
     File::create(path).with_context(|| format!("write {}", path.display()))
 }
 
-/// Logs to standard error if `RUST_LOG` asks for it.
+/// Logs to standard error if `RUST_LOG` is set.
 pub fn log_if_wanted() {
     if std::env::var_os("RUST_LOG").is_some() {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
@@ -86,7 +87,8 @@ pub fn log_if_wanted() {
     }
 }
 
-/// Runs in a thread of its own, where no hash map has drawn its keys yet, so that logging changes nothing.
+/// Runs in a new thread, whose hash map keys are not yet seeded, so that enabling logs cannot
+/// change the run.
 pub fn apart<T: Send>(run: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         scope.spawn(run).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -1,4 +1,4 @@
-//! No command or flag of a release disappears.
+//! Checks that every released subcommand and flag still exists.
 
 #[path = "../../../../tests/compat/commands.rs"]
 mod commands;

@@ -1,4 +1,4 @@
-//! How one run ended: the line of JSON that a process writes about it, and the same for people.
+//! The report of one run, as a JSON line or as text.
 
 use farshore_sim::coverage::Tallies;
 use farshore_sim::plan::Profile;
@@ -6,65 +6,65 @@ use farshore_sim::scenario::Outcome;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Events shown to people when something fails.
+/// Events printed for a failed run.
 const SHOWN: usize = 40;
-/// Events of the world itself shown likewise.
+/// Simulator events, such as faults, printed for a failed run.
 const SHOWN_WORLD: usize = 15;
-/// Events of which there are so many that they say nothing.
+/// Events that are too frequent to be useful.
 const NOISE: [&str; 2] = [" kv flush ", " net takes "];
-/// The promise that `--twice` checks.
+/// The invariant that `--twice` checks.
 pub const DETERMINISTIC: &str = "deterministic";
 
-/// How a run ended.
+/// The result of one run.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
     /// Always `seed`.
     pub message_type: String,
-    /// Which seed.
+    /// The plan's seed.
     pub seed: u64,
-    /// Which kind of world.
+    /// The plan's profile.
     pub profile: Option<Profile>,
     /// The plan's file, if it came from one.
     pub plan: Option<PathBuf>,
-    /// Fold of all events, in hexadecimal.
+    /// Hash of all events, in hexadecimal.
     pub hash: String,
-    /// Whether everything held.
+    /// Whether every invariant held.
     pub ok: bool,
-    /// How many events there were.
+    /// The number of events.
     pub events: u64,
-    /// How long the simulated world lived.
+    /// Duration in virtual time.
     pub virtual_seconds: f64,
-    /// How long that took.
+    /// Duration in real time.
     pub wall_seconds: f64,
-    /// How often libraries asked the system for randomness by themselves.
+    /// How often libraries requested randomness directly from the system.
     pub library_randoms: u64,
-    /// The name of what was broken.
+    /// The name of the violated invariant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invariant: Option<String>,
-    /// What was broken, and what was seen.
+    /// The invariant's name and a description of the violation.
     pub violation: Option<String>,
-    /// What was done, injected and checked.
+    /// Coverage counts.
     pub tallies: Tallies,
-    /// If it failed: the last events, without segments.
+    /// On failure, the last events without network segments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recent: Vec<String>,
-    /// If it failed: the last events of the world itself.
+    /// On failure, the last events of the simulator itself.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recent_world: Vec<String>,
-    /// If it failed: the last segments.
+    /// On failure, the last network segments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recent_sent: Vec<String>,
-    /// If it failed: how to run it again.
+    /// On failure, the command that reproduces the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replay: Option<String>,
-    /// What a process that died said last.
+    /// The end of standard error, if the process died.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stderr: Vec<String>,
 }
 
 impl Report {
-    /// Of a run that came to its end.
+    /// The report of a run that finished.
     pub fn of(profile: Profile, outcome: Outcome, wall_seconds: f64, library_randoms: u64) -> Self {
         let mut report = Report {
             message_type: "seed".into(),
@@ -87,7 +87,7 @@ impl Report {
         report
     }
 
-    /// Of a run whose process did not come to its end.
+    /// The report of a run whose process did not finish.
     pub fn broken(seed: u64, profile: Option<Profile>, violation: String, stderr: Vec<String>) -> Self {
         let message_type = "seed".into();
         let mut report = Report { message_type, seed, profile, stderr, ..Report::default() };
@@ -95,7 +95,7 @@ impl Report {
         report
     }
 
-    /// Something did not hold. The invariant's name is what stands before the first colon.
+    /// Marks the run as failed. The invariant's name is the text before the first colon.
     pub fn fail(&mut self, violation: String) {
         let name = violation.split_once(':').map_or("unnamed", |(name, _)| name);
         self.invariant = Some(name.into());
@@ -103,7 +103,7 @@ impl Report {
         self.ok = false;
     }
 
-    /// Notes how to run this again.
+    /// Records the plan's file and the command that reproduces a failure.
     pub fn replay_by(&mut self, plan: Option<&Path>) {
         self.plan = plan.map(Path::to_owned);
         self.replay = (!self.ok).then(|| format!("farshore-sim {}", self.again()));
@@ -115,7 +115,7 @@ impl Report {
         format!("{verb} {}{twice}", self.origin())
     }
 
-    /// Where the plan comes from, as arguments.
+    /// The arguments that identify the plan.
     fn origin(&self) -> String {
         match &self.plan {
             Some(plan) => plan.display().to_string(),
@@ -123,7 +123,7 @@ impl Report {
         }
     }
 
-    /// Prints the line of this run, and if it failed all that helps.
+    /// Prints the run's line, with diagnostics if it failed.
     pub fn print(&self, json: bool) {
         if json {
             println!("{}", serde_json::to_string(self).unwrap_or_default());
@@ -161,7 +161,7 @@ fn print_last<'a>(what: &str, lines: impl IntoIterator<Item = &'a String>, most:
     lines.iter().skip(lines.len().saturating_sub(most)).for_each(|line| println!("    {}", shorten(line)));
 }
 
-/// A line that fits: some events quote whole answers.
+/// Truncates a long line. Some events quote whole responses.
 pub fn shorten(line: &str) -> String {
     const MOST: usize = 200;
     match line.char_indices().nth(MOST) {

@@ -1,6 +1,6 @@
-//! Closes the leaks that seams cannot: libraries that ask libc for randomness or time by themselves (the hash maps of
-//! the standard library, ring, rustls). Linked into this binary only; on threads that have not called [`activate`]
-//! every call passes through to the kernel.
+//! Overrides libc's randomness and clock for libraries that bypass the host interfaces: the
+//! standard library's hash maps, ring and rustls. It is linked only into this binary. On threads
+//! that have not called [`activate`], every call passes through to the kernel.
 #![allow(unsafe_code, reason = "interposing libc needs exported C functions and raw system calls")]
 
 use std::cell::Cell;
@@ -19,19 +19,21 @@ thread_local! {
         const { Cell::new(State { on: false, seed: 0, busy: false, randoms: 0, clocks: 0 }) };
 }
 
-/// From now on this thread's randomness comes from `seed` and its clocks stand still; timers are Tokio's and virtual.
+/// Derives this thread's randomness from `seed` and freezes its clocks. Timers use Tokio's virtual
+/// time.
 pub fn activate(seed: u64) {
     STATE.set(State { on: true, seed, busy: false, randoms: 0, clocks: 0 });
 }
 
-/// Back to the kernel. Returns how often libraries asked for randomness and for a clock by themselves.
+/// Restores the kernel's randomness and clocks. Returns how often libraries requested each.
 pub fn deactivate() -> (u64, u64) {
     let state = STATE.get();
     STATE.set(State { on: false, ..state });
     (state.randoms, state.clocks)
 }
 
-/// Starts the program again without address randomisation, so that nothing can depend on where memory lies.
+/// Re-executes the program without address space randomisation, so that addresses cannot affect a
+/// run.
 pub fn fix_addresses() {
     use std::os::unix::process::CommandExt;
     // SAFETY: personality only reads or sets a flag of this process.
@@ -46,27 +48,28 @@ pub fn fix_addresses() {
     }
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
-    // Only returns if it failed; then the run goes on with random addresses, which is a weaker test and no fault.
+    // `exec` returns only on failure. The run then continues with random addresses, which is
+    // acceptable.
     let _ = std::process::Command::new("/proc/self/exe").arg0(name).args(args).exec();
 }
 
-/// Ends this process quietly when nobody reads on, as `| head` does.
+/// Makes this process exit silently when its output pipe closes, as with `| head`.
 pub fn end_with_reader() {
-    // SAFETY: gives one signal back the effect that it has by default.
+    // SAFETY: restores the default action of one signal.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
 }
 
-/// Ends this process when the one that started it ends, however that ends.
+/// Makes the kernel kill this process when its parent exits.
 pub fn die_with_parent() {
     // SAFETY: sets one flag of this process.
     unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) };
 }
 
-/// Keeps memory once it is there: packs and shards are large enough for the allocator to fetch them from the system
-/// and give them back each time, which takes a sixth of a run.
+/// Stops the allocator from returning memory. Otherwise it maps and unmaps every pack and shard,
+/// which takes a sixth of a run's time.
 pub fn keep_memory() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: sets numbers of the allocator, before any other thread runs.
+    // SAFETY: sets allocator parameters before any other thread runs.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 30);
         libc::mallopt(libc::M_TRIM_THRESHOLD, libc::c_int::MAX);
@@ -148,7 +151,7 @@ pub unsafe extern "C" fn clock_gettime(id: libc::clockid_t, time: *mut libc::tim
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => (farshore_sim::clock::EPOCH_MS / 1_000) as i64,
         _ => 1_000_000,
     };
-    // SAFETY: the caller gave a place for the result.
+    // SAFETY: the caller passed a valid pointer for the result.
     unsafe { time.write(libc::timespec { tv_sec: seconds, tv_nsec: 0 }) };
     0
 }

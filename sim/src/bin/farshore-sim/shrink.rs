@@ -1,4 +1,4 @@
-//! `shrink`: makes a failing plan small, running each try in a process of its own.
+//! The `shrink` subcommand: minimises a failing plan, running each candidate in a child process.
 
 use super::args::How;
 use super::child::{self, Job, Scratch};
@@ -10,30 +10,30 @@ use farshore_sim::plan::shrink::{shrink, story};
 use farshore_sim::plan::{Plan, Profile};
 use std::path::PathBuf;
 
-/// `shrink`.
+/// Arguments of `shrink`.
 #[derive(Args, Debug)]
 pub struct ShrinkArgs {
-    /// The plan that fails, as written by `run --plan-out`
+    /// The failing plan, as written by `run --plan-out`
     #[arg(value_name = "FILE", required_unless_present = "seed")]
     plan: Option<PathBuf>,
-    /// Or the seed that fails
+    /// The failing seed, instead of a plan
     #[arg(long, conflicts_with = "plan")]
     seed: Option<u64>,
-    /// Kind of world of the seed
+    /// Profile of the seed
     #[arg(long, value_enum, default_value_t = Profile::Storm)]
     profile: Profile,
     /// Where to write the smallest plan that fails the same way
     #[arg(long, value_name = "FILE", default_value = "shrunk.json")]
     out: PathBuf,
-    /// Runs at most
+    /// Most candidate plans to run
     #[arg(long, value_name = "N", default_value_t = 400)]
     tries: u64,
-    /// How to run
+    /// Execution options
     #[command(flatten)]
     how: How,
 }
 
-/// Shrinks; true if there was something to shrink.
+/// Executes `shrink`. Returns false if the plan does not fail.
 pub fn run(args: &ShrinkArgs) -> Result<bool> {
     let plan = match (&args.plan, args.seed) {
         (Some(path), _) => read_plan(path)?,

@@ -1,5 +1,5 @@
-//! What a batch amounts to: how much was simulated how fast, what was injected, done and checked, and which faults never
-//! met which operations, so that silence is never mistaken for proof.
+//! The summary of a batch: simulation speed, coverage counts, and the faults that never overlapped
+//! an operation. It shows what a passing batch did not test.
 
 #![expect(clippy::disallowed_methods, reason = "how long a batch takes for those who wait for it")]
 
@@ -10,35 +10,35 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// Width of a list before it goes on in the next line.
+/// Column at which lists wrap.
 const WIDTH: usize = 110;
-/// Pairs that never met are listed up to this many, and counted beyond.
+/// Most uncovered pairs to list. Beyond that they are only counted.
 const LISTED: usize = 120;
-/// Where the contents of a line begin.
+/// Column at which values start.
 const INDENT: usize = 14;
 
-/// Sums over a batch.
+/// The totals of a batch.
 #[derive(Debug, Serialize)]
 pub struct Summary {
     /// Always `summary`.
     message_type: &'static str,
     profile: Profile,
-    /// Runs that were told of.
+    /// Runs reported.
     seeds: u64,
     /// How many of them failed.
     pub failed: u64,
     ok: bool,
-    /// Each in two processes that agreed on every event.
+    /// Whether each seed ran in two processes.
     twice: bool,
     events: u64,
     virtual_seconds: f64,
     wall_seconds: f64,
-    /// Time that processes took, in sum.
+    /// Total real time of all processes.
     process_seconds: f64,
     simulated_hours_per_wall_second: f64,
     simulated_hours_per_process_second: f64,
     tallies: Tallies,
-    /// Pairs of fault and operation.
+    /// Pairs of fault and operation that never overlapped.
     never_met: Vec<(&'static str, &'static str)>,
     /// Counts that stayed at 0.
     never_seen: Vec<String>,
@@ -57,7 +57,7 @@ struct Failure {
 }
 
 impl Summary {
-    /// Nothing yet.
+    /// Starts an empty summary.
     pub fn begin(profile: Profile, twice: bool) -> Self {
         Summary {
             message_type: "summary",
@@ -81,7 +81,7 @@ impl Summary {
         }
     }
 
-    /// One run more.
+    /// Adds a run.
     pub fn add(&mut self, report: &Report) {
         let runs = if self.twice { 2.0 } else { 1.0 };
         self.seeds += 1;
@@ -99,12 +99,12 @@ impl Summary {
         }
     }
 
-    /// Seconds since it began.
+    /// Seconds since the batch started.
     pub fn lasted(&self) -> f64 {
         self.began.elapsed().as_secs_f64()
     }
 
-    /// No more follow.
+    /// Computes the rates and the coverage gaps.
     pub fn end(&mut self) {
         let hours = self.virtual_seconds / 3_600.0;
         self.wall_seconds = self.lasted();
@@ -116,7 +116,7 @@ impl Summary {
         }
     }
 
-    /// Prints it.
+    /// Prints the summary as JSON or text.
     pub fn print(&self, json: bool) {
         if json {
             println!("{}", serde_json::to_string(self).unwrap_or_default());
@@ -173,7 +173,7 @@ fn counted(counts: &BTreeMap<String, u64>) -> impl Iterator<Item = String> {
     counts.iter().map(|(name, count)| format!("{name} {}", grouped(*count)))
 }
 
-/// Faults by row, operations by column.
+/// The coverage matrix, with faults as rows and operations as columns.
 fn coverage(pairs: &BTreeMap<String, BTreeMap<String, u64>>) -> String {
     let mut text = "  how often a fault met an operation:\n".to_string();
     text += &format!("    {:<15}", "");
@@ -188,7 +188,7 @@ fn coverage(pairs: &BTreeMap<String, BTreeMap<String, u64>>) -> String {
     text + "\n"
 }
 
-/// The beginning of a name, for a narrow column.
+/// Abbreviates an operation's name for a narrow column.
 fn heading(operation: &str) -> &str {
     let last = operation.rsplit('-').next().unwrap_or(operation);
     last.get(..6).unwrap_or(last)
@@ -214,13 +214,13 @@ fn never_met(pairs: &[(&'static str, &'static str)]) -> Vec<String> {
     };
     match pairs.len() {
         0 => vec!["nothing: every fault met every operation".into()],
-        // A small batch: the dashes above say it better.
+        // A small batch has many gaps, which the matrix shows better.
         len if len > LISTED => vec![format!("{len} of {} pairs", all * Fault::KINDS.len())],
         _ => by_fault.into_iter().map(named).collect(),
     }
 }
 
-/// `  name        item  item  item`, over as many lines as it takes; nothing if there are none.
+/// Formats `  name        item  item  item`, wrapping as needed. Empty if there are no items.
 fn line(name: &str, items: impl IntoIterator<Item = String>) -> String {
     let mut text = String::new();
     let mut column = 0;
@@ -240,7 +240,7 @@ fn line(name: &str, items: impl IntoIterator<Item = String>) -> String {
     lines.collect()
 }
 
-/// 1234567 as 1,234,567.
+/// Formats 1234567 as 1,234,567.
 fn grouped(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::new();

@@ -1,15 +1,16 @@
-//! A picture of a run in the trace format of Chrome and Perfetto: a lane for each node and client, one for the world's
-//! faults, and what each process sent by second. Spans that overlap without nesting get lanes of their own below.
+//! Writes a run's timeline in the Chrome and Perfetto trace format. It has a lane for each node and
+//! client, one for faults, and the bytes that each process sent per second. Spans that overlap
+//! without nesting get extra lanes.
 
 use farshore_sim::world::{Mark, MarkKind, Timeline};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufWriter, Write};
 
-/// Lanes of one process; more spans than that at a time share the last.
+/// Lanes per process. Further concurrent spans share the last one.
 const LANES: u64 = 100;
 
-/// Writes the picture of a run that ended at `end_us`.
+/// Writes the timeline of a run that ended at `end_us`.
 pub fn write(file: impl Write, timeline: &Timeline, title: &str, end_us: u64) -> io::Result<()> {
     let (spans, points) = pair(&timeline.marks, end_us);
     let placed = place(spans);
@@ -20,21 +21,21 @@ pub fn write(file: impl Write, timeline: &Timeline, title: &str, end_us: u64) ->
         json!({"ph": "i", "s": "t", "pid": 1, "tid": lane, "ts": mark.at_us, "name": mark.name})
     }));
     events.extend(volume(timeline));
-    // The format asks for no order, but people and tests read from the top.
+    // The format requires no order, but sorted events are easier to read and test.
     events.sort_by_key(|event| event["ts"].as_u64());
     let mut out = BufWriter::new(file);
     serde_json::to_writer(&mut out, &json!({"displayTimeUnit": "ms", "traceEvents": events}))?;
     out.flush()
 }
 
-/// Something that lasted.
+/// A named time interval.
 #[derive(Clone, PartialEq, Debug)]
 struct Span {
     label: u64,
     from_us: u64,
     to_us: u64,
     name: String,
-    /// The run ended first.
+    /// The span was still open when the run ended.
     open: bool,
 }
 
@@ -50,7 +51,8 @@ impl Span {
     }
 }
 
-/// Beginnings with their ends. What has no end lasts until the run's; an end without a beginning is dropped.
+/// Pairs begin and end marks. A span without an end lasts until the run ends. An end without a
+/// begin is dropped.
 fn pair(marks: &[Mark], end_us: u64) -> (Vec<Span>, Vec<Mark>) {
     let (mut spans, mut points) = (Vec::<Span>::new(), Vec::new());
     let mut open: BTreeMap<(u64, &str), VecDeque<usize>> = BTreeMap::new();
@@ -74,9 +76,10 @@ fn pair(marks: &[Mark], end_us: u64) -> (Vec<Span>, Vec<Mark>) {
     (spans, points)
 }
 
-/// Gives each span the first lane of its process where it lies inside all that are open, as the format wants it.
+/// Assigns each span the first lane of its process in which it nests properly, as the format
+/// requires.
 fn place(mut spans: Vec<Span>) -> Vec<(u64, Span)> {
-    // At the same time the longer one first, which the shorter then lies in.
+    // Of spans with the same start, the longer comes first and contains the shorter.
     spans.sort_by_key(|span| (span.from_us, std::cmp::Reverse(span.to_us)));
     let mut lanes: BTreeMap<u64, Vec<Vec<u64>>> = BTreeMap::new();
     let mut placed = Vec::new();
@@ -98,7 +101,7 @@ fn place(mut spans: Vec<Span>) -> Vec<(u64, Span)> {
     placed
 }
 
-/// What lanes are called, and their order: the world, nodes, clients.
+/// Metadata events that name and order the lanes: faults, nodes, clients.
 fn names(timeline: &Timeline, placed: &[(u64, Span)], points: &[Mark], title: &str) -> Vec<Value> {
     let mut lanes: Vec<u64> = placed.iter().map(|(lane, _)| *lane).collect();
     lanes.extend(points.iter().map(|mark| mark.label * LANES));
@@ -124,7 +127,8 @@ fn called(timeline: &Timeline, label: u64) -> String {
     }
 }
 
-/// KiB sent in each second, by process; a second in which one sent nothing is drawn as nothing.
+/// Counter events for the KiB that each process sent per second. The counter drops to zero in idle
+/// seconds.
 fn volume(timeline: &Timeline) -> Vec<Value> {
     let mut counters = BTreeMap::new();
     for (&(second, label), &bytes) in &timeline.sent {
@@ -146,7 +150,7 @@ mod tests {
         Mark { at_us, label, kind, name: name.into() }
     }
 
-    /// Loads a written picture and checks it as a viewer would read it.
+    /// Writes a timeline, parses it and checks it as a viewer would.
     fn load(timeline: &Timeline, end_us: u64) -> Vec<Value> {
         let mut bytes = Vec::new();
         write(&mut bytes, timeline, "storm seed 1", end_us).unwrap();

@@ -1,5 +1,5 @@
-//! A job in two processes, which must agree on every event. If they do not, the first that differs is named: whatever
-//! came before it is where to look.
+//! The determinism check: runs a job in two processes and reports the first event that differs. The
+//! cause is among the events before it.
 
 #![expect(clippy::disallowed_methods, reason = "reads the event logs that two processes wrote")]
 
@@ -15,7 +15,7 @@ use std::path::Path;
 /// Events shown before the one that differs.
 const BEFORE: usize = 10;
 
-/// Runs a job twice. The report is the first run's, failed if the second was another run.
+/// Runs a job twice. Returns the first run's report, marked as failed if the second run differed.
 pub fn run(job: &Job, how: &How) -> Report {
     let files = Scratch::new(&format!("{}-a", job.seed()))
         .and_then(|first| Ok((first, Scratch::new(&format!("{}-b", job.seed()))?)));
@@ -25,7 +25,7 @@ pub fn run(job: &Job, how: &How) -> Report {
     };
     let mut report = child::run(job, how, Some(first.path()));
     let again = child::run(job, how, Some(second.path()));
-    // A process that died left half a log.
+    // A process that died left an incomplete log.
     if report.hash.is_empty() || again.hash.is_empty() {
         return if report.ok { again } else { report };
     }
@@ -48,7 +48,7 @@ pub fn run(job: &Job, how: &How) -> Report {
     report
 }
 
-/// Where two logs part.
+/// The first difference between two logs.
 struct Difference {
     what: String,
     before: Vec<String>,
