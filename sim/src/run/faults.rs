@@ -9,10 +9,9 @@ use crate::medium::Ops;
 use crate::net::Label;
 use crate::plan::{Fault, Loss};
 use crate::run::Run;
-use crate::run::orders::Limit;
+use crate::run::undo::{Begun, Hold, Undo};
 use crate::truth::Truth;
 use farshore_core::catalogue::Command;
-use farshore_core::id::NodeId;
 use farshore_core::topology::{Change, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,40 +56,6 @@ struct Active {
     everywhere: bool,
 }
 
-/// A condition that several overlapping faults can hold.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Hold {
-    Down(usize),
-    Paused(usize),
-    Cut(Label, Label),
-    Port(usize),
-    Slow(usize),
-    Full(usize),
-    Jitter(Label, Label),
-    Failing(usize),
-    ShelfAway(usize),
-    Asleep(usize),
-}
-
-/// An action that ends a fault.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) enum Undo {
-    Release(Hold),
-    Loss,
-    /// Cancel an injected I/O error whose call has not happened.
-    Spared(usize),
-    /// Cut power to a machine that lost syncs, then restart it.
-    Exposed(usize),
-    /// Start a new client process in the slot.
-    Successor(usize),
-    /// The node sends correct partial parity again.
-    Honest(NodeId),
-    /// Operators lift this limit.
-    Lift(Limit),
-    /// No action.
-    Over,
-}
-
 impl Faults {
     /// Whether a machine has an active fault or is in its cooldown.
     pub fn touches(&self, at: usize) -> bool {
@@ -124,24 +89,6 @@ impl Faults {
         }
         self.holds.remove(&hold);
         true
-    }
-}
-
-/// An injected fault: the machines that it affects and the actions that end it.
-#[derive(Default)]
-pub(super) struct Begun {
-    machines: BTreeSet<usize>,
-    everywhere: bool,
-    undo: Vec<Undo>,
-}
-
-impl Begun {
-    fn at(machines: impl IntoIterator<Item = usize>) -> Self {
-        Begun { machines: machines.into_iter().collect(), ..Begun::default() }
-    }
-    pub(super) fn undo(mut self, undo: impl IntoIterator<Item = Undo>) -> Self {
-        self.undo.extend(undo);
-        self
     }
 }
 

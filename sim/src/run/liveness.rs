@@ -11,7 +11,7 @@ use crate::event;
 use crate::invariant::Moment;
 use crate::plan::Work;
 use crate::run::voters::are_well_spread;
-use crate::run::{Newest, OPERATION, Run, SCRUB_PERIOD, orders};
+use crate::run::{Newest, OPERATION, Run, SCRUB_PERIOD, operators};
 use crate::truth::Truth;
 use farshore_client::api::ClusterStatus;
 use farshore_core::catalogue::{Migration, PackRecord};
@@ -130,7 +130,7 @@ impl Run<'_> {
             let waits: BTreeSet<NodeId> = self.migrations().into_iter().flat_map(|m| m.nodes).collect();
             let gone = waits.into_iter().filter(|id| self.cluster.machine_of(*id).is_none()).collect();
             let client = inspector.client().clone();
-            let done = inspector.begin_call(async move { Ok(orders::tidy(client, gone).await) });
+            let done = inspector.begin_call(async move { Ok(operators::tidy(client, gone).await) });
             match tokio::time::timeout(OPERATION, done).await {
                 Ok(Ok(Ok(()))) => return Ok(()),
                 Ok(Ok(Err(why))) if Instant::now() > deadline => {
@@ -161,7 +161,7 @@ impl Run<'_> {
             }
             let client = inspector.client().clone();
             let from = migration.from.clone();
-            let ended = inspector.begin_call(async move { Ok(orders::cancel(&client, &from).await) });
+            let ended = inspector.begin_call(async move { Ok(operators::cancel(&client, &from).await) });
             if matches!(tokio::time::timeout(OPERATION, ended).await, Ok(Ok(true))) {
                 Tallies::add(&mut self.tallies.upkeep, "migrations stuck");
             }

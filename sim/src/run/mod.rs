@@ -3,21 +3,25 @@
 
 pub mod liveness;
 
-mod discard;
+mod retention;
 
 mod moves;
 
-mod orders;
+mod operators;
 
-mod settle;
+mod verdict;
 
 mod work;
 
 mod voters;
 
-mod weather;
+mod availability;
 
 pub mod faults;
+
+mod outcome;
+
+mod undo;
 
 use crate::agent::{Agent, Promise};
 use crate::clock::now_secs;
@@ -30,7 +34,6 @@ use crate::plan::{Plan, What, Work, repository_name};
 use crate::tree::{self, Tree};
 use crate::truth::Truth;
 use crate::world::World;
-use discard::Forgotten;
 use farshore_client::crypto::KdfParams;
 use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, SnapshotId};
@@ -43,8 +46,9 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use moves::Moves;
-use orders::Operators;
-use settle::Ended;
+use operators::Operators;
+use outcome::Ended;
+use retention::Forgotten;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

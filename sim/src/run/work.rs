@@ -1,8 +1,8 @@
 //! The client workload. Each client has a slot with a queue of operations, and every operation
 //! starts here.
 
-use super::discard::GRAVES_MAX;
-use super::settle::Did;
+use super::outcome::Did;
+use super::retention::GRAVES_MAX;
 use super::{Run, STEP};
 use crate::agent::{Agent, Failure};
 use crate::clock::now_secs;

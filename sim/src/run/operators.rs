@@ -2,7 +2,7 @@
 //! client library from a separate machine and are retried on failure. The cluster may refuse them.
 
 use super::Run;
-use super::faults::{Begun, Undo};
+use super::undo::{Begun, Limit, Undo};
 use crate::agent::{Agent, Failure};
 use crate::cluster::Violation;
 use crate::coverage::Tallies;
@@ -77,13 +77,6 @@ impl Operators {
         let ended = agent.begin_call(async move { Ok(carried_out.await) });
         self.going.push(ended);
     }
-}
-
-/// A limit on the cluster's background work.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum Limit {
-    Budget,
-    ScrubPaused,
 }
 
 /// A request to migrate one region into another.

@@ -2,9 +2,10 @@
 //! it.
 
 use super::Run;
-use super::discard::Forgotten;
+use super::outcome::{Did, Ended};
+use super::retention::Forgotten;
 use super::work::Busy;
-use crate::agent::{Agent, ENDED, FROZEN, Failure, OUTDATED, Promise};
+use crate::agent::{ENDED, FROZEN, Failure, OUTDATED};
 use crate::clock::now_ms;
 use crate::cluster::Violation;
 use crate::event;
@@ -19,31 +20,6 @@ const SETTLED_US: u64 = 20_000_000;
 const ONE_ATTEMPT_US: u64 = 400_000;
 /// Part of the client's error when it reaches no node.
 const NO_NODE_ANSWERS: &str = "no node of the cluster answers";
-
-/// The result of a successful client operation.
-pub(crate) enum Did {
-    /// The client has opened its repositories.
-    Entered(Box<Agent>),
-    /// A snapshot was acknowledged, with this many degraded packs.
-    Promised(Promise, u32),
-    /// The ids of the listed snapshots.
-    Listed(Vec<String>),
-    /// This many unauthorised calls were refused.
-    Trespassed(u64),
-    /// These snapshots were moved to the trash.
-    Forgotten(Vec<SnapshotId>),
-    /// This snapshot was recovered from the trash.
-    Undeleted(SnapshotId),
-    /// This snapshot was no longer in the trash.
-    Missed(SnapshotId),
-    /// The snapshot, its lock expiry, and the lag of catalogue time in milliseconds.
-    Locked(SnapshotId, u64, u64),
-    /// There is nothing to record.
-    Done,
-}
-
-/// A finished operation: the client's slot, its incarnation and the result.
-pub(super) type Ended = (usize, u64, Result<Did, Failure>);
 
 /// The client's error text for a missing snapshot.
 fn not_found(id: &SnapshotId) -> String {

@@ -2,7 +2,7 @@
 //! promised as soon as a client starts to forget it.
 
 use super::Run;
-use super::settle::Did;
+use super::outcome::Did;
 use crate::agent::{Agent, Failure, Promise};
 use crate::clock::now_ms;
 use crate::cluster::Violation;

@@ -1,0 +1,64 @@
+//! What an injected fault affects, and the actions that end it.
+
+use crate::net::Label;
+use farshore_core::id::NodeId;
+use std::collections::BTreeSet;
+
+/// An injected fault: the machines that it affects and the actions that end it.
+#[derive(Default)]
+pub(super) struct Begun {
+    pub(super) machines: BTreeSet<usize>,
+    pub(super) everywhere: bool,
+    pub(super) undo: Vec<Undo>,
+}
+
+impl Begun {
+    pub(super) fn at(machines: impl IntoIterator<Item = usize>) -> Self {
+        Begun { machines: machines.into_iter().collect(), ..Begun::default() }
+    }
+    pub(super) fn undo(mut self, undo: impl IntoIterator<Item = Undo>) -> Self {
+        self.undo.extend(undo);
+        self
+    }
+}
+
+/// A condition that several overlapping faults can hold.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Hold {
+    Down(usize),
+    Paused(usize),
+    Cut(Label, Label),
+    Port(usize),
+    Slow(usize),
+    Full(usize),
+    Jitter(Label, Label),
+    Failing(usize),
+    ShelfAway(usize),
+    Asleep(usize),
+}
+
+/// An action that ends a fault.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Undo {
+    Release(Hold),
+    Loss,
+    /// Cancel an injected I/O error whose call has not happened.
+    Spared(usize),
+    /// Cut power to a machine that lost syncs, then restart it.
+    Exposed(usize),
+    /// Start a new client process in the slot.
+    Successor(usize),
+    /// The node sends correct partial parity again.
+    Honest(NodeId),
+    /// Operators lift this limit.
+    Lift(Limit),
+    /// No action.
+    Over,
+}
+
+/// A limit on the cluster's background work.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum Limit {
+    Budget,
+    ScrubPaused,
+}
