@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Timeout for one operation, regardless of faults.
-const OPERATION: Duration = Duration::from_secs(400);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(400);
 /// Interval between checkpoints. It is short, because simulated backups are short.
 const CHECKPOINT_MS: u64 = 700;
 /// The passphrase of the simulated repositories.
@@ -35,7 +35,7 @@ pub const FROZEN: &str = "nothing is written while region";
 pub const OUTDATED: &str = "in a region survives the policy's";
 /// Part of the error for a backup whose write sessions expired repeatedly.
 pub const ENDED: &str = "write session";
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An acknowledged snapshot and the tree that it must restore to.
 pub struct Promise {
@@ -90,7 +90,9 @@ impl Failure {
         match error {
             Error::Refused(why) if why.contains(FROZEN) => Failure::Refused(text),
             Error::Invalid(why) if why.contains(OUTDATED) => Failure::Refused(text),
-            Error::Corrupt { .. } => Failure::Broken(format!("verified: a client was given this: {text}")),
+            Error::Corrupt { .. } => {
+                Failure::Broken(format!("verified: a client received corrupt data: {text}"))
+            }
             Error::Disputed { .. } => Failure::Broken(format!("durable: {text}")),
             Error::WrongPassword(_)
             | Error::Credential(_)
@@ -102,7 +104,7 @@ impl Failure {
             | Error::Local { .. }
             | Error::Invalid(_)
             | Error::Protocol(_) => {
-                Failure::Broken(format!("live: a client was told what no fault excuses: {text}"))
+                Failure::Broken(format!("live: a client got an error that no fault explains: {text}"))
             }
             _ => Failure::Refused(text),
         }
@@ -111,14 +113,14 @@ impl Failure {
 
 impl Agent {
     /// Starts a client, waits until the cluster has `nodes` nodes, and creates a repository.
-    pub async fn enter(cluster: &mut Cluster, nodes: usize, within: Duration) -> Result<Self, Violation> {
+    pub async fn create(cluster: &mut Cluster, nodes: usize, within: Duration) -> Result<Self, Violation> {
         let made = Self::begin(cluster, "sim", move |client| async move {
             let deadline = Instant::now() + within;
             while client.status().await.map_or(0, |s| s.nodes.len()) < nodes {
                 if Instant::now() > deadline {
-                    return Err("live: the cluster does not form".to_string());
+                    return Err("live: the cluster did not bootstrap in time".to_string());
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             let made =
                 client.create_repository("sim", Policy::default(), PASSPHRASE, KdfParams::CHEAPEST).await;
@@ -127,8 +129,8 @@ impl Agent {
         made?.await
     }
 
-    /// Starts another client, which opens the repository that [`Agent::enter`] created.
-    pub async fn succeed(cluster: &mut Cluster) -> Result<Self, Violation> {
+    /// Starts another client, which opens the repository that [`Agent::create`] created.
+    pub async fn open(cluster: &mut Cluster) -> Result<Self, Violation> {
         let opened = Self::begin(cluster, "sim", |client| async move {
             let opened = client.open_repository("sim", PASSPHRASE).await;
             opened
@@ -139,7 +141,7 @@ impl Agent {
     }
 
     /// Starts another client, which opens the first `count` repositories of a generated plan.
-    pub async fn succeed_all(cluster: &mut Cluster, count: usize) -> Result<Self, Violation> {
+    pub async fn open_all(cluster: &mut Cluster, count: usize) -> Result<Self, Violation> {
         let opened = Self::begin(cluster, "inspector", move |client| async move {
             let mut opened = Vec::new();
             for number in 0..count {
@@ -228,11 +230,11 @@ impl Agent {
         within: Duration,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Violation> {
-        finished(what, within, self.spawn(work)).await
+        join_within(what, within, self.spawn(work)).await
     }
 
-    fn witness(&self) -> Arc<Witness> {
-        Arc::new(Witness { world: self.world.clone(), label: self.label })
+    fn progress(&self) -> Arc<EventLogger> {
+        Arc::new(EventLogger { world: self.world.clone(), label: self.label })
     }
 
     /// Starts an incremental backup of a tree into the first repository.
@@ -243,8 +245,8 @@ impl Agent {
     /// Starts a backup of a tree into the repository with this index.
     pub fn begin_backup(&self, number: usize, tree: &Tree, kind: SnapshotKind) -> Backup {
         self.source.set(tree.clone());
-        let (repository, source, witness) =
-            (self.repositories[number].clone(), self.source.clone(), self.witness());
+        let (repository, source, progress) =
+            (self.repositories[number].clone(), self.source.clone(), self.progress());
         let options = backup::Options {
             paths: vec![b"/src".to_vec()],
             kind,
@@ -253,7 +255,7 @@ impl Agent {
             checkpoint_ms: Some(CHECKPOINT_MS),
             ..backup::Options::default()
         };
-        let task = self.spawn(async move { repository.backup(&options, source, witness).await });
+        let task = self.spawn(async move { repository.backup(&options, source, progress).await });
         Backup { world: self.world.clone(), label: self.label, repository: number, task, tree: tree.clone() }
     }
 
@@ -267,21 +269,22 @@ impl Agent {
     pub fn begin_restore(
         &self,
         promise: Arc<Promise>,
-        standing: Tree,
+        existing: Tree,
     ) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
         let (repository, id) = (self.repositories[promise.repository].clone(), promise.id.clone());
-        let target = SimTarget::with(standing.clone());
-        let options = restore::Options { delete: !standing.is_empty(), ..restore::Options::default() };
-        let (into, witness, world, label) = (target.clone(), self.witness(), self.world.clone(), self.label);
+        let target = SimTarget::with(existing.clone());
+        let options = restore::Options { delete: !existing.is_empty(), ..restore::Options::default() };
+        let (into, progress, world, label) =
+            (target.clone(), self.progress(), self.world.clone(), self.label);
         let task = self.spawn(async move {
             let (snapshot, _) = repository.resolve(id.as_bytes(), &Filter::default()).await?;
-            repository.restore(&snapshot, &options, &into, witness.as_ref()).await
+            repository.restore(&snapshot, &options, &into, progress.as_ref()).await
         });
         async move {
             let summary = ended(task).await?;
             let (problems, mut found) = (summary.problems, target.tree());
             // A file that could not be restored is missing or unchanged.
-            found.retain(|path, entry| problems == 0 || standing.get(path) != Some(&*entry));
+            found.retain(|path, entry| problems == 0 || existing.get(path) != Some(&*entry));
             let missing = |line: &&String| problems > 0 && line.ends_with(tree::MISSING);
             let differences = tree::differences(&promise.tree, &found);
             // An empty directory with an unreadable listing is a problem but not a difference.
@@ -295,7 +298,7 @@ impl Agent {
             );
             match wrong {
                 Some(first) => Err(Failure::Broken(format!(
-                    "durable: snapshot {} came back different: {first}",
+                    "durable: snapshot {} was restored with differences: {first}",
                     promise.id
                 ))),
                 None if problems > 0 => {
@@ -308,7 +311,8 @@ impl Agent {
 
     /// Restores a snapshot, which must succeed, and compares it with what was promised.
     pub async fn verify(&self, promise: &Arc<Promise>) -> Result<(), Violation> {
-        let restore = tokio::time::timeout(OPERATION, self.begin_restore(promise.clone(), Tree::new())).await;
+        let restore =
+            tokio::time::timeout(OPERATION_TIMEOUT, self.begin_restore(promise.clone(), Tree::new())).await;
         restore.map_err(|_| "live: a restore hangs".to_string())?.map_err(|failure| match failure {
             Failure::Broken(violation) => violation,
             Failure::Refused(why) => format!("durable: snapshot {} does not restore: {why}", promise.id),
@@ -338,7 +342,7 @@ impl Agent {
     /// Has every node scrub all its shards.
     pub async fn scrub(&self) -> Result<ScrubResult, Violation> {
         let client = self.client.clone();
-        let result = self.work("a scrub", OPERATION, async move { client.scrub().await }).await?;
+        let result = self.work("a scrub", OPERATION_TIMEOUT, async move { client.scrub().await }).await?;
         let result = result.map_err(|e| format!("live: a scrub does not run: {e}"))?;
         event!(self.world, self.label, "scrubbed {result:?}");
         Ok(result)
@@ -347,7 +351,7 @@ impl Agent {
     /// Checks every repository, reading all shards and decrypting all chunks.
     pub async fn check(&self) -> Result<(), Violation> {
         for number in 0..self.repositories.len() {
-            let report = finished("a check", OPERATION, self.checking(number)).await?;
+            let report = join_within("a check", OPERATION_TIMEOUT, self.spawn_check(number)).await?;
             let report = report.map_err(|e| format!("live: a check does not run: {e}"))?;
             report.verdict().map_err(|e| format!("heals: {e}: {:?} {:?}", report.broken, report.damaged))?;
         }
@@ -356,14 +360,14 @@ impl Agent {
 
     /// Starts to check a repository. Damage is reported as [`Failure::Refused`].
     pub fn begin_check(&self, number: usize) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
-        let task = self.checking(number);
+        let task = self.spawn_check(number);
         async move { ended(task).await?.verdict().map_err(|e| Failure::Refused(e.to_string())) }
     }
 
-    fn checking(&self, number: usize) -> JoinHandle<Result<check::Report, Error>> {
-        let (repository, witness) = (self.repositories[number].clone(), self.witness());
+    fn spawn_check(&self, number: usize) -> JoinHandle<Result<check::Report, Error>> {
+        let (repository, progress) = (self.repositories[number].clone(), self.progress());
         let options = check::Options { read: check::Subset::All };
-        self.spawn(async move { repository.check(options, witness.as_ref()).await })
+        self.spawn(async move { repository.check(options, progress.as_ref()).await })
     }
 
     /// Polls the cluster's status until `done` accepts it.
@@ -374,7 +378,7 @@ impl Agent {
         done: impl Fn(&ClusterStatus) -> bool + Send + 'static,
     ) -> Result<(), Violation> {
         let client = self.client.clone();
-        let looking = async move {
+        let polling = async move {
             let deadline = Instant::now() + within;
             loop {
                 let status = client.status().await;
@@ -384,10 +388,10 @@ impl Agent {
                 if Instant::now() > deadline {
                     return Err(status.map_or_else(|e| format!("{what}: {e}"), |s| describe(what, &s)));
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        self.work(what, within * 2, looking).await?
+        self.work(what, within * 2, polling).await?
     }
 }
 
@@ -395,7 +399,7 @@ impl Backup {
     /// Waits for the backup. The inner error is an ordinary failure; the caller decides whether it
     /// was allowed.
     pub async fn acknowledged(self) -> Result<Result<Promise, String>, Violation> {
-        let ended = tokio::time::timeout(OPERATION, self.ended()).await;
+        let ended = tokio::time::timeout(OPERATION_TIMEOUT, self.ended()).await;
         match ended.map_err(|_| "live: a backup hangs".to_string())? {
             Ok((promise, _)) => Ok(Ok(promise)),
             Err(Failure::Refused(why)) => Ok(Err(why)),
@@ -419,10 +423,10 @@ impl Backup {
             other => other?,
         };
         let saved = summary.snapshot.ok_or_else(|| Failure::Broken("no snapshot was saved".into()))?;
-        let (id, owed) = (saved.to_string(), summary.under_target);
-        event!(self.world, self.label, "snapshot {id} acknowledged, {owed} packs under target");
+        let (id, degraded) = (saved.to_string(), summary.under_target);
+        event!(self.world, self.label, "snapshot {id} acknowledged, {degraded} packs under target");
         match summary.info.stats.unreadable {
-            0 => Ok((Promise { repository: self.repository, id, tree: self.tree }, owed)),
+            0 => Ok((Promise { repository: self.repository, id, tree: self.tree }, degraded)),
             paths => Err(Failure::Broken(format!("whole: a readable tree had {paths} unreadable paths"))),
         }
     }
@@ -439,7 +443,7 @@ async fn ended<T>(task: JoinHandle<Result<T, Error>>) -> Result<T, Failure> {
 }
 
 /// Waits for a task, with a timeout in virtual time.
-async fn finished<T>(what: &str, within: Duration, task: JoinHandle<T>) -> Result<T, Violation> {
+async fn join_within<T>(what: &str, within: Duration, task: JoinHandle<T>) -> Result<T, Violation> {
     let ended = tokio::time::timeout(within, task).await;
     ended.map_err(|_| format!("live: {what} hangs"))?.map_err(|e| format!("{what} panicked: {e}"))
 }
@@ -448,19 +452,19 @@ fn describe(what: &str, status: &ClusterStatus) -> String {
     let ClusterStatus { stale, under_target, unreadable, repair, nodes, .. } = status;
     let away = nodes.iter().filter(|n| !n.node.state.takes_shards()).count();
     format!(
-        "{what}: stale {stale}, {away} nodes away, {under_target} packs under target, {unreadable} unreadable, \
+        "{what}: stale {stale}, {away} nodes away, {under_target} packs degraded, {unreadable} unreadable, \
          {} repairs queued, {} running, last error {:?}",
         repair.queued, repair.running, repair.last_error
     )
 }
 
 /// Writes a client's progress events to the event log.
-struct Witness {
+struct EventLogger {
     world: World,
     label: Label,
 }
 
-impl Progress for Witness {
+impl Progress for EventLogger {
     fn event(&self, what: Event<'_>) {
         match what {
             Event::Problem { path, why } => {

@@ -37,14 +37,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Client labels start above this one. Nodes are numbered from 1.
-const CLIENT: Label = 100;
+const CLIENT_LABEL_BASE: Label = 100;
 /// Default capacity of a node, in bytes.
 pub const CAPACITY: u64 = 512 << 20;
 /// Grace period before the shards of an unreachable node are rebuilt elsewhere.
 const GRACE: Duration = Duration::from_secs(20);
 
 /// Delay before a node that exited is restarted.
-const RESTART: Duration = Duration::from_secs(2);
+const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Name of the timeline span during which a node runs.
 const RUNS: &str = "runs";
 
@@ -95,7 +95,7 @@ impl Machine {
         hub: Hub,
         seed: u64,
         run: Arc<Mutex<Run>>,
-        ends: Ends,
+        exits: Exits,
         relays: Relays,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (label, disk, stores, clock) =
@@ -116,7 +116,7 @@ impl Machine {
                 let (config, credentials, keep) = (config.clone(), credentials.clone(), run.clone());
                 let relays = relays.clone();
                 let stop = {
-                    let mut run = run.lock().expect("no holder of this lock panics");
+                    let mut run = run.lock().expect("lock poisoned");
                     run.scope = Some(scope.clone());
                     run.stop.clone()
                 };
@@ -125,14 +125,14 @@ impl Machine {
                     match Node::start_through(host, config, credentials, &wrap).await {
                         Ok(node) => {
                             let node = Arc::new(node);
-                            keep.lock().expect("no holder of this lock panics").node = Some(node.clone());
+                            keep.lock().expect("lock poisoned").node = Some(node.clone());
                             tokio::select! {
                                 biased;
                                 why = node.failed() => why,
                                 () = stop.notified() => {
-                                    keep.lock().expect("no holder of this lock panics").node = None;
+                                    keep.lock().expect("lock poisoned").node = None;
                                     let node = Arc::into_inner(node);
-                                    node.expect("nobody else keeps a node for longer than a look").stop().await;
+                                    node.expect("no other reference to a node outlives a check").stop().await;
                                     STOPPED.into()
                                 }
                             }
@@ -143,11 +143,11 @@ impl Machine {
                 let why = ended.await.unwrap_or_else(|e| format!("panicked: {e}"));
                 event!(world, label, "ends: {why}");
                 if why != STOPPED {
-                    ends.lock().expect("no holder of this lock panics").push((label, why.clone()));
+                    exits.lock().expect("lock poisoned").push((label, why.clone()));
                 }
                 world.mark(label, &format!("ends: {why}"));
-                end(&hub, label, &stores, &run, false);
-                tokio::time::sleep(RESTART).await;
+                kill_process(&hub, label, &stores, &run, false);
+                tokio::time::sleep(RESTART_DELAY).await;
             }
         }
     }
@@ -157,12 +157,12 @@ impl Machine {
 const STOPPED: &str = "was told to stop";
 
 /// Nodes that exited on their own, with the reason.
-type Ends = Arc<Mutex<Vec<(Label, String)>>>;
+type Exits = Arc<Mutex<Vec<(Label, String)>>>;
 
 /// Kills a node's process and closes its connections and stores.
-fn end(hub: &Hub, label: Label, stores: &SimStores, run: &Mutex<Run>, power: bool) {
+fn kill_process(hub: &Hub, label: Label, stores: &SimStores, run: &Mutex<Run>, power: bool) {
     hub.crash(label, power);
-    let Run { scope, node, .. } = std::mem::take(&mut *run.lock().expect("no holder of this lock panics"));
+    let Run { scope, node, .. } = std::mem::take(&mut *run.lock().expect("lock poisoned"));
     if let Some(scope) = scope {
         scope.kill();
     }
@@ -186,9 +186,9 @@ pub struct Cluster {
     settings: Settings,
     layout: Layout,
     clients: Label,
-    ends: Ends,
+    exits: Exits,
     /// Enough clocks were wrong at once that catalogue time may be wrong.
-    time_doubted: bool,
+    time_unreliable: bool,
 }
 
 /// Interval between garbage collection passes. It is short, so that a short run includes many.
@@ -229,7 +229,7 @@ impl Cluster {
         let hub = Hub::new(world.clone());
         let (history, machines) = (History::new(world.clone()), Vec::new());
         history.set_lease(settings.timing.session_lease);
-        let (clients, ends) = (CLIENT, Ends::default());
+        let (clients, exits) = (CLIENT_LABEL_BASE, Exits::default());
         let mut cluster = Cluster {
             world,
             hub,
@@ -240,18 +240,18 @@ impl Cluster {
             settings,
             layout: layout.clone(),
             clients,
-            ends,
-            time_doubted: false,
+            exits,
+            time_unreliable: false,
         };
         for region in layout.region_of() {
             cluster.add(region)?;
         }
         let first_of = |region| cluster.machines.iter().find(|m| m.region_no == region);
-        let founders = (0..layout.regions.len()).filter_map(first_of);
-        let founders = founders.map(|m| Seed { id: m.id, addr: addr(m.label) }).collect();
-        cluster.machines[0].config.bootstrap = Some(founders);
+        let initial_voters = (0..layout.regions.len()).filter_map(first_of);
+        let initial_voters = initial_voters.map(|m| Seed { id: m.id, addr: addr(m.label) }).collect();
+        cluster.machines[0].config.bootstrap = Some(initial_voters);
         for at in 0..cluster.machines.len() {
-            cluster.introduce(at);
+            cluster.set_peers(at);
         }
         Ok(cluster)
     }
@@ -279,11 +279,11 @@ impl Cluster {
             retired: false,
         };
         self.machines.push(machine);
-        self.introduce(at);
+        self.set_peers(at);
         if self.settings.near_us.is_some() {
             for other in 1..label {
-                self.level(other, label);
-                self.level(label, other);
+                self.reset_link(other, label);
+                self.reset_link(label, other);
             }
         }
         Ok(at)
@@ -294,13 +294,13 @@ impl Cluster {
     pub fn replace(&mut self, at: usize) -> Result<(), Violation> {
         let (id, credentials) = self.issue()?;
         let machine = &mut self.machines[at];
-        assert!(machine.process.is_none(), "disks are taken out of a machine that is off");
+        assert!(machine.process.is_none(), "a machine must be off before its disks are replaced");
         event!(self.world, machine.label, "disks are lost; {} becomes {id}", machine.id);
         machine.disk.wipe();
         machine.stores.wipe();
         (machine.id, machine.credentials, machine.config.bootstrap) = (id, credentials, None);
         machine.retired = false;
-        self.introduce(at);
+        self.set_peers(at);
         Ok(())
     }
 
@@ -315,7 +315,7 @@ impl Cluster {
         Ok((issued.id, credentials))
     }
 
-    fn introduce(&mut self, at: usize) {
+    fn set_peers(&mut self, at: usize) {
         let seeds = self.machines.iter().filter(|m| m.label != self.machines[at].label);
         self.machines[at].config.peers = seeds.map(|m| Seed { id: m.id, addr: addr(m.label) }).collect();
     }
@@ -334,8 +334,8 @@ impl Cluster {
         let process = Process { manager: Scope::default(), run: Arc::default() };
         machine.incarnation += 1;
         let seed = splitmix(self.world.seed() ^ machine.label << 32, machine.incarnation);
-        let (world, hub, ends) = (self.world.clone(), self.hub.clone(), self.ends.clone());
-        let service = machine.service(world, hub, seed, process.run.clone(), ends, self.relays.clone());
+        let (world, hub, exits) = (self.world.clone(), self.hub.clone(), self.exits.clone());
+        let service = machine.service(world, hub, seed, process.run.clone(), exits, self.relays.clone());
         process.manager.spawn(seed, service);
         machine.process = Some(process);
     }
@@ -344,7 +344,7 @@ impl Cluster {
     /// running.
     pub fn stop_in_order(&self, at: usize) -> bool {
         let process = self.machines[at].process.as_ref();
-        let run = process.map(|process| process.run.lock().expect("no holder of this lock panics"));
+        let run = process.map(|process| process.run.lock().expect("lock poisoned"));
         let running = run.filter(|run| run.node.is_some());
         running.is_some_and(|run| {
             event!(self.world, self.machines[at].label, "is told to stop");
@@ -355,7 +355,7 @@ impl Cluster {
 
     /// Returns the nodes that exited on their own since the last call, with the reason.
     pub fn take_ends(&self) -> Vec<(Label, String)> {
-        std::mem::take(&mut *self.ends.lock().expect("no holder of this lock panics"))
+        std::mem::take(&mut *self.exits.lock().expect("lock poisoned"))
     }
 
     /// Kills a machine's node. If `power` is set, unsynced data is lost and peers see no connection
@@ -367,7 +367,7 @@ impl Cluster {
         self.world.mark_end(machine.label, RUNS);
         self.world.mark(machine.label, if power { "loses power" } else { "is killed" });
         process.manager.kill();
-        end(&self.hub, machine.label, &machine.stores, &process.run, power);
+        kill_process(&self.hub, machine.label, &machine.stores, &process.run, power);
         if power {
             machine.stores.crash();
             machine.disk.crash();
@@ -417,7 +417,7 @@ impl Cluster {
     /// The task scope of a running node, to pause it or spawn tasks in it.
     pub fn scope(&self, at: usize) -> Option<Scope> {
         let process = self.machines[at].process.as_ref()?;
-        process.run.lock().expect("no holder of this lock panics").scope.clone()
+        process.run.lock().expect("lock poisoned").scope.clone()
     }
 
     /// The catalogue of the most advanced running replica.
@@ -429,13 +429,13 @@ impl Cluster {
     /// Sets the skew of a machine's clock.
     pub fn set_clock(&mut self, at: usize, skew_ms: i64) {
         self.machines[at].clock.set_skew_ms(skew_ms);
-        self.doubt_time();
+        self.note_clock_skew();
     }
 
     /// Records whether clock skew may have affected catalogue time. Call it often, because the
     /// voters change.
-    pub fn doubt_time(&mut self) {
-        self.time_doubted |= self.may_mislead(None);
+    pub fn note_clock_skew(&mut self) {
+        self.time_unreliable |= self.may_mislead(None);
     }
 
     /// Whether enough voters have wrong clocks to affect catalogue time, counting machine `also` as
@@ -451,7 +451,7 @@ impl Cluster {
     /// Whether catalogue time must be correct, because a majority of voters has always had correct
     /// clocks.
     pub fn time_is_right(&self) -> bool {
-        !self.time_doubted
+        !self.time_unreliable
     }
 
     /// Whether catalogue time must advance, because a majority of voters is in service with correct
@@ -470,7 +470,7 @@ impl Cluster {
     }
 
     /// Resets a link to its default latency.
-    pub fn level(&self, from: Label, to: Label) {
+    pub fn reset_link(&self, from: Label, to: Label) {
         let region = |label| self.machines.iter().find(|m| m.label == label).map(|m| m.region_no);
         let near = region(from).is_some() && region(from) == region(to);
         let near = self.settings.near_us.filter(|_| near);
@@ -485,7 +485,7 @@ impl Cluster {
     /// The node of a running machine, once it has started.
     pub fn node(&self, at: usize) -> Option<Arc<Node>> {
         let process = self.machines[at].process.as_ref()?;
-        process.run.lock().expect("no holder of this lock panics").node.clone()
+        process.run.lock().expect("lock poisoned").node.clone()
     }
 
     /// Creates a client process: its scope, label, random seed and host interfaces.
@@ -595,7 +595,7 @@ impl Cluster {
             }
             for path in machine.disk.names("shards/").iter().filter(|path| is_shard(path)) {
                 if !wanted.contains(&(machine.id, file_of(path).to_string())) {
-                    return Ok(Some(format!("p{} keeps {path} for nothing", machine.label)));
+                    return Ok(Some(format!("p{} keeps unreferenced shard {path}", machine.label)));
                 }
             }
         }
@@ -633,7 +633,7 @@ impl Cluster {
         for pack in packs_of(&view)? {
             let at_target = pack.stripe.at_target(|id| machines.get(&id).map(|m| &m.region));
             if !at_target && !too_wide(&view, &pack) {
-                return Err(format!("spread: pack {} is not where its policy wants it", pack.id));
+                return Err(format!("spread: pack {} is not placed as its policy requires", pack.id));
             }
             for (index, shard) in pack.stripe.shards.iter().enumerate() {
                 let label = shard.node.and_then(|id| machines.get(&id)).map_or(0, |m| m.label);

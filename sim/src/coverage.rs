@@ -21,7 +21,7 @@ pub struct Ended {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tallies {
-    /// Operation outcomes, by [`Work::word`].
+    /// Operation outcomes, by [`Work::as_str`].
     pub work: BTreeMap<String, Ended>,
     /// Faults injected, by [`Fault::kind`].
     pub faults: BTreeMap<String, u64>,
@@ -115,5 +115,5 @@ pub const NODE_OPERATIONS: [&str; 6] = ["repair", "sweep", "drain", "migrate", "
 
 /// The names of all client and node operations.
 pub fn operations() -> impl Iterator<Item = &'static str> {
-    Work::ALL.into_iter().map(Work::word).chain(NODE_OPERATIONS)
+    Work::ALL.into_iter().map(Work::as_str).chain(NODE_OPERATIONS)
 }

@@ -25,10 +25,10 @@ const VOTERS: usize = REGIONS;
 /// Entries in the tree that is backed up.
 const ENTRIES: u64 = 40;
 /// Timeout for a healthy cluster to become ready.
-const READY: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for full redundancy after a fault. It covers failure detection and the rebuild of a few
 /// packs.
-const HEALED: Duration = Duration::from_secs(600);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest outage of a region. It exceeds the grace period, so that some nodes are declared lost.
 const OUTAGE_MS_MAX: u64 = 90_000;
 
@@ -44,16 +44,16 @@ pub struct Day {
 
 /// Runs the scenario from bootstrap to the last check.
 pub async fn day(world: &World) -> Result<(), Violation> {
-    let mut day = Day::dawn(world).await?;
-    day.peace().await?;
-    day.a_node_stumbles().await?;
-    day.the_client_dies().await?;
-    day.clocks_jump();
-    day.a_region_is_lost().await?;
-    day.a_bit_rots().await?;
-    day.a_replica_rots().await?;
-    day.power_fails().await?;
-    day.evening().await
+    let mut day = Day::bootstrap(world).await?;
+    day.back_up_twice().await?;
+    day.fail_one_node().await?;
+    day.kill_client().await?;
+    day.skew_clocks();
+    day.lose_region().await?;
+    day.corrupt_shard().await?;
+    day.corrupt_replica().await?;
+    day.cut_all_power().await?;
+    day.check_final_state().await
 }
 
 /// How a region is lost.
@@ -70,7 +70,7 @@ enum Loss {
 
 /// How a single node fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stumble {
+enum NodeFailure {
     Power,
     Killed,
     FullDisk,
@@ -78,7 +78,7 @@ enum Stumble {
 
 impl Day {
     /// Bootstraps the cluster and creates a repository.
-    async fn dawn(world: &World) -> Result<Self, Violation> {
+    async fn bootstrap(world: &World) -> Result<Self, Violation> {
         let mut rng = Rng::new(world.seed(), 0x5343);
         let mut cluster =
             Cluster::new(world.clone(), &Layout::of(vec![PER_REGION; REGIONS]), Settings::default())?;
@@ -88,7 +88,7 @@ impl Day {
             cluster.hub.set_loss(rng.range(100, 5_000));
         }
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));
-        let agent = Agent::enter(&mut cluster, REGIONS * PER_REGION, READY).await?;
+        let agent = Agent::create(&mut cluster, REGIONS * PER_REGION, READY_TIMEOUT).await?;
         let tree = tree::grow(&mut rng, ENTRIES, now_secs(world));
         if rng.one_in(2) {
             cluster.history.set_repeat(rng.range(2, 8));
@@ -97,7 +97,7 @@ impl Day {
     }
 
     /// Backs up the same tree twice. The second backup must read no file contents.
-    async fn peace(&mut self) -> Result<(), Violation> {
+    async fn back_up_twice(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: peace");
         self.must_back_up().await?;
         self.agent.take_bytes_read();
@@ -110,17 +110,17 @@ impl Day {
 
     /// Fails one node during a backup. The backup must succeed, because the write floor is still
     /// met.
-    async fn a_node_stumbles(&mut self) -> Result<(), Violation> {
+    async fn fail_one_node(&mut self) -> Result<(), Violation> {
         let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
-        let kinds = [Stumble::Power, Stumble::Killed, Stumble::FullDisk];
+        let kinds = [NodeFailure::Power, NodeFailure::Killed, NodeFailure::FullDisk];
         let how = kinds[self.rng.below(3) as usize];
         event!(self.world, 0, "act: machine {at} stumbles, {how:?}");
         self.edit();
         let backup = self.agent.begin_back_up(&self.tree);
         self.pause(1_000).await;
         match how {
-            Stumble::Power | Stumble::Killed => self.cluster.crash(at, how == Stumble::Power),
-            Stumble::FullDisk => self.cluster.machines[at].disk.fill(),
+            NodeFailure::Power | NodeFailure::Killed => self.cluster.crash(at, how == NodeFailure::Power),
+            NodeFailure::FullDisk => self.cluster.machines[at].disk.fill(),
         }
         let promise = backup.acknowledged().await?;
         self.promises.push(
@@ -130,14 +130,14 @@ impl Day {
         );
         self.verify_newest().await?;
         match how {
-            Stumble::Power | Stumble::Killed => self.cluster.start(at),
-            Stumble::FullDisk => self.cluster.machines[at].disk.unfill(),
+            NodeFailure::Power | NodeFailure::Killed => self.cluster.start(at),
+            NodeFailure::FullDisk => self.cluster.machines[at].disk.unfill(),
         }
-        self.healed().await
+        self.wait_healed().await
     }
 
     /// Kills the client during a backup. A new client must be able to back up.
-    async fn the_client_dies(&mut self) -> Result<(), Violation> {
+    async fn kill_client(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: the client dies");
         self.edit();
         let backup = self.agent.begin_back_up(&self.tree);
@@ -145,16 +145,16 @@ impl Day {
         let power = self.rng.one_in(2);
         self.agent.die(&self.cluster.hub, power);
         self.promises.extend(backup.acknowledged_before_death().await.map(Arc::new));
-        self.agent = Agent::succeed(&mut self.cluster).await?;
+        self.agent = Agent::open(&mut self.cluster).await?;
         self.must_back_up().await?;
         self.verify_all().await
     }
 
     /// Skews every clock by minutes, and one by days.
-    fn clocks_jump(&mut self) {
-        let mad = self.rng.below(self.cluster.machines.len() as u64) as usize;
+    fn skew_clocks(&mut self) {
+        let outlier = self.rng.below(self.cluster.machines.len() as u64) as usize;
         for at in 0..self.cluster.machines.len() {
-            let most = if at == mad { 3 * 86_400_000 } else { 120_000 };
+            let most = if at == outlier { 3 * 86_400_000 } else { 120_000 };
             let skew = self.rng.range(0, 2 * most) as i64 - most as i64;
             event!(self.world, self.cluster.machines[at].label, "clock is wrong by {skew} ms");
             self.cluster.set_clock(at, skew);
@@ -162,7 +162,7 @@ impl Day {
     }
 
     /// Loses a region during a backup, and brings it back later.
-    async fn a_region_is_lost(&mut self) -> Result<(), Violation> {
+    async fn lose_region(&mut self) -> Result<(), Violation> {
         let region = self.rng.below(REGIONS as u64) as usize;
         let lost = region * PER_REGION..(region + 1) * PER_REGION;
         let kinds = [Loss::Power, Loss::Power, Loss::Killed, Loss::CutOff, Loss::Mute, Loss::Deaf];
@@ -188,7 +188,7 @@ impl Day {
             Loss::Power | Loss::Killed => lost.for_each(|at| self.cluster.start(at)),
             Loss::CutOff | Loss::Mute | Loss::Deaf => self.cluster.hub.heal(),
         }
-        self.healed().await
+        self.wait_healed().await
     }
 
     fn lose(&mut self, lost: Range<usize>, how: Loss) {
@@ -211,40 +211,40 @@ impl Day {
 
     /// Flips a bit in a shard. Restores must stay correct, a scrub must find it, and repair must
     /// replace it.
-    async fn a_bit_rots(&mut self) -> Result<(), Violation> {
+    async fn corrupt_shard(&mut self) -> Result<(), Violation> {
         let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
         event!(self.world, 0, "act: machine {at} rots");
         self.cluster.rot(at)?;
         self.verify_all().await?;
-        self.scrubbed().await
+        self.scrub_until_clean().await
     }
 
     /// Flips a bit in a node's catalogue store. The node must notice by its next start, discard its
     /// replica and resync it.
-    async fn a_replica_rots(&mut self) -> Result<(), Violation> {
+    async fn corrupt_replica(&mut self) -> Result<(), Violation> {
         let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
         event!(self.world, 0, "act: the replica of machine {at} rots");
         self.cluster.crash(at, false);
-        let rotten = self.cluster.machines[at].stores.rot(KvRole::Catalogue);
-        rotten.ok_or("setup: a replica without a row")?;
+        let corrupted = self.cluster.machines[at].stores.rot(KvRole::Catalogue);
+        corrupted.ok_or("setup: a replica without a row")?;
         self.cluster.start(at);
         self.edit();
         self.must_back_up().await?;
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while self.cluster.machines[at].stores.given_up() == 0 || self.cluster.voters().len() < VOTERS {
             if Instant::now() > deadline {
                 return Err(format!(
-                    "heals: the rotten replica of machine {at} is not given up and learnt anew"
+                    "heals: the corrupt replica of machine {at} was not discarded and resynced"
                 ));
             }
             self.pause(500).await;
         }
-        self.healed().await?;
+        self.wait_healed().await?;
         self.verify_all().await
     }
 
     /// Cuts power to all machines at once, then starts them in random order.
-    async fn power_fails(&mut self) -> Result<(), Violation> {
+    async fn cut_all_power(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: power fails everywhere");
         self.edit();
         let backup = self.agent.begin_back_up(&self.tree);
@@ -257,20 +257,20 @@ impl Day {
             self.cluster.start(order.swap_remove(next));
         }
         self.promises.extend(backup.acknowledged().await?.map(Arc::new));
-        self.healed().await?;
+        self.wait_healed().await?;
         self.verify_all().await
     }
 
     /// Checks shard placement, linearizability and replica agreement in the quiescent cluster.
-    async fn evening(&mut self) -> Result<(), Violation> {
+    async fn check_final_state(&mut self) -> Result<(), Violation> {
         event!(self.world, 0, "act: evening");
         self.must_back_up().await?;
-        self.scrubbed().await?;
+        self.scrub_until_clean().await?;
         self.agent.check().await?;
         self.cluster.check_places()?;
         let linear = self.cluster.history.check()?;
         event!(self.world, 0, "{linear:?} {:?}", self.cluster.history.repeated());
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while self.cluster.check_agreement()? != 1 {
             if Instant::now() > deadline {
                 return Err("agree: replicas do not reach the same index in a quiet cluster".into());
@@ -282,11 +282,11 @@ impl Day {
 
     /// Scrubs until a scrub is clean. A crash may lose a damage report, but the next scrub finds
     /// the damage again.
-    async fn scrubbed(&mut self) -> Result<(), Violation> {
-        let deadline = Instant::now() + HEALED;
+    async fn scrub_until_clean(&mut self) -> Result<(), Violation> {
+        let deadline = Instant::now() + HEAL_TIMEOUT;
         loop {
             let found = self.agent.scrub().await?;
-            self.healed().await?;
+            self.wait_healed().await?;
             if found.bad + found.missing == 0 && found.failed.is_empty() {
                 return Ok(());
             }
@@ -329,8 +329,8 @@ impl Day {
 
     /// Waits until every node is up, every stripe is fully redundant and nothing is queued. Then
     /// checks that the replicas agree.
-    async fn healed(&mut self) -> Result<(), Violation> {
-        let deadline = Instant::now() + READY;
+    async fn wait_healed(&mut self) -> Result<(), Violation> {
+        let deadline = Instant::now() + READY_TIMEOUT;
         // The cluster may not notice a short outage, so its status alone is not enough.
         while (0..self.cluster.machines.len()).any(|at| self.cluster.node(at).is_none()) {
             if Instant::now() > deadline {
@@ -339,11 +339,11 @@ impl Day {
             self.pause(500).await;
         }
         let up = |s: &ClusterStatus| !s.stale && s.nodes.iter().all(|n| n.node.state.takes_shards());
-        self.agent.until(READY, "live: the cluster does not come back", up).await?;
+        self.agent.until(READY_TIMEOUT, "live: the cluster does not come back", up).await?;
         let whole = move |s: &ClusterStatus| {
             up(s) && s.under_target == 0 && s.unreadable == 0 && s.repair.queued + s.repair.running == 0
         };
-        self.agent.until(HEALED, "heals: not at full strength in time", whole).await?;
+        self.agent.until(HEAL_TIMEOUT, "heals: not fully redundant in time", whole).await?;
         self.cluster.check_agreement().map(|_| ())
     }
 }

@@ -19,15 +19,15 @@ pub mod day;
 
 pub mod enumerate;
 
-pub mod misconduct;
+pub mod invalid_commit;
 
-pub mod trespass;
+pub mod unauthorised;
 
 pub mod invariant;
 
 pub mod agent;
 
-pub mod truth;
+pub mod oracle;
 
 pub mod coverage;
 
@@ -60,3 +60,8 @@ pub mod taint;
 pub mod calls;
 
 pub mod entropy;
+
+mod aliases;
+
+#[doc(hidden)]
+pub use crate::aliases::root::*;

@@ -35,7 +35,7 @@ impl Place {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Place::Worlds(profile) => profile.word(),
+            Place::Worlds(profile) => profile.as_str(),
             Place::Pinned(name) => name,
         })
     }
@@ -174,7 +174,7 @@ impl Row {
     }
 
     /// The row of the unmodified product on the same seeds, which must be clean.
-    pub fn sane(place: Place, seeds: u64, last: Ended) -> Self {
+    pub fn baseline(place: Place, seeds: u64, last: Ended) -> Self {
         let (caught_by, detail) = match &last {
             Ended::Clean => (None, None),
             Ended::Unclear(why) => (None, Some(why.clone())),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_told_from_a_process_that_died() {
+    fn a_dead_process_is_not_a_violation() {
         let broken = "durable: snapshot 1: lost".to_string();
         assert_eq!(Ended::of(broken.clone()), Ended::Violation(broken));
         for odd in ["process: no result after 300 s", "panicked"] {
@@ -257,15 +257,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_violation_is_a_catch_and_only_a_clean_run_is_sane() {
+    fn a_mutant_needs_a_violation_and_the_baseline_a_clean_run() {
         let broken = || Ended::Violation("durable: snapshot 1: lost".into());
         let row = |ended| Row::of(Mutant::DoubleUp, Bound { place: DAY, seeds: 9 }, 2, ended);
         assert_eq!((row(broken()).ok, row(broken()).verdict()), (true, "durable"));
         assert_eq!((row(Ended::Clean).ok, row(Ended::Clean).verdict()), (false, "ESCAPED"));
         assert!(!row(Ended::Unclear("killed".into())).ok);
-        assert!(Row::sane(DAY, 2, Ended::Clean).ok);
-        assert!(!Row::sane(DAY, 2, broken()).ok);
-        let rows = [row(broken()), row(Ended::Clean), Row::sane(DAY, 2, Ended::Clean)];
+        assert!(Row::baseline(DAY, 2, Ended::Clean).ok);
+        assert!(!Row::baseline(DAY, 2, broken()).ok);
+        let rows = [row(broken()), row(Ended::Clean), Row::baseline(DAY, 2, Ended::Clean)];
         assert!(summary(&rows).ends_with("1 of 2 defects caught"));
     }
 }

@@ -33,8 +33,8 @@ const COMMITTED_MS: u64 = 30_000;
 /// Largest skew of the one wrong clock.
 const YEAR_MS: u64 = 366 * 24 * HOUR_MS;
 /// Timeout for a healthy cluster to become ready or to apply retention.
-const READY: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(500);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The retention policies to choose from.
 const POLICIES: [&str; 5] =
     ["last=3", "daily=4", "last=1 weekly=3", "hourly=2 within=4d", "daily=2 within-weekly=1m"];
@@ -55,16 +55,16 @@ struct Weeks {
 pub async fn weeks(world: &World) -> Result<(), Violation> {
     let mut weeks = Weeks::begin(world).await?;
     for backup in 0..BACKUPS {
-        weeks.well().await?;
+        weeks.wait_healthy().await?;
         if backup % (BACKUPS / 2) == 1 {
             weeks.set_policy().await?;
         }
-        weeks.time_passes().await?;
+        weeks.advance_time().await?;
         weeks.back_up().await?;
-        weeks.stumble().await;
-        weeks.forgotten().await?;
+        weeks.maybe_cut_power().await;
+        weeks.wait_for_retention().await?;
     }
-    weeks.well().await?;
+    weeks.wait_healthy().await?;
     for (promise, _) in &weeks.left {
         weeks.agent.verify(promise).await?;
     }
@@ -77,36 +77,36 @@ impl Weeks {
         let mut cluster = Cluster::new(world.clone(), &layout, Settings::default())?;
         cluster.hub.set_latency(300, 2_000);
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));
-        let agent = Agent::enter(&mut cluster, layout.nodes(), READY).await?;
-        let mad = rng.below(layout.nodes() as u64) as usize;
-        cluster.set_clock(mad, rng.range(0, 2 * YEAR_MS) as i64 - YEAR_MS as i64);
+        let agent = Agent::create(&mut cluster, layout.nodes(), READY_TIMEOUT).await?;
+        let skewed = rng.below(layout.nodes() as u64) as usize;
+        cluster.set_clock(skewed, rng.range(0, 2 * YEAR_MS) as i64 - YEAR_MS as i64);
         let tree = tree::grow(&mut rng, 0, now_secs(world));
         let (world, policy, left) = (world.clone(), Policy::default(), Vec::new());
         Ok(Weeks { world, rng, cluster, agent, tree, policy, left })
     }
 
     /// Waits until every node is up.
-    async fn well(&self) -> Result<(), Violation> {
-        let deadline = Instant::now() + READY;
+    async fn wait_healthy(&self) -> Result<(), Violation> {
+        let deadline = Instant::now() + READY_TIMEOUT;
         // The cluster may not notice a short outage, so its status alone is not enough.
         while self.cluster.one_not_running().is_some() {
             if Instant::now() > deadline {
                 return Err("live: a node does not start".into());
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         let up = |s: &ClusterStatus| !s.stale && s.nodes.iter().all(|n| n.node.state.takes_shards());
-        self.agent.until(READY, "live: the cluster does not come back", up).await
+        self.agent.until(READY_TIMEOUT, "live: the cluster does not come back", up).await
     }
 
     /// Makes a call that must succeed, because no fault is active.
-    async fn ask<T: Send + 'static>(
+    async fn must_call<T: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Violation> {
         self.agent.begin_call(call).await.map_err(|failure| match failure {
             Failure::Broken(violation) => violation,
-            failure => format!("live: nothing was wrong, and a client was told {failure:?}"),
+            failure => format!("live: no fault was active, but a call failed: {failure:?}"),
         })
     }
 
@@ -116,27 +116,29 @@ impl Weeks {
         event!(self.world, 0, "act: the policy is {text}");
         self.policy = text.parse().map_err(|e| format!("setup: {e}"))?;
         let repository = self.agent.repository(0);
-        self.ask(async move { repository.set_retention(Some(text.into())).await }).await
+        self.must_call(async move { repository.set_retention(Some(text.into())).await }).await
     }
 
     /// Advances time by up to two days, to half past an hour. No hour, day or lock ends near that
     /// time.
-    async fn time_passes(&mut self) -> Result<(), Violation> {
+    async fn advance_time(&mut self) -> Result<(), Violation> {
         let now = now_ms(&self.world);
         let then = (now / HOUR_MS + self.rng.range(1, HOURS_MAX)) * HOUR_MS + HOUR_MS / 2;
         self.world.sleep_through(then - now);
         event!(self.world, 0, "act: {} hours later", (then - now) / HOUR_MS);
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             let repository = self.agent.repository(0);
-            let (_, said) = self.ask(async move { repository.settings().await }).await?;
-            if said >= then {
+            let (_, catalogue_ms) = self.must_call(async move { repository.settings().await }).await?;
+            if catalogue_ms >= then {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err("locked: catalogue time stands still, and a single calendar is wrong".into());
+                return Err(
+                    "locked: catalogue time does not advance, although only one clock is wrong".into()
+                );
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -147,7 +149,7 @@ impl Weeks {
         let promise = self.agent.begin_back_up(&self.tree).acknowledged().await?;
         let promise = promise.map_err(|e| format!("live: a backup was refused: {e}"))?;
         let repository = self.agent.repository(0);
-        let listed = self.ask(async move { repository.snapshots(&Filter::default()).await }).await?;
+        let listed = self.must_call(async move { repository.snapshots(&Filter::default()).await }).await?;
         let Some(newest) = listed.last().filter(|newest| newest.id.to_string() == promise.id) else {
             return Err(format!("agree: snapshot {} is not the newest that is listed", promise.id));
         };
@@ -160,7 +162,7 @@ impl Weeks {
         if let Some(until_ms) = locked_until_ms {
             let (repository, lock) =
                 (self.agent.repository(0), Lock { mode: LockMode::Governance, until_ms });
-            self.ask(async move { repository.lock_snapshot(id, lock, false).await }).await?;
+            self.must_call(async move { repository.lock_snapshot(id, lock, false).await }).await?;
         }
         let candidate = Candidate {
             id,
@@ -180,7 +182,7 @@ impl Weeks {
 
     /// Half of the time, briefly cuts power to a machine. It may be the one about to apply
     /// retention.
-    async fn stumble(&mut self) {
+    async fn maybe_cut_power(&mut self) {
         if self.rng.one_in(2) {
             let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
             sleep(Duration::from_millis(self.rng.range(1, 4_000))).await;
@@ -192,7 +194,7 @@ impl Weeks {
 
     /// Waits until the snapshots that the policy drops are gone. Kept and locked snapshots must be
     /// listed throughout.
-    async fn forgotten(&mut self) -> Result<(), Violation> {
+    async fn wait_for_retention(&mut self) -> Result<(), Violation> {
         // Give the leader time to evaluate the new snapshot, so that excess deletion is detected.
         sleep(COLLECT_EVERY * 2).await;
         let policy = &self.policy;
@@ -200,7 +202,7 @@ impl Weeks {
         let verdicts = evaluate(policy, now_ms(&self.world), &all);
         let stay: BTreeSet<String> =
             verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| verdict.id.to_string()).collect();
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             match self.agent.begin_list(0).await {
                 Ok(there) => {
@@ -219,7 +221,7 @@ impl Weeks {
                 let kept = stay.len();
                 return Err(format!("heals: \"{policy}\" keeps {kept} snapshots, and more are still there"));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         event!(self.world, 0, "{} of {} snapshots are left", stay.len(), all.len());
         self.left.retain(|(promise, _)| stay.contains(&promise.id));

@@ -8,8 +8,8 @@ fn hash(seed: u64) -> String {
         .args(["run", "--profile", "day", "--json", "--seed", &seed.to_string()])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "seed {seed}: {said}");
+    let output_text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "seed {seed}: {output_text}");
     let line: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(line["seed"], seed);
     line["hash"].as_str().unwrap().to_owned()

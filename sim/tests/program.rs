@@ -27,7 +27,7 @@ fn scratch(name: &str) -> PathBuf {
 }
 
 #[test]
-fn a_batch_is_told_in_order_and_summed_up() {
+fn a_batch_is_reported_in_order_with_a_summary() {
     let output = run(&["--seeds", "3", "--start", "5", "--jobs", "3", "--json"]);
     assert!(output.status.success(), "{output:?}");
     let lines = lines(&output);
@@ -47,8 +47,8 @@ fn the_first_event_that_differs_between_two_processes_is_named() {
     assert!(!output.status.success());
     let report = &lines(&output)[0];
     assert_eq!(report["invariant"], "deterministic");
-    let said = report["violation"].as_str().unwrap();
-    assert!(said.contains("from event 2") && said.contains("disturbed by"), "{said}");
+    let output_text = report["violation"].as_str().unwrap();
+    assert!(output_text.contains("from event 2") && output_text.contains("disturbed by"), "{output_text}");
     assert!(report["recent"].as_array().unwrap().len() > 5, "events before it are shown");
     assert_eq!(report["replay"], "farshore-sim run --profile day --seed 3 --twice");
 }
@@ -64,23 +64,23 @@ fn a_run_that_takes_too_long_fails_and_no_further_one_begins() {
 }
 
 #[test]
-fn a_plan_runs_again_as_it_ran_and_its_picture_loads() {
-    let (plan, picture) = (scratch("plan"), scratch("picture"));
-    let (plan_path, picture_path) = (plan.to_str().unwrap(), picture.to_str().unwrap());
+fn a_replay_has_the_same_hash_and_its_timeline_loads() {
+    let (plan, timeline) = (scratch("plan"), scratch("picture"));
+    let (plan_path, timeline_path) = (plan.to_str().unwrap(), timeline.to_str().unwrap());
     let first = lines(&run(&["--seed", "4", "--json", "--plan-out", plan_path])).remove(0);
-    let again = sim(&["replay", plan_path, "--json", "--timeline", picture_path]);
-    assert_eq!(lines(&again)[0]["hash"], first["hash"], "looking changes nothing");
-    let loaded: Value = serde_json::from_reader(std::fs::File::open(&picture).unwrap()).unwrap();
+    let again = sim(&["replay", plan_path, "--json", "--timeline", timeline_path]);
+    assert_eq!(lines(&again)[0]["hash"], first["hash"], "recording a timeline does not change the run");
+    let loaded: Value = serde_json::from_reader(std::fs::File::open(&timeline).unwrap()).unwrap();
     let events = loaded["traceEvents"].as_array().unwrap();
     for phase in ["M", "X", "C"] {
         assert!(events.iter().any(|event| event["ph"] == phase), "{phase} is there");
     }
-    let _ = (std::fs::remove_file(plan), std::fs::remove_file(picture));
+    let _ = (std::fs::remove_file(plan), std::fs::remove_file(timeline));
 }
 
 /// A leader that accepts no connections must step down, or no client can write.
 #[test]
-fn backups_go_on_though_nobody_can_dial_whoever_leads_and_each_process_sees_the_same() {
+fn backups_succeed_deterministically_when_the_leaders_port_is_closed() {
     let mut plan = draw(1, Profile::Storm);
     plan.steps.retain(|step| matches!(step.what, What::Work { work, .. } if work.backs_up()));
     // Use enough nodes for backups to succeed without any one of them.
@@ -102,7 +102,7 @@ fn backups_go_on_though_nobody_can_dial_whoever_leads_and_each_process_sees_the_
 }
 
 #[test]
-fn what_cannot_be_run_is_an_error_of_its_own() {
+fn an_unreadable_plan_exits_with_2() {
     let output = sim(&["replay", "/nowhere"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("/nowhere"));

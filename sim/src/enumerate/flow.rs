@@ -18,16 +18,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before an interrupted flow is retried, as an operator or a scheduler would.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The only machine of the migrating region, and the destination region.
 const ALONE: usize = 2;
 const NEW_REGION: usize = 3;
 /// How long a crashed machine stays down.
-const DARK: Duration = Duration::from_secs(1);
+const DOWNTIME: Duration = Duration::from_secs(1);
 /// Timeout for the flow, including one crash of a machine or client.
-const ENDS: Duration = Duration::from_secs(300);
+const FLOW_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Observations from a run.
 pub(super) struct Seen {
@@ -46,7 +46,7 @@ struct Run {
     /// Whether the crash is a power loss or only kills the process.
     power: bool,
     /// The machine that the flow acts on.
-    prey: usize,
+    target: usize,
     attempts: u64,
     acknowledged: bool,
     ended: Instant,
@@ -65,9 +65,9 @@ pub(super) async fn run(
     if let Some(Point { label, number, moment, .. }) = point {
         world.calls().crash_at(label, number, moment);
     }
-    event!(world, 0, "{} begins", flow.word());
-    let ended = run.carry_through(seen).await;
-    event!(world, 0, "{} has ended", flow.word());
+    event!(world, 0, "{} begins", flow.as_str());
+    let ended = run.run_to_completion(seen).await;
+    event!(world, 0, "{} has ended", flow.as_str());
     if point.is_none() {
         seen.spans = spans(world, &before);
     }
@@ -75,7 +75,7 @@ pub(super) async fn run(
         world.calls().call_off(point.label);
     }
     ended?;
-    run.judge(seen).await
+    run.check_result(seen).await
 }
 
 fn spans(world: &World, before: &BTreeMap<Label, u64>) -> Vec<Span> {
@@ -90,22 +90,22 @@ fn spans(world: &World, before: &BTreeMap<Label, u64>) -> Vec<Span> {
 impl Run {
     /// Sets up the flow's preconditions.
     async fn prepare(stage: Stage, flow: Flow, power: bool) -> Result<Self, Violation> {
-        let prey = if flow == Flow::Migrate { ALONE } else { stage.prey()? };
-        let id = stage.cluster.machines[prey].id;
+        let target = if flow == Flow::Migrate { ALONE } else { stage.target()? };
+        let id = stage.cluster.machines[target].id;
         let shard = stage.packs()?.iter().find_map(|pack| {
             let held = (0u8..).zip(&pack.stripe.shards).find(|(_, shard)| shard.node == Some(id));
             held.map(|(index, _)| ShardId { stripe: pack.stripe.id, index })
         });
         let shard = shard.ok_or("the machine holds nothing")?;
-        let ended = Instant::now() + ENDS;
-        let mut run = Run { stage, flow, power, prey, attempts: 0, acknowledged: false, ended };
+        let ended = Instant::now() + FLOW_TIMEOUT;
+        let mut run = Run { stage, flow, power, target, attempts: 0, acknowledged: false, ended };
         run.stage.note_holders()?;
         match flow {
             Flow::EncodeAndCommit => run.stage.edit(),
             Flow::Repair => {
                 let name = file_name(shard);
-                let rotten = run.stage.cluster.machines[prey].disk.rot(|file| file == name);
-                rotten.ok_or_else(|| format!("p{prey} has no file {name}"))?;
+                let corrupted = run.stage.cluster.machines[target].disk.rot(|file| file == name);
+                corrupted.ok_or_else(|| format!("p{target} has no file {name}"))?;
             }
             Flow::Drain | Flow::Recode => {}
             Flow::Migrate => run.stage.add(NEW_REGION).await?,
@@ -116,30 +116,30 @@ impl Run {
 
     /// Stops the target machine until its shards are rebuilt elsewhere.
     async fn lose_and_rebuild(&mut self, id: NodeId) -> Result<(), Violation> {
-        self.stage.cluster.crash(self.prey, false);
-        let deadline = Instant::now() + ENDS;
+        self.stage.cluster.crash(self.target, false);
+        let deadline = Instant::now() + FLOW_TIMEOUT;
         while self.stage.packs()?.iter().any(|pack| pack.stripe.shards.iter().any(|s| s.node == Some(id))) {
             if Instant::now() > deadline {
                 return Err("heals: the shards of a lost node are not rebuilt".into());
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Starts the flow and retries it until it completes.
-    async fn carry_through(&mut self, seen: &mut Seen) -> Result<(), Violation> {
-        self.ended = Instant::now() + ENDS;
+    async fn run_to_completion(&mut self, seen: &mut Seen) -> Result<(), Violation> {
+        self.ended = Instant::now() + FLOW_TIMEOUT;
         let world = self.stage.world.clone();
         let mut attempt: Option<Attempt> = None;
         let mut next = Instant::now();
         while !self.is_done()? {
             if Instant::now() > self.ended {
-                return Err(format!("live: {} does not come to its end", self.flow.word()));
+                return Err(format!("live: {} did not complete", self.flow.as_str()));
             }
             if attempt.is_none() && Instant::now() >= next {
                 attempt = self.begin()?;
-                next = Instant::now() + AGAIN;
+                next = Instant::now() + RETRY_DELAY;
             }
             tokio::select! {
                 biased;
@@ -149,14 +149,14 @@ impl Run {
                 }
                 Some(ended) = OptionFuture::from(attempt.as_mut()) => {
                     attempt = None;
-                    next = Instant::now() + AGAIN;
+                    next = Instant::now() + RETRY_DELAY;
                     if let Some(promise) = ended? {
                         self.acknowledged = true;
                         self.stage.promises.push(promise.into());
                         self.stage.check_durable()?;
                     }
                 }
-                () = sleep(LOOK) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
         }
         Ok(())
@@ -168,19 +168,19 @@ impl Run {
         match self.flow {
             Flow::EncodeAndCommit => {
                 let backup = self.stage.agent.begin_back_up(&self.stage.tree).ended();
-                Ok(Some(backup.map(|ended| refusal_is_no_harm(ended.map(|(p, _)| Some(p)))).boxed()))
+                Ok(Some(backup.map(|ended| ignore_refusal(ended.map(|(p, _)| Some(p)))).boxed()))
             }
             Flow::Repair => {
                 let client = self.stage.agent.client().clone();
                 let scrub = self.stage.agent.begin_call(async move { client.scrub().await });
-                Ok(Some(scrub.map(|ended| refusal_is_no_harm(ended.map(|_| None))).boxed()))
+                Ok(Some(scrub.map(|ended| ignore_refusal(ended.map(|_| None))).boxed()))
             }
             Flow::Drain => self.order_drain(),
             Flow::Recode => self.order_recode(),
             Flow::Migrate => self.order_migrate(),
             Flow::Gc => {
-                if !self.stage.cluster.running(self.prey) {
-                    self.stage.cluster.start(self.prey);
+                if !self.stage.cluster.running(self.target) {
+                    self.stage.cluster.start(self.target);
                 }
                 Ok(None)
             }
@@ -188,18 +188,18 @@ impl Run {
     }
 
     fn order_drain(&mut self) -> Result<Option<Attempt>, Violation> {
-        let prey = self.stage.cluster.machines[self.prey].id;
-        let state = self.stage.view()?.node(prey).map_err(|e| e.to_string())?.map(|node| node.state);
+        let target = self.stage.cluster.machines[self.target].id;
+        let state = self.stage.view()?.node(target).map_err(|e| e.to_string())?.map(|node| node.state);
         let Some(from) = state.filter(|state| *state != NodeState::Draining) else { return Ok(None) };
-        let command = Command::SetNodeState { node: prey, from, to: NodeState::Draining };
+        let command = Command::SetNodeState { node: target, from, to: NodeState::Draining };
         Ok(self.order(command))
     }
 
     /// Requests migration of the target's region into the new one. It is cold, because no client
     /// writes meanwhile.
     fn order_migrate(&mut self) -> Result<Option<Attempt>, Violation> {
-        let (view, prey) = (self.stage.view()?, self.stage.cluster.machines[self.prey].id);
-        let node = view.node(prey).map_err(|e| e.to_string())?.ok_or("the machine is not known")?;
+        let (view, target) = (self.stage.view()?, self.stage.cluster.machines[self.target].id);
+        let node = view.node(target).map_err(|e| e.to_string())?.ok_or("the machine is not known")?;
         if matches!(node.state, NodeState::Draining | NodeState::Retired) {
             return Ok(None);
         }
@@ -212,15 +212,15 @@ impl Run {
     /// Whether the migration is complete: the node is retired, and its verification record is
     /// closed and shows no missing shards.
     fn has_migrated(&mut self) -> Result<bool, Violation> {
-        let (view, prey) = (self.stage.view()?, self.stage.cluster.machines[self.prey].id);
-        let known = view.node(prey).map_err(|e| e.to_string())?;
+        let (view, target) = (self.stage.view()?, self.stage.cluster.machines[self.target].id);
+        let known = view.node(target).map_err(|e| e.to_string())?;
         if known.is_none_or(|node| node.state != NodeState::Retired) {
             return Ok(false);
         }
-        self.stage.cluster.decommission(self.prey);
+        self.stage.cluster.decommission(self.target);
         let rows = view.verifications().map_err(|e| e.to_string())?;
-        let of_prey = |row: &&Verification| row.subject == Subject::Node(prey);
-        let row = rows.iter().map(|(_, row)| row).find(of_prey).ok_or("heals: retired without a record")?;
+        let of_target = |row: &&Verification| row.subject == Subject::Node(target);
+        let row = rows.iter().map(|(_, row)| row).find(of_target).ok_or("heals: retired without a record")?;
         if row.ended_ms.is_some() && (row.short > 0 || row.stripes == 0) {
             return Err(format!("heals: what was moved is recorded as {row:?}"));
         }
@@ -232,7 +232,7 @@ impl Run {
     fn order_recode(&mut self) -> Result<Option<Attempt>, Violation> {
         let view = self.stage.view()?;
         let repos = view.repos(None, 1).map_err(|e| e.to_string())?.rows;
-        let (repo, policy) = (repos.first().ok_or("there is no repository")?, goal());
+        let (repo, policy) = (repos.first().ok_or("there is no repository")?, new_policy());
         if repo.policy == policy {
             return Ok(None);
         }
@@ -244,7 +244,7 @@ impl Run {
     /// The erasure scheme of the new policy on the current nodes.
     fn wanted(&self) -> Result<Scheme, Violation> {
         let nodes = self.stage.view()?.nodes().map_err(|e| e.to_string())?;
-        policy::compile(&goal(), &nodes).map_err(|e| e.to_string())
+        policy::compile(&new_policy(), &nodes).map_err(|e| e.to_string())
     }
 
     /// Proposes a command, through a different node on each attempt.
@@ -272,19 +272,19 @@ impl Run {
             Flow::Migrate => self.has_migrated(),
             // The target's old copies are deleted, and the catalogue has recorded that.
             Flow::Drain | Flow::Gc => {
-                let running = self.stage.cluster.running(self.prey);
+                let running = self.stage.cluster.running(self.target);
                 Ok(running && self.stage.unrecorded()?.0.is_empty() && self.at_rest()?)
             }
         }
     }
 
     fn at_rest(&self) -> Result<bool, Violation> {
-        Ok(self.stage.unrest(self.drained())?.is_ok())
+        Ok(self.stage.pending_work(self.drained())?.is_ok())
     }
 
     fn drained(&self) -> Option<NodeId> {
         let emptied = matches!(self.flow, Flow::Drain | Flow::Migrate);
-        emptied.then(|| self.stage.cluster.machines[self.prey].id)
+        emptied.then(|| self.stage.cluster.machines[self.target].id)
     }
 
     /// Crashes the process at the chosen call and restarts it shortly afterwards.
@@ -299,18 +299,18 @@ impl Run {
         if self.flow == Flow::EncodeAndCommit {
             self.stage.check_durable()?;
         }
-        sleep(DARK).await;
+        sleep(DOWNTIME).await;
         match at {
             Some(at) if self.stage.cluster.retired(at) => {}
             Some(at) => self.stage.cluster.start(at),
-            None => self.stage.agent = Agent::succeed(&mut self.stage.cluster).await?,
+            None => self.stage.agent = Agent::open(&mut self.stage.cluster).await?,
         }
         Ok(())
     }
 
     /// Checks that every acknowledged snapshot is on the disks and restores, and that a new backup
     /// succeeds.
-    async fn judge(&mut self, seen: &mut Seen) -> Result<(), Violation> {
+    async fn check_result(&mut self, seen: &mut Seen) -> Result<(), Violation> {
         let drained = self.drained();
         let stage = &mut self.stage;
         stage.at_rest(drained).await?;
@@ -327,7 +327,7 @@ impl Run {
             // In other flows an interrupted rebuild may leave an orphan where a copy was before
             // (docs/explanation/guarantees.md).
             Some(file) if matches!(self.flow, Flow::Drain | Flow::Gc | Flow::Migrate) => {
-                Err(format!("heals: {file} was given up and is still there"))
+                Err(format!("heals: {file} was condemned but not deleted"))
             }
             _ => Ok(()),
         }
@@ -335,12 +335,12 @@ impl Run {
 }
 
 /// A policy that gives a different erasure scheme on the same machines.
-fn goal() -> Policy {
-    "1 node".parse().expect("a goal")
+fn new_policy() -> Policy {
+    "1 node".parse().expect("a valid policy")
 }
 
 /// Ignores ordinary failures, because they promise nothing. Only a violation ends the run.
-fn refusal_is_no_harm(ended: Result<Option<Promise>, Failure>) -> Result<Option<Promise>, Violation> {
+fn ignore_refusal(ended: Result<Option<Promise>, Failure>) -> Result<Option<Promise>, Violation> {
     match ended {
         Ok(promise) => Ok(promise),
         Err(Failure::Refused(_) | Failure::Died) => Ok(None),

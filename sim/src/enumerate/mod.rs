@@ -41,7 +41,7 @@ impl Flow {
         [Flow::EncodeAndCommit, Flow::Repair, Flow::Drain, Flow::Gc, Flow::Recode, Flow::Migrate];
 
     /// The name used on the command line.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Flow::EncodeAndCommit => "encode-and-commit",
             Flow::Repair => "repair",
@@ -81,8 +81,9 @@ impl FromStr for Point {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
-            || format!("{text:?} is not PROCESS:CALL:before or PROCESS:CALL:after, and :kill if need be");
+        let wrong = || {
+            format!("{text:?} is not PROCESS:CALL:before or PROCESS:CALL:after, optionally followed by :kill")
+        };
         let mut parts = text.split(':');
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong);
         let (label, number) = (number()?, number()?);

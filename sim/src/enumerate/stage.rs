@@ -29,9 +29,9 @@ const REGIONS: [usize; 3] = [2, 1, 1];
 /// The two machines of the first region.
 pub(super) const NEIGHBOURS: [usize; 2] = [0, 1];
 /// Timeouts for the cluster to bootstrap and to heal.
-const READY: Duration = Duration::from_secs(60);
-const HEALED: Duration = Duration::from_secs(300);
-const LOOK: Duration = Duration::from_millis(200);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The cluster and its client.
 pub(super) struct Stage {
@@ -61,7 +61,7 @@ impl Stage {
         let mut cluster = Cluster::new(world.clone(), &layout, Settings { timing, ..Settings::default() })?;
         cluster.hub.set_latency(300, 2_000);
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));
-        let agent = Agent::enter(&mut cluster, layout.nodes(), READY).await?;
+        let agent = Agent::create(&mut cluster, layout.nodes(), READY_TIMEOUT).await?;
         let rng = Rng::new(world.seed(), 0x656e);
         let (world, tree) = (world.clone(), Tree::new());
         let mut stage = Stage {
@@ -104,12 +104,12 @@ impl Stage {
     pub(super) async fn add(&mut self, region: usize) -> Result<(), Violation> {
         let at = self.cluster.add(region)?;
         self.cluster.start(at);
-        let (id, deadline) = (self.cluster.machines[at].id, Instant::now() + READY);
+        let (id, deadline) = (self.cluster.machines[at].id, Instant::now() + READY_TIMEOUT);
         while self.view()?.node(id).map_err(|e| e.to_string())?.is_none() {
             if Instant::now() > deadline {
                 return Err("live: a new machine does not become known".into());
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.at_rest(None).await
     }
@@ -132,18 +132,18 @@ impl Stage {
     /// Waits until every node is up, every stripe is fully redundant, nothing is condemned and all
     /// replicas agree. The `drained` node must hold nothing.
     pub(super) async fn at_rest(&mut self, drained: Option<NodeId>) -> Result<(), Violation> {
-        let deadline = Instant::now() + HEALED;
+        let deadline = Instant::now() + HEAL_TIMEOUT;
         loop {
-            let Err(unrest) = self.unrest(drained)? else { return Ok(()) };
+            let Err(pending_work) = self.pending_work(drained)? else { return Ok(()) };
             if Instant::now() > deadline {
-                return Err(format!("heals: in a quiet cluster {unrest}"));
+                return Err(format!("heals: in a quiet cluster {pending_work}"));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// The inner error says why the cluster is not quiescent yet. The outer error is a violation.
-    pub(super) fn unrest(&self, drained: Option<NodeId>) -> Result<Result<(), String>, Violation> {
+    pub(super) fn pending_work(&self, drained: Option<NodeId>) -> Result<Result<(), String>, Violation> {
         if let Some(at) = self.cluster.one_not_running() {
             return Ok(Err(format!("p{} does not run", self.cluster.machines[at].label)));
         }
@@ -167,12 +167,12 @@ impl Stage {
     }
 
     /// The machine of the first region that holds a shard of the first pack.
-    pub(super) fn prey(&self) -> Result<usize, Violation> {
+    pub(super) fn target(&self) -> Result<usize, Violation> {
         let packs = self.packs()?;
         let shards = packs.iter().flat_map(|pack| &pack.stripe.shards);
         let holders: Vec<usize> = shards.filter_map(|shard| self.cluster.machine_of(shard.node?)).collect();
-        let prey = holders.into_iter().find(|at| NEIGHBOURS.contains(at));
-        prey.ok_or_else(|| "spread: a pack has no shard in the first region".into())
+        let target = holders.into_iter().find(|at| NEIGHBOURS.contains(at));
+        target.ok_or_else(|| "spread: a pack has no shard in the first region".into())
     }
 
     /// Counts the recorded shards of a pack that would survive a cluster-wide power loss now. Also
@@ -282,9 +282,10 @@ type Catalogued<T> = Result<T, farshore_node::catalogue::CatalogueError>;
 fn at_rest(view: &View, packs: &[PackRecord], drained: Option<NodeId>) -> Catalogued<Result<(), String>> {
     let nodes = view.nodes()?;
     for node in &nodes {
-        let as_wanted = match drained == Some(node.id) {
-            true => matches!(node.state, NodeState::Draining | NodeState::Retired),
-            false => node.state == NodeState::Up,
+        let as_wanted = if drained == Some(node.id) {
+            matches!(node.state, NodeState::Draining | NodeState::Retired)
+        } else {
+            node.state == NodeState::Up
         };
         if !as_wanted {
             return Ok(Err(format!("node {} is {:?}", node.name, node.state)));
@@ -294,15 +295,15 @@ fn at_rest(view: &View, packs: &[PackRecord], drained: Option<NodeId>) -> Catalo
         }
     }
     if !view.under_target(PackNo(0), 1)?.rows.is_empty() {
-        return Ok(Err("packs are under target".into()));
+        return Ok(Err("packs are degraded".into()));
     }
     let regions: BTreeMap<NodeId, &Region> = nodes.iter().map(|node| (node.id, &node.region)).collect();
     for pack in packs {
         if !pack.stripe.at_target(|id| regions.get(&id).copied()) {
-            return Ok(Err(format!("pack {} is not where its policy wants it", pack.no.0)));
+            return Ok(Err(format!("pack {} is not placed as its policy requires", pack.no.0)));
         }
         if pack.stripe.shards.iter().any(|shard| shard.node == drained) {
-            return Ok(Err(format!("pack {} has a shard on the node that is emptied", pack.no.0)));
+            return Ok(Err(format!("pack {} has a shard on the draining node", pack.no.0)));
         }
     }
     Ok(Ok(()))

@@ -17,9 +17,8 @@ impl Invariant for Bounded {
         if scene.moment == Moment::Step {
             return Ok(0);
         }
-        let within = |what: &str, is: u64, most: u64| match is <= most {
-            true => Ok(1),
-            false => Err(format!("{is} {what}, and {most} is the most")),
+        let within = |what: &str, is: u64, most: u64| {
+            if is <= most { Ok(1) } else { Err(format!("{is} {what}, above the limit of {most}")) }
         };
         let mut facts = within("sessions are open", scene.view.counts().sessions, SESSIONS_OPEN_MAX)?;
         for at in 0..scene.cluster.machines.len() {

@@ -5,7 +5,7 @@
 //! gone, because its machine is powered off.
 
 use super::{Invariant, Moment, Scene};
-use crate::truth::{Copy, Truth};
+use crate::oracle::{Copy, Oracle};
 use farshore_core::id::PackNo;
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ impl Invariant for CopyBeforeCondemn {
         self.applied = scene.view.applied();
         let (cluster, before) = (scene.cluster, std::mem::take(&mut self.good));
         for pack in scene.packs {
-            for (index, place) in Truth::places(cluster, pack).into_iter().enumerate() {
+            for (index, place) in Oracle::places(cluster, pack).into_iter().enumerate() {
                 let now = place.clone();
                 let good = place.filter(|(at, file)| {
                     !cluster.retired(*at)

@@ -7,7 +7,7 @@
 use super::leases::Leases;
 use super::{Invariant, Scene};
 use crate::cluster::shard_file;
-use crate::truth::{Copy, Truth};
+use crate::oracle::{Copy, Oracle};
 use farshore_core::id::ShardId;
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_node::Node;
@@ -55,7 +55,7 @@ impl DeleteLast {
             let confirmed = node.consensus().standing().confirmed;
             if confirmed <= *before {
                 return Err(format!(
-                    "p{} has deleted {}, condemned after log entry {before}, on no better word than {confirmed}",
+                    "p{} has deleted {}, condemned after log entry {before}, with a confirmed index of only {confirmed}",
                     scene.cluster.machines[copy.0].label, copy.1
                 ));
             }
@@ -92,14 +92,14 @@ impl Invariant for DeleteLast {
         if removed.is_empty() {
             return Ok(facts);
         }
-        let places = scene.packs.iter().flat_map(|pack| Truth::places(scene.cluster, pack)).flatten();
+        let places = scene.packs.iter().flat_map(|pack| Oracle::places(scene.cluster, pack)).flatten();
         let recorded: BTreeSet<_> = places.collect();
         for copy in removed {
             let there =
                 || scene.cluster.machines[copy.0].disk.names("shards/").iter().any(|n| n.ends_with(&copy.1));
             if recorded.contains(copy) && !there() {
                 let label = scene.cluster.machines[copy.0].label;
-                return Err(format!("p{label} has deleted {}, which the catalogue counts on", copy.1));
+                return Err(format!("p{label} has deleted {}, which the catalogue still records", copy.1));
             }
         }
         Ok(facts + removed.len() as u64)

@@ -7,7 +7,7 @@
 
 use super::{Invariant, Moment, Scene};
 use crate::cluster::too_wide_for;
-use crate::truth::Truth;
+use crate::oracle::Oracle;
 use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, PackNo, ShardId};
 use farshore_core::scatter::shards_left;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 pub struct Durable {
     seen: BTreeSet<PackNo>,
     /// Nodes that were unreachable at the last check.
-    silent: BTreeSet<NodeId>,
+    unreachable: BTreeSet<NodeId>,
 }
 
 impl Durable {
@@ -41,7 +41,7 @@ impl Durable {
     /// Checks that nodes did not create a degraded pack when waiting for unreachable nodes would
     /// have avoided it. Full and draining nodes are not waited for. A holder may have become
     /// unreachable since.
-    fn check_patience(
+    fn check_waited_for_unreachable(
         &self,
         scene: &Scene<'_>,
         pack: &PackRecord,
@@ -52,28 +52,32 @@ impl Durable {
         }
         let holds = |id| pack.stripe.shards.iter().any(|shard| shard.node == Some(id));
         let able = |node: &&NodeRecord| node.takes_shards() || holds(node.id);
-        let expected = |node: &&NodeRecord| able(node) || is_silent(node) && self.silent.contains(&node.id);
+        let expected =
+            |node: &&NodeRecord| able(node) || is_unreachable(node) && self.unreachable.contains(&node.id);
         if too_wide_for(nodes.iter().filter(able), pack) && !too_wide_for(nodes.iter().filter(expected), pack)
         {
-            return Err(format!("pack {} was made by nodes that did not wait for who is silent", pack.id));
+            return Err(format!(
+                "pack {} was created degraded without waiting for unreachable nodes",
+                pack.id
+            ));
         }
         Ok(())
     }
 }
 
-fn is_silent(node: &NodeRecord) -> bool {
+fn is_unreachable(node: &NodeRecord) -> bool {
     matches!(node.state, NodeState::Suspect | NodeState::Down)
 }
 
 /// Whether every shard of the pack was stored without a write session.
 fn made_by_nodes(scene: &Scene<'_>, pack: &PackRecord) -> bool {
-    let from_nobody = |(index, node): (u8, NodeId)| {
+    let has_no_session = |(index, node): (u8, NodeId)| {
         let node = scene.cluster.node(scene.cluster.machine_of(node)?)?;
         let entry = node.shared().store.entry(ShardId { stripe: pack.stripe.id, index }).ok()??;
         Some(entry.session.is_none())
     };
     let mut held = (0..).zip(&pack.stripe.shards).filter_map(|(index, shard)| Some((index, shard.node?)));
-    held.all(|held| from_nobody(held) == Some(true))
+    held.all(|held| has_no_session(held) == Some(true))
 }
 
 impl Invariant for Durable {
@@ -92,23 +96,23 @@ impl Invariant for Durable {
         for pack in scene.packs {
             if self.seen.insert(pack.no) && pack.stripe.generation == 0 {
                 Self::check_floor(scene, pack)?;
-                self.check_patience(scene, pack, &nodes)?;
+                self.check_waited_for_unreachable(scene, pack, &nodes)?;
             }
-            for (at, file) in Truth::places(cluster, pack).into_iter().flatten() {
+            for (at, file) in Oracle::places(cluster, pack).into_iter().flatten() {
                 facts += 1;
                 if !scene.truth.is_damaged(at, &file) && !scene.truth.is_durable(cluster, at, &file) {
                     let label = cluster.machines[at].label;
                     return Err(format!(
-                        "the catalogue counts on {file}, which p{label} would lose in a power cut"
+                        "the catalogue records {file}, which p{label} would lose in a power cut"
                     ));
                 }
             }
-            let good = scene.truth.good(cluster, pack, |_| true);
+            let good = scene.truth.count_good(cluster, pack, |_| true);
             if good < pack.stripe.scheme.k() {
-                return Err(format!("pack {} has {good} good shards left, by ground truth", pack.id));
+                return Err(format!("pack {} has {good} good shards left, according to the oracle", pack.id));
             }
         }
-        self.silent = nodes.iter().filter(|node| is_silent(node)).map(|node| node.id).collect();
+        self.unreachable = nodes.iter().filter(|node| is_unreachable(node)).map(|node| node.id).collect();
         Ok(facts)
     }
 }

@@ -114,7 +114,7 @@ impl Leases {
         let offered = self.offered.values().find(|(_, snapshot)| snapshot.id.to_string() == promise.id);
         let Some((_, snapshot)) = offered else { return Ok(()) };
         let live = LiveSet::decode(&snapshot.live).map_err(|e| e.to_string())?;
-        let least = different(&promise.tree) + 1;
+        let least = count_distinct_contents(&promise.tree) + 1;
         if live.len() < least {
             let named = live.len();
             return Err(format!("snapshot {} names {named} chunks and needs {least} or more", promise.id));
@@ -124,7 +124,7 @@ impl Leases {
 }
 
 /// Counts the distinct file contents that are one chunk each.
-fn different(tree: &Tree) -> u64 {
+fn count_distinct_contents(tree: &Tree) -> u64 {
     let files = tree.values().filter(|entry| matches!(entry.stat.kind, FileKind::File { .. }));
     let small = files.filter(|entry| !entry.bytes.is_empty() && entry.bytes.len() < ONE_CHUNK_BYTES);
     small.map(|entry| &entry.bytes).collect::<BTreeSet<_>>().len() as u64

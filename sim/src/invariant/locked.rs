@@ -62,11 +62,13 @@ impl Frozen {
     fn check(&self, now: &Frozen) -> Result<u64, String> {
         let Some((region, _)) = self.migrations.intersection(&now.migrations).next() else { return Ok(0) };
         if let Some(session) = now.sessions.difference(&self.sessions).next() {
-            return Err(format!("region {region} moves cold, and session {session} was opened meanwhile"));
+            return Err(format!(
+                "region {region} is in a cold migration, but session {session} was opened meanwhile"
+            ));
         }
         if let Some((_, snapshot)) = now.snapshots.difference(&self.snapshots).next() {
             return Err(format!(
-                "region {region} moves cold, and snapshot {snapshot} was recorded meanwhile"
+                "region {region} is in a cold migration, but snapshot {snapshot} was recorded meanwhile"
             ));
         }
         Ok(1)
@@ -97,7 +99,7 @@ impl Invariant for Locked {
             let now = now_ms(&scene.cluster.world);
             if scene.cluster.time_is_right() && time > now {
                 return Err(format!(
-                    "catalogue time is {} ms ahead although most calendars are right",
+                    "catalogue time is {} ms ahead although most clocks are correct",
                     time - now
                 ));
             }

@@ -18,7 +18,7 @@ pub mod whole;
 use crate::agent::Promise;
 use crate::cluster::{Cluster, Violation};
 use crate::coverage::Tallies;
-use crate::truth::Truth;
+use crate::oracle::Oracle;
 use farshore_core::catalogue::PackRecord;
 use farshore_node::catalogue::View;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub struct Scene<'a> {
     /// Machines and their nodes.
     pub cluster: &'a Cluster,
     /// The real state of the disks.
-    pub truth: &'a mut Truth,
+    pub truth: &'a mut Oracle,
     /// The newest catalogue state seen on any replica in this run.
     pub view: &'a View,
     /// All packs in `view`.

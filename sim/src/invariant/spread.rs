@@ -51,21 +51,25 @@ impl Invariant for Spread {
             let Some((had, last)) = self.policies.get(&pack.repo) else { continue };
             let (had, last) = (had.iter().copied(), [*last].into_iter());
             let why = match scene.moment {
-                Moment::End => crowded(scene, pack, last),
-                _ => crowded(scene, pack, had),
+                Moment::End => policy_breach(scene, pack, last),
+                _ => policy_breach(scene, pack, had),
             };
             if let Some(why) = why {
-                return Err(format!("pack {} counts as full strength, but {why}", pack.id));
+                return Err(format!("pack {} counts as fully redundant, but {why}", pack.id));
             }
         }
         Ok(facts)
     }
 }
 
-fn crowded(scene: &Scene<'_>, pack: &PackRecord, policies: impl Iterator<Item = Policy>) -> Option<String> {
+fn policy_breach(
+    scene: &Scene<'_>,
+    pack: &PackRecord,
+    policies: impl Iterator<Item = Policy>,
+) -> Option<String> {
     let mut held = BTreeMap::<String, BTreeMap<NodeId, usize>>::new();
     for shard in &pack.stripe.shards {
-        let Some(node) = shard.node else { return Some("a shard has no place".into()) };
+        let Some(node) = shard.node else { return Some("a shard has no holder".into()) };
         // The record of a lost node still has its region.
         let record = scene.view.node(node).ok()??;
         *held.entry(record.region.to_string()).or_default().entry(node).or_default() += 1;
@@ -78,7 +82,7 @@ fn crowded(scene: &Scene<'_>, pack: &PackRecord, policies: impl Iterator<Item = 
     let spread = usize::from(pack.stripe.scheme.spread());
     if let Some((region, crowd)) = held.iter().find(|(_, region)| in_region(region) > spread) {
         return Some(format!(
-            "region {region} holds {} of its shards, and {spread} is the most",
+            "region {region} holds {} of its shards, above the limit of {spread}",
             crowd.len()
         ));
     }

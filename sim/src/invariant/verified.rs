@@ -8,7 +8,7 @@
 //!   after the move and was not corrupt before it.
 
 use super::{Invariant, Moment, Scene};
-use crate::truth::{Copy, Truth};
+use crate::oracle::{Copy, Oracle};
 use farshore_core::catalogue::{Subject, VerifiedStripe};
 use farshore_core::id::PackNo;
 use farshore_core::limits::{PAGE_ROWS_MAX, VERIFIED_STRIPES_MAX};
@@ -22,7 +22,7 @@ pub struct Verified {
     /// Stripes awaiting verification, each with the time of the last check before it was queued.
     waiting: BTreeMap<(Subject, PackNo), u64>,
     /// Since when each copy has been corrupt.
-    spoilt: BTreeMap<Copy, u64>,
+    corrupt: BTreeMap<Copy, u64>,
     /// The verification entries already checked.
     read: BTreeSet<(u64, PackNo, u64, u64)>,
 }
@@ -30,7 +30,7 @@ pub struct Verified {
 impl Verified {
     /// Checks the verification entries added since the last check.
     fn check_records(&mut self, scene: &Scene<'_>) -> Result<u64, String> {
-        self.note_spoilt(scene);
+        self.note_corrupt(scene);
         if scene.view.applied() <= self.applied {
             self.last_us = scene.now_us;
             return Ok(0);
@@ -70,18 +70,16 @@ impl Verified {
         let Some(pack) = scene.packs.iter().find(moved) else { return Ok(0) };
         let since_us = self.waiting.get(&(subject, no)).copied().unwrap_or(self.last_us);
         let mut facts = 0;
-        for (index, place) in Truth::places(scene.cluster, pack).into_iter().enumerate() {
+        for (index, place) in Oracle::places(scene.cluster, pack).into_iter().enumerate() {
             let Some((at, file)) = place.filter(|_| stripe.good & 1 << index != 0) else { continue };
             facts += 1;
             let label = scene.cluster.machines[at].label;
             if scene.truth.last_read_us(scene.cluster, at, &file).is_none_or(|read| read < since_us) {
-                return Err(format!(
-                    "{file} on p{label} is recorded as read and good, and nobody has read it"
-                ));
+                return Err(format!("{file} on p{label} is recorded as read and good, but was never read"));
             }
-            if self.spoilt.get(&(at, file.clone())).is_some_and(|spoilt| *spoilt < since_us) {
+            if self.corrupt.get(&(at, file.clone())).is_some_and(|corrupt| *corrupt < since_us) {
                 return Err(format!(
-                    "{file} on p{label} is recorded as good, and was spoilt before it was read"
+                    "{file} on p{label} is recorded as good, but was corrupt before it was read"
                 ));
             }
         }
@@ -89,12 +87,12 @@ impl Verified {
     }
 
     /// Tracks since when each damaged copy has continuously read as corrupt.
-    fn note_spoilt(&mut self, scene: &Scene<'_>) {
+    fn note_corrupt(&mut self, scene: &Scene<'_>) {
         let bad = |(at, file): &&Copy| scene.truth.reads_badly(scene.cluster, *at, file);
         let now: Vec<Copy> = scene.truth.damaged().iter().filter(bad).cloned().collect();
-        self.spoilt.retain(|copy, _| now.binary_search(copy).is_ok());
+        self.corrupt.retain(|copy, _| now.binary_search(copy).is_ok());
         for copy in now {
-            self.spoilt.entry(copy).or_insert(scene.now_us);
+            self.corrupt.entry(copy).or_insert(scene.now_us);
         }
     }
 
@@ -133,7 +131,7 @@ impl Invariant for Verified {
         }
         let (cluster, mut facts) = (scene.cluster, records);
         for pack in scene.packs {
-            for (at, file) in Truth::places(cluster, pack).into_iter().flatten() {
+            for (at, file) in Oracle::places(cluster, pack).into_iter().flatten() {
                 facts += 1;
                 if !scene.truth.is_durable(cluster, at, &file) {
                     let label = cluster.machines[at].label;

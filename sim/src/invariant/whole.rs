@@ -22,7 +22,7 @@ impl Invariant for Whole {
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         let mut facts = 0;
-        for at in scene.truth.take_dark() {
+        for at in scene.truth.take_power_losses() {
             facts += after_power_loss(scene, at)?;
         }
         if scene.moment != Moment::End {

@@ -14,29 +14,39 @@ type Draw = fn(&mut Rng, &Layout, &Knobs) -> Fault;
 
 /// The fault classes: name, generator, and rate per minute in the `storm` profile.
 const CLASSES: [(&str, Draw, u64); 30] = [
-    ("crash", |r, l, _| Fault::Crash { node: node(r, l), power: false, for_ms: long(r) }, 3),
-    ("power", |r, l, _| Fault::Crash { node: node(r, l), power: true, for_ms: long(r) }, 3),
-    ("region", |r, l, _| Fault::Region { region: region(r, l), loss: loss(r), for_ms: long(r) }, 1),
+    ("crash", |r, l, _| Fault::Crash { node: node(r, l), power: false, for_ms: fault_duration(r) }, 3),
+    ("power", |r, l, _| Fault::Crash { node: node(r, l), power: true, for_ms: fault_duration(r) }, 3),
+    ("region", |r, l, _| Fault::Region { region: region(r, l), loss: loss(r), for_ms: fault_duration(r) }, 1),
     ("restart", |r, l, _| Fault::Restart { node: node(r, l) }, 2),
-    ("region-burnt", |r, l, _| Fault::Region { region: region(r, l), loss: Loss::Burnt, for_ms: long(r) }, 1),
+    (
+        "region-burnt",
+        |r, l, _| Fault::Region { region: region(r, l), loss: Loss::Burnt, for_ms: fault_duration(r) },
+        1,
+    ),
     ("blackout", |r, _, _| Fault::Blackout { for_ms: r.range(100, 5_000) }, 1),
     ("wipe", |r, l, _| Fault::Wipe { node: node(r, l), for_ms: r.range(500, 30_000) }, 1),
-    ("pause", |r, l, _| Fault::Pause { node: node(r, l), for_ms: long(r) }, 2),
-    ("cut", |r, l, _| pair(r, l, |r, a, b| Fault::Cut { a, b, both: r.one_in(2), for_ms: long(r) }), 4),
+    ("pause", |r, l, _| Fault::Pause { node: node(r, l), for_ms: fault_duration(r) }, 2),
+    (
+        "cut",
+        |r, l, _| pair(r, l, |r, a, b| Fault::Cut { a, b, both: r.one_in(2), for_ms: fault_duration(r) }),
+        4,
+    ),
     ("isolate", |r, _, _| Fault::IsolateLeader { loss: cut_off(r), for_ms: r.range(500, 15_000) }, 2),
     (
         "jitter",
-        |r, l, _| pair(r, l, |r, a, b| Fault::Jitter { a, b, add_us: upto(r, 300_000), for_ms: long(r) }),
+        |r, l, _| {
+            pair(r, l, |r, a, b| Fault::Jitter { a, b, add_us: upto(r, 300_000), for_ms: fault_duration(r) })
+        },
         2,
     ),
     ("lossy", |r, _, _| Fault::Lossy { ppm: r.range(1_000, 50_000), for_ms: r.range(1_000, 20_000) }, 1),
     ("reset", |r, l, _| Fault::Reset { node: node(r, l) }, 6),
     (
         "slow-disk",
-        |r, l, _| Fault::SlowDisk { node: node(r, l), factor: r.range(5, 200), for_ms: long(r) },
+        |r, l, _| Fault::SlowDisk { node: node(r, l), factor: r.range(5, 200), for_ms: fault_duration(r) },
         2,
     ),
-    ("full-disk", |r, l, _| Fault::FullDisk { node: node(r, l), for_ms: long(r) }, 2),
+    ("full-disk", |r, l, _| Fault::FullDisk { node: node(r, l), for_ms: fault_duration(r) }, 2),
     ("io-error", |r, l, _| Fault::IoError { node: node(r, l), nth: r.range(1, 60) }, 3),
     (
         "io-errors",
@@ -48,11 +58,11 @@ const CLASSES: [(&str, Draw, u64); 30] = [
     ("truncate", |r, l, _| Fault::Truncate { node: node(r, l) }, 1),
     ("swap", |r, l, _| Fault::Swap { node: node(r, l) }, 1),
     ("clock", |r, l, _| Fault::Clock { node: node(r, l), skew_ms: skew(r) }, 2),
-    ("days", |r, _, k| Fault::Days { days: r.range(1, 30), for_ms: nap(r, k) }, 1),
+    ("days", |r, _, k| Fault::Days { days: r.range(1, 30), for_ms: pause_duration(r, k) }, 1),
     ("membership", membership, 1),
     ("budget", budget, 1),
-    ("scrub-paused", |r, _, _| Fault::ScrubPaused { for_ms: long(r) }, 1),
-    ("lying-relay", |r, l, _| Fault::LyingRelay { node: node(r, l), for_ms: 2 * long(r) }, 2),
+    ("scrub-paused", |r, _, _| Fault::ScrubPaused { for_ms: fault_duration(r) }, 1),
+    ("lying-relay", |r, l, _| Fault::LyingRelay { node: node(r, l), for_ms: 2 * fault_duration(r) }, 2),
     (
         "client-dies",
         |r, _, k| Fault::ClientDies {
@@ -62,12 +72,16 @@ const CLASSES: [(&str, Draw, u64); 30] = [
         },
         2,
     ),
-    ("client-pauses", |r, _, k| Fault::ClientPauses { client: client(r, k), for_ms: nap(r, k) }, 1),
+    (
+        "client-pauses",
+        |r, _, k| Fault::ClientPauses { client: client(r, k), for_ms: pause_duration(r, k) },
+        1,
+    ),
     ("client-held", |r, _, k| held(r, k, None), 1),
 ];
 /// Further classes with their own random stream, so that they do not change the rest of a seed's
 /// plan.
-const APART: [(&str, Draw, u64); 1] = [("port-closed", port_closed, 1)];
+const INDEPENDENT_CLASSES: [(&str, Draw, u64); 1] = [("port-closed", port_closed, 1)];
 
 const WAN: [&str; 8] = ["cut", "isolate", "port-closed", "jitter", "lossy", "reset", "region", "pause"];
 const BITROT: [&str; 9] =
@@ -92,7 +106,7 @@ fn pair(rng: &mut Rng, layout: &Layout, fault: fn(&mut Rng, usize, usize) -> Fau
 }
 fn port_closed(rng: &mut Rng, layout: &Layout, _: &Knobs) -> Fault {
     let node = if rng.one_in(2) { Some(node(rng, layout)) } else { None };
-    Fault::PortClosed { node, silent: rng.one_in(2), for_ms: long(rng) }
+    Fault::PortClosed { node, silent: rng.one_in(2), for_ms: fault_duration(rng) }
 }
 fn membership(rng: &mut Rng, layout: &Layout, _: &Knobs) -> Fault {
     match rng.below(2) {
@@ -104,7 +118,7 @@ fn membership(rng: &mut Rng, layout: &Layout, _: &Knobs) -> Fault {
 /// Budgets range from almost stopping repair to more than it needs.
 fn budget(rng: &mut Rng, _: &Layout, _: &Knobs) -> Fault {
     let (node_bytes_s, link_bytes_s) = (1_000 + upto(rng, 4 << 20), 1_000 + upto(rng, 4 << 20));
-    Fault::Budget { node_bytes_s, link_bytes_s, for_ms: long(rng) }
+    Fault::Budget { node_bytes_s, link_bytes_s, for_ms: fault_duration(rng) }
 }
 
 /// Log-uniform in `1..=most`.
@@ -115,17 +129,17 @@ fn upto(rng: &mut Rng, most: u64) -> u64 {
 }
 /// A fault duration. It is about as often too short to notice as long enough for a node to be
 /// marked down.
-fn long(rng: &mut Rng) -> u64 {
+fn fault_duration(rng: &mut Rng) -> u64 {
     let octave = rng.below(9);
     rng.range(200 << octave, 400 << octave).min(60_000)
 }
 /// A client pause. It is usually short, so that clients make progress, but sometimes outlasts a
 /// session lease.
-fn nap(rng: &mut Rng, knobs: &Knobs) -> u64 {
-    if rng.one_in(5) { outlive(rng, knobs) } else { 100 + upto(rng, 8_000) }
+fn pause_duration(rng: &mut Rng, knobs: &Knobs) -> u64 {
+    if rng.one_in(5) { longer_than_lease(rng, knobs) } else { 100 + upto(rng, 8_000) }
 }
 /// A duration longer than a session lease.
-fn outlive(rng: &mut Rng, knobs: &Knobs) -> u64 {
+fn longer_than_lease(rng: &mut Rng, knobs: &Knobs) -> u64 {
     knobs.session_lease_ms + rng.range(1_500, 6_000)
 }
 /// Delays a client at a specific call, which random timing would rarely hit. Picks a random client
@@ -141,7 +155,7 @@ fn held(rng: &mut Rng, knobs: &Knobs, who: Option<usize>) -> Fault {
     ];
     let client = who.unwrap_or_else(|| client(rng, knobs));
     let from = CALLS[rng.below(CALLS.len() as u64) as usize];
-    let for_ms = if rng.one_in(2) { outlive(rng, knobs) } else { 100 + upto(rng, 8_000) };
+    let for_ms = if rng.one_in(2) { longer_than_lease(rng, knobs) } else { 100 + upto(rng, 8_000) };
     Fault::ClientHeld { client, from, for_ms }
 }
 fn cut_off(rng: &mut Rng) -> Loss {
@@ -167,10 +181,10 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
     let knobs = knobs(&mut rng, profile, &layout);
     let length = rng.range(FAULTS_MS.0, FAULTS_MS.1);
     let mut steps = work(&mut rng, &knobs, length);
-    let mut apart = Rng::new(seed, 0x4150 ^ (profile as u64) << 16);
-    for (rng, classes) in [(&mut rng, &CLASSES[..]), (&mut apart, &APART[..])] {
+    let mut independent = Rng::new(seed, 0x4150 ^ (profile as u64) << 16);
+    for (rng, classes) in [(&mut rng, &CLASSES[..]), (&mut independent, &INDEPENDENT_CLASSES[..])] {
         for (name, class, per_minute) in classes {
-            let count = how_many(rng, profile, name, per_minute * length / 60_000 + 1);
+            let count = fault_count(rng, profile, name, per_minute * length / 60_000 + 1);
             for _ in 0..count {
                 let fault = class(rng, &layout, &knobs);
                 steps.push(Step { at_ms: rng.range(500, length), what: What::Fault(fault) });
@@ -178,29 +192,35 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         }
     }
     if profile == Profile::Storm || (profile == Profile::Swarm && rng.one_in(2)) {
-        aim(&mut rng, &layout, &knobs, length, &mut steps);
-        relapse(&mut rng, &layout, &knobs, length, &mut steps);
+        add_faults_during_backups(&mut rng, &layout, &knobs, length, &mut steps);
+        add_flapping_node(&mut rng, &layout, &knobs, length, &mut steps);
         migrate(&mut rng, &layout, length, &mut steps);
-        grow(&mut rng, &layout, &knobs, length, &mut steps);
+        add_late_node(&mut rng, &layout, &knobs, length, &mut steps);
     }
     if !layout.providers.is_empty() {
         lose_providers(&mut clouds, &layout, length, &mut steps);
     }
     if profile == Profile::Shelf {
-        shelves(&mut rng, &layout, length, &mut steps);
+        add_detached_volumes(&mut rng, &layout, length, &mut steps);
     }
     steps.sort_by_key(|step| step.at_ms);
     Plan { version: PLAN_VERSION, seed, profile, layout, knobs, steps, story: String::new() }
 }
 
 /// Adds faults right after backups start. Random timing rarely hits such short windows.
-fn aim(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
+fn add_faults_during_backups(
+    rng: &mut Rng,
+    layout: &Layout,
+    knobs: &Knobs,
+    length: u64,
+    steps: &mut Vec<Step>,
+) {
     let backup = |step: &Step| match step.what {
         What::Work { client, work } if work.backs_up() => Some((step.at_ms, client)),
         _ => None,
     };
     for (at_ms, client) in steps.iter().filter_map(backup).collect::<Vec<_>>() {
-        let outlives = outlive(rng, knobs);
+        let outlives = longer_than_lease(rng, knobs);
         let fault = match rng.below(24) {
             0 | 1 if at_ms + outlives + 5_000 < length => Fault::ClientPauses { client, for_ms: outlives },
             2 | 3 => held(rng, knobs, Some(client)),
@@ -214,7 +234,7 @@ fn aim(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut V
 
 /// Keeps a machine down until its shards are rebuilt elsewhere. It then returns and loses power
 /// repeatedly while it sweeps old copies and receives new ones.
-fn relapse(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
+fn add_flapping_node(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
     /// Time to detect the failure and rebuild the node's shards, on top of the grace period.
     const REBUILT_MS: (u64, u64) = (10_000, 20_000);
     let for_ms = knobs.grace_ms + rng.range(REBUILT_MS.0, REBUILT_MS.1);
@@ -230,9 +250,9 @@ fn relapse(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &m
 
 /// Detaches and reattaches shard volumes. Half of the time the node restarts while its volume is
 /// missing.
-fn shelves(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
+fn add_detached_volumes(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
     for _ in 0..rng.range(2, 8) {
-        let (at_ms, node, for_ms) = (rng.range(500, length), node(rng, layout), 1_000 + long(rng));
+        let (at_ms, node, for_ms) = (rng.range(500, length), node(rng, layout), 1_000 + fault_duration(rng));
         let away = Fault::ShelfAway { node, cut: rng.one_in(2), for_ms };
         steps.push(Step { at_ms, what: What::Fault(away) });
         if rng.one_in(2) {
@@ -243,7 +263,7 @@ fn shelves(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
 }
 
 /// With limited capacity, adds a node after the others have received data, to trigger rebalancing.
-fn grow(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
+fn add_late_node(rng: &mut Rng, layout: &Layout, knobs: &Knobs, length: u64, steps: &mut Vec<Step>) {
     if knobs.capacity_kib.is_some() {
         let at_ms = rng.range(length / 3, length);
         steps.push(Step { at_ms, what: What::Fault(Fault::Add { region: region(rng, layout) }) });
@@ -280,7 +300,7 @@ fn migrate(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<Step>) {
 }
 
 /// The number of faults of a class, given the `usual` number for a storm.
-fn how_many(rng: &mut Rng, profile: Profile, name: &str, usual: u64) -> u64 {
+fn fault_count(rng: &mut Rng, profile: Profile, name: &str, usual: u64) -> u64 {
     let only =
         |names: &[&str], rng: &mut Rng| if names.contains(&name) { rng.range(0, usual * 3) } else { 0 };
     match profile {
@@ -319,7 +339,7 @@ fn lose_providers(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<S
     for _ in 0..rng.range(1, 3) {
         let provider = layout.provider_of(region(rng, layout));
         let loss = if rng.one_in(3) { Loss::Burnt } else { loss(rng) };
-        let fault = Fault::Provider { provider, loss, for_ms: long(rng) };
+        let fault = Fault::Provider { provider, loss, for_ms: fault_duration(rng) };
         steps.push(Step { at_ms: rng.range(500, length), what: What::Fault(fault) });
     }
 }
@@ -442,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_is_not_a_plan() {
+    fn invalid_plans_are_rejected() {
         let good = draw(1, Profile::Storm).to_json();
         assert!(Plan::parse("{}").is_err());
         assert!(matches!(

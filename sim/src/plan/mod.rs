@@ -42,7 +42,7 @@ pub enum Profile {
 
 impl Profile {
     /// The name used on the command line.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Profile::Day => "day",
             Profile::Swarm => "swarm",
@@ -232,7 +232,7 @@ impl Work {
         Work::SetPolicy,
     ];
     /// The name used in reports and coverage counts.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Work::Incremental => "incremental",
             Work::Differential => "differential",
@@ -296,7 +296,7 @@ pub enum ClientCall {
 /// A fault to inject. `node`, `region` and `client` are indexes, and `for_ms` is the duration.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
-#[expect(missing_docs, reason = "the variant's sentence names its fields")]
+#[expect(missing_docs, reason = "the comment on each variant describes its fields")]
 pub enum Fault {
     /// A node's process is killed, or its machine loses power and unsynced data.
     Crash { node: usize, power: bool, for_ms: u64 },
@@ -508,10 +508,10 @@ pub enum BadPlan {
     #[error("not a plan: {0}")]
     Json(#[from] serde_json::Error),
     /// The format version is not supported.
-    #[error("a plan of version {0}, and this simulator runs version {PLAN_VERSION}")]
+    #[error("the plan has version {0}, but this simulator supports only version {PLAN_VERSION}")]
     Version(u32),
     /// The layout or the settings are out of range.
-    #[error("the plan does not hold together: {0}")]
+    #[error("invalid plan: {0}")]
     Broken(String),
 }
 
@@ -528,13 +528,13 @@ impl Plan {
         let (nodes, knobs) = (plan.layout.nodes(), &plan.knobs);
         let broken = |why: &str| Err(BadPlan::Broken(why.into()));
         if !(1..=NODES_MAX).contains(&nodes) || plan.layout.regions.contains(&0) {
-            return broken("1 to 15 machines, none of the regions empty");
+            return broken("it needs 1 to 15 machines and no empty region");
         }
         if knobs.clients == 0 || knobs.clients > 8 || knobs.policies.is_empty() {
-            return broken("1 to 8 clients and at least one repository");
+            return broken("it needs 1 to 8 clients and at least one repository");
         }
         if knobs.policies.len() != knobs.pack_bytes.len() || knobs.policies.len() > 8 {
-            return broken("each of at most 8 repositories has a policy and a pack size");
+            return broken("it needs at most 8 repositories, each with a policy and a pack size");
         }
         Ok(plan)
     }

@@ -2,7 +2,7 @@
 //! Steps are removed by delta debugging (Zeller and Hildebrandt 2002). A smaller plan is kept if it
 //! fails in the same way.
 
-use super::{Fault, Plan, Step, What};
+use super::{Plan, Step, What};
 
 /// Runs a plan and returns whether it fails like the original.
 pub type Fails<'a> = &'a mut dyn FnMut(&Plan) -> bool;
@@ -54,9 +54,10 @@ impl Search<'_> {
                 let end = (start + size).min(self.best.steps.len());
                 let mut plan = self.best.clone();
                 plan.steps.drain(start..end);
-                match self.try_out(plan) {
-                    true => removed = true,
-                    false => start = end,
+                if self.try_out(plan) {
+                    removed = true;
+                } else {
+                    start = end;
                 }
             }
             if size == 1 && !removed {
@@ -132,19 +133,15 @@ impl Search<'_> {
 /// Describes each step in one line.
 pub fn story(plan: &Plan) -> Vec<String> {
     let line = |step: &Step| match &step.what {
-        What::Work { client, work } => format!("{:>7} ms  client {client}: {}", step.at_ms, work.word()),
-        What::Fault(fault) => format!("{:>7} ms  {}", step.at_ms, told(fault)),
+        What::Work { client, work } => format!("{:>7} ms  client {client}: {}", step.at_ms, work.as_str()),
+        What::Fault(fault) => format!("{:>7} ms  {fault}", step.at_ms),
     };
     plan.steps.iter().map(line).collect()
 }
 
-fn told(fault: &Fault) -> String {
-    fault.to_string()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::{Profile, Work, draw::draw};
+    use super::super::{Fault, Profile, Work, draw::draw};
     use super::*;
 
     #[test]

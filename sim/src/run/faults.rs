@@ -7,26 +7,26 @@ use crate::event;
 use crate::invariant::Moment;
 use crate::medium::Ops;
 use crate::net::Label;
+use crate::oracle::Oracle;
 use crate::plan::{Fault, Loss};
 use crate::run::Run;
-use crate::run::undo::{Begun, Hold, Undo};
-use crate::truth::Truth;
+use crate::run::undo::{Hold, Injected, Undo};
 use farshore_core::catalogue::Command;
 use farshore_core::topology::{Change, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a machine still counts as faulty after its fault.
-const AFTERMATH_US: u64 = 8_000_000;
+const COOLDOWN_US: u64 = 8_000_000;
 
 /// If at most one disk call in this many fails, a node must recognise every good shard within its
 /// three attempts. Each attempt makes several calls, and nodes check shards continuously.
-const SELDOM: u64 = 90;
+const TOLERATED_ERROR_ONE_IN: u64 = 90;
 
 /// Faults that corrupt shards or can make a good shard appear corrupt.
-const SPOILING: [&str; 5] = ["io-error", "lost-sync", "rot", "truncate", "swap"];
+const CORRUPTING: [&str; 5] = ["io-error", "lost-sync", "rot", "truncate", "swap"];
 
 /// Bandwidth range of a slow link. Data in flight when the fault ends arrives within the cooldown.
-const THIN_BYTES_PER_MS: (u64, u64) = (200, 2_000);
+const SLOW_LINK_BYTES_PER_MS: (u64, u64) = (200, 2_000);
 
 /// The active faults and how each of them ends.
 #[derive(Default)]
@@ -39,13 +39,13 @@ pub struct Faults {
     /// Reference count of each condition. A condition ends with the last fault that holds it.
     holds: BTreeMap<Hold, u32>,
     /// When each machine's cooldown ends.
-    aftermath: BTreeMap<usize, u64>,
+    cooldown: BTreeMap<usize, u64>,
     now_us: u64,
     /// Machines that lost data permanently during a backup. There is at most one, because the write
     /// floor covers no more.
-    hurt: BTreeSet<usize>,
+    lost_during_backup: BTreeSet<usize>,
     /// Machines whose disks acknowledge syncs without performing them.
-    lying: BTreeSet<usize>,
+    dropping_syncs: BTreeSet<usize>,
 }
 
 struct Active {
@@ -60,7 +60,7 @@ impl Faults {
     /// Whether a machine has an active fault or is in its cooldown.
     pub fn touches(&self, at: usize) -> bool {
         self.active.values().any(|fault| fault.machines.contains(&at))
-            || self.aftermath.get(&at).is_some_and(|until| *until > self.now_us)
+            || self.cooldown.get(&at).is_some_and(|until| *until > self.now_us)
     }
     /// Whether a machine's port is closed.
     pub(super) fn is_closed(&self, at: usize) -> bool {
@@ -94,13 +94,13 @@ impl Faults {
 
 impl Run<'_> {
     /// Injects a fault, unless it must be withheld.
-    pub(crate) fn strike(&mut self, fault: Fault) -> Result<(), Violation> {
+    pub(crate) fn inject(&mut self, fault: Fault) -> Result<(), Violation> {
         // Check earlier disk activity before the fault changes the disks.
         self.check(Moment::Step)?;
         let now = self.world.now_us();
         self.faults.now_us = now;
         if !self.backing_up() {
-            self.faults.hurt = self.faults.lying.clone();
+            self.faults.lost_during_backup = self.faults.dropping_syncs.clone();
         }
         let kind = fault.kind();
         let Some(begun) = self.begin_fault(&fault)? else {
@@ -110,14 +110,14 @@ impl Run<'_> {
         };
         event!(self.world, 0, "fault: {fault}");
         crate::coverage::Tallies::add(&mut self.tallies.faults, kind);
-        for operation in self.under_way() {
+        for operation in self.operations_in_progress() {
             self.tallies.met(kind, operation);
         }
-        let Begun { machines, everywhere, undo } = begun;
+        let Injected { machines, everywhere, undo } = begun;
         let number = self.faults.next;
         self.faults.next += 1;
         for at in &machines {
-            self.faults.aftermath.insert(*at, now + AFTERMATH_US);
+            self.faults.cooldown.insert(*at, now + COOLDOWN_US);
         }
         let shown = fault.to_string();
         if undo.is_empty() {
@@ -131,7 +131,7 @@ impl Run<'_> {
     }
 
     /// Ends the faults that have expired.
-    pub(crate) fn relent(&mut self) -> Result<(), Violation> {
+    pub(crate) fn end_expired_faults(&mut self) -> Result<(), Violation> {
         let now = self.world.now_us();
         self.faults.now_us = now;
         while let Some(entry) = self.faults.ends.first_entry().filter(|entry| entry.key().0 <= now) {
@@ -142,7 +142,7 @@ impl Run<'_> {
     }
 
     /// Ends all faults.
-    pub(crate) fn relent_all(&mut self) -> Result<(), Violation> {
+    pub(crate) fn end_all_faults(&mut self) -> Result<(), Violation> {
         while let Some(((_, number), undo)) = self.faults.ends.pop_first() {
             self.end_fault(number, undo)?;
         }
@@ -163,14 +163,14 @@ impl Run<'_> {
             event!(self.world, 0, "over: {kind}");
             self.world.mark_end(0, &shown);
             for at in machines {
-                self.faults.aftermath.insert(at, now + AFTERMATH_US);
+                self.faults.cooldown.insert(at, now + COOLDOWN_US);
             }
         }
         undo.into_iter().try_for_each(|undo| self.undo(undo))
     }
 
     /// Returns `None` if the fault is withheld or would have no effect.
-    fn begin_fault(&mut self, fault: &Fault) -> Result<Option<Begun>, Violation> {
+    fn begin_fault(&mut self, fault: &Fault) -> Result<Option<Injected>, Violation> {
         let count = self.cluster.machines.len();
         Ok(match *fault {
             Fault::Crash { node, power, .. } => {
@@ -179,16 +179,16 @@ impl Run<'_> {
             }
             Fault::Restart { node } => {
                 let at = node % count;
-                self.cluster.stop_in_order(at).then(|| Begun::at([at]))
+                self.cluster.stop_in_order(at).then(|| Injected::at([at]))
             }
-            Fault::Region { region, loss: Loss::Burnt, .. } => self.burn_all(self.inside(region))?,
+            Fault::Region { region, loss: Loss::Burnt, .. } => self.wipe_all(self.inside(region))?,
             Fault::Region { region, loss, .. } => self.lose_all(self.inside(region), loss),
             Fault::Provider { provider, loss: Loss::Burnt, .. } => {
-                self.burn_all(self.with_provider(provider))?
+                self.wipe_all(self.with_provider(provider))?
             }
             Fault::Provider { provider, loss, .. } => self.lose_all(self.with_provider(provider), loss),
             Fault::Blackout { .. } => {
-                let mut begun = Begun { everywhere: true, ..Begun::at(0..count) };
+                let mut begun = Injected { everywhere: true, ..Injected::at(0..count) };
                 for at in 0..count {
                     begun.undo.extend(self.down(at, true).undo);
                 }
@@ -202,7 +202,7 @@ impl Run<'_> {
                     if self.faults.hold(Hold::Paused(at)) {
                         scope.pause();
                     }
-                    Begun::at([at]).undo([Undo::Release(Hold::Paused(at))])
+                    Injected::at([at]).undo([Undo::Release(Hold::Paused(at))])
                 })
             }
             Fault::Cut { a, b, both, .. } => {
@@ -212,14 +212,14 @@ impl Run<'_> {
                 if both {
                     pairs.push((other, one));
                 }
-                (a != b).then(|| Begun::at([a, b]).undo(self.cut(&pairs)))
+                (a != b).then(|| Injected::at([a, b]).undo(self.cut(&pairs)))
             }
             Fault::IsolateLeader { loss, .. } => self.leader().map(|at| {
                 let own = self.label(at);
                 // Clients still reach it, to test that a deposed leader serves no stale reads.
                 let others: Vec<_> =
                     self.cluster.machines.iter().map(|m| m.label).filter(|l| *l != own).collect();
-                Begun::at([at]).undo(self.cut(&directions(&[own], &others, loss)))
+                Injected::at([at]).undo(self.cut(&directions(&[own], &others, loss)))
             }),
             Fault::PortClosed { node, silent, .. } => {
                 let at = node.map_or_else(|| self.leader(), |node| Some(node % count));
@@ -227,84 +227,84 @@ impl Run<'_> {
                     if self.faults.hold(Hold::Port(at)) {
                         self.cluster.hub.close_port(self.label(at), silent);
                     }
-                    Begun::at([at]).undo([Undo::Release(Hold::Port(at))])
+                    Injected::at([at]).undo([Undo::Release(Hold::Port(at))])
                 })
             }
             Fault::Jitter { a, b, add_us, .. } => {
                 let (a, b) = (a % count, b % count);
                 let ends = [(self.label(a), self.label(b)), (self.label(b), self.label(a))];
-                let (low, high) = THIN_BYTES_PER_MS;
-                let thin = self.rng.one_in(2).then(|| self.rng.range(low, high));
+                let (low, high) = SLOW_LINK_BYTES_PER_MS;
+                let bandwidth = self.rng.one_in(2).then(|| self.rng.range(low, high));
                 (a != b).then(|| {
                     let undo = ends.map(|(from, to)| {
                         self.faults.hold(Hold::Jitter(from, to));
                         let low = self.plan.knobs.far_us;
                         self.cluster.hub.set_link(from, to, Some((low, low * 2 + add_us)));
-                        self.cluster.hub.set_link_speed(from, to, thin);
+                        self.cluster.hub.set_link_speed(from, to, bandwidth);
                         Undo::Release(Hold::Jitter(from, to))
                     });
-                    Begun::at([a, b]).undo(undo)
+                    Injected::at([a, b]).undo(undo)
                 })
             }
             Fault::Lossy { ppm, .. } => {
                 self.cluster.hub.set_loss(ppm);
-                Some(Begun { everywhere: true, undo: vec![Undo::Loss], ..Begun::default() })
+                Some(Injected { everywhere: true, undo: vec![Undo::Loss], ..Injected::default() })
             }
             Fault::Reset { node } => {
                 let own = self.label(node % count);
                 let others: Vec<_> = self.labels().into_iter().filter(|label| *label != own).collect();
                 let reset: usize = others.iter().map(|other| self.cluster.hub.reset(own, *other)).sum();
-                (reset > 0).then(Begun::default)
+                (reset > 0).then(Injected::default)
             }
             Fault::SlowDisk { node, factor, .. } => {
                 let at = node % count;
                 self.faults.hold(Hold::Slow(at));
                 self.cluster.machines[at].disk.set_slow(factor);
-                Some(Begun::at([at]).undo([Undo::Release(Hold::Slow(at))]))
+                Some(Injected::at([at]).undo([Undo::Release(Hold::Slow(at))]))
             }
             Fault::FullDisk { node, .. } => {
                 let at = node % count;
                 self.faults.hold(Hold::Full(at));
                 self.cluster.machines[at].disk.fill();
-                Some(Begun::at([at]).undo([Undo::Release(Hold::Full(at))]))
+                Some(Injected::at([at]).undo([Undo::Release(Hold::Full(at))]))
             }
             Fault::IoError { node, nth } => {
                 let at = node % count;
                 self.cluster.machines[at].disk.fail_call(nth, Ops::Any);
-                Some(Begun::at([at]).undo([Undo::Spared(at)]))
+                Some(Injected::at([at]).undo([Undo::CancelIoError(at)]))
             }
             Fault::IoErrors { node, one_in, .. } => {
                 let at = node % count;
-                if one_in < SELDOM {
-                    self.truth.fails(at);
+                if one_in < TOLERATED_ERROR_ONE_IN {
+                    self.oracle.start_failing(at);
                 }
                 self.faults.hold(Hold::Failing(at));
                 self.cluster.machines[at].disk.fail_rate(1_000_000 / one_in.max(1), Ops::Any);
-                Some(Begun::at([at]).undo([Undo::Release(Hold::Failing(at))]))
+                Some(Injected::at([at]).undo([Undo::Release(Hold::Failing(at))]))
             }
-            Fault::LostSync { node, .. } => self.lie(node % count),
+            Fault::LostSync { node, .. } => self.drop_syncs(node % count),
             Fault::Rot { node, bits } => {
                 let at = node % count;
-                let struck =
-                    (0..bits).filter(|_| self.spoil(at, |disk, which| disk.rot(which).into_iter().collect()));
-                (struck.count() > 0).then(Begun::default)
+                let struck = (0..bits)
+                    .filter(|_| self.corrupt(at, |disk, which| disk.rot(which).into_iter().collect()));
+                (struck.count() > 0).then(Injected::default)
             }
             Fault::Truncate { node } => {
                 let struck =
-                    self.spoil(node % count, |disk, which| disk.truncate(which).into_iter().collect());
-                struck.then(Begun::default)
+                    self.corrupt(node % count, |disk, which| disk.truncate(which).into_iter().collect());
+                struck.then(Injected::default)
             }
             Fault::Swap { node } => {
                 let two = |disk: &crate::disk::SimDisk, which: &dyn Fn(&str) -> bool| {
                     disk.swap(which).map_or(Vec::new(), |(a, b)| vec![a, b])
                 };
-                self.spoil(node % count, two).then(Begun::default)
+                self.corrupt(node % count, two).then(Injected::default)
             }
             Fault::ShelfAway { node, cut, .. } => {
                 let at = node % count;
                 self.faults.hold(Hold::ShelfAway(at));
                 self.cluster.machines[at].disk.detach(cut);
-                Some(Begun::at([at]).undo([Undo::Release(Hold::ShelfAway(at))]))
+                Some(Injected::at([at]).undo([Undo::Release(Hold::ShelfAway(at))]))
             }
             Fault::Clock { node, skew_ms } => {
                 let at = node % count;
@@ -316,18 +316,18 @@ impl Run<'_> {
                 // of the run.
                 (few && (!self.cluster.may_mislead(Some(at)) || self.rng.one_in(4))).then(|| {
                     self.cluster.set_clock(at, skew_ms);
-                    Begun::default()
+                    Injected::default()
                 })
             }
             Fault::Days { days, .. } => {
-                let mut begun = Begun { everywhere: true, ..Begun::default() };
-                for seat in 0..self.seats.len() {
-                    begun.undo.extend(self.sleep(seat));
+                let mut begun = Injected { everywhere: true, ..Injected::default() };
+                for slot in 0..self.slots.len() {
+                    begun.undo.extend(self.pause_client(slot));
                 }
                 self.world.sleep_through(days * 86_400_000);
                 Some(begun)
             }
-            Fault::Add { region } => self.add_machine(region)?.map(|_| Begun::default()),
+            Fault::Add { region } => self.add_machine(region)?.map(|_| Injected::default()),
             Fault::Drain { node } => self.drain(node % count)?,
             Fault::Migrate { .. } => self.migrate(fault)?,
             Fault::Budget { node_bytes_s, link_bytes_s, .. } => self.budget(node_bytes_s, link_bytes_s),
@@ -335,26 +335,26 @@ impl Run<'_> {
             Fault::LyingRelay { node, .. } => {
                 let id = self.cluster.machines[node % count].id;
                 self.cluster.relays.begin(id);
-                Some(Begun::default().undo([Undo::Honest(id)]))
+                Some(Injected::default().undo([Undo::StopCorruptingParity(id)]))
             }
             Fault::ClientDies { client, power, .. } => {
-                let seat = client % self.seats.len();
-                (!self.seats[seat].away && self.seats[seat].agent.is_some()).then(|| {
-                    self.vacate(seat, power);
-                    self.seats[seat].away = true;
-                    Begun::default().undo([Undo::Successor(seat)])
+                let slot = client % self.slots.len();
+                (!self.slots[slot].away && self.slots[slot].agent.is_some()).then(|| {
+                    self.kill_client(slot, power);
+                    self.slots[slot].away = true;
+                    Injected::default().undo([Undo::RestartClient(slot)])
                 })
             }
             Fault::ClientPauses { client, .. } => {
-                let undo = self.sleep(client % self.seats.len());
-                undo.map(|undo| Begun { everywhere: true, ..Begun::default().undo([undo]) })
+                let undo = self.pause_client(client % self.slots.len());
+                undo.map(|undo| Injected { everywhere: true, ..Injected::default().undo([undo]) })
             }
             Fault::ClientHeld { client, from, for_ms } => {
-                let agent = self.seats[client % self.seats.len()].agent.as_ref();
+                let agent = self.slots[client % self.slots.len()].agent.as_ref();
                 agent.map(|agent| {
                     let duration = std::time::Duration::from_millis(for_ms);
                     self.cluster.history.hold(agent.label(), from, duration);
-                    Begun::default()
+                    Injected::default()
                 })
             }
         })
@@ -378,31 +378,31 @@ impl Run<'_> {
                     Hold::Slow(at) => self.cluster.machines[at].disk.set_slow(1),
                     Hold::Full(at) => self.cluster.machines[at].disk.unfill(),
                     Hold::Jitter(from, to) => {
-                        self.cluster.level(from, to);
+                        self.cluster.reset_link(from, to);
                         self.cluster.hub.set_link_speed(from, to, None);
                     }
                     Hold::Failing(at) => {
-                        self.truth.fails_no_more(at);
+                        self.oracle.stop_failing(at);
                         self.cluster.machines[at].disk.fail_rate(0, Ops::Any);
                     }
                     Hold::ShelfAway(at) => self.cluster.machines[at].disk.attach(),
-                    Hold::Asleep(seat) => {
-                        self.seats[seat].away = false;
-                        if let Some(agent) = &self.seats[seat].agent {
+                    Hold::Asleep(slot) => {
+                        self.slots[slot].away = false;
+                        if let Some(agent) = &self.slots[slot].agent {
                             agent.scope().resume();
                         }
                     }
                 }
             }
-            Undo::Spared(at) => self.cluster.machines[at].disk.medium().fail_no_call(),
+            Undo::CancelIoError(at) => self.cluster.machines[at].disk.medium().fail_no_call(),
             Undo::Loss => self.cluster.hub.set_loss(self.plan.knobs.loss_ppm),
-            Undo::Exposed(at) => self.expose(at),
-            Undo::Honest(id) => self.cluster.relays.end(id),
+            Undo::CutPower(at) => self.cut_power_after_lost_syncs(at),
+            Undo::StopCorruptingParity(id) => self.cluster.relays.end(id),
             Undo::Lift(limit) => self.lift(limit),
-            Undo::Over => {}
-            Undo::Successor(seat) => {
-                self.seats[seat].away = false;
-                self.enter(seat)?;
+            Undo::Nothing => {}
+            Undo::RestartClient(slot) => {
+                self.slots[slot].away = false;
+                self.start_client(slot)?;
             }
         }
         Ok(())
@@ -410,16 +410,18 @@ impl Run<'_> {
 
     /// Checks that a detached shard volume made no node report good shards as corrupt, during the
     /// fault or after it.
-    pub(super) fn judge_shelves(&self) -> Result<(), Violation> {
+    pub(super) fn check_detached_volumes(&self) -> Result<(), Violation> {
         let struck = |kind: &str| self.tallies.faults.contains_key(kind);
-        if !struck("shelf-away") || SPOILING.into_iter().any(struck) {
+        if !struck("shelf-away") || CORRUPTING.into_iter().any(struck) {
             return Ok(());
         }
         for (at, machine) in self.cluster.machines.iter().enumerate() {
-            let told = self.cluster.node(at).map_or(0, |node| node.shared().reports.bad_found());
-            if told > 0 {
+            let reported = self.cluster.node(at).map_or(0, |node| node.shared().reports.bad_found());
+            if reported > 0 {
                 let label = machine.label;
-                return Err(format!("copy-before-condemn: p{label} has called {told} good shards bad"));
+                return Err(format!(
+                    "copy-before-condemn: p{label} reported {reported} good shards as corrupt"
+                ));
             }
         }
         Ok(())
@@ -430,26 +432,26 @@ impl Run<'_> {
     }
     /// The labels of all machines, clients and operators.
     fn labels(&self) -> Vec<Label> {
-        let clients = self.seats.iter().filter_map(|seat| seat.agent.as_ref()).map(|agent| agent.label());
+        let clients = self.slots.iter().filter_map(|slot| slot.agent.as_ref()).map(|agent| agent.label());
         self.cluster.machines.iter().map(|m| m.label).chain(clients).chain(self.operators.label()).collect()
     }
 
     /// Crashes a machine.
-    fn down(&mut self, at: usize, power: bool) -> Begun {
+    fn down(&mut self, at: usize, power: bool) -> Injected {
         if self.faults.hold(Hold::Down(at)) {
             // A crash also ends a pause: the process restarts unpaused.
             self.faults.holds.remove(&Hold::Paused(at));
             self.cluster.crash(at, power);
         }
         if power {
-            self.truth.lost_power(at);
+            self.oracle.lost_power(at);
         }
-        Begun::at([at]).undo([Undo::Release(Hold::Down(at))])
+        Injected::at([at]).undo([Undo::Release(Hold::Down(at))])
     }
 
-    fn lose_all(&mut self, inside: Vec<usize>, loss: Loss) -> Option<Begun> {
+    fn lose_all(&mut self, inside: Vec<usize>, loss: Loss) -> Option<Injected> {
         if matches!(loss, Loss::Power | Loss::Killed) {
-            let mut begun = Begun::at(inside.iter().copied());
+            let mut begun = Injected::at(inside.iter().copied());
             for at in inside {
                 begun.undo.extend(self.down(at, loss == Loss::Power).undo);
             }
@@ -457,7 +459,7 @@ impl Run<'_> {
         }
         let own: Vec<Label> = inside.iter().map(|at| self.label(*at)).collect();
         let others: Vec<Label> = self.labels().into_iter().filter(|label| !own.contains(label)).collect();
-        Some(Begun::at(inside).undo(self.cut(&directions(&own, &others, loss))))
+        Some(Injected::at(inside).undo(self.cut(&directions(&own, &others, loss))))
     }
 
     fn inside(&self, region: usize) -> Vec<usize> {
@@ -471,25 +473,26 @@ impl Run<'_> {
     }
 
     /// Wipes the disks of these machines at once. Operators replace them with new nodes.
-    fn burn_all(&mut self, inside: Vec<usize>) -> Result<Option<Begun>, Violation> {
-        let away =
-            |at: &usize| self.faults.holds.contains_key(&Hold::Down(*at)) || self.faults.lying.contains(at);
+    fn wipe_all(&mut self, inside: Vec<usize>) -> Result<Option<Injected>, Violation> {
+        let away = |at: &usize| {
+            self.faults.holds.contains_key(&Hold::Down(*at)) || self.faults.dropping_syncs.contains(at)
+        };
         // A running backup may be accepted degraded, which tolerates the loss of one node but not
         // of a region.
         if self.backing_up() || inside.iter().any(away) || !self.can_lose(&inside) {
             return Ok(None);
         }
-        let mut begun = Begun::at(inside.iter().copied());
+        let mut begun = Injected::at(inside.iter().copied());
         for at in inside {
-            begun.undo.extend(self.burn(at)?);
+            begun.undo.extend(self.replace_disks(at)?);
         }
         Ok(Some(begun))
     }
 
-    fn burn(&mut self, at: usize) -> Result<Vec<Undo>, Violation> {
-        self.faults.hurt.insert(at);
+    fn replace_disks(&mut self, at: usize) -> Result<Vec<Undo>, Violation> {
+        self.faults.lost_during_backup.insert(at);
         let begun = self.down(at, true);
-        self.truth.wiped(at);
+        self.oracle.wiped(at);
         self.cluster.replace(at)?;
         Ok(begun.undo)
     }
@@ -514,16 +517,20 @@ impl Run<'_> {
     /// voters keeps its Raft state.
     fn can_lose(&mut self, lost: &[usize]) -> bool {
         let Some(newest) = &self.newest else { return false };
-        let (cluster, truth) = (&self.cluster, &mut self.truth);
-        let mut left = |pack| truth.sure(cluster, pack, |m| !lost.contains(&m));
+        let (cluster, oracle) = (&self.cluster, &mut self.oracle);
+        let mut left = |pack| oracle.count_reliable(cluster, pack, |m| !lost.contains(&m));
         let enough = newest.packs.iter().all(|pack| left(pack) >= pack.stripe.scheme.k());
-        let others = self.faults.hurt.iter().any(|hurt| !lost.contains(hurt));
+        let others = self
+            .faults
+            .lost_during_backup
+            .iter()
+            .any(|lost_during_backup| !lost.contains(lost_during_backup));
         let voters = self.voters();
         let left = voters.iter().filter(|v| v.is_some_and(|v| !lost.contains(&v))).count();
         // New writes are lost on every disk that drops syncs. The write floor tolerates one such
         // disk.
-        let lies = self.faults.lying.iter().any(|liar| !lost.contains(liar));
-        enough && !lies && !(others && self.backing_up()) && left * 2 > voters.len()
+        let drops_syncs = self.faults.dropping_syncs.iter().any(|at| !lost.contains(at));
+        enough && !drops_syncs && !(others && self.backing_up()) && left * 2 > voters.len()
     }
 
     /// The machine of each voter, according to the most advanced replica.
@@ -531,39 +538,39 @@ impl Run<'_> {
         self.cluster.voters().into_iter().map(|id| self.cluster.machine_of(id)).collect()
     }
 
-    fn wipe(&mut self, at: usize) -> Result<Option<Begun>, Violation> {
+    fn wipe(&mut self, at: usize) -> Result<Option<Injected>, Violation> {
         if !self.can_lose(&[at])
             || self.faults.holds.contains_key(&Hold::Down(at))
-            || self.faults.lying.contains(&at)
+            || self.faults.dropping_syncs.contains(&at)
         {
             return Ok(None);
         }
-        Ok(Some(Begun::at([at]).undo(self.burn(at)?)))
+        Ok(Some(Injected::at([at]).undo(self.replace_disks(at)?)))
     }
 
-    fn lie(&mut self, at: usize) -> Option<Begun> {
+    fn drop_syncs(&mut self, at: usize) -> Option<Injected> {
         if !self.can_lose(&[at])
-            || self.faults.lying.contains(&at)
+            || self.faults.dropping_syncs.contains(&at)
             || self.faults.holds.contains_key(&Hold::Down(at))
         {
             return None;
         }
-        self.faults.hurt.insert(at);
-        self.faults.lying.insert(at);
-        self.truth.begins_to_lie(&self.cluster, at);
+        self.faults.lost_during_backup.insert(at);
+        self.faults.dropping_syncs.insert(at);
+        self.oracle.start_dropping_syncs(&self.cluster, at);
         self.cluster.machines[at].disk.set_lying(&["shards/"]);
-        Some(Begun::at([at]).undo([Undo::Exposed(at)]))
+        Some(Injected::at([at]).undo([Undo::CutPower(at)]))
     }
 
     /// Cuts power to a machine that dropped syncs.
-    fn expose(&mut self, at: usize) {
-        self.faults.lying.remove(&at);
+    fn cut_power_after_lost_syncs(&mut self, at: usize) {
+        self.faults.dropping_syncs.remove(&at);
         let was_down = self.faults.holds.contains_key(&Hold::Down(at));
         // Do so even if the process is already dead. Its unsynced files would otherwise stay at
         // risk, and a later power cut would lose more than `can_lose` allowed.
         self.cluster.lose_power(at);
-        self.truth.lost_power(at);
-        self.truth.lies_no_more(at);
+        self.oracle.lost_power(at);
+        self.oracle.stop_dropping_syncs(at);
         self.cluster.machines[at].disk.set_lying(&[]);
         if !was_down {
             self.cluster.start(at);
@@ -571,36 +578,36 @@ impl Run<'_> {
     }
 
     /// Corrupts shard files, but only those without which every recorded pack stays readable.
-    fn spoil(
+    fn corrupt(
         &mut self,
         at: usize,
         how: impl Fn(&crate::disk::SimDisk, &dyn Fn(&str) -> bool) -> Vec<String>,
     ) -> bool {
         let Some(newest) = &self.newest else { return false };
-        let (cluster, truth) = (&self.cluster, &mut self.truth);
+        let (cluster, oracle) = (&self.cluster, &mut self.oracle);
         let mut may = BTreeSet::new();
         for pack in &newest.packs {
-            let spare = truth.sure(cluster, pack, |_| true) > pack.stripe.scheme.k();
-            let here = Truth::places(cluster, pack).into_iter().flatten().filter(|(m, _)| *m == at && spare);
+            let spare = oracle.count_reliable(cluster, pack, |_| true) > pack.stripe.scheme.k();
+            let here = Oracle::places(cluster, pack).into_iter().flatten().filter(|(m, _)| *m == at && spare);
             // At most one file of each stripe, because a swap corrupts two.
             may.extend(here.take(1).map(|(_, file)| file));
         }
         let which = |path: &str| may.contains(crate::cluster::file_of(path));
-        let spoilt = how(&cluster.machines[at].disk, &which);
-        for path in &spoilt {
-            truth.damage(at, path);
+        let corrupted = how(&cluster.machines[at].disk, &which);
+        for path in &corrupted {
+            oracle.damage(at, path);
         }
-        !spoilt.is_empty()
+        !corrupted.is_empty()
     }
 
     /// Pauses a client's process.
-    fn sleep(&mut self, seat: usize) -> Option<Undo> {
-        let agent = self.seats[seat].agent.clone()?;
-        if self.faults.hold(Hold::Asleep(seat)) {
+    fn pause_client(&mut self, slot: usize) -> Option<Undo> {
+        let agent = self.slots[slot].agent.clone()?;
+        if self.faults.hold(Hold::Asleep(slot)) {
             agent.scope().pause();
-            self.seats[seat].away = true;
+            self.slots[slot].away = true;
         }
-        Some(Undo::Release(Hold::Asleep(seat)))
+        Some(Undo::Release(Hold::Asleep(slot)))
     }
 
     fn add_machine(&mut self, region: usize) -> Result<Option<usize>, Violation> {
@@ -614,7 +621,7 @@ impl Run<'_> {
 
     /// Adds a machine to a node's region, then drains the node. The cluster retires it once it is
     /// empty.
-    fn drain(&mut self, at: usize) -> Result<Option<Begun>, Violation> {
+    fn drain(&mut self, at: usize) -> Result<Option<Injected>, Violation> {
         let id = self.cluster.machines[at].id;
         let known = self.newest.as_ref().and_then(|newest| newest.view.node(id).ok()?);
         let (Some(record), Some(leader)) = (known, self.leader()) else { return Ok(None) };
@@ -622,7 +629,7 @@ impl Run<'_> {
             return Ok(None);
         }
         let Some(added) = self.add_machine(self.cluster.machines[at].region_no)? else { return Ok(None) };
-        let heir = self.cluster.machines[added].id;
+        let replacement = self.cluster.machines[added].id;
         let (Some(scope), Some(node)) = (self.cluster.scope(leader), self.cluster.node(leader)) else {
             return Ok(None);
         };
@@ -632,7 +639,8 @@ impl Run<'_> {
         drop(scope.spawn(seed, async move {
             // Wait for the new node. Otherwise the drain would re-encode all packs for the
             // remaining nodes.
-            let is_known = || shared.view().and_then(|view| view.node(heir)).is_ok_and(|node| node.is_some());
+            let is_known =
+                || shared.view().and_then(|view| view.node(replacement)).is_ok_and(|node| node.is_some());
             while !is_known() {
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             }
@@ -644,7 +652,7 @@ impl Run<'_> {
             let reply = shared.propose(Command::ChangeTopology { request, epoch, changes }).await;
             event!(world, 0, "drain of {id}: {reply:?}");
         }));
-        Ok(Some(Begun::default()))
+        Ok(Some(Injected::default()))
     }
 }
 

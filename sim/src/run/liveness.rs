@@ -9,10 +9,10 @@ use crate::cluster::{Violation, too_wide};
 use crate::coverage::Tallies;
 use crate::event;
 use crate::invariant::Moment;
+use crate::oracle::Oracle;
 use crate::plan::Work;
 use crate::run::voters::are_well_spread;
 use crate::run::{Newest, OPERATION, Run, SCRUB_PERIOD, operators};
-use crate::truth::Truth;
 use farshore_client::api::ClusterStatus;
 use farshore_core::catalogue::{Migration, PackRecord};
 use farshore_core::id::NodeId;
@@ -25,16 +25,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Timeout for all nodes to run again.
-const READY: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for full redundancy. It covers failure detection, the grace period and the rebuild.
-const HEALED: Duration = Duration::from_secs(300);
-const LOOK: Duration = Duration::from_secs(1);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Operators clean up once in this many polls.
-const TIDY_LOOKS: u64 = 10;
+const CLEANUP_POLLS: u64 = 10;
 /// Most scrubs to run while waiting for a clean one.
 const SCRUBS_MAX: u32 = 16;
 
-/// Free bytes of the fullest node in service. Only recorded shards count, so garbage excuses nothing.
+/// Free bytes of the fullest node in service. Only recorded shards count, so garbage excuses
+/// nothing.
 fn least_free(nodes: &[NodeRecord], packs: &[PackRecord]) -> u64 {
     let used = |id: NodeId| -> u64 {
         let held =
@@ -47,25 +48,25 @@ fn least_free(nodes: &[NodeRecord], packs: &[PackRecord]) -> u64 {
 
 impl Run<'_> {
     /// Runs the liveness phase, from the end of the faults to the last check.
-    pub(crate) async fn peace(&mut self) -> Result<(), Violation> {
+    pub(crate) async fn check_recovery(&mut self) -> Result<(), Violation> {
         self.drop_queues();
-        self.operators.rest();
-        self.relent_all()?;
-        self.nodes_run().await?;
-        self.clients_finish().await?;
-        let inspector = Agent::succeed_all(&mut self.cluster, self.plan.knobs.policies.len()).await?;
-        self.tidied(&inspector).await?;
-        self.healed(&inspector).await?;
-        self.noticed(&inspector).await?;
-        self.scrubbed(&inspector).await?;
-        self.serves_again().await?;
-        self.healed(&inspector).await?;
+        self.operators.stop();
+        self.end_all_faults()?;
+        self.wait_for_nodes().await?;
+        self.wait_for_clients().await?;
+        let inspector = Agent::open_all(&mut self.cluster, self.plan.knobs.policies.len()).await?;
+        self.clean_up(&inspector).await?;
+        self.wait_healed(&inspector).await?;
+        self.check_background_scrub(&inspector).await?;
+        self.scrub_until_clean(&inspector).await?;
+        self.check_service().await?;
+        self.wait_healed(&inspector).await?;
         inspector.check().await?;
         for promise in self.promises.clone() {
             inspector.verify(&promise).await?;
             Tallies::add(&mut self.tallies.checks, "durable");
         }
-        self.settled().await?;
+        self.wait_quiescent().await?;
         self.refresh()?;
         // Skip the linearizability check if nodes created packs. They also re-encode when the nodes
         // that remain after a migration lack space for the old scheme.
@@ -80,43 +81,45 @@ impl Run<'_> {
     }
 
     /// Waits until every machine in service runs its node.
-    async fn nodes_run(&mut self) -> Result<(), Violation> {
-        let deadline = Instant::now() + READY;
+    async fn wait_for_nodes(&mut self) -> Result<(), Violation> {
+        let deadline = Instant::now() + READY_TIMEOUT;
         while let Some(at) = self.cluster.one_not_running() {
             if Instant::now() > deadline {
                 return Err(format!("live: p{} does not start", self.cluster.machines[at].label));
             }
-            self.pass(LOOK).await?;
+            self.advance(POLL_INTERVAL).await?;
         }
         Ok(())
     }
 
     /// Waits until all client operations have succeeded or failed.
-    async fn clients_finish(&mut self) -> Result<(), Violation> {
+    async fn wait_for_clients(&mut self) -> Result<(), Violation> {
         let deadline = Instant::now() + OPERATION;
         while !self.idle() {
             if Instant::now() > deadline {
-                return Err("live: clients do not come to an end".into());
+                return Err("live: client operations did not finish".into());
             }
-            self.pass(LOOK).await?;
+            self.advance(POLL_INTERVAL).await?;
         }
         Ok(())
     }
 
     /// Waits until every node is up, every stripe is fully redundant and nothing is queued.
-    async fn healed(&mut self, inspector: &Agent) -> Result<(), Violation> {
-        let deadline = Instant::now() + HEALED;
-        for look in 1u64.. {
-            if look.is_multiple_of(TIDY_LOOKS) {
-                self.tidied(inspector).await?;
-                self.call_off_stuck(inspector).await?;
+    async fn wait_healed(&mut self, inspector: &Agent) -> Result<(), Violation> {
+        let deadline = Instant::now() + HEAL_TIMEOUT;
+        for poll in 1u64.. {
+            if poll.is_multiple_of(CLEANUP_POLLS) {
+                self.clean_up(inspector).await?;
+                self.cancel_stuck_migrations(inspector).await?;
             }
             let status = self.status(inspector).await?;
-            match status.map(|status| self.owed(&status)) {
+            match status.map(|status| self.pending_work(&status)) {
                 Ok(None) => return Ok(()),
-                Ok(Some(owed)) if Instant::now() > deadline => return Err(format!("heals: {owed}")),
+                Ok(Some(pending_work)) if Instant::now() > deadline => {
+                    return Err(format!("heals: {pending_work}"));
+                }
                 Err(why) if Instant::now() > deadline => return Err(format!("live: no status: {why}")),
-                _ => self.pass(LOOK).await?,
+                _ => self.advance(POLL_INTERVAL).await?,
             }
         }
         Ok(())
@@ -124,21 +127,22 @@ impl Run<'_> {
 
     /// Acts as an operator: lifts all limits, and removes wiped nodes that a migration is waiting
     /// for.
-    async fn tidied(&mut self, inspector: &Agent) -> Result<(), Violation> {
+    async fn clean_up(&mut self, inspector: &Agent) -> Result<(), Violation> {
         let deadline = Instant::now() + OPERATION;
         loop {
             let waits: BTreeSet<NodeId> = self.migrations().into_iter().flat_map(|m| m.nodes).collect();
             let gone = waits.into_iter().filter(|id| self.cluster.machine_of(*id).is_none()).collect();
             let client = inspector.client().clone();
-            let done = inspector.begin_call(async move { Ok(operators::tidy(client, gone).await) });
+            let done =
+                inspector.begin_call(async move { Ok(operators::reset_and_remove_lost(client, gone).await) });
             match tokio::time::timeout(OPERATION, done).await {
                 Ok(Ok(Ok(()))) => return Ok(()),
                 Ok(Ok(Err(why))) if Instant::now() > deadline => {
-                    return Err(format!("live: operators are not heard: {why}"));
+                    return Err(format!("live: an operator command failed: {why}"));
                 }
-                Ok(Ok(Err(_))) => self.pass(LOOK).await?,
-                Ok(Err(failed)) => return Err(format!("live: operators are not heard: {failed:?}")),
-                Err(_) => return Err("live: an order of the operators hangs".into()),
+                Ok(Ok(Err(_))) => self.advance(POLL_INTERVAL).await?,
+                Ok(Err(failed)) => return Err(format!("live: an operator command failed: {failed:?}")),
+                Err(_) => return Err("live: an operator command hangs".into()),
             }
         }
     }
@@ -150,7 +154,7 @@ impl Run<'_> {
 
     /// Cancels the migrations that cannot finish because a stripe does not fit on the remaining
     /// nodes.
-    async fn call_off_stuck(&mut self, inspector: &Agent) -> Result<(), Violation> {
+    async fn cancel_stuck_migrations(&mut self, inspector: &Agent) -> Result<(), Violation> {
         for migration in self.migrations() {
             let Some(Newest { view, packs }) = &self.newest else { return Ok(()) };
             let inside = |pack: &&PackRecord| {
@@ -169,8 +173,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Counts the repositories with packs to re-encode, where the nodes have the topology and the space for it.
-    fn waiting_for_code(&self) -> Result<usize, CatalogueError> {
+    /// Counts the repositories with packs to re-encode, where the nodes have the topology and the
+    /// space for it.
+    fn repos_to_reencode(&self) -> Result<usize, CatalogueError> {
         let Some(Newest { view, packs }) = &self.newest else { return Ok(1) };
         let (nodes, mut waiting) = (view.nodes()?, 0);
         let least_free = least_free(&nodes, packs);
@@ -192,12 +197,12 @@ impl Run<'_> {
         let asked = inspector.begin_call(async move { client.status().await });
         match tokio::time::timeout(OPERATION, asked).await {
             Ok(answer) => Ok(answer.map_err(|e| format!("{e:?}"))),
-            Err(_) => Err("live: a question for the cluster's state hangs".into()),
+            Err(_) => Err("live: a status request hangs".into()),
         }
     }
 
     /// Describes the recovery work that remains, or returns `None` if the cluster has healed.
-    fn owed(&self, status: &ClusterStatus) -> Option<String> {
+    fn pending_work(&self, status: &ClusterStatus) -> Option<String> {
         let machines = &self.cluster.machines;
         let here: BTreeSet<NodeId> = self.cluster.in_service().map(|at| machines[at].id).collect();
         let (known, gone): (Vec<_>, Vec<_>) = status.nodes.iter().partition(|n| here.contains(&n.node.id));
@@ -210,9 +215,9 @@ impl Run<'_> {
         let ClusterStatus { stale, unreadable, repair, .. } = status;
         let under_target = self.under_target();
         let work = repair.queued + repair.running;
-        let condemned = here.iter().filter(|id| self.owes_sweep(**id)).count();
+        let condemned = here.iter().filter(|id| self.has_condemned(**id)).count();
         let moving = self.migrations().len();
-        let recoding = self.waiting_for_code().unwrap_or(usize::MAX);
+        let recoding = self.repos_to_reencode().unwrap_or(usize::MAX);
         let voters = self.cluster.voters();
         let policies = self.newest.as_ref().and_then(|n| n.view.distinct_policies().ok()).unwrap_or_default();
         let voting = voters.iter().all(|id| here.contains(id)) && are_well_spread(status, &voters, &policies);
@@ -223,14 +228,14 @@ impl Run<'_> {
             return None;
         }
         Some(format!(
-            "stale {stale}, {} voters, {} of {} nodes known, {away} away, {missed} not given up, {draining} not drained, \
-             {under_target} packs under target, {unreadable} unreadable, {work} repairs to do, {condemned} nodes \
-             have to sweep, {moving} regions moving, {recoding} repositories to be coded anew, garbage {garbage:?}, last error {:?}{}",
+            "stale {stale}, {} voters, {} of {} nodes known, {away} away, {missed} not declared lost, {draining} not drained, \
+             {under_target} packs degraded, {unreadable} unreadable, {work} repairs to do, {condemned} nodes \
+             have to sweep, {moving} regions moving, {recoding} repositories to re-encode, garbage {garbage:?}, last error {:?}{}",
             voters.len(),
             known.len(),
             here.len(),
             repair.last_error,
-            self.first_owed()
+            self.describe_degraded_pack()
         ))
     }
 
@@ -238,25 +243,25 @@ impl Run<'_> {
     /// needs re-encoding, which is the operator's decision.
     pub(crate) fn under_target(&self) -> usize {
         let Some(Newest { view, packs }) = &self.newest else { return usize::MAX };
-        let owed =
+        let is_degraded =
             |pack: &&PackRecord| view.is_under_target(pack.no).unwrap_or(true) && !too_wide(view, pack);
-        packs.iter().filter(owed).count()
+        packs.iter().filter(is_degraded).count()
     }
 
     /// Describes the first degraded pack: its holders, their regions and their states.
-    fn first_owed(&self) -> String {
+    fn describe_degraded_pack(&self) -> String {
         let Some(Newest { view, packs }) = &self.newest else { return String::new() };
-        let owed = |pack: &&PackRecord| view.is_under_target(pack.no).unwrap_or(false);
-        let Some(pack) = packs.iter().find(owed) else { return String::new() };
+        let is_degraded = |pack: &&PackRecord| view.is_under_target(pack.no).unwrap_or(false);
+        let Some(pack) = packs.iter().find(is_degraded) else { return String::new() };
         let place = |node: NodeId| {
             let at = self.cluster.machine_of(node).map_or(0, |at| self.cluster.machines[at].label);
             let known = view.node(node).ok().flatten();
-            known.map_or("nobody".into(), |n| format!("p{at} {} {}", n.region, n.state.word()))
+            known.map_or("none".into(), |n| format!("p{at} {} {}", n.region, n.state.word()))
         };
-        let holders = pack.stripe.shards.iter().map(|shard| shard.node.map_or("nobody".into(), place));
+        let holders = pack.stripe.shards.iter().map(|shard| shard.node.map_or("none".into(), place));
         let nodes = view.nodes().unwrap_or_default();
         format!(
-            "; pack {} ({}) lies on [{}], nodes are [{}]",
+            "; pack {} ({}) is stored on [{}], nodes are [{}]",
             pack.id,
             pack.stripe.scheme,
             holders.collect::<Vec<_>>().join(", "),
@@ -265,10 +270,10 @@ impl Run<'_> {
     }
 
     /// Whether a node still has condemned shards to delete.
-    fn owes_sweep(&self, id: NodeId) -> bool {
-        let owes =
+    fn has_condemned(&self, id: NodeId) -> bool {
+        let has_rows =
             |newest: &Newest| newest.view.condemned(id, None, 1).is_ok_and(|page| !page.rows.is_empty());
-        self.newest.as_ref().is_none_or(owes)
+        self.newest.as_ref().is_none_or(has_rows)
     }
 
     /// Whether a node still holds a shard of a pack that would fit on the other nodes.
@@ -279,50 +284,52 @@ impl Run<'_> {
     }
 
     /// Checks that the background scrub finds and repairs corruption without a client's request.
-    async fn noticed(&mut self, inspector: &Agent) -> Result<(), Violation> {
-        self.pass(SCRUB_PERIOD * 2).await?;
-        self.healed(inspector).await?;
+    async fn check_background_scrub(&mut self, inspector: &Agent) -> Result<(), Violation> {
+        self.advance(SCRUB_PERIOD * 2).await?;
+        self.wait_healed(inspector).await?;
         self.check(Moment::Step)?;
         let packs = self.newest.as_ref().map_or(&[][..], |newest| &newest.packs);
-        for (at, file) in packs.iter().flat_map(|pack| Truth::places(&self.cluster, pack)).flatten() {
-            if !self.truth.is_durable(&self.cluster, at, &file) {
+        for (at, file) in packs.iter().flat_map(|pack| Oracle::places(&self.cluster, pack)).flatten() {
+            if !self.oracle.is_durable(&self.cluster, at, &file) {
                 let label = self.cluster.machines[at].label;
-                return Err(format!("verified: p{label} does not notice by itself that {file} is spoilt"));
+                return Err(format!(
+                    "verified: p{label} did not detect by background scrub that {file} is corrupt"
+                ));
             }
         }
         Ok(())
     }
 
     /// Scrubs until a scrub is clean. Damage that a scrub finds is reported and repaired.
-    async fn scrubbed(&mut self, inspector: &Agent) -> Result<(), Violation> {
+    async fn scrub_until_clean(&mut self, inspector: &Agent) -> Result<(), Violation> {
         for _ in 0..SCRUBS_MAX {
             let found = inspector.scrub().await?;
-            self.nodes_run().await?;
-            self.healed(inspector).await?;
+            self.wait_for_nodes().await?;
+            self.wait_healed(inspector).await?;
             // A store that failed earlier may stop its node only now, on its next use.
             if found.bad + found.missing == 0 && found.failed.is_empty() {
                 return Ok(());
             }
-            self.pass(LOOK * 5).await?;
+            self.advance(POLL_INTERVAL * 5).await?;
         }
-        Err(format!("heals: {SCRUBS_MAX} scrubs in turn failed or found bad or missing shards"))
+        Err(format!("heals: {SCRUBS_MAX} consecutive scrubs failed or found bad or missing shards"))
     }
 
     /// Has every client back up at full redundancy and list snapshots. Any failure is now a
     /// violation.
-    async fn serves_again(&mut self) -> Result<(), Violation> {
-        self.pass(Duration::from_secs(25)).await?;
+    async fn check_service(&mut self) -> Result<(), Violation> {
+        self.advance(Duration::from_secs(25)).await?;
         while self.cluster.history.is_anybody_held() {
-            self.pass(LOOK).await?;
+            self.advance(POLL_INTERVAL).await?;
         }
         self.strict = true;
-        for seat in &mut self.seats {
-            seat.ask(Work::Incremental);
-            seat.ask(Work::List);
+        for slot in &mut self.slots {
+            slot.enqueue(Work::Incremental);
+            slot.enqueue(Work::List);
         }
-        self.clients_finish().await?;
-        for (number, seat) in self.seats.iter().enumerate() {
-            if seat.agent.is_none() {
+        self.wait_for_clients().await?;
+        for (number, slot) in self.slots.iter().enumerate() {
+            if slot.agent.is_none() {
                 return Err(format!("live: client {number} never came back"));
             }
         }
@@ -331,8 +338,8 @@ impl Run<'_> {
 
     /// Waits until all replicas reach the same index and no garbage remains. Rebalancing may have
     /// condemned more shards during the restores.
-    async fn settled(&mut self) -> Result<(), Violation> {
-        let deadline = Instant::now() + READY;
+    async fn wait_quiescent(&mut self) -> Result<(), Violation> {
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             let (agreed, garbage) = (self.cluster.check_agreement()? == 1, self.cluster.garbage()?);
             if agreed && garbage.is_none() {
@@ -342,7 +349,7 @@ impl Run<'_> {
                 let agree = "agree: replicas do not reach the same index in a quiet cluster".to_string();
                 return Err(garbage.filter(|_| agreed).map_or(agree, |garbage| format!("heals: {garbage}")));
             }
-            self.pass(LOOK / 2).await?;
+            self.advance(POLL_INTERVAL / 2).await?;
         }
         event!(self.world, 0, "{} snapshots restored, all is well", self.promises.len());
         Ok(())

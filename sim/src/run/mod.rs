@@ -30,9 +30,9 @@ use crate::coverage::Tallies;
 use crate::entropy::Rng;
 use crate::event;
 use crate::invariant::{self, Invariant, Moment, Scene};
+use crate::oracle::Oracle;
 use crate::plan::{Plan, What, Work, repository_name};
 use crate::tree::{self, Tree};
-use crate::truth::Truth;
 use crate::world::World;
 use farshore_client::crypto::KdfParams;
 use farshore_core::catalogue::PackRecord;
@@ -53,14 +53,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
-use work::Seat;
+use work::ClientSlot;
 
 /// Interval between checks of the cheap invariants.
 const STEP: Duration = Duration::from_millis(250);
 /// The other invariants are checked once in this many steps.
 const STEPS_A_SECOND: u64 = 4;
 /// Timeout for the cluster to bootstrap.
-const FORMED: Duration = Duration::from_secs(120);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for an operation while no fault is active.
 pub const OPERATION: Duration = Duration::from_secs(400);
 /// Period of the shard scrub and the catalogue scrub. It is short, so that a short run includes
@@ -79,14 +79,14 @@ pub struct Run<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) rng: Rng,
     pub(crate) cluster: Cluster,
-    pub(crate) seats: Vec<Seat>,
+    pub(crate) slots: Vec<ClientSlot>,
     pub(crate) faults: Faults,
-    pub(crate) truth: Truth,
+    pub(crate) oracle: Oracle,
     pub(crate) newest: Option<Newest>,
     pub(crate) promises: Vec<Arc<Promise>>,
     forgotten: Vec<Forgotten>,
     /// Trees of forgotten snapshots. Backing one up again races with the collection of its chunks.
-    graves: VecDeque<Tree>,
+    forgotten_trees: VecDeque<Tree>,
     /// Lock expiry of each locked snapshot.
     locked: BTreeMap<SnapshotId, u64>,
     /// When a client last started to forget or prune.
@@ -95,11 +95,11 @@ pub struct Run<'a> {
     moves: Moves,
     pub(crate) tallies: Tallies,
     invariants: Vec<Box<dyn Invariant + Send>>,
-    going: FuturesUnordered<BoxFuture<'static, Ended>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Ended>>,
     /// Since when every machine has been healthy.
-    well_since: Option<u64>,
+    healthy_since: Option<u64>,
     /// Since when, in addition, every recorded shard has been intact.
-    sound_since: Option<u64>,
+    intact_since: Option<u64>,
     /// If set, every failed operation is a violation.
     pub(crate) strict: bool,
     /// Since when all packs have been readable from healthy machines.
@@ -108,7 +108,7 @@ pub struct Run<'a> {
     /// them.
     writable_since: Option<u64>,
     /// Healthy nodes that accepted shards at the last check.
-    takers: BTreeSet<NodeId>,
+    writable_nodes: BTreeSet<NodeId>,
     /// Since when the leader's port has been closed while a quorum of voters is healthy.
     closed_since: Option<u64>,
     pub(crate) began_us: u64,
@@ -122,10 +122,10 @@ pub async fn run(world: &World, plan: &Plan) -> (Option<Violation>, Tallies) {
         Ok(run) => run,
         Err(violation) => return (Some(violation), Tallies::default()),
     };
-    let violation = run.all().await.err();
-    let told = run.cluster.relays.told();
-    if told > 0 {
-        run.tallies.upkeep.insert("wrong sums".into(), told);
+    let violation = run.execute().await.err();
+    let corrupted = run.cluster.relays.told();
+    if corrupted > 0 {
+        run.tallies.upkeep.insert("wrong sums".into(), corrupted);
     }
     (violation, run.tallies)
 }
@@ -164,63 +164,64 @@ impl<'a> Run<'a> {
         let mut rng = Rng::new(plan.seed, 0x5255);
         world.taint().keep("a passphrase", crate::agent::PASSPHRASE.as_bytes());
         let common = tree::grow(&mut rng, knobs.entries, now_secs(world));
-        let seat = |number| {
+        let slot = |number| {
             // Clients with the same files exercise deduplication across clients.
-            let mut tree = match number == 0 || rng.one_in(2) {
-                true => common.clone(),
-                false => tree::grow(&mut rng, knobs.entries, now_secs(world)),
+            let mut tree = if number == 0 || rng.one_in(2) {
+                common.clone()
+            } else {
+                tree::grow(&mut rng, knobs.entries, now_secs(world))
             };
             tree::plant(&mut rng, &mut tree, world.taint());
-            Seat::new(tree)
+            ClientSlot::new(tree)
         };
-        let seats = (0..knobs.clients).map(seat).collect();
+        let slots = (0..knobs.clients).map(slot).collect();
         Ok(Run {
             world: world.clone(),
             plan,
             rng,
             cluster,
-            seats,
+            slots,
             faults: Faults::default(),
-            truth: Truth::default(),
+            oracle: Oracle::default(),
             newest: None,
             promises: Vec::new(),
             forgotten: Vec::new(),
-            graves: VecDeque::new(),
+            forgotten_trees: VecDeque::new(),
             locked: BTreeMap::new(),
             discarded_us: 0,
             operators: Operators::default(),
             moves: Moves::default(),
             tallies: Tallies::default(),
             invariants: invariant::all(),
-            going: FuturesUnordered::new(),
-            well_since: None,
-            sound_since: None,
+            in_flight: FuturesUnordered::new(),
+            healthy_since: None,
+            intact_since: None,
             strict: false,
             readable_since: None,
             writable_since: None,
-            takers: BTreeSet::new(),
+            writable_nodes: BTreeSet::new(),
             closed_since: None,
             began_us: 0,
             steps: 0,
         })
     }
 
-    async fn all(&mut self) -> Result<(), Violation> {
-        self.form().await?;
+    async fn execute(&mut self) -> Result<(), Violation> {
+        self.bootstrap().await?;
         self.began_us = self.world.now_us();
         event!(self.world, 0, "the cluster has formed");
-        for seat in 0..self.seats.len() {
-            self.enter(seat)?;
+        for slot in 0..self.slots.len() {
+            self.start_client(slot)?;
         }
         let steps: VecDeque<_> = self.plan.steps.clone().into();
-        self.trouble(steps).await?;
-        self.peace().await
+        self.run_steps(steps).await?;
+        self.check_recovery().await
     }
 
     /// Waits until all nodes have joined, then creates the repositories.
-    async fn form(&mut self) -> Result<(), Violation> {
+    async fn bootstrap(&mut self) -> Result<(), Violation> {
         let (nodes, knobs) = (self.plan.layout.nodes(), self.plan.knobs.clone());
-        let founding = Agent::begin(&mut self.cluster, "founder", move |client| async move {
+        let creating = Agent::begin(&mut self.cluster, "operator", move |client| async move {
             while client.status().await.map_or(0, |s| s.nodes.len()) < nodes {
                 tokio::time::sleep(STEP).await;
             }
@@ -238,14 +239,14 @@ impl<'a> Run<'a> {
             }
             Ok(Vec::new())
         })?;
-        let founder = tokio::time::timeout(FORMED, founding).await;
-        let founder = founder.map_err(|_| "live: the cluster does not form".to_string())??;
-        self.operators.begin(founder);
+        let operator = tokio::time::timeout(BOOTSTRAP_TIMEOUT, creating).await;
+        let operator = operator.map_err(|_| "live: the cluster did not bootstrap in time".to_string())??;
+        self.operators.begin(operator);
         Ok(())
     }
 
     /// Executes the plan's steps at their scheduled times.
-    async fn trouble(&mut self, mut steps: VecDeque<crate::plan::Step>) -> Result<(), Violation> {
+    async fn run_steps(&mut self, mut steps: VecDeque<crate::plan::Step>) -> Result<(), Violation> {
         let mut tick = Instant::now();
         while let Some(step) = steps.front() {
             let at = self.world.instant(self.began_us + step.at_ms * 1_000);
@@ -253,14 +254,14 @@ impl<'a> Run<'a> {
             if at <= now {
                 let Some(step) = steps.pop_front() else { break };
                 match step.what {
-                    What::Work { client, work } => self.ask(client, work),
-                    What::Fault(fault) => self.strike(fault)?,
+                    What::Work { client, work } => self.enqueue(client, work),
+                    What::Fault(fault) => self.inject(fault)?,
                 }
                 continue;
             }
-            self.live_until(at.min(tick)).await?;
+            self.process_until(at.min(tick)).await?;
             if Instant::now() >= tick {
-                self.look().await?;
+                self.check_step().await?;
                 tick = Instant::now() + STEP;
             }
         }
@@ -268,43 +269,47 @@ impl<'a> Run<'a> {
     }
 
     /// Advances virtual time while handling finished operations and checking invariants.
-    pub(crate) async fn pass(&mut self, time: Duration) -> Result<(), Violation> {
+    pub(crate) async fn advance(&mut self, time: Duration) -> Result<(), Violation> {
         let until = Instant::now() + time;
         while Instant::now() < until {
-            self.live_until(until.min(Instant::now() + STEP)).await?;
-            self.look().await?;
+            self.process_until(until.min(Instant::now() + STEP)).await?;
+            self.check_step().await?;
         }
         Ok(())
     }
 
     /// Starts queued operations and handles finished ones until the given time.
-    async fn live_until(&mut self, until: Instant) -> Result<(), Violation> {
+    async fn process_until(&mut self, until: Instant) -> Result<(), Violation> {
         loop {
             self.begin_waiting();
             tokio::select! {
                 biased;
-                Some(ended) = self.going.next(), if !self.going.is_empty() => self.settle(ended)?,
-                Some(ended) = self.operators.next(), if !self.operators.idle() => self.take_order(ended)?,
+                Some(ended) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish_operation(ended)?,
+                Some(ended) = self.operators.next(), if !self.operators.idle() => self.finish_command(ended)?,
                 () = sleep_until(until) => return Ok(()),
             }
         }
     }
 
     /// Ends expired faults and checks the invariants.
-    async fn look(&mut self) -> Result<(), Violation> {
-        self.relent()?;
+    async fn check_step(&mut self) -> Result<(), Violation> {
+        self.end_expired_faults()?;
         self.steps += 1;
         let moment = if self.steps.is_multiple_of(STEPS_A_SECOND) { Moment::Second } else { Moment::Step };
         self.check(moment)?;
-        self.judge_weather()?;
-        self.judge_liars()?;
-        self.judge_ends()?;
-        self.judge_shelves()?;
-        for seat in &self.seats {
-            let Some(busy) = seat.busy.as_ref().filter(|_| !seat.away) else { continue };
-            let since = busy.since_us.max(self.well_since.unwrap_or(u64::MAX - OPERATION.as_micros() as u64));
+        self.check_availability()?;
+        self.check_reported_relays()?;
+        self.check_node_exits()?;
+        self.check_detached_volumes()?;
+        for slot in &self.slots {
+            let Some(busy) = slot.busy.as_ref().filter(|_| !slot.away) else { continue };
+            let since =
+                busy.since_us.max(self.healthy_since.unwrap_or(u64::MAX - OPERATION.as_micros() as u64));
             if self.world.now_us() > since + OPERATION.as_micros() as u64 {
-                return Err(format!("live: {} hangs", busy.work.map_or("opening a repository", Work::word)));
+                return Err(format!(
+                    "live: {} hangs",
+                    busy.work.map_or("opening a repository", Work::as_str)
+                ));
             }
         }
         Ok(())
@@ -312,15 +317,15 @@ impl<'a> Run<'a> {
 
     /// Loads the newest catalogue state, then checks every invariant.
     pub(crate) fn check(&mut self, moment: Moment) -> Result<(), Violation> {
-        self.truth.look(&self.cluster)?;
-        self.cluster.doubt_time();
+        self.oracle.observe(&self.cluster)?;
+        self.cluster.note_clock_skew();
         self.refresh()?;
         let Some(newest) = &self.newest else { return Ok(()) };
         let mut scene = Scene {
             moment,
             now_us: self.world.now_us(),
             cluster: &self.cluster,
-            truth: &mut self.truth,
+            truth: &mut self.oracle,
             view: &newest.view,
             packs: &newest.packs,
             promises: &self.promises,
@@ -356,16 +361,16 @@ impl<'a> Run<'a> {
 
     /// Whether any client is backing up.
     pub(crate) fn backing_up(&self) -> bool {
-        self.seats.iter().any(|s| s.busy.as_ref().and_then(|b| b.work).is_some_and(Work::backs_up))
+        self.slots.iter().any(|s| s.busy.as_ref().and_then(|b| b.work).is_some_and(Work::backs_up))
     }
     /// The operations in progress, for coverage.
-    pub(crate) fn under_way(&self) -> Vec<&'static str> {
-        let clients = self.seats.iter().filter_map(|s| s.busy.as_ref()?.work).map(Work::word);
-        clients.chain(self.nodes_do()).collect()
+    pub(crate) fn operations_in_progress(&self) -> Vec<&'static str> {
+        let clients = self.slots.iter().filter_map(|s| s.busy.as_ref()?.work).map(Work::as_str);
+        clients.chain(self.node_operations()).collect()
     }
 
     /// The background operations in progress on nodes.
-    fn nodes_do(&self) -> BTreeSet<&'static str> {
+    fn node_operations(&self) -> BTreeSet<&'static str> {
         let mut doing = BTreeSet::new();
         for at in 0..self.cluster.machines.len() {
             let Some(node) = self.cluster.node(at) else { continue };
@@ -373,7 +378,7 @@ impl<'a> Run<'a> {
                 doing.insert("repair");
             }
         }
-        self.planners_do(&mut doing);
+        self.add_planner_operations(&mut doing);
         let Some(Newest { view, .. }) = &self.newest else { return doing };
         if view.counts().condemned > 0 {
             doing.insert("sweep");

@@ -19,7 +19,7 @@ pub(crate) struct Moves {
     nodes: BTreeMap<NodeId, NodeRecord>,
     migrations: BTreeMap<Region, Migration>,
     /// Time of the last comparison, in microseconds.
-    looked_us: u64,
+    compared_us: u64,
     /// When each node was last seen in the lost state, in microseconds.
     lost_us: BTreeMap<NodeId, u64>,
     policies: BTreeMap<RepoId, Policy>,
@@ -35,10 +35,10 @@ pub(crate) struct Moves {
 
 /// A node can be declared lost and return unobserved only if two comparisons are further apart than
 /// this.
-const BLIND_US: u64 = 1_000_000;
+const GAP_US: u64 = 1_000_000;
 
 /// Longest duration of a rebuild.
-const UNDER_WAY_US: u64 = 60_000_000;
+const REBUILD_MAX_US: u64 = 60_000_000;
 
 /// Whether a stripe is fully redundant, counting only nodes whose shards count as available.
 fn at_target(stripe: &StripeRecord, nodes: &BTreeMap<NodeId, NodeRecord>) -> bool {
@@ -61,11 +61,11 @@ impl Moves {
         let migrations = view.migrations().map_err(failed)?;
         // After a gap in observation, a node that was down may have been declared lost and have
         // returned.
-        let blind = now_us.saturating_sub(self.looked_us) > BLIND_US;
+        let after_gap = now_us.saturating_sub(self.compared_us) > GAP_US;
         let silent = |id| self.nodes.get(&id).is_some_and(|node| node.state == NodeState::Down);
-        let lost = nodes.values().filter(|n| n.state == NodeState::Lost || blind && silent(n.id));
+        let lost = nodes.values().filter(|n| n.state == NodeState::Lost || after_gap && silent(n.id));
         self.lost_us.extend(lost.map(|node| (node.id, now_us)));
-        self.looked_us = now_us;
+        self.compared_us = now_us;
         for pack in packs {
             if let Some(before) =
                 self.stripes.get(&pack.no).filter(|b| b.generation != pack.stripe.generation)
@@ -98,7 +98,7 @@ impl Moves {
         counts: &mut BTreeMap<String, u64>,
     ) -> Result<(), Violation> {
         // A rebuild that is running when a lost node returns still completes.
-        let back = |id: NodeId| self.lost_us.get(&id).is_some_and(|lost| lost + UNDER_WAY_US > now_us);
+        let back = |id: NodeId| self.lost_us.get(&id).is_some_and(|lost| lost + REBUILD_MAX_US > now_us);
         let strong = at_target(before, &self.nodes)
             && at_target(before, nodes)
             && !before.shards.iter().filter_map(|shard| shard.node).any(back);
@@ -117,16 +117,18 @@ impl Moves {
             }
             if strong && single && !at_target(&pack.stripe, nodes) {
                 return Err(format!(
-                    "spread: pack {} was at full strength, and is not since a shard moved from {from} to {to}",
+                    "spread: pack {} became degraded when a shard moved from {from} to {to}",
                     pack.id
                 ));
             }
-            let (Some(giver), Some(taker)) = (nodes.get(&from), nodes.get(&to)) else { continue };
-            let route = self.migrations.get(&giver.region).map(|migration| &migration.to);
-            let why = match giver.state {
-                NodeState::Draining | NodeState::Retired if route == Some(&taker.region) => "shards migrated",
+            let (Some(source), Some(destination)) = (nodes.get(&from), nodes.get(&to)) else { continue };
+            let route = self.migrations.get(&source.region).map(|migration| &migration.to);
+            let why = match source.state {
+                NodeState::Draining | NodeState::Retired if route == Some(&destination.region) => {
+                    "shards migrated"
+                }
                 NodeState::Draining | NodeState::Retired => "shards drained",
-                NodeState::Up if strong && single && giver.region == taker.region => "shards levelled",
+                NodeState::Up if strong && single && source.region == destination.region => "shards levelled",
                 _ => "shards moved",
             };
             Tallies::add(counts, why);
@@ -175,14 +177,16 @@ impl Moves {
 
 impl Run<'_> {
     /// Checks that every node reported for corrupt repair data really sent some.
-    pub(super) fn judge_liars(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_reported_relays(&mut self) -> Result<(), Violation> {
         for at in 0..self.cluster.machines.len() {
             let Some(node) = self.cluster.node(at) else { continue };
-            for liar in node.shared().repairs.get().liars {
-                if !self.cluster.relays.has_lied(liar) {
-                    return Err(format!("verified: {liar} is called a liar and has not lied"));
+            for reported in node.shared().repairs.get().liars {
+                if !self.cluster.relays.has_lied(reported) {
+                    return Err(format!(
+                        "verified: {reported} was reported for corrupt repair data but sent none"
+                    ));
                 }
-                if self.moves.named.insert(liar) {
+                if self.moves.named.insert(reported) {
                     Tallies::add(&mut self.tallies.upkeep, "liars named");
                 }
             }
@@ -199,7 +203,7 @@ impl Run<'_> {
     }
 
     /// Adds the planner operations in progress: rebalance, migrate and recode.
-    pub(super) fn planners_do(&self, doing: &mut BTreeSet<&'static str>) {
+    pub(super) fn add_planner_operations(&self, doing: &mut BTreeSet<&'static str>) {
         for at in 0..self.cluster.machines.len() {
             let Some(node) = self.cluster.node(at) else { continue };
             let repairs = node.shared().repairs.get();

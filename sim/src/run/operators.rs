@@ -2,7 +2,7 @@
 //! client library from a separate machine and are retried on failure. The cluster may refuse them.
 
 use super::Run;
-use super::undo::{Begun, Limit, Undo};
+use super::undo::{Injected, Limit, Undo};
 use crate::agent::{Agent, Failure};
 use crate::cluster::Violation;
 use crate::coverage::Tallies;
@@ -23,20 +23,20 @@ use tokio::time::sleep;
 /// Attempts for each command.
 const ATTEMPTS: u32 = 10;
 /// Pause between attempts.
-const AGAIN: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The results of a command, as coverage keys.
-pub(super) type Outcome = Vec<&'static str>;
+pub(super) type CoverageKeys = Vec<&'static str>;
 /// A finished command.
-pub(super) type Obeyed = Result<Outcome, Failure>;
+pub(super) type CommandResult = Result<CoverageKeys, Failure>;
 
 /// The operators' client and their commands in flight.
 #[derive(Default)]
 pub(crate) struct Operators {
     agent: Option<Arc<Agent>>,
-    going: FuturesUnordered<BoxFuture<'static, Obeyed>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, CommandResult>>,
     /// If set, migrations that have not started are abandoned.
-    rest: Arc<AtomicBool>,
+    stopped: Arc<AtomicBool>,
     /// A cold migration was requested and is not visible in the catalogue yet.
     cold: Arc<AtomicBool>,
 }
@@ -47,8 +47,8 @@ impl Operators {
         self.agent = Some(Arc::new(agent));
     }
     /// Abandons the migrations that have not started.
-    pub(super) fn rest(&self) {
-        self.rest.store(true, Ordering::Relaxed);
+    pub(super) fn stop(&self) {
+        self.stopped.store(true, Ordering::Relaxed);
     }
     /// Whether writes may be refused by a migration that no replica shows yet.
     pub(super) fn has_asked_cold(&self) -> bool {
@@ -60,11 +60,11 @@ impl Operators {
     }
     /// Whether no command is in flight.
     pub(super) fn idle(&self) -> bool {
-        self.going.is_empty()
+        self.in_flight.is_empty()
     }
     /// Waits for the next command to finish.
-    pub(super) async fn next(&mut self) -> Option<Obeyed> {
-        self.going.next().await
+    pub(super) async fn next(&mut self) -> Option<CommandResult> {
+        self.in_flight.next().await
     }
     pub(super) fn label(&self) -> Option<crate::net::Label> {
         self.agent.as_ref().map(|agent| agent.label())
@@ -72,27 +72,27 @@ impl Operators {
     fn client(&self) -> Option<Client> {
         self.agent.as_ref().map(|agent| agent.client().clone())
     }
-    fn order(&mut self, carried_out: impl Future<Output = Outcome> + Send + 'static) {
+    fn submit(&mut self, command: impl Future<Output = CoverageKeys> + Send + 'static) {
         let Some(agent) = &self.agent else { return };
-        let ended = agent.begin_call(async move { Ok(carried_out.await) });
-        self.going.push(ended);
+        let ended = agent.begin_call(async move { Ok(command.await) });
+        self.in_flight.push(ended);
     }
 }
 
 /// A request to migrate one region into another.
 #[derive(Clone)]
-struct Move {
+struct MigrationRequest {
     from: Region,
     to: Region,
     /// Nodes that the destination region must have first.
-    takers: usize,
+    nodes_needed: usize,
     cold: bool,
     cancel_after: Option<Duration>,
 }
 
 impl Run<'_> {
     /// Records the outcome of a command.
-    pub(super) fn take_order(&mut self, ended: Obeyed) -> Result<(), Violation> {
+    pub(super) fn finish_command(&mut self, ended: CommandResult) -> Result<(), Violation> {
         match ended {
             Ok(outcome) => {
                 for what in outcome {
@@ -108,7 +108,7 @@ impl Run<'_> {
 
     /// Adds machines for the destination region if it is new, and requests the migration once they
     /// have joined.
-    pub(super) fn migrate(&mut self, fault: &Fault) -> Result<Option<Begun>, Violation> {
+    pub(super) fn migrate(&mut self, fault: &Fault) -> Result<Option<Injected>, Violation> {
         let Fault::Migrate { region, into, cold, cancel, for_ms } = *fault else { return Ok(None) };
         let (count, machines) = (self.plan.layout.regions.len(), &self.cluster.machines);
         let number = region % count;
@@ -130,13 +130,13 @@ impl Run<'_> {
         };
         let (Some(from), Some(to)) = (name(number), name(to)) else { return Ok(None) };
         let cancel_after = cancel.then(|| Duration::from_millis(for_ms));
-        let order = Move { from, to, takers: fresh.max(1), cold, cancel_after };
-        let (rest, asked) = (self.operators.rest.clone(), self.operators.cold.clone());
-        self.operators.order(async move { order.carry_out(&client, &rest, &asked).await });
-        Ok(Some(Begun::default().undo([Undo::Over])))
+        let request = MigrationRequest { from, to, nodes_needed: fresh.max(1), cold, cancel_after };
+        let (stopped, asked) = (self.operators.stopped.clone(), self.operators.cold.clone());
+        self.operators.submit(async move { request.execute(&client, &stopped, &asked).await });
+        Ok(Some(Injected::default().undo([Undo::Nothing])))
     }
 
-    pub(super) fn budget(&mut self, node_bytes_s: u64, link_bytes_s: u64) -> Option<Begun> {
+    pub(super) fn budget(&mut self, node_bytes_s: u64, link_bytes_s: u64) -> Option<Injected> {
         let regions: BTreeSet<Region> =
             self.cluster.machines.iter().map(|machine| machine.region.clone()).collect();
         let link = |from: &Region, to: &Region| LinkBudget {
@@ -150,33 +150,33 @@ impl Run<'_> {
         let links: Vec<_> =
             regions.iter().flat_map(|from| others(from).map(move |to| link(from, to))).collect();
         let client = self.operators.client()?;
-        self.operators.order(async move {
+        self.operators.submit(async move {
             let set = |upkeep: &mut Upkeep| {
                 upkeep.node_bytes_s = Some(node_bytes_s);
                 upkeep.links = links.clone();
             };
-            if limit(&client, set).await { vec!["budget set"] } else { Vec::new() }
+            if change_upkeep(&client, set).await { vec!["budget set"] } else { Vec::new() }
         });
-        Some(Begun::default().undo([Undo::Lift(Limit::Budget)]))
+        Some(Injected::default().undo([Undo::Lift(Limit::Budget)]))
     }
 
-    pub(super) fn pause_scrub(&mut self) -> Option<Begun> {
+    pub(super) fn pause_scrub(&mut self) -> Option<Injected> {
         let client = self.operators.client()?;
-        self.operators.order(async move {
-            let paused = limit(&client, |upkeep| upkeep.scrub_paused = true).await;
+        self.operators.submit(async move {
+            let paused = change_upkeep(&client, |upkeep| upkeep.scrub_paused = true).await;
             if paused { vec!["scrub paused"] } else { Vec::new() }
         });
-        Some(Begun::default().undo([Undo::Lift(Limit::ScrubPaused)]))
+        Some(Injected::default().undo([Undo::Lift(Limit::ScrubPaused)]))
     }
 
     pub(super) fn lift(&mut self, which: Limit) {
         let Some(client) = self.operators.client() else { return };
-        self.operators.order(async move {
+        self.operators.submit(async move {
             let lift = |upkeep: &mut Upkeep| match which {
                 Limit::Budget => (upkeep.node_bytes_s, upkeep.links) = (None, Vec::new()),
                 Limit::ScrubPaused => upkeep.scrub_paused = false,
             };
-            match (limit(&client, lift).await, which) {
+            match (change_upkeep(&client, lift).await, which) {
                 (false, _) => Vec::new(),
                 (true, Limit::Budget) => vec!["budget lifted"],
                 (true, Limit::ScrubPaused) => vec!["scrub resumed"],
@@ -185,16 +185,16 @@ impl Run<'_> {
     }
 }
 
-impl Move {
-    async fn carry_out(&self, client: &Client, rest: &AtomicBool, asked: &AtomicBool) -> Outcome {
+impl MigrationRequest {
+    async fn execute(&self, client: &Client, stopped: &AtomicBool, asked: &AtomicBool) -> CoverageKeys {
         let mut begun = false;
         for _ in 0..ATTEMPTS {
-            if begun || rest.load(Ordering::Relaxed) {
+            if begun || stopped.load(Ordering::Relaxed) {
                 break;
             }
             begun = self.begin(client, asked).await.unwrap_or(false);
             if !begun {
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         if !begun {
@@ -214,8 +214,8 @@ impl Move {
     async fn begin(&self, client: &Client, asked: &AtomicBool) -> Result<bool, Error> {
         let operator = client.operator()?;
         let nodes = client.topology().await?.nodes;
-        let takers = nodes.iter().filter(|node| node.region == self.to && node.takes_shards()).count();
-        if takers < self.takers {
+        let available = nodes.iter().filter(|node| node.region == self.to && node.takes_shards()).count();
+        if available < self.nodes_needed {
             return Ok(false);
         }
         let plan = operator.plan_migration(&self.from, &self.to).await?;
@@ -238,13 +238,13 @@ pub(super) async fn cancel(client: &Client, from: &Region) -> bool {
                 Err(_) => {}
             }
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
     false
 }
 
 /// Changes the maintenance settings. Returns false if the cluster does not respond.
-async fn limit(client: &Client, change: impl Fn(&mut Upkeep)) -> bool {
+async fn change_upkeep(client: &Client, change: impl Fn(&mut Upkeep)) -> bool {
     for _ in 0..ATTEMPTS {
         let Ok(operator) = client.operator() else { return false };
         if let Ok(mut upkeep) = operator.upkeep().await {
@@ -253,25 +253,28 @@ async fn limit(client: &Client, change: impl Fn(&mut Upkeep)) -> bool {
                 return true;
             }
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
     false
 }
 
 /// Resets the maintenance settings, and removes the nodes in `gone` that the cluster has declared
 /// lost.
-pub(super) async fn tidy(client: Client, gone: BTreeSet<farshore_core::id::NodeId>) -> Result<(), String> {
-    let said = |error: Error| error.to_string();
-    let operator = client.operator().map_err(said)?;
-    if operator.upkeep().await.map_err(said)? != Upkeep::default() {
-        operator.set_upkeep(Upkeep::default()).await.map_err(said)?;
+pub(super) async fn reset_and_remove_lost(
+    client: Client,
+    gone: BTreeSet<farshore_core::id::NodeId>,
+) -> Result<(), String> {
+    let to_text = |error: Error| error.to_string();
+    let operator = client.operator().map_err(to_text)?;
+    if operator.upkeep().await.map_err(to_text)? != Upkeep::default() {
+        operator.set_upkeep(Upkeep::default()).await.map_err(to_text)?;
     }
-    let nodes = client.topology().await.map_err(said)?.nodes;
+    let nodes = client.topology().await.map_err(to_text)?.nodes;
     let lost = nodes.iter().filter(|node| node.state == NodeState::Lost && gone.contains(&node.id));
     let remove: Vec<Change> = lost.map(|node| Change::Remove(node.id)).collect();
     if remove.is_empty() {
         return Ok(());
     }
-    let epoch = operator.plan(&[], true, &[]).await.map_err(said)?.epoch;
-    operator.apply(epoch, Some(&remove), true, false).await.map_err(said).map(drop)
+    let epoch = operator.plan(&[], true, &[]).await.map_err(to_text)?.epoch;
+    operator.apply(epoch, Some(&remove), true, false).await.map_err(to_text).map(drop)
 }

@@ -2,7 +2,7 @@
 //! promised as soon as a client starts to forget it.
 
 use super::Run;
-use super::outcome::Did;
+use super::outcome::Completed;
 use crate::agent::{Agent, Failure, Promise};
 use crate::clock::now_ms;
 use crate::cluster::Violation;
@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
 /// Most trees of forgotten snapshots that are kept for reuse.
-pub(super) const GRAVES_MAX: usize = 4;
+pub(super) const FORGOTTEN_TREES_MAX: usize = 4;
 /// A lock expiry beyond any clock skew.
 const LOCKED_UNTIL_MS: u64 = u64::MAX / 4;
 /// Longest duration of the locks that expire during the run or soon after it.
@@ -26,7 +26,7 @@ const LOCKED_CALL_MS: u64 = 60_000;
 /// only with the next heartbeats.
 const BEHIND_MS: u64 = 10_000;
 
-type Doing = BoxFuture<'static, Result<Did, Failure>>;
+type Operation = BoxFuture<'static, Result<Completed, Failure>>;
 
 /// A snapshot that a client has started to forget.
 pub(crate) struct Forgotten {
@@ -44,19 +44,20 @@ impl Forgotten {
 }
 
 impl Run<'_> {
-    pub(super) fn discard(&mut self, seat: usize, agent: &Arc<Agent>, work: Work) -> Doing {
-        let own = seat % self.plan.knobs.policies.len();
+    pub(super) fn start_retention(&mut self, slot: usize, agent: &Arc<Agent>, work: Work) -> Operation {
+        let own = slot % self.plan.knobs.policies.len();
         let repository = agent.repository(own);
         match work {
             Work::Forget => self.forget(own, agent, repository),
             Work::Undelete => self.undelete(own, agent, repository),
             Work::Lock => match self.any_promise(own) {
                 Some(id) => {
-                    self.seats[seat].busy.iter_mut().for_each(|busy| busy.about.push(id));
+                    self.slots[slot].busy.iter_mut().for_each(|busy| busy.about.push(id));
                     // A lock can only be extended.
-                    let least_ms = match self.rng.one_in(2) {
-                        true => LOCKED_UNTIL_MS,
-                        false => self.locked.get(&id).copied().unwrap_or(0),
+                    let least_ms = if self.rng.one_in(2) {
+                        LOCKED_UNTIL_MS
+                    } else {
+                        self.locked.get(&id).copied().unwrap_or(0)
                     };
                     let for_ms = self.rng.range(LOCKED_CALL_MS, LOCKED_MS_MAX);
                     lock(agent, repository, id, least_ms, for_ms, now_ms(&self.world))
@@ -75,7 +76,7 @@ impl Run<'_> {
 
     /// Forgets one of the older snapshots, or several. If one of them is locked, none may be
     /// forgotten.
-    fn forget(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Doing {
+    fn forget(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Operation {
         let newest = self.promises.iter().rev().find(|p| p.repository == own).map(|p| p.id.clone());
         // Sometimes include the newest snapshot, so that some chunks become garbage.
         let newest = newest.filter(|_| self.rng.one_in(2));
@@ -94,7 +95,7 @@ impl Run<'_> {
             let tried = agent.begin_call(async move { Ok(repository.forget(&ids, true).await) });
             return Box::pin(async move {
                 match tried.await? {
-                    Ok(0) | Err(Error::Refused(_)) => Ok(Did::Done),
+                    Ok(0) | Err(Error::Refused(_)) => Ok(Completed::Done),
                     Ok(_) => Err(Failure::Broken("locked: a locked snapshot was forgotten".into())),
                     Err(other) => Err(Failure::Refused(other.to_string())),
                 }
@@ -104,17 +105,17 @@ impl Run<'_> {
         let chosen = |promise: &mut Arc<Promise>| id(promise).is_some_and(|id| ids.contains(&id));
         let gone: Vec<_> = self.promises.extract_if(.., chosen).collect();
         for promise in &gone {
-            self.graves.push_front(promise.tree.clone());
+            self.forgotten_trees.push_front(promise.tree.clone());
         }
-        self.graves.truncate(GRAVES_MAX);
+        self.forgotten_trees.truncate(FORGOTTEN_TREES_MAX);
         self.forgotten.extend(gone.into_iter().map(|promise| Forgotten { promise, settled_ms: None }));
         let asked = ids.clone();
         let forgets = agent.begin_call(async move { Ok(repository.forget(&asked, false).await) });
         // Another client may just have locked one of them.
         Box::pin(async move {
             match forgets.await? {
-                Ok(_) => Ok(Did::Forgotten(ids)),
-                Err(Error::Refused(why)) if why.contains("locked") => Ok(Did::Done),
+                Ok(_) => Ok(Completed::Forgotten(ids)),
+                Err(Error::Refused(why)) if why.contains("locked") => Ok(Completed::Done),
                 Err(other) => Err(Failure::Refused(other.to_string())),
             }
         })
@@ -140,42 +141,44 @@ impl Run<'_> {
             .any(|step| matches!(step.what, What::Fault(Fault::Days { .. })))
     }
 
-    fn undelete(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Doing {
+    fn undelete(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Operation {
         let ids = self.forgotten.iter().map(|gone| &gone.promise).filter(|p| p.repository == own);
         let ids: Vec<SnapshotId> = ids.filter_map(id).collect();
         let Some(id) = ids.get(self.rng.below(ids.len() as u64) as usize).copied() else { return nothing() };
         let back = agent.begin_call(async move { Ok(repository.undelete(&[id]).await) });
         Box::pin(async move {
             match back.await? {
-                Ok(_) => Ok(Did::Undeleted(id)),
-                Err(Error::Invalid(_)) => Ok(Did::Missed(id)),
+                Ok(_) => Ok(Completed::Undeleted(id)),
+                Err(Error::Invalid(_)) => Ok(Completed::NotInTrash(id)),
                 Err(other) => Err(Failure::Refused(other.to_string())),
             }
         })
     }
 
     /// Checks a snapshot that was missing from the trash. Only a purge may remove it early.
-    pub(super) fn judge_missed(&self, id: SnapshotId) -> Result<(), Violation> {
+    pub(super) fn check_trash_expiry(&self, id: SnapshotId) -> Result<(), Violation> {
         let due = |since_ms: u64| since_ms + TRASH_MS_DEFAULT <= now_ms(&self.world);
         let mut gone = self.forgotten.iter().filter(|gone| gone.is_one_of(&[id]));
         let early = gone.any(|gone| gone.settled_ms.is_some_and(|since_ms| !due(since_ms)));
-        match early && self.cluster.time_is_right() {
-            true => Err(format!("locked: snapshot {id} has left the trash before its time")),
-            false => Ok(()),
+        if early && self.cluster.time_is_right() {
+            Err(format!("locked: snapshot {id} left the trash early"))
+        } else {
+            Ok(())
         }
     }
 
     /// Checks how far catalogue time lagged when a lock's expiry was computed.
-    pub(super) fn judge_lock(&self, behind_ms: u64, since_us: u64) -> Result<(), Violation> {
-        let well = self.cluster.time_passes() && self.nothing_wrong(self.well_since, since_us);
-        match well && behind_ms > BEHIND_MS {
-            true => Err(format!("locked: a lock ends early, by a time that was {behind_ms} ms behind")),
-            false => Ok(()),
+    pub(super) fn check_lock_time(&self, behind_ms: u64, since_us: u64) -> Result<(), Violation> {
+        let well = self.cluster.time_passes() && self.must_succeed(self.healthy_since, since_us);
+        if well && behind_ms > BEHIND_MS {
+            Err(format!("locked: a lock expires early: catalogue time was {behind_ms} ms behind"))
+        } else {
+            Ok(())
         }
     }
 
     /// Purges some of the forgotten snapshots, then collects garbage.
-    fn prune(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Doing {
+    fn prune(&mut self, own: usize, agent: &Arc<Agent>, repository: Repository) -> Operation {
         self.discarded_us = self.world.now_us();
         let rng = &mut self.rng;
         let purged = |gone: &mut Forgotten| gone.promise.repository == own && !rng.one_in(3);
@@ -185,7 +188,7 @@ impl Run<'_> {
             repository.purge(&ids, true).await?;
             repository.prune(false).await
         });
-        Box::pin(async move { prunes.await.map(|_| Did::Done) })
+        Box::pin(async move { prunes.await.map(|_| Completed::Done) })
     }
 }
 
@@ -198,7 +201,7 @@ fn lock(
     least_ms: u64,
     for_ms: u64,
     began_ms: u64,
-) -> Doing {
+) -> Operation {
     let locks = agent.begin_call(async move {
         let (_, said_ms) = repository.settings().await?;
         let until_ms = least_ms.max(said_ms.saturating_add(for_ms));
@@ -208,10 +211,10 @@ fn lock(
     Box::pin(async move {
         let (until_ms, said_ms, locked) = locks.await?;
         match locked {
-            Ok(()) => Ok(Did::Locked(id, until_ms, began_ms.saturating_sub(said_ms))),
+            Ok(()) => Ok(Completed::Locked(id, until_ms, began_ms.saturating_sub(said_ms))),
             // The snapshot was just forgotten, or a call whose reply was lost locked it for longer.
-            Err(Error::Invalid(_)) => Ok(Did::Done),
-            Err(Error::Refused(why)) if why.contains("locked") => Ok(Did::Done),
+            Err(Error::Invalid(_)) => Ok(Completed::Done),
+            Err(Error::Refused(why)) if why.contains("locked") => Ok(Completed::Done),
             Err(other) => Err(Failure::Refused(other.to_string())),
         }
     })
@@ -221,6 +224,6 @@ fn id(promise: &Arc<Promise>) -> Option<SnapshotId> {
     promise.id.parse().ok()
 }
 
-fn nothing() -> Doing {
-    Box::pin(async { Ok(Did::Done) })
+fn nothing() -> Operation {
+    Box::pin(async { Ok(Completed::Done) })
 }

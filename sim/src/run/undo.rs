@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 
 /// An injected fault: the machines that it affects and the actions that end it.
 #[derive(Default)]
-pub(super) struct Begun {
+pub(super) struct Injected {
     pub(super) machines: BTreeSet<usize>,
     pub(super) everywhere: bool,
     pub(super) undo: Vec<Undo>,
 }
 
-impl Begun {
+impl Injected {
     pub(super) fn at(machines: impl IntoIterator<Item = usize>) -> Self {
-        Begun { machines: machines.into_iter().collect(), ..Begun::default() }
+        Injected { machines: machines.into_iter().collect(), ..Injected::default() }
     }
     pub(super) fn undo(mut self, undo: impl IntoIterator<Item = Undo>) -> Self {
         self.undo.extend(undo);
@@ -43,17 +43,17 @@ pub(super) enum Undo {
     Release(Hold),
     Loss,
     /// Cancel an injected I/O error whose call has not happened.
-    Spared(usize),
+    CancelIoError(usize),
     /// Cut power to a machine that lost syncs, then restart it.
-    Exposed(usize),
+    CutPower(usize),
     /// Start a new client process in the slot.
-    Successor(usize),
+    RestartClient(usize),
     /// The node sends correct partial parity again.
-    Honest(NodeId),
+    StopCorruptingParity(NodeId),
     /// Operators lift this limit.
     Lift(Limit),
     /// No action.
-    Over,
+    Nothing,
 }
 
 /// A limit on the cluster's background work.

@@ -2,9 +2,9 @@
 //! it.
 
 use super::Run;
-use super::outcome::{Did, Ended};
+use super::outcome::{Completed, Ended};
 use super::retention::Forgotten;
-use super::work::Busy;
+use super::work::RunningOperation;
 use crate::agent::{ENDED, FROZEN, Failure, OUTDATED};
 use crate::clock::now_ms;
 use crate::cluster::Violation;
@@ -28,21 +28,22 @@ fn not_found(id: &SnapshotId) -> String {
 
 impl Run<'_> {
     /// Records a finished operation and checks that its outcome was allowed.
-    pub(super) fn settle(&mut self, (number, incarnation, ended): Ended) -> Result<(), Violation> {
-        if self.seats[number].incarnation != incarnation {
+    pub(super) fn finish_operation(&mut self, (number, incarnation, ended): Ended) -> Result<(), Violation> {
+        if self.slots[number].incarnation != incarnation {
             // A snapshot acknowledged just before its client died is still promised.
-            if let Ok(Did::Promised(promise, _)) = ended {
+            if let Ok(Completed::BackedUp(promise, _)) = ended {
                 self.promises.push(Arc::new(promise));
             }
             return Ok(());
         }
-        let Some(Busy { work, since_us, promised, about }) = self.seats[number].busy.take() else {
+        let Some(RunningOperation { work, since_us, promised, about }) = self.slots[number].busy.take()
+        else {
             return Ok(());
         };
-        let word = work.map_or("enter", Work::word);
+        let name = work.map_or("enter", Work::as_str);
         if work.is_some() {
-            self.world.mark_end(100 + number as u64, word);
-            let tally = self.tallies.work.entry(word.into()).or_default();
+            self.world.mark_end(100 + number as u64, name);
+            let tally = self.tallies.work.entry(name.into()).or_default();
             match &ended {
                 Ok(_) => tally.ok += 1,
                 Err(Failure::Died) => tally.died += 1,
@@ -50,24 +51,23 @@ impl Run<'_> {
             }
         }
         match ended {
-            Ok(Did::Entered(agent)) => {
+            Ok(Completed::Connected(agent)) => {
                 self.world.name_lane(100 + number as u64, &format!("client {number}"));
-                self.seats[number].agent = Some(Arc::new(*agent));
+                self.slots[number].agent = Some(Arc::new(*agent));
                 Ok(())
             }
-            Ok(Did::Promised(promise, owed)) => {
+            Ok(Completed::BackedUp(promise, degraded)) => {
                 let id = promise.id.clone();
                 self.promises.push(Arc::new(promise));
                 self.check(Moment::Acknowledged)?;
-                let is_degraded = owed > 0 && self.under_target() > 0 && !self.is_short_of_space();
-                match is_degraded && self.nothing_wrong(self.well_since, since_us) {
-                    true => {
-                        Err(format!("spread: nothing was wrong, and {id} left {owed} packs under target"))
-                    }
-                    false => Ok(()),
+                let is_degraded = degraded > 0 && self.under_target() > 0 && !self.is_short_of_space();
+                if is_degraded && self.must_succeed(self.healthy_since, since_us) {
+                    Err(format!("spread: no fault was active, but {id} left {degraded} packs degraded"))
+                } else {
+                    Ok(())
                 }
             }
-            Ok(Did::Listed(ids)) => {
+            Ok(Completed::Listed(ids)) => {
                 let own = number % self.plan.knobs.policies.len();
                 let mut wanted =
                     self.promises.iter().filter(|p| p.repository == own && promised.contains(&p.id));
@@ -78,7 +78,7 @@ impl Run<'_> {
                     None => Ok(()),
                 }
             }
-            Ok(Did::Forgotten(ids)) => {
+            Ok(Completed::Forgotten(ids)) => {
                 let once = self.plan.knobs.duplicate_one_in == 0;
                 let settled = once && self.world.now_us() < since_us + ONE_ATTEMPT_US;
                 for gone in self.forgotten.iter_mut().filter(|gone| gone.is_one_of(&ids)) {
@@ -86,22 +86,22 @@ impl Run<'_> {
                 }
                 Ok(())
             }
-            Ok(Did::Undeleted(id)) => {
+            Ok(Completed::Undeleted(id)) => {
                 let back = |gone: &mut Forgotten| gone.settled_ms.is_some() && gone.is_one_of(&[id]);
                 self.promises.extend(self.forgotten.extract_if(.., back).map(|gone| gone.promise));
                 Ok(())
             }
-            Ok(Did::Missed(id)) => self.judge_missed(id),
-            Ok(Did::Locked(id, until_ms, behind_ms)) => {
+            Ok(Completed::NotInTrash(id)) => self.check_trash_expiry(id),
+            Ok(Completed::Locked(id, until_ms, behind_ms)) => {
                 let known = self.locked.entry(id).or_default();
                 *known = until_ms.max(*known);
-                self.judge_lock(behind_ms, since_us)
+                self.check_lock_time(behind_ms, since_us)
             }
-            Ok(Did::Trespassed(refused)) => {
+            Ok(Completed::RefusedCalls(refused)) => {
                 *self.tallies.checks.entry("granted".into()).or_default() += refused;
                 Ok(())
             }
-            Ok(Did::Done) | Err(Failure::Died) => Ok(()),
+            Ok(Completed::Done) | Err(Failure::Died) => Ok(()),
             // Another client has forgotten the snapshot before this restore could look it up.
             Err(Failure::Broken(why))
                 if about.iter().any(|id| self.is_forgotten(id) && why.contains(&not_found(id))) =>
@@ -110,55 +110,60 @@ impl Run<'_> {
             }
             Err(Failure::Broken(violation)) => Err(violation),
             Err(Failure::Refused(why)) => {
-                event!(self.world, 0, "client {number} could not {word}: {why}");
+                event!(self.world, 0, "client {number} could not {name}: {why}");
                 let gone = self.forgotten.iter().any(|gone| gone.is_one_of(&about));
                 let read = matches!(work, Some(Work::Restore | Work::RestoreNewest));
-                let looked = work == Some(Work::Check) && self.discarded_us >= since_us;
+                let raced_with_gc = work == Some(Work::Check) && self.discarded_us >= since_us;
                 if why.contains(FROZEN) {
                     self.refresh()?;
-                    return match self.may_be_frozen(since_us) {
-                        true => Ok(()),
-                        false => Err(format!("locked: no region moves, and {word} was told: {why}")),
+                    return if self.may_be_frozen(since_us) {
+                        Ok(())
+                    } else {
+                        Err(format!("locked: no cold migration is running, but {name} failed: {why}"))
                     };
                 }
                 if why.contains(OUTDATED) {
                     self.refresh()?;
-                    return match self.moves.policies_changed_since(since_us) > 1 {
-                        true => Ok(()),
-                        false => Err(format!(
-                            "live: the policy was the same all the time, and {word} was told: {why}"
-                        )),
+                    return if self.moves.policies_changed_since(since_us) > 1 {
+                        Ok(())
+                    } else {
+                        Err(format!("live: the policy did not change twice, but {name} failed: {why}"))
                     };
                 }
                 // The data being read was forgotten or collected concurrently.
-                if looked || gone && (read || work == Some(Work::Lock)) {
+                if raced_with_gc || gone && (read || work == Some(Work::Lock)) {
                     return Ok(());
                 }
                 // Backups can fill small nodes, the final ones after a drain too.
-                if why.contains("(full)") && !(0..self.cluster.machines.len()).all(|at| self.has_room(at)) {
+                if why.contains("(full)")
+                    && !(0..self.cluster.machines.len()).all(|at| self.has_free_space(at))
+                {
                     return Ok(());
                 }
-                // No client can find a cluster of which it knows no node. Its operator updates the profile.
+                // No client can find a cluster of which it knows no node. Its operator updates the
+                // profile.
                 if why.contains(NO_NODE_ANSWERS) && self.has_obsolete_profile(number) {
-                    self.vacate(number, false);
-                    work.into_iter().for_each(|work| self.seats[number].ask(work));
-                    return self.enter(number);
+                    self.kill_client(number, false);
+                    work.into_iter().for_each(|work| self.slots[number].enqueue(work));
+                    return self.start_client(number);
                 }
                 let since = match work {
                     Some(Work::Restore | Work::RestoreNewest) => self.readable_since,
-                    Some(Work::Check) => self.sound_since,
+                    Some(Work::Check) => self.intact_since,
                     Some(work) if work.backs_up() && !why.contains(ENDED) => {
-                        [self.well_since, self.writable_since].into_iter().flatten().min()
+                        [self.healthy_since, self.writable_since].into_iter().flatten().min()
                     }
-                    _ => self.well_since,
+                    _ => self.healthy_since,
                 };
-                let agent = self.seats[number].agent.as_ref();
+                let agent = self.slots[number].agent.as_ref();
                 let held = agent.is_some_and(|a| self.cluster.history.was_held(a.label(), since_us));
-                match !held && self.nothing_wrong(since, since_us) {
-                    true => Err(format!("live: nothing was wrong, and {word} failed: {why}")),
+                if !held && self.must_succeed(since, since_us) {
+                    Err(format!("live: no fault was active, but {name} failed: {why}"))
+                } else if work.is_none() {
                     // A client that failed to connect tries again.
-                    false if work.is_none() => self.enter(number),
-                    false => Ok(()),
+                    self.start_client(number)
+                } else {
+                    Ok(())
                 }
             }
         }
@@ -166,7 +171,7 @@ impl Run<'_> {
 
     /// Whether every node that existed when the client started has been retired since.
     fn has_obsolete_profile(&self, number: usize) -> bool {
-        let agent = self.seats[number].agent.as_ref();
+        let agent = self.slots[number].agent.as_ref();
         agent.is_some_and(|agent| (0..agent.endpoints).all(|at| self.cluster.retired(at)))
     }
 
@@ -175,23 +180,23 @@ impl Run<'_> {
         self.promises.iter().all(|promise| promise.id != id.to_string())
     }
 
-    /// Whether an operation that started at `began_us` must succeed. `well_since` is the time since
-    /// which everything it needs has been healthy.
-    pub(super) fn nothing_wrong(&self, well_since: Option<u64>, began_us: u64) -> bool {
+    /// Whether an operation that started at `began_us` must succeed. `healthy_since` is the time
+    /// since which everything it needs has been healthy.
+    pub(super) fn must_succeed(&self, healthy_since: Option<u64>, began_us: u64) -> bool {
         self.strict
             || self.plan.profile == Profile::Calm
-            || well_since.is_some_and(|since| since + SETTLED_US <= began_us)
+            || healthy_since.is_some_and(|since| since + SETTLED_US <= began_us)
     }
 
     /// Checks that no node exited on its own without a fault on its machine.
-    pub(super) fn judge_ends(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_node_exits(&mut self) -> Result<(), Violation> {
         for (label, why) in self.cluster.take_ends() {
             let at = self.cluster.machines.iter().position(|m| m.label == label);
             if at.is_some_and(|at| self.cluster.retired(at)) {
                 continue;
             }
-            if !at.is_some_and(|at| self.faults.touches(at) || self.truth.may_err(at)) {
-                return Err(format!("live: p{label} has ended, and nothing was wrong with it: {why}"));
+            if !at.is_some_and(|at| self.faults.touches(at) || self.oracle.may_err(at)) {
+                return Err(format!("live: p{label} exited without a fault: {why}"));
             }
         }
         Ok(())

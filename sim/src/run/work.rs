@@ -1,17 +1,17 @@
 //! The client workload. Each client has a slot with a queue of operations, and every operation
 //! starts here.
 
-use super::outcome::Did;
-use super::retention::GRAVES_MAX;
+use super::outcome::Completed;
+use super::retention::FORGOTTEN_TREES_MAX;
 use super::{Run, STEP};
 use crate::agent::{Agent, Failure};
 use crate::clock::now_secs;
 use crate::cluster::Violation;
 use crate::event;
-use crate::misconduct::half_a_commit;
+use crate::invalid_commit::try_invalid_commit;
 use crate::plan::{Work, draw, repository_name};
 use crate::tree::{self, Tree};
-use crate::trespass::{Doors, trespass};
+use crate::unauthorised::{Targets, try_unauthorised_calls};
 use farshore_client::crypto::KdfParams;
 use farshore_client::{Client, Error, Repository};
 use farshore_core::catalogue::SnapshotKind;
@@ -25,24 +25,24 @@ use std::sync::Arc;
 const QUEUE_MAX: usize = 8;
 
 /// A client's slot in the run. It outlives the client's processes.
-pub(crate) struct Seat {
+pub(crate) struct ClientSlot {
     pub agent: Option<Arc<Agent>>,
     /// Counts the processes in this slot, to recognise results from an earlier one.
     pub incarnation: u64,
     /// The client is dead or paused because of a fault.
     pub away: bool,
-    pub(super) busy: Option<Busy>,
+    pub(super) busy: Option<RunningOperation>,
     queue: VecDeque<Work>,
     tree: Tree,
 }
 
-impl Seat {
+impl ClientSlot {
     /// Creates an empty slot with the tree to back up.
     pub(super) fn new(tree: Tree) -> Self {
-        Seat { agent: None, incarnation: 0, away: false, busy: None, queue: VecDeque::new(), tree }
+        ClientSlot { agent: None, incarnation: 0, away: false, busy: None, queue: VecDeque::new(), tree }
     }
     /// Queues an operation, or drops it if the queue is full.
-    pub(crate) fn ask(&mut self, work: Work) {
+    pub(crate) fn enqueue(&mut self, work: Work) {
         if self.queue.len() < QUEUE_MAX {
             self.queue.push_back(work);
         }
@@ -50,7 +50,7 @@ impl Seat {
 }
 
 /// The operation that a client is running.
-pub(super) struct Busy {
+pub(super) struct RunningOperation {
     /// `None` while the client connects.
     pub(super) work: Option<Work>,
     pub(super) since_us: u64,
@@ -63,9 +63,9 @@ pub(super) struct Busy {
 
 impl Run<'_> {
     /// Starts a client process in a slot. It retries until it has opened all repositories.
-    pub(crate) fn enter(&mut self, seat: usize) -> Result<(), Violation> {
+    pub(crate) fn start_client(&mut self, slot: usize) -> Result<(), Violation> {
         let count = self.plan.knobs.policies.len();
-        let entering = Agent::begin(&mut self.cluster, &format!("client{seat}"), move |client| async move {
+        let entering = Agent::begin(&mut self.cluster, &format!("client{slot}"), move |client| async move {
             let mut opened = Vec::new();
             while opened.len() < count {
                 match client.open_repository(&repository_name(opened.len()), crate::agent::PASSPHRASE).await {
@@ -75,92 +75,92 @@ impl Run<'_> {
             }
             Ok::<Vec<Repository>, Violation>(opened)
         })?;
-        let incarnation = self.seats[seat].incarnation;
-        self.seats[seat].busy = Some(self.busy(None));
-        self.going.push(Box::pin(async move {
-            let entered = entering.await.map(|agent| Did::Entered(Box::new(agent)));
-            (seat, incarnation, entered.map_err(Failure::Refused))
+        let incarnation = self.slots[slot].incarnation;
+        self.slots[slot].busy = Some(self.busy(None));
+        self.in_flight.push(Box::pin(async move {
+            let entered = entering.await.map(|agent| Completed::Connected(Box::new(agent)));
+            (slot, incarnation, entered.map_err(Failure::Refused))
         }));
         Ok(())
     }
 
-    fn busy(&self, work: Option<Work>) -> Busy {
+    fn busy(&self, work: Option<Work>) -> RunningOperation {
         let promised = self.promises.iter().map(|promise| promise.id.clone()).collect();
-        Busy { work, since_us: self.world.now_us(), promised, about: Vec::new() }
+        RunningOperation { work, since_us: self.world.now_us(), promised, about: Vec::new() }
     }
 
     /// Whether all clients and operators are idle.
     pub(crate) fn idle(&self) -> bool {
-        self.operators.idle() && self.seats.iter().all(|seat| seat.busy.is_none() && seat.queue.is_empty())
+        self.operators.idle() && self.slots.iter().all(|slot| slot.busy.is_none() && slot.queue.is_empty())
     }
     /// Drops the operations that have not started.
     pub(crate) fn drop_queues(&mut self) {
-        self.seats.iter_mut().for_each(|seat| seat.queue.clear());
+        self.slots.iter_mut().for_each(|slot| slot.queue.clear());
     }
 
-    pub(super) fn ask(&mut self, client: usize, work: Work) {
-        let count = self.seats.len();
-        self.seats[client % count].ask(work);
+    pub(super) fn enqueue(&mut self, client: usize, work: Work) {
+        let count = self.slots.len();
+        self.slots[client % count].enqueue(work);
     }
 
     /// Kills the client in a slot. Its running operation is lost, and its queue stays.
-    pub(crate) fn vacate(&mut self, seat: usize, power: bool) {
-        let place = &mut self.seats[seat];
+    pub(crate) fn kill_client(&mut self, slot: usize, power: bool) {
+        let place = &mut self.slots[slot];
         if let Some(agent) = place.agent.take() {
             agent.die(&self.cluster.hub, power);
         }
         place.incarnation += 1;
-        if let Some(Busy { work: Some(work), .. }) = place.busy.take() {
-            self.tallies.work.entry(work.word().into()).or_default().died += 1;
-            self.world.mark_end(100 + seat as u64, work.word());
+        if let Some(RunningOperation { work: Some(work), .. }) = place.busy.take() {
+            self.tallies.work.entry(work.as_str().into()).or_default().died += 1;
+            self.world.mark_end(100 + slot as u64, work.as_str());
         }
     }
 
     /// Starts the next queued operation of every idle client.
     pub(super) fn begin_waiting(&mut self) {
-        for number in 0..self.seats.len() {
-            let seat = &mut self.seats[number];
-            if seat.away || seat.busy.is_some() {
+        for number in 0..self.slots.len() {
+            let slot = &mut self.slots[number];
+            if slot.away || slot.busy.is_some() {
                 continue;
             }
-            let (Some(agent), Some(work)) = (seat.agent.clone(), seat.queue.pop_front()) else { continue };
-            self.seats[number].busy = Some(self.busy(Some(work)));
-            event!(self.world, agent.label(), "begins {}", work.word());
-            self.world.mark_begin(100 + number as u64, work.word());
+            let (Some(agent), Some(work)) = (slot.agent.clone(), slot.queue.pop_front()) else { continue };
+            self.slots[number].busy = Some(self.busy(Some(work)));
+            event!(self.world, agent.label(), "begins {}", work.as_str());
+            self.world.mark_begin(100 + number as u64, work.as_str());
             for fault in self.faults.kinds() {
-                self.tallies.met(fault, work.word());
+                self.tallies.met(fault, work.as_str());
             }
-            let (incarnation, doing) = (self.seats[number].incarnation, self.perform(number, &agent, work));
-            self.going.push(Box::pin(async move { (number, incarnation, doing.await) }));
+            let (incarnation, doing) = (self.slots[number].incarnation, self.perform(number, &agent, work));
+            self.in_flight.push(Box::pin(async move { (number, incarnation, doing.await) }));
         }
     }
 
     fn perform(
         &mut self,
-        seat: usize,
+        slot: usize,
         agent: &Arc<Agent>,
         work: Work,
-    ) -> BoxFuture<'static, Result<Did, Failure>> {
+    ) -> BoxFuture<'static, Result<Completed, Failure>> {
         let repositories = self.plan.knobs.policies.len();
-        let own = seat % repositories;
+        let own = slot % repositories;
         let client: Client = agent.client().clone();
         match work {
             Work::Incremental | Work::Differential | Work::Full | Work::Unchanged => {
-                let grave = self.rng.below(4 * GRAVES_MAX as u64) as usize;
-                if let Some(tree) = self.graves.get(grave).filter(|_| work != Work::Unchanged) {
-                    self.seats[seat].tree = tree.clone();
+                let reused = self.rng.below(4 * FORGOTTEN_TREES_MAX as u64) as usize;
+                if let Some(tree) = self.forgotten_trees.get(reused).filter(|_| work != Work::Unchanged) {
+                    self.slots[slot].tree = tree.clone();
                 } else if work != Work::Unchanged {
-                    tree::edit(&mut self.rng, &mut self.seats[seat].tree, now_secs(&self.world));
+                    tree::edit(&mut self.rng, &mut self.slots[slot].tree, now_secs(&self.world));
                 }
                 let kind = match work {
                     Work::Full => SnapshotKind::Full,
                     Work::Differential => SnapshotKind::Differential,
                     _ => SnapshotKind::Incremental,
                 };
-                let backup = agent.begin_backup(own, &self.seats[seat].tree, kind);
-                Box::pin(
-                    async move { backup.ended().await.map(|(promise, owed)| Did::Promised(promise, owed)) },
-                )
+                let backup = agent.begin_backup(own, &self.slots[slot].tree, kind);
+                Box::pin(async move {
+                    backup.ended().await.map(|(promise, owed)| Completed::BackedUp(promise, owed))
+                })
             }
             Work::Restore | Work::RestoreNewest => {
                 let count = self.promises.len() as u64;
@@ -168,26 +168,28 @@ impl Run<'_> {
                 match self.promises.get(at as usize) {
                     Some(promise) => {
                         let about: Option<SnapshotId> = promise.id.parse().ok();
-                        self.seats[seat].busy.iter_mut().for_each(|busy| busy.about.extend(about));
-                        let mut standing = Tree::new();
+                        self.slots[slot].busy.iter_mut().for_each(|busy| busy.about.extend(about));
+                        let mut existing = Tree::new();
                         if work == Work::Restore && self.rng.one_in(2) {
-                            standing = promise.tree.clone();
-                            tree::edit(&mut self.rng, &mut standing, now_secs(&self.world));
+                            existing = promise.tree.clone();
+                            tree::edit(&mut self.rng, &mut existing, now_secs(&self.world));
                         }
-                        let restore = agent.begin_restore(promise.clone(), standing);
-                        Box::pin(async move { restore.await.map(|()| Did::Done) })
+                        let restore = agent.begin_restore(promise.clone(), existing);
+                        Box::pin(async move { restore.await.map(|()| Completed::Done) })
                     }
-                    None => Box::pin(async { Ok(Did::Done) }),
+                    None => Box::pin(async { Ok(Completed::Done) }),
                 }
             }
-            Work::Forget | Work::Undelete | Work::Prune | Work::Lock => self.discard(seat, agent, work),
+            Work::Forget | Work::Undelete | Work::Prune | Work::Lock => {
+                self.start_retention(slot, agent, work)
+            }
             Work::List => {
                 let list = agent.begin_list(own);
-                Box::pin(async move { list.await.map(Did::Listed) })
+                Box::pin(async move { list.await.map(Completed::Listed) })
             }
             Work::Check => {
                 let check = agent.begin_check(own);
-                Box::pin(async move { check.await.map(|()| Did::Done) })
+                Box::pin(async move { check.await.map(|()| Completed::Done) })
             }
             Work::Scrub => done(agent.begin_call(async move { client.scrub().await.map(|_| ()) })),
             Work::Status => done(agent.begin_call(async move { client.status().await.map(|_| ()) })),
@@ -217,21 +219,22 @@ impl Run<'_> {
             Work::Trespass if self.rng.one_in(2) => {
                 let at = self.rng.below(self.cluster.machines.len() as u64) as usize;
                 let host = agent.repository(own).host().clone();
-                let doors = Doors::of(&self.cluster);
+                let targets = Targets::of(&self.cluster);
                 let tried = agent.begin_call(async move {
-                    Ok(match doors {
-                        Ok(doors) => trespass(client, host, doors, at).await,
+                    Ok(match targets {
+                        Ok(targets) => try_unauthorised_calls(client, host, targets, at).await,
                         Err(failed) => Err(failed),
                     })
                 });
-                Box::pin(async move { tried.await?.map(Did::Trespassed).map_err(Failure::Broken) })
+                Box::pin(async move { tried.await?.map(Completed::RefusedCalls).map_err(Failure::Broken) })
             }
             Work::Trespass => {
-                let tried = agent.begin_call(half_a_commit(client, agent.repository(own)));
+                let tried = agent.begin_call(try_invalid_commit(client, agent.repository(own)));
                 Box::pin(async move {
-                    match tried.await? {
-                        false => Ok(Did::Done),
-                        true => Err(Failure::Broken("whole: a refused commit left something behind".into())),
+                    if tried.await? {
+                        Err(Failure::Broken("whole: a refused commit left something behind".into()))
+                    } else {
+                        Ok(Completed::Done)
                     }
                 })
             }
@@ -239,6 +242,6 @@ impl Run<'_> {
     }
 }
 
-fn done(call: BoxFuture<'static, Result<(), Failure>>) -> BoxFuture<'static, Result<Did, Failure>> {
-    Box::pin(async move { call.await.map(|()| Did::Done) })
+fn done(call: BoxFuture<'static, Result<(), Failure>>) -> BoxFuture<'static, Result<Completed, Failure>> {
+    Box::pin(async move { call.await.map(|()| Completed::Done) })
 }

@@ -37,10 +37,10 @@ pub struct RunArgs {
     pub as_child: bool,
     /// Execution options
     #[command(flatten)]
-    pub how: How,
+    pub options: RunOptions,
     /// Output files of a single run
     #[command(flatten)]
-    pub write: Write,
+    pub outputs: Outputs,
 }
 
 /// Arguments of `replay`.
@@ -51,15 +51,15 @@ pub struct ReplayArgs {
     pub plan: PathBuf,
     /// Execution options
     #[command(flatten)]
-    pub how: How,
+    pub options: RunOptions,
     /// Output files
     #[command(flatten)]
-    pub write: Write,
+    pub outputs: Outputs,
 }
 
 /// Execution options shared by the subcommands.
 #[derive(Args, Debug)]
-pub struct How {
+pub struct RunOptions {
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
@@ -82,7 +82,7 @@ pub struct How {
 
 /// Output files of a single run.
 #[derive(Args, Debug)]
-pub struct Write {
+pub struct Outputs {
     /// Write every event to this file
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,

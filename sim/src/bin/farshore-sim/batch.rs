@@ -1,11 +1,11 @@
 //! The `run` and `replay` subcommands. A single run stays in this process. A batch runs in parallel
 //! child processes and is reported in seed order.
 
-use super::args::{How, ReplayArgs, RunArgs, Write};
+use super::args::{Outputs, ReplayArgs, RunArgs, RunOptions};
 use super::child::{self, Job};
 use super::report::Report;
 use super::summary::Summary;
-use super::{one, shim, twice};
+use super::{determinism, shim, single};
 use anyhow::{Result, bail};
 use farshore_sim::plan::{Plan, draw::draw};
 use std::collections::BTreeMap;
@@ -19,68 +19,68 @@ pub fn run(args: &RunArgs) -> Result<bool> {
         shim::die_with_parent();
     }
     if let Some(path) = &args.plan {
-        return single(one::read_plan(path)?, Some(path), &args.how, &args.write);
+        return run_single(single::read_plan(path)?, Some(path), &args.options, &args.outputs);
     }
     let Some(seed) = args.seed else {
-        if args.write.trace.is_some() || args.write.timeline.is_some() {
-            bail!("--trace and --timeline are about one run: add --seed");
+        if args.outputs.trace.is_some() || args.outputs.timeline.is_some() {
+            bail!("--trace and --timeline need a single run: add --seed");
         }
         return Ok(batch(args));
     };
     let plan = draw(seed, args.profile);
     if let Some(path) = &args.plan_out {
-        one::write_plan(path, &plan)?;
+        single::write_plan(path, &plan)?;
     }
-    if args.how.twice {
-        return told_twice(&Job::Seed(seed, args.profile), &args.how, &args.write);
+    if args.options.twice {
+        return run_twice(&Job::Seed(seed, args.profile), &args.options, &args.outputs);
     }
-    single(plan, None, &args.how, &args.write)
+    run_single(plan, None, &args.options, &args.outputs)
 }
 
 /// Executes `replay`. Returns true if nothing failed.
 pub fn replay(args: &ReplayArgs) -> Result<bool> {
-    let plan = one::read_plan(&args.plan)?;
-    if args.how.twice {
-        return told_twice(&Job::Plan(plan.seed, args.plan.clone()), &args.how, &args.write);
+    let plan = single::read_plan(&args.plan)?;
+    if args.options.twice {
+        return run_twice(&Job::Plan(plan.seed, args.plan.clone()), &args.options, &args.outputs);
     }
-    single(plan, Some(&args.plan), &args.how, &args.write)
+    run_single(plan, Some(&args.plan), &args.options, &args.outputs)
 }
 
 /// Runs in this process, so that a debugger and `RUST_LOG` work.
-fn single(plan: Plan, file: Option<&Path>, how: &How, write: &Write) -> Result<bool> {
-    let mut report = one::run(plan, how, write)?;
+fn run_single(plan: Plan, file: Option<&Path>, options: &RunOptions, outputs: &Outputs) -> Result<bool> {
+    let mut report = single::run(plan, options, outputs)?;
     report.replay_by(file);
-    report.print(how.json);
+    report.print(options.json);
     Ok(report.ok)
 }
 
-fn told_twice(job: &Job, how: &How, write: &Write) -> Result<bool> {
-    if write.trace.is_some() || write.timeline.is_some() {
-        bail!("--trace and --timeline are about one run, and --twice makes it two");
+fn run_twice(job: &Job, options: &RunOptions, outputs: &Outputs) -> Result<bool> {
+    if outputs.trace.is_some() || outputs.timeline.is_some() {
+        bail!("--trace and --timeline cannot be used with --twice");
     }
-    let report = twice::run(job, how);
-    report.print(how.json);
+    let report = determinism::run(job, options);
+    report.print(options.json);
     Ok(report.ok)
 }
 
 fn batch(args: &RunArgs) -> bool {
     let jobs = (args.start..args.start.saturating_add(args.seeds)).map(|seed| Job::Seed(seed, args.profile));
-    let mut summary = Summary::begin(args.profile, args.how.twice);
+    let mut summary = Summary::begin(args.profile, args.options.twice);
     let most = args.stop_after_failures.unwrap_or(u64::MAX);
-    each(jobs.collect(), &args.how, |report| {
-        report.print(args.how.json);
+    run_all(jobs.collect(), &args.options, |report| {
+        report.print(args.options.json);
         summary.add(&report);
         summary.failed < most && args.stop_after.is_none_or(|seconds| summary.lasted() < seconds as f64)
     });
     summary.end();
-    summary.print(args.how.json);
+    summary.print(args.options.json);
     summary.failed == 0
 }
 
 /// Runs the jobs in parallel and passes each report to `on_report` in job order. Once that returns
 /// false, no new job starts; running jobs are still reported.
-pub fn each(jobs: Vec<Job>, how: &How, mut tell: impl FnMut(Report) -> bool) {
-    let width = how.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+pub fn run_all(jobs: Vec<Job>, options: &RunOptions, mut on_report: impl FnMut(Report) -> bool) {
+    let width = options.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let (next, enough) = (AtomicU64::new(0), AtomicBool::new(false));
     let (send, receive) = mpsc::channel();
     std::thread::scope(|scope| {
@@ -90,7 +90,11 @@ pub fn each(jobs: Vec<Job>, how: &How, mut tell: impl FnMut(Report) -> bool) {
                 while !enough.load(Ordering::Relaxed) {
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(job) = jobs.get(at as usize) else { return };
-                    let report = if how.twice { twice::run(job, how) } else { child::run(job, how, None) };
+                    let report = if options.twice {
+                        determinism::run(job, options)
+                    } else {
+                        child::run(job, options, None)
+                    };
                     if send.send((at, report)).is_err() {
                         return;
                     }
@@ -103,7 +107,7 @@ pub fn each(jobs: Vec<Job>, how: &How, mut tell: impl FnMut(Report) -> bool) {
             early.insert(at, report);
             while let Some(report) = early.remove(&due) {
                 due += 1;
-                if !tell(report) {
+                if !on_report(report) {
                     enough.store(true, Ordering::Relaxed);
                 }
             }

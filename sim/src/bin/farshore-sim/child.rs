@@ -3,7 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "temporary files of real processes")]
 
-use super::args::How;
+use super::args::RunOptions;
 use super::report::Report;
 use anyhow::{Context, Result};
 use farshore_sim::plan::Profile;
@@ -48,19 +48,19 @@ impl Job {
             Job::Plan(_, path) => Some(path),
         }
     }
-    fn command(&self, how: &How, trace: Option<&Path>) -> Result<Command> {
+    fn command(&self, options: &RunOptions, trace: Option<&Path>) -> Result<Command> {
         let mut command = Command::new(std::env::current_exe().context("find this program")?);
         command.args(["run", "--json", "--as-child"]);
         match self {
             Job::Seed(seed, profile) => {
-                command.args(["--seed", &seed.to_string(), "--profile", profile.word()]);
+                command.args(["--seed", &seed.to_string(), "--profile", profile.as_str()]);
             }
             Job::Plan(_, path) => drop(command.arg("--plan").arg(path)),
         }
-        if let Some(at) = how.inject_nondeterminism {
+        if let Some(at) = options.inject_nondeterminism {
             command.args(["--inject-nondeterminism", &at.to_string()]);
         }
-        if let Some(mutant) = how.mutant {
+        if let Some(mutant) = options.mutant {
             command.args(["--mutant", mutant.name()]);
         }
         if let Some(trace) = trace {
@@ -72,9 +72,9 @@ impl Job {
 }
 
 /// Runs a job in a child process. The run fails if the process dies, prints no report or times out.
-pub fn run(job: &Job, how: &How, trace: Option<&Path>) -> Report {
-    let mut report = match job.command(how, trace).and_then(|command| watch(command, how.limit)) {
-        Ok(ended) => read(job, how, ended),
+pub fn run(job: &Job, options: &RunOptions, trace: Option<&Path>) -> Report {
+    let mut report = match job.command(options, trace).and_then(|command| watch(command, options.limit)) {
+        Ok(ended) => read(job, options, ended),
         Err(e) => Report::broken(job.seed(), job.profile(), format!("process: {e:#}"), Vec::new()),
     };
     report.replay_by(job.plan());
@@ -84,18 +84,18 @@ pub fn run(job: &Job, how: &How, trace: Option<&Path>) -> Report {
 /// A child's exit status and output.
 struct Ended {
     status: ExitStatus,
-    late: bool,
-    said: String,
+    timed_out: bool,
+    output: String,
     stderr: Vec<String>,
 }
 
-fn read(job: &Job, how: &How, ended: Ended) -> Report {
-    let parsed = ended.said.lines().last().and_then(|line| serde_json::from_str::<Report>(line).ok());
+fn read(job: &Job, options: &RunOptions, ended: Ended) -> Report {
+    let parsed = ended.output.lines().last().and_then(|line| serde_json::from_str::<Report>(line).ok());
     match parsed {
-        Some(report) if !ended.late && ended.status.success() == report.ok => report,
+        Some(report) if !ended.timed_out && ended.status.success() == report.ok => report,
         _ => {
-            let why = if ended.late {
-                format!("process: no result after {} s", how.limit)
+            let why = if ended.timed_out {
+                format!("process: no result after {} s", options.limit)
             } else {
                 format!("process: ended without a result: {}", ended.status)
             };
@@ -110,27 +110,28 @@ fn watch(mut command: Command, limit: u64) -> Result<Ended> {
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let (end, ended) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
-        let guard = scope.spawn(move || end_in_time(child, &ended, Duration::from_secs(limit)));
+        let guard = scope.spawn(move || wait_or_kill(child, &ended, Duration::from_secs(limit)));
         let errors = scope.spawn(move || stderr.map_or_else(Vec::new, tail));
-        let mut said = String::new();
+        let mut output = String::new();
         if let Some(stdout) = stdout {
             // A read error truncates the report, which then counts as missing.
-            let _ = stdout.take(REPORT_BYTES).read_to_string(&mut said);
+            let _ = stdout.take(REPORT_BYTES).read_to_string(&mut output);
         }
         let stderr = errors.join().unwrap_or_default();
         let _ = end.send(());
-        let (status, late) = guard.join().map_err(|_| anyhow::anyhow!("the watch over a process died"))??;
-        Ok(Ended { status, late, said, stderr })
+        let (status, timed_out) =
+            guard.join().map_err(|_| anyhow::anyhow!("the timeout thread panicked"))??;
+        Ok(Ended { status, timed_out, output, stderr })
     })
 }
 
 /// Waits until the child has closed both outputs, or kills it on timeout.
-fn end_in_time(mut child: Child, ended: &mpsc::Receiver<()>, limit: Duration) -> Result<(ExitStatus, bool)> {
-    let late = ended.recv_timeout(limit).is_err();
-    if late {
+fn wait_or_kill(mut child: Child, ended: &mpsc::Receiver<()>, limit: Duration) -> Result<(ExitStatus, bool)> {
+    let timed_out = ended.recv_timeout(limit).is_err();
+    if timed_out {
         child.kill().context("end a process")?;
     }
-    Ok((child.wait().context("wait for a process")?, late))
+    Ok((child.wait().context("wait for a process")?, timed_out))
 }
 
 fn tail(stderr: impl Read) -> Vec<String> {
@@ -179,9 +180,9 @@ mod tests {
     #[test]
     fn a_process_that_hangs_is_ended_and_one_that_dies_is_named() {
         let ended = watch(shell("exec sleep 60"), 1).unwrap();
-        assert!(ended.late && !ended.status.success());
+        assert!(ended.timed_out && !ended.status.success());
         let ended = watch(shell("seq 1 100 >&2; kill -9 $$"), 60).unwrap();
-        assert!(!ended.late);
+        assert!(!ended.timed_out);
         assert_eq!(ended.status.to_string(), "signal: 9 (SIGKILL)");
         assert_eq!((ended.stderr.len(), ended.stderr[39].as_str()), (STDERR_LINES, "100"));
     }

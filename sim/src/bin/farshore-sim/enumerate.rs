@@ -1,12 +1,9 @@
 //! The `enumerate` subcommand: injects a crash at every call of a flow. Each run is a child
 //! process. The first run of a flow has no crash and lists the calls.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "processes, and how long they took for the person who waits for them"
-)]
+#![expect(clippy::disallowed_methods, reason = "starts real processes and reports their real duration")]
 
-use super::{one, shim};
+use super::{shim, single};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use farshore_core::host::task::splitmix;
@@ -69,7 +66,7 @@ pub struct EnumerateArgs {
 
 /// The result of one run, as a child reports it to its parent.
 #[derive(Serialize, Deserialize)]
-struct Told {
+struct PointReport {
     message_type: String,
     flow: String,
     seed: u64,
@@ -92,7 +89,7 @@ struct Told {
 
 /// The totals of a flow.
 #[derive(Serialize)]
-struct Sum {
+struct FlowSummary {
     message_type: &'static str,
     flow: &'static str,
     seed: u64,
@@ -110,25 +107,25 @@ struct Sum {
 /// Executes `enumerate`. Returns true if no point failed.
 pub fn run(args: &EnumerateArgs) -> Result<bool> {
     if args.survey || args.at.is_some() {
-        let [flow] = args.flow[..] else { bail!("--at and --survey are about one flow: add --flow") };
-        return single(flow, args);
+        let [flow] = args.flow[..] else { bail!("--at and --survey need exactly one --flow") };
+        return run_single(flow, args);
     }
     let flows = if args.flow.is_empty() { Flow::ALL.to_vec() } else { args.flow.clone() };
     let mut ok = true;
     for flow in flows {
-        ok &= all(flow, args)?;
+        ok &= run_flow(flow, args)?;
     }
     Ok(ok)
 }
 
 /// Runs in this process, so that a debugger and `RUST_LOG` work.
-fn single(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
+fn run_single(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
     if args.as_child {
         shim::die_with_parent();
     }
-    shim::fix_addresses();
+    shim::disable_aslr();
     shim::keep_memory();
-    one::log_if_wanted();
+    single::log_if_wanted();
     args.mutant.map_or(Ok(()), mutant::choose)?;
     let trace = match &args.trace {
         Some(path) => {
@@ -137,27 +134,27 @@ fn single(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
         }
         None => None,
     };
-    let panics = one::watch_panics();
+    let panics = single::watch_panics();
     let (seed, point, wall) = (args.seed, args.at, Instant::now());
-    let outcome = one::apart(move || {
+    let outcome = single::in_new_thread(move || {
         shim::activate(seed);
         let outcome = enumerate::run(flow, seed, point, trace);
         shim::deactivate();
         outcome
     });
-    let mut told = Told::of(flow, args, outcome, wall.elapsed().as_secs_f64());
-    if let Some(panic) = panics.lock().expect("nobody panics with it").first().filter(|_| told.ok) {
-        (told.ok, told.violation) = (false, Some(format!("live: something panicked: {panic}")));
+    let mut report = PointReport::of(flow, args, outcome, wall.elapsed().as_secs_f64());
+    if let Some(panic) = panics.lock().expect("lock poisoned").first().filter(|_| report.ok) {
+        (report.ok, report.violation) = (false, Some(format!("live: something panicked: {panic}")));
     }
     if args.as_child || args.json {
-        println!("{}", serde_json::to_string(&told)?);
+        println!("{}", serde_json::to_string(&report)?);
     } else {
-        told.print();
+        report.print();
     }
-    Ok(told.ok)
+    Ok(report.ok)
 }
 
-impl Told {
+impl PointReport {
     fn of(flow: Flow, args: &EnumerateArgs, outcome: Outcome, wall_seconds: f64) -> Self {
         let mut calls = BTreeMap::<u64, BTreeMap<String, u64>>::new();
         for span in &outcome.spans {
@@ -167,9 +164,9 @@ impl Told {
         let points = outcome.spans.iter().flat_map(Span::points);
         let points = points.map(|(point, call)| (point.to_string(), call.to_string())).collect();
         let ok = outcome.violation.is_none();
-        Told {
+        PointReport {
             message_type: "point".into(),
-            flow: flow.word().into(),
+            flow: flow.as_str().into(),
             seed: args.seed,
             point: args.at.map(|point| point.to_string()),
             call: None,
@@ -187,9 +184,9 @@ impl Told {
         }
     }
     fn broken(flow: Flow, seed: u64, why: String) -> Self {
-        Told {
+        PointReport {
             message_type: "point".into(),
-            flow: flow.word().into(),
+            flow: flow.as_str().into(),
             seed,
             point: None,
             call: None,
@@ -212,7 +209,7 @@ impl Told {
         let verdict = match &self.violation {
             Some(violation) => violation.as_str(),
             None if self.reached => "ok",
-            None => "ok, but the call never came",
+            None => "ok, but the crash point was not reached",
         };
         println!(
             "{} {point} {call} {}  {} events  {:.1} s in {:.2} s  {verdict}",
@@ -233,29 +230,29 @@ impl Told {
 }
 
 /// Runs the selected points of a flow in parallel, one process per CPU.
-fn all(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
+fn run_flow(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
     let wall = Instant::now();
-    let calm = finish(flow, args.seed, None, start(flow, args, None)?);
-    if !calm.ok {
-        calm.print();
+    let survey = finish(flow, args.seed, None, start(flow, args, None)?);
+    if !survey.ok {
+        survey.print();
         return Ok(false);
     }
     let parse = |(point, call): &(String, String)| {
         let point: Point = point.parse().map_err(anyhow::Error::msg)?;
         Ok((Point { power: !args.kill, ..point }, call.clone()))
     };
-    let points = calm.points.iter().map(parse).collect::<Result<Vec<(Point, String)>>>()?;
+    let points = survey.points.iter().map(parse).collect::<Result<Vec<(Point, String)>>>()?;
     let chosen = points.iter().skip(args.start as usize).step_by(args.every as usize);
     let mut chosen: Vec<_> = chosen.collect();
     // Shuffle the points. In order, an early stop would cover only the first calls of one machine.
     chosen.sort_by_key(|(point, _)| splitmix(splitmix(args.salt, point.label), point.number));
     let width = std::thread::available_parallelism().map_or(1, usize::from);
-    let mut sum = Sum {
+    let mut sum = FlowSummary {
         message_type: "flow",
-        flow: flow.word(),
+        flow: flow.as_str(),
         seed: args.seed,
-        calls: calm.calls.values().flat_map(BTreeMap::values).sum(),
-        processes: calm.calls.len(),
+        calls: survey.calls.values().flat_map(BTreeMap::values).sum(),
+        processes: survey.calls.len(),
         points: points.len() as u64,
         run: 0,
         failed: 0,
@@ -273,22 +270,22 @@ fn all(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
             running.push_back((*point, call, start(flow, args, Some(*point))?));
         }
         let Some((point, call, child)) = running.pop_front() else { break };
-        let mut told = finish(flow, args.seed, Some(point), child);
-        told.call = Some(call.clone());
+        let mut report = finish(flow, args.seed, Some(point), child);
+        report.call = Some(call.clone());
         // Runs are identical up to the crash, so every `before` point must be reached. A call still
         // in flight when the flow ends has no `after` point.
-        if told.ok && !told.reached && point.moment == Moment::Before {
-            told.ok = false;
-            told.violation = Some("deterministic: the call never came".into());
+        if report.ok && !report.reached && point.moment == Moment::Before {
+            report.ok = false;
+            report.violation = Some("deterministic: the crash point was not reached".into());
         }
         sum.run += 1;
-        sum.failed += u64::from(!told.ok);
-        sum.unreached += u64::from(!told.reached);
-        sum.orphans += told.orphans;
+        sum.failed += u64::from(!report.ok);
+        sum.unreached += u64::from(!report.reached);
+        sum.orphans += report.orphans;
         if args.json {
-            println!("{}", serde_json::to_string(&told)?);
-        } else if !told.ok {
-            told.print();
+            println!("{}", serde_json::to_string(&report)?);
+        } else if !report.ok {
+            report.print();
         }
     }
     sum.wall_seconds = wall.elapsed().as_secs_f64();
@@ -297,8 +294,8 @@ fn all(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
         println!("{}", serde_json::to_string(&sum)?);
     } else {
         println!(
-            "{}: {} points ({} calls of {} processes), {} run, {} failed, {} never came, \
-             {} copies never recorded left behind, {:.0} s",
+            "{}: {} points ({} calls of {} processes), {} run, {} failed, {} not reached, \
+             {} orphan shards, {:.0} s",
             sum.flow,
             sum.points,
             sum.calls,
@@ -315,7 +312,7 @@ fn all(flow: Flow, args: &EnumerateArgs) -> Result<bool> {
 
 fn start(flow: Flow, args: &EnumerateArgs, point: Option<Point>) -> Result<Child> {
     let mut command = Command::new(std::env::current_exe().context("find this program")?);
-    command.args(["enumerate", "--as-child", "--flow", flow.word(), "--seed", &args.seed.to_string()]);
+    command.args(["enumerate", "--as-child", "--flow", flow.as_str(), "--seed", &args.seed.to_string()]);
     match point {
         Some(point) => command.args(["--at", &point.to_string()]),
         None => command.arg("--survey"),
@@ -327,13 +324,13 @@ fn start(flow: Flow, args: &EnumerateArgs, point: Option<Point>) -> Result<Child
     command.spawn().context("start a process")
 }
 
-fn finish(flow: Flow, seed: u64, point: Option<Point>, child: Child) -> Told {
-    let told = child.wait_with_output().map_err(|e| e.to_string()).and_then(|output| {
-        let said = String::from_utf8_lossy(&output.stdout);
-        let told = said.lines().last().and_then(|line| serde_json::from_str::<Told>(line).ok());
-        told.ok_or_else(|| format!("process: ended without a result: {}", output.status))
+fn finish(flow: Flow, seed: u64, point: Option<Point>, child: Child) -> PointReport {
+    let report = child.wait_with_output().map_err(|e| e.to_string()).and_then(|output| {
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let report = stdout.lines().last().and_then(|line| serde_json::from_str::<PointReport>(line).ok());
+        report.ok_or_else(|| format!("process: ended without a result: {}", output.status))
     });
-    let mut told = told.unwrap_or_else(|why| Told::broken(flow, seed, why));
-    told.point = point.map(|point| point.to_string());
-    told
+    let mut report = report.unwrap_or_else(|why| PointReport::broken(flow, seed, why));
+    report.point = point.map(|point| point.to_string());
+    report
 }

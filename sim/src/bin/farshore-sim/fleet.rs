@@ -135,21 +135,21 @@ struct PriceArgs {
 
 /// Executes `fleet`. Returns false on an error, or if the model disagrees with a closed form.
 pub fn fleet(args: &FleetArgs) -> bool {
-    let done = if args.agree { table(args) } else { one(args) };
+    let done = if args.agree { table(args) } else { estimate(args) };
     done.unwrap_or_else(|e| {
         eprintln!("{e}");
         false
     })
 }
 
-fn one(args: &FleetArgs) -> Result<bool, String> {
+fn estimate(args: &FleetArgs) -> Result<bool, String> {
     let prices = Prices {
         storage: args.prices.price_storage,
         egress: args.prices.price_egress,
         inter_region: args.prices.price_inter_region,
     };
     if !(args.years > 0.0 && args.years <= 10_000.0) {
-        return Err(format!("{} is not a number of years", args.years));
+        return Err(format!("--years must be above 0 and at most 10000, not {}", args.years));
     }
     let found =
         report(spec(args)?, args.years, args.trials.max(2), args.seed, prices).map_err(|e| e.to_string())?;
@@ -200,7 +200,7 @@ fn labels(regions: &str) -> Result<Vec<String>, String> {
         Ok(count) if (1..=64).contains(&count) => {
             Ok((0..count).map(|i| format!("cloud{i}/region{i}")).collect())
         }
-        Ok(count) => Err(format!("{count} regions: 1 to 64 are possible")),
+        Ok(count) => Err(format!("--regions must be 1 to 64, not {count}")),
         Err(_) => Ok(regions.split(',').map(|label| label.trim().to_string()).collect()),
     }
 }
@@ -248,7 +248,7 @@ fn table(args: &FleetArgs) -> Result<bool, String> {
         print_row(&row, args.json);
     }
     if !args.json {
-        println!("{}", if ok { "all agree that must" } else { "some disagree that must agree" });
+        println!("{}", if ok { "all required cases agree" } else { "some required cases disagree" });
     }
     Ok(ok)
 }

@@ -2,11 +2,11 @@
 //! until the defect is caught or its bound is reached. This shows that a passing simulation is
 //! meaningful.
 
-use super::args::How;
+use super::args::RunOptions;
 use super::batch;
 use super::child::{self, Job, Scratch};
-use super::one::write_plan;
 use super::report::Report;
+use super::single::write_plan;
 use anyhow::{Result, bail};
 use clap::Args;
 use farshore_core::mutant::{self, Mutant, MutantError};
@@ -42,11 +42,11 @@ pub struct MutantsArgs {
 
 /// Executes `mutants`. Returns true if every defect was caught and the unmodified product was clean
 /// on the same seeds.
-pub fn hunt(args: &MutantsArgs) -> Result<bool> {
+pub fn run(args: &MutantsArgs) -> Result<bool> {
     if !mutant::BUILT {
         bail!(MutantError::NotBuilt);
     }
-    let mut hunt = Hunt { args, rows: Vec::new(), sane: BTreeMap::new() };
+    let mut run = MutationRun { args, rows: Vec::new(), baseline: BTreeMap::new() };
     let mut used = BTreeMap::<Place, u64>::new();
     if !args.json {
         println!("{}", head());
@@ -57,35 +57,35 @@ pub fn hunt(args: &MutantsArgs) -> Result<bool> {
             place: args.profile.map_or(stated.place, Place::Worlds),
             seeds: args.seeds.unwrap_or(stated.seeds),
         };
-        let (seeds, last) = hunt.until_caught(mutant, bound)?;
+        let (seeds, last) = run.until_caught(mutant, bound)?;
         let most = used.entry(bound.place).or_default();
         *most = seeds.max(*most);
-        hunt.tell(Row::of(mutant, bound, seeds, last));
+        run.print_row(Row::of(mutant, bound, seeds, last));
     }
     for (place, seeds) in used {
-        let last = hunt.as_it_is(place, seeds)?;
-        hunt.tell(Row::sane(place, seeds, last));
+        let last = run.check_baseline(place, seeds)?;
+        run.print_row(Row::baseline(place, seeds, last));
     }
-    let ok = hunt.rows.iter().all(|row| row.ok);
+    let ok = run.rows.iter().all(|row| row.ok);
     if args.json {
-        let caught = hunt.rows.iter().filter(|row| row.ok && row.mutant != "none").count();
+        let caught = run.rows.iter().filter(|row| row.ok && row.mutant != "none").count();
         println!("{}", serde_json::json!({"message_type": "summary", "caught": caught, "ok": ok}));
     } else {
-        println!("{}", summary(&hunt.rows));
+        println!("{}", summary(&run.rows));
     }
     Ok(ok)
 }
 
 /// The results so far.
-struct Hunt<'a> {
+struct MutationRun<'a> {
     args: &'a MutantsArgs,
     rows: Vec<Row>,
     /// Results of the unmodified product, by place and seed.
-    sane: BTreeMap<(Place, u64), Ended>,
+    baseline: BTreeMap<(Place, u64), Ended>,
 }
 
-impl Hunt<'_> {
-    fn tell(&mut self, row: Row) {
+impl MutationRun<'_> {
+    fn print_row(&mut self, row: Row) {
         if self.args.json {
             let mut line = serde_json::to_value(&row).unwrap_or_default();
             line["message_type"] = "mutant".into();
@@ -102,14 +102,14 @@ impl Hunt<'_> {
         let seeds: Vec<u64> = (self.args.start..self.args.start.saturating_add(bound.seeds)).collect();
         let (_files, jobs) = self.jobs(bound.place, &seeds)?;
         let (mut at, mut caught, mut broken) = (0, None, Ok(()));
-        batch::each(jobs, &self.how(Some(mutant)), |report| {
+        batch::run_all(jobs, &self.options(Some(mutant)), |report| {
             let seed = seeds[at.min(seeds.len() - 1)];
             if caught.is_none() && broken.is_ok() {
                 at += 1;
                 let last = ended(report);
                 if last != Ended::Clean {
-                    match self.alone(bound.place, seed) {
-                        Ok(alone) => caught = (alone == Ended::Clean).then_some(last),
+                    match self.run_baseline(bound.place, seed) {
+                        Ok(baseline) => caught = (baseline == Ended::Clean).then_some(last),
                         Err(e) => broken = Err(e),
                     }
                 }
@@ -121,28 +121,28 @@ impl Hunt<'_> {
     }
 
     /// Runs the unmodified product on one seed. The result is cached.
-    fn alone(&mut self, place: Place, seed: u64) -> Result<Ended> {
-        if !self.sane.contains_key(&(place, seed)) {
+    fn run_baseline(&mut self, place: Place, seed: u64) -> Result<Ended> {
+        if !self.baseline.contains_key(&(place, seed)) {
             let (_files, jobs) = self.jobs(place, &[seed])?;
-            let report = child::run(&jobs[0], &self.how(None), None);
-            self.sane.insert((place, seed), ended(report));
+            let report = child::run(&jobs[0], &self.options(None), None);
+            self.baseline.insert((place, seed), ended(report));
         }
-        Ok(self.sane[&(place, seed)].clone())
+        Ok(self.baseline[&(place, seed)].clone())
     }
 
     /// Runs the unmodified product on every seed used. Returns the first result that is not clean.
-    fn as_it_is(&mut self, place: Place, seeds: u64) -> Result<Ended> {
+    fn check_baseline(&mut self, place: Place, seeds: u64) -> Result<Ended> {
         let used = self.args.start..self.args.start.saturating_add(seeds);
-        let left: Vec<u64> = used.filter(|seed| !self.sane.contains_key(&(place, *seed))).collect();
+        let left: Vec<u64> = used.filter(|seed| !self.baseline.contains_key(&(place, *seed))).collect();
         let (_files, jobs) = self.jobs(place, &left)?;
         let mut seed = left.iter();
-        batch::each(jobs, &self.how(None), |report| {
+        batch::run_all(jobs, &self.options(None), |report| {
             if let Some(seed) = seed.next() {
-                self.sane.insert((place, *seed), ended(report));
+                self.baseline.insert((place, *seed), ended(report));
             }
             true
         });
-        let here = self.sane.iter().filter(|((other, _), _)| *other == place);
+        let here = self.baseline.iter().filter(|((other, _), _)| *other == place);
         let mut unclean = here.map(|(_, ended)| ended).filter(|ended| **ended != Ended::Clean);
         Ok(unclean.next().cloned().unwrap_or(Ended::Clean))
     }
@@ -166,8 +166,8 @@ impl Hunt<'_> {
         Ok((files, jobs))
     }
 
-    fn how(&self, mutant: Option<Mutant>) -> How {
-        How {
+    fn options(&self, mutant: Option<Mutant>) -> RunOptions {
+        RunOptions {
             json: true,
             twice: false,
             jobs: self.args.jobs,

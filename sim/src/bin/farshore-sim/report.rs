@@ -106,20 +106,22 @@ impl Report {
     /// Records the plan's file and the command that reproduces a failure.
     pub fn replay_by(&mut self, plan: Option<&Path>) {
         self.plan = plan.map(Path::to_owned);
-        self.replay = (!self.ok).then(|| format!("farshore-sim {}", self.again()));
+        self.replay = (!self.ok).then(|| format!("farshore-sim {}", self.replay_args()));
     }
 
-    fn again(&self) -> String {
-        let verb = if self.plan.is_some() { "replay" } else { "run" };
+    fn replay_args(&self) -> String {
+        let subcommand = if self.plan.is_some() { "replay" } else { "run" };
         let twice = if self.invariant.as_deref() == Some(DETERMINISTIC) { " --twice" } else { "" };
-        format!("{verb} {}{twice}", self.origin())
+        format!("{subcommand} {}{twice}", self.origin())
     }
 
     /// The arguments that identify the plan.
     fn origin(&self) -> String {
         match &self.plan {
             Some(plan) => plan.display().to_string(),
-            None => format!("--profile {} --seed {}", self.profile.unwrap_or(Profile::Day).word(), self.seed),
+            None => {
+                format!("--profile {} --seed {}", self.profile.unwrap_or(Profile::Day).as_str(), self.seed)
+            }
         }
     }
 
@@ -141,13 +143,16 @@ impl Report {
 
     fn print_failure(&self) {
         println!("  violated: {}", self.violation.as_deref().unwrap_or_default());
-        let said = self.recent.iter().filter(|line| !NOISE.iter().any(|noise| line.contains(noise)));
-        print_last("how the world went", &self.recent_world, SHOWN_WORLD);
-        print_last("the last events, without segments and flushes", said, SHOWN);
-        print_last("the process said last", &self.stderr, SHOWN);
-        println!("  replay:   farshore-sim {}", self.again());
+        let events = self.recent.iter().filter(|line| !NOISE.iter().any(|noise| line.contains(noise)));
+        print_last("the last simulator events", &self.recent_world, SHOWN_WORLD);
+        print_last("the last events, without segments and flushes", events, SHOWN);
+        print_last("the end of standard error", &self.stderr, SHOWN);
+        println!("  replay:   farshore-sim {}", self.replay_args());
         if self.invariant.as_deref() != Some(DETERMINISTIC) {
-            println!("  look at:  farshore-sim {} --trace EVENTS --timeline PICTURE.json", self.again());
+            println!(
+                "  inspect:  farshore-sim {} --trace EVENTS --timeline TIMELINE.json",
+                self.replay_args()
+            );
             println!("  shrink:   farshore-sim shrink {}", self.origin());
         }
     }

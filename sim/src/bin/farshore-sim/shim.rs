@@ -34,7 +34,7 @@ pub fn deactivate() -> (u64, u64) {
 
 /// Re-executes the program without address space randomisation, so that addresses cannot affect a
 /// run.
-pub fn fix_addresses() {
+pub fn disable_aslr() {
     use std::os::unix::process::CommandExt;
     // SAFETY: personality only reads or sets a flag of this process.
     unsafe {
@@ -54,7 +54,7 @@ pub fn fix_addresses() {
 }
 
 /// Makes this process exit silently when its output pipe closes, as with `| head`.
-pub fn end_with_reader() {
+pub fn exit_on_broken_pipe() {
     // SAFETY: restores the default action of one signal.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
 }
@@ -89,7 +89,8 @@ fn enter() -> Option<State> {
 #[cfg(target_arch = "x86_64")]
 unsafe fn raw(number: i64, a: usize, b: usize, c: usize, d: usize, e: usize, f: usize) -> i64 {
     let result: i64;
-    // SAFETY: the registers are those of the x86-64 Linux system call convention; the caller vouches for the rest.
+    // SAFETY: the registers are those of the x86-64 Linux system call convention; the caller
+    // vouches for the rest.
     unsafe {
         std::arch::asm!("syscall", inlateout("rax") number => result, in("rdi") a, in("rsi") b, in("rdx") c,
             in("r10") d, in("r8") e, in("r9") f, lateout("rcx") _, lateout("r11") _, options(nostack));

@@ -1,8 +1,8 @@
 //! The `shrink` subcommand: minimises a failing plan, running each candidate in a child process.
 
-use super::args::How;
+use super::args::RunOptions;
 use super::child::{self, Job, Scratch};
-use super::one::{read_plan, write_plan};
+use super::single::{read_plan, write_plan};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use farshore_sim::plan::draw::draw;
@@ -30,7 +30,7 @@ pub struct ShrinkArgs {
     tries: u64,
     /// Execution options
     #[command(flatten)]
-    how: How,
+    options: RunOptions,
 }
 
 /// Executes `shrink`. Returns false if the plan does not fail.
@@ -40,11 +40,11 @@ pub fn run(args: &ShrinkArgs) -> Result<bool> {
         (None, seed) => draw(seed.context("a plan or a seed")?, args.profile),
     };
     if matches!(plan.profile, Profile::Day | Profile::Weeks) {
-        bail!("a story written by hand is not made of steps, so nothing can be taken out of it");
+        bail!("the day and weeks profiles are scripted and have no steps, so they cannot be shrunk");
     }
     let scratch = Scratch::new("shrink")?;
     let Some(first) = violated(&plan, args, &scratch)? else {
-        println!("seed {} of {} does not fail: nothing to shrink", plan.seed, plan.profile.word());
+        println!("seed {} of {} does not fail: nothing to shrink", plan.seed, plan.profile.as_str());
         return Ok(false);
     };
     println!("fails: {first}");
@@ -80,5 +80,5 @@ fn invariant(violation: &str) -> &str {
 fn violated(plan: &Plan, args: &ShrinkArgs, scratch: &Scratch) -> Result<Option<String>> {
     write_plan(scratch.path(), plan)?;
     let job = Job::Plan(plan.seed, scratch.path().to_path_buf());
-    Ok(child::run(&job, &args.how, None).violation)
+    Ok(child::run(&job, &args.options, None).violation)
 }

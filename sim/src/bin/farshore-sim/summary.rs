@@ -1,7 +1,7 @@
 //! The summary of a batch: simulation speed, coverage counts, and the faults that never overlapped
 //! an operation. It shows what a passing batch did not test.
 
-#![expect(clippy::disallowed_methods, reason = "how long a batch takes for those who wait for it")]
+#![expect(clippy::disallowed_methods, reason = "measures the real duration of a batch")]
 
 use super::report::{Report, shorten};
 use farshore_sim::coverage::{Tallies, operations};
@@ -127,7 +127,7 @@ impl Summary {
 
     fn text(&self) -> String {
         let twice = if self.twice { ", each in two processes" } else { "" };
-        let mut text = format!("\n{} seeds of {}{twice}: ", self.seeds, self.profile.word());
+        let mut text = format!("\n{} seeds of {}{twice}: ", self.seeds, self.profile.as_str());
         text += &match self.failed {
             0 => "no violation\n".to_string(),
             failed => format!("{failed} FAILED\n"),
@@ -262,7 +262,7 @@ mod tests {
 
     fn report(seed: u64) -> Report {
         let mut tallies = Tallies::default();
-        tallies.met("crash", Work::Full.word());
+        tallies.met("crash", Work::Full.as_str());
         Tallies::add(&mut tallies.faults, "crash");
         Tallies::add(&mut tallies.checks, "durable");
         tallies.checks.insert("granted".into(), 0);

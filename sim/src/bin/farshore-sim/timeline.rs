@@ -111,15 +111,15 @@ fn names(timeline: &Timeline, placed: &[(u64, Span)], points: &[Mark], title: &s
     let meta = |lane: u64, what: &str, args: Value| json!({"ph": "M", "pid": 1, "tid": lane, "name": what, "args": args});
     let mut events = vec![meta(0, "process_name", json!({"name": title}))];
     for lane in lanes {
-        let called = called(timeline, lane / LANES);
-        let name = if lane % LANES == 0 { called } else { format!("{called} +{}", lane % LANES) };
+        let lane_name = lane_name(timeline, lane / LANES);
+        let name = if lane % LANES == 0 { lane_name } else { format!("{lane_name} +{}", lane % LANES) };
         events.push(meta(lane, "thread_name", json!({"name": name})));
         events.push(meta(lane, "thread_sort_index", json!({"sort_index": lane})));
     }
     events
 }
 
-fn called(timeline: &Timeline, label: u64) -> String {
+fn lane_name(timeline: &Timeline, label: u64) -> String {
     match timeline.lanes.get(&label) {
         Some(name) => name.clone(),
         None if label == 0 => "faults".into(),
@@ -136,7 +136,7 @@ fn volume(timeline: &Timeline) -> Vec<Value> {
         counters.entry((label, second + 1)).or_insert(0);
     }
     let event = |((label, second), kib): ((u64, u64), u64)| {
-        let name = format!("sent by {}", called(timeline, label));
+        let name = format!("sent by {}", lane_name(timeline, label));
         json!({"ph": "C", "pid": 1, "ts": second * 1_000_000, "name": name, "args": {"KiB/s": kib}})
     };
     counters.into_iter().map(event).collect()
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_loads_and_its_spans_nest() {
+    fn a_timeline_loads_and_its_spans_nest() {
         use MarkKind::{Begin, End, Point};
         let marks = vec![
             mark(0, 1, Begin, "backup"),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn any_marks_make_a_picture_that_loads() {
+    fn any_marks_make_a_timeline_that_loads() {
         let mut rng = farshore_sim::entropy::Rng::new(1, 1);
         for _ in 0..50 {
             let mut at_us = 0;

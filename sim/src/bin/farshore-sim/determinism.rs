@@ -3,7 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "reads the event logs that two processes wrote")]
 
-use super::args::How;
+use super::args::RunOptions;
 use super::child::{self, Job, Scratch};
 use super::report::{DETERMINISTIC, Report};
 use anyhow::{Context, Result};
@@ -16,15 +16,15 @@ use std::path::Path;
 const BEFORE: usize = 10;
 
 /// Runs a job twice. Returns the first run's report, marked as failed if the second run differed.
-pub fn run(job: &Job, how: &How) -> Report {
+pub fn run(job: &Job, options: &RunOptions) -> Report {
     let files = Scratch::new(&format!("{}-a", job.seed()))
         .and_then(|first| Ok((first, Scratch::new(&format!("{}-b", job.seed()))?)));
     let (first, second) = match files {
         Ok(files) => files,
         Err(e) => return Report::broken(job.seed(), None, format!("process: {e:#}"), Vec::new()),
     };
-    let mut report = child::run(job, how, Some(first.path()));
-    let again = child::run(job, how, Some(second.path()));
+    let mut report = child::run(job, options, Some(first.path()));
+    let again = child::run(job, options, Some(second.path()));
     // A process that died left an incomplete log.
     if report.hash.is_empty() || again.hash.is_empty() {
         return if report.ok { again } else { report };
@@ -38,9 +38,8 @@ pub fn run(job: &Job, how: &How) -> Report {
             report.fail(format!("{DETERMINISTIC}: two processes differ {}", found.what));
             report.recent = found.before;
         }
-        Err(e) => {
-            report.fail(format!("{DETERMINISTIC}: two processes differ, and their logs are gone: {e:#}"))
-        }
+        Err(e) => report
+            .fail(format!("{DETERMINISTIC}: two processes differ, and their logs cannot be read: {e:#}")),
     }
     report.recent_sent.clear();
     report.recent_world.clear();
@@ -84,7 +83,7 @@ fn compare(mut first: impl Iterator<Item = String>, mut second: impl Iterator<It
             }
         }
     }
-    Difference { what: "in what no event says".into(), before: before.into() }
+    Difference { what: "although their event logs match".into(), before: before.into() }
 }
 
 #[cfg(test)]
@@ -103,6 +102,6 @@ mod tests {
         assert_eq!(found.before.last().unwrap(), "event 30");
         let found = compare(log(3, "event 4"), log(4, "event 5"));
         assert_eq!(found.what, "from event 5 on: `(nothing more)` and `event 5`");
-        assert_eq!(compare(log(3, "x"), log(3, "x")).what, "in what no event says");
+        assert_eq!(compare(log(3, "x"), log(3, "x")).what, "although their event logs match");
     }
 }

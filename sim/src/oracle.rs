@@ -8,24 +8,27 @@ use crate::world::fold;
 use farshore_core::catalogue::PackRecord;
 use std::collections::{BTreeMap, BTreeSet};
 
+#[doc(hidden)]
+pub use crate::aliases::oracle::*;
+
 /// A copy of a shard: machine and file name without its directory.
 pub type Copy = (usize, String);
 
 /// How long after a disk's last error its good copies may still be reported corrupt. It covers
 /// three read attempts and a catalogue command.
-const DOUBT_US: u64 = 30_000_000;
+const LATE_REPORT_US: u64 = 30_000_000;
 
 /// Ground truth about shard files.
 #[derive(Default)]
-pub struct Truth {
+pub struct Oracle {
     /// Content hash and path by file name, from the file's first publication on any machine.
     published: BTreeMap<String, (u64, String)>,
     /// Copies that a fault has or may have corrupted.
     damaged: BTreeSet<Copy>,
     /// Copies seen durable and intact since their machine's last power loss.
-    proven: BTreeSet<Copy>,
+    known_durable: BTreeSet<Copy>,
     /// Machines that currently drop syncs of shards. Files published meanwhile count as damaged.
-    lying: BTreeSet<usize>,
+    dropping_syncs: BTreeSet<usize>,
     /// Machines with repeated disk errors, and until when their good copies may be reported
     /// corrupt.
     failing: BTreeMap<usize, u64>,
@@ -33,13 +36,13 @@ pub struct Truth {
     /// Copies removed between the last two observations.
     removed: Vec<Copy>,
     /// Machines that lost power since the last query.
-    dark: BTreeSet<usize>,
+    power_losses: BTreeSet<usize>,
 }
 
-impl Truth {
+impl Oracle {
     /// Records disk activity since the last call. Fails if a known file name is published with
     /// different contents.
-    pub fn look(&mut self, cluster: &Cluster) -> Result<(), Violation> {
+    pub fn observe(&mut self, cluster: &Cluster) -> Result<(), Violation> {
         self.removed.clear();
         self.now_us = cluster.world.now_us();
         for (at, machine) in cluster.machines.iter().enumerate() {
@@ -48,7 +51,7 @@ impl Truth {
             }
             for path in machine.disk.take_removed().into_iter().filter(|path| is_shard(path)) {
                 let copy = (at, file_of(&path).to_string());
-                self.proven.remove(&copy);
+                self.known_durable.remove(&copy);
                 self.removed.push(copy);
             }
         }
@@ -61,25 +64,23 @@ impl Truth {
             return Ok(());
         }
         let copy = (at, file_of(&path).to_string());
-        self.proven.remove(&copy);
+        self.known_durable.remove(&copy);
         // The file was removed again after the rename.
         let Some(bytes) = machine.disk.visible(&path) else { return Ok(()) };
-        match self.lying.contains(&at) {
-            true => drop(self.damaged.insert(copy.clone())),
-            false => drop(self.damaged.remove(&copy)),
+        if self.dropping_syncs.contains(&at) {
+            self.damaged.insert(copy.clone());
+        } else {
+            self.damaged.remove(&copy);
         }
         // A power cut tore the file before this observation. The `whole` invariant checks that
         // case.
-        if self.dark.contains(&at) && !is_whole(&bytes) {
+        if self.power_losses.contains(&at) && !is_whole(&bytes) {
             return Ok(());
         }
         let hash = fold(0, &bytes);
         let (first, _) = self.published.entry(copy.1.clone()).or_insert((hash, path));
         if *first != hash && !self.damaged.contains(&copy) {
-            return Err(format!(
-                "whole: p{} publishes {} with other bytes than before",
-                machine.label, copy.1
-            ));
+            return Err(format!("whole: p{} published {} with different contents", machine.label, copy.1));
         }
         Ok(())
     }
@@ -90,13 +91,13 @@ impl Truth {
     }
 
     /// Machines that lost power since the last call.
-    pub fn take_dark(&mut self) -> BTreeSet<usize> {
-        std::mem::take(&mut self.dark)
+    pub fn take_power_losses(&mut self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.power_losses)
     }
     /// Records a power loss. The durability of the machine's copies must be checked again.
     pub fn lost_power(&mut self, at: usize) {
-        self.dark.insert(at);
-        self.proven.retain(|(machine, _)| *machine != at);
+        self.power_losses.insert(at);
+        self.known_durable.retain(|(machine, _)| *machine != at);
     }
     /// Records that a machine lost its disks.
     pub fn wiped(&mut self, at: usize) {
@@ -107,13 +108,13 @@ impl Truth {
     /// Records that a fault corrupted this file.
     pub fn damage(&mut self, at: usize, path: &str) {
         let copy = (at, file_of(path).to_string());
-        self.proven.remove(&copy);
+        self.known_durable.remove(&copy);
         self.damaged.insert(copy);
     }
     /// Records that a machine starts to drop syncs. Published files that are not yet durable count
     /// as damaged.
-    pub fn begins_to_lie(&mut self, cluster: &Cluster, at: usize) {
-        self.lying.insert(at);
+    pub fn start_dropping_syncs(&mut self, cluster: &Cluster, at: usize) {
+        self.dropping_syncs.insert(at);
         for path in cluster.machines[at].disk.names("shards/").iter().filter(|path| is_shard(path)) {
             let file = file_of(path);
             if !self.is_durable(cluster, at, file) {
@@ -122,19 +123,19 @@ impl Truth {
         }
     }
     /// Records that a machine performs syncs again.
-    pub fn lies_no_more(&mut self, at: usize) {
-        self.lying.remove(&at);
+    pub fn stop_dropping_syncs(&mut self, at: usize) {
+        self.dropping_syncs.remove(&at);
     }
     /// Records that a machine's disk starts to fail repeatedly. A single error does not count,
     /// because nodes retry.
-    pub fn fails(&mut self, at: usize) {
+    pub fn start_failing(&mut self, at: usize) {
         self.failing.insert(at, u64::MAX);
     }
     /// Records the end of the disk errors. Reports of corruption may still arrive shortly
     /// afterwards.
-    pub fn fails_no_more(&mut self, at: usize) {
+    pub fn stop_failing(&mut self, at: usize) {
         if let Some(until) = self.failing.get_mut(&at) {
-            *until = self.now_us + DOUBT_US;
+            *until = self.now_us + LATE_REPORT_US;
         }
     }
     /// Whether this machine may have reported a good copy as corrupt.
@@ -158,14 +159,14 @@ impl Truth {
     /// Whether a copy would survive a power cut now, with its original contents.
     pub fn is_durable(&mut self, cluster: &Cluster, at: usize, file: &str) -> bool {
         let copy = (at, file.to_string());
-        if self.proven.contains(&copy) {
+        if self.known_durable.contains(&copy) {
             return true;
         }
         let Some((hash, path)) = self.published.get(file) else { return false };
         let durable = cluster.machines[at].disk.durable(path);
         let whole = durable.is_some_and(|bytes| fold(0, &bytes) == *hash);
         if whole {
-            self.proven.insert(copy);
+            self.known_durable.insert(copy);
         }
         whole
     }
@@ -195,15 +196,25 @@ impl Truth {
     /// Counts the shards of a pack that a further fault can rely on: good ones on machines that
     /// pass `admit` and neither drop syncs nor return errors. A shard that repeatedly fails to read
     /// is lost too.
-    pub fn sure(&mut self, cluster: &Cluster, pack: &PackRecord, admit: impl Fn(usize) -> bool) -> usize {
+    pub fn count_reliable(
+        &mut self,
+        cluster: &Cluster,
+        pack: &PackRecord,
+        admit: impl Fn(usize) -> bool,
+    ) -> usize {
         let failing = self.failing.keys().copied().filter(|at| self.may_err(*at));
-        let doubtful: BTreeSet<usize> = failing.chain(self.lying.iter().copied()).collect();
-        self.good(cluster, pack, |at| admit(at) && !doubtful.contains(&at))
+        let unreliable: BTreeSet<usize> = failing.chain(self.dropping_syncs.iter().copied()).collect();
+        self.count_good(cluster, pack, |at| admit(at) && !unreliable.contains(&at))
     }
 
     /// Counts the good shards of a pack on machines that pass `admit`. A copy that was durable
     /// before its machine started to drop syncs is still good.
-    pub fn good(&mut self, cluster: &Cluster, pack: &PackRecord, admit: impl Fn(usize) -> bool) -> usize {
+    pub fn count_good(
+        &mut self,
+        cluster: &Cluster,
+        pack: &PackRecord,
+        admit: impl Fn(usize) -> bool,
+    ) -> usize {
         let places = Self::places(cluster, pack).into_iter().flatten().filter(|(at, _)| admit(*at));
         places.filter(|(at, file)| !self.is_damaged(*at, file) && self.is_durable(cluster, *at, file)).count()
     }

@@ -1,11 +1,8 @@
 //! Runs one plan in this process.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "what a developer asked for goes to real files, and takes real time"
-)]
+#![expect(clippy::disallowed_methods, reason = "writes real files and measures real time")]
 
-use super::args::{How, Write};
+use super::args::{Outputs, RunOptions};
 use super::report::Report;
 use super::{shim, timeline};
 use anyhow::{Context, Result};
@@ -18,35 +15,35 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 /// Runs a plan and returns its report.
-pub fn run(plan: Plan, how: &How, write: &Write) -> Result<Report> {
-    shim::fix_addresses();
+pub fn run(plan: Plan, run_options: &RunOptions, outputs: &Outputs) -> Result<Report> {
+    shim::disable_aslr();
     shim::keep_memory();
     log_if_wanted();
-    how.mutant.map_or(Ok(()), mutant::choose)?;
+    run_options.mutant.map_or(Ok(()), mutant::choose)?;
     let profile = plan.profile;
     let mut options = Options::of(plan);
-    if let Some(path) = &write.trace {
+    if let Some(path) = &outputs.trace {
         options.trace = Some(Box::new(BufWriter::new(create(path)?)));
     }
-    let picture = write.timeline.as_ref().map(|path| create(path)).transpose()?;
-    options.timeline = picture.is_some();
-    options.disturb = how.inject_nondeterminism.map(|at| (at, std::process::id().into()));
+    let timeline_file = outputs.timeline.as_ref().map(|path| create(path)).transpose()?;
+    options.timeline = timeline_file.is_some();
+    options.disturb = run_options.inject_nondeterminism.map(|at| (at, std::process::id().into()));
 
     let panics = watch_panics();
     let wall = std::time::Instant::now();
-    let (mut outcome, leaks) = apart(move || {
+    let (mut outcome, leaks) = in_new_thread(move || {
         shim::activate(options.plan.seed);
         let outcome = scenario::run(&mut options);
         (outcome, shim::deactivate())
     });
     let wall = wall.elapsed().as_secs_f64();
-    if let (Some(mut file), Some(kept)) = (picture, outcome.timeline.take()) {
-        let title = format!("{} seed {}", profile.word(), outcome.seed);
+    if let (Some(mut file), Some(kept)) = (timeline_file, outcome.timeline.take()) {
+        let title = format!("{} seed {}", profile.as_str(), outcome.seed);
         let end_us = (outcome.virtual_seconds * 1e6) as u64;
         timeline::write(&mut file, &kept, &title, end_us).context("write the timeline")?;
     }
     let mut report = Report::of(profile, outcome, wall, leaks.0);
-    if let Some(panic) = panics.lock().expect("nobody panics with it").first().filter(|_| report.ok) {
+    if let Some(panic) = panics.lock().expect("lock poisoned").first().filter(|_| report.ok) {
         report.fail(format!("live: something panicked: {panic}"));
     }
     Ok(report)
@@ -58,7 +55,7 @@ pub fn watch_panics() -> Arc<Mutex<Vec<String>>> {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let (kept, before) = (seen.clone(), std::panic::take_hook());
     std::panic::set_hook(Box::new(move |panic| {
-        kept.lock().expect("nobody panics with it").push(panic.to_string());
+        kept.lock().expect("lock poisoned").push(panic.to_string());
         before(panic);
     }));
     seen
@@ -89,7 +86,7 @@ pub fn log_if_wanted() {
 
 /// Runs in a new thread, whose hash map keys are not yet seeded, so that enabling logs cannot
 /// change the run.
-pub fn apart<T: Send>(run: impl FnOnce() -> T + Send) -> T {
+pub fn in_new_thread<T: Send>(run: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         scope.spawn(run).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })

@@ -9,11 +9,14 @@ use farshore_core::id::{ChunkId, NodeId, PackId, SessionId, ShardHash};
 use farshore_core::policy;
 use farshore_core::topology::NodeRecord;
 
+#[doc(hidden)]
+pub use crate::aliases::invalid_commit::*;
+
 /// Length of each fabricated pack.
 const PACK_BYTES: u32 = 4_096;
 
 /// Attempts the commit. Returns true if the catalogue accepted any part of it.
-pub async fn half_a_commit(client: Client, repository: Repository) -> Result<bool, Error> {
+pub async fn try_invalid_commit(client: Client, repository: Repository) -> Result<bool, Error> {
     let mut api = None;
     let _ = client.with_catalogue(|inner| api.insert(inner).clone());
     let Some(api) = api else { return Ok(false) };
@@ -23,12 +26,12 @@ pub async fn half_a_commit(client: Client, repository: Repository) -> Result<boo
     let scheme = policy::compile(&repository.policy(), &nodes).map_err(|e| Error::Policy(e.to_string()))?;
     let session = SessionId(random(entropy));
     api.open_session(session, repository.id(), topology.applied).await?;
-    let sense =
+    let valid =
         pack(entropy, scheme, |index| nodes.get(index % nodes.len()).map(|node: &NodeRecord| node.id));
-    let stranger = NodeId(u64::from_le_bytes(random(entropy)));
-    let nonsense = pack(entropy, scheme, |_| Some(stranger));
-    let ids: Vec<ChunkId> = [&sense, &nonsense].iter().flat_map(|p| p.chunks.iter().map(|c| c.id)).collect();
-    let taken = api.commit_packs(session, vec![sense, nonsense]).await.is_ok();
+    let unknown_node = NodeId(u64::from_le_bytes(random(entropy)));
+    let invalid = pack(entropy, scheme, |_| Some(unknown_node));
+    let ids: Vec<ChunkId> = [&valid, &invalid].iter().flat_map(|p| p.chunks.iter().map(|c| c.id)).collect();
+    let taken = api.commit_packs(session, vec![valid, invalid]).await.is_ok();
     let found = api.lookup(session, repository.id(), &ids).await?;
     api.close_session(session).await?;
     Ok(taken || found.iter().any(Option::is_some))

@@ -33,12 +33,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+#[doc(hidden)]
+pub use crate::aliases::unauthorised::*;
+
 /// An attempt without a response in this time is not counted.
-const PATIENCE: Duration = Duration::from_secs(8);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The nodes to probe and the credentials to try.
 #[derive(Clone)]
-pub struct Doors {
+pub struct Targets {
     nodes: Vec<(NodeId, String)>,
     /// The credentials of an ordinary client.
     client: Credentials,
@@ -46,13 +49,13 @@ pub struct Doors {
     forged: Vec<Credentials>,
 }
 
-impl Doors {
+impl Targets {
     /// Targets all nodes of a cluster.
     pub fn of(cluster: &Cluster) -> Result<Self, Violation> {
         let profile = cluster.profile("trespasser")?;
         let client = profile.credentials();
         let nodes = cluster.machines.iter().map(|m| m.id).zip(profile.endpoints).collect();
-        Ok(Doors { nodes, forged: forged(&client)?, client })
+        Ok(Targets { nodes, forged: forged(&client)?, client })
     }
 }
 
@@ -72,9 +75,14 @@ fn forged(client: &Credentials) -> Result<Vec<Credentials>, Violation> {
 /// Tries every unauthorised call on the first node that responds, starting at index `at`. It runs
 /// in a client's process, and uses `client` to check that the calls had no effect. Returns the
 /// number of refusals.
-pub async fn trespass(client: Client, host: Host, doors: Doors, at: usize) -> Result<u64, Violation> {
-    for (id, addr) in doors.nodes.iter().cycle().skip(at).take(doors.nodes.len()) {
-        let refused = try_door(&client, &host, &doors, *id, addr).await?;
+pub async fn try_unauthorised_calls(
+    client: Client,
+    host: Host,
+    targets: Targets,
+    at: usize,
+) -> Result<u64, Violation> {
+    for (id, addr) in targets.nodes.iter().cycle().skip(at).take(targets.nodes.len()) {
+        let refused = probe_node(&client, &host, &targets, *id, addr).await?;
         if refused > 0 {
             return Ok(refused);
         }
@@ -82,18 +90,18 @@ pub async fn trespass(client: Client, host: Host, doors: Doors, at: usize) -> Re
     Ok(0)
 }
 
-async fn try_door(
+async fn probe_node(
     client: &Client,
     host: &Host,
-    doors: &Doors,
+    targets: &Targets,
     id: NodeId,
     addr: &str,
 ) -> Result<u64, Violation> {
-    let mark = Mark { tag: u64::from_le_bytes(random(host.entropy.as_ref())) };
+    let marker = Marker { tag: u64::from_le_bytes(random(host.entropy.as_ref())) };
     let mut refused = 0;
-    let tls = Tls::new(&doors.client, host.clock.clone()).map_err(|e| e.to_string())?;
-    let line = channel::connect(host.net.clone(), Arc::new(tls), addr.into(), Expect::Node(id));
-    let answers = overreach(line, &doors.client, &mark).await;
+    let tls = Tls::new(&targets.client, host.clock.clone()).map_err(|e| e.to_string())?;
+    let connection = channel::connect(host.net.clone(), Arc::new(tls), addr.into(), Expect::Node(id));
+    let answers = call_node_only_rpcs(connection, &targets.client, &marker).await;
     if answers.is_empty() {
         return Ok(0);
     }
@@ -103,28 +111,25 @@ async fn try_door(
             Some(Err(ApiError::Denied(_))) => refused += 1,
             Some(Ok(())) => return Err(format!("granted: a client may {what}")),
             Some(Err(other)) => {
-                return Err(format!(
-                    "granted: a client that tries to {what} hears: {} {other}",
-                    other.word()
-                ));
+                return Err(format!("granted: a client that tried to {what} got: {} {other}", other.word()));
             }
         }
     }
-    for credentials in &doors.forged {
-        refused += u64::from(knock_with(host, credentials, addr).await?);
+    for credentials in &targets.forged {
+        refused += u64::from(connect_forged(host, credentials, addr).await?);
     }
-    refused += u64::from(knock_without(host, &doors.client, addr).await?);
-    refused += u64::from(knock_in_the_clear(host, addr).await?);
-    mark.left_nothing(client).await?;
+    refused += u64::from(connect_without_certificate(host, &targets.client, addr).await?);
+    refused += u64::from(connect_without_tls(host, addr).await?);
+    marker.check_no_effect(client).await?;
     Ok(refused)
 }
 
 /// A unique tag that identifies anything an unauthorised call creates.
-struct Mark {
+struct Marker {
     tag: u64,
 }
 
-impl Mark {
+impl Marker {
     fn name(&self) -> String {
         format!("trespass-{:016x}", self.tag)
     }
@@ -149,7 +154,7 @@ impl Mark {
         })
     }
 
-    async fn left_nothing(&self, client: &Client) -> Result<(), Violation> {
+    async fn check_no_effect(&self, client: &Client) -> Result<(), Violation> {
         if let Ok(found) = client.find_repository(&self.name()).await {
             return Err(format!("granted: a refused call has made repository {}", found.name()));
         }
@@ -165,13 +170,17 @@ type Answer = Option<Result<(), ApiError>>;
 
 /// Returns `None` on timeout.
 async fn answer<T, E: Into<ApiError>>(call: impl Future<Output = Result<T, E>>) -> Answer {
-    let answer = tokio::time::timeout(PATIENCE, call).await.ok()?;
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok()?;
     Some(answer.map(|_| ()).map_err(Into::into))
 }
 
 /// Makes the node-only calls as a client. Requests that would change state are well-formed.
-async fn overreach(line: Channel, credentials: &Credentials, mark: &Mark) -> Vec<(&'static str, Answer)> {
-    let mut raft = channel::raft(line.clone());
+async fn call_node_only_rpcs(
+    connection: Channel,
+    credentials: &Credentials,
+    marker: &Marker,
+) -> Vec<(&'static str, Answer)> {
+    let mut raft = channel::raft(connection.clone());
     let empty = || RaftMessage::default();
     let first = answer(raft.append(empty())).await;
     // The node is unreachable, so the other calls would only time out.
@@ -181,49 +190,49 @@ async fn overreach(line: Channel, credentials: &Credentials, mark: &Mark) -> Vec
     let mut answers = vec![
         ("append to the log", first),
         ("stand for election", answer(raft.vote(empty())).await),
-        ("replace the catalogue", answer(raft.install_snapshot(stream::iter([image()]))).await),
+        ("replace the catalogue", answer(raft.install_snapshot(stream::iter([snapshot_part()]))).await),
         ("ask for a read index", answer(raft.read_index(wire::ReadIndexRequest::default())).await),
     ];
-    if let Ok(repo) = mark.repository() {
+    if let Ok(repo) = marker.repository() {
         let body = seal_message(COMMAND_VERSION, &Command::CreateRepository { repo });
         answers
             .push(("pass on a command", answer(raft.propose(RaftMessage { body, era_plus_one: 0 })).await));
     }
-    if let Ok(node) = mark.node() {
+    if let Ok(node) = marker.node() {
         let beat = wire::HeartbeatRequest { node: Some(node.into()), ..Default::default() };
         answers.push(("pass for a node", answer(raft.heartbeat(beat)).await));
     }
-    if let Some(open) = rebuilt_shard(credentials, mark) {
-        let mut shards = channel::shards(line);
+    if let Some(open) = rebuilt_shard(credentials, marker) {
+        let mut shards = channel::shards(connection);
         let part = wire::PutRequest { part: Some(put_request::Part::Open(open)) };
         answers.push(("store a shard without a session", answer(shards.put(stream::iter([part]))).await));
     }
     answers
 }
 
-fn image() -> wire::SnapshotPart {
+fn snapshot_part() -> wire::SnapshotPart {
     wire::SnapshotPart { era_plus_one: 0, part: Some(wire::snapshot_part::Part::Open(Bytes::new())) }
 }
 
 /// The first message of an upload as a repairing node sends it, without a session.
-fn rebuilt_shard(credentials: &Credentials, mark: &Mark) -> Option<wire::PutOpen> {
+fn rebuilt_shard(credentials: &Credentials, marker: &Marker) -> Option<wire::PutOpen> {
     let mut id = [0; 32];
-    id[..8].copy_from_slice(&mark.tag.to_le_bytes());
+    id[..8].copy_from_slice(&marker.tag.to_le_bytes());
     let scheme = Scheme::new(2, 1, 1).ok()?;
-    let repo = mark.repository().ok()?.id;
+    let repo = marker.repository().ok()?.id;
     let info = PackInfo { cluster: credentials.cluster, repo, pack: PackId(id), pack_len: 100, scheme };
     let header = info.header(0, ShardHash(id)).encode();
     Some(wire::PutOpen { header: Bytes::copy_from_slice(&header), session: Bytes::new() })
 }
 
 /// Connects with a certificate from another CA. Returns true if it was refused.
-async fn knock_with(host: &Host, credentials: &Credentials, addr: &str) -> Result<bool, Violation> {
+async fn connect_forged(host: &Host, credentials: &Credentials, addr: &str) -> Result<bool, Violation> {
     let tls = Tls::new(credentials, host.clock.clone()).map_err(|e| e.to_string())?;
-    let knock = async {
+    let attempt = async {
         let stream = host.net.dial(addr).await.ok()?;
         Some(tls.connect(stream, Expect::AnyNode).await.map(|_| ()))
     };
-    match tokio::time::timeout(PATIENCE, knock).await.ok().flatten() {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, attempt).await.ok().flatten() {
         // The connection may break before the alert arrives.
         None | Some(Err(TlsError::Handshake(_))) => Ok(false),
         Some(Err(TlsError::Stranger(_))) => Ok(true),
@@ -234,53 +243,57 @@ async fn knock_with(host: &Host, credentials: &Credentials, addr: &str) -> Resul
 
 /// Connects by TLS without a certificate. Returns true if the node closed the connection without
 /// sending data.
-async fn knock_without(host: &Host, credentials: &Credentials, addr: &str) -> Result<bool, Violation> {
-    let config = nameless(credentials)?;
+async fn connect_without_certificate(
+    host: &Host,
+    credentials: &Credentials,
+    addr: &str,
+) -> Result<bool, Violation> {
+    let config = anonymous_config(credentials)?;
     let name = format!("node.{}.farshore", credentials.cluster);
     let name = ServerName::try_from(name).map_err(|e| e.to_string())?;
-    let knock = async {
+    let attempt = async {
         let stream = host.net.dial(addr).await.ok()?;
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let mut stream = connector.connect(name, stream).await.ok()?;
-        Some(said(&mut stream).await)
+        Some(read_len(&mut stream).await)
     };
-    match tokio::time::timeout(PATIENCE, knock).await.ok().flatten() {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, attempt).await.ok().flatten() {
         None => Ok(false),
         Some(0) => Ok(true),
-        Some(_) => Err("granted: a node talks to somebody without a certificate".into()),
+        Some(_) => Err("granted: a node answered a peer without a certificate".into()),
     }
 }
 
 /// Speaks HTTP/2 without TLS. Returns true if the node did not answer in HTTP/2.
-async fn knock_in_the_clear(host: &Host, addr: &str) -> Result<bool, Violation> {
-    let knock = async {
+async fn connect_without_tls(host: &Host, addr: &str) -> Result<bool, Violation> {
+    let attempt = async {
         let mut stream = host.net.dial(addr).await.ok()?;
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.ok()?;
         let mut first = [0u8; 1];
         Some(stream.read(&mut first).await.is_ok_and(|len| len > 0).then_some(first[0]))
     };
-    match tokio::time::timeout(PATIENCE, knock).await.ok().flatten() {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, attempt).await.ok().flatten() {
         None => Ok(false),
         // Only a TLS alert is allowed.
         Some(None | Some(0x15)) => Ok(true),
-        Some(Some(_)) => Err("granted: a node talks to somebody without TLS".into()),
+        Some(Some(_)) => Err("granted: a node answered a peer without TLS".into()),
     }
 }
 
 /// The length of the first read, or 0 if the connection broke.
-async fn said(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> usize {
+async fn read_len(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> usize {
     let mut first = [0u8; 16];
     stream.read(&mut first).await.unwrap_or(0)
 }
 
-fn nameless(credentials: &Credentials) -> Result<rustls::ClientConfig, Violation> {
+fn anonymous_config(credentials: &Credentials) -> Result<rustls::ClientConfig, Violation> {
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(credentials.ca_pem.as_bytes()) {
         let certificate = certificate.map_err(|e| e.to_string())?;
         roots.add(certificate).map_err(|e| e.to_string())?;
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ClientConfig::builder_with_details(provider, Arc::new(Epoch))
+    let config = rustls::ClientConfig::builder_with_details(provider, Arc::new(FixedTime))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|e| e.to_string())?;
     let mut config = config.with_root_certificates(roots).with_no_client_auth();
@@ -290,9 +303,9 @@ fn nameless(credentials: &Credentials) -> Result<rustls::ClientConfig, Violation
 
 /// A fixed clock, which suffices because the certificates are valid for decades.
 #[derive(Debug)]
-struct Epoch;
+struct FixedTime;
 
-impl TimeProvider for Epoch {
+impl TimeProvider for FixedTime {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_millis(EPOCH_MS)))
     }
@@ -307,32 +320,33 @@ mod tests {
     use crate::world::World;
     use farshore_core::host::task::set_strict;
 
-    async fn tried(agent: &Agent, doors: Doors) -> Result<u64, Violation> {
+    async fn probe(agent: &Agent, targets: Targets) -> Result<u64, Violation> {
         let (client, host) = (agent.client().clone(), agent.repository(0).host().clone());
-        let call = agent.begin_call(async move { Ok(trespass(client, host, doors, 0).await) });
+        let call =
+            agent.begin_call(async move { Ok(try_unauthorised_calls(client, host, targets, 0).await) });
         call.await.unwrap_or_else(|_| panic!("the client lives"))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sound_cluster_refuses_everything_and_whoever_has_the_rights_is_noticed() {
+    async fn a_healthy_cluster_refuses_every_attempt_and_accepted_ones_are_violations() {
         set_strict(true);
         let world = World::new(3, None);
         let layout = Layout::of(vec![1, 1, 1]);
         let mut cluster = Cluster::new(world, &layout, Settings::default()).unwrap();
         (0..3).for_each(|at| cluster.start(at));
-        let agent = Agent::enter(&mut cluster, 3, Duration::from_secs(60)).await.unwrap();
-        let doors = Doors::of(&cluster).unwrap();
-        let refused = tried(&agent, doors.clone()).await.unwrap();
+        let agent = Agent::create(&mut cluster, 3, Duration::from_secs(60)).await.unwrap();
+        let targets = Targets::of(&cluster).unwrap();
+        let refused = probe(&agent, targets.clone()).await.unwrap();
         assert_eq!(refused, 7 + 2 + 2, "each attempt is answered in a calm cluster");
 
         // The check must fail if a valid certificate replaces a forged one, or a node's replaces
         // the client's.
-        let forged = vec![doors.client.clone()];
-        let let_in = tried(&agent, Doors { forged, ..doors.clone() }).await.unwrap_err();
+        let forged = vec![targets.client.clone()];
+        let let_in = probe(&agent, Targets { forged, ..targets.clone() }).await.unwrap_err();
         assert!(let_in.contains("let in with a forged certificate"), "{let_in}");
         let (_, node) = cluster.issue().unwrap();
-        let heard = tried(&agent, Doors { client: node, ..doors }).await.unwrap_err();
-        assert!(heard.starts_with("granted: a client "), "{heard}");
+        let violation = probe(&agent, Targets { client: node, ..targets }).await.unwrap_err();
+        assert!(violation.starts_with("granted: a client "), "{violation}");
         set_strict(false);
     }
 }
