@@ -16,6 +16,8 @@ pub mod calls;
 
 pub mod network;
 
+mod election_backoff;
+
 pub mod reachability;
 
 pub mod peer_identity;
@@ -234,7 +236,16 @@ impl Consensus {
         let loaded = replica.metrics().wait_for(has_vote).await.map(drop);
         loaded.map_err(|e| failed(e.to_string()))?;
         let (send, leadership) = watch::channel(Leadership::default());
-        let watcher = Owned::spawn(watch_leadership(own, replica.metrics(), send));
+        let watching = watch_leadership(own, replica.metrics(), send);
+        let election_timeout = Duration::from_millis(tuning.election_max_ms);
+        let backoff = election_backoff::run(replica.clone(), last_contact.clone(), election_timeout);
+        let watcher = Owned::spawn(async move {
+            tokio::select! {
+                biased;
+                () = watching => {}
+                () = backoff => {}
+            }
+        });
         let inner = Inner {
             own,
             host: host.clone(),

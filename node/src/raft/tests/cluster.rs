@@ -238,6 +238,20 @@ async fn a_cluster_outlives_its_leader_and_a_lagging_replica_catches_up_by_snaps
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_candidate_that_reaches_no_quorum_raises_its_term_slowly() {
+    let machines = machines(3, Arc::new(TcpNet)).await;
+    let tuning = RaftTuning { heartbeat_ms: 20, election_min_ms: 90, election_max_ms: 100, ..tuning() };
+    let alone = machines[0].start(&machines, tuning).await;
+    let voters: Vec<_> = machines.iter().map(|machine| (machine.id, machine.addr.clone())).collect();
+    alone.raft.bootstrap(&voters).await.unwrap();
+    let term = || alone.raft.status().leadership.term;
+    eventually("the backoff has begun", || term() >= 14).await;
+    let (first, began) = (term(), tokio::time::Instant::now());
+    eventually("elections go on", || term() >= first + 5).await;
+    assert!(began.elapsed() >= Duration::from_millis(4 * 300), "{:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_discarded_its_replica_resyncs_from_the_same_leader() {
     let mut machines = machines(2, Arc::new(TcpNet)).await;
     let leader = machines[0].start(&machines, tuning()).await;
