@@ -32,8 +32,11 @@ pub(super) fn are_well_spread(
     let regions = by_domain(nodes().filter(stays), Region::as_str).len();
     let providers = by_domain(nodes().filter(stays), Region::provider).len();
     let usual = (regions - usize::from(regions.is_multiple_of(2))).clamp(3, 7);
+    // A region whose nodes are all lost cannot have a voter.
+    let live_regions =
+        by_domain(nodes().filter(stays).filter(|node| node.state.counts()), Region::as_str).len();
     let one_per_region =
-        voters.len() == usual && by_domain(voting(), Region::as_str).len() == usual.min(regions);
+        voters.len() == usual && by_domain(voting(), Region::as_str).len() == usual.min(live_regions);
     let names_two_losses = policies.iter().any(|p| p.providers + p.regions + p.nodes > 1);
     one_per_region || (3..regions).contains(&providers) || names_two_losses
 }
