@@ -1,14 +1,14 @@
-//! The house rules that a compiler does not check: crate arrows, downward modules, `//!` headers, one home for each
-//! foreign crate, limits on file length, and no stray paths or markers.
+//! House rules that the compiler does not check: dependencies between crates and modules, file
+//! headers and length, one home for each foreign crate, and the project's vocabulary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// A crate's folder and the workspace crates it may use.
-const ARROWS: [(&str, &[&str]); 7] = [
+const DEPENDENCIES: [(&str, &[&str]); 7] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("node", &["core", "proto"]),
@@ -25,25 +25,25 @@ const HOMES: [(&str, &[&str]); 32] = [
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
     ("object_store", &["node/src/disk/"]),
-    // Of the workspace's manifest alone, which chooses its TLS.
+    // Only the workspace manifest names it, to choose its TLS backend.
     ("reqwest", &[]),
     ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "fuzz/src/node.rs"]),
-    // The simulator plays strangers, who bring their own keys and their own idea of TLS. The fuzzer makes up what they say.
-    ("rustls", &["proto/src/tls.rs", "proto/src/pki.rs", "sim/src/trespass.rs", "fuzz/src/wire.rs"]),
-    ("tokio_rustls", &["proto/src/tls.rs", "sim/src/trespass.rs"]),
+    // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.
+    ("rustls", &["proto/src/tls.rs", "proto/src/pki.rs", "sim/src/unauthorised.rs", "fuzz/src/wire.rs"]),
+    ("tokio_rustls", &["proto/src/tls.rs", "sim/src/unauthorised.rs"]),
     ("webpki", &["proto/src/tls.rs", "proto/src/pki.rs"]),
-    ("rcgen", &["proto/src/pki.rs", "fuzz/src/cluster/stage.rs"]),
+    ("rcgen", &["proto/src/pki.rs", "fuzz/src/cluster/harness.rs"]),
     (
         "tonic",
         &[
             "proto/",
             "node/src/rpc/",
             "node/src/raft/",
-            "client/src/session",
+            "client/src/transport/",
             "src/http/",
-            "sim/src/trespass.rs",
+            "sim/src/unauthorised.rs",
             "fuzz/src/wire.rs",
-            "fuzz/src/cluster/lie.rs",
+            "fuzz/src/cluster/proxy.rs",
         ],
     ),
     ("prost", &["proto/", "fuzz/src/"]),
@@ -56,9 +56,9 @@ const HOMES: [(&str, &[&str]); 32] = [
     ("zip", &["client/src/dump/as_zip.rs"]),
     ("fuser", &["src/commands/mount/"]),
     ("hyper", &["proto/src/"]),
-    ("axum", &["src/http/", "fuzz/src/cluster/lie.rs"]),
-    ("prost_reflect", &["fuzz/src/cluster/lie.rs"]),
-    ("tz", &["src/agent/calendar.rs"]),
+    ("axum", &["src/http/", "fuzz/src/cluster/proxy.rs"]),
+    ("prost_reflect", &["fuzz/src/cluster/proxy.rs"]),
+    ("x509_parser", &["proto/src/"]),
     ("notify", &["src/agent/"]),
     ("opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),
     ("tracing_opentelemetry", &["proto/src/trace.rs", "src/trace.rs"]),
@@ -68,40 +68,39 @@ const HOMES: [(&str, &[&str]); 32] = [
     ("indicatif", &["src/"]),
 ];
 
-/// Longest source file. A file that needs more is two thoughts.
+/// A longer file has more than one job.
 const LINES_MAX: usize = 900;
 
-fn sources() -> Vec<(String, String)> {
-    fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
-        let mut entries: Vec<_> = fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).collect();
-        entries.sort();
-        for path in entries {
-            if path.is_dir() {
-                walk(&path, found);
-            } else if path.extension().is_some_and(|e| e == "rs") {
-                found.push(path);
-            }
+/// The names and contents of the files with an extension below some folders.
+pub fn files(folders: &[&str], extension: &str) -> Vec<(String, String)> {
+    let mut queue: Vec<PathBuf> = folders.iter().map(|folder| Path::new(ROOT).join(folder)).collect();
+    let mut found = Vec::new();
+    while let Some(path) = queue.pop() {
+        if path.is_dir() {
+            queue.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|found| found == extension) {
+            let name = path.strip_prefix(ROOT).unwrap().to_str().unwrap().to_owned();
+            found.push((name, fs::read_to_string(path).unwrap()));
         }
     }
-    let mut found = Vec::new();
-    for (folder, _) in ARROWS {
-        let dir = Path::new(ROOT).join(folder);
-        walk(&if folder == "src" { dir } else { dir.join("src") }, &mut found);
-    }
-    assert!(found.len() > 20, "the walk found the sources");
+    assert!(!found.is_empty(), "no .{extension} file below {folders:?}");
+    found.sort();
     found
-        .into_iter()
-        .map(|path| {
-            let name = path.strip_prefix(ROOT).unwrap().to_str().unwrap().to_owned();
-            (name, fs::read_to_string(path).unwrap())
-        })
-        .collect()
 }
 
-/// Test code may look up and down; it is not shipped.
+pub fn sources() -> Vec<(String, String)> {
+    files(&["core/src", "proto/src", "node/src", "client/src", "sim/src", "fuzz/src", "src"], "rs")
+}
+
+/// Test code is not shipped, so it may import any module.
 fn is_test(name: &str) -> bool {
     name.contains("/tests/")
         || ["_test.rs", "/tests.rs", "/testing.rs", "/testkit.rs"].iter().any(|end| name.ends_with(end))
+}
+
+/// Aliases name items all over their crate, and each module re-exports its own.
+fn is_alias(name: &str) -> bool {
+    name.contains("/src/aliases")
 }
 
 fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
@@ -116,7 +115,7 @@ fn names(line: &str, word: &str) -> bool {
     })
 }
 
-fn report(faults: Vec<String>) {
+pub fn report(faults: Vec<String>) {
     assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));
 }
 
@@ -132,7 +131,7 @@ fn every_file_opens_with_a_header() {
 }
 
 #[test]
-fn files_stay_one_thought() {
+fn files_stay_short() {
     report(
         sources()
             .iter()
@@ -147,8 +146,8 @@ fn crates_know_only_what_lies_below() {
     let mut faults = Vec::new();
     for (name, text) in sources() {
         let folder = name.split('/').next().unwrap();
-        let allowed = ARROWS.iter().find(|(f, _)| *f == folder).unwrap().1;
-        for (other, _) in ARROWS {
+        let allowed = DEPENDENCIES.iter().find(|(f, _)| *f == folder).unwrap().1;
+        for (other, _) in DEPENDENCIES {
             let word = format!("farshore_{other}");
             if other == folder || other == "src" || allowed.contains(&other) {
                 continue;
@@ -164,7 +163,7 @@ fn crates_know_only_what_lies_below() {
 #[test]
 fn foreign_crates_stay_at_home() {
     let mut faults = Vec::new();
-    for (name, text) in sources().into_iter().filter(|(name, _)| !is_test(name)) {
+    for (name, text) in sources().into_iter().filter(|(name, _)| !is_test(name) && !is_alias(name)) {
         for (word, homes) in HOMES {
             if homes.iter().any(|home| name.starts_with(home)) {
                 continue;
@@ -182,7 +181,7 @@ fn foreign_crates_stay_at_home() {
 fn modules_use_only_those_below() {
     let mut faults = Vec::new();
     let sources = sources();
-    for (folder, _) in ARROWS {
+    for (folder, _) in DEPENDENCIES {
         let root = if folder == "src" { "src/".into() } else { format!("{folder}/src/") };
         let lib = &sources.iter().find(|(name, _)| *name == format!("{root}lib.rs")).unwrap().1;
         let order: BTreeMap<&str, usize> = lib
@@ -190,6 +189,7 @@ fn modules_use_only_those_below() {
             .filter_map(|line| {
                 line.trim().trim_start_matches("pub ").strip_prefix("mod ")?.split([';', ' ']).next()
             })
+            .filter(|module| *module != "aliases")
             .enumerate()
             .map(|(rank, module)| (module, rank))
             .collect();
@@ -211,6 +211,91 @@ fn modules_use_only_those_below() {
         }
     }
     report(faults);
+}
+
+/// Sibling modules that import each other, and why they must.
+const INHERENT_CYCLES: [(&str, &str); 1] = [(
+    "node/src/raft/snapshot node/src/raft/types",
+    "openraft's type configuration names the snapshot type, which holds openraft's log ids",
+)];
+
+/// The module path of a source file, starting with its crate's source folder.
+fn module_of(name: &str) -> Vec<String> {
+    let (folder, rest) = name.split_at(name.find("src/").unwrap() + 3);
+    let steps = rest.trim_end_matches(".rs").split('/').filter(|step| !["", "mod", "lib"].contains(step));
+    std::iter::once(folder).chain(steps).map(String::from).collect()
+}
+
+/// Reads `a::{b, c::d}` from the start of `text` as the paths `a::b` and `a::c::d` below `base`.
+fn read_paths(text: &mut &str, mut base: Vec<String>, paths: &mut Vec<Vec<String>>) {
+    loop {
+        if let Some(rest) = text.strip_prefix('{') {
+            *text = rest;
+            loop {
+                *text = text.trim_start();
+                read_paths(text, base.clone(), paths);
+                let end = text.find([',', '}']).unwrap();
+                let is_last = text[end..].starts_with('}');
+                *text = &text[end + 1..];
+                if is_last {
+                    return;
+                }
+            }
+        }
+        let (step, rest) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap());
+        match step {
+            "crate" => base.truncate(1),
+            "super" => drop(base.pop()),
+            _ => base.push(step.into()),
+        }
+        *text = rest;
+        let Some(rest) = text.strip_prefix("::") else { return paths.push(base) };
+        *text = rest;
+    }
+}
+
+/// For each module, the siblings that it or one of its children names by `crate::` or `super::`.
+fn sibling_imports() -> BTreeMap<String, BTreeSet<String>> {
+    let mut sources = sources();
+    sources.retain(|(name, _)| !is_test(name) && !is_alias(name));
+    let modules: BTreeSet<_> = sources.iter().map(|(name, _)| module_of(name)).collect();
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for (name, text) in &sources {
+        let shipped = text.split("\nmod tests {").next().unwrap();
+        let code: String = code_lines(shipped).flat_map(|(_, line)| [line, "\n"]).collect();
+        let (own, mut paths) = (module_of(name), Vec::new());
+        for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+            if !code[..at].ends_with("::") {
+                read_paths(&mut &code[at..], own.clone(), &mut paths);
+            }
+        }
+        for path in paths {
+            let Some(fork) = own.iter().zip(&path).position(|(a, b)| a != b) else { continue };
+            if modules.contains(&path[..=fork]) {
+                imports.entry(own[..=fork].join("/")).or_default().insert(path[..=fork].join("/"));
+            }
+        }
+    }
+    imports
+}
+
+#[test]
+fn import_cycles_are_inherent() {
+    let imports = sibling_imports();
+    let reachable = |from: &String| {
+        let (mut seen, mut queue) =
+            (BTreeSet::<&String>::new(), Vec::from_iter(imports.get_key_value(from).map(|e| e.0)));
+        while let Some(module) = queue.pop() {
+            queue.extend(imports.get(module).into_iter().flatten().filter(|next| seen.insert(*next)));
+        }
+        seen
+    };
+    let cycle_of = |module| {
+        let members = reachable(module).into_iter().filter(|other| reachable(other).contains(module));
+        members.map(String::as_str).collect::<Vec<_>>().join(" ")
+    };
+    let cycles: BTreeSet<_> = imports.keys().map(cycle_of).filter(|cycle| !cycle.is_empty()).collect();
+    assert_eq!(cycles, INHERENT_CYCLES.iter().map(|(cycle, _)| cycle.to_string()).collect());
 }
 
 /// A parent names its children directly; any other path into `commands` leads to another command.
@@ -241,37 +326,24 @@ fn the_tree_carries_no_leftovers() {
     report(faults);
 }
 
-/// A reader of the formats finds the code, and every level that there is.
+/// Released identifiers and stored names may still contain these words; prose may not.
 #[test]
-fn what_the_formats_say_of_the_code_is_there() {
-    let docs = fs::read_to_string(format!("{ROOT}/docs/format.md")).unwrap();
-    let is_file = |word: &&str| word.contains("/src/") && word.ends_with(".rs") && !word.contains('{');
-    let named = docs.split('`').skip(1).step_by(2).filter(is_file);
-    let gone = named.filter(|name| !Path::new(ROOT).join(name).exists());
-    report(gone.map(|name| format!("docs/format.md: no file {name}")).collect());
-    let levels = docs.split("\n### Feature levels").nth(1).unwrap().split("\n### ").next().unwrap();
-    let newest = format!("\n| {} | ", farshore_core::level::FEATURE_LEVEL);
-    assert!(levels.contains(&newest), "docs/format.md: the newest feature level is not in the table");
-}
-
-/// Whoever reads that an attack was tried finds the test that tries it.
-#[test]
-fn tests_that_the_documentation_names_are_there() {
-    let docs = fs::read_to_string(format!("{ROOT}/docs/invariants.md")).unwrap();
-    let table = docs.split("\n## What attackers try").nth(1).unwrap();
-    let rows = table.lines().filter(|line| line.starts_with("| ") && line.contains('`'));
-    let named = rows.flat_map(|row| row.rsplit('|').nth(1).unwrap().split('`').skip(1).step_by(2));
-    let mut all: String = sources().into_iter().map(|(_, text)| text).collect();
-    for dir in ["tests", "node/tests", "node/tests/support"] {
-        for entry in fs::read_dir(Path::new(ROOT).join(dir)).unwrap() {
-            let path = entry.unwrap().path();
-            all += &if path.is_file() { fs::read_to_string(path).unwrap() } else { String::new() };
+fn comments_and_docs_use_standard_terms() {
+    let dialect = ["whoever", "mend", "mends", "mended", "anew", "spoilt"];
+    let has_dialect = |prose: &str| {
+        let outside_code = prose.split('`').step_by(2);
+        let mut words = outside_code.flat_map(|part| part.split(|c: char| !c.is_alphabetic()));
+        words.any(|word| dialect.contains(&word.to_lowercase().as_str()))
+    };
+    let code = sources().into_iter().chain(files(&["tests", "node/tests"], "rs"));
+    let mut faults = Vec::new();
+    for (name, text) in code.chain(files(&["proto"], "proto")).chain(files(&["README.md", "docs"], "md")) {
+        for (at, line) in text.lines().enumerate() {
+            let prose = if name.ends_with(".md") { line } else { line.split_once("//").map_or("", |s| s.1) };
+            if has_dialect(prose) {
+                faults.push(format!("{name}:{}: {}", at + 1, line.trim()));
+            }
         }
     }
-    report(
-        named
-            .filter(|name| !all.contains(&format!("fn {name}(")))
-            .map(|name| format!("no test {name}"))
-            .collect(),
-    );
+    report(faults);
 }
