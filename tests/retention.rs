@@ -54,7 +54,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     dev.fails(&["forget"], 1, "no policy was specified");
     dev.fails(&["forget", "--unsafe-allow-remove-all"], 1, "--host, --tag or --path");
     dev.fails(&["forget", "--keep-tag", "nobody"], 1, "refusing to delete the last snapshot");
-    dev.fails(&["forget", "--keep-last=-1"], 1, "is no count");
+    dev.fails(&["forget", "--keep-last=-1"], 1, "is not a count");
     dev.fails(&["forget", "--keep-within", "7x"], 1, "not a retention span");
     dev.fails(&["forget", "abcd"], 1, "no snapshot matches");
     assert_eq!(snapshots(&dev), made);

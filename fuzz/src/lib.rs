@@ -1,7 +1,7 @@
 //! Everything that decodes bytes from outside, fed with bytes that are almost right: from a client, a node, a disk, a file
 //! that somebody typed. A target takes any bytes and panics if a decoder breaks a promise; what is refused is well.
 //!
-//! The same targets serve two runs (docs/testing.md, "Fuzzing"): a bounded one in `cargo test`, and one that is guided by
+//! The same targets serve two runs (docs/development/fuzzing.md): a bounded one in `cargo test`, and one that is guided by
 //! coverage and goes on for as long as it is let, `tests/libfuzzer.rs`.
 
 pub mod cluster;

@@ -1,4 +1,4 @@
-//! The byte format of one part of a catalogue export (docs/reference/format/catalogue.md).
+//! The byte format of one part of a catalogue export (docs/reference/format/export.md).
 //!
 //! A record is a row or a log entry; the exporter and recovery interpret it. Parts are read from
 //! disk during disaster recovery, so everything is validated before use.

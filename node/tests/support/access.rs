@@ -19,7 +19,7 @@ use futures_util::stream;
 use std::path::Path;
 use tonic::Status;
 
-const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/format.md");
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/format/calls.md");
 const BEGIN: &str = "<!-- calls: written by node/tests/support/access.rs -->\n";
 const END: &str = "<!-- end of calls -->";
 /// Calls that a grant on any repository allows, because they reveal nothing of another repository.
@@ -270,9 +270,9 @@ async fn every_role_may_do_what_is_documented_and_nothing_else() {
         return;
     }
     for (found, documented) in table.lines().zip(written.lines()) {
-        assert_eq!(found, documented, "found, and documented in docs/format.md");
+        assert_eq!(found, documented, "found, and documented in docs/reference/format/calls.md");
     }
-    assert_eq!(table.lines().count(), written.lines().count(), "lines in docs/format.md");
+    assert_eq!(table.lines().count(), written.lines().count(), "lines in docs/reference/format/calls.md");
 }
 
 /// This includes shard reads: the shard's own repository counts, not the one in the request.
