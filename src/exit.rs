@@ -2,40 +2,40 @@
 
 use std::fmt;
 
-/// Everything went well.
+/// Success.
 pub const OK: u8 = 0;
-/// Any failure without a code of its own, wrong usage included.
+/// Any failure without a code of its own, including wrong usage.
 pub const FAILURE: u8 = 1;
 /// The snapshot is saved, but some of the source could not be read.
 pub const SOURCE_UNREADABLE: u8 = 3;
-/// No such repository.
+/// The repository does not exist.
 pub const NO_REPOSITORY: u8 = 10;
-/// A passphrase or credential that does not work.
+/// A wrong passphrase, key or certificate.
 pub const WRONG_CREDENTIAL: u8 = 12;
-/// Nobody answers, no quorum, or below the write floor.
+/// The cluster is unreachable, has no quorum, or is below the write floor.
 pub const UNAVAILABLE: u8 = 13;
-/// Committed, but not yet at full strength.
+/// The snapshot is committed, but degraded: it is not yet fully redundant.
 pub const UNDER_TARGET: u8 = 14;
 /// A check, verification or drill failed.
 pub const CHECK_FAILED: u8 = 15;
-/// Ended by the user.
+/// Interrupted by a signal.
 pub const INTERRUPTED: u8 = 130;
 
-/// An error and the code to end with.
+/// An error and its exit code.
 #[derive(Debug)]
 pub struct Exit {
     /// Process exit code.
     pub code: u8,
-    /// What, why, what to do next: one line.
+    /// One line with the cause and the next step.
     pub message: String,
 }
 
 impl Exit {
-    /// An ordinary failure.
+    /// A failure with exit code 1.
     pub fn failure(message: impl fmt::Display) -> Self {
         Exit { code: FAILURE, message: message.to_string() }
     }
-    /// A failure with a code of its own.
+    /// A failure with a specific exit code.
     pub fn code(code: u8, message: impl fmt::Display) -> Self {
         Exit { code, message: message.to_string() }
     }

@@ -1,11 +1,16 @@
-//! The `farshore` command: arguments in, one exit code out. Each command is in `commands/`.
+//! The `farshore` command: parses the arguments, runs a command and returns its exit code.
+//!
+//! To add a command, declare its flags in `args/`, add it to `args::Command` with an example, and
+//! implement it in `commands/`. `FARSHORE_BLESS=1 cargo test --lib` then regenerates the command
+//! reference and the JSON schemas.
 
 #![expect(
     clippy::disallowed_methods,
     reason = "the command is the operator's own world: it reads their files and hands the real seams to the libraries"
 )]
 
-/// What cannot be told, since the disk of the log is full, must not end a backup. That of the standard library panics.
+/// Shadows the standard macro, which panics on a write error. A full log disk must not end a
+/// backup.
 macro_rules! eprintln {
     () => { eprintln!("") };
     ($($told:tt)*) => {{
@@ -14,13 +19,14 @@ macro_rules! eprintln {
     }};
 }
 
-/// That of the standard library panics on a full disk, and passes control characters to a terminal.
+/// Shadows the standard macro, which panics on a full disk and passes control characters to a
+/// terminal.
 macro_rules! println {
     () => { println!("") };
     ($($told:tt)*) => { $crate::output::stdout::write_or_exit(format_args!("{}\n", format_args!($($told)*))) };
 }
 
-/// The same for what ends its lines itself.
+/// Like `println!`, without the newline.
 macro_rules! print {
     ($($told:tt)*) => { $crate::output::stdout::write_or_exit(format_args!($($told)*)) };
 }
@@ -48,7 +54,7 @@ mod trace;
 
 mod exit;
 
-/// What reads files, arguments and answers, for `farshore-fuzz`.
+/// The parsers of untrusted input, for `farshore-fuzz`.
 #[doc(hidden)]
 pub mod readers {
     pub use crate::agent::config::Config as AgentConfig;
@@ -69,7 +75,7 @@ use output::stdout;
 use serde_json::json;
 use std::process::ExitCode;
 
-/// Does what the arguments of this process say.
+/// Runs the command that the arguments of this process name.
 pub fn main() -> ExitCode {
     let cli = match args::parse() {
         Ok(cli) => cli,
@@ -97,7 +103,8 @@ pub fn main() -> ExitCode {
     let result = match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(signals::with_hangup(stays, Box::pin(commands::run(cli))));
-            // A blocked file operation must not keep a finished command from ending.
+            // Does not wait for blocked file operations, which could keep the process alive
+            // forever.
             runtime.shutdown_background();
             result
         }
@@ -107,7 +114,7 @@ pub fn main() -> ExitCode {
     finish(result, json)
 }
 
-/// A command whose output was lost has failed, whatever else it achieved.
+/// Chooses the exit code. A command whose output was lost has failed, even if its work succeeded.
 fn finish(result: Result<u8, Exit>, json: bool) -> ExitCode {
     match (result, stdout::failure()) {
         (Ok(code), None) => ExitCode::from(code),
@@ -125,7 +132,7 @@ fn fail(exit: &Exit, json: bool) -> ExitCode {
     ExitCode::from(exit.code)
 }
 
-/// What was wrong with the arguments, and where help is.
+/// Condenses a usage error to one line that points to the help.
 fn one_line(wrong: &clap::Error) -> String {
     let text = wrong.render().to_string();
     if wrong.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {

@@ -1,4 +1,4 @@
-//! The `farshore` program. All of it is in `lib.rs`, where the fuzzer can reach what it reads.
+//! The `farshore` program. The code is in the library, so that the fuzzer can call its parsers.
 
 fn main() -> std::process::ExitCode {
     farshore::main()

@@ -11,20 +11,23 @@ pub fn raise_open_files_limit() {
     }
 }
 
-/// Heaps that glibc may divide threads over. By default it makes up to eight a processor, and each keeps what its
-/// threads freed: buffers of megabytes wander from thread to thread here, so every heap grows to the peak of all.
-/// Two take half the memory or less and cost no time that can be measured.
+/// Limit on glibc's malloc arenas.
+///
+/// The default is eight for each processor, and an arena keeps the memory that its threads free.
+/// Buffers of several megabytes move between threads here, so every arena grows to the overall
+/// peak. Two arenas halve the memory use, or better, with no measurable slowdown.
 #[cfg(target_env = "gnu")]
 const HEAPS_MAX: i32 = 2;
 
-/// Keeps a client small. Nodes are left alone: they have many more threads that allocate at once.
+/// Reduces a client's memory use. Nodes keep the default, because many more of their threads
+/// allocate at once.
 pub fn keep_small() {
     #[cfg(target_env = "gnu")]
     {
         #[expect(unsafe_code, reason = "the standard library has no safe way to say this")]
         // SAFETY: the call sets one number inside the allocator, and no other thread exists yet.
         let done = unsafe { libc::mallopt(libc::M_ARENA_MAX, HEAPS_MAX) };
-        // If the allocator does not know this number, all that follows is more memory.
+        // A failure only costs memory.
         let _ = done;
     }
 }

@@ -1,4 +1,5 @@
-//! What the program tells of itself: lines on standard error, and spans for a collector if the environment names one.
+//! Sets up logging to standard error, and the export of spans if the environment names an
+//! OpenTelemetry collector.
 
 use crate::exit::Exit;
 use opentelemetry::trace::TracerProvider as _;
@@ -9,10 +10,10 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, fmt};
 
-/// Variables of OpenTelemetry's own that name a collector; either will do.
+/// OpenTelemetry's standard variables for the collector's address. Either one enables the export.
 const COLLECTORS: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
 
-/// Sends what is left when it is dropped.
+/// Flushes the remaining spans when it is dropped.
 pub struct Telling(Option<SdkTracerProvider>);
 
 impl Drop for Telling {
@@ -25,11 +26,12 @@ impl Drop for Telling {
     }
 }
 
-/// Starts both. Commands are quiet unless asked; what stays, a node or an agent, tells what it does.
+/// Starts logging and span export. A command logs only with `--verbose`; a service (a node or an
+/// agent) always does.
 pub fn start(verbose: u8, stays: bool) -> Result<Telling, Exit> {
     let default = match (stays, verbose) {
         (_, 2..) => "debug,h2=info,hyper=info,rustls=info",
-        // A node that is away is reported by us once; openraft would say it several times a second, for as long as it takes.
+        // We log an unreachable node once. openraft would log it several times a second.
         (true, _) | (_, 1) => "info,openraft=error",
         _ => "off",
     };
@@ -53,7 +55,7 @@ pub fn start(verbose: u8, stays: bool) -> Result<Telling, Exit> {
     Ok(Telling(provider))
 }
 
-/// Must be made before there is a runtime, since its client brings its own.
+/// Must be called before the Tokio runtime starts, because the exporter's HTTP client has its own.
 fn provider(stays: bool) -> Result<SdkTracerProvider, Exit> {
     farshore_proto::tls::share_cryptography();
     let exporter = opentelemetry_otlp::SpanExporter::builder().with_http().build();

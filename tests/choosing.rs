@@ -1,4 +1,5 @@
-//! What a backup takes and a restore brings back: the real binary against a real cluster, compared by other programs.
+//! Selecting what to back up and restore: the real binary against a real cluster, checked by other
+//! programs.
 
 use crate::harness::{Dev, farshore, json_line, tree_differences};
 use serde_json::Value;
@@ -31,7 +32,7 @@ fn backup(dev: &Dev, args: &[&str]) -> Value {
     json_line(&dev.ok(&[&["backup", "--json"], args].concat()), "summary")
 }
 
-/// Names of everything in a snapshot below a directory, without that directory.
+/// The paths in a snapshot below a directory, relative to it.
 fn names(dev: &Dev, snapshot: &Value, root: &Path) -> BTreeSet<String> {
     let prefix = format!("{}/", root.display());
     let listed = dev.ok(&["ls", snapshot["snapshot_id"].as_str().unwrap()]);
@@ -98,7 +99,7 @@ fn leaving_out(dev: &Dev, tree: &Path) {
     dev.fails(&["backup", path, "--exclude", "[x"], 1, "no pattern");
     dev.fails(&["backup", path, "--exclude-larger-than", "much"], 1, "--exclude-larger-than");
 
-    // Another file system is an empty directory with -x, if this test may mount one.
+    // With -x, another file system is saved as an empty directory. This needs permission to mount.
     let mount = tree.join("mounted");
     fs::create_dir(&mount).unwrap();
     let mounted = Command::new("mount").args(["-t", "tmpfs", "none"]).arg(&mount).output();
@@ -111,7 +112,8 @@ fn leaving_out(dev: &Dev, tree: &Path) {
         assert!(Command::new("umount").arg(&mount).status().unwrap().success());
         assert_eq!(gone, ["mounted/elsewhere"]);
         assert_eq!(named, with, "what is asked for is taken wherever it lies");
-        // The snapshot says that nothing is there. Restored with --delete it emptied what was mounted.
+        // The snapshot has an empty directory there, but --delete must not empty a file system
+        // mounted on it.
         let into = tree.parent().unwrap().join("back");
         let restore = || {
             let spec = format!("latest:{path}");
@@ -148,7 +150,7 @@ fn lists(dev: &Dev, dir: &Path) {
     );
     let raw = take("--files-from-raw", format!("{root}/odd\nname\0{root}/one\0"));
     assert!(raw.contains("one") && raw.len() == 2, "{raw:?}");
-    // Programs look for a file by the name that they are told.
+    // JSON keeps control characters, because programs look files up by the printed name.
     let gone = dir.join("gone \u{85}");
     let there = dir.join("one");
     let said = dev.run(&["backup", "--json", "-n", there.to_str().unwrap(), gone.to_str().unwrap()]);
@@ -205,7 +207,7 @@ fn parents(dev: &Dev, dir: &Path) {
     assert!(String::from_utf8_lossy(&logged.stderr).contains("[0:0"), "{logged:?}");
     let first = backup(dev, &[path, "--host", "one"]);
     let added = |summary: &Value| summary["data_added"].as_u64().unwrap();
-    // Times of directories above change, and with them a byte or two of their entries.
+    // The times of ancestor directories change, and with them a byte or two of their entries.
     assert!(added(&dry).abs_diff(added(&first)) < 100, "a dry run foretells: {dry} {first}");
     let unchanged = backup(dev, &[path, "--host", "one", "--skip-if-unchanged"]);
     assert_eq!(unchanged["snapshot_id"], Value::Null);
@@ -231,7 +233,7 @@ fn links(dev: &Dev, dir: &Path) {
     let (whole, shop) = (dir.to_str().unwrap(), dir.join("data/shop"));
     let saved = backup(dev, &[shop.to_str().unwrap()]);
     assert_eq!(names(dev, &saved, &shop), BTreeSet::from(["file".into()]), "where it was asked for");
-    // Said to whoever types it, and not of what a program has listed.
+    // The warning is for typed paths, not for generated lists.
     let (link, list) = (dir.join("data"), dir.with_extension("list"));
     fs::write(&list, link.to_str().unwrap()).unwrap();
     let told = |args: &[&str]| {
@@ -240,12 +242,12 @@ fn links(dev: &Dev, dir: &Path) {
     };
     assert!(told(&[link.to_str().unwrap()]) && !told(&["--files-from-verbatim", list.to_str().unwrap()]));
     assert!(!told(&[link.to_str().unwrap(), shop.to_str().unwrap()]), "it is followed");
-    // One name cannot be the link and the directory.
+    // One path cannot be saved as both a symlink and a directory.
     dev.fails(&["backup", whole, shop.to_str().unwrap()], 3, "leads through it");
 }
 
 fn images(dev: &Dev, dir: &Path) {
-    // An image moves by nothing: one changed block is one new piece.
+    // An image has fixed-size chunks, so one changed block makes one new chunk.
     let mut bytes = noise(9 << 20, 3);
     bytes[..4 << 20].fill(0);
     put(&dir.join("disk.img"), &bytes);
@@ -283,7 +285,7 @@ fn images(dev: &Dev, dir: &Path) {
     let device = String::from_utf8(device.stdout).unwrap().trim().to_owned();
     let image = || dev.run(&["backup", "--json", &device, "--image"]);
     let saved = image();
-    // As a file system on it would: the times of its node stand still.
+    // Writes as a file system on the device would: the device node's times do not change.
     bytes[0] = 1;
     fs::File::options().write(true).open(path).unwrap().write_all(&bytes[..1]).unwrap();
     let changed = image();
@@ -340,7 +342,7 @@ fn restores(dev: &Dev, work: &Path) {
     assert_eq!((&done["verified"]["wrong"], &done["verified"]["files"]), (&0.into(), &41.into()));
     assert_eq!(tree_differences(&source, &into), "");
 
-    // What is right is not fetched; what is not in the snapshot goes on request only.
+    // Matching data is not fetched, and extra files are deleted only on request.
     let mut large = fs::read(into.join("large")).unwrap();
     large[10_000_000] ^= 1;
     fs::write(into.join("large"), large).unwrap();
@@ -359,8 +361,8 @@ fn restores(dev: &Dev, work: &Path) {
     dev.fails(&["restore", &spec, "--target", target, "--verify", "--overwrite", "never"], 1, "--verify");
 }
 
-/// Where everybody may put something, as into `/tmp`, a restore uses what root or its own user has made, and what one before it has
-/// given away.
+/// In a shared directory such as `/tmp`, a restore accepts only a target that belongs to root, to
+/// the current user, or to the owner of the restored subtree.
 fn shared(dev: &Dev, dir: &Path) {
     let (tree, open) = (dir.join("tree"), dir.join("open"));
     let his = open.join("his");
@@ -379,7 +381,7 @@ fn shared(dev: &Dev, dir: &Path) {
     dev.ok(&restore);
 }
 
-/// Killed again and again, a restore goes on where it was.
+/// A restore resumes after each of several kills.
 fn interrupted(dev: &Dev, work: &Path) {
     let source = work.join("large");
     put(&source.join("one"), &noise(60_000_000, 123));
@@ -436,7 +438,7 @@ fn counting(dev: &Dev, work: &Path) {
             json_line(&dev.ok(&[&["check", "--json", "--read-data-subset"], args].concat()), "summary");
         line["packs_read"].as_u64().unwrap()
     };
-    // What no snapshot needs goes by itself, perhaps just now.
+    // Garbage collection may remove packs meanwhile.
     let most = packs();
     let sum = read(&["1/3"]) + read(&["2/3"]) + read(&["3/3"]);
     assert!((packs()..=most).contains(&sum), "{sum} of {most}");
@@ -450,7 +452,7 @@ fn counting(dev: &Dev, work: &Path) {
     dev.fails(&["check", "--read-data-subset", "much"], 1, "no part of a repository");
 }
 
-/// A disk that changes a byte and leaves length and time as they were is found by looking at what was backed up.
+/// `--against` detects a changed byte in a file whose size and time are unchanged.
 fn against(dev: &Dev, work: &Path) {
     let tree = work.join("compared");
     for name in ["same", "sub/changed", "sub/gone", "sub/rotten", "sub/deep/same"] {
@@ -479,19 +481,19 @@ fn against(dev: &Dev, work: &Path) {
     fs::write(&rotten, bytes).unwrap();
     fs::File::options().append(true).open(&rotten).unwrap().set_modified(written).unwrap();
     assert_eq!(counts(&compare(path, 15)), [2, 1, 1, 2, 1]);
-    // Part of what was backed up, and one file.
+    // A subdirectory of the backup, and a single file.
     assert_eq!(counts(&compare(tree.join("sub/deep").to_str().unwrap(), 0)), [1, 0, 0, 0, 0]);
     assert_eq!(counts(&compare(rotten.to_str().unwrap(), 15)), [0, 0, 0, 0, 1]);
     dev.fails(&["check", "--against", "/proc"], 1, "no snapshot of");
     dev.fails(&["check", "--against", work.join("nothing").to_str().unwrap()], 1, "No such file");
 
-    // Names are anybody's choice, and must give a terminal no orders.
+    // File names are untrusted, so their escape sequences must not reach a terminal.
     let odd = work.join("odd \u{1b}[8m");
     put(&odd.join("file"), b"x");
     let odd = odd.to_str().unwrap();
     backup(dev, &[odd]);
     let command = format!("'{}' check --against '{odd}'", env!("CARGO_BIN_EXE_farshore"));
-    // It gives its command a terminal.
+    // `script` runs its command on a pseudo-terminal.
     match Command::new("script").args(["-qec", &command, "/dev/null"]).envs(dev.env()).output() {
         Ok(shown) => {
             let text = String::from_utf8_lossy(&shown.stdout);
@@ -509,7 +511,7 @@ fn copies(dev: &Dev, work: &Path) {
     put(&tree.join("large"), &noise(9_000_000, 40));
     std::os::unix::fs::symlink("large", tree.join("link")).unwrap();
     let path = tree.to_str().unwrap();
-    // What was changed within two seconds of a scan is read again, also by a copy.
+    // A file changed within two seconds of a scan is read again, by a copy too.
     std::thread::sleep(Duration::from_millis(2_100));
     backup(dev, &[path, "--host", "copied", "--tag", "x", "--time", "2026-01-02 03:04:05"]);
     put(&tree.join("d1/more"), &noise(100_000, 41));
@@ -534,7 +536,7 @@ fn copies(dev: &Dev, work: &Path) {
     dev.ok(&["-r", "second", "check", "--read-data"]);
     dev.fails(&["copy", "--from-repo", &own], 1, "into itself");
 
-    // Into another cluster, near a region that this one does not have.
+    // Copies into another cluster, with --near naming a region that the source does not have.
     let other = Dev::start_with(&work.join("elsewhere"), &["--regions", "4", "--nodes-per-region", "1"]);
     other.init();
     let profile = dev.env()["FARSHORE_PROFILE"].clone();
@@ -546,7 +548,7 @@ fn copies(dev: &Dev, work: &Path) {
     other.stop();
 }
 
-/// After `copies`, which has left two snapshots with a tag each.
+/// Runs after `copies`, which leaves two snapshots with one tag each.
 fn tags(dev: &Dev) {
     let list = || -> Vec<Value> {
         let text = dev.ok(&["-r", "second", "snapshots", "--json"]);

@@ -1,4 +1,5 @@
-//! Restore drills against a real cluster: what counts as lost is not asked, and what does not come back fails the drill.
+//! Restore drills against a real cluster: lost nodes are not read, and missing data fails the
+//! drill.
 
 use crate::harness::{Dev, json_line, tree_differences};
 use serde_json::Value;
@@ -26,7 +27,7 @@ fn a_drill_says_what_would_come_back() {
         !list[0]["verified"].is_null()
     };
 
-    // Some of it, without one region.
+    // A sample, with one region lost.
     let drill = json_line(&dev.ok(&["drill", "--json", "--lose", one, "--sample", "30%"]), "drill");
     assert!((20..120).contains(&drill["files"].as_u64().unwrap()), "{drill}");
     assert_eq!((&drill["passed"], &drill["noted"]), (&true.into(), &false.into()), "{drill}");
@@ -35,7 +36,7 @@ fn a_drill_says_what_would_come_back() {
     assert_eq!((lost.len(), &lost[0]["bytes"]), (1, &0.into()), "{drill}");
     assert!(!verified());
 
-    // All of it, written, read back and reported.
+    // A full restore that is written, read back and reported.
     let (back, page) = (work.path().join("back"), work.path().join("drill.html"));
     let (to, report) = (back.to_str().unwrap(), page.to_str().unwrap());
     let said = dev.ok(&["drill", "--full", "--lose", one, "--target", to, "--report", report]);

@@ -1,4 +1,4 @@
-//! The real binary, real processes, real files: what an operator does, and what goes wrong for them.
+//! An operator's workflow and its failures, with the real binary, processes and files.
 
 use crate::harness::{Dev, farshore, json_line, tree_differences, wait_for};
 use serde_json::Value;
@@ -7,8 +7,9 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A tree with a little of everything, `files` files of noise and text, and a large one of noise: with any repetition in
-/// it, how much of it is sent would depend on where a random key happens to cut.
+/// Creates `files` files of random bytes and text, links, and one large file. The large file is
+/// random, because with repetition the bytes sent would depend on the repository's chunk
+/// boundaries.
 fn make_tree(root: &Path, files: u32) {
     fs::create_dir_all(root.join("a/b")).unwrap();
     let mut state = 0x5eed_u64;
@@ -63,7 +64,7 @@ fn a_cluster_through_its_worst_day() {
     let path = source.to_str().unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
 
-    // No repository yet, and not with a wrong passphrase later.
+    // A missing repository, a duplicate one and a wrong passphrase are errors.
     dev.fails(&["snapshots"], 10, "does not exist");
     dev.ok(&["init"]);
     dev.fails(&["init"], 1, "already exists");
@@ -71,15 +72,17 @@ fn a_cluster_through_its_worst_day() {
         farshore().envs(dev.env()).env("FARSHORE_PASSWORD", "wrong").arg("snapshots").output().unwrap();
     assert_eq!(wrong.status.code(), Some(12), "{}", String::from_utf8_lossy(&wrong.stderr));
 
-    // A first backup sends everything once, a second nothing.
+    // The first backup sends everything, and the second nothing.
     let first = json_line(&dev.ok(&["backup", path, "--json"]), "summary");
     assert_eq!(first["files_new"], 63);
     assert!(first["bytes_sent"].as_u64().unwrap() > 6_000_000);
     assert_eq!(first["kind"], "full", "with nothing to build on, everything is read");
     assert!(first["durability"].is_object());
-    // Files written within two seconds of the scan would be read again, since their times prove nothing.
+    // Files written within two seconds of a scan are read again, because their times are
+    // unreliable.
     std::thread::sleep(Duration::from_millis(2_100));
-    // A snapshot has the times of the directories above its source, and other tests change the temporary one.
+    // A snapshot records the times of its ancestor directories, and other tests modify the
+    // temporary one.
     let above =
         || -> Vec<_> { source.ancestors().map(|dir| dir.metadata().unwrap().modified().unwrap()).collect() };
     wait_for("two backups with no change above their source", || {
@@ -93,7 +96,7 @@ fn a_cluster_through_its_worst_day() {
     });
     dev.restores("latest", &source, &source);
 
-    // One path of a snapshot, and the listing.
+    // Lists and restores a subtree.
     let listing = dev.ok(&["ls", "latest", &format!("{path}/a/b")]);
     assert!(listing.lines().any(|l| l.ends_with("/a/b/big")), "{listing}");
     let target = tempfile::tempdir().unwrap();
@@ -103,7 +106,7 @@ fn a_cluster_through_its_worst_day() {
     dev.ok(&["restore", &subtree, "--target", target.path().to_str().unwrap()]);
     assert_eq!(tree_differences(&source.join("a/b"), &target.path().join("b")), "");
 
-    // Damage: a flipped byte, a file short by one byte, a file gone.
+    // Corrupts shards: one flipped byte, one truncated file, one deleted file.
     let shards = shard_files(&dev);
     assert!(shards.len() >= 12, "a data and a tree pack at least: {shards:?}");
     flip_byte(&shards[0]);
@@ -123,12 +126,12 @@ fn a_cluster_through_its_worst_day() {
     );
     dev.ok(&["check", "--read-data"]);
 
-    // Everything dies at once; what was acknowledged is there again.
+    // Acknowledged data survives a crash of all nodes at once.
     dev.kill_all();
     dev.restart();
     dev.restores("latest", &source, &source);
 
-    // A region dies. Restore works, and a backup of something new is accepted in degraded form.
+    // With a region down, restores work and a new backup is accepted as degraded.
     dev.kill_region("cloud-b/south");
     dev.restores("latest", &source, &source);
     fs::write(source.join("new while degraded"), vec![0xab; 300_000]).unwrap();
@@ -138,7 +141,7 @@ fn a_cluster_through_its_worst_day() {
     let status = dev.status();
     assert_ne!(status["health"], "ok");
 
-    // What the last backup brought, and where a file is.
+    // diff, find and cat show the new file.
     let old = first["snapshot_id"].as_str().unwrap();
     let compared = dev.ok(&["diff", old, "latest", "--json"]);
     let changes: Vec<Value> = compared.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -157,7 +160,8 @@ fn a_cluster_through_its_worst_day() {
     let config: Value = serde_json::from_str(&dev.ok(&["cat", "config"])).unwrap();
     assert_eq!(config["policy"], "1 provider");
 
-    // Two more die: six shards on two nodes would not survive the loss of either, so nothing new can be promised.
+    // With two more nodes down, six shards on two nodes would not survive either's loss, so the
+    // backup is refused.
     dev.kill_nodes(&["a2", "c2"]);
     fs::write(source.join("refused"), vec![0xcd; 300_000]).unwrap();
     let refused = dev.run(&["backup", path]);
@@ -166,7 +170,7 @@ fn a_cluster_through_its_worst_day() {
     assert!(said.contains("b1") || said.contains("cloud-b"), "the message names what is missing: {said}");
     fs::remove_file(source.join("refused")).unwrap();
 
-    // All back: healed, to full strength.
+    // With all nodes back, repair restores full redundancy.
     dev.kill_all();
     dev.restart();
     dev.ok(&["cluster", "status", "--wait", "90s"]);
@@ -175,11 +179,11 @@ fn a_cluster_through_its_worst_day() {
     let status = dev.status();
     assert_eq!(status["safety"]["under_target"], 0, "{status}");
 
-    // A source that cannot be read in part is saved in part.
+    // A partly unreadable source is saved in part.
     let partial = dev.run(&["backup", path, "/proc/sysrq-trigger"]);
     assert_eq!(partial.status.code(), Some(3), "{}", String::from_utf8_lossy(&partial.stderr));
 
-    // Of one snapshot no directory can be read any more: older ones are searched all the same.
+    // When one snapshot's trees are unreadable, the older snapshots are still searched.
     let sound = shard_files(&dev);
     fs::write(source.join("last of all"), b"x").unwrap();
     dev.ok(&["backup", path]);
@@ -218,7 +222,7 @@ fn wrong_input_is_one_line_and_the_right_code() {
 #[test]
 fn a_profile_of_another_cluster_or_of_nobody_is_refused() {
     let work = tempfile::tempdir().unwrap();
-    // Nobody listens there.
+    // Nothing listens on this port.
     let alone = work.path().join("alone");
     let node = "a1=cloud-a/north=127.0.0.1:1";
     let made = farshore()
@@ -239,7 +243,7 @@ fn strangers_garbage_and_foreign_data_change_nothing() {
     let mut dev = Dev::start(&work.path().join("dev"));
     dev.ok(&["init"]);
 
-    // A member of another cluster knocks here.
+    // A client of another cluster connects.
     let other = work.path().join("other");
     let addr = dev.nodes()[0]["addr"].as_str().unwrap().to_owned();
     let node = format!("x1=cloud-x/elsewhere={addr}");
@@ -256,7 +260,8 @@ fn strangers_garbage_and_foreign_data_change_nothing() {
     assert_eq!(stranger.status.code(), Some(12), "{said}");
     assert_eq!(said.trim_end().lines().count(), 1, "{said}");
 
-    // Garbage on every port: the start of plaintext HTTP/2, noise, and silence.
+    // Sends garbage to every port: a plaintext HTTP/2 preface, junk, a truncated TLS record, and
+    // nothing.
     for node in dev.nodes() {
         let addr = node["addr"].as_str().unwrap();
         for bytes in
@@ -264,7 +269,7 @@ fn strangers_garbage_and_foreign_data_change_nothing() {
         {
             let mut stream = std::net::TcpStream::connect(addr).unwrap();
             stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-            // The node may hang up before it has heard everything.
+            // The node may close the connection before it has read everything.
             let _ = stream.write_all(bytes);
             let _ = stream.shutdown(std::net::Shutdown::Write);
             let mut answer = Vec::new();
@@ -273,7 +278,7 @@ fn strangers_garbage_and_foreign_data_change_nothing() {
         }
     }
 
-    // A node does not open the data of another, and leaves it as it is.
+    // A node refuses another node's data directory and leaves it untouched.
     dev.kill_nodes(&["a2", "c2"]);
     let nodes = work.path().join("dev/nodes");
     let text = fs::read_to_string(nodes.join("a2/node.toml")).unwrap();

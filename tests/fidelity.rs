@@ -1,5 +1,5 @@
-//! What goes in comes out: trees are backed up and restored by the real binary and compared in every
-//! attribute. Also through an archive and a mount, after SIGKILL, and when a change hides.
+//! Round trips: trees are backed up and restored by the real binary and compared in every
+//! attribute. Also covers archives, mounts, SIGKILL and changes that are hard to detect.
 
 use crate::harness::compare::{Except, allocated_blocks, assert_same, assert_same_lines, describe};
 use crate::harness::{Dev, attributes, farshore, json_line, succeed};
@@ -15,7 +15,7 @@ fn backup(dev: &Dev, args: &[&str]) -> Value {
     json_line(&dev.ok(&[&["backup", "--json"], args].concat()), "summary")
 }
 
-/// Restores what was backed up last of this path; gives the summary.
+/// Restores the latest backup of a path and returns the summary.
 fn restore(dev: &Dev, path: &Path, target: &Path, also: &[&str]) -> Value {
     let spec = format!("latest:{}", path.display());
     let args = ["restore", &spec, "--json", "--target", target.to_str().unwrap()];
@@ -30,7 +30,7 @@ fn every_attribute_comes_back() {
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
     backup(&dev, &[source.to_str().unwrap()]);
-    // The second time everything stands there already, access lists of directories among it.
+    // The second pass restores over existing entries, including directories with default ACLs.
     for how in [&["--sparse"][..], &["--sparse", "--ownership-by-name"]] {
         let done = restore(&dev, &source, &back, how);
         assert_eq!((&done["problems"], &done["attributes_lost"]), (&0.into(), &0.into()), "{done}");
@@ -52,11 +52,11 @@ fn every_attribute_comes_back() {
 
 fn all_is_same(source: &Path, back: &Path) {
     assert_same(&source.join("wide"), &back.join("wide"), &[]);
-    // Without rsync, which cannot follow these paths.
+    // rsync cannot handle paths this long.
     assert_same_lines(&describe(&source.join("deep"), &[]), &describe(&back.join("deep"), &[]));
 }
 
-/// What GNU tar makes of an archive: everything but the socket.
+/// An archive unpacked by GNU tar matches the source, except for the socket.
 fn archive(dev: &Dev, wide: &Path, out: &Path) {
     fs::create_dir(out).unwrap();
     let tar = out.with_extension("tar");
@@ -64,7 +64,7 @@ fn archive(dev: &Dev, wide: &Path, out: &Path) {
     let how = ["-xp", "--same-owner", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*"];
     let how = [&how[..], &["--warning=no-timestamp", "-f"]].concat();
     succeed(Command::new("tar").args(how).arg(&tar).arg("-C").arg(out));
-    // The directory that was asked for is not in it itself.
+    // The archive has no entry for the dumped directory itself.
     succeed(Command::new("touch").arg("-r").arg(wide).arg(out));
     assert_same(wide, out, &[Except::Path("links/socket")]);
 }
@@ -77,7 +77,7 @@ fn mounted(dev: &Dev, source: &Path, at: &Path) {
     mounted.ends_well();
 }
 
-/// Large trees that are there anyway. `FARSHORE_TREES` names others, with colons between them.
+/// Round-trips large existing trees. `FARSHORE_TREES` overrides the colon-separated list.
 #[test]
 #[ignore = "takes minutes: .ci/long slow"]
 fn real_trees_come_back() {
@@ -103,7 +103,7 @@ fn real_trees_come_back() {
     dev.stop();
 }
 
-/// Changes that a careless look at size and time would miss.
+/// Detects changes that keep the size and the modification time.
 #[test]
 fn no_change_hides() {
     let work = tempfile::tempdir().unwrap();
@@ -116,7 +116,7 @@ fn no_change_hides() {
     };
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
-    // Nothing but what is meant to may lie near a scan: what does is read anyway.
+    // Files changed close to a scan are always read again, so the test pauses to avoid that.
     let pause = || std::thread::sleep(Duration::from_millis(2_600));
     let path = tree.to_str().unwrap();
     let changed = |trust: &[&str]| {
@@ -153,7 +153,7 @@ fn no_change_hides() {
         "the inode tells; nothing is left that tells of the edit"
     );
 
-    // Written while the scan runs, which begins when the program has found its cluster, and once more in the same moment.
+    // The file's time falls within the scan, and a second write keeps the same time.
     reset();
     put("racy", "before", "2 seconds");
     backup(&dev, &[path]);
@@ -168,7 +168,8 @@ fn no_change_hides() {
 struct Draw(u64);
 
 impl Draw {
-    /// `FARSHORE_SEED`, or another one each time; printed, so that a run can be had again.
+    /// Seeds from `FARSHORE_SEED` or the clock, and prints the seed so that a run can be
+    /// reproduced.
     fn new() -> Self {
         let now =
             || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos() as u64;
@@ -183,8 +184,8 @@ impl Draw {
     }
 }
 
-/// Packs of this repository are small, so that what is on its way when a client dies is as small a part of a tree of some
-/// hundred megabytes as it is of a large one otherwise.
+/// Small packs keep the data in flight as small a share of this test's tree as it is of a large
+/// one.
 const PACK_BYTES: u32 = 256 << 10;
 
 fn small_packs(dev: &Dev) {
@@ -193,7 +194,8 @@ fn small_packs(dev: &Dev) {
     dev.init_with("1 region", config);
 }
 
-/// Runs a command and kills it once its status says that so many bytes are done. False if it was done before.
+/// Runs a command and kills it once its status reports `bytes` done. Returns false if it finished
+/// first.
 fn kill_after(dev: &Dev, args: &[&str], bytes: u64) -> bool {
     let mut command = farshore();
     command.envs(dev.env()).env("FARSHORE_PROGRESS_FPS", "60").args(args).stdout(Stdio::piped());
@@ -212,7 +214,7 @@ fn kill_after(dev: &Dev, args: &[&str], bytes: u64) -> bool {
     false
 }
 
-/// Random bytes, in files of this many megabytes.
+/// Writes random files of these sizes in MiB and returns the total in bytes.
 fn noise(dir: &Path, megabytes: &[u64]) -> u64 {
     fs::create_dir_all(dir).unwrap();
     for (n, size) in megabytes.iter().enumerate() {
@@ -221,8 +223,9 @@ fn noise(dir: &Path, megabytes: &[u64]) -> u64 {
     megabytes.iter().sum::<u64>() << 20
 }
 
-/// What dies with a client: 16 MiB that it has read, what it is sealing, and packs, which are small here; with its lease also what
-/// was stored since the last checkpoint. It is less than the two packs of the usual size that are sent at a time.
+/// Bound on the data lost with a killed client: 16 MiB of read buffer, chunks being sealed, and the
+/// small packs in flight. If its lease expires, data stored since the last checkpoint is lost too.
+/// The bound is less than the two default-size packs that are uploaded at a time.
 const IN_HAND_BYTES: u64 = 60 << 20;
 
 fn percent(part: u64, of: u64) -> f64 {
@@ -262,7 +265,7 @@ fn a_backup_that_was_killed_is_not_sent_again() {
     dev.stop();
 }
 
-/// Waits until no session is open and everything is gone that nothing names.
+/// Waits until no session is open and all unreferenced packs are deleted.
 fn collect(dev: &Dev) {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
@@ -275,7 +278,7 @@ fn collect(dev: &Dev) {
     }
 }
 
-/// Bytes that all nodes have read from their disks or caches.
+/// Total bytes that the nodes have read from disk or the page cache.
 fn read_by_nodes(dev: &Dev) -> u64 {
     let read = |node: &Value| {
         let io = fs::read_to_string(format!("/proc/{}/io", node["pid"])).unwrap();
@@ -303,7 +306,7 @@ fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
     let spec = format!("latest:{}", tree.display());
     let args = ["restore", &spec, "--target", back.to_str().unwrap(), "--resume", "--json"];
     let before = read_by_nodes(&dev);
-    // Ten times this and what is restored until the signal comes are less than all.
+    // Ten such amounts, plus what is restored before each signal arrives, are less than the total.
     let killed = (0..10).filter(|_| kill_after(&dev, &args, draw.below(total / 20))).count();
     assert_eq!(killed, 10);
     dev.ok(&args);
@@ -313,7 +316,7 @@ fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
         total >> 20,
         percent(all, once)
     );
-    // The target has the time of the last run, which found something in it.
+    // The target directory has the time of the last run, which found it non-empty.
     assert_same(&tree, &back, &[Except::DirTimes]);
     assert!(all <= once + once / 20, "{all} bytes were read instead of {once}");
     dev.stop();

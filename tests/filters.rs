@@ -99,7 +99,7 @@ fn attributes_are_filtered(s: &Scratch) {
     }
 }
 
-/// The list is longer than a snapshot's description.
+/// The list of paths is too long to fit in a snapshot's metadata.
 fn a_long_list_is_saved_and_restored(s: &Scratch) {
     let names: Vec<String> = (0..5_000).map(|n| format!("many/{n:0240}")).collect();
     names.iter().for_each(|name| s.write(name, ""));

@@ -1,4 +1,4 @@
-//! Restores onto targets that have little space or grant little.
+//! Restores onto targets with little free space or few permissions.
 
 use crate::harness::attributes::random_bytes;
 use crate::harness::scratch::{Mount, Ran, Scratch};
@@ -43,7 +43,7 @@ fn one_copy_is_enough(s: &Scratch) {
     assert!(fs::read(s.path("disk/table")).unwrap() == table);
 }
 
-/// A container's `/etc/hosts` is one.
+/// A container's `/etc/hosts` is such a bind mount.
 fn a_bind_mount_is_written_in_place(s: &Scratch) {
     s.write("etc/hosts", "saved");
     s.ok("backup etc");

@@ -1,5 +1,5 @@
-//! Keys of a repository in a real cluster: every kind opens it, one admin does not undo what another did, and what is
-//! removed opens nothing any more.
+//! Repository keys in a real cluster: every kind opens the repository, concurrent changes are not
+//! lost, and a removed key opens nothing.
 
 use crate::harness::{Dev, farshore, json_line, tree_differences};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ fn fails(output: &Output, code: i32, says: &str) {
     assert!(err.contains(says), "{err}");
 }
 
-/// Bytes that neither shorten nor repeat.
+/// Bytes that neither compress nor deduplicate.
 fn noise(len: u32, seed: u32) -> Vec<u8> {
     (0..len).map(|n| ((n ^ (seed << 27)).wrapping_mul(2_654_435_761) >> 13) as u8).collect()
 }
@@ -55,7 +55,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
         assert!(!keys[0][field].as_str().unwrap().is_empty(), "{field} in {}", keys[0]);
     }
 
-    // A passphrase, a key file, a recovery key.
+    // Adds a passphrase, a key file and a recovery key.
     fs::write(path("second"), "second\n").unwrap();
     let second = path("second");
     let said = dev.ok(&[
@@ -86,7 +86,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     assert_eq!((&keys[1]["userName"], &keys[1]["hostName"]), (&json!("ann"), &json!("office")));
     let id = |at: usize| keys[at]["id"].as_str().unwrap().to_owned();
 
-    // Each opens, says that it is the one in use, and restores.
+    // Each key opens the repository, is listed as current, and can restore.
     let ways: [(&str, &Path); 3] =
         [("PASSWORD_FILE", &second), ("KEY_FILE", &file), ("RECOVERY_KEY_FILE", &paper)];
     for (at, way) in ways.iter().enumerate() {
@@ -98,7 +98,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
         let found = target.join(source.strip_prefix("/").unwrap());
         assert_eq!(tree_differences(&source, &found), "");
     }
-    // A wrong one does not, and a mistake on paper is named before anything is tried.
+    // A wrong key is rejected, and a typo in a recovery key is located before the key is tried.
     fs::write(path("other key"), [5; 32]).unwrap();
     fs::write(path("short key"), [5; 31]).unwrap();
     let text = fs::read_to_string(&paper).unwrap();
@@ -115,7 +115,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     ] {
         fails(&with(&dev, &[(way, &path(name))], &["snapshots"]), 12, says);
     }
-    // The paper may be typed.
+    // The recovery key can come from standard input.
     let mut typed = farshore();
     typed
         .envs(dev.env())
@@ -123,13 +123,13 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
         .stdin(fs::File::open(&paper).unwrap());
     ok(typed.stdout(Stdio::piped()).output().unwrap());
 
-    // The one in use stays, another one goes; the last one is always in use.
+    // The key in use cannot be removed, which also protects the last key.
     dev.fails(&["key", "remove", &id(0)], 1, "in use");
     dev.fails(&["key", "remove", "zz"], 1, "no key has the id");
     assert_eq!(dev.ok(&["key", "remove", &id(2)[..6]]), format!("removed key {}\n", id(2)));
     fails(&with(&dev, &[("KEY_FILE", &file)], &["snapshots"]), 12, "no key slot opens");
 
-    // A new passphrase in the place of the old one.
+    // Replaces the passphrase.
     fs::write(path("new"), "new\n").unwrap();
     let new = path("new");
     let said = dev.ok(&["key", "passwd", "--new-password-file", new.to_str().unwrap()]);
@@ -141,7 +141,8 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     ok(with(&dev, &[("PASSWORD_FILE", &new)], &["backup", source.to_str().unwrap()]));
     ok(with(&dev, &[("RECOVERY_KEY_FILE", &paper)], &["check", "--read-data"]));
 
-    // A new epoch: every key opens what was before and what comes after, also for a client that began before it.
+    // After a rotation every key opens old and new data, including that of a backup that was
+    // running.
     let by_new = |args: &[&str]| ok(with(&dev, &[("PASSWORD_FILE", &new)], args));
     let rotated = json_line(&by_new(&["key", "rotate", "--json"]), "keys_rotated");
     assert_eq!((&rotated["epoch"], rotated["keys"].as_array().unwrap().len()), (&json!(1), 3));
@@ -165,7 +166,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     let listed: Vec<Value> = serde_json::from_str(&by_new(&["snapshots", "--json"])).unwrap();
     assert_eq!(listed.len(), 4);
 
-    // Copied with a key file of its own, whatever opens the other repository.
+    // The source of a copy can have its own key file.
     by_new(&["key", "add", "--new-key-file", path("copy key").to_str().unwrap()]);
     let add = |args: &[&str]| ok(with(&dev, &[("RECOVERY_KEY_FILE", &paper), ("PASSWORD_FILE", &new)], args));
     dev.ok(&["init", "-r", "other"]);
@@ -182,7 +183,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     let copied = list(&add(&["key", "list", "--json"])).iter().find(|key| key["kind"] == "key-file").cloned();
     add(&["key", "remove", copied.unwrap()["id"].as_str().unwrap()]);
 
-    // Whoever runs the cluster does without a key what needs none.
+    // Administrative commands that read no data need no key.
     let wrong = path("other key");
     for args in [&["policy"][..], &["prune", "--dry-run"]] {
         ok(with(&dev, &[("KEY_FILE", &wrong)], args));
@@ -193,7 +194,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     assert_eq!(json_line(&emptied, "emptied")["locked"], 1);
     assert_eq!(list(&dev.ok(&["-r", "other", "snapshots", "--json"])).len(), 1);
 
-    // Two at the same time: each is done, or told to look again; none is lost without a word.
+    // Each of several concurrent additions either succeeds or reports a conflict.
     let both: Vec<_> = ["a", "b", "c"]
         .map(|name| {
             fs::write(path(name), name).unwrap();
@@ -221,7 +222,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     let keys = list(&ok(with(&dev, &[("PASSWORD_FILE", &new)], &["key", "list", "--json"])));
     assert_eq!(keys.len(), 3 + added);
 
-    // All of it stands in the record of acts.
+    // Every change is in the audit log.
     let audit = dev.ok(&["cluster", "audit", "--json"]);
     let acts: Vec<Value> = audit.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let text = Value::from(acts).to_string();

@@ -1,6 +1,7 @@
-//! SIGKILL at random moments, again and again: a backup survives the death of any one node, leader included, and
-//! whatever was acknowledged restores after all nodes died at once. `FARSHORE_ROUNDS` says how often; each round draws
-//! from `FARSHORE_SEED`.
+//! Repeated SIGKILL at random moments. A backup survives the death of any one node, including the
+//! leader, and acknowledged snapshots restore after all nodes die at once.
+//!
+//! `FARSHORE_ROUNDS` sets the number of rounds, and `FARSHORE_SEED` the random seed.
 
 use crate::harness::{Dev, farshore, json_line, wait_for};
 use std::fs;
@@ -38,7 +39,7 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
             let len = 400_000 + draw.below(400_000) as usize;
             fs::write(source.join(format!("{}", (round * 7 + file) % 60)), draw.noise(len)).unwrap();
         }
-        // The leader every third time, otherwise anyone.
+        // The victim is the leader in every third round, and otherwise a random node.
         let victim = match (round % 3, dev.leader()) {
             (0, Some(leader)) => leader,
             _ => ["a1", "a2", "b1", "b2", "c1", "c2"][draw.below(6) as usize].to_owned(),
@@ -58,7 +59,8 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
         assert!(matches!(code, Some(0 | 14)), "round {round}, {victim} killed: {code:?} {said}");
         let summary = json_line(&String::from_utf8_lossy(&output.stdout), "summary");
         let id = summary["snapshot_id"].as_str().unwrap().to_owned();
-        // A copy of what was acknowledged. Nothing changes the source between backup and copy.
+        // Keeps a copy of the acknowledged state. The source does not change between backup and
+        // copy.
         let copy = work.path().join(format!("copy-{round}"));
         assert!(Command::new("cp").arg("-a").args([&source, &copy]).status().unwrap().success());
         kept.push((id, copy));
@@ -84,14 +86,14 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
     dev.stop();
 }
 
-/// Whoever starts a node again, a service manager or one who killed `dev`, may not have waited for its end.
+/// A service manager or an operator may restart a node before its previous process has exited.
 #[test]
 fn a_node_waits_for_the_one_before_it() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path().join("dev");
     let mut dev = Dev::start(&dir);
     dev.start_node("a2");
-    // Longer than a store by itself waits for its lock.
+    // Longer than the store's own timeout for its lock.
     std::thread::sleep(Duration::from_secs(3));
     dev.kill_nodes(&["a2"]);
     wait_for("the first has ended", || {

@@ -1,4 +1,5 @@
-//! The client library as another program uses it: its examples against a real cluster, and work that is dropped half-way.
+//! The client library as other programs use it: its examples against a real cluster, and
+//! cancellation.
 
 #[allow(dead_code, reason = "a program's main")]
 #[path = "../client/examples/backup.rs"]
@@ -23,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Files of a megabyte, no two alike.
+/// Creates distinct files of 1 MiB each.
 fn make_tree(root: &Path, megabytes: u64) {
     let mut state = 0x5eed_u64;
     let mut word = || {
@@ -38,7 +39,7 @@ fn make_tree(root: &Path, megabytes: u64) {
     }
 }
 
-/// Says when something that matters has happened for the first time, and how many bytes were stored.
+/// Signals the first stored pack or restored file, and counts the stored bytes.
 #[derive(Default)]
 struct First {
     stored: AtomicU64,
@@ -58,7 +59,7 @@ impl Progress for First {
     }
 }
 
-/// Polls work until something has happened, and drops it.
+/// Polls the work until the first progress, then cancels it by dropping it.
 async fn dropped_after<T>(first: &First, work: impl Future<Output = T>) {
     tokio::select! {
         biased;
@@ -80,7 +81,7 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     dev.init();
     let profile = work.path().join("dev/profile.toml");
 
-    // What goes wrong says what to do.
+    // Errors are typed and name their cause.
     let client = Client::from_profile(&profile).await.unwrap();
     let wrong = client.open_repository("dev", "guessed").await.err().unwrap();
     assert!(matches!(wrong, Error::WrongPassword(_)), "{wrong}");
@@ -89,7 +90,8 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     let repository = client.open_repository("dev", "dev").await.unwrap();
     assert!(matches!(repository.latest().await, Err(Error::SnapshotMissing(_))));
 
-    // A backup dropped as soon as something is stored leaves no snapshot, and the next one does not send that again.
+    // A backup cancelled after its first pack leaves no snapshot, and the next one does not resend
+    // that pack.
     let first = Arc::new(First::default());
     let begun = Backup::new(&repository, [&source]).progress(first.clone());
     dropped_after(&first, begun.run()).await;
@@ -109,11 +111,11 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     let whole = 160 << 20;
     assert!(stored > 0 && seen.bytes_stored + stored < whole + (whole >> 6), "{stored} then {seen:?}");
 
-    // One that is stopped before it begins has done nothing.
+    // A backup cancelled before it starts has no effect.
     let now = watch_progress::back_up_until(&repository, vec![source.clone()], async {}, |_| {}).await;
     assert_eq!((now.unwrap(), snapshots(&repository).await), (None, 1));
 
-    // The short way; nothing has changed.
+    // The simple example, with no changed files.
     let id = backup::back_up(&profile, "dev", "dev", vec![source.clone()]).await.unwrap();
     let latest = repository.latest().await.unwrap();
     assert_eq!((latest.id.short(), latest.info.stats.bytes_read), (id, 0));
@@ -122,7 +124,7 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     let by_command = crate::harness::json_line(&by_command, "summary");
     assert_eq!(by_command["parent"], latest.id.to_string(), "the command and the library see one host");
 
-    // A restore dropped half-way leaves whole files only, and the next one reads the rest.
+    // A cancelled restore leaves only complete files, and the next one reads the rest.
     let first = Arc::new(First::default());
     let begun = Restore::new(&repository, &latest, &back).resume().progress(first.clone());
     let all = begun.plan().await.unwrap().bytes();
@@ -135,12 +137,12 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     dev.stop();
 }
 
-/// SIGUSR1 gets a line and ends nothing.
+/// SIGUSR1 prints a progress line and does not end the backup.
 fn is_told_when_it_asks(dev: &Dev) {
     let mut backup = farshore();
     backup.envs(dev.env()).args(["backup", "--stdin"]);
     let mut backup = backup.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // Until this is closed the backup goes on.
+    // The backup runs until this is closed.
     let mut input = backup.stdin.take().unwrap();
     std::io::Write::write_all(&mut input, b"a dump").unwrap();
     let (pid, done) = (backup.id(), AtomicBool::new(false));

@@ -1,4 +1,4 @@
-//! What is in a snapshot, without restoring it: dump and mount, read by other programs.
+//! Browsing a snapshot with `dump` and `mount`, checked by external programs.
 
 use crate::harness::{Dev, Mounted, compare, farshore, json_line, send_signal, tree_differences};
 use rustix::fs::{FileType, Mode, XattrFlags, getxattr, lgetxattr, mknodat, setxattr};
@@ -21,7 +21,7 @@ fn noise(len: usize) -> Vec<u8> {
     (0..len).map(|_| next()).collect()
 }
 
-/// A tree with a little of everything, and a file large enough for a list of chunks of its own.
+/// Creates a tree with every entry type, and a file large enough for an indirect chunk list.
 fn make_tree(root: &Path) {
     fs::create_dir_all(root.join("a/b")).unwrap();
     fs::create_dir(root.join("many")).unwrap();
@@ -44,7 +44,7 @@ fn make_tree(root: &Path) {
     fs::set_permissions(root.join("a/b"), fs::Permissions::from_mode(0o500)).unwrap();
 }
 
-/// `diff` finds that two pipes differ, since it cannot look into them.
+/// Ignores FIFOs, which `diff` always reports as different.
 fn differences(wanted: &Path, found: &Path) -> String {
     let all = tree_differences(wanted, found);
     all.lines().filter(|line| !line.contains("is a fifo while")).map(|line| format!("{line}\n")).collect()
@@ -72,13 +72,13 @@ fn dump_and_mount_show_what_was_backed_up() {
 
 fn dumps(dev: &Dev, source: &Path, work: &Path) {
     let path = source.to_str().unwrap();
-    // A file is its bytes.
+    // A file is dumped as its contents.
     let file = good(dev.run(&["dump", "latest", &format!("{path}/a/big"), "--host", "here"]));
     assert!(file.stdout == fs::read(source.join("a/big")).unwrap());
     let file = good(dev.run(&["--stale", "dump", &format!("latest:{path}"), "a/b/second", "-a", "zip"]));
     assert!(file.stdout == fs::read(source.join("a/big")).unwrap());
 
-    // A directory is an archive, with the whole path in front as restic has it.
+    // A directory is dumped as an archive with full paths, as in restic.
     let tar = good(dev.run(&["dump", "latest", path]));
     assert!(String::from_utf8_lossy(&tar.stderr).contains("socket: skipped"), "said, and no failure");
     let (archive, out) = (work.join("all.tar"), work.join("untarred"));
@@ -92,7 +92,7 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
     };
     untar(&archive, &out);
     let back = out.join(source.strip_prefix("/").unwrap());
-    // The one thing it has no form for.
+    // tar cannot represent a socket.
     fs::remove_file(source.join("socket")).unwrap();
     assert_eq!(differences(source, &back), "");
     let mut value = [0; 64];
@@ -100,7 +100,7 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
     assert_eq!(&value[..len], b"\0value\xff");
     fs::set_permissions(back.join("a/b"), fs::Permissions::from_mode(0o700)).unwrap();
 
-    // Into a file, which appears when it is whole; names begin below what was given.
+    // With --target, the file appears only when complete. Names are relative to the subtree.
     let (archive, out) = (work.join("a.tar"), work.join("a"));
     fs::create_dir(&out).unwrap();
     fs::write(&archive, b"private").unwrap();
@@ -121,13 +121,13 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
     let diff = Command::new("diff").arg("-r").arg(source.join("many")).arg(out.join(&many[1..])).output();
     assert!(good(diff.unwrap()).stdout.is_empty());
 
-    // What is wrong is said; nothing half-done stays.
+    // Errors are reported, and no partial file remains.
     dev.fails(&["dump", "latest", &format!("{path}/link")], 1, "neither a file nor a directory");
     dev.fails(&["dump", "latest", "/no/such"], 1, "has no");
     let left: Vec<_> = fs::read_dir(work).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert!(!left.iter().any(|name| name.to_string_lossy().ends_with(".part")), "{left:?}");
 
-    // A reader that goes away is no failure; an end that is not the end is told.
+    // A closed pipe is not a failure, but an interrupted dump is reported as incomplete.
     let begin = || {
         let mut dump = farshore();
         dump.envs(dev.env()).args(["dump", "latest", path]);
@@ -174,7 +174,7 @@ fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
     assert_eq!(names(&at.join("tags")), ["one", "two_2"]);
     let tagged = at.join("tags/two_2/latest").join(below);
 
-    // Everything is as it was backed up, to the nanosecond; seen twice it is the same.
+    // The mount matches the source to the nanosecond.
     let snapshot = at.join("snapshots").join(&times[0]).join(below);
     let socket = fs::symlink_metadata(snapshot.join("socket")).unwrap();
     assert!(std::os::unix::fs::FileTypeExt::is_socket(&socket.file_type()));
@@ -190,7 +190,7 @@ fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
     assert_eq!(&value[..len], b"\0value\xff");
     assert!(lgetxattr(snapshot.join("set"), "user.other", &mut value).is_err());
 
-    // Ranges of a large file, here and there and across its end.
+    // Random reads of a large file, and reads across its end.
     let bytes = fs::read(source.join("a/big")).unwrap();
     let big = fs::File::open(tagged.join("a/big")).unwrap();
     for (n, len) in [(1_u64, 10_usize), (5, 70_000), (3, 3_000_000), (7, 1), (2, 500_000)] {
@@ -206,7 +206,7 @@ fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
     assert_eq!(readonly.raw_os_error(), Some(rustix::io::Errno::ROFS.raw_os_error()));
     assert!(fs::symlink_metadata(snapshot.join("no such")).is_err());
 
-    // A snapshot that is made meanwhile appears, and is the latest.
+    // A snapshot saved while mounted appears and becomes `latest`.
     fs::write(source.join("later"), b"new").unwrap();
     dev.ok(&["backup", source.to_str().unwrap(), "--host", "here"]);
     let deadline = Instant::now() + Duration::from_secs(20);
@@ -217,7 +217,7 @@ fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
     assert_eq!(names(&at.join("hosts/here")).len(), 3);
     assert!(!snapshot.join("later").exists());
 
-    // It ends by `umount`, and by Ctrl-C.
+    // Both `umount` and Ctrl-C end the mount.
     drop(big);
     good(Command::new("umount").arg(&at).output().unwrap());
     mounted.ends_well();

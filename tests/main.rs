@@ -1,4 +1,5 @@
-//! All tests that drive the real binary, in one program, so that one waits while another works.
+//! All tests that drive the real binary. They share one test program, so that they run
+//! concurrently.
 #![expect(clippy::disallowed_methods, reason = "tests drive processes and files from outside")]
 
 mod agent;

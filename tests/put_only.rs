@@ -1,5 +1,5 @@
-//! A server that backs itself up with a key that can only add, in a real cluster: it reads only what has changed, opens nothing
-//! of what it has stored, and the owner restores it as it was.
+//! Backups with a put-only key in a real cluster. The server reads only changed files and cannot
+//! open what it stored, and the owner can restore it.
 
 use crate::harness::{Dev, farshore, json_line};
 use serde_json::{Value, json};
@@ -58,7 +58,8 @@ fn a_server_adds_and_its_owner_reads() {
     assert!(dev.ok(&["key", "list"]).lines().last().unwrap().contains("only add"));
     let server = Server { dev: &dev, key: &key, cache: &cache };
 
-    // Files written within two seconds of a scan would be read again, since their times prove nothing.
+    // Files written within two seconds of a scan are read again, because their times are
+    // unreliable.
     std::thread::sleep(Duration::from_millis(2_100));
     let (out, err) = server.ok(&["backup", source.to_str().unwrap()]);
     assert!(out.contains("full snapshot") && err.contains("everything is read once"), "{out}{err}");
@@ -68,7 +69,7 @@ fn a_server_adds_and_its_owner_reads() {
         (&json!(0), &json!(51), &json!("incremental"))
     );
 
-    // It opens nothing, not even what it has just written, and changes nothing.
+    // The key can neither read nor change anything, including its own snapshots.
     let id = second["snapshot_id"].as_str().unwrap();
     let (target, only) = (path("back"), "can only add");
     let target = target.to_str().unwrap();
@@ -96,7 +97,7 @@ fn a_server_adds_and_its_owner_reads() {
     dev.restores("latest", &source, &source);
     dev.ok(&["check", "--read-data"]);
 
-    // A rotation reaches it, and what it adds then is read as well.
+    // The key keeps working after a rotation, and the owner can read its new snapshots.
     let rotated = json_line(&dev.ok(&["key", "rotate", "--json"]), "keys_rotated");
     assert_eq!(rotated["keys"].as_array().unwrap().len(), 2);
     fs::write(source.join("dir/7"), b"changed").unwrap();
@@ -104,9 +105,9 @@ fn a_server_adds_and_its_owner_reads() {
     dev.restores("latest", &source, &source);
     dev.ok(&["check", "--read-data"]);
 
-    // An ordinary run builds on it.
+    // A backup with a full key uses the put-only snapshot as its parent.
     let ordinary = json_line(&dev.ok(&["backup", "--json", source.to_str().unwrap()]), "summary");
-    // Directories above the source may have changed meanwhile; they are trees, and no data.
+    // Ancestor directories may have changed meanwhile, but they are tree chunks, not data.
     assert_eq!((&ordinary["kind"], &ordinary["data_blobs"]), (&json!("incremental"), &json!(0)));
 
     let id = listed[1]["id"].as_str().unwrap();

@@ -1,4 +1,5 @@
-//! Retention with the real binary: what is kept and why, the way back, locks, policies that run by themselves, garbage.
+//! Retention with the real binary: policies, the trash, locks, stored policies and garbage
+//! collection.
 
 use crate::harness::{Dev, farshore, json_line};
 use serde_json::Value;
@@ -19,7 +20,7 @@ fn value(dev: &Dev, args: &[&str]) -> Value {
         .unwrap_or_else(|e| panic!("{args:?}: {e}: {out}"))
 }
 
-/// Ids, oldest first.
+/// Snapshot ids, oldest first.
 fn snapshots(dev: &Dev) -> Vec<String> {
     ids(&value(dev, &["snapshots"]))
 }
@@ -50,7 +51,7 @@ fn what_is_kept_and_why_and_the_way_back() {
         made.push(backup(&dev, &source, &["--tag", if n == 0 { "first" } else { "later" }, "--host", "h"]));
     }
 
-    // Nothing goes without a policy, and not everything by one that fits nothing.
+    // Nothing is removed without a policy, or by a policy that would keep nothing.
     dev.fails(&["forget"], 1, "no policy was specified");
     dev.fails(&["forget", "--unsafe-allow-remove-all"], 1, "--host, --tag or --path");
     dev.fails(&["forget", "--keep-tag", "nobody"], 1, "refusing to delete the last snapshot");
@@ -59,7 +60,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     dev.fails(&["forget", "abcd"], 1, "no snapshot matches");
     assert_eq!(snapshots(&dev), made);
 
-    // restic's words, in the order of restic; nothing happens yet.
+    // The dry run uses restic's wording and order.
     let plan = value(&dev, &["forget", "--keep-last", "2", "--keep-tag", "first", "-n"]);
     let group = &plan[0];
     assert_eq!(plan.as_array().unwrap().len(), 1);
@@ -84,7 +85,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     }
     assert_eq!(snapshots(&dev), made);
 
-    // It goes to the trash and comes back as it was.
+    // A snapshot goes to the trash and is recovered intact.
     let said = dev.ok(&["forget", "--keep-last", "2"]);
     assert!(said.contains("2 snapshots moved to the trash, for good in 7 days"), "{said}");
     assert_eq!(snapshots(&dev), made[2..]);
@@ -99,7 +100,8 @@ fn what_is_kept_and_why_and_the_way_back() {
     assert!(back == noise(3_000_001, 1), "other bytes came back");
     dev.fails(&["undelete", &made[3]], 1, "no snapshot in the trash matches");
 
-    // A mount that is not there: the last good one is not driven out, and it is said.
+    // Empty snapshots, as of an unmounted source, are flagged and do not displace the last good
+    // one.
     fs::remove_file(source.join("file")).unwrap();
     let empty: Vec<String> = (0..2).map(|_| backup(&dev, &source, &["--host", "h"])).collect();
     let plan = value(&dev, &["forget", "--keep-last", "1", "-n"]);
@@ -108,7 +110,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     let said = dev.ok(&["forget", "--keep-last", "1", "-n"]);
     assert!(said.contains("shrunk from") && said.contains("it uses up no count"), "{said}");
 
-    // The flag and a filter together remove all that the filter names, without any policy.
+    // With the flag and a filter, every matching snapshot is removed without a policy.
     dev.ok(&["forget", "--unsafe-allow-remove-all", "--host", "h"]);
     assert_eq!(snapshots(&dev), Vec::<String>::new());
     dev.stop();
@@ -126,7 +128,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
     dev.init();
     let made: Vec<String> = (0..3).map(|_| backup(&dev, &source, &[])).collect();
 
-    // Governance gives way to who says so, compliance to nobody. Both can be extended.
+    // A governance lock can be bypassed, and a compliance lock cannot. Both can be extended.
     dev.fails(&["lock", &made[0]], 1, "for how long");
     dev.fails(&["lock", &made[0], "--until", "2020-01-31"], 1, "nothing would be locked");
     let locks = value(&dev, &["lock", &made[0], "--for", "1d"]);
@@ -150,7 +152,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
     dev.ok(&["lock", "--lift", "--bypass-governance"]);
     assert_eq!(value(&dev, &["lock"])["repository"], Value::Null);
 
-    // Whoever tried is on record, and the record cannot be changed unseen.
+    // Refused attempts are in the audit log, which is tamper-evident.
     let audited = |what: &str| -> Vec<Value> {
         let lines = dev.ok(&["cluster", "audit", "--json", "--limit", "1000"]);
         let all = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -169,7 +171,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
     let head = checked["head"].as_str().unwrap().to_owned();
     assert!(head.starts_with(&format!("{}:", checked["records"])), "{checked}");
 
-    // A policy in the repository runs by itself, each group for itself, and what is locked stays.
+    // A stored policy is applied automatically to each group, and keeps locked snapshots.
     let lone = backup(&dev, &other, &["--tag", "x"]);
     dev.fails(&["forget", "--set-policy"], 1, "which policy");
     dev.fails(&["forget", "--use-policy", "-n"], 1, "has no policy");
@@ -182,7 +184,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
         assert!(Instant::now() < deadline, "{:?}, not {wanted:?}", snapshots(&dev));
         std::thread::sleep(Duration::from_millis(500));
     }
-    // What it keeps no other one takes.
+    // Another policy cannot remove what the stored policy keeps.
     let plan = value(&dev, &["forget", "--keep-tag", "nobody", "-n"]);
     let newest = plan.as_array().unwrap().iter().map(|group| &group["reasons"][0]["matches"][0]);
     assert_eq!(newest.collect::<Vec<_>>(), ["repository's own policy"; 2], "{plan}");
@@ -191,7 +193,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
     dev.ok(&["forget", "--unset-policy"]);
     assert_eq!(value(&dev, &["forget", "--show-policy"])["policy"], Value::Null);
 
-    // What only a forgotten snapshot needs stays while it is in the trash, and goes when it is purged.
+    // A forgotten snapshot's data is kept while it is in the trash, and deleted once it is purged.
     let looked = value(&dev, &["prune", "--dry-run"]);
     assert_eq!((&looked["dropped"], &looked["dry_run"]), (&Value::from(0), &Value::from(true)));
     dev.ok(&["forget", &lone, "--prune"]);
@@ -208,7 +210,8 @@ fn locks_hold_policies_run_and_garbage_goes() {
     }
     dev.ok(&["check", "--read-data"]);
 
-    // Of a pack that is mostly needed the rest is counted, too: whoever erases something has to know when it is gone.
+    // Garbage in a mostly live pack is reported too, because a user who erases data must know when
+    // it is gone.
     fs::write(other.join("file"), noise(16_000_000, 3)).unwrap();
     let whole = backup(&dev, &other, &[]);
     fs::write(other.join("file"), noise(14_000_000, 3)).unwrap();
@@ -217,13 +220,14 @@ fn locks_hold_policies_run_and_garbage_goes() {
     let looked = value(&dev, &["prune", "--dry-run"]);
     assert!(looked["sparse_bytes"].as_u64() > Some(0), "{looked}");
 
-    // What a backup that was cut off has left is in no list, and goes with all else of its host.
+    // The checkpoint of an interrupted backup is not listed, but is purged with its host's
+    // snapshots.
     let mut dying = farshore();
     dying.args(["backup", "--stdin", "--host", "gone"]).envs(dev.env());
     dying.env("FARSHORE_LOG", "farshore_client::backup=debug");
     dying.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut dying = dying.spawn().unwrap();
-    // It stays open: the backup waits for more.
+    // The pipe stays open, so the backup waits for more input.
     let mut input = dying.stdin.take().unwrap();
     let random = fs::File::open("/dev/urandom").unwrap();
     std::io::copy(&mut random.take(100 << 20), &mut input).unwrap();
@@ -236,7 +240,8 @@ fn locks_hold_policies_run_and_garbage_goes() {
     let said = dev.ok(&["forget", "--unsafe-allow-remove-all", "--host", "gone", "--purge"]);
     assert!(said.contains("1 snapshot removed for good"), "{said}");
 
-    // What the cluster did by itself is there too, and the chain still goes through the head of before.
+    // The cluster's own actions are audited too, and the hash chain still contains the earlier
+    // head.
     let by_policy = audited("forget").pop().unwrap();
     assert!(audited("forget").iter().any(|record| record["actor"]["node"].is_string()), "{by_policy}");
     assert_eq!(audited("purge").pop().unwrap()["details"]["change"]["early"], true);

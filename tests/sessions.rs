@@ -1,5 +1,5 @@
-//! Thousands of sessions at once, against real nodes: all are open at the same time, each is renewed, served and closed,
-//! and the one too many is told so.
+//! The session limit on real nodes: thousands of sessions are opened, renewed, used and closed, and
+//! one more is refused.
 
 use crate::harness::Dev;
 use farshore_client::api::CatalogueApi;
@@ -16,7 +16,7 @@ use futures_util::stream::{self, StreamExt};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Calls of one step that are under way at the same time.
+/// Concurrent calls in each step.
 const TOGETHER: usize = 512;
 
 #[test]
@@ -37,7 +37,7 @@ async fn all_at_once(profile: &Path) {
     let seen = api.topology().await.unwrap().applied;
     let repo = api.get_repository(&"dev".parse().unwrap()).await.unwrap().id;
     let there = here.elsewhere().expect("other nodes are known");
-    // A confirmed status is the leader's, whoever is asked.
+    // A confirmed status always comes from the leader, so this reads the local replica's.
     let answering =
         async |by: &Arc<Conversation>| ask(by, Freshness::AsFound).status().await.unwrap().answering;
     assert_ne!(answering(&here).await, answering(&there).await, "they are others");
@@ -54,7 +54,7 @@ async fn all_at_once(profile: &Path) {
     let refused = refused.expect_err("there is room for no more").to_string();
     assert!(refused.contains("sessions are open; wait"), "{refused}");
 
-    // Each is its own: the last that was opened lives as the first does.
+    // The sessions are independent: the last one opened works like the first.
     done(&ids, |id| api.renew_session(id)).await;
     done(&ids, |id| nothing_is_there(&api, repo, id)).await;
     let again = api.open_session(ids[0], repo, seen).await.unwrap().opened;
@@ -83,7 +83,7 @@ fn connect(profile: &Path) -> (Arc<Conversation>, Arc<Peers>) {
     (Arc::new(conversation), Arc::new(Peers::new(host.net.clone(), tls)))
 }
 
-/// A call for each session, many at a time.
+/// Makes one call for each session, concurrently.
 fn each<'a, T, F: Future<Output = T> + 'a>(
     ids: &'a [SessionId],
     call: impl Fn(SessionId) -> F + 'a,

@@ -1,4 +1,4 @@
-//! A closed terminal and a full standard output.
+//! Behaviour on SIGHUP and on a full standard output.
 
 use crate::harness::scratch::{Ran, Scratch};
 use crate::harness::{json_line, send_signal, wait_for};
@@ -35,7 +35,7 @@ fn a_backup_stops_cleanly_unless_under_nohup(s: &Scratch) {
     let hung_up = |wrapper: &[&str]| -> Child {
         let mut command = s.command_under(wrapper, "backup --stdin --json");
         let mut backup = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        // More than a pipe holds, so the backup is under way.
+        // More than a pipe buffers, so the backup is running when this returns.
         backup.stdin.as_mut().unwrap().write_all(&vec![1; 1 << 20]).unwrap();
         send_signal(backup.id(), Signal::HUP).unwrap();
         backup

@@ -1,4 +1,5 @@
-//! Sources that mislead, resist or give nothing. A backup has all of them, or says what it lacks.
+//! Sources that are empty, locked or have wrong metadata. A backup saves them in full or reports
+//! what it lacks.
 
 use crate::harness::attributes::random_bytes;
 use crate::harness::scratch::{Ran, Scratch};
@@ -99,7 +100,8 @@ fn an_overlay_is_one_file_system(s: &Scratch) {
 }
 
 fn lost_attributes_are_named(s: &Scratch) {
-    // The names of the first are too long to list; the values of the second too large to keep.
+    // The first file's attribute names are too long to list, and the second's values too large to
+    // store.
     for (name, count, digits, size) in [("mem/many", 400, 200, 1), ("mem/large", 20, 2, 60_000)] {
         s.write(name, "");
         let set =

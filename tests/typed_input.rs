@@ -19,7 +19,7 @@ fn files_and_values_are_read_as_they_were_meant() {
     durations_and_times(&s);
 }
 
-/// The same text from several editors.
+/// The same text in the encodings and line endings of several editors.
 fn as_saved(text: &str) -> [Vec<u8>; 4] {
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let utf16 = |bytes: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(bytes).collect();

@@ -5,19 +5,19 @@ use clap::{Args, ValueEnum};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// How a snapshot is made.
+/// Which earlier snapshot a backup compares files with.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Read and hash every byte
+    /// Read and hash every file
     Full,
-    /// Build on the newest snapshot of the same host and paths
+    /// Use the newest snapshot of the same host and paths as the parent
     Incremental,
-    /// Build on the newest full snapshot of the same host and paths
+    /// Use the newest full snapshot of the same host and paths as the parent
     Differential,
 }
 
 #[derive(Args, Debug)]
-// Of backup alone: what a variable leaves out of every restore would be missed.
+// Only `backup` reads this variable. In a restore it would silently skip files.
 #[command(mut_arg("exclude_file", |arg| arg.env("FARSHORE_EXCLUDE_FILE")))]
 #[command(
     after_help = "In what is left out the last pattern that matches decides; one with `!` in front takes back in."
@@ -26,46 +26,48 @@ pub struct BackupArgs {
     /// Files and directories to back up; with --stdin-from-command, the command and its arguments
     #[arg(required_unless_present_any = ["files_from", "files_from_verbatim", "files_from_raw", "stdin"])]
     pub paths: Vec<OsString>,
-    /// How to make the snapshot; every snapshot is complete whatever its kind
+    /// Kind of backup; a snapshot of any kind can be restored on its own
     #[arg(long, value_enum, default_value_t = Kind::Incremental)]
     pub kind: Kind,
-    /// Read every file again (the same as --kind full)
+    /// Read every file again (same as --kind full)
     #[arg(short, long)]
     pub force: bool,
-    /// Snapshot to build on, instead of the newest that belongs together with this one
+    /// Use this snapshot as the parent instead of the newest one in the group
     #[arg(long, value_name = "SNAPSHOT", conflicts_with = "force")]
     pub parent: Option<String>,
-    /// What a parent must have in common with this snapshot: host, paths and/or tags, separated by commas; '' is nothing
+    /// Choose the parent among snapshots with the same host, paths and/or tags (comma-separated; ''
+    /// for any)
     #[arg(short, long, value_name = "GROUP", default_value = "host,paths")]
     pub group_by: String,
     /// Save no snapshot if nothing has changed since the parent
     #[arg(long)]
     pub skip_if_unchanged: bool,
-    /// Store nothing, say what would be stored
+    /// Show what would be stored, without storing anything
     #[arg(short = 'n', long)]
     pub dry_run: bool,
-    /// Label; may be repeated or a comma-separated list
+    /// Tag the snapshot; may be repeated or a comma-separated list
     #[arg(long, value_delimiter = ',')]
     pub tag: Vec<String>,
-    /// Host name to record
+    /// Host name to record in the snapshot
     #[arg(short = 'H', long, env = "FARSHORE_HOST", value_name = "NAME")]
     pub host: Option<String>,
-    /// Time to record, such as "2026-11-20 15:59:59" or "now"; local time
+    /// Time to record in the snapshot: a local time such as "2026-11-20 15:59:59", or "now"
     #[arg(long, value_name = "TIME")]
     pub time: Option<String>,
-    /// How to compress: auto, off, a level of zstd from 1 to 19, or fastest, better and max, which are 1, 7 and 11 as in restic
+    /// Compression: auto, off, fastest (zstd level 1), better (7), max (11), or a level from 1 to
+    /// 19
     #[arg(long, env = "FARSHORE_COMPRESSION", value_name = "MODE")]
     pub compression: Option<String>,
-    /// Keep when files were last read, too
+    /// Store access times
     #[arg(long)]
     pub with_atime: bool,
-    /// Take a file for unchanged whatever its ctime says
+    /// Ignore ctime when detecting changed files
     #[arg(long)]
     pub ignore_ctime: bool,
-    /// Take a file for unchanged whatever its inode number and its ctime say, as on some network file systems
+    /// Ignore inode numbers and ctime when detecting changed files, for network file systems
     #[arg(long)]
     pub ignore_inode: bool,
-    /// The paths are block devices or images of disks: read them whole, in even pieces
+    /// Treat the paths as block devices or disk images: read them in full, in fixed-size chunks
     #[arg(long)]
     pub image: bool,
     #[command(flatten)]
@@ -74,25 +76,26 @@ pub struct BackupArgs {
     pub input: Input,
 }
 
-/// What a backup leaves out.
+/// Flags that exclude paths from a backup.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "What to leave out")]
 pub struct LeaveOut {
     #[command(flatten)]
     pub excludes: Excludes,
-    /// Leave out what lies beside a CACHEDIR.TAG
+    /// Exclude the contents of directories that have a CACHEDIR.TAG file
     #[arg(long)]
     pub exclude_caches: bool,
-    /// Leave out what lies beside a file of this name, that begins with HEADER if it is given; may be repeated
+    /// Exclude the contents of directories that have a file NAME, optionally starting with HEADER;
+    /// may be repeated
     #[arg(long, value_name = "NAME[:HEADER]")]
     pub exclude_if_present: Vec<OsString>,
-    /// Leave out files larger than this, such as 512M
+    /// Exclude files larger than this, such as 512M
     #[arg(long, value_name = "SIZE")]
     pub exclude_larger_than: Option<String>,
-    /// Leave out what .gitignore files say
+    /// Apply the rules in .gitignore files
     #[arg(long)]
     pub git_ignore: bool,
-    /// Leave out what files of this name say, in the manner of .gitignore; may be repeated
+    /// Apply gitignore rules from files with this name; may be repeated
     #[arg(long, value_name = "NAME")]
     pub custom_ignorefile: Vec<OsString>,
     /// Do not cross into other file systems
@@ -100,26 +103,27 @@ pub struct LeaveOut {
     pub one_file_system: bool,
 }
 
-/// What a backup reads besides the paths in its arguments.
+/// Sources of a backup other than its path arguments.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "What to back up")]
 pub struct Input {
-    /// File with one path a line, `*` and the like allowed, `#` begins a comment; `-` is standard input; may be repeated
+    /// Read paths from a file (`-` for standard input), one a line, with wildcards and `#`
+    /// comments; may be repeated
     #[arg(long, value_name = "FILE")]
     pub files_from: Vec<PathBuf>,
-    /// File with one path a line, taken as it is; may be repeated
+    /// Read literal paths from a file, one a line; may be repeated
     #[arg(long, value_name = "FILE")]
     pub files_from_verbatim: Vec<PathBuf>,
-    /// File with paths that each end with a zero byte; may be repeated
+    /// Read NUL-terminated paths from a file; may be repeated
     #[arg(long, value_name = "FILE")]
     pub files_from_raw: Vec<PathBuf>,
     /// Back up standard input
     #[arg(long, conflicts_with_all = ["paths", "files_from", "files_from_verbatim", "files_from_raw", "image"])]
     pub stdin: bool,
-    /// Back up what a command prints; if it fails, no snapshot is saved
+    /// Back up the output of a command; if the command fails, no snapshot is saved
     #[arg(long, requires = "paths", conflicts_with_all = ["stdin", "files_from", "files_from_verbatim", "files_from_raw", "image"])]
     pub stdin_from_command: bool,
-    /// Name of the file that standard input becomes
+    /// File name under which to store standard input or the command's output
     #[arg(long, value_name = "NAME", default_value = "stdin")]
     pub stdin_filename: PathBuf,
 }

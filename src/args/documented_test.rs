@@ -1,5 +1,5 @@
-//! Every command that the documentation, the deployment files and the health codes name is one that the program understands.
-//! So is what scripts for restic say.
+//! Checks that the parser accepts the commands in the docs and deployment files, and restic's
+//! flags.
 
 use super::{Cli, Command};
 use clap::CommandFactory;
@@ -20,7 +20,7 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Words as a shell would split them, up to where another program or a comment begins.
+/// Splits words as a shell does, up to a pipe, a redirection or a comment.
 fn words(text: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
     for c in text.chars() {
@@ -41,7 +41,7 @@ fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// What follows `farshore ` on a line of code, or between backticks.
+/// Finds the arguments of each `farshore` command on a line of code or between backticks.
 fn commands(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
     let mut found = Vec::new();
@@ -60,19 +60,19 @@ fn documented_commands_are_understood() {
     let mut paths = vec![Path::new(ROOT).join("README.md")];
     files(&Path::new(ROOT).join("docs"), &mut paths);
     files(&Path::new(ROOT).join("deploy"), &mut paths);
-    // There the words are what hashes and keys are made with.
+    // The format pages quote hash contexts that start with "farshore ".
     paths.retain(|path| !path.ends_with("format.md"));
     let (mut count, mut wrong) = (0, Vec::new());
     for path in paths {
         for command in commands(&std::fs::read_to_string(&path).unwrap()) {
             let words = words(&command);
-            // Prose, or a choice of commands.
+            // Skips prose and lists of alternative commands.
             if words.is_empty() || command.contains('…') || command.contains(" | ls |") {
                 continue;
             }
             count += 1;
             let parsed = Cli::command().try_get_matches_from(std::iter::once("farshore".into()).chain(words));
-            // Placeholders are no values, and prose leaves out what is clear.
+            // Other errors are expected: the docs use placeholders and omit required arguments.
             if let Err(error) = parsed
                 && matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)
             {
@@ -84,7 +84,7 @@ fn documented_commands_are_understood() {
     assert!(wrong.is_empty(), "not understood:\n{}", wrong.join("\n"));
 }
 
-/// Regression: what the file of a backup left out was left out of restores, in other words.
+/// An exclude file that is set in the environment for backups must not apply to restores.
 #[test]
 fn no_variable_leaves_anything_out_of_a_restore() {
     let cli = Cli::command();

@@ -6,29 +6,31 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct DrillArgs {
-    /// `latest`, an id, the start of an id, or any of them with `:PATH`
+    /// Snapshot to restore: `latest`, an id or an id prefix, optionally followed by `:PATH`
     #[arg(short, long, default_value = "latest", value_name = "SNAPSHOT")]
     pub snapshot: String,
-    /// Count this as lost: `region=aws/eu-west-1`, `provider=aws` or `node=a1`; may be repeated
+    /// Treat these nodes as lost: `region=aws/eu-west-1`, `provider=aws` or `node=a1`; may be
+    /// repeated
     #[arg(short, long, value_name = "KIND=NAME")]
     pub lose: Vec<String>,
-    /// Restore this share of the files, drawn anew each time [default: 5%]
+    /// Restore a random sample of this share of the files [default: 5%]
     #[arg(long, value_name = "SHARE", conflicts_with = "full")]
     pub sample: Option<String>,
-    /// Restore everything; if that succeeds the snapshot counts as verified, which retention prefers to keep
+    /// Restore every file. On success the snapshot is marked as verified, and retention prefers to
+    /// keep it
     #[arg(long)]
     pub full: bool,
-    /// Restore into this directory, which must be empty, read it back, and leave it there
+    /// Restore into this empty directory, read the files back and keep them
     #[arg(short, long, value_name = "DIR", conflicts_with = "verify_only")]
     pub target: Option<PathBuf>,
-    /// With --target: restore into `farshore-drill-NAME` in it, in the place of what the last drill of this name has left; an agent
-    /// gives the name of the job
+    /// With --target: restore into its subdirectory `farshore-drill-NAME`, replacing the last drill
+    /// of this name. The agent passes the job's name
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// Read, decode and check everything, and write nothing; so it is without --target
+    /// Read, decode and verify the data without writing files (the default without --target)
     #[arg(long)]
     pub verify_only: bool,
-    /// Write the report as a web page into this file
+    /// Write the report to this file as HTML
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
     #[command(flatten)]
@@ -36,7 +38,7 @@ pub struct DrillArgs {
 }
 
 impl DrillArgs {
-    /// What `--lose` names, or the word that names nothing.
+    /// Parses the values of `--lose`.
     pub fn gone(&self) -> Result<Gone, String> {
         let mut gone = Gone::default();
         for text in &self.lose {

@@ -1,22 +1,22 @@
-//! Flags that leave paths out, the same for backup and restore.
+//! Exclude flags, shared by `backup` and `restore`.
 
 use clap::Args;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Patterns of paths that are left out.
+/// Patterns of paths to exclude.
 #[derive(Args, Debug)]
 pub struct Excludes {
-    /// Leave out what matches (`*`, `?`, `[a-z]` and `**` work) and what is below it; may be repeated
+    /// Exclude matching paths and everything below them (`*`, `?`, `[a-z]`, `**`); may be repeated
     #[arg(short, long, value_name = "PATTERN")]
     pub exclude: Vec<OsString>,
-    /// The same, upper and lower case being the same
+    /// Like --exclude, but case-insensitive
     #[arg(long, value_name = "PATTERN")]
     pub iexclude: Vec<OsString>,
-    /// File with one such pattern a line; may be repeated
+    /// Read exclude patterns from a file, one a line; may be repeated
     #[arg(long, value_name = "FILE")]
     pub exclude_file: Vec<PathBuf>,
-    /// The same, upper and lower case being the same
+    /// Like --exclude-file, but case-insensitive
     #[arg(long, value_name = "FILE")]
     pub iexclude_file: Vec<PathBuf>,
 }

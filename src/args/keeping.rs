@@ -5,14 +5,15 @@ use clap::{Args, ValueEnum};
 use farshore_core::retention::{Count, Span};
 use std::path::PathBuf;
 
-/// Snapshots that a policy looks at. Without short forms, since -H is a rule there, as in restic.
+/// The snapshot filter of `forget`. It has no short flags, because `-H` is `--keep-hourly` there,
+/// as in restic.
 #[derive(Args, Debug, Clone, Default)]
 #[command(next_help_heading = "Which snapshots")]
 pub struct Among {
     /// Only snapshots of this host
     #[arg(long, value_name = "NAME")]
     pub host: Vec<String>,
-    /// Only snapshots with this label, or all of a comma-separated list of labels
+    /// Only snapshots with this tag, or with all tags of a comma-separated list
     #[arg(long, value_name = "TAG")]
     pub tag: Vec<String>,
     /// Only snapshots of this path
@@ -28,43 +29,46 @@ impl From<Among> for Filter {
 
 #[derive(Args, Debug)]
 pub struct ForgetArgs {
-    /// Remove these snapshots, whatever any policy says
+    /// Remove these snapshots, regardless of the retention policy
     #[arg(conflicts_with_all = ["explain", "set_policy", "use_policy", "show_policy", "unset_policy"])]
     pub snapshots: Vec<String>,
-    /// Group by host, paths and/or tags, separated by commas; '' is one group
+    /// Apply the policy to each group of host, paths and/or tags (comma-separated; '' for one
+    /// group)
     #[arg(short, long, value_name = "GROUP", default_value = "host,paths")]
     pub group_by: String,
-    /// One line a snapshot
+    /// Print one line for each snapshot
     #[arg(short, long)]
     pub compact: bool,
-    /// Say for each snapshot what keeps it and what has to happen before it goes
+    /// Show which rules keep each snapshot, and when it will be removed
     #[arg(long)]
     pub explain: bool,
-    /// Remove nothing, say what would be removed
+    /// Show what would be removed, without removing anything
     #[arg(short = 'n', long)]
     pub dry_run: bool,
     /// Collect garbage afterwards
     #[arg(long)]
     pub prune: bool,
-    /// Remove for good, not to the trash
+    /// Delete permanently instead of moving to the trash
     #[arg(long)]
     pub purge: bool,
-    /// Allow a policy to remove every snapshot of a group; without a policy, remove every snapshot that the filter names
+    /// Allow a policy to remove every snapshot of a group; without a policy, remove every snapshot
+    /// that matches the filter
     #[arg(long)]
     pub unsafe_allow_remove_all: bool,
-    /// Remove also what is locked in governance mode
+    /// Also remove snapshots that are locked in governance mode
     #[arg(long)]
     pub bypass_governance: bool,
-    /// Store what the --keep-… flags say in the repository, where it runs by itself, on all snapshots; removes nothing now
+    /// Store the --keep-… rules in the repository. The cluster then applies them to all snapshots;
+    /// this command removes nothing
     #[arg(long, conflicts_with_all = ["use_policy", "show_policy", "unset_policy", "dry_run", "host", "tag", "path"])]
     pub set_policy: bool,
     /// Show the stored policy
     #[arg(long, conflicts_with_all = ["use_policy", "unset_policy"])]
     pub show_policy: bool,
-    /// Take the stored policy away
+    /// Remove the stored policy
     #[arg(long, conflicts_with_all = ["use_policy", "dry_run", "host", "tag", "path", "KeepRules"])]
     pub unset_policy: bool,
-    /// Apply the stored policy now, as it is
+    /// Apply the stored policy now
     #[arg(long, conflicts_with = "KeepRules")]
     pub use_policy: bool,
     #[command(flatten)]
@@ -73,7 +77,7 @@ pub struct ForgetArgs {
     pub filter: Among,
 }
 
-/// What stays.
+/// The rules of a retention policy.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "What to keep")]
 pub struct KeepRules {
@@ -95,79 +99,81 @@ pub struct KeepRules {
     /// Keep the last N yearly snapshots
     #[arg(short = 'y', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_yearly: Count,
-    /// Keep snapshots newer than this before the newest, such as 1y5mo7d2h or "2 weeks"; m is months here
+    /// Keep all snapshots within this duration of the newest, such as 1y5mo7d2h or "2 weeks" (m
+    /// means months)
     #[arg(long, value_name = "DURATION", default_value = "0h", hide_default_value = true)]
     pub keep_within: Span,
-    /// Keep hourly snapshots newer than this before the newest
+    /// Keep hourly snapshots within this duration of the newest
     #[arg(long, value_name = "DURATION", default_value = "0h", hide_default_value = true)]
     pub keep_within_hourly: Span,
-    /// Keep daily snapshots newer than this before the newest
+    /// Keep daily snapshots within this duration of the newest
     #[arg(long, value_name = "DURATION", default_value = "0h", hide_default_value = true)]
     pub keep_within_daily: Span,
-    /// Keep weekly snapshots newer than this before the newest
+    /// Keep weekly snapshots within this duration of the newest
     #[arg(long, value_name = "DURATION", default_value = "0h", hide_default_value = true)]
     pub keep_within_weekly: Span,
-    /// Keep monthly snapshots newer than this before the newest
+    /// Keep monthly snapshots within this duration of the newest
     #[arg(long, value_name = "DURATION", default_value = "0h", hide_default_value = true)]
     pub keep_within_monthly: Span,
-    /// Keep yearly snapshots newer than this before the newest
+    /// Keep yearly snapshots within this duration of the newest
     #[arg(long, value_name = "DURATION", default_value = "0h", hide_default_value = true)]
     pub keep_within_yearly: Span,
-    /// Keep snapshots with all of these comma-separated labels; may be repeated
+    /// Keep snapshots that have all of these comma-separated tags; may be repeated
     #[arg(long, value_name = "TAGLIST")]
     pub keep_tag: Vec<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct UndeleteArgs {
-    /// Which snapshots
+    /// Snapshots to recover from the trash
     pub snapshots: Vec<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct PruneArgs {
-    /// Remove nothing, say what there is
+    /// Report the garbage without deleting it
     #[arg(short = 'n', long)]
     pub dry_run: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct PolicyArgs {
-    /// What must be survived from now on: "1 region", "1 region + 1 node", "2 regions", "1 provider"; the present one
-    /// again, to code everything anew for the nodes there are now
+    /// Set the failures to survive: "1 region", "1 region + 1 node", "2 regions", "1 provider".
+    /// Repeat the current policy to re-encode packs for the current nodes
     #[arg(long, value_name = "GOAL")]
     pub survive: Option<String>,
-    /// Wait until everything is coded as the policy asks for, at most this long
+    /// Wait at most this long until every pack is encoded as the policy requires
     #[arg(long, value_name = "DURATION")]
     pub wait: Option<String>,
 }
 
-/// How hard a lock is.
+/// Whether a retention lock can be overridden.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Gives way to --bypass-governance
+    /// Can be overridden with --bypass-governance
     Governance,
-    /// Gives way to nobody and nothing before its time
+    /// Cannot be overridden or shortened, even by an admin
     Compliance,
 }
 
 #[derive(Args, Debug)]
 pub struct LockArgs {
-    /// Lock these snapshots; without any, every snapshot of the repository from its commit on
+    /// Snapshots to lock; without any, the lock applies to every snapshot, counted from its commit
     pub snapshots: Vec<String>,
-    /// How hard
+    /// Lock mode
     #[arg(long, value_enum, default_value_t = Mode::Governance)]
     pub mode: Mode,
-    /// For how long, such as 30d or 6mo (m is minutes): from now for a snapshot, from each commit on for a repository
+    /// Lock duration, such as 30d or 6mo (m means minutes): from now for a snapshot, from each
+    /// commit for a repository
     #[arg(long = "for", value_name = "DURATION", conflicts_with_all = ["until", "lift"])]
     pub for_time: Option<String>,
-    /// Until the beginning of this day in UTC, such as 2030-01-31, or until this time
+    /// Lock until this time, or until the start of this day in UTC, such as 2030-01-31
     #[arg(long, value_name = "DATE", conflicts_with = "lift")]
     pub until: Option<String>,
-    /// Take the lock away; governance mode only, and only with --bypass-governance
+    /// Remove a governance lock; requires --bypass-governance
     #[arg(long)]
     pub lift: bool,
-    /// Allow to shorten or to lift a lock in governance mode
+    /// Allow shortening or removing a governance lock
     #[arg(long)]
     pub bypass_governance: bool,
 }
@@ -177,7 +183,8 @@ mod tests {
     use crate::args::understood;
     use std::ffi::OsString;
 
-    /// Regression: these were passed over in silence, and a policy meant for one host came to hold for the whole repository.
+    /// A stored policy applies to the whole repository, so ignoring `--host` would remove other
+    /// hosts' snapshots.
     #[test]
     fn flags_that_a_stored_policy_cannot_heed_are_refused() {
         let forget = |flags: &str| understood(format!("forget {flags}").split(' ').map(OsString::from));

@@ -7,19 +7,23 @@ use std::path::PathBuf;
 pub enum KeyCommand {
     /// List the keys of the repository; the one in use is marked with `*`
     List,
-    /// Add a key: a passphrase, a key file, or a recovery key for paper
+    /// Add a passphrase, a key file or a printable recovery key
     Add(KeyAddArgs),
-    /// Remove a key; the one in use is refused
+    /// Remove a key other than the one in use
     Remove(KeyRemoveArgs),
-    /// Put a new key in the place of the one in use
+    /// Replace the key in use with a new one
     Passwd(NewKeyArgs),
-    /// Seal with new keys from now on, which removed keys do not open; rewrites nothing
+    /// Encrypt new data with fresh encryption keys
+    ///
+    /// Keys that were removed earlier cannot decrypt data stored after the rotation. Existing data
+    /// is not re-encrypted.
     Rotate,
 }
 
 #[derive(Args, Debug)]
 pub struct KeyAddArgs {
-    /// The key can add snapshots, and neither read nor change anything, not even what it has added
+    /// Create a put-only (append-only) key: it can add snapshots, but cannot read or change any,
+    /// including its own
     #[arg(long, conflicts_with = "recovery")]
     pub put_only: bool,
     #[command(flatten)]
@@ -28,29 +32,29 @@ pub struct KeyAddArgs {
 
 #[derive(Args, Debug)]
 pub struct NewKeyArgs {
-    /// File whose first line is the new passphrase; without any of these it is asked for
+    /// Read the new passphrase from the first line of this file; by default it is prompted for
     #[arg(long, value_name = "FILE", group = "new")]
     pub new_password_file: Option<PathBuf>,
     /// Shell command that prints the new passphrase
     #[arg(long, value_name = "COMMAND", group = "new")]
     pub new_password_command: Option<String>,
-    /// Write a new key file, which must not exist; keep it away from others and have a copy of it
+    /// Generate a key file at this path, which must not exist. Keep it private, and keep a copy
     #[arg(long, value_name = "FILE", group = "new")]
     pub new_key_file: Option<PathBuf>,
-    /// Draw a recovery key and print it, for paper in a safe; only with `key add`
+    /// Generate a recovery key and print it once (`key add` only)
     #[arg(long, group = "new")]
     pub recovery: bool,
-    /// User that the key says it is of
+    /// User name to record with the key
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// Host that the key says it is of
+    /// Host name to record with the key
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct KeyRemoveArgs {
-    /// Its id, or the start of it
+    /// Id or id prefix of the key
     #[arg(value_name = "ID")]
     pub id: String,
 }

@@ -7,27 +7,27 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct DumpArgs {
-    /// `latest`, an id, the start of an id, or any of them with `:PATH`, which PATH is then below
+    /// Snapshot: `latest`, an id or an id prefix; with `:DIR`, PATH is relative to that directory
     pub snapshot: OsString,
-    /// What to dump: a file as its bytes, a directory as an archive; `/` for everything
+    /// File or directory to write; `/` for the whole snapshot
     #[arg(value_name = "PATH")]
     pub what: OsString,
-    /// What a directory becomes
+    /// Archive format for a directory
     #[arg(short, long, value_enum, default_value_t = ArchiveKind::Tar, value_name = "FORMAT")]
     pub archive: ArchiveKind,
-    /// Write to this file, which gets its name when it is whole, and not to standard output
+    /// Write to this file instead of standard output; it appears only when it is complete
     #[arg(short, long, value_name = "FILE")]
     pub target: Option<PathBuf>,
     #[command(flatten)]
     pub filter: Filter,
 }
 
-/// What a directory becomes.
+/// The archive format of a dumped directory.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ArchiveKind {
-    /// Everything but sockets: owners, nanoseconds, hard links, devices, extended attributes
+    /// Keeps owners, nanosecond times, hard links, devices and extended attributes; omits sockets
     Tar,
-    /// Files, directories and symbolic links, with their modes
+    /// Keeps files, directories and symbolic links, with their modes
     Zip,
 }
 
@@ -35,16 +35,16 @@ pub enum ArchiveKind {
 pub struct MountArgs {
     /// Directory to mount on
     pub mountpoint: PathBuf,
-    /// Let other users in
+    /// Allow other users to access the mount
     #[arg(long)]
     pub allow_other: bool,
-    /// Show everything as root's
+    /// Show root as the owner of every file
     #[arg(long)]
     pub owner_root: bool,
-    /// With --allow-other: ignore the modes, so that everybody reads everything
+    /// With --allow-other: do not enforce permissions, so that every user can read every file
     #[arg(long, requires = "allow_other")]
     pub no_default_permissions: bool,
-    /// Names of snapshots by their time: %Y %m %d %H %M %S, %z and %:z for the time zone; or restic's way, 2006-01-02_15-04-05
+    /// Format of snapshot names: %Y %m %d %H %M %S %z %:z, or restic's style, 2006-01-02_15-04-05
     #[arg(long, default_value = "%Y-%m-%dT%H:%M:%S%:z", value_name = "TEMPLATE")]
     pub time_template: String,
     #[command(flatten)]

@@ -1,5 +1,6 @@
-//! Flags exactly as typed. Every flag that has an environment variable shows it in `--help`; what the flags mean
-//! together is decided in the command's own file.
+//! The command line: one file of flags for each command, and the parser.
+//!
+//! Flags are kept as typed. The command in `commands/` decides what they mean together.
 
 mod agent;
 mod backup;
@@ -41,7 +42,7 @@ use farshore_client::fetch::pace::Limits;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Backups erasure-coded across clouds by a cluster that heals itself.
+/// Backups erasure-coded across clouds by a self-repairing cluster
 #[derive(Parser, Debug)]
 #[command(name = "farshore", version, max_term_width = 100, args_override_self = true)]
 pub struct Cli {
@@ -51,18 +52,18 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Reads the arguments of this process.
+/// Parses the arguments of this process.
 pub fn parse() -> Result<Cli, clap::Error> {
     let matches = matches(std::env::args_os())?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     let typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     let global = &mut cli.global;
     global.repo_typed = typed("repo") || typed("repository_file");
-    // A flag wins over the environment, and otherwise a name over a file.
+    // A flag overrides the environment. Otherwise a name overrides a file.
     if global.repo.is_some() && (typed("repo") || !typed("repository_file")) {
         global.repository_file = None;
     }
-    // Who types what opens the repository means that, whatever the environment has.
+    // A credential given by a flag overrides every credential in the environment.
     if ["password_file", "password_command", "key_file", "recovery_key_file"].into_iter().any(typed) {
         global.password = None;
         global.password_file = global.password_file.take().filter(|_| typed("password_file"));
@@ -77,12 +78,12 @@ fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Err
     heeding(command()).try_get_matches_from(spelled(args))
 }
 
-/// Every command and flag that is accepted.
+/// Builds the parser with every accepted command and flag.
 fn command() -> clap::Command {
     needless::accept(Cli::command())
 }
 
-/// `--verbose=2` is `-vv`. What comes behind `--` is not ours.
+/// Rewrites restic's `--verbose=2` to `-vv`. Arguments after `--` are left alone.
 fn spelled(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
     let mut ours = true;
     args.map(move |arg| {
@@ -96,7 +97,7 @@ fn spelled(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsStrin
     })
 }
 
-/// Without the variables that are set to nothing: they say nothing, as in restic.
+/// Treats empty environment variables as unset, as restic does.
 fn heeding(command: clap::Command) -> clap::Command {
     let is_empty = |arg: &Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
     command
@@ -104,18 +105,18 @@ fn heeding(command: clap::Command) -> clap::Command {
         .mut_subcommands(heeding)
 }
 
-/// Whether the program understands a command and its flags; if not, why.
+/// Checks that the arguments parse. The error is a single line.
 pub fn understood(args: impl IntoIterator<Item = OsString>) -> Result<(), String> {
     let why = |e: clap::Error| {
         let text = e.to_string();
-        // What comes behind an empty line is advice.
+        // The text after the first blank line is usage advice.
         let said: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
         said.join(" ").replacen("error: ", "", 1)
     };
     parsed(args).map(drop).map_err(why)
 }
 
-/// The host that a backup with these arguments is recorded for, if they or the environment say it.
+/// The host name that the arguments or the environment set for a backup.
 pub fn backup_host(args: impl IntoIterator<Item = OsString>) -> Option<String> {
     match parsed(args).ok()?.command {
         Command::Backup(args) => args.host.filter(|name| !name.is_empty()),
@@ -123,7 +124,7 @@ pub fn backup_host(args: impl IntoIterator<Item = OsString>) -> Option<String> {
     }
 }
 
-/// The lists of paths and patterns that a backup with these arguments reads.
+/// The files of paths and patterns that a backup with these arguments reads.
 pub fn backup_input_files(args: impl IntoIterator<Item = OsString>) -> Vec<PathBuf> {
     let Ok(Cli { command: Command::Backup(args), .. }) = parsed(args) else { return Vec::new() };
     let (input, excludes) = (args.input, args.leave_out.excludes);
@@ -137,7 +138,7 @@ pub fn backup_input_files(args: impl IntoIterator<Item = OsString>) -> Vec<PathB
     .concat()
 }
 
-/// Whether a backup with these arguments would store nothing.
+/// Whether these are the arguments of a backup with `--dry-run`.
 pub fn is_dry_run(args: impl IntoIterator<Item = OsString>) -> bool {
     matches!(parsed(args), Ok(Cli { command: Command::Backup(args), .. }) if args.dry_run)
 }
@@ -147,140 +148,212 @@ fn parsed(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> 
     Cli::from_arg_matches(&matches(args)?)
 }
 
-/// Flags that every command takes.
+/// Flags that every command takes. The first paragraph of each is shown in every command's help.
 #[derive(Args, Debug, Clone)]
 #[command(next_help_heading = "Options of every command")]
 pub struct Global {
-    /// Repository inside the cluster
+    /// Name of the repository
     #[arg(short, long, global = true, env = "FARSHORE_REPOSITORY", value_name = "NAME")]
     pub repo: Option<String>,
-    /// File that contains the name of the repository
+    /// Read the repository's name from a file
     #[arg(long, global = true, env = "FARSHORE_REPOSITORY_FILE", value_name = "FILE")]
     pub repository_file: Option<PathBuf>,
-    /// The repository was named by a flag, and not by the environment
+    /// Whether the repository was named by a flag rather than by the environment.
     #[arg(skip)]
     pub repo_typed: bool,
-    /// Profile of the cluster: endpoints, certificate authority, certificate and key
+    /// Cluster profile to connect with
+    ///
+    /// A profile holds the cluster's endpoints, its CA certificate, and this client's certificate
+    /// and key.
     #[arg(long, global = true, env = "FARSHORE_PROFILE", value_name = "FILE")]
     pub profile: Option<PathBuf>,
-    /// File whose first line is the repository's passphrase
+    /// Read the passphrase from a file
+    ///
+    /// The passphrase is the file's first line. It can also be set in FARSHORE_PASSWORD.
     #[arg(short, long, global = true, env = "FARSHORE_PASSWORD_FILE", value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Shell command that prints the repository's passphrase
+    /// Get the passphrase from a shell command
     #[arg(long, global = true, env = "FARSHORE_PASSWORD_COMMAND", value_name = "COMMAND")]
     pub password_command: Option<String>,
-    /// The passphrase itself; only by environment, since arguments can be seen by others
+    /// The passphrase. It is meant to come from the environment, because other users can see
+    /// arguments.
     #[arg(long, hide = true, env = "FARSHORE_PASSWORD", hide_env_values = true)]
     pub password: Option<String>,
-    /// Key file that opens the repository instead of a passphrase
+    /// Open the repository with a key file
     #[arg(long, global = true, env = "FARSHORE_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// File with the recovery key that opens the repository instead of a passphrase; `-` to type it
+    /// Open the repository with a recovery key
+    ///
+    /// Give `-` to type the key or to read it from standard input.
     #[arg(long, global = true, env = "FARSHORE_RECOVERY_KEY_FILE", value_name = "FILE")]
     pub recovery_key_file: Option<PathBuf>,
-    /// Directory for what can be made anew: lists of unchanged files, which backups with a put-only key need; by default
-    /// farshore in $XDG_CACHE_HOME or ~/.cache
+    /// Cache directory for put-only backups
+    ///
+    /// A put-only key cannot read earlier snapshots, so the backup caches its list of unchanged
+    /// files. The default is farshore in $XDG_CACHE_HOME or ~/.cache.
     #[arg(long, global = true, env = "FARSHORE_CACHE_DIR", value_name = "DIR")]
     pub cache_dir: Option<PathBuf>,
-    /// Region of this machine: reads come from where they cost least, by the prices in `cluster budget`
+    /// Read from the regions cheapest for this one
+    ///
+    /// Give the region of this machine. The prices are set with `farshore cluster budget`.
     #[arg(long, global = true, env = "FARSHORE_NEAR", value_name = "REGION")]
     pub near: Option<farshore_core::topology::Region>,
-    /// Most that is sent in a second, such as 10M (a bare number is KiB, as in restic); by the time of day: 08:00=2M,18:00=off
+    /// Limit the upload rate, such as 10M
+    ///
+    /// The rate is in bytes a second; a bare number is KiB, as in restic. It can vary by the time
+    /// of day: 08:00=2M,18:00=off.
     #[arg(long, global = true, env = "FARSHORE_LIMIT_UPLOAD", value_name = "RATE")]
     pub limit_upload: Option<Limits>,
-    /// Most that is received in a second, likewise
+    /// Limit the download rate
+    ///
+    /// Takes the same values as --limit-upload.
     #[arg(long, global = true, env = "FARSHORE_LIMIT_DOWNLOAD", value_name = "RATE")]
     pub limit_download: Option<Limits>,
-    /// Read whatever one replica of the catalogue knows, confirmed by nobody: for when no majority is left. Only for
-    /// commands that read
+    /// Read from one replica, without a quorum
+    ///
+    /// For use when a majority of the voters is lost. The catalogue may be out of date. Only
+    /// read-only commands accept this flag.
     #[arg(long, global = true)]
     pub stale: bool,
-    /// Machine-readable output, one JSON object a line
+    /// Print JSON, one object a line
     #[arg(long, global = true)]
     pub json: bool,
-    /// Most progress reports a second; by default ten on a terminal, one with `--json`, and none elsewhere or with `--quiet`
+    /// Progress updates a second
+    ///
+    /// The default is ten on a terminal, one with --json, and none otherwise or with --quiet.
     #[arg(long, global = true, env = "FARSHORE_PROGRESS_FPS", value_name = "N")]
     pub progress_fps: Option<f64>,
-    /// Say nothing but errors
+    /// Print only errors
     #[arg(short, long, global = true)]
     pub quiet: bool,
-    /// Log what is going on to standard error; twice for more, and for every file of a backup or a restore
+    /// Log to standard error; repeat for more
+    ///
+    /// With -vv, a backup or a restore also lists every file.
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub verbose: u8,
 }
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Show the whole story on this machine: back up, lose a region, restore, compare, repair
+    /// Demonstrate backup, region loss, restore and repair on this machine
+    ///
+    /// Starts a temporary cluster, backs up a directory, stops a region, restores and compares the
+    /// data, and lets the cluster repair itself.
     Demo(DemoArgs),
-    /// Run a real cluster on this machine until Ctrl-C
+    /// Run a local cluster until Ctrl-C
+    ///
+    /// Starts real node processes on this machine. Source DIR/env in another shell to use the
+    /// cluster.
     Dev(DevArgs),
-    /// Run a storage node
+    /// Run and manage a storage node
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Set up and look after a cluster
+    /// Set up, inspect and manage a cluster
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Create a repository
+    ///
+    /// Chooses an erasure scheme for the failures that the repository must survive, and creates the
+    /// first key. The data cannot be recovered without a key.
     Init(InitArgs),
     /// Back up files and directories
+    ///
+    /// Saves a snapshot. Only chunks that the repository lacks are uploaded, and an interrupted
+    /// backup does not upload them again.
+    ///
+    /// Among exclude patterns the last match wins, and a pattern that starts with `!` includes a
+    /// path again.
+    ///
+    /// Exits with 3 if some files could not be read, and with 14 if the snapshot is saved but not
+    /// yet fully redundant.
     Backup(BackupArgs),
     /// List snapshots
     Snapshots(SnapshotsArgs),
-    /// List what is in a snapshot
+    /// List the files in a snapshot
     Ls(LsArgs),
-    /// Find paths in snapshots
+    /// Search snapshots for paths
     Find(FindArgs),
-    /// Show what differs between two snapshots
+    /// Show the differences between two snapshots
+    ///
+    /// Each path is marked: + added, - removed, M contents changed, T type changed, U metadata
+    /// changed, ? contents changed but metadata did not (possible bit rot).
     Diff(DiffArgs),
-    /// Print what the repository says of itself, of a snapshot or of a directory, as JSON
+    /// Print the repository's settings, a snapshot or a directory as JSON
     Cat(CatArgs),
-    /// Write a file of a snapshot, or a directory as an archive, to standard output
+    /// Write a file, or a directory as an archive, to standard output
     Dump(DumpArgs),
-    /// Show the snapshots as directories of this machine, until Ctrl-C or `umount`
+    /// Mount the snapshots as a read-only file system
+    ///
+    /// Runs until Ctrl-C or `umount`. Requires FUSE.
     Mount(MountArgs),
-    /// Restore a snapshot, or a path in it
+    /// Restore a snapshot, or part of one
+    ///
+    /// With SNAPSHOT:PATH, the contents of PATH are restored directly into the target.
     Restore(RestoreArgs),
-    /// Count what snapshots hold, or what is stored
+    /// Show the size of snapshots or of the stored data
     Stats(StatsArgs),
-    /// Change the labels of snapshots
+    /// Change the tags of snapshots
+    ///
+    /// Unlike in restic, a snapshot keeps its id.
     Tag(TagArgs),
     /// Copy snapshots from another repository into this one
+    ///
+    /// Snapshots that were copied before are skipped. The source can be in another cluster.
     Copy(CopyArgs),
-    /// Remove snapshots, by id or by a retention policy; they can be brought back for a while
+    /// Remove snapshots by id or by a retention policy
+    ///
+    /// Removed snapshots go to the trash, from which `farshore undelete` can recover them until
+    /// they expire. Locked snapshots are kept.
     Forget(ForgetArgs),
-    /// Bring forgotten snapshots back; without ids, list what is in the trash
+    /// Recover snapshots from the trash, or list the trash
     Undelete(UndeleteArgs),
-    /// Collect garbage now instead of soon
+    /// Delete unreferenced data now
+    ///
+    /// The cluster collects garbage in the background, so this command is optional. Data of
+    /// snapshots in the trash is kept.
     Prune(PruneArgs),
-    /// Show what the repository survives and how it is coded, or change both while it is in use
+    /// Show or change the failures that the repository survives
+    ///
+    /// After a change the cluster re-encodes the packs in the background. The repository stays
+    /// usable.
     Policy(PolicyArgs),
-    /// Keep snapshots from being removed for a time; without a time, show what is locked
+    /// Protect snapshots from removal for a time, or list the locks
+    ///
+    /// The cluster enforces the locks. Without --for, --until or --lift, the command only lists
+    /// them.
     Lock(LockArgs),
-    /// List, add, change and remove the keys that open the repository
+    /// Manage the keys that open the repository
     #[command(subcommand)]
     Key(KeyCommand),
-    /// Check that everything needed is there, and on request that all of it can be read
+    /// Check the repository for errors
+    ///
+    /// Checks that every snapshot's directories and chunks exist. With --read-data, also reads and
+    /// verifies every shard. Exits with 15 if it finds errors.
     Check(CheckArgs),
-    /// Back up on a schedule or when something changes, and see how all such jobs stand
+    /// Run backups on a schedule or on change, and show their status
     #[command(subcommand)]
     Agent(AgentCommand),
-    /// Restore to find out whether it works and how long it takes, with part of the cluster counting as lost
+    /// Test a restore, optionally with part of the cluster treated as lost
+    ///
+    /// Reports whether the data came back, the recovery time and the age of the snapshot. No node
+    /// is stopped. Exits with 15 if the drill fails.
     Drill(DrillArgs),
-    /// Reckon what each way to store the data costs and survives, and recommend one
+    /// Compare the cost and durability of storage layouts, and recommend one
     Plan(SitePlanArgs),
-    /// Look for what is wrong on this machine and between it and the cluster, and say what to do
+    /// Diagnose problems with this machine and its connection to the cluster
     Doctor(DoctorArgs),
-    /// Measure backups and restores on this machine beside a plain copy, and beside restic if it is installed
+    /// Benchmark backup and restore against a plain copy and restic
     Bench(BenchArgs),
-    /// Write completions for a shell, or the manual pages
+    /// Generate shell completions or manual pages
     Completion(CompletionArgs),
-    /// Print the version of this program
+    /// Print the version
     Version,
-    /// Do nothing: there are no locks here that a crash could leave behind. Scripts for restic call it
+    /// Do nothing; accepted for restic scripts, since a crash leaves no stale locks here
     #[command(hide = true, arg = Arg::new("remove-all").long("remove-all").action(ArgAction::SetTrue))]
     Unlock,
-    /// Run the failure-injection simulator (the program farshore-sim beside this one)
+    /// Run the fault-injection simulator
+    ///
+    /// Passes its arguments to farshore-sim, which must be installed next to this program.
     #[command(disable_help_flag = true)]
     Sim {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -290,17 +363,17 @@ pub enum Command {
 
 #[derive(Args, Debug)]
 pub struct DoctorArgs {
-    /// Look at the node of this configuration as well
+    /// Also check the node with this configuration file
     #[arg(long, env = "FARSHORE_NODE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Write everything that helps others to help you into this file, as JSON: no keys, no passphrases, no names of files
+    /// Write a support bundle to this file as JSON, without keys, passphrases or file names
     #[arg(long, value_name = "FILE")]
     pub bundle: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 pub struct CompletionArgs {
-    /// Which shell
+    /// Shell to generate completions for
     #[arg(value_enum, required_unless_present = "man")]
     pub shell: Option<clap_complete::Shell>,
     /// Write manual pages into this directory instead
@@ -310,25 +383,25 @@ pub struct CompletionArgs {
 
 #[derive(Args, Debug)]
 pub struct DemoArgs {
-    /// Tree to back up; by default one is generated
+    /// Directory to back up; by default one is generated
     pub path: Option<PathBuf>,
-    /// Work here and leave it behind; by default a temporary directory is used and removed
+    /// Work in this directory and keep it; by default a temporary directory is used and removed
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 pub struct DevArgs {
-    /// Directory of the cluster; running again on it resumes it
+    /// Directory of the cluster; an existing cluster in it is restarted
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// Regions, each a failure domain
+    /// Number of regions, each a failure domain
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub regions: u8,
-    /// Nodes in each region
+    /// Number of nodes in each region
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes_per_region: u8,
-    /// How long a node may be silent before its shards are rebuilt elsewhere
+    /// How long a node may be unreachable before its shards are rebuilt elsewhere
     #[arg(long, default_value = "30s", value_name = "DURATION")]
     pub grace: String,
 }

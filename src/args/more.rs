@@ -4,16 +4,16 @@ use super::Filter;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
-/// What is counted.
+/// What `stats` counts.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatsMode {
-    /// What restoring each snapshot would write
+    /// The size of restoring each snapshot
     RestoreSize,
-    /// Files with the same contents once
+    /// The size of files, counting identical contents once
     FilesByContents,
-    /// Chunks of each file, once for every file of its own contents
+    /// The chunks of each distinct file
     BlobsPerFile,
-    /// What is stored: of the whole repository, or of the chunks that the chosen snapshots need
+    /// The stored size of the repository, or of the chunks that the selected snapshots need
     RawData,
 }
 
@@ -21,7 +21,7 @@ pub enum StatsMode {
 pub struct StatsArgs {
     /// Only these snapshots
     pub snapshots: Vec<String>,
-    /// What to count
+    /// Counting mode
     #[arg(long, value_enum, default_value_t = StatsMode::RestoreSize)]
     pub mode: StatsMode,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub struct StatsArgs {
 
 #[derive(Args, Debug)]
 pub struct CopyArgs {
-    /// Only these snapshots of the source
+    /// Copy only these snapshots
     pub snapshots: Vec<String>,
     /// Repository to copy from
     #[arg(
@@ -40,19 +40,19 @@ pub struct CopyArgs {
         required_unless_present = "from_repository_file"
     )]
     pub from_repo: Option<String>,
-    /// File that contains its name
+    /// File that contains the name of the source repository
     #[arg(long, value_name = "FILE")]
     pub from_repository_file: Option<PathBuf>,
-    /// Profile of the cluster that it lies in; by default the one that is copied to
+    /// Profile of the source cluster [default: the destination's]
     #[arg(long, env = "FARSHORE_FROM_PROFILE", value_name = "FILE")]
     pub from_profile: Option<PathBuf>,
-    /// File whose first line is its passphrase; by default that of the repository that is copied to
+    /// File with the source repository's passphrase [default: the destination's]
     #[arg(long, env = "FARSHORE_FROM_PASSWORD_FILE", value_name = "FILE")]
     pub from_password_file: Option<PathBuf>,
-    /// Shell command that prints its passphrase
+    /// Shell command that prints the source repository's passphrase
     #[arg(long, env = "FARSHORE_FROM_PASSWORD_COMMAND", value_name = "COMMAND")]
     pub from_password_command: Option<String>,
-    /// Key file that opens it
+    /// Key file of the source repository
     #[arg(long, env = "FARSHORE_FROM_KEY_FILE", value_name = "FILE")]
     pub from_key_file: Option<PathBuf>,
     #[command(flatten)]
@@ -62,15 +62,15 @@ pub struct CopyArgs {
 #[derive(Args, Debug)]
 #[group(id = "change", required = true, multiple = true, args = ["set", "add", "remove"])]
 pub struct TagArgs {
-    /// Only these snapshots; without any, all that the filter admits
+    /// Change only these snapshots; by default all that match the filter
     pub snapshots: Vec<String>,
-    /// Labels that replace all it has; '' takes all away; may be repeated or a comma-separated list
+    /// Replace all tags with these; '' removes all; may be repeated or a comma-separated list
     #[arg(long, value_name = "TAGS", value_delimiter = ',', conflicts_with_all = ["add", "remove"])]
     pub set: Vec<String>,
-    /// Labels to add
+    /// Tags to add
     #[arg(long, value_name = "TAGS", value_delimiter = ',')]
     pub add: Vec<String>,
-    /// Labels to take away
+    /// Tags to remove
     #[arg(long, value_name = "TAGS", value_delimiter = ',')]
     pub remove: Vec<String>,
     #[command(flatten)]

@@ -1,12 +1,12 @@
-//! restic's flags that have nothing to do here. They are accepted and ignored, because scripts pass
-//! them. A trailing `=` means that the flag takes a value.
+//! restic flags that have no meaning in Farshore. They are accepted and ignored, so that existing
+//! scripts keep working. A trailing `=` means that the flag takes a value.
 
 use clap::{Arg, ArgAction, Command};
 
 const GLOBAL: &[&str] = &[
     "cacert=",
     "cleanup-cache",
-    // `backup` has a real one, which takes the place of this.
+    // `backup` has a flag of the same name, which overrides this one.
     "compression=",
     "http-user-agent=",
     "insecure-tls",
@@ -22,7 +22,7 @@ const GLOBAL: &[&str] = &[
     "tls-client-cert=",
 ];
 
-/// The cluster decides by itself what to compact.
+/// The cluster decides which packs to compact.
 const REPACKING: &[&str] = &[
     "max-repack-size=",
     "max-unused=",
@@ -32,7 +32,7 @@ const REPACKING: &[&str] = &[
     "repack-uncompressed",
 ];
 
-/// `copy` chunks the data again, so a repository needs nothing from the one it is copied from.
+/// `copy` chunks the data again, so the destination needs no parameters from the source.
 const INIT: &[&str] = &[
     "copy-chunker-params",
     "from-key-hint=",
@@ -51,7 +51,7 @@ const BY_COMMAND: [(&str, &[&str]); 5] = [
     ("prune", REPACKING),
 ];
 
-/// Adds all of them, hidden from the help.
+/// Adds the flags to the parser, hidden from the help.
 pub fn accept(command: Command) -> Command {
     let global = GLOBAL.iter().copied().map(flag).chain([flag("option=").short('o')]);
     let add = |command: Command| {

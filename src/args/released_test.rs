@@ -1,4 +1,4 @@
-//! No command or flag of a release disappears.
+//! Checks that every released command and flag is still accepted.
 
 #[path = "../../tests/compat/commands.rs"]
 mod commands;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct InitArgs {
-    /// What must be survived: "1 region", "1 region + 1 node", "2 regions", "1 provider"
-    /// [default: "1 provider" if the nodes allow it, else "1 region"]
+    /// Failures to survive: "1 region", "1 region + 1 node", "2 regions", "1 provider" [default: "1
+    /// provider" if the nodes allow it, else "1 region"]
     #[arg(long, env = "FARSHORE_SURVIVE", value_name = "GOAL")]
     pub survive: Option<String>,
 }
@@ -17,7 +17,7 @@ pub struct Filter {
     /// Only snapshots of this host
     #[arg(short = 'H', long, value_name = "NAME")]
     pub host: Vec<String>,
-    /// Only snapshots with this label
+    /// Only snapshots with this tag
     #[arg(long, value_name = "TAG")]
     pub tag: Vec<String>,
     /// Only snapshots of this path
@@ -29,16 +29,16 @@ pub struct Filter {
 pub struct SnapshotsArgs {
     /// Only these snapshots
     pub snapshots: Vec<String>,
-    /// Only the newest N of each host and its paths
+    /// Only the newest N snapshots for each host and set of paths
     #[arg(long, value_name = "N")]
     pub latest: Option<usize>,
-    /// The same as `--latest 1`
+    /// Same as `--latest 1`
     #[arg(long, hide = true, conflicts_with = "latest")]
     pub last: bool,
-    /// Leave the paths out
+    /// Omit the paths
     #[arg(short, long)]
     pub compact: bool,
-    /// Show apart what differs in host, paths and/or tags, separated by commas
+    /// Group by host, paths and/or tags (comma-separated)
     #[arg(short, long, value_name = "GROUP", default_value = "", hide_default_value = true)]
     pub group_by: String,
     #[command(flatten)]
@@ -47,16 +47,16 @@ pub struct SnapshotsArgs {
 
 #[derive(Args, Debug)]
 pub struct LsArgs {
-    /// `latest`, an id, the start of an id, or any of them with `:PATH`
+    /// Snapshot: `latest`, an id or an id prefix, optionally followed by `:PATH`
     pub snapshot: String,
-    /// Only these paths; of a directory what lies in it
+    /// List only these paths; a directory is listed by its contents
     pub paths: Vec<PathBuf>,
-    /// With paths: go below the directories in them, too
+    /// With paths: list subdirectories too
     #[arg(long)]
     pub recursive: bool,
     #[command(flatten)]
     pub format: EntryFormat,
-    /// Sort the entries
+    /// Sort the entries by this key
     #[arg(short, long, value_enum, default_value_t = SortBy::Name, value_name = "KEY")]
     pub sort: SortBy,
     /// Reverse the order
@@ -80,7 +80,7 @@ pub struct EntryFormat {
     pub human_readable: bool,
 }
 
-/// What `ls` sorts by.
+/// The sort key of `ls`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SortBy {
     Name,
@@ -94,24 +94,24 @@ pub enum SortBy {
 
 #[derive(Args, Debug)]
 pub struct FindArgs {
-    /// What to find (`*`, `?` and `**` work); what is below it is found as well
+    /// Patterns to search for (`*`, `?`, `**`); everything below a match is listed too
     #[arg(required = true, value_name = "PATTERN")]
     pub patterns: Vec<String>,
-    /// Take upper and lower case for the same
+    /// Match case-insensitively
     #[arg(short, long)]
     pub ignore_case: bool,
     #[command(flatten)]
     pub format: EntryFormat,
-    /// Changed at this time or later, such as 2026-11-20 or "2026-11-20 15:59"; local time
+    /// Only entries modified at or after this local time, such as 2026-11-20 or "2026-11-20 15:59"
     #[arg(short = 'O', long, value_name = "TIME")]
     pub oldest: Option<String>,
-    /// Changed at this time or earlier
+    /// Only entries modified at or before this local time
     #[arg(short = 'N', long, value_name = "TIME")]
     pub newest: Option<String>,
-    /// Begin with the oldest snapshot
+    /// Search the oldest snapshot first
     #[arg(short = 'R', long)]
     pub reverse: bool,
-    /// Only in this snapshot; may be repeated
+    /// Search only this snapshot; may be repeated
     #[arg(short, long, value_name = "SNAPSHOT")]
     pub snapshot: Vec<String>,
     #[command(flatten)]
@@ -120,52 +120,54 @@ pub struct FindArgs {
 
 #[derive(Args, Debug)]
 pub struct DiffArgs {
-    /// `latest`, an id, the start of an id, or any of them with `:PATH`
+    /// First snapshot: `latest`, an id or an id prefix, optionally followed by `:PATH`
     #[arg(value_name = "SNAPSHOT")]
     pub one: String,
-    /// What to compare it with
+    /// Second snapshot, in the same form
     #[arg(value_name = "SNAPSHOT")]
     pub other: String,
-    /// Show entries too that differ in attributes only
+    /// Also show entries that differ only in their metadata
     #[arg(long)]
     pub metadata: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct CatArgs {
-    /// What to print
+    /// Object to print
     #[arg(value_enum)]
     pub what: CatWhat,
-    /// Of which snapshot: `latest`, an id or the start of one; of a directory with `:PATH`
+    /// Snapshot: `latest`, an id or an id prefix; for `tree`, optionally followed by `:PATH`
     pub snapshot: Option<String>,
 }
 
-/// What can be printed.
+/// The objects that `cat` prints.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CatWhat {
-    /// The repository: its settings and its policy
+    /// The repository's settings and durability policy
     Config,
-    /// A snapshot
+    /// A snapshot's metadata
     Snapshot,
-    /// A directory of a snapshot
+    /// The entries of a directory in a snapshot
     Tree,
 }
 
 #[derive(Args, Debug)]
 pub struct CheckArgs {
-    /// Read every shard of every pack, decode and open every chunk
+    /// Read every shard of every pack, then decode and decrypt every chunk
     #[arg(long, conflicts_with = "read_data_subset")]
     pub read_data: bool,
-    /// The same for some of the packs: one part of several (1/10), a share drawn anew each time (2.5%), or so much (50G)
+    /// Like --read-data for some packs: a numbered part (1/10), a random share (2.5%) or a size
+    /// (50G)
     #[arg(long, value_name = "SUBSET")]
     pub read_data_subset: Option<String>,
-    /// With a share or a size: go on where the last check with this file has stopped, so that everything is read in turn
+    /// With a share or a size: continue from the position saved in this file, so that repeated runs
+    /// cover every pack
     #[arg(long, value_name = "FILE", requires = "read_data_subset")]
     pub cursor: Option<PathBuf>,
-    /// Compare what is there now with the newest snapshot that has it
+    /// Compare this local path with the newest snapshot that contains it
     #[arg(long, value_name = "PATH")]
     pub against: Option<PathBuf>,
-    /// With --against: whose snapshot, if not this host's
+    /// With --against: use the snapshots of this host [default: this host]
     #[arg(short = 'H', long, env = "FARSHORE_HOST", value_name = "NAME")]
     pub host: Option<String>,
 }

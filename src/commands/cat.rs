@@ -8,7 +8,7 @@ use crate::output::snapshot::snapshot_json;
 use farshore_client::list::{Filter, ListedEntry};
 use serde_json::json;
 
-/// `farshore cat`.
+/// Runs `farshore cat`.
 pub async fn run(args: CatArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let spec = args.snapshot.ok_or_else(|| Exit::failure("which snapshot? give its id, or `latest`"));

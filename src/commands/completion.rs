@@ -3,7 +3,7 @@
 use crate::args::{Cli, CompletionArgs};
 use crate::exit::{self, Exit};
 
-/// Both are made from the flags themselves.
+/// Runs `farshore completion`. Both outputs are generated from the parser.
 pub fn run(args: CompletionArgs) -> Result<u8, Exit> {
     let mut command = <Cli as clap::CommandFactory>::command();
     if let Some(dir) = args.man {

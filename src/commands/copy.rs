@@ -15,7 +15,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// `farshore copy`.
+/// Runs `farshore copy`.
 pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
     let to = profile::open(global).await?;
     let own_passphrase = args.from_password_file.is_some() || args.from_password_command.is_some();
@@ -24,11 +24,11 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
     let mut source = Global { repo: in_file.or(args.from_repo.clone()), ..global.clone() };
     if let Some(profile) = &args.from_profile {
         source.profile = Some(profile.clone());
-        // That is a region of the cluster that is copied to, and the other may have none of that name.
+        // `--near` names a region of the destination, which the source cluster may not have.
         source.near = None;
     }
     if own_key {
-        // What opens the one repository says nothing of the other.
+        // The destination's credentials do not apply to the source.
         source.key_file = args.from_key_file.clone();
         source.recovery_key_file = None;
         source.password_file = args.from_password_file.clone();
@@ -44,7 +44,8 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
     let is_named = !args.snapshots.is_empty();
     let snapshots = chosen(&from, &args.snapshots, args.filter).await?;
     let (mut copied, mut skipped, mut incomplete) = (0, 0, 0);
-    // The last one copied of a host and its paths is their latest, so those behind one that may still be completed wait for it.
+    // The last copy in a group of host and paths becomes its `latest`. So after an incomplete copy,
+    // the group's later snapshots wait until it is completed.
     let mut waiting = BTreeSet::new();
     for snapshot in &snapshots {
         let group = (snapshot.info.host.clone(), snapshot.info.paths.clone());

@@ -10,7 +10,7 @@ use farshore_client::list::Filter;
 use farshore_core::units::Bytes;
 use serde_json::json;
 
-/// `farshore diff`.
+/// Runs `farshore diff`.
 pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let (one, one_path) = repository.resolve(args.one.as_bytes(), &Filter::default()).await?;

@@ -1,4 +1,4 @@
-//! `farshore dump`: a file of a snapshot, or a directory as an archive, to standard output or into a file.
+//! `farshore dump`: writes a file, or a directory as an archive, to standard output or to a file.
 
 use crate::args::{ArchiveKind, DumpArgs, Global};
 use crate::context::filter::own_filter;
@@ -15,10 +15,10 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use tokio::io::BufWriter;
 
-/// Small entries are written together in pieces of this size.
+/// Size of the output buffer, which batches small entries.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// `farshore dump`.
+/// Runs `farshore dump`.
 pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
@@ -45,7 +45,7 @@ async fn to_stdout(dump: Dump, archive: Archive, notices: &Notices) -> Result<()
     let stdout = io::stdout().as_fd().try_clone_to_owned();
     let stdout = stdout.map_err(|e| Exit::failure(format!("cannot write to standard output: {e}")))?;
     match write(dump, archive, File::from(stdout), notices).await {
-        // A reader that has gone away, such as `head`, is no failure.
+        // A reader that closes the pipe, such as `head`, is not a failure.
         Err(Failed::Library(Error::Local { source, .. })) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
         Err(Failed::Library(error)) => {
             Err(Exit::code(error.exit_code(), format!("{error}; the output ends here and is INCOMPLETE")))
@@ -59,8 +59,8 @@ async fn to_stdout(dump: Dump, archive: Archive, notices: &Notices) -> Result<()
     }
 }
 
-/// A file server that has no room says so here and nowhere else, and so does a disk that cannot write. Pipes and terminals cannot be
-/// synced.
+/// Syncs the output. A full network file system or a failing disk may report its error only here.
+/// Pipes and terminals cannot be synced.
 async fn sync(file: &tokio::fs::File) -> io::Result<()> {
     match file.sync_all().await {
         Err(e) if e.kind() != ErrorKind::InvalidInput => Err(e),
@@ -68,8 +68,8 @@ async fn sync(file: &tokio::fs::File) -> io::Result<()> {
     }
 }
 
-/// Writes beside the target and renames, so that the name stands for all of it or for what it was before. What is no regular
-/// file (a pipe, a device) is written as it is.
+/// Writes a temporary file and renames it, so that the target is replaced atomically. A pipe or a
+/// device is written directly.
 async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notices) -> Result<(), Exit> {
     let failed = |e: io::Error| Exit::failure(format!("cannot write {}: {e}", target.display()));
     let said = |failed: Failed| match failed {
@@ -90,7 +90,8 @@ async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notice
     let mut beside = name.to_owned();
     beside.push(format!(".{}.part", std::process::id()));
     let part = Part(target.with_file_name(beside));
-    // Whoever could not read the file that is replaced cannot read the new one, from its first byte on.
+    // The new file has the mode of the one it replaces from the start, so its contents are never
+    // exposed.
     let mode = there.map(|there| there.permissions().mode() & 0o777);
     let made = mode.unwrap_or(0o666);
     let file = File::options().write(true).create_new(true).mode(made).open(&part.0).map_err(failed)?;
@@ -102,12 +103,12 @@ async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notice
     std::fs::rename(&part.0, target).map_err(failed)
 }
 
-/// A file that is not whole yet; removed if it never is.
+/// A temporary file that is removed unless it was renamed.
 struct Part(PathBuf);
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // After the rename there is none, which is as it should be.
+        // After the rename this fails harmlessly.
         let _ = std::fs::remove_file(&self.0);
     }
 }

@@ -14,7 +14,7 @@ use farshore_client::pattern::Case;
 use farshore_client::select::Select;
 use serde_json::{Value, json};
 
-/// `farshore find`.
+/// Runs `farshore find`.
 pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let time = |flag: &str, text: Option<&str>| {
@@ -33,7 +33,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
         chosen.push(pick(&all, name)?.clone());
     }
     let mut snapshots = if args.snapshot.is_empty() { all } else { chosen };
-    // The newest first, as a rule.
+    // Newest first by default.
     snapshots.sort_by_key(|s| std::cmp::Reverse((s.committed_ms, s.id)));
     if args.reverse {
         snapshots.reverse();
@@ -56,7 +56,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
         };
         match finder.look(snapshot, &mut each).await {
             Ok(()) => {}
-            // What is looked for may be in another one.
+            // The other snapshots may still have matches.
             Err(error @ (Error::Corrupt { .. } | Error::Unreadable { .. })) => {
                 damaged.push(snapshot.id.short());
                 why = why.or(Some(error));

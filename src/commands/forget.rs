@@ -1,4 +1,5 @@
-//! `farshore forget`: what a retention policy drops, and why. Output and JSON fields follow restic.
+//! `farshore forget`: removes snapshots by id or by a retention policy. Output and JSON fields
+//! follow restic.
 
 use crate::admin::garbage;
 use crate::args::{ForgetArgs, Global};
@@ -17,7 +18,7 @@ use farshore_core::retention::{Policy, Reason, Verdict};
 use farshore_core::units::rfc3339;
 use serde_json::{Value, json};
 
-/// `farshore forget`.
+/// Runs `farshore forget`.
 pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let mut keep = keep(&args)?;
@@ -42,7 +43,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     if !args.snapshots.is_empty() {
         return forget_these(&repository, &args, &filter, global).await;
     }
-    // What the environment says was not said for this.
+    // Removing everything needs an explicit filter, so `FARSHORE_HOST` does not count here.
     let said = filter::filter(args.filter.clone().into())?;
     let remove_all = remove_all(&args, &keep, &said)?;
     let mut plan = repository.plan_forget(&keep, &filter).await?;
@@ -58,7 +59,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     }
     let mut unlisted = Vec::new();
     if remove_all && args.purge {
-        // All of it, for good: also what lies in the trash, and what backups that were cut off have left.
+        // A purge of everything includes the trash and the checkpoints of interrupted backups.
         for more in [repository.trash(&filter).await?, repository.checkpoints(&filter).await?] {
             unlisted.extend(more.snapshots);
         }
@@ -80,7 +81,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     remove(&repository, &removed, &args, global).await
 }
 
-/// What the flags say.
+/// Builds the retention rules from the flags.
 fn keep(args: &ForgetArgs) -> Result<Keep, Exit> {
     let policy = Policy {
         keep_last: args.rules.keep_last,
@@ -103,7 +104,8 @@ fn keep(args: &ForgetArgs) -> Result<Keep, Exit> {
     Ok(Keep { policy, tags: tags.collect(), group_by, bypass: args.bypass_governance })
 }
 
-/// Whether an empty policy means everything; refused where that is not said expressly.
+/// Whether to remove every matching snapshot. An empty policy is an error unless that is explicitly
+/// allowed.
 fn remove_all(args: &ForgetArgs, keep: &Keep, filter: &Filter) -> Result<bool, Exit> {
     if !keep.policy.is_empty() || !keep.tags.is_empty() {
         return Ok(false);
@@ -121,7 +123,7 @@ fn remove_all(args: &ForgetArgs, keep: &Keep, filter: &Filter) -> Result<bool, E
     Ok(true)
 }
 
-/// Everything goes but what is locked, which nobody can remove.
+/// Marks every snapshot for removal, except locked ones.
 fn drop_all(plan: &mut ForgetPlan) {
     for (_, verdict) in plan.groups.iter_mut().flat_map(|group| &mut group.rows) {
         verdict.reasons.retain(|reason| matches!(reason, Reason::Locked { .. }));
@@ -153,7 +155,7 @@ async fn forget_these(
     remove(repository, &ids, args, global).await
 }
 
-/// Removes, says what became of it, and prunes if that was asked for.
+/// Removes the snapshots, reports the result, and prunes if requested.
 async fn remove(
     repository: &Repository,
     ids: &[SnapshotId],
@@ -170,7 +172,7 @@ async fn remove(
     } else {
         let count = repository.forget(ids, args.bypass_governance).await?;
         if args.purge {
-            // Some may have been in the trash before.
+            // This count includes snapshots that were already in the trash.
             let count = repository.purge(ids, true).await?;
             say(global, &format!("{} removed for good", count_snapshots(count.into())));
         } else {
@@ -203,7 +205,7 @@ async fn set_policy(repository: &Repository, keep: &Keep, global: &Global) -> Re
 
 async fn show_policy(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     let stored = repository.stored_policy().await?;
-    // Judging nothing gives the names of its tags.
+    // The stored policy has only hashes of tags. Planning with it resolves their names.
     let keep = Keep { policy: stored.clone().unwrap_or_default(), ..Keep::default() };
     let words = repository.plan_forget(&keep, &Filter::default()).await?.words();
     if global.json {

@@ -1,4 +1,4 @@
-//! `farshore init`: creates a repository, and says what it survives and what that costs.
+//! `farshore init`: creates a repository and reports its durability and storage overhead.
 
 use crate::args::{Global, InitArgs};
 use crate::context::{profile, secret};
@@ -12,7 +12,7 @@ use farshore_core::policy::{self, Policy};
 use farshore_core::topology::NodeRecord;
 use serde_json::json;
 
-/// `farshore init`.
+/// Runs `farshore init`.
 pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     let asked = args.survive.as_deref().map(str::parse::<Policy>).transpose();
     let asked = asked.map_err(|e| Exit::failure(format!("--survive: {e}")))?;
@@ -23,7 +23,8 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     }
     let (secret, note) = (secret::for_new_repository(global)?, secret::note(None, None));
     let key = NewKey { secret, kdf: KdfParams::default(), note };
-    // Where nodes are not updated yet clients may be as old, and must open it too.
+    // If the nodes are not upgraded yet, clients may not be either, so the key uses the older
+    // format.
     let old = client.status().await.is_ok_and(|status| status.feature_level < LEVEL_KEYS);
     let topology = client.topology().await?;
     let policy = asked.unwrap_or_else(|| policy::default_for(&topology.nodes));

@@ -1,4 +1,5 @@
-//! `farshore key`: the keys of a repository. Words, flags and JSON fields are restic's.
+//! `farshore key`: manages the keys of a repository. Subcommands, flags and JSON fields follow
+//! restic.
 
 use crate::args::{Global, KeyCommand, NewKeyArgs};
 use crate::context::secret::{self, KEY_SAVED, SHOWN_ONCE};
@@ -15,7 +16,7 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// `farshore key …`.
+/// Runs a `farshore key` subcommand.
 pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
     if matches!(&command, KeyCommand::Passwd(args) if args.recovery) {
         return Err(Exit::failure(
@@ -97,12 +98,12 @@ async fn rotate(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// What becomes of a new key.
+/// What to do with a new key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Write {
     Add,
     AddPutOnly,
-    /// It takes the place of the one in use.
+    /// Replace the key in use.
     Change,
 }
 
@@ -118,7 +119,7 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
     };
     let written = match (written, &args.new_key_file) {
         (Ok(written), _) => written,
-        // The cluster may have taken it although its answer was lost, so the file stays.
+        // The cluster may have stored the key although the response was lost, so the file is kept.
         (Err(error), Some(path)) => {
             let mut exit = Exit::from(error);
             exit.message += &format!(
@@ -142,7 +143,7 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
         println!("{KEY_SAVED} {} {}", if change { "as" } else { "with ID" }, written.id);
     }
     if let Some(groups) = groups {
-        // It is shown this once, so it is shown even to who wants to hear nothing.
+        // The key is shown only once, so `--quiet` does not suppress it.
         println!("# Recovery key {} of repository {}", written.id, repository.name());
         groups.chunks(5).for_each(|line| println!("{}", line.join("-")));
         if !global.quiet {
@@ -154,7 +155,7 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
     Ok(exit::OK)
 }
 
-/// The new secret, and the groups of a recovery key.
+/// Creates the new secret. For a recovery key, also returns its printable groups.
 fn new_secret(args: &NewKeyArgs) -> Result<(Secret, Option<Vec<String>>), Exit> {
     if args.recovery {
         let (secret, groups) = Secret::new_recovery_key(&OsEntropy);
@@ -164,14 +165,15 @@ fn new_secret(args: &NewKeyArgs) -> Result<(Secret, Option<Vec<String>>), Exit> 
         let (_, bytes) = Secret::new_key_file(&OsEntropy);
         write_key_file(path, &bytes)
             .map_err(|e| Exit::failure(format!("cannot write key file {}: {e}", path.display())))?;
-        // What the file holds is the key, not what should be in it.
+        // Reads the file back, so that the key is what the file really contains.
         return Ok((secret::key_file(path)?, None));
     }
     let passphrase = passphrase::new(args.new_password_file.as_deref(), args.new_password_command.as_deref());
     Ok((Secret::passphrase(passphrase?), None))
 }
 
-/// Before there is a slot for it, so that there is no slot whose file was lost.
+/// Writes and syncs a key file. This precedes adding the key slot, so that a crash cannot leave a
+/// slot without its file.
 fn write_key_file(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(bytes)?;
@@ -186,7 +188,8 @@ mod tests {
     use crate::args::{Cli, Command};
     use clap::Parser as _;
 
-    /// Regression: the old key was gone before the new one was shown, and with a closed terminal the owner was locked out.
+    /// If the old key were removed before the new one is shown, a closed terminal would lock the
+    /// owner out.
     #[tokio::test]
     async fn a_recovery_key_takes_no_other_keys_place() {
         let cli = Cli::try_parse_from(["farshore", "key", "passwd", "--recovery"]).unwrap();

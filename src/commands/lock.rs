@@ -1,5 +1,4 @@
-//! `farshore lock`: keeps snapshots from being forgotten, for a time, by anybody. The cluster enforces it; here it is
-//! only asked for.
+//! `farshore lock`: sets and lists retention locks, which the cluster enforces.
 
 use crate::args::{Global, LockArgs, Mode};
 use crate::context::profile;
@@ -13,7 +12,7 @@ use farshore_core::id::SnapshotId;
 use farshore_core::units::{parse_date, parse_duration, rfc3339};
 use serde_json::{Value, json};
 
-/// `farshore lock`.
+/// Runs `farshore lock`.
 pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let mode = match args.mode {
@@ -65,7 +64,7 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
     show(&repository, global).await
 }
 
-/// What is locked now.
+/// Prints the current locks.
 async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     let (settings, now_ms) = repository.settings().await?;
     let all = repository.list(&Filter::default()).await?;
@@ -103,7 +102,7 @@ async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// Days, hours, minutes or seconds, whichever is whole.
+/// Formats a duration in the largest unit that divides it exactly.
 fn span(ms: u64) -> String {
     let seconds = ms / 1_000;
     let units = [(86_400, "days"), (3_600, "hours"), (60, "minutes")];

@@ -1,4 +1,5 @@
-//! One module for each command. A command never imports another; shared code lies below.
+//! One module for each command. A command never imports another; shared code is in the lower
+//! modules.
 
 mod agent;
 mod backup;
@@ -86,7 +87,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Sim { args } => sim::run(args),
     };
     match result {
-        // The libraries know nodes by their ids; people know them by their names.
+        // Library errors identify nodes by id, but operators know them by name.
         Err(exit) if exit.code == exit::UNAVAILABLE => {
             let mut exit = profile::with_names(exit, &global).await;
             if could_be_stale {

@@ -1,4 +1,5 @@
-//! `farshore policy`: what a repository survives, how its packs are coded, and how far a change of both has come.
+//! `farshore policy`: shows or changes the durability policy, and reports the progress of
+//! re-encoding.
 
 use crate::args::{Global, PolicyArgs};
 use crate::context::profile;
@@ -11,10 +12,10 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a change is looked after.
+/// How often `--wait` polls.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// `farshore policy`.
+/// Runs `farshore policy`.
 pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
     let wait = args.wait.as_deref().map(parse_duration).transpose().map_err(Exit::failure)?;
     let goal: Option<Policy> = match &args.survive {
@@ -33,12 +34,12 @@ pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
         tokio::time::sleep(LOOK).await;
         seen = client.prune(found.id(), true).await?;
     }
-    // The record that was found knows the former one.
+    // `found` was loaded before the change and still has the old policy.
     show(&client, goal.unwrap_or(found.policy()), goal.is_some(), &seen, global).await?;
     Ok(if wait.is_some() && seen.recode > 0 { exit::UNDER_TARGET } else { exit::OK })
 }
 
-/// `is_asked`: all packs were to follow it just now.
+/// Prints the policy. `was_set` means that this command has just applied it to all packs.
 async fn show(
     client: &Client,
     policy: Policy,

@@ -5,7 +5,7 @@ use crate::args::{Global, PruneArgs};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 
-/// `farshore prune`.
+/// Runs `farshore prune`.
 pub async fn run(args: PruneArgs, global: &Global) -> Result<u8, Exit> {
     let name = profile::repo_name(global)?;
     let client = profile::connect(global).await?;

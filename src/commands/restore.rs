@@ -1,4 +1,4 @@
-//! `farshore restore`: a snapshot, or a part of it, into a directory.
+//! `farshore restore`: restores a snapshot, or part of one, into a directory.
 
 use crate::args::{Global, Replace, RestoreArgs, Which};
 use crate::context::filter::own_filter;
@@ -22,10 +22,11 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 
-/// `farshore restore`.
+/// Runs `farshore restore`.
 pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let overwrite = match args.overwrite {
-        // A file has its name only when it is whole, so that the time a restore gave it proves it.
+        // A file is renamed into place only when complete, so a matching time proves that it is
+        // finished.
         None if args.resume => Overwrite::Resume,
         None | Some(Replace::Always) => Overwrite::Always,
         Some(Replace::IfChanged) => Overwrite::IfChanged,
@@ -49,7 +50,8 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let options = Options { root, select, overwrite, delete, dry_run, ..Options::default() };
     let how = How { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
     if let Err(refused) = files::own_dir(&args.target) {
-        // A part of a snapshot gives its target away, and may be restored into it again.
+        // Restoring a subtree gives the target to the subtree's owner. Restoring it there again is
+        // allowed.
         let part = options.root.as_deref().ok_or(refused)?;
         files::own_or_given_dir(&args.target, owner_of(&repository, &snapshot, part).await?)?;
     }
@@ -104,7 +106,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
                 "{packs} cannot be read as things stand: what lies in them would not be restored"
             )));
         }
-        // Whoever removes the original next has nothing left.
+        // Reporting success here could lead the user to delete the original.
         _ if !options.select.include.is_empty()
             && summary.files + summary.dirs + summary.others + summary.kept + summary.removed == 0 =>
         {
@@ -118,7 +120,8 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// Nobody has counted what a part holds. That is done while it is restored, so that nothing waits for it.
+/// Counts the totals of a subtree, which the snapshot does not record. It runs beside the restore
+/// and does not delay it.
 async fn expect_part(meter: &Meter, repository: &Repository, snapshot: &Snapshot, options: &Options) {
     let Some(part) = options.root.as_deref().filter(|_| options.select == Select::default()) else { return };
     let (mut entries, mut bytes) = (0, 0);
@@ -126,13 +129,13 @@ async fn expect_part(meter: &Meter, repository: &Repository, snapshot: &Snapshot
         entries += 1;
         bytes = size(&entry.node).saturating_add(bytes);
     };
-    // What cannot be read the restore names.
+    // Errors are ignored here, because the restore reports them.
     if repository.ls(snapshot, part, true, &mut each).await.is_ok() {
         meter.expect(entries, bytes);
     }
 }
 
-/// Whom a part of a snapshot belonged to; of its root nobody knows.
+/// The owner of a path in a snapshot. The root has no recorded owner.
 async fn owner_of(repository: &Repository, snapshot: &Snapshot, part: &[u8]) -> Result<Option<u32>, Exit> {
     let path = paths::absolute(OsStr::from_bytes(&[b"/", part].concat()))?;
     let Some(outer) = Path::new(OsStr::from_bytes(&path)).parent() else { return Ok(None) };

@@ -15,7 +15,7 @@ use farshore_core::units::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// `farshore snapshots`.
+/// Runs `farshore snapshots`.
 pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
     let by: GroupBy = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
     let repository = profile::open(global).await?;
@@ -26,7 +26,7 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
         listing.snapshots.retain(|s| ids.contains(&s.id));
         listing.unreadable.retain(|s| ids.contains(&s.id));
     }
-    // All that JSON says of a snapshot comes from its description.
+    // A snapshot with unreadable metadata has no JSON form, so it is reported in a warning.
     if let Some(notice) = listing.notice().filter(|_| global.json) {
         terminal::warn(global, &notice);
     }

@@ -9,7 +9,7 @@ use farshore_client::stats::Mode;
 use farshore_core::units::Bytes;
 use serde_json::json;
 
-/// `farshore stats`.
+/// Runs `farshore stats`.
 pub async fn run(args: StatsArgs, global: &Global) -> Result<u8, Exit> {
     let mode = match args.mode {
         StatsMode::RestoreSize => Mode::RestoreSize,
@@ -40,7 +40,7 @@ pub async fn run(args: StatsArgs, global: &Global) -> Result<u8, Exit> {
 async fn raw_data(args: StatsArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let FilterArgs { host, tag, path } = &args.filter;
-    // Of the whole repository everything counts that is stored, whether or not a snapshot needs it still.
+    // Without a filter, everything stored is counted, including data that no snapshot needs.
     let anywhere = host.is_empty() && std::env::var_os("FARSHORE_HOST").is_none_or(|host| host.is_empty());
     let all = args.snapshots.is_empty() && anywhere && tag.is_empty() && path.is_empty();
     let chosen = chosen(&repository, &args.snapshots, args.filter).await?;

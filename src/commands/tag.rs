@@ -8,12 +8,12 @@ use crate::output::text::count;
 use farshore_client::tag::TagChange;
 use serde_json::json;
 
-/// `farshore tag`.
+/// Runs `farshore tag`.
 pub async fn run(args: TagArgs, global: &Global) -> Result<u8, Exit> {
     let trimmed = |tags: &[String]| tags.iter().map(|tag| tag.trim().to_owned()).collect::<Vec<_>>();
     let change = match args.set.is_empty() {
         false => TagChange::Set(trimmed(&args.set)),
-        // One that has a space in front can still be taken away.
+        // The untrimmed names are removed too, so that a tag with a leading space can be removed.
         true => {
             TagChange::Edit { add: trimmed(&args.add), remove: [trimmed(&args.remove), args.remove].concat() }
         }
@@ -26,7 +26,7 @@ pub async fn run(args: TagArgs, global: &Global) -> Result<u8, Exit> {
         }
         changed += 1;
         if global.json {
-            // The id stays; restic gives a new one.
+            // The id does not change, unlike in restic.
             let id = snapshot.id.to_string();
             println!("{}", json!({"message_type": "changed", "old_snapshot_id": id, "new_snapshot_id": id}));
         }

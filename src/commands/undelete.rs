@@ -1,4 +1,4 @@
-//! `farshore undelete`: lists the trash, and restores snapshots from it.
+//! `farshore undelete`: lists the trash, and recovers snapshots from it.
 
 use crate::args::{Global, UndeleteArgs};
 use crate::context::profile;
@@ -15,7 +15,7 @@ use farshore_core::id::SnapshotId;
 use farshore_core::units::rfc3339;
 use serde_json::{Value, json};
 
-/// `farshore undelete`.
+/// Runs `farshore undelete`.
 pub async fn run(args: UndeleteArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let trash = repository.trash(&Filter::default()).await?;

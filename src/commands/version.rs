@@ -1,4 +1,4 @@
-//! `farshore version`.
+//! `farshore version`: prints the program's version.
 
 use crate::args::Global;
 use crate::exit;

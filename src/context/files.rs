@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Makes a directory for its owner alone.
+/// Creates a directory, and any missing parents, with mode 0700.
 pub fn make_dir(dir: &Path) -> Result<(), Exit> {
     fs::DirBuilder::new()
         .recursive(true)
@@ -17,24 +17,26 @@ pub fn make_dir(dir: &Path) -> Result<(), Exit> {
         .map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))
 }
 
-/// Makes a directory if it is not there, and refuses one that another user has put where everybody may put something, as into
-/// `/tmp`: he could read what is written there, and exchange it.
+/// Creates a directory if needed, and checks that no other user controls it.
+///
+/// In a shared directory such as `/tmp`, another user could create the path first, and then read or
+/// replace what is written there.
 pub fn own_dir(dir: &Path) -> Result<(), Exit> {
     own_or_given_dir(dir, None)
 }
 
-/// The same, but the directory itself may have been given to this user.
+/// Like [`own_dir`], but the directory itself may belong to the user `given_to`.
 pub fn own_or_given_dir(dir: &Path, given_to: Option<u32>) -> Result<(), Exit> {
     let failed = |e: std::io::Error| Exit::failure(format!("cannot use {}: {e}", dir.display()));
     fs::create_dir_all(dir).map_err(failed)?;
-    // By parts, since a slash at the end would lead through a link.
+    // Rebuilding the path drops a trailing slash, which would make `lstat` follow a symlink.
     let whole: PathBuf = std::path::absolute(dir).map_err(failed)?.components().collect();
     for (inner, outer) in whole.ancestors().zip(whole.ancestors().skip(1)) {
         let is_open_to_all = fs::metadata(outer).map_err(failed)?.mode() & 0o1002 == 0o1002;
         let owner = fs::symlink_metadata(inner).map_err(failed)?.uid();
         let is_ours = [0, rustix::process::geteuid().as_raw()].contains(&owner);
         let is_given = inner == whole && given_to == Some(owner);
-        // Not just anybody mounts something there.
+        // A mount point is trusted, because mounting needs privileges.
         if is_open_to_all && !is_ours && !is_given && mount(inner) == mount(&outer.join(".")) {
             return Err(Exit::failure(format!(
                 "{} belongs to another user, who could read and exchange what is written there: name another directory",
@@ -45,7 +47,7 @@ pub fn own_or_given_dir(dir: &Path, given_to: Option<u32>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Which mount a path lies in. Kernels before 5.8 do not tell.
+/// The id of the mount that contains a path. `None` on kernels before 5.8.
 fn mount(path: &Path) -> Option<u64> {
     let seen = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
     StatxFlags::from_bits_retain(seen.stx_mask).contains(StatxFlags::MNT_ID).then_some(seen.stx_mnt_id)
@@ -61,7 +63,7 @@ pub fn read_pem(path: &Path) -> Result<String, Exit> {
     Ok(read(path)?.lines().map(|line| format!("{}\n", line.trim())).collect())
 }
 
-/// Writes a file whole or not at all.
+/// Writes a file atomically. A secret file gets mode 0600.
 pub fn write(path: &Path, text: &str, secret: bool) -> Result<(), Exit> {
     let temp = path.with_extension("new");
     let failed = |e: std::io::Error| Exit::failure(format!("cannot write {}: {e}", path.display()));

@@ -1,4 +1,4 @@
-//! From flags to the snapshots that they select.
+//! Selects snapshots by the filter flags.
 
 use crate::args::Filter as FilterArgs;
 use crate::context::paths::absolute;
@@ -8,7 +8,7 @@ use farshore_client::list::{Filter, LATEST, Snapshot, Spec, pick};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-/// The snapshots that are named, or all that the filter admits.
+/// Loads the named snapshots, or all that match the filter if none is named.
 pub async fn chosen(
     repository: &Repository,
     names: &[String],
@@ -21,7 +21,7 @@ pub async fn chosen(
     names.iter().map(|name| Ok(pick(&all, name)?.clone())).collect()
 }
 
-/// Which snapshots the flags mean.
+/// Converts the filter flags to the library's filter.
 pub fn filter(args: FilterArgs) -> Result<Filter, Exit> {
     Ok(Filter {
         hosts: args.host.into_iter().filter(|host| !host.is_empty()).collect(),
@@ -30,7 +30,8 @@ pub fn filter(args: FilterArgs) -> Result<Filter, Exit> {
     })
 }
 
-/// The same where restic has the command: without a host that of `FARSHORE_HOST` is meant, unless snapshots are named by ids.
+/// Like [`filter`], but `--host` defaults to `FARSHORE_HOST`, as in restic, unless snapshots are
+/// named by id.
 pub fn own_filter(mut args: FilterArgs, named: &[impl AsRef<OsStr>]) -> Result<Filter, Exit> {
     let by_id = named.iter().any(|name| Spec::parse(name.as_ref().as_bytes()).snapshot != LATEST);
     if args.host.is_empty() && !by_id {

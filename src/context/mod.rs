@@ -1,4 +1,4 @@
-//! What a command works with: the connection, credentials, files, filters and signals.
+//! The inputs of a command: the connection, credentials, files, filters and signals.
 
 pub mod files;
 pub mod filter;

@@ -1,4 +1,4 @@
-//! Getting a passphrase: from a file, a command, the environment or the terminal.
+//! Reads a passphrase from a file, a command, the environment or the terminal.
 
 use crate::args::Global;
 use crate::exit::{self, Exit, WRONG_CREDENTIAL};
@@ -8,11 +8,11 @@ use farshore_core::text::decode_string;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
-/// A passphrase as it was given.
+/// A passphrase, with the ways in which its source can be interpreted.
 pub struct Passphrase {
-    /// What a new key is made with, or why there is none.
+    /// The interpretation for a new key, or the reason why there is none.
     meant: Result<String, Exit>,
-    /// Other readings that an existing key may have been made with.
+    /// Other interpretations that an existing key may have been created with.
     others: Vec<String>,
 }
 
@@ -22,7 +22,7 @@ impl Passphrase {
         self.meant
     }
 
-    /// The readings to try on existing keys: the likeliest, and the others.
+    /// The interpretations to try on existing keys: the most likely one, then the others.
     pub fn readings(self) -> Result<(String, Vec<String>), Exit> {
         let mut others = self.others;
         others.retain(|other| !other.is_empty());
@@ -32,8 +32,8 @@ impl Passphrase {
         Ok((first, others))
     }
 
-    /// The first line that is not blank, without white space around it. Earlier releases took the
-    /// first line as it was, with any byte order mark and spaces.
+    /// Takes the first non-blank line, trimmed. Earlier releases took the first line literally,
+    /// with any byte order mark and spaces, so that form is a fallback.
     fn in_file(bytes: &[u8], source: &str) -> Self {
         let text = decode_string(bytes)
             .map_err(|why| wrong(format!("cannot read the passphrase from {source}: {why}")));
@@ -44,7 +44,8 @@ impl Passphrase {
         Passphrase { meant: line.and_then(|line| non_empty(line.trim(), source)), others }
     }
 
-    /// Exactly this text. It may also be the contents of the file that a key was made from.
+    /// Takes the text literally. The trimmed form is a fallback, in case the key was created from a
+    /// file with this text.
     fn exactly(text: &str, source: &str) -> Self {
         let as_file =
             Self::in_file(text.as_bytes(), source).meant.ok().filter(|_| !text.trim().contains('\n'));
@@ -52,7 +53,8 @@ impl Passphrase {
     }
 }
 
-/// The passphrase, from wherever the flags say, or asked for on the terminal (twice if it is new).
+/// Reads the passphrase from the source that the flags name, or prompts for it (twice if it is
+/// new).
 pub fn given(global: &Global, new: bool) -> Result<Passphrase, Exit> {
     match (&global.password_file, &global.password_command, &global.password) {
         (Some(path), ..) => from_file(path),
@@ -66,7 +68,7 @@ pub fn given(global: &Global, new: bool) -> Result<Passphrase, Exit> {
     }
 }
 
-/// The passphrase of a further key: from a file or a command, or asked for twice.
+/// Reads the passphrase of an additional key from a file or a command, or prompts for it twice.
 pub fn new(file: Option<&Path>, command: Option<&str>) -> Result<String, Exit> {
     let none = "no new passphrase: give --new-password-file FILE, --new-key-file FILE or --recovery";
     let given = match (file, command) {
@@ -118,7 +120,10 @@ fn wrong(why: impl std::fmt::Display) -> Exit {
     Exit::code(WRONG_CREDENTIAL, why)
 }
 
-/// Asks on the terminal without showing what is typed.
+/// Prompts on the terminal with echo turned off.
+///
+/// The `rpassword` crate is no substitute. It drops tabs, which existing passphrases may contain,
+/// and it needs a controlling terminal, which `su -c` does not provide.
 pub fn ask(prompt: &str) -> Result<String, Exit> {
     use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
     let stdin = std::io::stdin();

@@ -1,4 +1,4 @@
-//! Paths as people give them: made absolute, and files that list paths or patterns.
+//! Normalizes path arguments, and reads files that list paths or patterns.
 
 use crate::exit::Exit;
 use farshore_client::files::real_source;
@@ -9,12 +9,12 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-/// A path made absolute by text, without `.` and `..`.
+/// Makes a path absolute and resolves `.` and `..` lexically.
 pub fn absolute(path: &OsStr) -> Result<Vec<u8>, Exit> {
     real_source::absolute(path).map_err(|e| Exit::failure(format!("{}: {e}", path.display())))
 }
 
-/// Where to keep what can be made anew: as given, or where the XDG rules say; `None` if there is no such place.
+/// The cache directory: the given one, or the XDG default. `None` if the environment names none.
 pub fn cache_dir(given: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
     if let Some(dir) = given {
         return Ok(Some(OsString::from_vec(absolute(dir.as_os_str())?).into()));
@@ -24,7 +24,7 @@ pub fn cache_dir(given: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
     Ok(base.map(|base| base.join("farshore")))
 }
 
-/// The bytes of a list in a file, or on standard input for `-`.
+/// Reads a list from a file, or from standard input for `-`.
 pub fn list_bytes(path: &Path) -> Result<Vec<u8>, Exit> {
     let read = match path.as_os_str().as_bytes() {
         b"-" => read_bounded(std::io::stdin(), LIST_FILE_BYTES_MAX),
@@ -33,7 +33,7 @@ pub fn list_bytes(path: &Path) -> Result<Vec<u8>, Exit> {
     read.map_err(|e| Exit::failure(format!("cannot read {}: {e}", path.display())))
 }
 
-/// The same for a list that is text, in any form that an editor saves.
+/// Like [`list_bytes`] for a text list. Decodes UTF-16 and strips a byte order mark.
 pub fn list_text(path: &Path) -> Result<Vec<u8>, Exit> {
     let bytes = list_bytes(path)?;
     let decoded =
@@ -41,7 +41,7 @@ pub fn list_text(path: &Path) -> Result<Vec<u8>, Exit> {
     Ok(decoded.into_owned())
 }
 
-/// The lines of a list, trimmed, without empty ones and comments.
+/// The trimmed lines of a list, without blank lines and comments.
 pub fn entries(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     text::lines(list).map(text::trim).filter(|line| !line.is_empty() && !line.starts_with(b"#"))
 }

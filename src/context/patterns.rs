@@ -1,4 +1,4 @@
-//! Patterns from flags and from the files that flags name.
+//! Parses include and exclude patterns from flags and pattern files.
 
 use crate::args::{Excludes, Global, Which};
 use crate::context::paths::{entries, list_text};
@@ -11,7 +11,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The patterns of the exclude flags.
+/// Parses the patterns of the exclude flags.
 pub fn excludes<T>(
     args: &Excludes,
     global: &Global,
@@ -29,8 +29,8 @@ pub fn excludes<T>(
     Ok(all)
 }
 
-/// The patterns of the include flags. No pattern at all would mean every path, so flags that give
-/// none are an error.
+/// Parses the patterns of the include flags. An empty list would select every path, so flags that
+/// yield no pattern are an error.
 pub fn includes(args: &Which, global: &Global) -> Result<Vec<Pattern>, Exit> {
     let mut all = wanted(&lines(&args.include, &args.include_file, global)?, Case::Kept)?;
     all.extend(wanted(&lines(&args.iinclude, &args.iinclude_file, global)?, Case::Ignored)?);
@@ -53,8 +53,8 @@ pub fn xattr_filter(args: &Which) -> Result<Option<XattrFilter>, Exit> {
         .then(|| Arc::new(move |name: &[u8]| list.matches(&[name]) == includes) as XattrFilter))
 }
 
-/// Parses a list of what is wanted. Before the first plain pattern there is nothing to take back,
-/// so a `!` there is part of a name.
+/// Parses include patterns. Before the first plain pattern there is nothing to negate, so a leading
+/// `!` is part of the name.
 pub fn wanted(lines: &[impl AsRef<[u8]>], case: Case) -> Result<Vec<Pattern>, Exit> {
     let literal = lines.iter().take_while(|line| line.as_ref().starts_with(b"!")).count();
     let parse = |(at, line): (usize, &[u8])| match at < literal {
@@ -87,8 +87,8 @@ fn lines(flags: &[OsString], files: &[PathBuf], global: &Global) -> Result<Vec<V
     Ok(lines)
 }
 
-/// Replaces `$NAME` and `${NAME}` by what the environment says, `$$` by one `$`. The error names a
-/// variable that is not set.
+/// Expands `$NAME` and `${NAME}` from the environment, and `$$` to `$`. The error is the name of an
+/// unset variable.
 fn with_variables(text: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;

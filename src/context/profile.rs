@@ -1,4 +1,4 @@
-//! From flags and environment to a connected client and an open repository.
+//! Connects to the cluster and opens the repository that the global flags name.
 
 use crate::args::Global;
 use crate::context::{files, secret};
@@ -15,10 +15,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Certificates that end sooner are worth a word.
+/// A certificate that expires in fewer days than this causes a warning.
 pub const DAYS_FEW: u64 = 30;
 
-/// An error is not kept back longer than this for the sake of better words.
+/// Timeout for looking up the node names for an error message.
 const NAMES_WITHIN: Duration = Duration::from_secs(3);
 
 impl From<farshore_client::Error> for Exit {
@@ -53,7 +53,7 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
     Ok(client)
 }
 
-/// Nobody confirms a stale answer, so whoever reads it must know how old it may be.
+/// Warns how old the catalogue may be, because no quorum confirms a stale read.
 async fn say_how_old(client: &Client, global: &Global) -> Result<(), Exit> {
     let status = client.status().await?;
     let name = name_of(&status, status.answering);
@@ -68,7 +68,7 @@ async fn say_how_old(client: &Client, global: &Global) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The profile that the flags or the environment name.
+/// Reads the profile that the flags or the environment name.
 pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
     let Some(path) = &global.profile else {
         return Err(Exit::failure(
@@ -78,7 +78,7 @@ pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
     Ok(farshore_client::local::profile(path)?)
 }
 
-/// The same error with node ids replaced by names, as far as some node still knows them.
+/// Replaces node ids in an error with node names, if the topology can be loaded in time.
 pub async fn with_names(mut exit: Exit, global: &Global) -> Exit {
     let names = async { connect(global).await.ok()?.topology().await.ok() };
     let Ok(Some(topology)) = tokio::time::timeout(NAMES_WITHIN, names).await else { return exit };
@@ -88,13 +88,13 @@ pub async fn with_names(mut exit: Exit, global: &Global) -> Exit {
     exit
 }
 
-/// Name of the repository, as given.
+/// The name of the repository, from the flags or the environment.
 pub fn repo_name(global: &Global) -> Result<&str, Exit> {
     let given = global.repo.as_deref().filter(|name| !name.is_empty());
     given.ok_or_else(|| Exit::failure("which repository? give -r NAME or set FARSHORE_REPOSITORY"))
 }
 
-/// The name of a repository in a file.
+/// Reads the name of a repository from a file.
 pub fn repo_name_in(file: &Path) -> Result<String, Exit> {
     let name = files::read(file)?.trim().to_owned();
     match name.is_empty() {
@@ -109,7 +109,7 @@ pub async fn open(global: &Global) -> Result<Repository, Exit> {
     open_with(global, connect(global).await?).await
 }
 
-/// Connects and opens the repository, also with a key that can only add.
+/// Like [`open`], but also accepts a put-only key.
 pub async fn open_as_allowed(global: &Global) -> Result<Access, Exit> {
     let name = repo_name(global)?.to_owned();
     let client = connect(global).await?;
@@ -117,15 +117,15 @@ pub async fn open_as_allowed(global: &Global) -> Result<Access, Exit> {
     unlock(global, |secret| client.unlock_as_allowed(sealed.clone(), secret)).await
 }
 
-/// Opens the repository in a cluster.
+/// Opens the repository through an existing client.
 pub async fn open_with(global: &Global, client: Client) -> Result<Repository, Exit> {
     let name = repo_name(global)?.to_owned();
-    // A repository that is not there should not cost a question for its passphrase.
+    // Looks the repository up first, so that a wrong name does not prompt for a passphrase.
     let sealed = client.find_repository(&name).await?;
     unlock(global, |secret| client.unlock_with(sealed.clone(), secret)).await
 }
 
-/// Tries each reading of the secret until one is not wrong.
+/// Tries each interpretation of the secret until one is not rejected as wrong.
 async fn unlock<T, F>(global: &Global, attempt: impl Fn(Secret) -> F) -> Result<T, Exit>
 where
     F: Future<Output = farshore_client::Result<T>>,

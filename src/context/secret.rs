@@ -1,4 +1,4 @@
-//! What opens a repository, from wherever the flags and the environment say: a recovery key, a key file or a passphrase.
+//! Loads the secret that opens a repository: a recovery key, a key file or a passphrase.
 
 use crate::args::Global;
 use crate::context::passphrase;
@@ -10,16 +10,16 @@ use farshore_core::text::decode_string;
 use std::io::IsTerminal;
 use std::path::Path;
 
-/// More than this no key file and no sheet of paper holds.
+/// Size limit of a key file or a recovery key file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// How `key add --recovery` begins the line above the key.
+/// Start of the line that `key add --recovery` prints above the key. Saved copies are parsed by it.
 pub const KEY_SAVED: &str = "saved new key";
 
-/// How it begins the line below the key.
+/// Start of the line below the key. Saved copies are parsed by it.
 pub const SHOWN_ONCE: &str = "It is shown only now";
 
-/// The secret that a new repository is locked with.
+/// The secret for the first key of a new repository.
 pub fn for_new_repository(global: &Global) -> Result<Secret, Exit> {
     match key(global)? {
         Some(key) => Ok(key),
@@ -27,7 +27,7 @@ pub fn for_new_repository(global: &Global) -> Result<Secret, Exit> {
     }
 }
 
-/// The secret that opens a repository, and other readings of it to try if that is wrong.
+/// The secret that opens a repository, and other interpretations to try if it is rejected.
 pub fn readings(global: &Global) -> Result<(Secret, Vec<Secret>), Exit> {
     if let Some(key) = key(global)? {
         return Ok((key, Vec::new()));
@@ -36,7 +36,8 @@ pub fn readings(global: &Global) -> Result<(Secret, Vec<Secret>), Exit> {
     Ok((Secret::passphrase(first), others.into_iter().map(Secret::passphrase).collect()))
 }
 
-/// The recovery key or key file that the flags name. The rarer is asked for on purpose, so it goes first.
+/// Loads the recovery key or key file that the flags name. A recovery key takes precedence, because
+/// it is given only deliberately.
 fn key(global: &Global) -> Result<Option<Secret>, Exit> {
     match &global.recovery_key_file {
         Some(path) => recovery_key(path).map(Some),
@@ -53,7 +54,7 @@ fn recovery_key(path: &Path) -> Result<Secret, Exit> {
     Secret::recovery_key(&groups_in(&text)).map_err(wrong)
 }
 
-/// The key within all that `key add --recovery` prints, as text or as JSON.
+/// Extracts the key from the full output of `key add --recovery`, as text or as JSON.
 fn groups_in(text: &str) -> String {
     let json: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
     let is_prose =
@@ -62,7 +63,7 @@ fn groups_in(text: &str) -> String {
     lines.filter(|line| !is_prose(line)).collect::<Vec<_>>().join("\n")
 }
 
-/// What a key file holds. A line ending that an editor or a secret store has added is ignored.
+/// Reads a key file. A line ending that an editor or a secret store has added is ignored.
 pub fn key_file(path: &Path) -> Result<Secret, Exit> {
     let bytes = read_file(path).map_err(|e| wrong(format!("cannot read {}: {e}", path.display())))?;
     let key = ["", "\n", "\r\n"].iter().find_map(|end| Secret::key_file(bytes.strip_suffix(end.as_bytes())?));
@@ -71,7 +72,7 @@ pub fn key_file(path: &Path) -> Result<Secret, Exit> {
     })
 }
 
-/// What a key of this user on this host says of itself.
+/// The metadata of a new key. The user and host default to the current ones.
 pub fn note(user: Option<String>, host: Option<String>) -> SlotNote {
     SlotNote {
         user: user.unwrap_or_else(local::user_name),

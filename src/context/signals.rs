@@ -1,4 +1,4 @@
-//! What signals do. SIGTERM and SIGINT stop a command cleanly. So does SIGHUP, except in a node or
+//! Signal handling. SIGTERM and SIGINT stop a command cleanly. So does SIGHUP, except in a node or
 //! an agent, and under `nohup`. SIGUSR1 prints progress.
 
 use crate::exit::{self, Exit};
@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Runs until done or until Ctrl-C, which drops the work: nothing half-done is ever visible.
+/// Runs work until it finishes or a stop signal cancels it. Cancelling is safe, because partial
+/// work is never committed.
 pub async fn interruptible<T>(
     work: impl Future<Output = farshore_client::error::Result<T>>,
 ) -> Result<T, Exit> {
@@ -19,15 +20,15 @@ pub async fn interruptible<T>(
     }
 }
 
-/// How long a command has to show that it handles a hangup itself.
+/// How long a command has to start handling a SIGHUP before it is cancelled.
 const HANDLER_GRACE: Duration = Duration::from_millis(200);
 
 static HANGUP_STOPS: AtomicBool = AtomicBool::new(false);
 
-/// The command has seen a signal to stop and is cleaning up.
+/// Set once the command has received a stop signal and is cleaning up.
 static STOPPING: AtomicBool = AtomicBool::new(false);
 
-/// Starts listening for a signal, which no longer ends the process from then on.
+/// Installs a handler for a signal, which replaces its default action for good.
 pub fn listen(kind: SignalKind) -> Result<Signal, Exit> {
     signal(kind).map_err(|e| Exit::failure(format!("cannot listen for signals: {e}")))
 }
@@ -47,7 +48,7 @@ pub async fn stop_signal() -> Result<(), Exit> {
     Ok(())
 }
 
-/// Runs a command with SIGHUP handled. A service outlives it.
+/// Runs a command that SIGHUP interrupts. A service keeps running.
 pub async fn with_hangup(
     is_service: bool,
     command: impl Future<Output = Result<u8, Exit>>,
@@ -82,12 +83,12 @@ fn is_hangup_ignored() -> bool {
     }
 }
 
-/// Whoever asks a command how far it is must not end it, which is what the signal does if nobody waits for it.
+/// Listens for SIGUSR1, which requests a progress line. Without a handler it would end the process.
 pub fn asked() -> Result<Signal, Exit> {
     listen(SignalKind::user_defined1())
 }
 
-/// Runs work that tells a meter how far it is, until it is done or until Ctrl-C. SIGUSR1 gets an answer.
+/// Like [`interruptible`], but also keeps the meter up to date and answers SIGUSR1.
 pub async fn watched<T>(
     meter: &Meter,
     work: impl Future<Output = farshore_client::Result<T>>,

@@ -1,4 +1,4 @@
-//! How an entry of a snapshot is printed. JSON fields follow restic.
+//! Formats the entries of a snapshot. JSON fields follow restic.
 
 use crate::args::EntryFormat;
 use crate::output::terminal::shown;
@@ -9,7 +9,7 @@ use farshore_client::list::ListedEntry;
 use farshore_core::units::{Bytes, date_time};
 use serde_json::{Value, json};
 
-/// The last name of a path.
+/// The last component of a path.
 pub fn file_name(path: &[u8]) -> &[u8] {
     path.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
 }
@@ -30,12 +30,12 @@ fn file_time(time: FileTime) -> String {
     format!("{}.{:09}Z", date_time(time.secs, 'T'), time.nanos)
 }
 
-/// Length of a file; 0 for all others.
+/// The size of a file; 0 for other entries.
 pub fn size(node: &Node) -> u64 {
     if let Node::File { size, .. } = node { *size } else { 0 }
 }
 
-/// An entry on one line.
+/// Formats an entry as one line.
 pub fn entry_text(entry: &ListedEntry, format: &EntryFormat) -> String {
     let path = shown(&entry.path);
     if !format.long {
@@ -75,7 +75,7 @@ pub fn entry_json(entry: &ListedEntry) -> Value {
     })
 }
 
-/// Kind and permissions as Go's `fs.FileMode` has them, which is what restic prints.
+/// Encodes the type and permissions as Go's `fs.FileMode`, which restic prints.
 fn go_mode(node: &Node, mode: u32) -> u32 {
     let kind = match node {
         Node::File { .. } => 0,

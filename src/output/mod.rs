@@ -1,4 +1,4 @@
-//! What commands print, and how: progress, entries, snapshots, times.
+//! Shared output: JSON, tables, progress, and the formats of entries, snapshots and times.
 
 pub mod entry;
 pub mod json;

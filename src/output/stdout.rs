@@ -24,7 +24,7 @@ pub fn write_or_exit(text: impl fmt::Display) {
     }
 }
 
-/// Records the result of a write. Returns false if the reader is gone.
+/// Records the result of a write. Returns false if the reader has closed the pipe.
 pub fn record(result: io::Result<()>) -> bool {
     match result {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => return false,
@@ -36,7 +36,7 @@ pub fn record(result: io::Result<()>) -> bool {
     true
 }
 
-/// Flushes, and says what went wrong if any output was lost.
+/// Flushes, and returns the error message if any output was lost.
 pub fn failure() -> Option<&'static str> {
     record(io::stdout().flush());
     FAILURE.get().map(String::as_str)

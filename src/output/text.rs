@@ -1,13 +1,13 @@
-//! Counts, durations, modes and prices as text.
+//! Formats counts, durations, file modes and prices.
 
 use farshore_core::units::date_time;
 
-/// `2026-11-20 15:59:59` in UTC.
+/// Formats a time as `2026-11-20 15:59:59` in UTC.
 pub fn time(unix_ms: u64) -> String {
     date_time((unix_ms / 1_000) as i64, ' ')
 }
 
-/// Ten letters as `ls -l` writes them.
+/// Formats a file type and mode as `ls -l` does.
 pub fn permissions(kind: char, mode: u32) -> String {
     let mut text = String::from(kind);
     for (shift, special, letter) in [(6, 0o4000, 's'), (3, 0o2000, 's'), (0, 0o1000, 't')] {
@@ -33,7 +33,7 @@ pub fn count(number: u64, word: &str) -> String {
     }
 }
 
-/// A span of time in the largest unit that does not hide much of it.
+/// Formats a duration in a single unit, switching to the next at two minutes, hours or days.
 pub fn span(ms: u64) -> String {
     match ms / 1_000 {
         seconds @ 0..120 => format!("{seconds} s"),
@@ -43,16 +43,16 @@ pub fn span(ms: u64) -> String {
     }
 }
 
-/// How long ago something was, for people.
+/// Formats an age, such as `5 min ago`.
 pub fn ago(ms: u64) -> String {
     format!("{} ago", span(ms))
 }
 
-/// Millionths of the currency unit, as people write money.
+/// Formats millionths of a currency unit as a decimal amount.
 pub fn money(micros: u64) -> String {
     let text = format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000);
     let cut = text.trim_end_matches('0');
-    // At least two places.
+    // Keeps at least two decimal places.
     let places = cut.len().max(text.len() - 4);
     text[..places].into()
 }

@@ -1,4 +1,4 @@
-//! Looking at something again and again: redrawn on a terminal, one look after the other in a pipe.
+//! Repeats a status query for `--watch`. A terminal is redrawn; a pipe gets one page after another.
 
 use crate::args::Global;
 use crate::exit::{self, Exit};
@@ -7,11 +7,14 @@ use farshore_core::host::{WallClock, real};
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-/// Home, then everything below it empty.
+/// Moves the cursor home and clears the screen.
 const REDRAW: &str = "\u{1b}[H\u{1b}[J";
 
-/// Shows what `look` says every so many seconds, until the process is ended or nobody reads any more. The first look must
-/// succeed; a later one that fails is shown and does not end it, since trouble is when one watches.
+/// Prints the result of `query` every `seconds`, until the process ends or the reader closes the
+/// pipe.
+///
+/// The first query must succeed. A later failure is shown and the loop continues, because operators
+/// watch during outages.
 pub async fn every<F>(seconds: u64, global: &Global, look: impl Fn() -> F) -> Result<u8, Exit>
 where
     F: Future<Output = Result<String, Exit>>,
@@ -27,7 +30,8 @@ where
     }
 }
 
-/// What is shown of a look that failed. A program that reads along gets nothing: it would take it for an answer.
+/// The page for a failed query. With `--json` it is empty, so that a program cannot mistake it for
+/// a result.
 fn failed(exit: &Exit, global: &Global) -> String {
     if global.json {
         terminal::warn(global, &exit.message);
@@ -36,7 +40,7 @@ fn failed(exit: &Exit, global: &Global) -> String {
     format!("{}\n", exit.message)
 }
 
-/// False if nobody reads any more.
+/// Prints a page. Returns false if the output is closed or has failed.
 fn show(text: &str, redraw: bool, seconds: u64, global: &Global) -> bool {
     let (text, time) = (terminal::seen(text), text::time(real::SystemClock.now_ms()));
     let page = match (redraw, global.json) {
@@ -56,7 +60,7 @@ mod tests {
     use crate::args::Cli;
     use clap::Parser as _;
 
-    /// It read the last good answer again and again.
+    /// A program must not be given the last good result again during an outage.
     #[test]
     fn a_program_reads_nothing_while_nobody_answers() {
         let shown = |flag| {

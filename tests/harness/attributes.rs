@@ -1,4 +1,4 @@
-//! Builds a tree with every attribute that a backup keeps, with system calls alone.
+//! Builds a tree with every attribute that a backup keeps, using only system calls.
 
 use super::compare::walk;
 use farshore_core::host::Entropy;

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What a comparison leaves out.
+/// What a comparison ignores.
 #[derive(Clone, Copy)]
 pub enum Except<'a> {
     /// An entry and all below it, by its path from the root.
@@ -17,7 +17,8 @@ pub enum Except<'a> {
     DirTimes,
 }
 
-/// Whether other programs (rsync, unzip) check results too. `.ci/long` installs them and says so.
+/// Whether external programs (rsync, unzip) also check results. `.ci/long` installs them and sets
+/// the variable.
 pub fn second_opinions() -> bool {
     std::env::var_os("FARSHORE_TEST_SECOND_OPINIONS").is_some()
 }

@@ -1,4 +1,5 @@
-//! Drives the real binary: a development cluster, commands against it, and a comparison of trees by other programs.
+//! Test harness for the real binary: a development cluster, commands against it, and tree
+//! comparison by external programs.
 
 pub mod alerts;
 pub mod attributes;
@@ -34,7 +35,7 @@ fn clean_command(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        // Logs are for whoever looks into a test.
+        // The logging variables are kept, for debugging a test.
         if text.starts_with("FARSHORE_") && !text.starts_with("FARSHORE_LOG") {
             command.env_remove(&name);
         }
@@ -65,7 +66,8 @@ pub fn bad_machine(work: &Path) -> String {
     library.to_str().unwrap().into()
 }
 
-/// Below the ports of outgoing connections: one might take the port of a node that is not running at the moment.
+/// Binds a port below the ephemeral range, where an outgoing connection cannot take it while its
+/// node is stopped.
 pub fn free_port() -> TcpListener {
     let drawn = || 12_000 + OsEntropy.below(20_000) as u16;
     (0..200).find_map(|_| TcpListener::bind(("127.0.0.1", drawn())).ok()).unwrap()
@@ -102,15 +104,15 @@ pub fn tree_differences(wanted: &Path, found: &Path) -> String {
     text
 }
 
-/// Asks a node over HTTP: the code of its answer, and the body.
+/// Sends an HTTP request to a node and returns the status code and the body.
 pub fn get(addr: &str, request: &str) -> (u16, String) {
     try_get(addr, request).unwrap()
 }
 
-/// The same of one that may be dying or frozen.
+/// Like [`get`], for a node that may be dying or frozen.
 pub fn try_get(addr: &str, request: &str) -> std::io::Result<(u16, String)> {
     let mut stream = std::net::TcpStream::connect(addr)?;
-    // A frozen process still accepts, by its kernel.
+    // The kernel still accepts connections for a frozen process.
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let request = format!("{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     std::io::Write::write_all(&mut stream, request.as_bytes())?;
@@ -120,7 +122,7 @@ pub fn try_get(addr: &str, request: &str) -> std::io::Result<(u16, String)> {
     Ok((head.split(' ').nth(1).unwrap().parse().unwrap(), body.into()))
 }
 
-/// Waits until it is so.
+/// Polls until the condition holds, and panics after 90 seconds.
 pub fn wait_for(what: &str, look: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(90);
     while !look() {
@@ -131,15 +133,16 @@ pub fn wait_for(what: &str, look: impl Fn() -> bool) {
 
 /// A running `farshore dev`.
 pub struct Dev {
-    /// Runs `dev` and the commands. Nodes that are started one by one are always the binary under test.
+    /// The binary for `dev` and the commands. Nodes started individually always use the binary
+    /// under test.
     program: PathBuf,
     dir: PathBuf,
     args: Vec<String>,
     vars: Vec<(String, String)>,
     process: Child,
-    /// Nodes started again one by one, beside `dev`.
+    /// Nodes restarted individually, outside `dev`.
     single: BTreeMap<String, Child>,
-    /// Nodes that `dev` started and that were not killed since.
+    /// Nodes that `dev` started and that have not been killed.
     pids: BTreeMap<String, u32>,
 }
 
@@ -148,15 +151,15 @@ impl Dev {
     pub fn start(dir: &Path) -> Self {
         Dev::start_with(dir, &["--grace", "5m"])
     }
-    /// The same with other arguments.
+    /// Like [`Dev::start`], with other arguments.
     pub fn start_with(dir: &Path, args: &[&str]) -> Self {
         Dev::start_where(dir, args, &[])
     }
-    /// The same with variables that the nodes see as well.
+    /// Like [`Dev::start_with`], with environment variables that the nodes inherit.
     pub fn start_where(dir: &Path, args: &[&str], vars: &[(&str, &str)]) -> Self {
         Dev::start_program(Path::new(PROGRAM), dir, args, vars)
     }
-    /// The same with another binary, such as a released one.
+    /// Like [`Dev::start_where`], with another binary, such as a released one.
     pub fn start_program(program: &Path, dir: &Path, args: &[&str], vars: &[(&str, &str)]) -> Self {
         let args: Vec<String> = args.iter().map(|arg| (*arg).into()).collect();
         let vars: Vec<(String, String)> =
@@ -174,7 +177,7 @@ impl Dev {
         dev.read_pids();
         dev
     }
-    /// Starts again on the same directory.
+    /// Restarts the cluster on the same directory.
     pub fn restart(&mut self) {
         self.end_single();
         let _ = self.process.kill();
@@ -201,11 +204,11 @@ impl Dev {
         let pairs = text.lines().filter_map(|l| l.strip_prefix("export ")?.split_once('='));
         pairs.map(|(k, v)| (k.into(), v.trim_matches('\'').into())).chain(self.vars.clone()).collect()
     }
-    /// Creates the repository as `farshore init` does, but with a passphrase hash that costs no time.
+    /// Creates the repository as `farshore init` does, but with the cheapest passphrase hash.
     pub fn init(&self) {
         self.init_with("1 region", RepoConfig::default());
     }
-    /// The same with another policy or format.
+    /// Like [`Dev::init`], with another policy or format.
     pub fn init_with(&self, survive: &str, config: RepoConfig) {
         let env = self.env();
         let create = async {
@@ -215,7 +218,7 @@ impl Dev {
                 .create_repository_as(name, survive.parse().unwrap(), password, KdfParams::CHEAPEST, config)
                 .await
         };
-        // In a thread of its own, since the caller may be inside a runtime.
+        // Uses its own thread, because the caller may be inside a runtime.
         let run = || tokio::runtime::Runtime::new().unwrap().block_on(create).map(drop);
         std::thread::scope(|scope| scope.spawn(run).join()).unwrap().unwrap();
     }
@@ -223,14 +226,14 @@ impl Dev {
     pub fn run(&self, args: &[&str]) -> Output {
         clean_command(&self.program).envs(self.env()).args(args).output().unwrap()
     }
-    /// Runs a command that must succeed; returns what it printed.
+    /// Runs a command that must succeed, and returns its standard output.
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{args:?} ended with {}: {out}{err}", output.status);
         out.into_owned()
     }
-    /// Runs a command that must fail with this code, saying this.
+    /// Runs a command that must exit with `code` and print `says` to standard error.
     pub fn fails(&self, args: &[&str], code: i32, says: &str) {
         let output = self.run(args);
         let err = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -241,18 +244,19 @@ impl Dev {
     pub fn status(&self) -> Value {
         serde_json::from_str(&self.ok(&["cluster", "status", "--json"])).unwrap()
     }
-    /// Expects a snapshot of `source` to come back as `wanted`: `source` itself, or a copy of what it was.
+    /// Restores a snapshot of `source` and compares it with `wanted`, which is `source` or an
+    /// earlier copy of it.
     pub fn restores(&self, snapshot: &str, source: &Path, wanted: &Path) {
         let target = tempfile::tempdir().unwrap();
         self.ok(&["restore", snapshot, "--target", target.path().to_str().unwrap()]);
         let back = target.path().join(source.strip_prefix("/").unwrap());
         assert_eq!(tree_differences(wanted, &back), "", "snapshot {snapshot}");
     }
-    /// Starts one node that was killed, as its own process.
+    /// Starts a killed node as a separate process.
     pub fn start_node(&mut self, name: &str) {
         self.start_node_where(name, &[]);
     }
-    /// The same with variables of its own.
+    /// Like [`Dev::start_node`], with extra environment variables.
     pub fn start_node_where(&mut self, name: &str, vars: &[(&str, &str)]) {
         let config = self.dir.join("nodes").join(name).join("node.toml");
         let mut node = farshore();
@@ -260,13 +264,13 @@ impl Dev {
         let log = fs::File::create(self.dir.join(format!("{name}.log"))).unwrap();
         self.single.insert(name.into(), node.stderr(log).spawn().unwrap());
     }
-    /// Waits until somebody listens where this node should.
+    /// Waits until the node's port accepts connections.
     pub fn listens(&self, name: &str) {
         let node = self.nodes().into_iter().find(|node| node["name"] == name).unwrap();
         let addr = node["addr"].as_str().unwrap();
         wait_for(&format!("{name} listens"), || std::net::TcpStream::connect(addr).is_ok());
     }
-    /// Starts a node again that was started one by one and has ended, as a service manager does.
+    /// Restarts an individually started node if it has exited, as a service manager does.
     pub fn revive(&mut self, name: &str) {
         let child = self.single.get_mut(name).expect("it was started one by one");
         if child.try_wait().unwrap().is_some() {
@@ -277,7 +281,7 @@ impl Dev {
     pub fn signal(&self, name: &str, signal: Signal) {
         send_signal(self.pids[name], signal).unwrap();
     }
-    /// Waits until a node that was started one by one has ended by itself.
+    /// Waits until an individually started node exits.
     pub fn ends(&mut self, name: &str) {
         let mut child = self.single.remove(name).expect("it was started one by one");
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -292,7 +296,7 @@ impl Dev {
             let _ = child.wait();
         }
     }
-    /// The nodes offer no more than this from their next start on.
+    /// Sets the nodes' capacity, effective from their next start.
     pub fn offer(&self, names: &[&str], capacity: &str) {
         for name in names {
             let path = self.dir.join("nodes").join(name).join("node.toml");
@@ -304,7 +308,7 @@ impl Dev {
             fs::write(&path, lines.collect::<String>()).unwrap();
         }
     }
-    /// The nodes keep this time from their next start on.
+    /// Sets a `[timing]` value on all nodes, effective from their next start.
     pub fn time(&self, setting: &str) {
         for node in self.nodes() {
             let path = self.dir.join("nodes").join(node["name"].as_str().unwrap()).join("node.toml");
@@ -315,21 +319,21 @@ impl Dev {
             fs::write(&path, text.replace("[timing]\n", &format!("[timing]\n{setting}\n"))).unwrap();
         }
     }
-    /// Name of the node that leads.
+    /// The name of the leader.
     pub fn leader(&self) -> Option<String> {
         let status = self.status();
         let nodes = status["nodes"].as_array().unwrap();
         nodes.iter().find(|n| n["leader"] == true).map(|n| n["name"].as_str().unwrap().to_owned())
     }
-    /// SIGKILL to every node.
+    /// Kills every node with SIGKILL.
     pub fn kill_all(&mut self) {
         self.kill_where(|_| true);
     }
-    /// SIGKILL to every node of a region.
+    /// Kills every node of a region with SIGKILL.
     pub fn kill_region(&mut self, region: &str) {
         self.kill_where(|node| node["region"] == region);
     }
-    /// SIGKILL to these nodes.
+    /// Kills these nodes with SIGKILL.
     pub fn kill_nodes(&mut self, names: &[&str]) {
         self.kill_where(|node| names.contains(&node["name"].as_str().unwrap()));
     }
@@ -345,7 +349,7 @@ impl Dev {
             }
         }
     }
-    /// Stops the cluster as Ctrl-C does, and expects a clean end.
+    /// Stops the cluster as Ctrl-C does, and expects a clean exit.
     pub fn stop(mut self) {
         self.end_single();
         let _ = send_signal(self.process.id(), Signal::INT);
@@ -356,7 +360,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // The directory is about to go, and with it the only trace of a node that did not start.
+        // The directory is about to be removed, with the only log of a node that failed to start.
         for name in self.single.keys().filter(|_| std::thread::panicking()) {
             let log = fs::read_to_string(self.dir.join(format!("{name}.log"))).unwrap_or_default();
             eprintln!(
@@ -395,14 +399,14 @@ fn spawn(program: &Path, dir: &Path, args: &[String], vars: &[(String, String)])
     child
 }
 
-/// A mount under way. However the test ends, nothing stays mounted.
+/// A running `farshore mount`. It is unmounted on drop.
 pub struct Mounted {
     pub process: Child,
     at: PathBuf,
 }
 
 impl Mounted {
-    /// `None`, with the reason said, where nothing can be mounted at all.
+    /// Mounts the repository. Returns `None`, and prints why, where mounting is not possible.
     pub fn start(dev: &Dev, at: &Path, args: &[&str]) -> Option<Mounted> {
         if let Err(error) = fs::File::options().read(true).write(true).open("/dev/fuse") {
             eprintln!("SKIPPED: cannot open /dev/fuse, so mount was not tested: {error}");
@@ -429,7 +433,7 @@ impl Mounted {
         Some(mounted)
     }
 
-    /// Expects a clean end of what was unmounted.
+    /// Expects the process to exit cleanly after an unmount.
     pub fn ends_well(mut self) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.process.try_wait().unwrap().is_none() {

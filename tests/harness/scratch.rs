@@ -1,4 +1,4 @@
-//! A repository and a directory to make small trees in, for tests of single commands.
+//! A repository and a scratch directory, for tests of single commands.
 
 use super::{Dev, farshore};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -15,7 +15,7 @@ pub struct Scratch {
     dir: tempfile::TempDir,
 }
 
-/// How a command ended.
+/// The exit code and output of a command.
 #[derive(Debug)]
 pub struct Ran {
     pub code: i32,
@@ -70,7 +70,7 @@ impl Scratch {
         command
     }
 
-    /// The same, started by another program such as `prlimit`.
+    /// Like [`Scratch::command`], run under another program such as `prlimit`.
     pub fn command_under(&self, wrapper: &[&str], words: &str) -> Command {
         let (inner, mut command) = (self.command(words), Command::new(wrapper[0]));
         command.args(&wrapper[1..]).arg(inner.get_program()).args(inner.get_args());
@@ -87,7 +87,7 @@ impl Scratch {
         self.run(words).ends(0, "")
     }
 
-    /// The entries that `ls --json` prints with these further words.
+    /// The entries that `ls --json` prints with these arguments.
     pub fn entries(&self, words: &str) -> Vec<Value> {
         let listing = self.ok(&format!("ls --json {words}"));
         listing.lines().skip(1).map(|line| serde_json::from_str(line).unwrap()).collect()

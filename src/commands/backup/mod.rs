@@ -1,4 +1,4 @@
-//! `farshore backup`: flags and lists in, one snapshot out. JSON fields are restic's, and ours after them.
+//! `farshore backup`: saves a snapshot of the given paths or of a stream.
 
 pub mod path_lists;
 
@@ -34,9 +34,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 
-/// `farshore backup`.
+/// Runs `farshore backup`.
 pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
-    // Whatever is wrong with the arguments is said before anything is asked or reached.
+    // Validates the arguments before prompting or connecting.
     let is_stream = args.input.stdin || args.input.stdin_from_command;
     let (paths, gaps) = match is_stream {
         true => (
@@ -111,8 +111,8 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         }
     };
     let end = client.host().clock.now_ms();
-    // What it survives now depends on who answers now; the snapshot is saved whether or not the cluster can tell, and a key
-    // that can only add does not ask.
+    // The failures that the snapshot survives depend on which nodes are up now. The snapshot is
+    // already saved, so an error is ignored. A put-only key does not query the status.
     let now = match &opened {
         Access::Whole(_) => client.status().await.ok(),
         Access::PutOnly(_) => None,
@@ -141,7 +141,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         );
         terminal::warn(global, &text);
     }
-    // What could not be read does not come right by itself, so it is said first.
+    // Unreadable files take precedence, because repair does not fix them.
     Ok(match (summary.info.stats.unreadable, summary.under_target) {
         (1.., _) => exit::SOURCE_UNREADABLE,
         (0, 1..) => exit::UNDER_TARGET,
@@ -149,7 +149,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     })
 }
 
-/// How many of the paths that were asked for gave nothing, because they are missing or closed.
+/// Counts the requested paths that yielded nothing, because they are missing or unreadable.
 fn missing_sources(options: &backup::Options, stats: &SnapshotStats, is_stream: bool) -> u64 {
     let is_missing = |path: &Path| match path.symlink_metadata() {
         Ok(found) => found.is_dir() && std::fs::read_dir(path).is_err(),
@@ -163,7 +163,7 @@ fn missing_sources(options: &backup::Options, stats: &SnapshotStats, is_stream: 
     }
 }
 
-/// Reads the lists with wildcards. A directory in which they cannot be expanded is a gap.
+/// Expands the lists with wildcards. A directory that cannot be listed is recorded as a gap.
 fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Gaps), Exit> {
     let (mut expanded, mut gaps) = (Expanded::default(), Gaps::default());
     files.iter().try_for_each(|file| expanded.read(file))?;
@@ -178,7 +178,7 @@ fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Ga
     Ok((expanded.paths, gaps))
 }
 
-/// Paths of the arguments and of all lists, each once, and what is known to be missing.
+/// Collects the distinct paths of the arguments and lists, and the gaps that are already known.
 fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<Vec<u8>>, Gaps), Exit> {
     let input = &args.input;
     let (listed, gaps) = expand_lists(&input.files_from, global)?;
@@ -197,9 +197,10 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<Vec<u8>>, Gaps),
         paths.push(absolute(&path)?);
     }
     let asked = || paths.iter().map(|path| Path::new(OsStr::from_bytes(path)));
-    // One on the way to another path is followed.
+    // A symlink that is an ancestor of another source path is followed.
     let leads_on = |link: &Path| asked().any(|path| path != link && path.starts_with(link));
-    // Lists have links that programs have found. Who types one means, as a rule, what it leads to.
+    // Warns only about typed paths: a user usually means the link's target, while a generated list
+    // contains links as a matter of course.
     let typed = asked().take(args.paths.len());
     for link in typed.filter(|path| !args.image && !global.quiet && path.is_symlink() && !leads_on(path)) {
         let link = link.display();
@@ -238,12 +239,12 @@ fn rules(args: &LeaveOut, global: &Global) -> Result<Rules, Exit> {
     })
 }
 
-/// How to compress.
+/// Parses `--compression`.
 pub fn compression(text: &str) -> Result<Compression, Exit> {
     match text {
         "auto" => Ok(Compression::Auto),
         "off" => Ok(Compression::Off),
-        // What restic's library takes these words for.
+        // The zstd levels that these names correspond to in restic.
         "fastest" => Ok(Compression::Level(1)),
         "better" => Ok(Compression::Level(7)),
         "max" => Ok(Compression::Level(11)),
@@ -256,7 +257,7 @@ pub fn compression(text: &str) -> Result<Compression, Exit> {
     }
 }
 
-/// `now`, or a time.
+/// Parses `--time`. `None` means now.
 fn label_time(text: &str) -> Result<Option<u64>, Exit> {
     match text {
         "now" => Ok(None),
@@ -264,7 +265,7 @@ fn label_time(text: &str) -> Result<Option<u64>, Exit> {
     }
 }
 
-/// The file system, standard input, or the output of a command.
+/// Opens the source: the file system, standard input, or the output of a command.
 fn source(args: &BackupArgs, host: &Host, paths: &[Vec<u8>]) -> Result<Arc<dyn Source>, Exit> {
     let stream = |stream, verdict| {
         let path = paths.first().cloned().unwrap_or_default();
@@ -325,7 +326,7 @@ fn backup_json(
     line
 }
 
-/// What can be lost right now without losing this snapshot.
+/// Describes the failures that the snapshot survives right now.
 fn survives(under_target: u32, policy: Policy, now: Option<&ClusterStatus>) -> String {
     let silent: Vec<&str> = now
         .iter()
@@ -390,7 +391,7 @@ mod tests {
     use crate::health::report;
     use farshore_core::topology::NodeState;
 
-    /// Regression: a snapshot was said to survive a loss while a node that was to be emptied was silent.
+    /// An unreachable node counts as missing even while it is draining.
     #[test]
     fn a_silent_node_that_is_to_be_emptied_is_missed() {
         let mut status = report::sample();

@@ -10,14 +10,14 @@ use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// What a list with wildcards names.
+/// The result of expanding `--files-from` lists.
 #[derive(Default)]
 pub struct Expanded {
-    /// The paths to back up. One without wildcards is here even if it is missing.
+    /// The paths to back up. A path without wildcards is included even if it is missing.
     pub paths: Vec<OsString>,
     /// Lines with wildcards that match nothing.
     pub unmatched: Vec<OsString>,
-    /// Directories in which wildcards could not be expanded.
+    /// Directories that could not be listed to expand wildcards.
     pub unlisted: Vec<(PathBuf, io::Error)>,
 }
 
@@ -29,7 +29,7 @@ impl Expanded {
 
     fn add(&mut self, line: &[u8]) -> Result<(), Exit> {
         let literal = OsStr::from_bytes(line);
-        // A name such as `photo [1].jpg` was meant as it is, if it exists.
+        // A name such as `photo [1].jpg` is also taken literally if that file exists.
         let is_literal = !has_wildcard(line) || exists(literal);
         let before = (self.paths.len(), self.unlisted.len());
         if is_literal {
@@ -43,7 +43,7 @@ impl Expanded {
         Ok(())
     }
 
-    /// Adds every existing path that matches, names ascending.
+    /// Adds every existing path that matches, in order of name.
     fn expand(&mut self, pattern: &[u8]) -> Result<(), Exit> {
         let mut places = vec![PathBuf::from(if pattern.starts_with(b"/") { "/" } else { "." })];
         let mut is_named = true;
@@ -58,13 +58,14 @@ impl Expanded {
             places = places.iter().flat_map(|dir| self.matching(dir, &name, is_named)).collect();
             is_named = false;
         }
-        // What cannot be looked at stays, so that the backup reports it.
+        // A path that cannot be examined is kept, so that the backup reports it.
         places.retain(|place| !place.symlink_metadata().is_err_and(|error| is_absent(&error)));
         self.paths.extend(places.into_iter().map(PathBuf::into_os_string));
         Ok(())
     }
 
-    /// The matching entries of a directory. It must exist if the line names it without wildcards.
+    /// Lists the matching entries of a directory. A missing directory is an error only if the
+    /// pattern names it without wildcards.
     fn matching(&mut self, dir: &Path, name: &PatternList, is_named: bool) -> Vec<PathBuf> {
         let names = list_names(dir).unwrap_or_else(|error| {
             if is_named || !is_absent(&error) {
@@ -92,8 +93,8 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Paths of a file, one a line, as they are. A final CR belongs to the line ending, unless a file
-/// of that name exists.
+/// Reads literal paths, one a line. A final CR belongs to the line ending, unless a file of that
+/// name exists.
 pub fn verbatim(file: &Path) -> Result<Vec<OsString>, Exit> {
     let list = list_text(file)?;
     let lines = text::lines_with_cr(&list).zip(text::lines(&list));
@@ -102,7 +103,7 @@ pub fn verbatim(file: &Path) -> Result<Vec<OsString>, Exit> {
     Ok(paths.filter(|path| !path.is_empty()).map(|path| OsStr::from_bytes(path).to_owned()).collect())
 }
 
-/// Paths of a file that each end with a zero byte.
+/// Reads NUL-terminated paths.
 pub fn raw(file: &Path) -> Result<Vec<OsString>, Exit> {
     let text = list_bytes(file)?;
     let Some(text) = text.strip_suffix(b"\0") else {

@@ -1,4 +1,4 @@
-//! `farshore check --against`: whether the newest backup of a path holds what is there now.
+//! `farshore check --against`: compares a local path with its newest backup.
 
 use crate::context::paths::absolute;
 use crate::context::signals::watched;
@@ -16,7 +16,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// A path, the snapshot that it was compared with, and what came of it.
+/// The result of comparing a path with a snapshot.
 pub struct Against {
     path: Vec<u8>,
     snapshot: Snapshot,
@@ -24,7 +24,7 @@ pub struct Against {
 }
 
 impl Against {
-    /// Compares a path with the newest snapshot of a host that has it.
+    /// Compares a path with the host's newest snapshot that contains it.
     pub async fn run(
         repository: &Repository,
         host: String,
@@ -47,7 +47,8 @@ impl Against {
                 "no snapshot of {host} has {path}: back it up, or name another host with --host"
             )));
         };
-        // A directory is compared by what is in it; anything else is an entry of the directory around it.
+        // A directory is compared by its contents, and any other entry through its parent
+        // directory.
         let around = if is_dir { here } else { here.parent().unwrap_or(here) };
         let target = RealTarget::open(repository.host(), around, How::default()).await.map_err(unusable)?;
         let options = Options { root: Some(path.clone()), ..Options::default() };
@@ -55,12 +56,12 @@ impl Against {
         Ok(Against { path, snapshot, found })
     }
 
-    /// Paths that differ though nothing says that they were changed.
+    /// The number of paths whose contents differ although their metadata is unchanged.
     pub fn wrong(&self) -> u64 {
         self.found.wrong
     }
 
-    /// With what the check says.
+    /// The result as part of the check's JSON summary.
     pub fn json(&self) -> Value {
         let Compared { files, bytes, changed, gone, new, wrong } = self.found;
         json!({
@@ -69,7 +70,7 @@ impl Against {
         })
     }
 
-    /// In two lines.
+    /// The result as text.
     pub fn text(&self) -> String {
         let Compared { files, bytes, changed, gone, new, wrong } = self.found;
         format!(

@@ -16,7 +16,7 @@ use farshore_core::units::Bytes;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// `farshore check`.
+/// Runs `farshore check`.
 pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let meter = Arc::new(Meter::new(global, Work::Check));
@@ -55,7 +55,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
     }
 }
 
-/// Of which packs everything is to be read.
+/// Chooses the packs whose data is read.
 fn subset(args: &CheckArgs) -> Result<Subset, Exit> {
     let Some(text) = &args.read_data_subset else {
         return Ok(if args.read_data { Subset::All } else { Subset::Nothing });
@@ -161,7 +161,8 @@ fn check_text(report: &check::Report, read: Subset) -> String {
 mod tests {
     use super::*;
 
-    /// Regression: if nothing of a part was there to be read, "no errors were found" stood alone and seemed to speak of its data.
+    /// If a subset contains no pack, "no errors were found" alone would suggest that data was
+    /// verified.
     #[test]
     fn how_much_was_read_is_said_whenever_that_was_asked_for() {
         let report = check::Report { packs: 5, ..check::Report::default() };

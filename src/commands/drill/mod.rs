@@ -1,4 +1,5 @@
-//! `farshore drill`: restores while part of the cluster counts as lost, and says how long it took and what came back.
+//! `farshore drill`: restores with part of the cluster treated as lost, and reports the result and
+//! the recovery time.
 
 mod outcome;
 mod page;
@@ -23,10 +24,10 @@ use outcome::Drill;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Of a million files, if nothing else was said.
+/// The default sample, 5 %, in millionths of the files.
 const SAMPLE: u32 = 50_000;
 
-/// `farshore drill`.
+/// Runs `farshore drill`.
 pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
     let mut gone = args.gone().map_err(Exit::failure)?;
     let sample = match (&args.sample, args.full) {
@@ -118,7 +119,8 @@ pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
     }
 }
 
-/// What has left the cluster is lost already, and no reason to try nothing: an agent's flags are older than many a region.
+/// Drops retired nodes, regions and providers from `--lose`, with a warning. A scheduled drill must
+/// keep running after the topology changes.
 fn pass_over_left(gone: &mut Gone, nodes: &[NodeRecord], global: &Global) {
     let stays = |name: &str, is_meant: &dyn Fn(&NodeRecord) -> bool| {
         let mut meant = nodes.iter().filter(|node| is_meant(node)).peekable();
@@ -133,7 +135,7 @@ fn pass_over_left(gone: &mut Gone, nodes: &[NodeRecord], global: &Global) {
     gone.node.retain(|name| stays(name, &|node| node.name.as_str() == name || node.id.to_string() == *name));
 }
 
-/// A share such as `5%`, in millionths.
+/// Parses a share such as `5%` into millionths.
 fn share(text: &str) -> Result<u32, Exit> {
     let bad = || Exit::failure(format!("--sample {text}: give a share of the files, such as 5%"));
     let percent: f64 = text.trim().trim_end_matches('%').trim_end().parse().map_err(|_| bad())?;
@@ -143,7 +145,7 @@ fn share(text: &str) -> Result<u32, Exit> {
     }
 }
 
-/// What is left of the regions and of the catalogue's voters.
+/// Returns the regions with no node left, and the number of voters left with the size of a quorum.
 async fn left(client: &Client, lost: &BTreeSet<NodeId>) -> Result<(Vec<Region>, (usize, usize)), Exit> {
     let nodes = client.status().await?.nodes;
     let there = |id: &NodeId, state: NodeState| !lost.contains(id) && state.answers();

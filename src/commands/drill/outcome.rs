@@ -1,4 +1,4 @@
-//! What a drill found, and how that is printed.
+//! The result of a drill, as JSON and as text.
 
 use crate::output::text::{count, span};
 use farshore_client::RestoreSource;
@@ -10,26 +10,26 @@ use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// Everything there is to tell.
+/// The result of a drill.
 pub struct Drill {
     pub began_ms: u64,
     pub cluster: String,
     pub repository: String,
     pub snapshot: Snapshot,
-    /// In words; empty if nothing counted as lost.
+    /// Description of the simulated loss; empty if there was none.
     pub lost: String,
-    /// Regions of which no node was left.
+    /// Regions with no node left.
     pub dark: Vec<Region>,
-    /// Voters that were left, and how many a majority is.
+    /// The number of voters left, and the size of a quorum.
     pub voters: (usize, usize),
-    /// Of a million files; `None` for all.
+    /// Sample size in millionths of the files; `None` for a full restore.
     pub sample: Option<u32>,
-    /// Until the repository was open and the restore planned.
+    /// Time to open the repository and plan the restore.
     pub found: Duration,
     pub report: Report,
-    /// Whether the cluster has noted that the snapshot is right.
+    /// Whether the snapshot was marked as verified.
     pub noted: bool,
-    /// Some of the paths that did not come back, and why.
+    /// The first paths that could not be restored, with the reasons.
     pub missing: Vec<(String, String)>,
 }
 
@@ -42,7 +42,7 @@ impl Drill {
         self.voters.0 >= self.voters.1
     }
 
-    /// Bytes of the snapshot's files a second.
+    /// Restored bytes a second.
     pub fn rate(&self) -> u64 {
         (self.report.restored.bytes as f64 / self.report.took.as_secs_f64().max(1e-3)) as u64
     }
@@ -73,7 +73,7 @@ impl Drill {
         })
     }
 
-    /// One fact a line: a name and what is said of it.
+    /// The rows of the report: a label and a value each.
     pub fn facts(&self) -> Vec<(&'static str, String)> {
         let Report { plan, restored, took, whole, verified } = &self.report;
         let seconds = |took: Duration| match took.as_secs() {

@@ -1,4 +1,4 @@
-//! The report of a drill as one web page that needs nothing else.
+//! Renders the report of a drill as a self-contained HTML page.
 
 use super::outcome::Drill;
 use farshore_core::units::{Bytes, rfc3339};
@@ -16,20 +16,20 @@ h2{font-size:1.1rem;margin:2rem 0 .5rem}svg{width:100%;height:auto;display:block
 text{font:14px system-ui,sans-serif;fill:var(--ink)}.n{fill:var(--dim)}rect{fill:var(--bar)}
 .lost{fill:none;stroke:var(--bad);stroke-dasharray:4 3}";
 
-/// Height of a region's bar with the space around it.
+/// Height of a region's row in the chart, in pixels.
 const ROW: usize = 34;
 
-/// Where bars begin.
+/// X coordinate at which the bars start.
 const FROM: u64 = 210;
 
-/// Length of the longest.
+/// Width of the longest bar.
 const LONGEST: u64 = 380;
 
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// The whole page.
+/// Renders the page.
 pub fn page(drill: &Drill) -> String {
     let (class, word) = if drill.report.passed() { ("passed", "passed") } else { ("failed", "FAILED") };
     let mut page = format!(

@@ -15,7 +15,7 @@ use ncdu::Ncdu;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-/// `farshore ls`.
+/// Runs `farshore ls`.
 pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
     if args.ncdu && global.json {
         return Err(Exit::failure("--ncdu and --json are two output formats: give one of them"));
@@ -23,7 +23,7 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, base) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
-    // PATH of `SNAP:PATH` is the root of what is asked for and of what is printed.
+    // With `SNAPSHOT:PATH`, the arguments and the printed paths are relative to PATH.
     let base = absolute(OsStr::from_bytes(&[b"/".as_slice(), &base.unwrap_or_default()].concat()))?;
     let base = base.strip_suffix(b"/").unwrap_or(&base);
     let mut roots: Vec<Vec<u8>> =
@@ -62,7 +62,7 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
 fn sort(entries: &mut [ListedEntry], by: SortBy, reverse: bool) {
     let atime = |entry: &ListedEntry| entry.meta.atime.unwrap_or(entry.meta.mtime);
     entries.sort_by(|a, b| match by {
-        // They were listed in this order.
+        // The entries are already in this order.
         SortBy::Name => std::cmp::Ordering::Equal,
         SortBy::Size => (size(&a.node), &a.path).cmp(&(size(&b.node), &b.path)),
         SortBy::Mtime => (a.meta.mtime, &a.path).cmp(&(b.meta.mtime, &b.path)),

@@ -9,7 +9,7 @@ use farshore_client::list::ListedEntry;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// Disk usage is not recorded, so a length is rounded up to whole sectors.
+/// Disk usage is not recorded, so it is estimated by rounding the size up to whole sectors.
 const SECTOR_BYTES: u64 = 512;
 
 #[derive(Serialize)]

@@ -1,5 +1,5 @@
-//! Answers the kernel out of a [`View`]. Each question is a task of its own, so that whoever waits for a far node holds up
-//! nobody else.
+//! Serves FUSE requests from a [`View`]. Each request runs in its own task, so a slow node blocks
+//! only the requests that need it.
 
 use farshore_client::error::{Error, Result};
 use farshore_client::files::{FileKind, FileTime};
@@ -19,34 +19,36 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
 
-/// The kernel asks again after this time: new snapshots appear, and `latest` moves on.
+/// Cache lifetime of entries that can change: new snapshots appear, and `latest` moves.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// And after this for what never changes.
+/// Cache lifetime of entries that never change.
 const KEEP: Duration = Duration::from_secs(3_600);
 
-/// Reads of one file by one reader come in this order but for so much: the kernel reads ahead with several at a time.
+/// Reads still count as sequential within this distance, because the kernel issues several
+/// read-ahead requests at once.
 const DISORDER_BYTES: u64 = 1 << 20;
 
-/// So many readers have what comes next fetched ahead: it lies in the cache, beside what was read last, until it is read.
+/// How many readers get prefetching. The cache must hold each one's prefetched and most recently
+/// read data.
 const AHEAD_MAX: usize = VIEW_CACHE_BYTES / (2 * VIEW_AHEAD_BYTES as usize);
 
 const BLOCK_BYTES: u64 = 512;
 
-/// What the kernel talks to.
+/// The FUSE file system.
 pub struct Fs(Arc<Served>, Handle);
 
 struct Served {
     view: Arc<View>,
-    /// Directories being listed, by handle.
+    /// Open directory listings, by handle.
     listings: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<Listing>>>>,
-    /// How far each open file has been read, by handle.
+    /// The end offset of each open file's last read, by handle.
     read_to: Mutex<BTreeMap<u64, u64>>,
     next_handle: AtomicU64,
 }
 
 impl Fs {
-    /// Answers are made on this runtime.
+    /// Creates a file system whose requests run on `runtime`.
     pub fn new(view: Arc<View>, runtime: Handle) -> Self {
         let served = Served {
             view,
@@ -75,18 +77,19 @@ impl Served {
         self.read_to.lock().expect("no holder of this lock panics")
     }
 
-    /// Whether a reader goes on from where it was. The first read does not count: many only look at the start of a file.
+    /// Records a read and returns whether to prefetch: only sequential readers qualify. The first
+    /// read does not count, because many programs read only a file's header.
     fn goes_on(&self, handle: u64, offset: u64, len: u64) -> bool {
         let mut all = self.read_to();
         let Some(to) = all.get_mut(&handle) else { return false };
         let goes_on = *to > 0 && offset.abs_diff(*to) <= DISORDER_BYTES;
         let end = offset.saturating_add(len);
         *to = if goes_on { end.max(*to) } else { end };
-        // The newest: who has had a file open for long may not be reading.
+        // Prefers the newest handles, because a file that has long been open may be idle.
         goes_on && all.iter().rev().filter(|(_, to)| **to > 0).take(AHEAD_MAX).any(|(of, _)| *of == handle)
     }
 
-    /// Gives entries from `offset` on to `add` until it has no room. Two come first that no directory holds: `.` and `..`.
+    /// Passes entries from `offset` on to `add` until the reply is full. `.` and `..` come first.
     async fn list(
         &self,
         handle: FileHandle,
@@ -121,7 +124,8 @@ enum Given<'a> {
 
 impl Filesystem for Fs {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Attributes come with the names, when whoever lists a directory wants them. An older kernel asks for each.
+        // READDIRPLUS returns attributes with the names. An older kernel looks up each entry
+        // instead.
         let _ = config.add_capabilities(InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_READDIRPLUS_AUTO);
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
         Ok(())
@@ -158,7 +162,7 @@ impl Filesystem for Fs {
     fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let handle = self.0.handle();
         self.0.read_to().insert(handle, 0);
-        // Contents never change, so what the kernel has read before is still right.
+        // Contents never change, so the kernel's page cache stays valid.
         reply.opened(FileHandle(handle), FopenFlags::FOPEN_KEEP_CACHE);
     }
 
@@ -230,7 +234,7 @@ impl Filesystem for Fs {
             let mut named = Vec::new();
             let add = |next: u64, name: &OsStr, given: Given<'_>| {
                 let (attr, ttl) = match given {
-                    // The kernel looks at no more than number and kind of these two.
+                    // The kernel uses only the inode number and type of `.` and `..`.
                     Given::Dot(ino) => (dot(ino), ASK_AGAIN),
                     Given::Entry(attr) => (file_attr(attr), keep(attr)),
                 };
@@ -243,7 +247,8 @@ impl Filesystem for Fs {
             match served.list(handle, offset, true, add).await {
                 Ok(()) => reply.ok(),
                 Err(error) => {
-                    // The kernel never hears of them.
+                    // The kernel never receives these entries, so their references are released
+                    // here.
                     named.into_iter().for_each(|ino| served.view.forget(ino, 1));
                     reply.error(errno(&error));
                 }
@@ -277,7 +282,8 @@ impl Filesystem for Fs {
     }
 }
 
-/// The bytes, if there is room for them; how much room it takes, if that is the question.
+/// Replies with the bytes if they fit in the caller's buffer. A buffer size of 0 asks for their
+/// length.
 fn give(bytes: &[u8], room: u32, reply: ReplyXattr) {
     match (u32::try_from(bytes.len()), room) {
         (Ok(len), 0) => reply.size(len),
@@ -286,7 +292,7 @@ fn give(bytes: &[u8], room: u32, reply: ReplyXattr) {
     }
 }
 
-/// The kernel has room for a number only; the reason goes to whoever has mounted.
+/// Logs the error, because the kernel can pass on only an errno.
 fn errno(error: &Error) -> Errno {
     eprintln!("farshore: {error}");
     Errno::EIO
@@ -304,7 +310,7 @@ fn file_type(kind: &FileKind) -> FileType {
     }
 }
 
-/// The number of a device as the kernel packs it into 32 bits.
+/// Encodes a device number in the kernel's 32-bit format.
 fn device(kind: &FileKind) -> u32 {
     let (FileKind::CharDev { rdev } | FileKind::BlockDev { rdev }) = kind else { return 0 };
     let (major, minor) = (rustix::fs::major(*rdev), rustix::fs::minor(*rdev));

@@ -1,4 +1,4 @@
-//! `farshore mount`: the snapshots of a repository as directories, until Ctrl-C or `umount`.
+//! `farshore mount`: serves the snapshots as a file system until Ctrl-C or `umount`.
 
 mod fs;
 
@@ -14,11 +14,11 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// `farshore mount`.
+/// Runs `farshore mount`.
 pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
     let at = args.mountpoint;
     let cannot = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot mount on {}: {e}", at.display()));
-    // Said before anything is asked or a passphrase typed.
+    // Checks the mount point before prompting or connecting.
     if !std::fs::metadata(&at).map_err(|e| cannot(&e))?.is_dir() {
         return Err(cannot(&"it is no directory"));
     }
@@ -31,7 +31,7 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
         owner_root: args.owner_root,
     };
     let repository = profile::open(global).await?;
-    // Listed once, so that what is wrong is said here and not to whoever looks first.
+    // Lists the snapshots once, so that an error fails the command rather than the first access.
     repository.snapshots(&options.filter).await?;
     let view = Arc::new(repository.view(options));
 
@@ -48,7 +48,7 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
     let mut session = Session::new(fs, &at, &config).map_err(|e| cannot(&e))?;
     let unmounter = session.unmount_callable();
     let (ended, end) = oneshot::channel();
-    // It waits for the kernel, not for us.
+    // The session blocks on the kernel, so it gets its own thread.
     std::thread::spawn(move || ended.send(session.run()));
     if !global.quiet {
         println!("Now serving the repository at {}", at.display());
@@ -70,7 +70,7 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// Takes the directory back. If somebody is still in it they keep what they have until they leave, and find it dead.
+/// Unmounts. A busy mount is detached lazily, and processes that still use it get errors.
 fn unmount(mut unmounter: SessionUnmounter, at: &Path) -> Result<(), Exit> {
     let Err(busy) = unmounter.unmount() else { return Ok(()) };
     let detached = rustix::mount::unmount(at, rustix::mount::UnmountFlags::DETACH).map_err(io::Error::from);
