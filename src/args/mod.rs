@@ -5,40 +5,77 @@
 mod agent;
 mod backup;
 mod bench;
+mod cat;
+mod check;
 mod cluster;
+mod completion;
+mod copy;
+mod demo;
+mod dev;
+mod diff;
+mod doctor;
 mod drill;
+mod dump;
+mod entry_format;
 mod exclude;
-mod keeping;
+mod filter;
+mod find;
+mod forget;
+mod global;
+mod init;
 mod key;
-mod looking;
-mod more;
-mod needless;
+mod lock;
+mod ls;
+mod mount;
 mod plan;
-mod repository;
+mod policy;
+mod prune;
+mod restic_ignored;
 mod restore;
+mod snapshots;
+mod stats;
+mod tag;
+mod undelete;
 
 #[cfg(test)]
-mod documented_test;
-#[cfg(test)]
-mod released_test;
+mod tests;
 
 pub use agent::{AgentCommand, AgentRunArgs};
 pub use backup::*;
 pub use bench::BenchArgs;
+pub use cat::*;
+pub use check::*;
 pub use cluster::*;
-pub use drill::DrillArgs;
-pub use exclude::Excludes;
-pub use keeping::*;
-pub use key::{KeyCommand, NewKeyArgs};
-pub use looking::*;
-pub use more::*;
+pub use completion::*;
+pub use copy::*;
+pub use demo::*;
+pub use dev::*;
+pub use diff::*;
+pub use doctor::*;
+pub use drill::*;
+pub use dump::*;
+pub use entry_format::*;
+pub use exclude::*;
+pub use filter::*;
+pub use find::*;
+pub use forget::*;
+pub use global::*;
+pub use init::*;
+pub use key::*;
+pub use lock::*;
+pub use ls::*;
+pub use mount::*;
 pub use plan::SitePlanArgs;
-pub use repository::*;
+pub use policy::*;
+pub use prune::*;
 pub use restore::*;
+pub use snapshots::*;
+pub use stats::*;
+pub use tag::*;
+pub use undelete::*;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use farshore_client::fetch::pace::Limits;
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -80,7 +117,7 @@ fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Err
 
 /// Builds the parser with every accepted command and flag.
 fn command() -> clap::Command {
-    needless::accept(Cli::command())
+    restic_ignored::accept(Cli::command())
 }
 
 /// Rewrites restic's `--verbose=2` to `-vv`. Arguments after `--` are left alone.
@@ -146,91 +183,6 @@ pub fn is_dry_run(args: impl IntoIterator<Item = OsString>) -> bool {
 fn parsed(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let args = std::iter::once("farshore".into()).chain(args);
     Cli::from_arg_matches(&matches(args)?)
-}
-
-/// Flags that every command takes. The first paragraph of each is shown in every command's help.
-#[derive(Args, Debug, Clone)]
-#[command(next_help_heading = "Options of every command")]
-pub struct Global {
-    /// Name of the repository
-    #[arg(short, long, global = true, env = "FARSHORE_REPOSITORY", value_name = "NAME")]
-    pub repo: Option<String>,
-    /// Read the repository's name from a file
-    #[arg(long, global = true, env = "FARSHORE_REPOSITORY_FILE", value_name = "FILE")]
-    pub repository_file: Option<PathBuf>,
-    /// Whether the repository was named by a flag rather than by the environment.
-    #[arg(skip)]
-    pub repo_typed: bool,
-    /// Cluster profile to connect with
-    ///
-    /// A profile holds the cluster's endpoints, its CA certificate, and this client's certificate
-    /// and key.
-    #[arg(long, global = true, env = "FARSHORE_PROFILE", value_name = "FILE")]
-    pub profile: Option<PathBuf>,
-    /// Read the passphrase from a file
-    ///
-    /// The passphrase is the file's first line. It can also be set in FARSHORE_PASSWORD.
-    #[arg(short, long, global = true, env = "FARSHORE_PASSWORD_FILE", value_name = "FILE")]
-    pub password_file: Option<PathBuf>,
-    /// Get the passphrase from a shell command
-    #[arg(long, global = true, env = "FARSHORE_PASSWORD_COMMAND", value_name = "COMMAND")]
-    pub password_command: Option<String>,
-    /// The passphrase. It is meant to come from the environment, because other users can see
-    /// arguments.
-    #[arg(long, hide = true, env = "FARSHORE_PASSWORD", hide_env_values = true)]
-    pub password: Option<String>,
-    /// Open the repository with a key file
-    #[arg(long, global = true, env = "FARSHORE_KEY_FILE", value_name = "FILE")]
-    pub key_file: Option<PathBuf>,
-    /// Open the repository with a recovery key
-    ///
-    /// Give `-` to type the key or to read it from standard input.
-    #[arg(long, global = true, env = "FARSHORE_RECOVERY_KEY_FILE", value_name = "FILE")]
-    pub recovery_key_file: Option<PathBuf>,
-    /// Cache directory for put-only backups
-    ///
-    /// A put-only key cannot read earlier snapshots, so the backup caches its list of unchanged
-    /// files. The default is farshore in $XDG_CACHE_HOME or ~/.cache.
-    #[arg(long, global = true, env = "FARSHORE_CACHE_DIR", value_name = "DIR")]
-    pub cache_dir: Option<PathBuf>,
-    /// Read from the regions cheapest for this one
-    ///
-    /// Give the region of this machine. The prices are set with `farshore cluster budget`.
-    #[arg(long, global = true, env = "FARSHORE_NEAR", value_name = "REGION")]
-    pub near: Option<farshore_core::topology::Region>,
-    /// Limit the upload rate, such as 10M
-    ///
-    /// The rate is in bytes a second; a bare number is KiB, as in restic. It can vary by the time
-    /// of day: 08:00=2M,18:00=off.
-    #[arg(long, global = true, env = "FARSHORE_LIMIT_UPLOAD", value_name = "RATE")]
-    pub limit_upload: Option<Limits>,
-    /// Limit the download rate
-    ///
-    /// Takes the same values as --limit-upload.
-    #[arg(long, global = true, env = "FARSHORE_LIMIT_DOWNLOAD", value_name = "RATE")]
-    pub limit_download: Option<Limits>,
-    /// Read from one replica, without a quorum
-    ///
-    /// For use when a majority of the voters is lost. The catalogue may be out of date. Only
-    /// read-only commands accept this flag.
-    #[arg(long, global = true)]
-    pub stale: bool,
-    /// Print JSON, one object a line
-    #[arg(long, global = true)]
-    pub json: bool,
-    /// Progress updates a second
-    ///
-    /// The default is ten on a terminal, one with --json, and none otherwise or with --quiet.
-    #[arg(long, global = true, env = "FARSHORE_PROGRESS_FPS", value_name = "N")]
-    pub progress_fps: Option<f64>,
-    /// Print only errors
-    #[arg(short, long, global = true)]
-    pub quiet: bool,
-    /// Log to standard error; repeat for more
-    ///
-    /// With -vv, a backup or a restore also lists every file.
-    #[arg(short, long, global = true, action = ArgAction::Count)]
-    pub verbose: u8,
 }
 
 #[derive(Subcommand, Debug)]
@@ -359,49 +311,4 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<std::ffi::OsString>,
     },
-}
-
-#[derive(Args, Debug)]
-pub struct DoctorArgs {
-    /// Also check the node with this configuration file
-    #[arg(long, env = "FARSHORE_NODE_CONFIG", value_name = "FILE")]
-    pub config: Option<PathBuf>,
-    /// Write a support bundle to this file as JSON, without keys, passphrases or file names
-    #[arg(long, value_name = "FILE")]
-    pub bundle: Option<PathBuf>,
-}
-
-#[derive(Args, Debug)]
-pub struct CompletionArgs {
-    /// Shell to generate completions for
-    #[arg(value_enum, required_unless_present = "man")]
-    pub shell: Option<clap_complete::Shell>,
-    /// Write manual pages into this directory instead
-    #[arg(long, value_name = "DIR")]
-    pub man: Option<PathBuf>,
-}
-
-#[derive(Args, Debug)]
-pub struct DemoArgs {
-    /// Directory to back up; by default one is generated
-    pub path: Option<PathBuf>,
-    /// Work in this directory and keep it; by default a temporary directory is used and removed
-    #[arg(long, value_name = "DIR")]
-    pub dir: Option<PathBuf>,
-}
-
-#[derive(Args, Debug)]
-pub struct DevArgs {
-    /// Directory of the cluster; an existing cluster in it is restarted
-    #[arg(long, value_name = "DIR")]
-    pub dir: PathBuf,
-    /// Number of regions, each a failure domain
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub regions: u8,
-    /// Number of nodes in each region
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub nodes_per_region: u8,
-    /// How long a node may be unreachable before its shards are rebuilt elsewhere
-    #[arg(long, default_value = "30s", value_name = "DURATION")]
-    pub grace: String,
 }

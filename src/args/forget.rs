@@ -1,31 +1,9 @@
-//! Flags of what decides how long snapshots are kept: forget, undelete, prune, policy, lock.
+//! Flags of `farshore forget`.
 
 use super::Filter;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use farshore_core::retention::{Count, Span};
 use std::path::PathBuf;
-
-/// The snapshot filter of `forget`. It has no short flags, because `-H` is `--keep-hourly` there,
-/// as in restic.
-#[derive(Args, Debug, Clone, Default)]
-#[command(next_help_heading = "Which snapshots")]
-pub struct Among {
-    /// Only snapshots of this host
-    #[arg(long, value_name = "NAME")]
-    pub host: Vec<String>,
-    /// Only snapshots with this tag, or with all tags of a comma-separated list
-    #[arg(long, value_name = "TAG")]
-    pub tag: Vec<String>,
-    /// Only snapshots of this path
-    #[arg(long, value_name = "PATH")]
-    pub path: Vec<PathBuf>,
-}
-
-impl From<Among> for Filter {
-    fn from(among: Among) -> Self {
-        Filter { host: among.host, tag: among.tag, path: among.path }
-    }
-}
 
 #[derive(Args, Debug)]
 pub struct ForgetArgs {
@@ -123,59 +101,26 @@ pub struct KeepRules {
     pub keep_tag: Vec<String>,
 }
 
-#[derive(Args, Debug)]
-pub struct UndeleteArgs {
-    /// Snapshots to recover from the trash
-    pub snapshots: Vec<String>,
+/// The snapshot filter of `forget`. It has no short flags, because `-H` is `--keep-hourly` there,
+/// as in restic.
+#[derive(Args, Debug, Clone, Default)]
+#[command(next_help_heading = "Which snapshots")]
+pub struct Among {
+    /// Only snapshots of this host
+    #[arg(long, value_name = "NAME")]
+    pub host: Vec<String>,
+    /// Only snapshots with this tag, or with all tags of a comma-separated list
+    #[arg(long, value_name = "TAG")]
+    pub tag: Vec<String>,
+    /// Only snapshots of this path
+    #[arg(long, value_name = "PATH")]
+    pub path: Vec<PathBuf>,
 }
 
-#[derive(Args, Debug)]
-pub struct PruneArgs {
-    /// Report the garbage without deleting it
-    #[arg(short = 'n', long)]
-    pub dry_run: bool,
-}
-
-#[derive(Args, Debug)]
-pub struct PolicyArgs {
-    /// Set the failures to survive: "1 region", "1 region + 1 node", "2 regions", "1 provider".
-    /// Repeat the current policy to re-encode packs for the current nodes
-    #[arg(long, value_name = "GOAL")]
-    pub survive: Option<String>,
-    /// Wait at most this long until every pack is encoded as the policy requires
-    #[arg(long, value_name = "DURATION")]
-    pub wait: Option<String>,
-}
-
-/// Whether a retention lock can be overridden.
-#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    /// Can be overridden with --bypass-governance
-    Governance,
-    /// Cannot be overridden or shortened, even by an admin
-    Compliance,
-}
-
-#[derive(Args, Debug)]
-pub struct LockArgs {
-    /// Snapshots to lock; without any, the lock applies to every snapshot, counted from its commit
-    pub snapshots: Vec<String>,
-    /// Lock mode
-    #[arg(long, value_enum, default_value_t = Mode::Governance)]
-    pub mode: Mode,
-    /// Lock duration, such as 30d or 6mo (m means minutes): from now for a snapshot, from each
-    /// commit for a repository
-    #[arg(long = "for", value_name = "DURATION", conflicts_with_all = ["until", "lift"])]
-    pub for_time: Option<String>,
-    /// Lock until this time, or until the start of this day in UTC, such as 2030-01-31
-    #[arg(long, value_name = "DATE", conflicts_with = "lift")]
-    pub until: Option<String>,
-    /// Remove a governance lock; requires --bypass-governance
-    #[arg(long)]
-    pub lift: bool,
-    /// Allow shortening or removing a governance lock
-    #[arg(long)]
-    pub bypass_governance: bool,
+impl From<Among> for Filter {
+    fn from(among: Among) -> Self {
+        Filter { host: among.host, tag: among.tag, path: among.path }
+    }
 }
 
 #[cfg(test)]

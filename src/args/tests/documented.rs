@@ -1,7 +1,7 @@
 //! Checks that the parser accepts the commands in the docs and deployment files, and restic's
 //! flags.
 
-use super::{Cli, Command};
+use crate::args::{Cli, Command};
 use clap::CommandFactory;
 use clap::error::ErrorKind;
 use std::ffi::OsString;
@@ -97,7 +97,7 @@ fn no_variable_leaves_anything_out_of_a_restore() {
 
 #[test]
 fn flags_of_restic_that_are_needless_here_are_understood() {
-    let parsed = |text: &str| super::parsed(text.split(' ').map(OsString::from)).unwrap();
+    let parsed = |text: &str| crate::args::parsed(text.split(' ').map(OsString::from)).unwrap();
     let cli = parsed("--no-cache backup --verbose=2 --no-scan --retry-lock 5m -- cat --verbose=2");
     assert_eq!(cli.global.verbose, 2);
     let Command::Backup(args) = cli.command else { panic!("another command") };

@@ -1,0 +1,23 @@
+//! Flags of `farshore cat`.
+
+use clap::{Args, ValueEnum};
+
+#[derive(Args, Debug)]
+pub struct CatArgs {
+    /// Object to print
+    #[arg(value_enum)]
+    pub what: CatWhat,
+    /// Snapshot: `latest`, an id or an id prefix; for `tree`, optionally followed by `:PATH`
+    pub snapshot: Option<String>,
+}
+
+/// The objects that `cat` prints.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CatWhat {
+    /// The repository's settings and durability policy
+    Config,
+    /// A snapshot's metadata
+    Snapshot,
+    /// The entries of a directory in a snapshot
+    Tree,
+}

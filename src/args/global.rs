@@ -1,0 +1,90 @@
+//! Flags that every command takes.
+
+use clap::{ArgAction, Args};
+use farshore_client::fetch::pace::Limits;
+use std::path::PathBuf;
+
+/// Flags that every command takes. The first paragraph of each is shown in every command's help.
+#[derive(Args, Debug, Clone)]
+#[command(next_help_heading = "Options of every command")]
+pub struct Global {
+    /// Name of the repository
+    #[arg(short, long, global = true, env = "FARSHORE_REPOSITORY", value_name = "NAME")]
+    pub repo: Option<String>,
+    /// Read the repository's name from a file
+    #[arg(long, global = true, env = "FARSHORE_REPOSITORY_FILE", value_name = "FILE")]
+    pub repository_file: Option<PathBuf>,
+    /// Whether the repository was named by a flag rather than by the environment.
+    #[arg(skip)]
+    pub repo_typed: bool,
+    /// Cluster profile to connect with
+    ///
+    /// A profile holds the cluster's endpoints, its CA certificate, and this client's certificate
+    /// and key.
+    #[arg(long, global = true, env = "FARSHORE_PROFILE", value_name = "FILE")]
+    pub profile: Option<PathBuf>,
+    /// Read the passphrase from a file
+    ///
+    /// The passphrase is the file's first line. It can also be set in FARSHORE_PASSWORD.
+    #[arg(short, long, global = true, env = "FARSHORE_PASSWORD_FILE", value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// Get the passphrase from a shell command
+    #[arg(long, global = true, env = "FARSHORE_PASSWORD_COMMAND", value_name = "COMMAND")]
+    pub password_command: Option<String>,
+    /// The passphrase. It is meant to come from the environment, because other users can see
+    /// arguments.
+    #[arg(long, hide = true, env = "FARSHORE_PASSWORD", hide_env_values = true)]
+    pub password: Option<String>,
+    /// Open the repository with a key file
+    #[arg(long, global = true, env = "FARSHORE_KEY_FILE", value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// Open the repository with a recovery key
+    ///
+    /// Give `-` to type the key or to read it from standard input.
+    #[arg(long, global = true, env = "FARSHORE_RECOVERY_KEY_FILE", value_name = "FILE")]
+    pub recovery_key_file: Option<PathBuf>,
+    /// Cache directory for put-only backups
+    ///
+    /// A put-only key cannot read earlier snapshots, so the backup caches its list of unchanged
+    /// files. The default is farshore in $XDG_CACHE_HOME or ~/.cache.
+    #[arg(long, global = true, env = "FARSHORE_CACHE_DIR", value_name = "DIR")]
+    pub cache_dir: Option<PathBuf>,
+    /// Read from the regions cheapest for this one
+    ///
+    /// Give the region of this machine. The prices are set with `farshore cluster budget`.
+    #[arg(long, global = true, env = "FARSHORE_NEAR", value_name = "REGION")]
+    pub near: Option<farshore_core::topology::Region>,
+    /// Limit the upload rate, such as 10M
+    ///
+    /// The rate is in bytes a second; a bare number is KiB, as in restic. It can vary by the time
+    /// of day: 08:00=2M,18:00=off.
+    #[arg(long, global = true, env = "FARSHORE_LIMIT_UPLOAD", value_name = "RATE")]
+    pub limit_upload: Option<Limits>,
+    /// Limit the download rate
+    ///
+    /// Takes the same values as --limit-upload.
+    #[arg(long, global = true, env = "FARSHORE_LIMIT_DOWNLOAD", value_name = "RATE")]
+    pub limit_download: Option<Limits>,
+    /// Read from one replica, without a quorum
+    ///
+    /// For use when a majority of the voters is lost. The catalogue may be out of date. Only
+    /// read-only commands accept this flag.
+    #[arg(long, global = true)]
+    pub stale: bool,
+    /// Print JSON, one object a line
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Progress updates a second
+    ///
+    /// The default is ten on a terminal, one with --json, and none otherwise or with --quiet.
+    #[arg(long, global = true, env = "FARSHORE_PROGRESS_FPS", value_name = "N")]
+    pub progress_fps: Option<f64>,
+    /// Print only errors
+    #[arg(short, long, global = true)]
+    pub quiet: bool,
+    /// Log to standard error; repeat for more
+    ///
+    /// With -vv, a backup or a restore also lists every file.
+    #[arg(short, long, global = true, action = ArgAction::Count)]
+    pub verbose: u8,
+}
