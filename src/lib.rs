@@ -79,30 +79,30 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     let cli = match args::parse() {
         Ok(cli) => cli,
-        Err(asked) if matches!(asked.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
-            stdout::record(asked.print());
+        Err(help) if matches!(help.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
+            stdout::record(help.print());
             return finish(Ok(exit::OK), false);
         }
-        Err(wrong) => return fail(&Exit::failure(one_line(&wrong)), false),
+        Err(error) => return fail(&Exit::failure(usage_error_line(&error)), false),
     };
     let json = cli.global.json;
-    let stays = matches!(
+    let is_service = matches!(
         cli.command,
         Command::Node(args::NodeCommand::Run(_) | args::NodeCommand::Recover(_))
             | Command::Agent(args::AgentCommand::Run(_))
     );
-    let telling = match trace::start(cli.global.verbose, stays) {
-        Ok(telling) => telling,
+    let trace_guard = match trace::start(cli.global.verbose, is_service) {
+        Ok(trace_guard) => trace_guard,
         Err(exit) => return fail(&exit, json),
     };
     resources::raise_open_files_limit();
     if !matches!(cli.command, Command::Node(_)) {
-        resources::keep_small();
+        resources::limit_malloc_arenas();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let result = match runtime {
         Ok(runtime) => {
-            let result = runtime.block_on(signals::with_hangup(stays, Box::pin(commands::run(cli))));
+            let result = runtime.block_on(signals::with_hangup(is_service, Box::pin(commands::run(cli))));
             // Does not wait for blocked file operations, which could keep the process alive
             // forever.
             runtime.shutdown_background();
@@ -110,7 +110,7 @@ pub fn main() -> ExitCode {
         }
         Err(e) => Err(Exit::failure(format!("cannot start: {e}"))),
     };
-    drop(telling);
+    drop(trace_guard);
     finish(result, json)
 }
 
@@ -133,9 +133,9 @@ fn fail(exit: &Exit, json: bool) -> ExitCode {
 }
 
 /// Condenses a usage error to one line that points to the help.
-fn one_line(wrong: &clap::Error) -> String {
-    let text = wrong.render().to_string();
-    if wrong.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+fn usage_error_line(error: &clap::Error) -> String {
+    let text = error.render().to_string();
+    if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return "a command is missing; see farshore --help".into();
     }
     let lines = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));

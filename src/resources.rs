@@ -17,16 +17,16 @@ pub fn raise_open_files_limit() {
 /// Buffers of several megabytes move between threads here, so every arena grows to the overall
 /// peak. Two arenas halve the memory use, or better, with no measurable slowdown.
 #[cfg(target_env = "gnu")]
-const HEAPS_MAX: i32 = 2;
+const ARENAS_MAX: i32 = 2;
 
 /// Reduces a client's memory use. Nodes keep the default, because many more of their threads
 /// allocate at once.
-pub fn keep_small() {
+pub fn limit_malloc_arenas() {
     #[cfg(target_env = "gnu")]
     {
         #[expect(unsafe_code, reason = "the standard library has no safe way to say this")]
         // SAFETY: the call sets one number inside the allocator, and no other thread exists yet.
-        let done = unsafe { libc::mallopt(libc::M_ARENA_MAX, HEAPS_MAX) };
+        let done = unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS_MAX) };
         // A failure only costs memory.
         let _ = done;
     }

@@ -14,9 +14,9 @@ use tracing_subscriber::{EnvFilter, fmt};
 const COLLECTORS: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
 
 /// Flushes the remaining spans when it is dropped.
-pub struct Telling(Option<SdkTracerProvider>);
+pub struct TraceGuard(Option<SdkTracerProvider>);
 
-impl Drop for Telling {
+impl Drop for TraceGuard {
     fn drop(&mut self) {
         if let Some(provider) = self.0.take()
             && let Err(error) = provider.shutdown()
@@ -28,8 +28,8 @@ impl Drop for Telling {
 
 /// Starts logging and span export. A command logs only with `--verbose`; a service (a node or an
 /// agent) always does.
-pub fn start(verbose: u8, stays: bool) -> Result<Telling, Exit> {
-    let default = match (stays, verbose) {
+pub fn start(verbose: u8, is_service: bool) -> Result<TraceGuard, Exit> {
+    let default = match (is_service, verbose) {
         (_, 2..) => "debug,h2=info,hyper=info,rustls=info",
         // We log an unreachable node once. openraft would log it several times a second.
         (true, _) | (_, 1) => "info,openraft=error",
@@ -46,23 +46,23 @@ pub fn start(verbose: u8, stays: bool) -> Result<Telling, Exit> {
     };
     let collected =
         COLLECTORS.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
-    let provider = collected.then(|| provider(stays)).transpose()?;
+    let provider = collected.then(|| provider(is_service)).transpose()?;
     let spans = provider.as_ref().map(|provider| {
         let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("farshore"));
         layer.with_filter(Targets::new().with_target("farshore", LevelFilter::INFO))
     });
     tracing_subscriber::registry().with(lines.with_filter(filter)).with(spans).init();
-    Ok(Telling(provider))
+    Ok(TraceGuard(provider))
 }
 
 /// Must be called before the Tokio runtime starts, because the exporter's HTTP client has its own.
-fn provider(stays: bool) -> Result<SdkTracerProvider, Exit> {
+fn provider(is_service: bool) -> Result<SdkTracerProvider, Exit> {
     farshore_proto::tls::share_cryptography();
     let exporter = opentelemetry_otlp::SpanExporter::builder().with_http().build();
     let exporter = exporter.map_err(|e| Exit::failure(format!("cannot send spans to the collector: {e}")))?;
     let mut resource = Resource::builder();
     if std::env::var_os("OTEL_SERVICE_NAME").is_none() {
-        resource = resource.with_service_name(if stays { "farshore-node" } else { "farshore" });
+        resource = resource.with_service_name(if is_service { "farshore-node" } else { "farshore" });
     }
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource.build()).build())
 }

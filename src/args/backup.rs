@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 /// Which earlier snapshot a backup compares files with.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum BackupKind {
     /// Read and hash every file
     Full,
     /// Use the newest snapshot of the same host and paths as the parent
@@ -27,8 +27,8 @@ pub struct BackupArgs {
     #[arg(required_unless_present_any = ["files_from", "files_from_verbatim", "files_from_raw", "stdin"])]
     pub paths: Vec<OsString>,
     /// Kind of backup; a snapshot of any kind can be restored on its own
-    #[arg(long, value_enum, default_value_t = Kind::Incremental)]
-    pub kind: Kind,
+    #[arg(long, value_enum, default_value_t = BackupKind::Incremental)]
+    pub kind: BackupKind,
     /// Read every file again (same as --kind full)
     #[arg(short, long)]
     pub force: bool,
@@ -71,7 +71,7 @@ pub struct BackupArgs {
     #[arg(long)]
     pub image: bool,
     #[command(flatten)]
-    pub leave_out: LeaveOut,
+    pub exclusions: BackupExclusions,
     #[command(flatten)]
     pub input: Input,
 }
@@ -79,7 +79,7 @@ pub struct BackupArgs {
 /// Flags that exclude paths from a backup.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "What to leave out")]
-pub struct LeaveOut {
+pub struct BackupExclusions {
     #[command(flatten)]
     pub excludes: Excludes,
     /// Exclude the contents of directories that have a CACHEDIR.TAG file

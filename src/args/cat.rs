@@ -6,14 +6,14 @@ use clap::{Args, ValueEnum};
 pub struct CatArgs {
     /// Object to print
     #[arg(value_enum)]
-    pub what: CatWhat,
+    pub what: CatObject,
     /// Snapshot: `latest`, an id or an id prefix; for `tree`, optionally followed by `:PATH`
     pub snapshot: Option<String>,
 }
 
 /// The objects that `cat` prints.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CatWhat {
+pub enum CatObject {
     /// The repository's settings and durability policy
     Config,
     /// A snapshot's metadata

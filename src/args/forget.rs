@@ -52,7 +52,7 @@ pub struct ForgetArgs {
     #[command(flatten)]
     pub rules: KeepRules,
     #[command(flatten)]
-    pub filter: Among,
+    pub filter: ForgetFilter,
 }
 
 /// The rules of a retention policy.
@@ -105,7 +105,7 @@ pub struct KeepRules {
 /// as in restic.
 #[derive(Args, Debug, Clone, Default)]
 #[command(next_help_heading = "Which snapshots")]
-pub struct Among {
+pub struct ForgetFilter {
     /// Only snapshots of this host
     #[arg(long, value_name = "NAME")]
     pub host: Vec<String>,
@@ -117,9 +117,9 @@ pub struct Among {
     pub path: Vec<PathBuf>,
 }
 
-impl From<Among> for Filter {
-    fn from(among: Among) -> Self {
-        Filter { host: among.host, tag: among.tag, path: among.path }
+impl From<ForgetFilter> for Filter {
+    fn from(filter: ForgetFilter) -> Self {
+        Filter { host: filter.host, tag: filter.tag, path: filter.path }
     }
 }
 

@@ -7,8 +7,8 @@ pub struct LockArgs {
     /// Snapshots to lock; without any, the lock applies to every snapshot, counted from its commit
     pub snapshots: Vec<String>,
     /// Lock mode
-    #[arg(long, value_enum, default_value_t = Mode::Governance)]
-    pub mode: Mode,
+    #[arg(long, value_enum, default_value_t = LockModeArg::Governance)]
+    pub mode: LockModeArg,
     /// Lock duration, such as 30d or 6mo (m means minutes): from now for a snapshot, from each
     /// commit for a repository
     #[arg(long = "for", value_name = "DURATION", conflicts_with_all = ["until", "lift"])]
@@ -26,7 +26,7 @@ pub struct LockArgs {
 
 /// Whether a retention lock can be overridden.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub enum LockModeArg {
     /// Can be overridden with --bypass-governance
     Governance,
     /// Cannot be overridden or shortened, even by an admin

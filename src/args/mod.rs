@@ -112,7 +112,7 @@ pub fn parse() -> Result<Cli, clap::Error> {
 }
 
 fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
-    heeding(command()).try_get_matches_from(spelled(args))
+    ignore_empty_env(command()).try_get_matches_from(expand_verbose_level(args))
 }
 
 /// Builds the parser with every accepted command and flag.
@@ -121,7 +121,7 @@ fn command() -> clap::Command {
 }
 
 /// Rewrites restic's `--verbose=2` to `-vv`. Arguments after `--` are left alone.
-fn spelled(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
+fn expand_verbose_level(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
     let mut ours = true;
     args.map(move |arg| {
         ours &= arg != "--";
@@ -135,11 +135,11 @@ fn spelled(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsStrin
 }
 
 /// Treats empty environment variables as unset, as restic does.
-fn heeding(command: clap::Command) -> clap::Command {
+fn ignore_empty_env(command: clap::Command) -> clap::Command {
     let is_empty = |arg: &Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
     command
         .mut_args(|arg| if is_empty(&arg) { arg.env(None::<&'static str>) } else { arg })
-        .mut_subcommands(heeding)
+        .mut_subcommands(ignore_empty_env)
 }
 
 /// Checks that the arguments parse. The error is a single line.
@@ -150,12 +150,12 @@ pub fn understood(args: impl IntoIterator<Item = OsString>) -> Result<(), String
         let said: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
         said.join(" ").replacen("error: ", "", 1)
     };
-    parsed(args).map(drop).map_err(why)
+    parse_from(args).map(drop).map_err(why)
 }
 
 /// The host name that the arguments or the environment set for a backup.
 pub fn backup_host(args: impl IntoIterator<Item = OsString>) -> Option<String> {
-    match parsed(args).ok()?.command {
+    match parse_from(args).ok()?.command {
         Command::Backup(args) => args.host.filter(|name| !name.is_empty()),
         _ => None,
     }
@@ -163,8 +163,8 @@ pub fn backup_host(args: impl IntoIterator<Item = OsString>) -> Option<String> {
 
 /// The files of paths and patterns that a backup with these arguments reads.
 pub fn backup_input_files(args: impl IntoIterator<Item = OsString>) -> Vec<PathBuf> {
-    let Ok(Cli { command: Command::Backup(args), .. }) = parsed(args) else { return Vec::new() };
-    let (input, excludes) = (args.input, args.leave_out.excludes);
+    let Ok(Cli { command: Command::Backup(args), .. }) = parse_from(args) else { return Vec::new() };
+    let (input, excludes) = (args.input, args.exclusions.excludes);
     [
         input.files_from,
         input.files_from_verbatim,
@@ -177,10 +177,10 @@ pub fn backup_input_files(args: impl IntoIterator<Item = OsString>) -> Vec<PathB
 
 /// Whether these are the arguments of a backup with `--dry-run`.
 pub fn is_dry_run(args: impl IntoIterator<Item = OsString>) -> bool {
-    matches!(parsed(args), Ok(Cli { command: Command::Backup(args), .. }) if args.dry_run)
+    matches!(parse_from(args), Ok(Cli { command: Command::Backup(args), .. }) if args.dry_run)
 }
 
-fn parsed(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
+fn parse_from(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let args = std::iter::once("farshore".into()).chain(args);
     Cli::from_arg_matches(&matches(args)?)
 }

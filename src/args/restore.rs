@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// What a restore does with files that exist in the target.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Replace {
+pub enum OverwriteMode {
     /// Make every file match the snapshot; data that already matches is not fetched
     Always,
     /// Like always, but skip files with the same size and modification time
@@ -28,7 +28,7 @@ pub struct RestoreArgs {
     pub target: PathBuf,
     /// When to overwrite existing files [default: always; with --resume, if-changed]
     #[arg(long, value_enum, value_name = "WHEN")]
-    pub overwrite: Option<Replace>,
+    pub overwrite: Option<OverwriteMode>,
     /// Delete entries in restored directories that are not in the snapshot
     #[arg(long)]
     pub delete: bool,
@@ -56,7 +56,7 @@ pub struct RestoreArgs {
     #[arg(short = 'n', long)]
     pub dry_run: bool,
     #[command(flatten)]
-    pub which: Which,
+    pub selection: PathSelection,
     #[command(flatten)]
     pub filter: Filter,
 }
@@ -64,7 +64,7 @@ pub struct RestoreArgs {
 /// Flags that select the paths and extended attributes to restore.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "What to restore")]
-pub struct Which {
+pub struct PathSelection {
     /// Restore only matching paths and everything below them (`*`, `?`, `[a-z]`, `**`); may be
     /// repeated
     #[arg(short, long, value_name = "PATTERN")]

@@ -1,6 +1,6 @@
 //! `farshore cat`: prints an object of the repository.
 
-use crate::args::{CatArgs, CatWhat, Global};
+use crate::args::{CatArgs, CatObject, Global};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::entry::found_json;
@@ -13,7 +13,7 @@ pub async fn run(args: CatArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let spec = args.snapshot.ok_or_else(|| Exit::failure("which snapshot? give its id, or `latest`"));
     let value = match args.what {
-        CatWhat::Config => {
+        CatObject::Config => {
             let c = repository.config();
             json!({
                 "id": repository.id().to_string(), "name": repository.name().as_str(),
@@ -21,10 +21,10 @@ pub async fn run(args: CatArgs, global: &Global) -> Result<u8, Exit> {
                 "chunks": {"min": c.chunks.min, "mean": c.chunks.mean, "max": c.chunks.max},
             })
         }
-        CatWhat::Snapshot => {
+        CatObject::Snapshot => {
             snapshot_json(&repository.resolve(spec?.as_bytes(), &Filter::default()).await?.0)
         }
-        CatWhat::Tree => {
+        CatObject::Tree => {
             let (snapshot, path) = repository.resolve(spec?.as_bytes(), &Filter::default()).await?;
             let mut nodes = Vec::new();
             let mut each = |entry: ListedEntry| nodes.push(found_json(&entry));

@@ -1,9 +1,9 @@
 //! `farshore copy`: copies snapshots from another repository.
 
 use crate::args::{CopyArgs, Global};
-use crate::context::filter::chosen;
+use crate::context::filter::select_snapshots;
 use crate::context::profile;
-use crate::context::signals::watched;
+use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::warn;
@@ -42,7 +42,7 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
         ));
     }
     let is_named = !args.snapshots.is_empty();
-    let snapshots = chosen(&from, &args.snapshots, args.filter).await?;
+    let snapshots = select_snapshots(&from, &args.snapshots, args.filter).await?;
     let (mut copied, mut skipped, mut incomplete) = (0, 0, 0);
     // The last copy in a group of host and paths becomes its `latest`. So after an incomplete copy,
     // the group's later snapshots wait until it is completed.
@@ -81,7 +81,7 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
                 Err(error) => Err(error),
             }
         };
-        let summary = match watched(&meter, copy).await? {
+        let summary = match run_with_progress(&meter, copy).await? {
             Ok(summary) => summary,
             Err(error) => {
                 incomplete += 1;

@@ -4,7 +4,7 @@ use crate::args::{DiffArgs, Global};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::stdout;
-use crate::output::terminal::shown;
+use crate::output::terminal::display_path;
 use farshore_client::diff::{Difference, Side, Tally, Totals};
 use farshore_client::list::Filter;
 use farshore_core::units::Bytes;
@@ -19,7 +19,7 @@ pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
         println!("comparing snapshot {} to {}:\n", one.id.short(), other.id.short());
     }
     let mut each = |difference: Difference| {
-        let (letter, path) = (difference.change.letter(), shown(&difference.path));
+        let (letter, path) = (difference.change.letter(), display_path(&difference.path));
         let line = match global.json {
             true => json!({"message_type": "change", "path": path, "modifier": letter}).to_string(),
             false => format!("{letter:<5}{path}"),

@@ -1,7 +1,7 @@
 //! `farshore dump`: writes a file, or a directory as an archive, to standard output or to a file.
 
 use crate::args::{ArchiveKind, DumpArgs, Global};
-use crate::context::filter::own_filter;
+use crate::context::filter::filter_with_default_host;
 use crate::context::{profile, signals};
 use crate::exit::{self, Exit};
 use crate::output::progress::Notices;
@@ -21,7 +21,7 @@ const WRITE_BYTES: usize = 1 << 20;
 /// Runs `farshore dump`.
 pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
-    let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
+    let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, root) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
     let dump = repository.dump(&snapshot, root.as_deref(), args.what.as_bytes()).await?;
     if args.target.is_none() && dump.is_archive() && io::stdout().is_terminal() {
@@ -72,7 +72,7 @@ async fn sync(file: &tokio::fs::File) -> io::Result<()> {
 /// device is written directly.
 async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notices) -> Result<(), Exit> {
     let failed = |e: io::Error| Exit::failure(format!("cannot write {}: {e}", target.display()));
-    let said = |failed: Failed| match failed {
+    let describe = |failed: Failed| match failed {
         Failed::Library(error) => {
             Exit::code(error.exit_code(), format!("{error}; {} was not written", target.display()))
         }
@@ -80,33 +80,33 @@ async fn into_file(dump: Dump, archive: Archive, target: &Path, notices: &Notice
             Exit::code(exit::INTERRUPTED, format!("interrupted; {} was not written", target.display()))
         }
     };
-    let there = std::fs::metadata(target).ok();
-    if there.as_ref().is_some_and(|there| !there.is_file()) {
+    let existing = std::fs::metadata(target).ok();
+    if existing.as_ref().is_some_and(|existing| !existing.is_file()) {
         let file = File::options().write(true).open(target).map_err(failed)?;
-        let file = write(dump, archive, file, notices).await.map_err(said)?;
+        let file = write(dump, archive, file, notices).await.map_err(describe)?;
         return sync(&file).await.map_err(failed);
     }
     let name = target.file_name().ok_or_else(|| failed(ErrorKind::InvalidInput.into()))?;
-    let mut beside = name.to_owned();
-    beside.push(format!(".{}.part", std::process::id()));
-    let part = Part(target.with_file_name(beside));
+    let mut temp_name = name.to_owned();
+    temp_name.push(format!(".{}.part", std::process::id()));
+    let part = TempFile(target.with_file_name(temp_name));
     // The new file has the mode of the one it replaces from the start, so its contents are never
     // exposed.
-    let mode = there.map(|there| there.permissions().mode() & 0o777);
+    let mode = existing.map(|existing| existing.permissions().mode() & 0o777);
     let made = mode.unwrap_or(0o666);
     let file = File::options().write(true).create_new(true).mode(made).open(&part.0).map_err(failed)?;
     if let Some(mode) = mode {
         file.set_permissions(Permissions::from_mode(mode)).map_err(failed)?;
     }
-    let file = write(dump, archive, file, notices).await.map_err(said)?;
+    let file = write(dump, archive, file, notices).await.map_err(describe)?;
     file.sync_all().await.map_err(failed)?;
     std::fs::rename(&part.0, target).map_err(failed)
 }
 
 /// A temporary file that is removed unless it was renamed.
-struct Part(PathBuf);
+struct TempFile(PathBuf);
 
-impl Drop for Part {
+impl Drop for TempFile {
     fn drop(&mut self) {
         // After the rename this fails harmlessly.
         let _ = std::fs::remove_file(&self.0);

@@ -1,7 +1,7 @@
 //! `farshore find`: searches snapshots for paths. Output and JSON fields follow restic.
 
 use crate::args::{FindArgs, Global};
-use crate::context::filter::own_filter;
+use crate::context::filter::filter_with_default_host;
 use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
 use crate::output::entry::entry_text;
@@ -27,7 +27,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
         since_ms: time("--oldest", args.oldest.as_deref())?,
         until_ms: time("--newest", args.newest.as_deref())?,
     };
-    let all = repository.snapshots(&own_filter(args.filter, &args.snapshot)?).await?;
+    let all = repository.snapshots(&filter_with_default_host(args.filter, &args.snapshot)?).await?;
     let mut chosen = Vec::new();
     for name in &args.snapshot {
         chosen.push(pick(&all, name)?.clone());

@@ -3,12 +3,12 @@
 
 use crate::admin::garbage;
 use crate::args::{ForgetArgs, Global};
-use crate::context::filter::{self, own_filter};
+use crate::context::filter::{self, filter_with_default_host};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::snapshot::{count_snapshots, snapshot_json};
-use crate::output::terminal::say;
-use crate::output::terminal::{self, shown};
+use crate::output::terminal::print_info;
+use crate::output::terminal::{self, display_path};
 use crate::output::zone;
 use farshore_client::Repository;
 use farshore_client::list::{Filter, Snapshot};
@@ -27,7 +27,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     }
     if args.unset_policy {
         repository.store_policy(None).await?;
-        say(global, "no policy runs by itself any more");
+        print_info(global, "no policy runs by itself any more");
         return Ok(exit::OK);
     }
     if args.set_policy {
@@ -39,9 +39,9 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
             Exit::failure("the repository has no policy; store one with forget --keep-… --set-policy")
         })?;
     }
-    let filter = own_filter(args.filter.clone().into(), &args.snapshots)?;
+    let filter = filter_with_default_host(args.filter.clone().into(), &args.snapshots)?;
     if !args.snapshots.is_empty() {
-        return forget_these(&repository, &args, &filter, global).await;
+        return forget_by_id(&repository, &args, &filter, global).await;
     }
     // Removing everything needs an explicit filter, so `FARSHORE_HOST` does not count here.
     let said = filter::filter(args.filter.clone().into())?;
@@ -130,7 +130,7 @@ fn drop_all(plan: &mut ForgetPlan) {
     }
 }
 
-async fn forget_these(
+async fn forget_by_id(
     repository: &Repository,
     args: &ForgetArgs,
     filter: &Filter,
@@ -164,20 +164,20 @@ async fn remove(
 ) -> Result<u8, Exit> {
     let short: Vec<String> = ids.iter().map(SnapshotId::short).collect();
     if ids.is_empty() {
-        say(global, "no snapshots were removed");
+        print_info(global, "no snapshots were removed");
         return Ok(exit::OK);
     }
     if args.dry_run {
-        say(global, &format!("Would have removed the following snapshots:\n{{{}}}", short.join(" ")));
+        print_info(global, &format!("Would have removed the following snapshots:\n{{{}}}", short.join(" ")));
     } else {
         let count = repository.forget(ids, args.bypass_governance).await?;
         if args.purge {
             // This count includes snapshots that were already in the trash.
             let count = repository.purge(ids, true).await?;
-            say(global, &format!("{} removed for good", count_snapshots(count.into())));
+            print_info(global, &format!("{} removed for good", count_snapshots(count.into())));
         } else {
             let days = repository.settings().await?.0.trash_ms() / 86_400_000;
-            say(
+            print_info(
                 global,
                 &format!(
                     "{} moved to the trash, for good in {days} days; farshore undelete brings back what is there",
@@ -259,7 +259,7 @@ fn group_json(plan: &ForgetPlan, group: &GroupPlan) -> Value {
         odd.map(|(s, why)| json!({"id": s.id.to_string(), "short_id": s.id.short(), "why": why})).collect();
     json!({
         "tags": group.key.tags, "host": group.key.host.clone().unwrap_or_default(),
-        "paths": group.key.paths.as_ref().map(|all| all.iter().map(|p| shown(p)).collect::<Vec<_>>()),
+        "paths": group.key.paths.as_ref().map(|all| all.iter().map(|p| display_path(p)).collect::<Vec<_>>()),
         "keep": list(true), "remove": list(false), "reasons": reasons, "suspects": suspects,
     })
 }
@@ -289,7 +289,7 @@ fn print_group(plan: &ForgetPlan, group: &GroupPlan, args: &ForgetArgs) {
 fn print_row(plan: &ForgetPlan, s: &Snapshot, verdict: &Verdict, args: &ForgetArgs) {
     let (id, time, host) = (s.id.short(), zone::time(s.committed_ms), s.info.host.as_str());
     let (tags, reasons) = (s.info.tags.join(","), plan.reasons(verdict));
-    let paths: Vec<String> = s.info.paths.iter().map(|p| shown(p)).collect();
+    let paths: Vec<String> = s.info.paths.iter().map(|p| display_path(p)).collect();
     if args.compact {
         println!("{id:<10} {time:<20} {host:<16} {tags:<12} {}", reasons.join(", "));
     } else {

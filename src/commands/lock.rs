@@ -1,6 +1,6 @@
 //! `farshore lock`: sets and lists retention locks, which the cluster enforces.
 
-use crate::args::{Global, LockArgs, Mode};
+use crate::args::{Global, LockArgs, LockModeArg};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::{terminal, zone};
@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let mode = match args.mode {
-        Mode::Governance => LockMode::Governance,
-        Mode::Compliance => LockMode::Compliance,
+        LockModeArg::Governance => LockMode::Governance,
+        LockModeArg::Compliance => LockMode::Compliance,
     };
     let for_ms = args.for_time.as_deref().map(parse_duration).transpose();
     let for_ms =

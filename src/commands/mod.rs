@@ -45,12 +45,12 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         global.repo = Some(profile::repo_name_in(&file)?);
     }
     let _asked = signals::asked()?;
-    if global.stale && !reads_only(&cli.command) {
+    if global.stale && !is_read_only(&cli.command) {
         return Err(Exit::failure(
             "--stale goes with commands that only read: snapshots, ls, find, diff, cat, dump, mount, stats, restore, check",
         ));
     }
-    let could_be_stale = !global.stale && reads_only(&cli.command);
+    let could_be_stale = !global.stale && is_read_only(&cli.command);
     let result = match cli.command {
         Command::Demo(args) => demo::run(args).await,
         Command::Dev(args) => dev::run(args).await,
@@ -89,7 +89,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     match result {
         // Library errors identify nodes by id, but operators know them by name.
         Err(exit) if exit.code == exit::UNAVAILABLE => {
-            let mut exit = profile::with_names(exit, &global).await;
+            let mut exit = profile::with_node_names(exit, &global).await;
             if could_be_stale {
                 exit.message += "; where most voters are gone, --stale reads what any node still knows";
             }
@@ -99,7 +99,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     }
 }
 
-fn reads_only(command: &Command) -> bool {
+fn is_read_only(command: &Command) -> bool {
     use Command::{Cat, Check, Diff, Dump, Find, Ls, Mount, Restore, Snapshots, Stats};
     matches!(
         command,

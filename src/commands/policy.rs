@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often `--wait` polls.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs `farshore policy`.
 pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
@@ -29,22 +29,22 @@ pub async fn run(args: PolicyArgs, global: &Global) -> Result<u8, Exit> {
         client.set_policy(found.id(), policy).await?;
     }
     let deadline = Instant::now() + wait.unwrap_or(Duration::ZERO);
-    let mut seen = client.prune(found.id(), true).await?;
-    while seen.recode > 0 && Instant::now() < deadline {
-        tokio::time::sleep(LOOK).await;
-        seen = client.prune(found.id(), true).await?;
+    let mut report = client.prune(found.id(), true).await?;
+    while report.recode > 0 && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        report = client.prune(found.id(), true).await?;
     }
     // `found` was loaded before the change and still has the old policy.
-    show(&client, goal.unwrap_or(found.policy()), goal.is_some(), &seen, global).await?;
-    Ok(if wait.is_some() && seen.recode > 0 { exit::UNDER_TARGET } else { exit::OK })
+    show(&client, goal.unwrap_or(found.policy()), goal.is_some(), &report, global).await?;
+    Ok(if wait.is_some() && report.recode > 0 { exit::UNDER_TARGET } else { exit::OK })
 }
 
 /// Prints the policy. `was_set` means that this command has just applied it to all packs.
 async fn show(
     client: &Client,
     policy: Policy,
-    is_asked: bool,
-    seen: &GarbageReport,
+    was_set: bool,
+    report: &GarbageReport,
     global: &Global,
 ) -> Result<(), Exit> {
     let topology = client.topology().await?;
@@ -61,8 +61,8 @@ async fn show(
             scheme
         });
         let line = json!({
-            "message_type": "policy", "survive": policy.to_string(), "scheme": scheme, "packs": seen.packs,
-            "bytes": seen.bytes, "recode": seen.recode, "recode_bytes": seen.recode_bytes,
+            "message_type": "policy", "survive": policy.to_string(), "scheme": scheme, "packs": report.packs,
+            "bytes": report.bytes, "recode": report.recode, "recode_bytes": report.recode_bytes,
         });
         println!("{line}");
     } else if !global.quiet {
@@ -71,22 +71,22 @@ async fn show(
             Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &topology.nodes)),
             Err(error) => println!("new packs are coded as far as possible: {error}"),
         }
-        match seen.recode {
-            0 if is_asked => {
-                println!("{} packs, {}: all coded as the policy asks for", seen.packs, Bytes(seen.bytes));
+        match report.recode {
+            0 if was_set => {
+                println!("{} packs, {}: all coded as the policy asks for", report.packs, Bytes(report.bytes));
             }
             0 => println!(
                 "{} packs, {}: none waits to be coded anew; what was stored on fewer nodes keeps its code until \
                  `farshore policy --survive \"{policy}\"`",
-                seen.packs,
-                Bytes(seen.bytes)
+                report.packs,
+                Bytes(report.bytes)
             ),
             n => println!(
                 "{n} of {} packs, {} of {}, are still to be coded anew; they stay readable, and `farshore policy --wait 1h` \
                  waits for it",
-                seen.packs,
-                Bytes(seen.recode_bytes),
-                Bytes(seen.bytes)
+                report.packs,
+                Bytes(report.recode_bytes),
+                Bytes(report.bytes)
             ),
         }
     }

@@ -1,13 +1,13 @@
 //! `farshore restore`: restores a snapshot, or part of one, into a directory.
 
-use crate::args::{Global, Replace, RestoreArgs, Which};
-use crate::context::filter::own_filter;
-use crate::context::signals::watched;
+use crate::args::{Global, OverwriteMode, RestoreArgs, PathSelection};
+use crate::context::filter::filter_with_default_host;
+use crate::context::signals::run_with_progress;
 use crate::context::{files, paths, patterns, profile};
 use crate::exit::{self, Exit};
 use crate::output::entry::size;
 use crate::output::progress::{Meter, Work};
-use crate::output::snapshot::expect_whole;
+use crate::output::snapshot::set_snapshot_totals;
 use crate::output::text::count;
 use farshore_client::files::{How, RealTarget, TargetOptions};
 use farshore_client::list::{ListedEntry, Snapshot};
@@ -28,22 +28,22 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         // A file is renamed into place only when complete, so a matching time proves that it is
         // finished.
         None if args.resume => Overwrite::Resume,
-        None | Some(Replace::Always) => Overwrite::Always,
-        Some(Replace::IfChanged) => Overwrite::IfChanged,
-        Some(Replace::IfNewer) => Overwrite::IfNewer,
-        Some(Replace::Never) => Overwrite::Never,
+        None | Some(OverwriteMode::Always) => Overwrite::Always,
+        Some(OverwriteMode::IfChanged) => Overwrite::IfChanged,
+        Some(OverwriteMode::IfNewer) => Overwrite::IfNewer,
+        Some(OverwriteMode::Never) => Overwrite::Never,
     };
     if args.verify && matches!(overwrite, Overwrite::IfNewer | Overwrite::Never) {
         return Err(Exit::failure(
             "--verify goes with --overwrite always and if-changed: what is left as it is may differ from the snapshot",
         ));
     }
-    let select = select(&args.which, global)?;
+    let select = select(&args.selection, global)?;
     let mut target_options = TargetOptions::default();
     target_options.in_place = args.in_place;
-    target_options.xattr_filter = patterns::xattr_filter(&args.which)?;
+    target_options.xattr_filter = patterns::xattr_filter(&args.selection)?;
     let repository = open(&args, global).await?;
-    let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
+    let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, root) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
     let dry_run = args.dry_run;
     let delete = args.delete;
@@ -60,7 +60,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         .map_err(|e| Exit::failure(format!("cannot use {}: {e}", args.target.display())))?;
     let meter = Arc::new(Meter::new(global, Work::Restore));
     if options.root.is_none() && options.select == Select::default() {
-        expect_whole(&meter, &snapshot);
+        set_snapshot_totals(&meter, &snapshot);
     }
     let work = async {
         let summary = repository.restore(&snapshot, &options, &target, &*meter).await?;
@@ -74,10 +74,10 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         let mut work = pin!(work);
         tokio::select! {
             done = &mut work => done,
-            () = expect_part(&meter, &repository, &snapshot, &options) => work.await,
+            () = count_subtree(&meter, &repository, &snapshot, &options) => work.await,
         }
     };
-    let (summary, verified) = watched(&meter, counted).await?;
+    let (summary, verified) = run_with_progress(&meter, counted).await?;
     let plan = match dry_run {
         true => Some(RestorePlan::new(repository.client(), summary.clone()).await?),
         false => None,
@@ -122,7 +122,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
 
 /// Counts the totals of a subtree, which the snapshot does not record. It runs beside the restore
 /// and does not delay it.
-async fn expect_part(meter: &Meter, repository: &Repository, snapshot: &Snapshot, options: &Options) {
+async fn count_subtree(meter: &Meter, repository: &Repository, snapshot: &Snapshot, options: &Options) {
     let Some(part) = options.root.as_deref().filter(|_| options.select == Select::default()) else { return };
     let (mut entries, mut bytes) = (0, 0);
     let mut each = |entry: ListedEntry| {
@@ -158,10 +158,10 @@ async fn open(args: &RestoreArgs, global: &Global) -> Result<Repository, Exit> {
     }
 }
 
-fn select(which: &Which, global: &Global) -> Result<Select, Exit> {
+fn select(selection: &PathSelection, global: &Global) -> Result<Select, Exit> {
     Ok(Select {
-        include: patterns::includes(which, global)?,
-        exclude: patterns::excludes(&which.excludes, global, Pattern::parse_negatable)?,
+        include: patterns::includes(selection, global)?,
+        exclude: patterns::excludes(&selection.excludes, global, Pattern::parse_negatable)?,
         sample: None,
     })
 }

@@ -1,11 +1,11 @@
 //! `farshore snapshots`: lists snapshots. Flags and JSON fields follow restic.
 
 use crate::args::{Global, SnapshotsArgs};
-use crate::context::filter::own_filter;
+use crate::context::filter::filter_with_default_host;
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::snapshot::snapshot_json;
-use crate::output::terminal::{self, shown};
+use crate::output::terminal::{self, display_path};
 use crate::output::text::count;
 use crate::output::zone;
 use farshore_client::list::{Listing, Snapshot, Unreadable};
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
     let by: GroupBy = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
     let repository = profile::open(global).await?;
-    let mut listing = repository.list(&own_filter(args.filter, &args.snapshots)?).await?;
+    let mut listing = repository.list(&filter_with_default_host(args.filter, &args.snapshots)?).await?;
     if !args.snapshots.is_empty() {
         let ids = args.snapshots.iter().map(|name| listing.id_of(name));
         let ids: Vec<SnapshotId> = ids.collect::<Result<_, _>>()?;
@@ -74,7 +74,7 @@ fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) 
         "ID", "Time", "Host", "Kind", "Tags", "Size"
     );
     for s in rows {
-        let paths: Vec<String> = s.info.paths.iter().filter(|_| !compact).map(|p| shown(p)).collect();
+        let paths: Vec<String> = s.info.paths.iter().filter(|_| !compact).map(|p| display_path(p)).collect();
         println!(
             "{:<10} {:<20} {:<16} {:<12} {:<12} {:>12}  {}",
             s.id.short(),
@@ -103,7 +103,7 @@ fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) 
 
 /// Snapshots that belong together, with restic's field names.
 fn group_json(key: &GroupKey, rows: &[Snapshot]) -> Value {
-    let paths = key.paths.as_ref().map(|all| all.iter().map(|p| shown(p)).collect::<Vec<_>>());
+    let paths = key.paths.as_ref().map(|all| all.iter().map(|p| display_path(p)).collect::<Vec<_>>());
     json!({
         "group_key": {"hostname": key.host.as_deref().unwrap_or_default(), "paths": paths, "tags": key.tags},
         "snapshots": rows.iter().map(snapshot_json).collect::<Vec<_>>(),

@@ -1,7 +1,7 @@
 //! `farshore tag`: changes the tags of snapshots.
 
 use crate::args::{Global, TagArgs};
-use crate::context::filter::chosen;
+use crate::context::filter::select_snapshots;
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::text::count;
@@ -20,7 +20,7 @@ pub async fn run(args: TagArgs, global: &Global) -> Result<u8, Exit> {
     };
     let repository = profile::open(global).await?;
     let mut changed = 0;
-    for snapshot in chosen(&repository, &args.snapshots, args.filter).await? {
+    for snapshot in select_snapshots(&repository, &args.snapshots, args.filter).await? {
         if !repository.tag(&snapshot, &change).await? {
             continue;
         }

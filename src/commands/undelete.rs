@@ -4,8 +4,8 @@ use crate::args::{Global, UndeleteArgs};
 use crate::context::profile;
 use crate::exit::{self, Exit};
 use crate::output::snapshot::{count_snapshots, snapshot_json};
-use crate::output::terminal::say;
-use crate::output::terminal::{self, shown};
+use crate::output::terminal::print_info;
+use crate::output::terminal::{self, display_path};
 use crate::output::zone;
 use farshore_client::Repository;
 use farshore_client::error::Error;
@@ -33,7 +33,7 @@ pub async fn run(args: UndeleteArgs, global: &Global) -> Result<u8, Exit> {
     if global.json {
         println!("{}", json!({"message_type": "summary", "undeleted": count}));
     } else {
-        say(global, &format!("brought back: {}", count_snapshots(count.into())));
+        print_info(global, &format!("brought back: {}", count_snapshots(count.into())));
     }
     Ok(exit::OK)
 }
@@ -56,7 +56,7 @@ async fn show_trash(repository: &Repository, trash: &Listing, global: &Global) -
     }
     println!("{:<10} {:<20} {:<20} {:<16} Paths", "ID", "Time", "For good after", "Host");
     for s in &trash.snapshots {
-        let paths: Vec<String> = s.info.paths.iter().map(|p| shown(p)).collect();
+        let paths: Vec<String> = s.info.paths.iter().map(|p| display_path(p)).collect();
         let (time, gone) = (zone::time(s.info.time_ms), zone::time(gone(&s.marks)));
         println!("{:<10} {time:<20} {gone:<20} {:<16} {}", s.id.short(), s.info.host, paths.join(" "));
     }

@@ -9,12 +9,12 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 /// Loads the named snapshots, or all that match the filter if none is named.
-pub async fn chosen(
+pub async fn select_snapshots(
     repository: &Repository,
     names: &[String],
     args: FilterArgs,
 ) -> Result<Vec<Snapshot>, Exit> {
-    let all = repository.snapshots(&own_filter(args, names)?).await?;
+    let all = repository.snapshots(&filter_with_default_host(args, names)?).await?;
     if names.is_empty() {
         return Ok(all);
     }
@@ -32,7 +32,7 @@ pub fn filter(args: FilterArgs) -> Result<Filter, Exit> {
 
 /// Like [`filter`], but `--host` defaults to `FARSHORE_HOST`, as in restic, unless snapshots are
 /// named by id.
-pub fn own_filter(mut args: FilterArgs, named: &[impl AsRef<OsStr>]) -> Result<Filter, Exit> {
+pub fn filter_with_default_host(mut args: FilterArgs, named: &[impl AsRef<OsStr>]) -> Result<Filter, Exit> {
     let by_id = named.iter().any(|name| Spec::parse(name.as_ref().as_bytes()).snapshot != LATEST);
     if args.host.is_empty() && !by_id {
         args.host.extend(std::env::var("FARSHORE_HOST").ok());

@@ -11,7 +11,7 @@ use std::path::Path;
 /// A passphrase, with the ways in which its source can be interpreted.
 pub struct Passphrase {
     /// The interpretation for a new key, or the reason why there is none.
-    meant: Result<String, Exit>,
+    primary: Result<String, Exit>,
     /// Other interpretations that an existing key may have been created with.
     others: Vec<String>,
 }
@@ -19,14 +19,14 @@ pub struct Passphrase {
 impl Passphrase {
     /// The passphrase for a new key.
     pub fn for_new_key(self) -> Result<String, Exit> {
-        self.meant
+        self.primary
     }
 
     /// The interpretations to try on existing keys: the most likely one, then the others.
-    pub fn readings(self) -> Result<(String, Vec<String>), Exit> {
+    pub fn candidates(self) -> Result<(String, Vec<String>), Exit> {
         let mut others = self.others;
         others.retain(|other| !other.is_empty());
-        let first = self.meant.or_else(|why| others.pop().ok_or(why))?;
+        let first = self.primary.or_else(|why| others.pop().ok_or(why))?;
         others.retain(|other| *other != first);
         others.dedup();
         Ok((first, others))
@@ -36,20 +36,20 @@ impl Passphrase {
     /// with any byte order mark and spaces, so that form is a fallback.
     fn in_file(bytes: &[u8], source: &str) -> Self {
         let text = decode_string(bytes)
-            .map_err(|why| wrong(format!("cannot read the passphrase from {source}: {why}")));
+            .map_err(|why| credential_error(format!("cannot read the passphrase from {source}: {why}")));
         let line =
             text.map(|text| text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default().to_owned());
         let raw = str::from_utf8(bytes).ok().and_then(|text| text.lines().next());
         let others = raw.into_iter().chain(line.as_deref().ok()).map(str::to_owned).collect();
-        Passphrase { meant: line.and_then(|line| non_empty(line.trim(), source)), others }
+        Passphrase { primary: line.and_then(|line| non_empty(line.trim(), source)), others }
     }
 
     /// Takes the text literally. The trimmed form is a fallback, in case the key was created from a
     /// file with this text.
     fn exactly(text: &str, source: &str) -> Self {
         let as_file =
-            Self::in_file(text.as_bytes(), source).meant.ok().filter(|_| !text.trim().contains('\n'));
-        Passphrase { meant: non_empty(text, source), others: as_file.into_iter().collect() }
+            Self::in_file(text.as_bytes(), source).primary.ok().filter(|_| !text.trim().contains('\n'));
+        Passphrase { primary: non_empty(text, source), others: as_file.into_iter().collect() }
     }
 }
 
@@ -63,7 +63,7 @@ pub fn given(global: &Global, new: bool) -> Result<Passphrase, Exit> {
         _ => {
             let none =
                 "no passphrase: give --password-file FILE or set FARSHORE_PASSWORD_FILE or FARSHORE_PASSWORD";
-            typed("repository passphrase: ", new, none)
+            prompt_for("repository passphrase: ", new, none)
         }
     }
 }
@@ -74,30 +74,30 @@ pub fn new(file: Option<&Path>, command: Option<&str>) -> Result<String, Exit> {
     let given = match (file, command) {
         (Some(path), _) => from_file(path),
         (None, Some(command)) => from_command(command),
-        (None, None) => typed("new passphrase: ", true, none),
+        (None, None) => prompt_for("new passphrase: ", true, none),
     };
     given?.for_new_key()
 }
 
-fn typed(prompt: &str, new: bool, none: &str) -> Result<Passphrase, Exit> {
+fn prompt_for(prompt: &str, new: bool, none: &str) -> Result<Passphrase, Exit> {
     if !std::io::stdin().is_terminal() {
-        return Err(wrong(none));
+        return Err(credential_error(none));
     }
     let first = ask(prompt)?;
     if new && ask("once more: ")? != first {
-        return Err(wrong("the two passphrases differ; nothing was changed"));
+        return Err(credential_error("the two passphrases differ; nothing was changed"));
     }
     Ok(Passphrase::exactly(&first, "the terminal"))
 }
 
 fn from_file(path: &Path) -> Result<Passphrase, Exit> {
     let bytes = std::fs::File::open(path).and_then(|file| read_bounded(file, TEXT_FILE_BYTES_MAX));
-    let bytes = bytes.map_err(|e| wrong(format!("cannot read passphrase file {}: {e}", path.display())))?;
+    let bytes = bytes.map_err(|e| credential_error(format!("cannot read passphrase file {}: {e}", path.display())))?;
     Ok(Passphrase::in_file(&bytes, &path.display().to_string()))
 }
 
 fn from_command(command: &str) -> Result<Passphrase, Exit> {
-    let failed = |why: String| wrong(format!("passphrase command failed: {why}"));
+    let failed = |why: String| credential_error(format!("passphrase command failed: {why}"));
     let output = std::process::Command::new("sh")
         .args(["-c", command])
         .stderr(std::process::Stdio::inherit())
@@ -111,12 +111,12 @@ fn from_command(command: &str) -> Result<Passphrase, Exit> {
 
 fn non_empty(text: &str, source: &str) -> Result<String, Exit> {
     match text {
-        "" => Err(wrong(format!("the passphrase from {source} is empty"))),
+        "" => Err(credential_error(format!("the passphrase from {source} is empty"))),
         text => Ok(text.to_owned()),
     }
 }
 
-fn wrong(why: impl std::fmt::Display) -> Exit {
+fn credential_error(why: impl std::fmt::Display) -> Exit {
     Exit::code(WRONG_CREDENTIAL, why)
 }
 

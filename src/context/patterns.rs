@@ -1,9 +1,9 @@
 //! Parses include and exclude patterns from flags and pattern files.
 
-use crate::args::{Excludes, Global, Which};
+use crate::args::{Excludes, Global, PathSelection};
 use crate::context::paths::{entries, list_text};
 use crate::exit::Exit;
-use crate::output::terminal::{shown, warn};
+use crate::output::terminal::{display_path, warn};
 use farshore_client::files::real_target::XattrFilter;
 use farshore_client::pattern::{BadPattern, Case, Pattern, PatternList};
 use std::ffi::{OsStr, OsString};
@@ -31,7 +31,7 @@ pub fn excludes<T>(
 
 /// Parses the patterns of the include flags. An empty list would select every path, so flags that
 /// yield no pattern are an error.
-pub fn includes(args: &Which, global: &Global) -> Result<Vec<Pattern>, Exit> {
+pub fn includes(args: &PathSelection, global: &Global) -> Result<Vec<Pattern>, Exit> {
     let mut all = wanted(&lines(&args.include, &args.include_file, global)?, Case::Kept)?;
     all.extend(wanted(&lines(&args.iinclude, &args.iinclude_file, global)?, Case::Ignored)?);
     let flags = args.include.len() + args.iinclude.len() + args.include_file.len() + args.iinclude_file.len();
@@ -44,7 +44,7 @@ pub fn includes(args: &Which, global: &Global) -> Result<Vec<Pattern>, Exit> {
 }
 
 /// The filter of `--include-xattr` or `--exclude-xattr`.
-pub fn xattr_filter(args: &Which) -> Result<Option<XattrFilter>, Exit> {
+pub fn xattr_filter(args: &PathSelection) -> Result<Option<XattrFilter>, Exit> {
     let includes = !args.include_xattr.is_empty();
     let texts = if includes { &args.include_xattr } else { &args.exclude_xattr };
     let parsed = texts.iter().map(|text| Pattern::parse_negatable(text.as_bytes(), Case::Kept));
@@ -70,10 +70,10 @@ fn lines(flags: &[OsString], files: &[PathBuf], global: &Global) -> Result<Vec<V
     let mut lines: Vec<Vec<u8>> = flags.iter().map(|flag| flag.as_bytes().to_vec()).collect();
     for file in files {
         for line in entries(&list_text(file)?) {
-            match with_variables(line) {
+            match expand_variables(line) {
                 Ok(line) => lines.push(line),
                 Err(name) => {
-                    let (file, line) = (file.display(), shown(line));
+                    let (file, line) = (file.display(), display_path(line));
                     let advice = "write $$ for a dollar sign";
                     warn(
                         global,
@@ -89,7 +89,7 @@ fn lines(flags: &[OsString], files: &[PathBuf], global: &Global) -> Result<Vec<V
 
 /// Expands `$NAME` and `${NAME}` from the environment, and `$$` to `$`. The error is the name of an
 /// unset variable.
-fn with_variables(text: &[u8]) -> Result<Vec<u8>, String> {
+fn expand_variables(text: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.iter().position(|b| *b == b'$') {
@@ -113,7 +113,7 @@ fn with_variables(text: &[u8]) -> Result<Vec<u8>, String> {
         match name {
             b"" => out.push(b'$'),
             name => {
-                out.extend(std::env::var_os(OsStr::from_bytes(name)).ok_or_else(|| shown(name))?.into_vec())
+                out.extend(std::env::var_os(OsStr::from_bytes(name)).ok_or_else(|| display_path(name))?.into_vec())
             }
         }
         rest = after;
@@ -129,8 +129,8 @@ mod tests {
     #[test]
     fn variables_are_replaced() {
         let path = std::env::var("PATH").unwrap();
-        let text = with_variables(b"$PATH/x ${PATH}y $$PATH $ no$").unwrap();
+        let text = expand_variables(b"$PATH/x ${PATH}y $$PATH $ no$").unwrap();
         assert_eq!(String::from_utf8(text).unwrap(), format!("{path}/x {path}y $PATH $ no$"));
-        assert_eq!(with_variables(b"$NO_SUCH_DIR/**"), Err("NO_SUCH_DIR".into()));
+        assert_eq!(expand_variables(b"$NO_SUCH_DIR/**"), Err("NO_SUCH_DIR".into()));
     }
 }

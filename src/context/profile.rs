@@ -19,7 +19,7 @@ use std::time::Duration;
 pub const DAYS_FEW: u64 = 30;
 
 /// Timeout for looking up the node names for an error message.
-const NAMES_WITHIN: Duration = Duration::from_secs(3);
+const NAME_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl From<farshore_client::Error> for Exit {
     fn from(error: farshore_client::Error) -> Self {
@@ -48,13 +48,13 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
         client = client.limited(global.limit_upload.clone(), global.limit_download.clone());
     }
     if global.stale {
-        say_how_old(&client, global).await?;
+        warn_stale(&client, global).await?;
     }
     Ok(client)
 }
 
 /// Warns how old the catalogue may be, because no quorum confirms a stale read.
-async fn say_how_old(client: &Client, global: &Global) -> Result<(), Exit> {
+async fn warn_stale(client: &Client, global: &Global) -> Result<(), Exit> {
     let status = client.status().await?;
     let name = name_of(&status, status.answering);
     let age = real::SystemClock.now_ms().saturating_sub(status.catalogue_ms);
@@ -79,9 +79,9 @@ pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
 }
 
 /// Replaces node ids in an error with node names, if the topology can be loaded in time.
-pub async fn with_names(mut exit: Exit, global: &Global) -> Exit {
+pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
     let names = async { connect(global).await.ok()?.topology().await.ok() };
-    let Ok(Some(topology)) = tokio::time::timeout(NAMES_WITHIN, names).await else { return exit };
+    let Ok(Some(topology)) = tokio::time::timeout(NAME_LOOKUP_TIMEOUT, names).await else { return exit };
     for node in &topology.nodes {
         exit.message = exit.message.replace(&node.id.to_string(), node.name.as_str());
     }
@@ -110,7 +110,7 @@ pub async fn open(global: &Global) -> Result<Repository, Exit> {
 }
 
 /// Like [`open`], but also accepts a put-only key.
-pub async fn open_as_allowed(global: &Global) -> Result<Access, Exit> {
+pub async fn open_any_key(global: &Global) -> Result<Access, Exit> {
     let name = repo_name(global)?.to_owned();
     let client = connect(global).await?;
     let sealed = client.find_repository(&name).await?;
@@ -130,7 +130,7 @@ async fn unlock<T, F>(global: &Global, attempt: impl Fn(Secret) -> F) -> Result<
 where
     F: Future<Output = farshore_client::Result<T>>,
 {
-    let (first, others) = secret::readings(global)?;
+    let (first, others) = secret::candidates(global)?;
     let mut opened = attempt(first).await;
     for secret in others {
         if matches!(opened, Err(Error::WrongPassword(_))) {

@@ -28,11 +28,11 @@ pub fn for_new_repository(global: &Global) -> Result<Secret, Exit> {
 }
 
 /// The secret that opens a repository, and other interpretations to try if it is rejected.
-pub fn readings(global: &Global) -> Result<(Secret, Vec<Secret>), Exit> {
+pub fn candidates(global: &Global) -> Result<(Secret, Vec<Secret>), Exit> {
     if let Some(key) = key(global)? {
         return Ok((key, Vec::new()));
     }
-    let (first, others) = passphrase::given(global, false)?.readings()?;
+    let (first, others) = passphrase::given(global, false)?.candidates()?;
     Ok((Secret::passphrase(first), others.into_iter().map(Secret::passphrase).collect()))
 }
 
@@ -51,7 +51,7 @@ fn recovery_key(path: &Path) -> Result<Secret, Exit> {
         true => text(read_bounded(std::io::stdin(), FILE_BYTES_MAX), "standard input")?,
         false => text(read_file(path), &path.display().to_string())?,
     };
-    Secret::recovery_key(&groups_in(&text)).map_err(wrong)
+    Secret::recovery_key(&groups_in(&text)).map_err(credential_error)
 }
 
 /// Extracts the key from the full output of `key add --recovery`, as text or as JSON.
@@ -65,10 +65,10 @@ fn groups_in(text: &str) -> String {
 
 /// Reads a key file. A line ending that an editor or a secret store has added is ignored.
 pub fn key_file(path: &Path) -> Result<Secret, Exit> {
-    let bytes = read_file(path).map_err(|e| wrong(format!("cannot read {}: {e}", path.display())))?;
+    let bytes = read_file(path).map_err(|e| credential_error(format!("cannot read {}: {e}", path.display())))?;
     let key = ["", "\n", "\r\n"].iter().find_map(|end| Secret::key_file(bytes.strip_suffix(end.as_bytes())?));
     key.ok_or_else(|| {
-        wrong(format!("{} is no key file: it has {} bytes instead of 32", path.display(), bytes.len()))
+        credential_error(format!("{} is no key file: it has {} bytes instead of 32", path.display(), bytes.len()))
     })
 }
 
@@ -85,11 +85,11 @@ fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
     read_bounded(std::fs::File::open(path)?, FILE_BYTES_MAX)
 }
 
-fn text(bytes: std::io::Result<Vec<u8>>, shown: &str) -> Result<String, Exit> {
-    let bytes = bytes.map_err(|e| wrong(format!("cannot read {shown}: {e}")))?;
-    decode_string(&bytes).map_err(|why| wrong(format!("{shown} holds no recovery key: {why}")))
+fn text(bytes: std::io::Result<Vec<u8>>, source: &str) -> Result<String, Exit> {
+    let bytes = bytes.map_err(|e| credential_error(format!("cannot read {source}: {e}")))?;
+    decode_string(&bytes).map_err(|why| credential_error(format!("{source} holds no recovery key: {why}")))
 }
 
-fn wrong(why: impl std::fmt::Display) -> Exit {
+fn credential_error(why: impl std::fmt::Display) -> Exit {
     Exit::code(WRONG_CREDENTIAL, why)
 }

@@ -89,7 +89,7 @@ pub fn asked() -> Result<Signal, Exit> {
 }
 
 /// Like [`interruptible`], but also keeps the meter up to date and answers SIGUSR1.
-pub async fn watched<T>(
+pub async fn run_with_progress<T>(
     meter: &Meter,
     work: impl Future<Output = farshore_client::Result<T>>,
 ) -> Result<T, Exit> {

@@ -1,7 +1,7 @@
 //! Formats the entries of a snapshot. JSON fields follow restic.
 
 use crate::args::EntryFormat;
-use crate::output::terminal::shown;
+use crate::output::terminal::display_path;
 use crate::output::{text, zone};
 use farshore_client::files::FileTime;
 use farshore_client::format::Node;
@@ -37,14 +37,14 @@ pub fn size(node: &Node) -> u64 {
 
 /// Formats an entry as one line.
 pub fn entry_text(entry: &ListedEntry, format: &EntryFormat) -> String {
-    let path = shown(&entry.path);
+    let path = display_path(&entry.path);
     if !format.long {
         return path;
     }
     let (letter, _) = kind(&entry.node);
     let m = &entry.meta;
     let target = match &entry.node {
-        Node::Symlink { target } => format!(" -> {}", shown(target)),
+        Node::Symlink { target } => format!(" -> {}", display_path(target)),
         _ => String::new(),
     };
     let (time, size) = (zone::signed_time(m.mtime.secs), size(&entry.node));
@@ -64,9 +64,9 @@ pub fn entry_json(entry: &ListedEntry) -> Value {
     let (letter, word) = kind(&entry.node);
     let m = &entry.meta;
     let name = file_name(&entry.path);
-    let target = if let Node::Symlink { target } = &entry.node { shown(target) } else { String::new() };
+    let target = if let Node::Symlink { target } = &entry.node { display_path(target) } else { String::new() };
     json!({
-        "name": shown(name), "type": word, "path": shown(&entry.path), "uid": m.uid, "gid": m.gid, "user": m.user,
+        "name": display_path(name), "type": word, "path": display_path(&entry.path), "uid": m.uid, "gid": m.gid, "user": m.user,
         "group": m.group, "size": size(&entry.node), "mode": go_mode(&entry.node, m.mode),
         "permissions": text::permissions(letter, m.mode), "mtime": file_time(m.mtime), "ctime": file_time(m.ctime),
         "atime": file_time(m.atime.unwrap_or(m.mtime)), "inode": m.ino, "device_id": m.dev, "links": m.nlink,

@@ -2,7 +2,7 @@
 
 use crate::args::Global;
 use crate::output::status_line::Stand;
-use crate::output::terminal::{shown, tame, warn, warning};
+use crate::output::terminal::{display_path, sanitize, warn, warning};
 use crate::output::text::count;
 use farshore_client::progress::{Change, Event, Progress};
 use farshore_core::units::{Bytes, clock};
@@ -198,13 +198,13 @@ impl Meter {
         json!({
             "message_type": "status", "seconds_elapsed": seconds, "seconds_remaining": left as u64, "percent_done": done,
             "total_files": c.found_files, "files_done": c.files, "total_bytes": c.found_bytes, "bytes_done": c.bytes,
-            "error_count": c.problems, "current_files": c.reading.keys().map(|path| shown(path)).collect::<Vec<_>>(),
+            "error_count": c.problems, "current_files": c.reading.keys().map(|path| display_path(path)).collect::<Vec<_>>(),
         })
     }
 
     fn problem(&self, path: &[u8], why: &str) {
         let mut counts = self.counts();
-        let item = if path.is_empty() { "/".into() } else { shown(path) };
+        let item = if path.is_empty() { "/".into() } else { display_path(path) };
         counts.problems += 1;
         counts.reading.remove(path);
         if counts.named.len() < NAMED_MAX {
@@ -257,7 +257,7 @@ impl Meter {
 
     /// A line about one entry of a restore.
     fn restored(&self, action: &str, path: &[u8], bytes: u64) {
-        self.bar.set_message(tame(shown(path)));
+        self.bar.set_message(sanitize(display_path(path)));
         self.told(
             action,
             path,
@@ -268,8 +268,8 @@ impl Meter {
     fn told(&self, action: &str, path: &[u8], line: impl FnOnce(String) -> Value) {
         match (self.each, self.json) {
             (false, _) => {}
-            (true, true) => say(line(shown(path))),
-            (true, false) => self.bar.suspend(|| say(format!("{action:<9} {}", shown(path)))),
+            (true, true) => say(line(display_path(path))),
+            (true, false) => self.bar.suspend(|| say(format!("{action:<9} {}", display_path(path)))),
         }
     }
 }
@@ -296,7 +296,7 @@ impl Progress for Meter {
                 counts.found_bytes = counts.found_bytes.saturating_add(bytes);
             }
             Event::Reading { path } => {
-                self.bar.set_message(tame(shown(path)));
+                self.bar.set_message(sanitize(display_path(path)));
                 self.counts().reading.insert(path.to_vec(), Instant::now());
             }
             Event::Bytes { bytes } => {

@@ -1,7 +1,7 @@
 //! How a snapshot is described. JSON fields follow restic.
 
 use crate::output::progress::Meter;
-use crate::output::terminal::shown;
+use crate::output::terminal::display_path;
 use crate::output::text;
 use farshore_client::format::SnapshotStats;
 use farshore_client::list::Snapshot;
@@ -21,13 +21,13 @@ pub fn snapshot_json(s: &Snapshot) -> Value {
     json!({
         "time": rfc3339(s.info.time_ms), "parent": s.info.parent.map(|p| p.to_string()),
         "base": s.info.base.map(|b| b.to_string()),
-        "tree": s.info.root.to_string(), "paths": s.info.paths.iter().map(|p| shown(p)).collect::<Vec<_>>(),
+        "tree": s.info.root.to_string(), "paths": s.info.paths.iter().map(|p| display_path(p)).collect::<Vec<_>>(),
         "hostname": s.info.host, "username": s.info.user, "tags": s.info.tags, "program_version": s.info.program,
         "kind": s.info.kind.word(), "committed": rfc3339(s.committed_ms),
         "verified": s.marks.verified_ms.map(rfc3339),
         "lock": s.marks.lock.map(|lock| json!({"mode": lock.mode.word(), "until": rfc3339(lock.until_ms)})),
         "summary": summary,
-        "unreadable": s.info.unreadable.iter().map(|u| json!({"path": shown(&u.path), "error": u.why})).collect::<Vec<_>>(),
+        "unreadable": s.info.unreadable.iter().map(|u| json!({"path": display_path(&u.path), "error": u.why})).collect::<Vec<_>>(),
         "id": s.id.to_string(), "short_id": s.id.short(),
     })
 }
@@ -46,7 +46,7 @@ pub fn stats_json(s: &SnapshotStats) -> Value {
 }
 
 /// Of a whole snapshot it is known how much is to come.
-pub fn expect_whole(meter: &Meter, snapshot: &Snapshot) {
+pub fn set_snapshot_totals(meter: &Meter, snapshot: &Snapshot) {
     let s = &snapshot.info.stats;
     meter.expect(
         total([s.total_files, s.dirs_new, s.dirs_changed, s.dirs_unmodified, s.others]),

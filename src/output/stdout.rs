@@ -1,6 +1,6 @@
 //! Standard output. A failed write does not stop the work; the command fails when it is done.
 
-use crate::output::terminal::seen;
+use crate::output::terminal::sanitize_for_stdout;
 use std::fmt;
 use std::io::{self, ErrorKind, Write as _};
 use std::sync::OnceLock;
@@ -13,7 +13,7 @@ static FAILURE: OnceLock<String> = OnceLock::new();
 
 /// Writes text, with control characters replaced on a terminal. Returns false if the reader is gone.
 pub fn write(text: impl fmt::Display) -> bool {
-    record(io::stdout().write_all(seen(text).as_bytes()))
+    record(io::stdout().write_all(sanitize_for_stdout(text).as_bytes()))
 }
 
 /// Like [`write`], but ends the process quietly if the reader is gone, as after `| head`.

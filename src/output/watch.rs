@@ -15,24 +15,24 @@ const REDRAW: &str = "\u{1b}[H\u{1b}[J";
 ///
 /// The first query must succeed. A later failure is shown and the loop continues, because operators
 /// watch during outages.
-pub async fn every<F>(seconds: u64, global: &Global, look: impl Fn() -> F) -> Result<u8, Exit>
+pub async fn every<F>(seconds: u64, global: &Global, query: impl Fn() -> F) -> Result<u8, Exit>
 where
     F: Future<Output = Result<String, Exit>>,
 {
     let redraw = std::io::stdout().is_terminal() && !global.json;
-    let mut text = look().await?;
+    let mut text = query().await?;
     loop {
         if !show(&text, redraw, seconds, global) {
             return Ok(exit::OK);
         }
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        text = look().await.unwrap_or_else(|exit| failed(&exit, global));
+        text = query().await.unwrap_or_else(|exit| failure_page(&exit, global));
     }
 }
 
 /// The page for a failed query. With `--json` it is empty, so that a program cannot mistake it for
 /// a result.
-fn failed(exit: &Exit, global: &Global) -> String {
+fn failure_page(exit: &Exit, global: &Global) -> String {
     if global.json {
         terminal::warn(global, &exit.message);
         return String::new();
@@ -42,7 +42,7 @@ fn failed(exit: &Exit, global: &Global) -> String {
 
 /// Prints a page. Returns false if the output is closed or has failed.
 fn show(text: &str, redraw: bool, seconds: u64, global: &Global) -> bool {
-    let (text, time) = (terminal::seen(text), text::time(real::SystemClock.now_ms()));
+    let (text, time) = (terminal::sanitize_for_stdout(text), text::time(real::SystemClock.now_ms()));
     let page = match (redraw, global.json) {
         (_, true) => text,
         (true, _) => format!("{REDRAW}every {seconds} s, {time} UTC; Ctrl-C ends\n\n{text}"),
@@ -63,11 +63,11 @@ mod tests {
     /// A program must not be given the last good result again during an outage.
     #[test]
     fn a_program_reads_nothing_while_nobody_answers() {
-        let shown = |flag| {
+        let page = |flag| {
             let cli = Cli::try_parse_from(["farshore", flag, "cluster", "status"]).unwrap();
-            failed(&Exit::failure("nobody answers"), &cli.global)
+            failure_page(&Exit::failure("nobody answers"), &cli.global)
         };
-        assert_eq!(shown("--json"), "");
-        assert_eq!(shown("--quiet"), "nobody answers\n");
+        assert_eq!(page("--json"), "");
+        assert_eq!(page("--quiet"), "nobody answers\n");
     }
 }

@@ -71,9 +71,9 @@ fn documented_commands_are_understood() {
                 continue;
             }
             count += 1;
-            let parsed = Cli::command().try_get_matches_from(std::iter::once("farshore".into()).chain(words));
+            let parse_from = Cli::command().try_get_matches_from(std::iter::once("farshore".into()).chain(words));
             // Other errors are expected: the docs use placeholders and omit required arguments.
-            if let Err(error) = parsed
+            if let Err(error) = parse_from
                 && matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)
             {
                 wrong.push(format!("{}: farshore {command}", path.strip_prefix(ROOT).unwrap().display()));
@@ -97,10 +97,10 @@ fn no_variable_leaves_anything_out_of_a_restore() {
 
 #[test]
 fn flags_of_restic_that_are_needless_here_are_understood() {
-    let parsed = |text: &str| crate::args::parsed(text.split(' ').map(OsString::from)).unwrap();
-    let cli = parsed("--no-cache backup --verbose=2 --no-scan --retry-lock 5m -- cat --verbose=2");
+    let parse_from = |text: &str| crate::args::parse_from(text.split(' ').map(OsString::from)).unwrap();
+    let cli = parse_from("--no-cache backup --verbose=2 --no-scan --retry-lock 5m -- cat --verbose=2");
     assert_eq!(cli.global.verbose, 2);
     let Command::Backup(args) = cli.command else { panic!("another command") };
     assert_eq!(args.paths, ["cat", "--verbose=2"]);
-    assert!(matches!(parsed("unlock --remove-all").command, Command::Unlock));
+    assert!(matches!(parse_from("unlock --remove-all").command, Command::Unlock));
 }

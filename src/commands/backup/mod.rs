@@ -2,9 +2,9 @@
 
 pub mod path_lists;
 
-use crate::args::{BackupArgs, Global, Kind, LeaveOut};
+use crate::args::{BackupArgs, Global, BackupKind, BackupExclusions};
 use crate::context::paths::{self, absolute};
-use crate::context::signals::watched;
+use crate::context::signals::run_with_progress;
 use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
 use crate::health::status::{is_away, until_full};
@@ -46,20 +46,20 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         false => all_paths(&args, global)?,
     };
     let kind = match (args.kind, args.force) {
-        (Kind::Full, _) | (_, true) => SnapshotKind::Full,
-        (Kind::Incremental, _) => SnapshotKind::Incremental,
-        (Kind::Differential, _) => SnapshotKind::Differential,
+        (BackupKind::Full, _) | (_, true) => SnapshotKind::Full,
+        (BackupKind::Incremental, _) => SnapshotKind::Incremental,
+        (BackupKind::Differential, _) => SnapshotKind::Differential,
     };
     if args.parent.is_some() && kind != SnapshotKind::Incremental {
         return Err(Exit::failure(
             "--parent goes with --kind incremental: the other kinds know what to build on",
         ));
     }
-    let rules = rules(&args.leave_out, global)?;
+    let rules = rules(&args.exclusions, global)?;
     let compression = args.compression.as_deref().map(compression).transpose()?;
     let group_by = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
-    let time_ms = args.time.as_deref().map(label_time).transpose()?.flatten();
-    let opened = profile::open_as_allowed(global).await?;
+    let time_ms = args.time.as_deref().map(parse_snapshot_time).transpose()?.flatten();
+    let opened = profile::open_any_key(global).await?;
     let (client, policy) = match &opened {
         Access::Whole(repository) => (repository.client(), repository.policy()),
         Access::PutOnly(put) => (put.client(), put.policy()),
@@ -104,10 +104,10 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let meter = Arc::new(Meter::new(global, Work::Backup));
     let summary = match &opened {
         Access::Whole(repository) => {
-            watched(&meter, repository.backup(&options, source, meter.clone())).await?
+            run_with_progress(&meter, repository.backup(&options, source, meter.clone())).await?
         }
         Access::PutOnly(put) => {
-            watched(&meter, put.backup(&options, source, cache.as_deref(), meter.clone())).await?
+            run_with_progress(&meter, put.backup(&options, source, cache.as_deref(), meter.clone())).await?
         }
     };
     let end = client.host().clock.now_ms();
@@ -198,11 +198,11 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<Vec<u8>>, Gaps),
     }
     let asked = || paths.iter().map(|path| Path::new(OsStr::from_bytes(path)));
     // A symlink that is an ancestor of another source path is followed.
-    let leads_on = |link: &Path| asked().any(|path| path != link && path.starts_with(link));
+    let is_ancestor = |link: &Path| asked().any(|path| path != link && path.starts_with(link));
     // Warns only about typed paths: a user usually means the link's target, while a generated list
     // contains links as a matter of course.
     let typed = asked().take(args.paths.len());
-    for link in typed.filter(|path| !args.image && !global.quiet && path.is_symlink() && !leads_on(path)) {
+    for link in typed.filter(|path| !args.image && !global.quiet && path.is_symlink() && !is_ancestor(path)) {
         let link = link.display();
         let text = format!("{link} is a link and saved as one: name what it leads to, to save that");
         terminal::warn(global, &text);
@@ -212,7 +212,7 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<Vec<u8>>, Gaps),
     Ok((paths, gaps))
 }
 
-fn rules(args: &LeaveOut, global: &Global) -> Result<Rules, Exit> {
+fn rules(args: &BackupExclusions, global: &Global) -> Result<Rules, Exit> {
     let exclude = patterns::excludes(&args.excludes, global, Exclude::parse)?;
     let mut markers: Vec<Marker> = args.exclude_caches.then(Marker::cache_dir).into_iter().collect();
     for text in &args.exclude_if_present {
@@ -258,7 +258,7 @@ pub fn compression(text: &str) -> Result<Compression, Exit> {
 }
 
 /// Parses `--time`. `None` means now.
-fn label_time(text: &str) -> Result<Option<u64>, Exit> {
+fn parse_snapshot_time(text: &str) -> Result<Option<u64>, Exit> {
     match text {
         "now" => Ok(None),
         text => zone::parse_time(text).map(Some).map_err(|e| Exit::failure(format!("--time: {e}, or now"))),
@@ -328,15 +328,15 @@ fn backup_json(
 
 /// Describes the failures that the snapshot survives right now.
 fn survives(under_target: u32, policy: Policy, now: Option<&ClusterStatus>) -> String {
-    let silent: Vec<&str> = now
+    let unreachable: Vec<&str> = now
         .iter()
         .flat_map(|s| &s.nodes)
         .filter(|n| is_away(n.node.state, n.silent_ms))
         .map(|n| n.node.name.as_str())
         .collect();
     match (under_target, now) {
-        (0, Some(status)) if !status.survives_region && !silent.is_empty() => {
-            format!("the loss of {policy} once these nodes are back: {}", silent.join(", "))
+        (0, Some(status)) if !status.survives_region && !unreachable.is_empty() => {
+            format!("the loss of {policy} once these nodes are back: {}", unreachable.join(", "))
         }
         (0, _) => format!("the loss of {policy}"),
         _ if policy.floor_nodes == 1 => "the loss of one more node, until repair has caught up".into(),
@@ -350,7 +350,7 @@ fn backup_text(summary: &backup::Summary, survives: &str, meter: &Meter, dry_run
     let rate = Bytes((s.total_bytes as f64 / seconds.max(0.001)) as u64);
     let kind = summary.info.kind.word();
     let parent = summary.info.parent.map_or(String::new(), |p| format!(", parent {}", p.short()));
-    let spared = match (summary.info.parent, s.total_bytes.saturating_sub(s.bytes_read)) {
+    let skipped = match (summary.info.parent, s.total_bytes.saturating_sub(s.bytes_read)) {
         (Some(parent), bytes @ 1..) => {
             let (bytes, all) = (Bytes(bytes), Bytes(s.total_bytes));
             let parent = parent.short();
@@ -365,7 +365,7 @@ fn backup_text(summary: &backup::Summary, survives: &str, meter: &Meter, dry_run
     };
     format!(
         "Files:   {:>8} new, {:>8} changed, {:>8} unmodified\nDirs:    {:>8} new, {:>8} changed, {:>8} unmodified\n\
-         Read {}, new {} in {} chunks, packed {}, sent {} as {} shards\n{spared}\
+         Read {}, new {} in {} chunks, packed {}, sent {} as {} shards\n{skipped}\
          processed {} files, {} in {} ({rate}/s)\n{end}\n",
         s.files_new,
         s.files_changed,

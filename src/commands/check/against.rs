@@ -1,7 +1,7 @@
 //! `farshore check --against`: compares a local path with its newest backup.
 
 use crate::context::paths::absolute;
-use crate::context::signals::watched;
+use crate::context::signals::run_with_progress;
 use crate::exit::Exit;
 use crate::output::progress::Meter;
 use crate::output::text::count;
@@ -17,13 +17,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// The result of comparing a path with a snapshot.
-pub struct Against {
+pub struct Comparison {
     path: Vec<u8>,
     snapshot: Snapshot,
     found: Compared,
 }
 
-impl Against {
+impl Comparison {
     /// Compares a path with the host's newest snapshot that contains it.
     pub async fn run(
         repository: &Repository,
@@ -33,7 +33,7 @@ impl Against {
     ) -> Result<Self, Exit> {
         let path = absolute(path.as_os_str())?;
         let unusable =
-            |e| Exit::failure(format!("cannot compare {} with its backup: {e}", terminal::shown(&path)));
+            |e| Exit::failure(format!("cannot compare {} with its backup: {e}", terminal::display_path(&path)));
         let here = Path::new(OsStr::from_bytes(&path));
         let is_dir = here.symlink_metadata().map_err(unusable)?.is_dir();
         let of_host = Filter { hosts: vec![host.clone()], ..Filter::default() };
@@ -42,7 +42,7 @@ impl Against {
             snapshot.info.paths.iter().any(|saved| here.starts_with(OsStr::from_bytes(saved)))
         };
         let Some(snapshot) = snapshots.iter().rev().find(has).cloned() else {
-            let path = terminal::shown(&path);
+            let path = terminal::display_path(&path);
             return Err(Exit::failure(format!(
                 "no snapshot of {host} has {path}: back it up, or name another host with --host"
             )));
@@ -52,8 +52,8 @@ impl Against {
         let around = if is_dir { here } else { here.parent().unwrap_or(here) };
         let target = RealTarget::open(repository.host(), around, How::default()).await.map_err(unusable)?;
         let options = Options { root: Some(path.clone()), ..Options::default() };
-        let found = watched(meter, repository.compare(&snapshot, &options, &target, meter)).await?;
-        Ok(Against { path, snapshot, found })
+        let found = run_with_progress(meter, repository.compare(&snapshot, &options, &target, meter)).await?;
+        Ok(Comparison { path, snapshot, found })
     }
 
     /// The number of paths whose contents differ although their metadata is unchanged.
@@ -65,7 +65,7 @@ impl Against {
     pub fn json(&self) -> Value {
         let Compared { files, bytes, changed, gone, new, wrong } = self.found;
         json!({
-            "path": terminal::shown(&self.path), "snapshot_id": self.snapshot.id.to_string(), "files": files,
+            "path": terminal::display_path(&self.path), "snapshot_id": self.snapshot.id.to_string(), "files": files,
             "bytes": bytes, "changed": changed, "gone": gone, "new": new, "wrong": wrong,
         })
     }
@@ -75,7 +75,7 @@ impl Against {
         let Compared { files, bytes, changed, gone, new, wrong } = self.found;
         format!(
             "{} against snapshot {} of {}: {} ({}) are as they were backed up\n  since then {changed} changed, {gone} gone, {new} new or left out; {wrong} differ though nothing says that they were changed\n",
-            terminal::shown(&self.path),
+            terminal::display_path(&self.path),
             self.snapshot.id.short(),
             zone::time(self.snapshot.info.time_ms),
             count(files, "file"),

@@ -4,12 +4,12 @@ pub mod against;
 
 use crate::args::{CheckArgs, Global};
 use crate::context::profile;
-use crate::context::signals::watched;
+use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
 use crate::output::progress::{Meter, Work};
-use crate::output::terminal::shown;
+use crate::output::terminal::display_path;
 use crate::output::text::count;
-use against::Against;
+use against::Comparison;
 use farshore_client::check::{self, Subset};
 use farshore_core::id::PackNo;
 use farshore_core::units::Bytes;
@@ -21,7 +21,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
     let meter = Arc::new(Meter::new(global, Work::Check));
     let options = check::Options { read: subset(&args)? };
-    let report = watched(&meter, repository.check(options, &*meter)).await?;
+    let report = run_with_progress(&meter, repository.check(options, &*meter)).await?;
     if let (Some(file), Some(next)) = (&args.cursor, report.next) {
         std::fs::write(file, format!("{}\n", next.0))
             .map_err(|e| Exit::failure(format!("cannot note in {} where to go on: {e}", file.display())))?;
@@ -30,7 +30,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
         Some(path) => {
             let host = args.host.filter(|name| !name.is_empty());
             let host = host.unwrap_or_else(farshore_client::local::host_name);
-            Some(Against::run(&repository, host, path, &meter).await?)
+            Some(Comparison::run(&repository, host, path, &meter).await?)
         }
         None => None,
     };
@@ -39,7 +39,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
     } else if !global.quiet {
         print!(
             "{}{}",
-            against.as_ref().map_or_else(String::new, Against::text),
+            against.as_ref().map_or_else(String::new, Comparison::text),
             check_text(&report, options.read)
         );
     }
@@ -77,7 +77,7 @@ fn subset(args: &CheckArgs) -> Result<Subset, Exit> {
     Ok(Subset::From(PackNo(start), share))
 }
 
-fn check_json(report: &check::Report, against: Option<&Against>) -> Value {
+fn check_json(report: &check::Report, against: Option<&Comparison>) -> Value {
     let damaged: Vec<Value> = report
         .damaged
         .iter()
@@ -100,7 +100,7 @@ fn check_json(report: &check::Report, against: Option<&Against>) -> Value {
             let paths: Vec<Value> = snapshot
                 .problems
                 .iter()
-                .map(|(path, why)| json!({"path": shown(path), "error": why}))
+                .map(|(path, why)| json!({"path": display_path(path), "error": why}))
                 .collect();
             json!({"snapshot": snapshot.id.to_string(), "problems": snapshot.count, "paths": paths})
         })
@@ -108,12 +108,12 @@ fn check_json(report: &check::Report, against: Option<&Against>) -> Value {
     let unreadable = report.damaged.iter().filter(|pack| !pack.readable).map(|pack| pack.id.to_string());
     json!({
         "message_type": "summary",
-        "num_errors": (report.broken.len() + report.damaged.len()) as u64 + against.map_or(0, Against::wrong),
+        "num_errors": (report.broken.len() + report.damaged.len()) as u64 + against.map_or(0, Comparison::wrong),
         "broken_packs": unreadable.collect::<Vec<_>>(), "suggest_repair_index": false, "suggest_prune": false,
         "snapshots": report.snapshots, "packs": report.packs, "packs_under_target": report.under_target,
         "packs_unreadable": report.unreadable, "packs_read": report.packs_read, "shards_checked": report.shards, "chunks_opened": report.chunks,
         "bytes_read": report.bytes, "damaged_packs": damaged, "broken_snapshots": broken,
-        "against": against.map(Against::json),
+        "against": against.map(Comparison::json),
     })
 }
 
@@ -125,7 +125,7 @@ fn check_text(report: &check::Report, read: Subset) -> String {
     };
     for snapshot in &report.broken {
         line(format!("snapshot {}: {} paths cannot be restored", snapshot.id.short(), snapshot.count));
-        snapshot.problems.iter().for_each(|(path, why)| line(format!("  {}: {why}", shown(path))));
+        snapshot.problems.iter().for_each(|(path, why)| line(format!("  {}: {why}", display_path(path))));
     }
     for pack in &report.damaged {
         let state = if pack.readable { "still readable" } else { "NOT READABLE" };

@@ -9,10 +9,10 @@ use crate::args::{DrillArgs, Global, Gone};
 use crate::context::files;
 use crate::context::filter::filter;
 use crate::context::profile::{self, connect};
-use crate::context::signals::watched;
+use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
 use crate::output::progress::{Meter, Work};
-use crate::output::snapshot::expect_whole;
+use crate::output::snapshot::set_snapshot_totals;
 use crate::output::terminal;
 use farshore_client::Client;
 use farshore_client::drill::{self, Options};
@@ -40,9 +40,9 @@ pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let began_ms = client.host().clock.now_ms();
     let topology = client.topology().await?;
-    pass_over_left(&mut gone, &topology.nodes, global);
+    skip_retired(&mut gone, &topology.nodes, global);
     let lost: BTreeSet<NodeId> = resolve(&topology, &gone)?.into_iter().collect();
-    let (dark, voters) = left(&client, &lost).await?;
+    let (lost_regions, voters) = left(&client, &lost).await?;
     let repository = profile::open_with(global, client.avoiding_nodes(lost)).await?;
     let (snapshot, root) = repository.resolve(args.snapshot.as_bytes(), &filter(args.filter)?).await?;
     let seed = u64::from_le_bytes(random(repository.host().entropy.as_ref()));
@@ -58,14 +58,14 @@ pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
     let meter = Meter::new(global, Work::Restore);
     let whole = sample.is_none() && options.root.is_none();
     if whole {
-        expect_whole(&meter, &snapshot);
+        set_snapshot_totals(&meter, &snapshot);
     }
-    let report = watched(&meter, drill::run(&repository, &snapshot, &options, &meter)).await?;
+    let report = run_with_progress(&meter, drill::run(&repository, &snapshot, &options, &meter)).await?;
     let found = began
         .elapsed()
         .saturating_sub(report.took + report.verified.map_or(Duration::ZERO, |(_, took)| took));
 
-    let noted = report.passed()
+    let marked_verified = report.passed()
         && whole
         && match repository.mark_verified(snapshot.id).await {
             Ok(()) => true,
@@ -90,12 +90,12 @@ pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
         repository: name,
         snapshot,
         lost,
-        dark,
+        lost_regions,
         voters,
         sample,
         found,
         report,
-        noted,
+        marked_verified,
         missing: meter.named(),
     };
     if let Some(file) = &args.report {
@@ -121,7 +121,7 @@ pub async fn run(args: DrillArgs, global: &Global) -> Result<u8, Exit> {
 
 /// Drops retired nodes, regions and providers from `--lose`, with a warning. A scheduled drill must
 /// keep running after the topology changes.
-fn pass_over_left(gone: &mut Gone, nodes: &[NodeRecord], global: &Global) {
+fn skip_retired(gone: &mut Gone, nodes: &[NodeRecord], global: &Global) {
     let stays = |name: &str, is_meant: &dyn Fn(&NodeRecord) -> bool| {
         let mut meant = nodes.iter().filter(|node| is_meant(node)).peekable();
         let has_left = meant.peek().is_some() && meant.all(|node| node.state == NodeState::Retired);
@@ -153,10 +153,10 @@ async fn left(client: &Client, lost: &BTreeSet<NodeId>) -> Result<(Vec<Region>, 
     let is_dark = |region: &&Region| {
         !nodes.iter().any(|n| n.node.region == **region && there(&n.node.id, n.node.state))
     };
-    let dark = regions.into_iter().filter(is_dark).cloned().collect();
+    let lost_regions = regions.into_iter().filter(is_dark).cloned().collect();
     let voters = || nodes.iter().filter(|n| n.voter);
     let left = voters().filter(|n| there(&n.node.id, n.node.state)).count();
-    Ok((dark, (left, voters().count() / 2 + 1)))
+    Ok((lost_regions, (left, voters().count() / 2 + 1)))
 }
 
 #[cfg(test)]

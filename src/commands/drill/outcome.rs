@@ -19,7 +19,7 @@ pub struct Drill {
     /// Description of the simulated loss; empty if there was none.
     pub lost: String,
     /// Regions with no node left.
-    pub dark: Vec<Region>,
+    pub lost_regions: Vec<Region>,
     /// The number of voters left, and the size of a quorum.
     pub voters: (usize, usize),
     /// Sample size in millionths of the files; `None` for a full restore.
@@ -28,7 +28,7 @@ pub struct Drill {
     pub found: Duration,
     pub report: Report,
     /// Whether the snapshot was marked as verified.
-    pub noted: bool,
+    pub marked_verified: bool,
     /// The first paths that could not be restored, with the reasons.
     pub missing: Vec<(String, String)>,
 }
@@ -51,7 +51,7 @@ impl Drill {
         let Report { plan, restored, took, whole, verified } = &self.report;
         let region = |from: &RestoreSource| {
             json!({
-                "region": from.region.as_str(), "lost": self.dark.contains(&from.region), "bytes": from.bytes,
+                "region": from.region.as_str(), "lost": self.lost_regions.contains(&from.region), "bytes": from.bytes,
                 "price": from.price_micros.map(|micros| micros as f64 / 1e6),
             })
         };
@@ -68,13 +68,13 @@ impl Drill {
             "read_back": verified.map(|(verified, took)| json!({
                 "files": verified.files, "bytes": verified.bytes, "wrong": verified.wrong, "seconds": took.as_secs_f64(),
             })),
-            "catalogue_has_quorum": self.has_quorum(), "noted": self.noted,
+            "catalogue_has_quorum": self.has_quorum(), "noted": self.marked_verified,
             "never_backed_up": self.snapshot.info.stats.unreadable,
         })
     }
 
     /// The rows of the report: a label and a value each.
-    pub fn facts(&self) -> Vec<(&'static str, String)> {
+    pub fn rows(&self) -> Vec<(&'static str, String)> {
         let Report { plan, restored, took, whole, verified } = &self.report;
         let seconds = |took: Duration| match took.as_secs() {
             0..10 => format!("{:.1} s", took.as_secs_f64()),
@@ -84,7 +84,7 @@ impl Drill {
             Some(sample) => format!(", {} % of the files", f64::from(sample) / 10_000.0),
             None => String::new(),
         };
-        let mut facts = vec![
+        let mut rows = vec![
             (
                 "lost",
                 if self.lost.is_empty() {
@@ -118,11 +118,11 @@ impl Drill {
             ),
         ];
         let price = plan.price_micros().map(|micros| format!(", for {:.4}", micros as f64 / 1e6));
-        facts.push(("read", format!("{}{}", Bytes(plan.bytes()), price.unwrap_or_default())));
+        rows.push(("read", format!("{}{}", Bytes(plan.bytes()), price.unwrap_or_default())));
         if let Some((verified, took)) = verified {
             let wrong =
                 if verified.wrong == 0 { "all right".into() } else { format!("{} WRONG", verified.wrong) };
-            facts.push((
+            rows.push((
                 "read back",
                 format!("{} in {}, {wrong}", count(verified.files, "file"), seconds(*took)),
             ));
@@ -134,7 +134,7 @@ impl Drill {
                 self.voters.0, self.voters.1
             ),
         };
-        facts.push(("catalogue", catalogue));
+        rows.push(("catalogue", catalogue));
         if restored.problems > 0 {
             let mut failed = count(restored.problems, "path");
             if plan.summary.unreadable_packs > 0 {
@@ -144,26 +144,26 @@ impl Drill {
                     count(plan.summary.unreadable_packs, "pack")
                 );
             }
-            facts.push(("failed", failed));
+            rows.push(("failed", failed));
         } else if !self.report.tried() {
-            facts.push(("failed", "there was no file to restore".into()));
+            rows.push(("failed", "there was no file to restore".into()));
         }
         let lacks = self.snapshot.info.stats.unreadable;
         if lacks > 0 {
-            facts.push(("not in it", format!("{} that the backup could not read", count(lacks, "path"))));
+            rows.push(("not in it", format!("{} that the backup could not read", count(lacks, "path"))));
         }
-        facts
+        rows
     }
 
     pub fn text(&self) -> String {
         let mut text = format!("Drill {}\n", if self.report.passed() { "passed" } else { "FAILED" });
-        for (name, fact) in self.facts() {
-            let _ = writeln!(text, "  {name:<15} {fact}");
+        for (name, value) in self.rows() {
+            let _ = writeln!(text, "  {name:<15} {value}");
         }
         text += &format!("\n  {:<24} {:>14}\n", "Region", "Read");
         for from in &self.report.plan.sources {
             let read =
-                if self.dark.contains(&from.region) { "lost".into() } else { Bytes(from.bytes).to_string() };
+                if self.lost_regions.contains(&from.region) { "lost".into() } else { Bytes(from.bytes).to_string() };
             text += &format!("  {:<24} {read:>14}\n", from.region.as_str());
         }
         text

@@ -42,8 +42,8 @@ pub fn page(drill: &Drill) -> String {
         time = rfc3339(drill.began_ms),
         cluster = escaped(&drill.cluster),
     );
-    for (name, fact) in drill.facts() {
-        let _ = writeln!(page, "<tr><th>{name}<td>{}", escaped(&fact));
+    for (name, value) in drill.rows() {
+        let _ = writeln!(page, "<tr><th>{name}<td>{}", escaped(&value));
     }
     if !drill.missing.is_empty() {
         page += "</table>\n<h2>What did not come back</h2>\n<table>\n";
@@ -71,7 +71,7 @@ fn chart(drill: &Drill) -> String {
         let (top, middle) = (at * ROW + 5, at * ROW + 22);
         let name = escaped(from.region.as_str());
         let _ = write!(chart, "<text x=\"0\" y=\"{middle}\">{name}</text>");
-        let (class, width, label) = match drill.dark.contains(&from.region) {
+        let (class, width, label) = match drill.lost_regions.contains(&from.region) {
             true => (" class=\"lost\"", LONGEST, "lost".into()),
             false => {
                 let width = (from.bytes as f64 / most as f64 * LONGEST as f64) as u64;

@@ -3,7 +3,7 @@
 mod ncdu;
 
 use crate::args::{Global, LsArgs, SortBy};
-use crate::context::filter::own_filter;
+use crate::context::filter::filter_with_default_host;
 use crate::context::paths::absolute;
 use crate::context::profile;
 use crate::exit::{self, Exit};
@@ -21,7 +21,7 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
         return Err(Exit::failure("--ncdu and --json are two output formats: give one of them"));
     }
     let repository = profile::open(global).await?;
-    let filter = own_filter(args.filter, std::slice::from_ref(&args.snapshot))?;
+    let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
     let (snapshot, base) = repository.resolve(args.snapshot.as_bytes(), &filter).await?;
     // With `SNAPSHOT:PATH`, the arguments and the printed paths are relative to PATH.
     let base = absolute(OsStr::from_bytes(&[b"/".as_slice(), &base.unwrap_or_default()].concat()))?;

@@ -3,7 +3,7 @@
 
 use crate::output::entry::{file_name, size};
 use crate::output::stdout;
-use crate::output::terminal::shown;
+use crate::output::terminal::display_path;
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
 use serde::Serialize;
@@ -48,7 +48,7 @@ impl Ncdu {
         self.close_to(shared);
         // A listing of a path starts below directories that were not listed.
         for parent in &parents[shared..] {
-            self.open_dir(parent, &json!({"name": shown(parent)}));
+            self.open_dir(parent, &json!({"name": display_path(parent)}));
         }
         match entry.node {
             Node::Dir { .. } => self.open_dir(file_name(&entry.path), &item(entry)),
@@ -75,7 +75,7 @@ impl Ncdu {
 fn item(entry: &ListedEntry) -> Value {
     let (meta, asize) = (&entry.meta, size(&entry.node));
     json!(Item {
-        name: shown(file_name(&entry.path)),
+        name: display_path(file_name(&entry.path)),
         asize,
         dsize: asize.div_ceil(SECTOR_BYTES).saturating_mul(SECTOR_BYTES),
         dev: meta.dev,

@@ -20,25 +20,25 @@ use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
 
 /// Cache lifetime of entries that can change: new snapshots appear, and `latest` moves.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const MUTABLE_TTL: Duration = Duration::from_secs(1);
 
 /// Cache lifetime of entries that never change.
-const KEEP: Duration = Duration::from_secs(3_600);
+const IMMUTABLE_TTL: Duration = Duration::from_secs(3_600);
 
 /// Reads still count as sequential within this distance, because the kernel issues several
 /// read-ahead requests at once.
-const DISORDER_BYTES: u64 = 1 << 20;
+const SEQUENTIAL_SLACK_BYTES: u64 = 1 << 20;
 
 /// How many readers get prefetching. The cache must hold each one's prefetched and most recently
 /// read data.
-const AHEAD_MAX: usize = VIEW_CACHE_BYTES / (2 * VIEW_AHEAD_BYTES as usize);
+const PREFETCHING_READERS_MAX: usize = VIEW_CACHE_BYTES / (2 * VIEW_AHEAD_BYTES as usize);
 
 const BLOCK_BYTES: u64 = 512;
 
 /// The FUSE file system.
-pub struct Fs(Arc<Served>, Handle);
+pub struct Fs(Arc<State>, Handle);
 
-struct Served {
+struct State {
     view: Arc<View>,
     /// Open directory listings, by handle.
     listings: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<Listing>>>>,
@@ -50,21 +50,21 @@ struct Served {
 impl Fs {
     /// Creates a file system whose requests run on `runtime`.
     pub fn new(view: Arc<View>, runtime: Handle) -> Self {
-        let served = Served {
+        let state = State {
             view,
             listings: Mutex::default(),
             read_to: Mutex::default(),
             next_handle: AtomicU64::new(1),
         };
-        Fs(Arc::new(served), runtime)
+        Fs(Arc::new(state), runtime)
     }
 
-    fn answer<F: Future<Output = ()> + Send + 'static>(&self, answer: impl FnOnce(Arc<Served>) -> F) {
-        self.1.spawn(answer(self.0.clone()));
+    fn spawn<F: Future<Output = ()> + Send + 'static>(&self, spawn: impl FnOnce(Arc<State>) -> F) {
+        self.1.spawn(spawn(self.0.clone()));
     }
 }
 
-impl Served {
+impl State {
     fn handle(&self) -> u64 {
         self.next_handle.fetch_add(1, Ordering::Relaxed)
     }
@@ -79,14 +79,14 @@ impl Served {
 
     /// Records a read and returns whether to prefetch: only sequential readers qualify. The first
     /// read does not count, because many programs read only a file's header.
-    fn goes_on(&self, handle: u64, offset: u64, len: u64) -> bool {
+    fn is_sequential(&self, handle: u64, offset: u64, len: u64) -> bool {
         let mut all = self.read_to();
         let Some(to) = all.get_mut(&handle) else { return false };
-        let goes_on = *to > 0 && offset.abs_diff(*to) <= DISORDER_BYTES;
+        let is_sequential = *to > 0 && offset.abs_diff(*to) <= SEQUENTIAL_SLACK_BYTES;
         let end = offset.saturating_add(len);
-        *to = if goes_on { end.max(*to) } else { end };
+        *to = if is_sequential { end.max(*to) } else { end };
         // Prefers the newest handles, because a file that has long been open may be idle.
-        goes_on && all.iter().rev().filter(|(_, to)| **to > 0).take(AHEAD_MAX).any(|(of, _)| *of == handle)
+        is_sequential && all.iter().rev().filter(|(_, to)| **to > 0).take(PREFETCHING_READERS_MAX).any(|(of, _)| *of == handle)
     }
 
     /// Passes entries from `offset` on to `add` until the reply is full. `.` and `..` come first.
@@ -95,20 +95,20 @@ impl Served {
         handle: FileHandle,
         offset: u64,
         refer: bool,
-        mut add: impl FnMut(u64, &OsStr, Given<'_>) -> bool,
+        mut add: impl FnMut(u64, &OsStr, DirEntry<'_>) -> bool,
     ) -> Result<()> {
         let listing = self.listings().get(&handle.0).cloned();
         let Some(listing) = listing else { return Err(Error::Invalid("this directory is not open".into())) };
         let mut listing = listing.lock().await;
         let (own, parent) = listing.dots();
         for (at, name, ino) in [(0, ".", own), (1, "..", parent)] {
-            if offset <= at && add(at + 1, OsStr::new(name), Given::Dot(ino)) {
+            if offset <= at && add(at + 1, OsStr::new(name), DirEntry::Dot(ino)) {
                 return Ok(());
             }
         }
         self.view.seek(&mut listing, offset.saturating_sub(2)).await?;
         while let Some(next) = self.view.peek(&mut listing).await? {
-            if add(listing.given() + 3, OsStr::from_bytes(&next.name), Given::Entry(&next.attr)) {
+            if add(listing.given() + 3, OsStr::from_bytes(&next.name), DirEntry::Entry(&next.attr)) {
                 break;
             }
             self.view.take(&mut listing, refer);
@@ -117,7 +117,7 @@ impl Served {
     }
 }
 
-enum Given<'a> {
+enum DirEntry<'a> {
     Dot(u64),
     Entry(&'a Attr),
 }
@@ -133,8 +133,8 @@ impl Filesystem for Fs {
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = name.as_bytes().to_vec();
-        self.answer(async move |served| match served.view.lookup(parent.0, &name).await {
-            Ok(Some(attr)) => reply.entry(&keep(&attr), &file_attr(&attr), Generation(0)),
+        self.spawn(async move |state| match state.view.lookup(parent.0, &name).await {
+            Ok(Some(attr)) => reply.entry(&cache_ttl(&attr), &file_attr(&attr), Generation(0)),
             Ok(None) => reply.error(Errno::ENOENT),
             Err(error) => reply.error(errno(&error)),
         });
@@ -146,7 +146,7 @@ impl Filesystem for Fs {
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match self.0.view.attr(ino.0) {
-            Ok(attr) => reply.attr(&keep(&attr), &file_attr(&attr)),
+            Ok(attr) => reply.attr(&cache_ttl(&attr), &file_attr(&attr)),
             Err(error) => reply.error(errno(&error)),
         }
     }
@@ -177,8 +177,8 @@ impl Filesystem for Fs {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let ahead = self.0.goes_on(handle.0, offset, len.into());
-        self.answer(async move |served| match served.view.read(ino.0, offset, len.into(), ahead).await {
+        let ahead = self.0.is_sequential(handle.0, offset, len.into());
+        self.spawn(async move |state| match state.view.read(ino.0, offset, len.into(), ahead).await {
             Ok(pieces) => reply.data(&pieces.concat()),
             Err(error) => reply.error(errno(&error)),
         });
@@ -199,10 +199,10 @@ impl Filesystem for Fs {
     }
 
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.answer(async move |served| match served.view.open_dir(ino.0).await {
+        self.spawn(async move |state| match state.view.open_dir(ino.0).await {
             Ok(listing) => {
-                let handle = served.handle();
-                served.listings().insert(handle, Arc::new(tokio::sync::Mutex::new(listing)));
+                let handle = state.handle();
+                state.listings().insert(handle, Arc::new(tokio::sync::Mutex::new(listing)));
                 reply.opened(FileHandle(handle), FopenFlags::empty());
             }
             Err(error) => reply.error(errno(&error)),
@@ -210,12 +210,12 @@ impl Filesystem for Fs {
     }
 
     fn readdir(&self, _: &Request, _: INodeNo, handle: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        self.answer(async move |served| {
-            let add = |next: u64, name: &OsStr, given: Given<'_>| match given {
-                Given::Dot(ino) => reply.add(INodeNo(ino), next, FileType::Directory, name),
-                Given::Entry(attr) => reply.add(INodeNo(attr.ino), next, file_type(&attr.kind), name),
+        self.spawn(async move |state| {
+            let add = |next: u64, name: &OsStr, given: DirEntry<'_>| match given {
+                DirEntry::Dot(ino) => reply.add(INodeNo(ino), next, FileType::Directory, name),
+                DirEntry::Entry(attr) => reply.add(INodeNo(attr.ino), next, file_type(&attr.kind), name),
             };
-            match served.list(handle, offset, false, add).await {
+            match state.list(handle, offset, false, add).await {
                 Ok(()) => reply.ok(),
                 Err(error) => reply.error(errno(&error)),
             }
@@ -230,26 +230,26 @@ impl Filesystem for Fs {
         offset: u64,
         mut reply: ReplyDirectoryPlus,
     ) {
-        self.answer(async move |served| {
+        self.spawn(async move |state| {
             let mut named = Vec::new();
-            let add = |next: u64, name: &OsStr, given: Given<'_>| {
+            let add = |next: u64, name: &OsStr, given: DirEntry<'_>| {
                 let (attr, ttl) = match given {
                     // The kernel uses only the inode number and type of `.` and `..`.
-                    Given::Dot(ino) => (dot(ino), ASK_AGAIN),
-                    Given::Entry(attr) => (file_attr(attr), keep(attr)),
+                    DirEntry::Dot(ino) => (dot(ino), MUTABLE_TTL),
+                    DirEntry::Entry(attr) => (file_attr(attr), cache_ttl(attr)),
                 };
                 let full = reply.add(attr.ino, next, name, &ttl, &attr, Generation(0));
-                if !full && matches!(given, Given::Entry(_)) {
+                if !full && matches!(given, DirEntry::Entry(_)) {
                     named.push(attr.ino.0);
                 }
                 full
             };
-            match served.list(handle, offset, true, add).await {
+            match state.list(handle, offset, true, add).await {
                 Ok(()) => reply.ok(),
                 Err(error) => {
                     // The kernel never receives these entries, so their references are released
                     // here.
-                    named.into_iter().for_each(|ino| served.view.forget(ino, 1));
+                    named.into_iter().for_each(|ino| state.view.forget(ino, 1));
                     reply.error(errno(&error));
                 }
             }
@@ -264,7 +264,7 @@ impl Filesystem for Fs {
     fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         match self.0.view.xattrs(ino.0) {
             Ok(all) => match all.iter().find(|(known, _)| known == name.as_bytes()) {
-                Some((_, value)) => give(value, size, reply),
+                Some((_, value)) => reply_xattr(value, size, reply),
                 None => reply.error(Errno::NO_XATTR),
             },
             Err(error) => reply.error(errno(&error)),
@@ -275,7 +275,7 @@ impl Filesystem for Fs {
         match self.0.view.xattrs(ino.0) {
             Ok(all) => {
                 let names: Vec<u8> = all.into_iter().flat_map(|(name, _)| [name, vec![0]].concat()).collect();
-                give(&names, size, reply);
+                reply_xattr(&names, size, reply);
             }
             Err(error) => reply.error(errno(&error)),
         }
@@ -284,10 +284,10 @@ impl Filesystem for Fs {
 
 /// Replies with the bytes if they fit in the caller's buffer. A buffer size of 0 asks for their
 /// length.
-fn give(bytes: &[u8], room: u32, reply: ReplyXattr) {
-    match (u32::try_from(bytes.len()), room) {
+fn reply_xattr(bytes: &[u8], capacity: u32, reply: ReplyXattr) {
+    match (u32::try_from(bytes.len()), capacity) {
         (Ok(len), 0) => reply.size(len),
-        (Ok(len), room) if len <= room => reply.data(bytes),
+        (Ok(len), capacity) if len <= capacity => reply.data(bytes),
         _ => reply.error(Errno::ERANGE),
     }
 }
@@ -348,8 +348,8 @@ fn file_attr(attr: &Attr) -> FileAttr {
     }
 }
 
-fn keep(attr: &Attr) -> Duration {
-    if attr.settled { KEEP } else { ASK_AGAIN }
+fn cache_ttl(attr: &Attr) -> Duration {
+    if attr.settled { IMMUTABLE_TTL } else { MUTABLE_TTL }
 }
 
 fn dot(ino: u64) -> FileAttr {

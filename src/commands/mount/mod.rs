@@ -3,7 +3,7 @@
 mod fs;
 
 use crate::args::{Global, MountArgs};
-use crate::context::filter::own_filter;
+use crate::context::filter::filter_with_default_host;
 use crate::context::{profile, signals};
 use crate::exit::{self, Exit};
 use farshore_client::view::Options;
@@ -25,7 +25,7 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
     let template = args.time_template.parse().map_err(|e| Exit::failure(format!("--time-template: {e}")))?;
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let options = Options {
-        filter: own_filter(args.filter, &[""; 0])?,
+        filter: filter_with_default_host(args.filter, &[""; 0])?,
         template,
         owner: (uid, gid),
         owner_root: args.owner_root,
