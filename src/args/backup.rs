@@ -19,9 +19,6 @@ pub enum BackupKind {
 #[derive(Args, Debug)]
 // Only `backup` reads this variable. In a restore it would silently skip files.
 #[command(mut_arg("exclude_file", |arg| arg.env("FARSHORE_EXCLUDE_FILE")))]
-#[command(
-    after_help = "In what is left out the last pattern that matches decides; one with `!` in front takes back in."
-)]
 pub struct BackupArgs {
     /// Files and directories to back up; with --stdin-from-command, the command and its arguments
     #[arg(required_unless_present_any = ["files_from", "files_from_verbatim", "files_from_raw", "stdin"])]
@@ -78,7 +75,7 @@ pub struct BackupArgs {
 
 /// Flags that exclude paths from a backup.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "What to leave out")]
+#[command(next_help_heading = "Exclusions")]
 pub struct BackupExclusions {
     #[command(flatten)]
     pub excludes: Excludes,
@@ -105,7 +102,7 @@ pub struct BackupExclusions {
 
 /// Sources of a backup other than its path arguments.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "What to back up")]
+#[command(next_help_heading = "Sources")]
 pub struct Input {
     /// Read paths from a file (`-` for standard input), one a line, with wildcards and `#`
     /// comments; may be repeated

@@ -4,7 +4,7 @@ use clap::Args;
 use std::path::PathBuf;
 
 #[derive(Args, Debug, Default)]
-#[command(next_help_heading = "Which snapshots")]
+#[command(next_help_heading = "Snapshot filter")]
 pub struct Filter {
     /// Only snapshots of this host
     #[arg(short = 'H', long, value_name = "NAME")]

@@ -57,7 +57,7 @@ pub struct ForgetArgs {
 
 /// The rules of a retention policy.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "What to keep")]
+#[command(next_help_heading = "Retention rules")]
 pub struct KeepRules {
     /// Keep the last N snapshots (or `unlimited`)
     #[arg(short = 'l', long, value_name = "N", default_value = "0", hide_default_value = true)]
@@ -104,7 +104,7 @@ pub struct KeepRules {
 /// The snapshot filter of `forget`. It has no short flags, because `-H` is `--keep-hourly` there,
 /// as in restic.
 #[derive(Args, Debug, Clone, Default)]
-#[command(next_help_heading = "Which snapshots")]
+#[command(next_help_heading = "Snapshot filter")]
 pub struct ForgetFilter {
     /// Only snapshots of this host
     #[arg(long, value_name = "NAME")]
@@ -131,7 +131,7 @@ mod tests {
     /// A stored policy applies to the whole repository, so ignoring `--host` would remove other
     /// hosts' snapshots.
     #[test]
-    fn flags_that_a_stored_policy_cannot_heed_are_refused() {
+    fn flags_that_a_stored_policy_cannot_honour_are_refused() {
         let forget = |flags: &str| understood(format!("forget {flags}").split(' ').map(OsString::from));
         for good in [
             "--keep-last 3 --set-policy",

@@ -1,12 +1,12 @@
 //! Flags that every command takes.
 
-use clap::{ArgAction, Args};
+use clap::{Arg, ArgAction, Args, Command};
 use farshore_client::fetch::pace::Limits;
 use std::path::PathBuf;
 
 /// Flags that every command takes. The first paragraph of each is shown in every command's help.
 #[derive(Args, Debug, Clone)]
-#[command(next_help_heading = "Options of every command")]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
     /// Name of the repository
     #[arg(short, long, global = true, env = "FARSHORE_REPOSITORY", value_name = "NAME")]
@@ -87,4 +87,34 @@ pub struct Global {
     /// With -vv, a backup or a restore also lists every file.
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub verbose: u8,
+}
+
+/// Replaces the global flags in the help of every subcommand with a short list at its end.
+///
+/// Described in full, they would be longer than the flags of most commands.
+pub(super) fn summarize_in_subcommands(root: Command) -> Command {
+    let flags: Vec<Arg> = root.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
+    let lines: Vec<String> = flags.iter().map(summary_line).collect();
+    let summary = format!("Global options (details: farshore --help):\n{}", lines.join("\n"));
+    root.mut_subcommands(|command| summarize(command, &flags, &summary))
+}
+
+fn summarize(command: Command, flags: &[Arg], summary: &str) -> Command {
+    // clap propagates a global flag only to commands that lack it, so a hidden copy takes its
+    // place.
+    let is_missing = |flag: &&Arg| command.get_arguments().all(|own| own.get_id() != flag.get_id());
+    let hidden: Vec<Arg> = flags.iter().filter(is_missing).map(|flag| flag.clone().hide(true)).collect();
+    let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    command
+        .args(hidden)
+        .after_help(format!("{}\n\n{summary}", examples.trim_end()))
+        .mut_subcommands(|command| summarize(command, flags, summary))
+}
+
+fn summary_line(flag: &Arg) -> String {
+    let short = flag.get_short().map_or("    ".into(), |short| format!("-{short}, "));
+    let value = flag.get_value_names().filter(|_| flag.get_action().takes_values());
+    let value = value.map(|names| format!(" <{}>", names[0])).unwrap_or_default();
+    let name = format!("{short}--{}{value}", flag.get_long().unwrap_or_default());
+    format!("  {name:<32}  {}", flag.get_help().unwrap_or_default())
 }

@@ -6,17 +6,29 @@ use std::path::PathBuf;
 #[derive(Subcommand, Debug)]
 pub enum KeyCommand {
     /// List the keys of the repository; the one in use is marked with `*`
+    #[command(after_help = "Examples:
+  farshore key list")]
     List,
     /// Add a passphrase, a key file or a printable recovery key
+    #[command(after_help = "Examples:
+  farshore key add --recovery
+  farshore key add --put-only --new-key-file server.key")]
     Add(KeyAddArgs),
     /// Remove a key other than the one in use
+    #[command(after_help = "Examples:
+  farshore key remove 9b3e71d0")]
     Remove(KeyRemoveArgs),
     /// Replace the key in use with a new one
+    #[command(after_help = "Examples:
+  farshore key passwd
+  farshore key passwd --new-password-file new.txt")]
     Passwd(NewKeyArgs),
     /// Encrypt new data with fresh encryption keys
     ///
     /// Keys that were removed earlier cannot decrypt data stored after the rotation. Existing data
     /// is not re-encrypted.
+    #[command(after_help = "Examples:
+  farshore key rotate")]
     Rotate,
 }
 

@@ -82,6 +82,12 @@ use std::path::PathBuf;
 /// Backups erasure-coded across clouds by a self-repairing cluster
 #[derive(Parser, Debug)]
 #[command(name = "farshore", version, max_term_width = 100, args_override_self = true)]
+#[command(after_help = "Examples:
+  farshore demo
+  farshore -r laptop init
+  farshore -r laptop backup /home
+  farshore -r laptop restore latest --target /srv/restored
+  farshore help backup")]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,
@@ -117,15 +123,15 @@ fn matches(args: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Err
 
 /// Builds the parser with every accepted command and flag.
 fn command() -> clap::Command {
-    restic_ignored::accept(Cli::command())
+    restic_ignored::accept(global::summarize_in_subcommands(Cli::command()))
 }
 
 /// Rewrites restic's `--verbose=2` to `-vv`. Arguments after `--` are left alone.
 fn expand_verbose_level(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
-    let mut ours = true;
+    let mut before_separator = true;
     args.map(move |arg| {
-        ours &= arg != "--";
-        let text = arg.to_str().filter(|_| ours);
+        before_separator &= arg != "--";
+        let text = arg.to_str().filter(|_| before_separator);
         let level = text.and_then(|text| text.strip_prefix("--verbose=").or(text.strip_prefix("-v=")));
         match level.and_then(|level| level.parse().ok()) {
             Some(level @ 1..=9) => format!("-{}", "v".repeat(level)).into(),
@@ -147,8 +153,8 @@ pub fn understood(args: impl IntoIterator<Item = OsString>) -> Result<(), String
     let why = |e: clap::Error| {
         let text = e.to_string();
         // The text after the first blank line is usage advice.
-        let said: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-        said.join(" ").replacen("error: ", "", 1)
+        let lines: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+        lines.join(" ").replacen("error: ", "", 1)
     };
     parse_from(args).map(drop).map_err(why)
 }
@@ -191,22 +197,36 @@ pub enum Command {
     ///
     /// Starts a temporary cluster, backs up a directory, stops a region, restores and compares the
     /// data, and lets the cluster repair itself.
+    #[command(after_help = "Examples:
+  farshore demo
+  farshore demo /home/me/photos --dir ./demo")]
     Demo(DemoArgs),
     /// Run a local cluster until Ctrl-C
     ///
     /// Starts real node processes on this machine. Source DIR/env in another shell to use the
     /// cluster.
+    #[command(after_help = "Examples:
+  farshore dev --dir ./dev
+  farshore dev --dir ./dev --regions 4 --nodes-per-region 1")]
     Dev(DevArgs),
     /// Run and manage a storage node
     #[command(subcommand)]
+    #[command(after_help = "Examples:
+  farshore node run --config /etc/farshore/node.toml")]
     Node(NodeCommand),
     /// Set up, inspect and manage a cluster
     #[command(subcommand)]
+    #[command(after_help = "Examples:
+  farshore cluster status
+  farshore cluster nodes")]
     Cluster(ClusterCommand),
     /// Create a repository
     ///
     /// Chooses an erasure scheme for the failures that the repository must survive, and creates the
     /// first key. The data cannot be recovered without a key.
+    #[command(after_help = "Examples:
+  farshore init -r laptop
+  farshore init -r servers --survive \"1 region + 1 node\"")]
     Init(InitArgs),
     /// Back up files and directories
     ///
@@ -218,96 +238,177 @@ pub enum Command {
     ///
     /// Exits with 3 if some files could not be read, and with 14 if the snapshot is saved but not
     /// yet fully redundant.
+    #[command(after_help = "Examples:
+  farshore backup /home --exclude-caches --exclude \"*.tmp\"
+  farshore backup --tag db --stdin-filename db.sql --stdin-from-command -- pg_dump shop")]
     Backup(BackupArgs),
     /// List snapshots
+    #[command(after_help = "Examples:
+  farshore snapshots
+  farshore snapshots --host web1 --latest 3")]
     Snapshots(SnapshotsArgs),
     /// List the files in a snapshot
+    #[command(after_help = "Examples:
+  farshore ls latest
+  farshore ls latest /etc --long")]
     Ls(LsArgs),
     /// Search snapshots for paths
+    #[command(after_help = "Examples:
+  farshore find \"*.pdf\"
+  farshore find --ignore-case --snapshot latest \"report*\"")]
     Find(FindArgs),
     /// Show the differences between two snapshots
     ///
     /// Each path is marked: + added, - removed, M contents changed, T type changed, U metadata
     /// changed, ? contents changed but metadata did not (possible bit rot).
+    #[command(after_help = "Examples:
+  farshore diff 4f1c9a2e latest
+  farshore diff 4f1c9a2e:/etc latest:/etc --metadata")]
     Diff(DiffArgs),
     /// Print the repository's settings, a snapshot or a directory as JSON
+    #[command(after_help = "Examples:
+  farshore cat config
+  farshore cat tree latest:/etc")]
     Cat(CatArgs),
     /// Write a file, or a directory as an archive, to standard output
+    #[command(after_help = "Examples:
+  farshore dump latest /etc/hosts
+  farshore dump latest /home/me --archive zip --target home.zip")]
     Dump(DumpArgs),
     /// Mount the snapshots as a read-only file system
     ///
     /// Runs until Ctrl-C or `umount`. Requires FUSE.
+    #[command(after_help = "Examples:
+  farshore mount /mnt/backups")]
     Mount(MountArgs),
     /// Restore a snapshot, or part of one
     ///
     /// With SNAPSHOT:PATH, the contents of PATH are restored directly into the target.
+    #[command(after_help = "Examples:
+  farshore restore latest --target /srv/restored
+  farshore restore 4f1c9a2e:/home/me --target ./me --include \"*.odt\" --verify")]
     Restore(RestoreArgs),
     /// Show the size of snapshots or of the stored data
+    #[command(after_help = "Examples:
+  farshore stats latest
+  farshore stats --mode raw-data")]
     Stats(StatsArgs),
     /// Change the tags of snapshots
     ///
     /// Unlike in restic, a snapshot keeps its id.
+    #[command(after_help = "Examples:
+  farshore tag --add release 4f1c9a2e
+  farshore tag --remove temporary --host web1")]
     Tag(TagArgs),
     /// Copy snapshots from another repository into this one
     ///
     /// Snapshots that were copied before are skipped. The source can be in another cluster.
+    #[command(after_help = "Examples:
+  farshore copy -r archive --from-repo laptop")]
     Copy(CopyArgs),
     /// Remove snapshots by id or by a retention policy
     ///
     /// Removed snapshots go to the trash, from which `farshore undelete` can recover them until
     /// they expire. Locked snapshots are kept.
+    #[command(after_help = "Examples:
+  farshore forget --keep-daily 7 --keep-weekly 5 --dry-run --explain
+  farshore forget --keep-daily 7 --keep-monthly 12 --set-policy
+  farshore forget 4f1c9a2e")]
     Forget(ForgetArgs),
     /// Recover snapshots from the trash, or list the trash
+    #[command(after_help = "Examples:
+  farshore undelete
+  farshore undelete 4f1c9a2e")]
     Undelete(UndeleteArgs),
     /// Delete unreferenced data now
     ///
     /// The cluster collects garbage in the background, so this command is optional. Data of
     /// snapshots in the trash is kept.
+    #[command(after_help = "Examples:
+  farshore prune --dry-run
+  farshore prune")]
     Prune(PruneArgs),
     /// Show or change the failures that the repository survives
     ///
     /// After a change the cluster re-encodes the packs in the background. The repository stays
     /// usable.
+    #[command(after_help = "Examples:
+  farshore policy
+  farshore policy --survive \"2 regions\" --wait 1h")]
     Policy(PolicyArgs),
     /// Protect snapshots from removal for a time, or list the locks
     ///
     /// The cluster enforces the locks. Without --for, --until or --lift, the command only lists
     /// them.
+    #[command(after_help = "Examples:
+  farshore lock --for 30d
+  farshore lock 4f1c9a2e --mode compliance --until 2030-01-31")]
     Lock(LockArgs),
     /// Manage the keys that open the repository
     #[command(subcommand)]
+    #[command(after_help = "Examples:
+  farshore key list
+  farshore key add --recovery")]
     Key(KeyCommand),
     /// Check the repository for errors
     ///
     /// Checks that every snapshot's directories and chunks exist. With --read-data, also reads and
     /// verifies every shard. Exits with 15 if it finds errors.
+    #[command(after_help = "Examples:
+  farshore check
+  farshore check --read-data-subset 5% --cursor check.cursor")]
     Check(CheckArgs),
     /// Run backups on a schedule or on change, and show their status
     #[command(subcommand)]
+    #[command(after_help = "Examples:
+  farshore agent run --config /etc/farshore/agent.toml
+  farshore agent status")]
     Agent(AgentCommand),
     /// Test a restore, optionally with part of the cluster treated as lost
     ///
     /// Reports whether the data came back, the recovery time and the age of the snapshot. No node
     /// is stopped. Exits with 15 if the drill fails.
+    #[command(after_help = "Examples:
+  farshore drill --lose region=aws/eu-west-1
+  farshore drill --full --target /srv/drill --report drill.html")]
     Drill(DrillArgs),
     /// Compare the cost and durability of storage layouts, and recommend one
+    #[command(after_help = "Examples:
+  farshore plan --example > site.toml
+  farshore plan --site site.toml --survive \"1 provider\"")]
     Plan(SitePlanArgs),
     /// Diagnose problems with this machine and its connection to the cluster
+    #[command(after_help = "Examples:
+  farshore doctor
+  farshore doctor --config /etc/farshore/node.toml --bundle support.json")]
     Doctor(DoctorArgs),
     /// Benchmark backup and restore against a plain copy and restic
+    #[command(after_help = "Examples:
+  farshore bench --size 1G
+  farshore bench /home/me/photos")]
     Bench(BenchArgs),
     /// Generate shell completions or manual pages
+    #[command(after_help = "Examples:
+  farshore completion bash > ~/.local/share/bash-completion/completions/farshore
+  farshore completion --man ./man")]
     Completion(CompletionArgs),
     /// Print the version
+    #[command(after_help = "Examples:
+  farshore version --json")]
     Version,
     /// Do nothing; accepted for restic scripts, since a crash leaves no stale locks here
-    #[command(hide = true, arg = Arg::new("remove-all").long("remove-all").action(ArgAction::SetTrue))]
+    #[command(hide = true, arg = Arg::new("remove-all").long("remove-all").action(ArgAction::SetTrue).hide(true))]
+    #[command(after_help = "Examples:
+  farshore unlock")]
     Unlock,
     /// Run the fault-injection simulator
     ///
     /// Passes its arguments to farshore-sim, which must be installed next to this program.
     #[command(disable_help_flag = true)]
+    #[command(after_help = "Examples:
+  farshore sim run --seeds 10")]
     Sim {
+        /// Arguments for farshore-sim
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<std::ffi::OsString>,
     },

@@ -39,8 +39,8 @@ pub struct RestoreArgs {
     /// Read the restored files back and compare them with the snapshot
     #[arg(long)]
     pub verify: bool,
-    /// Write only the differing blocks into existing files, for a disk without space for a second copy. An interrupted
-    /// restore leaves such a file partly old
+    /// Write only the differing blocks into existing files, for a disk without space for a second
+    /// copy. An interrupted restore leaves such a file partly old
     #[arg(long)]
     pub in_place: bool,
     /// Restore runs of zeros as holes
@@ -63,7 +63,7 @@ pub struct RestoreArgs {
 
 /// Flags that select the paths and extended attributes to restore.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "What to restore")]
+#[command(next_help_heading = "Path selection")]
 pub struct PathSelection {
     /// Restore only matching paths and everything below them (`*`, `?`, `[a-z]`, `**`); may be
     /// repeated

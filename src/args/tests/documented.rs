@@ -21,7 +21,7 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Splits words as a shell does, up to a pipe, a redirection or a comment.
-fn words(text: &str) -> Vec<String> {
+pub(super) fn words(text: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
     for c in text.chars() {
         match (quote, c) {
@@ -42,7 +42,7 @@ fn words(text: &str) -> Vec<String> {
 }
 
 /// Finds the arguments of each `farshore` command on a line of code or between backticks.
-fn commands(text: &str) -> Vec<String> {
+pub(super) fn commands(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
     let mut found = Vec::new();
     for line in text.lines() {
@@ -61,7 +61,7 @@ fn documented_commands_are_understood() {
     files(&Path::new(ROOT).join("docs"), &mut paths);
     files(&Path::new(ROOT).join("deploy"), &mut paths);
     // The format pages quote hash contexts that start with "farshore ".
-    paths.retain(|path| !path.ends_with("format.md"));
+    paths.retain(|path| !path.ends_with("format.md") && !path.parent().unwrap().ends_with("format"));
     let (mut count, mut wrong) = (0, Vec::new());
     for path in paths {
         for command in commands(&std::fs::read_to_string(&path).unwrap()) {
@@ -71,7 +71,8 @@ fn documented_commands_are_understood() {
                 continue;
             }
             count += 1;
-            let parse_from = Cli::command().try_get_matches_from(std::iter::once("farshore".into()).chain(words));
+            let parse_from =
+                crate::args::command().try_get_matches_from(std::iter::once("farshore".into()).chain(words));
             // Other errors are expected: the docs use placeholders and omit required arguments.
             if let Err(error) = parse_from
                 && matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)
@@ -86,7 +87,7 @@ fn documented_commands_are_understood() {
 
 /// An exclude file that is set in the environment for backups must not apply to restores.
 #[test]
-fn no_variable_leaves_anything_out_of_a_restore() {
+fn only_backup_reads_the_exclude_file_variable() {
     let cli = Cli::command();
     let has = |verb: &str| {
         let command = cli.find_subcommand(verb).unwrap();
@@ -96,11 +97,11 @@ fn no_variable_leaves_anything_out_of_a_restore() {
 }
 
 #[test]
-fn flags_of_restic_that_are_needless_here_are_understood() {
-    let parse_from = |text: &str| crate::args::parse_from(text.split(' ').map(OsString::from)).unwrap();
-    let cli = parse_from("--no-cache backup --verbose=2 --no-scan --retry-lock 5m -- cat --verbose=2");
+fn ignored_restic_flags_are_accepted() {
+    let parse = |text: &str| crate::args::parse_from(text.split(' ').map(OsString::from)).unwrap();
+    let cli = parse("--no-cache backup --verbose=2 --no-scan --retry-lock 5m -- cat --verbose=2");
     assert_eq!(cli.global.verbose, 2);
     let Command::Backup(args) = cli.command else { panic!("another command") };
     assert_eq!(args.paths, ["cat", "--verbose=2"]);
-    assert!(matches!(parse_from("unlock --remove-all").command, Command::Unlock));
+    assert!(matches!(parse("unlock --remove-all").command, Command::Unlock));
 }

@@ -1,4 +1,6 @@
 //! Tests of the parser as a whole.
 
 mod documented;
+mod help;
+mod reference;
 mod released;
