@@ -6,16 +6,16 @@
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "the command is the operator's own world: it reads their files and hands the real seams to the libraries"
+    reason = "the command reads local files itself, and passes the real host to the libraries"
 )]
 
 /// Shadows the standard macro, which panics on a write error. A full log disk must not end a
 /// backup.
 macro_rules! eprintln {
     () => { eprintln!("") };
-    ($($told:tt)*) => {{
+    ($($arg:tt)*) => {{
         use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), "{}", $crate::output::terminal::told(format_args!($($told)*)));
+        let _ = writeln!(std::io::stderr(), "{}", $crate::output::terminal::sanitize_for_stderr(format_args!($($arg)*)));
     }};
 }
 
@@ -23,12 +23,12 @@ macro_rules! eprintln {
 /// terminal.
 macro_rules! println {
     () => { println!("") };
-    ($($told:tt)*) => { $crate::output::stdout::write_or_exit(format_args!("{}\n", format_args!($($told)*))) };
+    ($($arg:tt)*) => { $crate::output::stdout::write_or_exit(format_args!("{}\n", format_args!($($arg)*))) };
 }
 
 /// Like `println!`, without the newline.
 macro_rules! print {
-    ($($told:tt)*) => { $crate::output::stdout::write_or_exit(format_args!($($told)*)) };
+    ($($arg:tt)*) => { $crate::output::stdout::write_or_exit(format_args!($($arg)*)) };
 }
 
 // Top-down: a module uses only those below it.
@@ -71,8 +71,8 @@ use args::Command;
 use clap::error::ErrorKind;
 use context::signals;
 use exit::Exit;
+use output::stderr::StderrLine;
 use output::stdout;
-use serde_json::json;
 use std::process::ExitCode;
 
 /// Runs the command that the arguments of this process name.
@@ -125,9 +125,10 @@ fn finish(result: Result<u8, Exit>, json: bool) -> ExitCode {
 
 fn fail(exit: &Exit, json: bool) -> ExitCode {
     let message = exit.message.replace('\n', " ");
-    match json {
-        true => eprintln!("{}", json!({"message_type": "exit_error", "code": exit.code, "message": message})),
-        false => eprintln!("farshore: {message}"),
+    if json {
+        StderrLine::ExitError { code: exit.code, message: &message }.print();
+    } else {
+        eprintln!("farshore: {message}");
     }
     ExitCode::from(exit.code)
 }
@@ -139,7 +140,7 @@ fn usage_error_line(error: &clap::Error) -> String {
         return "a command is missing; see farshore --help".into();
     }
     let lines = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
-    let said: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
-    let said = said.join(" ");
-    format!("{}; see farshore --help", said.trim_start_matches("error: ").trim_end_matches('.'))
+    let message: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+    let message = message.join(" ");
+    format!("{}; see farshore --help", message.trim_start_matches("error: ").trim_end_matches('.'))
 }

@@ -2,8 +2,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the soft limit to the hard one. A backup holds one directory open for each level of depth,
-/// a restore several hundred files, and a node its connections.
+/// Raises the soft limit to the hard one. A backup holds one directory open for each level of
+/// depth, a restore several hundred files, and a node its connections.
 pub fn raise_open_files_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
@@ -24,7 +24,7 @@ const ARENAS_MAX: i32 = 2;
 pub fn limit_malloc_arenas() {
     #[cfg(target_env = "gnu")]
     {
-        #[expect(unsafe_code, reason = "the standard library has no safe way to say this")]
+        #[expect(unsafe_code, reason = "there is no safe interface to mallopt")]
         // SAFETY: the call sets one number inside the allocator, and no other thread exists yet.
         let done = unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS_MAX) };
         // A failure only costs memory.

@@ -21,7 +21,7 @@ impl Drop for TraceGuard {
         if let Some(provider) = self.0.take()
             && let Err(error) = provider.shutdown()
         {
-            eprintln!("farshore: the last spans were not sent: {error}");
+            eprintln!("farshore: cannot send the remaining spans: {error}");
         }
     }
 }

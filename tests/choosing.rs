@@ -48,11 +48,11 @@ fn with_input(dev: &Dev, args: &[&str], input: &[u8]) -> Output {
 }
 
 #[test]
-fn a_backup_takes_what_was_meant_and_a_restore_brings_back_what_was_meant() {
+fn flags_select_what_is_backed_up_and_restored() {
     let work = tempfile::tempdir().unwrap();
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
-    leaving_out(&dev, &work.path().join("tree"));
+    exclusions(&dev, &work.path().join("tree"));
     lists(&dev, &work.path().join("lists"));
     streams(&dev, work.path());
     parents(&dev, &work.path().join("parents"));
@@ -67,7 +67,7 @@ fn a_backup_takes_what_was_meant_and_a_restore_brings_back_what_was_meant() {
     tags(&dev);
 }
 
-fn leaving_out(dev: &Dev, tree: &Path) {
+fn exclusions(dev: &Dev, tree: &Path) {
     for name in ["a.log", "keep.log", "b.txt", "sub/c.LOG", "sub/d.txt", "build/x", "cache/y", "marked/z"] {
         put(&tree.join(name), name.as_bytes());
     }
@@ -111,7 +111,7 @@ fn leaving_out(dev: &Dev, tree: &Path) {
         let gone: Vec<_> = with.difference(&without).collect();
         assert!(Command::new("umount").arg(&mount).status().unwrap().success());
         assert_eq!(gone, ["mounted/elsewhere"]);
-        assert_eq!(named, with, "what is asked for is taken wherever it lies");
+        assert_eq!(named, with, "a named path is saved on any file system");
         // The snapshot has an empty directory there, but --delete must not empty a file system
         // mounted on it.
         let into = tree.parent().unwrap().join("back");
@@ -208,7 +208,7 @@ fn parents(dev: &Dev, dir: &Path) {
     let first = backup(dev, &[path, "--host", "one"]);
     let added = |summary: &Value| summary["data_added"].as_u64().unwrap();
     // The times of ancestor directories change, and with them a byte or two of their entries.
-    assert!(added(&dry).abs_diff(added(&first)) < 100, "a dry run foretells: {dry} {first}");
+    assert!(added(&dry).abs_diff(added(&first)) < 100, "a dry run predicts the size: {dry} {first}");
     let unchanged = backup(dev, &[path, "--host", "one", "--skip-if-unchanged"]);
     assert_eq!(unchanged["snapshot_id"], Value::Null);
     let other = backup(dev, &[path, "--host", "two"]);
@@ -236,12 +236,12 @@ fn links(dev: &Dev, dir: &Path) {
     // The warning is for typed paths, not for generated lists.
     let (link, list) = (dir.join("data"), dir.with_extension("list"));
     fs::write(&list, link.to_str().unwrap()).unwrap();
-    let told = |args: &[&str]| {
+    let warns = |args: &[&str]| {
         let said = dev.run(&[&["backup", "--dry-run"], args].concat());
-        String::from_utf8_lossy(&said.stderr).contains("is a link")
+        String::from_utf8_lossy(&said.stderr).contains("is a symbolic link")
     };
-    assert!(told(&[link.to_str().unwrap()]) && !told(&["--files-from-verbatim", list.to_str().unwrap()]));
-    assert!(!told(&[link.to_str().unwrap(), shop.to_str().unwrap()]), "it is followed");
+    assert!(warns(&[link.to_str().unwrap()]) && !warns(&["--files-from-verbatim", list.to_str().unwrap()]));
+    assert!(!warns(&[link.to_str().unwrap(), shop.to_str().unwrap()]), "it is followed");
     // One path cannot be saved as both a symlink and a directory.
     dev.fails(&["backup", whole, shop.to_str().unwrap()], 3, "leads through it");
 }
@@ -266,7 +266,7 @@ fn images(dev: &Dev, dir: &Path) {
     assert_eq!(
         (&second["data_blobs"], &second["bytes_read"]),
         (&1.into(), &(9 << 20).into()),
-        "whatever its times say"
+        "an image is read regardless of its times"
     );
     let later = times + Duration::from_secs(9);
     fs::File::options().write(true).open(path).unwrap().set_modified(later).unwrap();
@@ -301,7 +301,7 @@ fn images(dev: &Dev, dir: &Path) {
         dev.ok(&["restore", &spec, "--target", back.to_str().unwrap(), "--overwrite", "if-changed"]);
     }
     let restored = fs::read(back.join(device.trim_start_matches("/dev/"))).unwrap();
-    assert!(restored == bytes, "what was restored of one day passed for the next");
+    assert!(restored == bytes, "the second image was taken for unchanged");
     let plain = json_line(&String::from_utf8_lossy(&plain.stdout), "summary");
     assert_eq!(plain["total_bytes_processed"], 0, "without --image it is a device");
 }
@@ -347,8 +347,8 @@ fn restores(dev: &Dev, work: &Path) {
     large[10_000_000] ^= 1;
     fs::write(into.join("large"), large).unwrap();
     fs::write(into.join("d1/extra"), b"x").unwrap();
-    let mended = restore(&[]);
-    assert!(mended["bytes_fetched"].as_u64().unwrap() < 5_000_000, "{mended}");
+    let repaired = restore(&[]);
+    assert!(repaired["bytes_fetched"].as_u64().unwrap() < 5_000_000, "{repaired}");
     assert!(into.join("d1/extra").exists());
     assert_eq!(restore(&["--delete"])["files_deleted"], 1);
     assert_eq!(tree_differences(&source, &into), "");
@@ -365,15 +365,15 @@ fn restores(dev: &Dev, work: &Path) {
 /// the current user, or to the owner of the restored subtree.
 fn shared(dev: &Dev, dir: &Path) {
     let (tree, open) = (dir.join("tree"), dir.join("open"));
-    let his = open.join("his");
-    put(&tree.join("file"), b"his");
-    fs::create_dir_all(&his).unwrap();
+    let foreign = open.join("foreign");
+    put(&tree.join("file"), b"foreign");
+    fs::create_dir_all(&foreign).unwrap();
     fs::set_permissions(&open, fs::Permissions::from_mode(0o1777)).unwrap();
-    if chown(&his, Some(1), None).is_err() {
+    if chown(&foreign, Some(1), None).is_err() {
         return eprintln!("only root can give directories away: that was not tried");
     }
     let spec = format!("latest:{}", tree.display());
-    let restore = ["restore", &spec, "--target", his.to_str().unwrap()];
+    let restore = ["restore", &spec, "--target", foreign.to_str().unwrap()];
     backup(dev, &[tree.to_str().unwrap()]);
     dev.fails(&restore, 1, "belongs to another user");
     chown(&tree, Some(1), None).unwrap();
@@ -416,11 +416,7 @@ fn counting(dev: &Dev, work: &Path) {
         let text = dev.ok(&["stats", &id, "--mode", mode, "--json"]);
         serde_json::from_str::<Value>(&text).unwrap()
     };
-    assert_eq!(
-        stats("restore-size")["total_size"],
-        17_000,
-        "the second name of a file is not its bytes again"
-    );
+    assert_eq!(stats("restore-size")["total_size"], 17_000, "a hard link is counted once");
     let once = stats("files-by-contents");
     assert_eq!((&once["total_size"], &once["total_file_count"]), (&12_000.into(), &2.into()));
     assert_eq!(stats("blobs-per-file")["total_blob_count"], 2);
@@ -499,7 +495,7 @@ fn against(dev: &Dev, work: &Path) {
             let text = String::from_utf8_lossy(&shown.stdout);
             assert!(text.contains("against snapshot") && !text.contains("odd \u{1b}"), "{text}");
         }
-        Err(_) => eprintln!("there is no `script` here: what a terminal shows was not looked at"),
+        Err(_) => eprintln!("there is no `script` here: what a terminal shows was not checked"),
     }
 }
 

@@ -55,7 +55,7 @@ fn a_drill_says_what_would_come_back() {
     assert!(drill["passed"] == false && drill["problems"].as_u64().unwrap() > 0, "{drill}");
     assert_eq!(drill["catalogue_has_quorum"], false);
     let page = fs::read_to_string(report).unwrap();
-    assert!(page.contains("What did not come back</h2>\n<table>\n<tr><th>/<td>pack "), "{page}");
+    assert!(page.contains("Paths that were not restored</h2>\n<table>\n<tr><th>/<td>pack "), "{page}");
     dev.fails(&["drill", "--lose", "region=mars"], 1, "there is no region mars");
     dev.fails(&["drill", "--lose", one.split_once('=').unwrap().1], 1, "write region=NAME");
     dev.stop();

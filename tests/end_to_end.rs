@@ -57,7 +57,7 @@ fn flip_byte(path: &Path) {
 }
 
 #[test]
-fn a_cluster_through_its_worst_day() {
+fn data_survives_corruption_crashes_and_a_lost_region() {
     let work = tempfile::tempdir().unwrap();
     let source = work.path().join("source");
     make_tree(&source, 60);
@@ -220,7 +220,7 @@ fn wrong_input_is_one_line_and_the_right_code() {
 }
 
 #[test]
-fn a_profile_of_another_cluster_or_of_nobody_is_refused() {
+fn an_unreachable_cluster_exits_with_13() {
     let work = tempfile::tempdir().unwrap();
     // Nothing listens on this port.
     let alone = work.path().join("alone");
@@ -237,7 +237,7 @@ fn a_profile_of_another_cluster_or_of_nobody_is_refused() {
 }
 
 #[test]
-fn strangers_garbage_and_foreign_data_change_nothing() {
+fn foreign_clients_garbage_and_foreign_data_change_nothing() {
     use std::io::{Read as _, Write as _};
     let work = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
@@ -252,12 +252,12 @@ fn strangers_garbage_and_foreign_data_change_nothing() {
         .output()
         .unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let stranger = farshore()
+    let foreign_client = farshore()
         .args(["--profile", other.join("profile.toml").to_str().unwrap(), "cluster", "status"])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&stranger.stderr).into_owned();
-    assert_eq!(stranger.status.code(), Some(12), "{said}");
+    let said = String::from_utf8_lossy(&foreign_client.stderr).into_owned();
+    assert_eq!(foreign_client.status.code(), Some(12), "{said}");
     assert_eq!(said.trim_end().lines().count(), 1, "{said}");
 
     // Sends garbage to every port: a plaintext HTTP/2 preface, junk, a truncated TLS record, and
@@ -274,7 +274,7 @@ fn strangers_garbage_and_foreign_data_change_nothing() {
             let _ = stream.shutdown(std::net::Shutdown::Write);
             let mut answer = Vec::new();
             let _ = stream.read_to_end(&mut answer);
-            assert!(answer.len() < 100, "no stranger is told anything");
+            assert!(answer.len() < 100, "an unauthenticated peer gets no data");
         }
     }
 
@@ -294,7 +294,7 @@ fn strangers_garbage_and_foreign_data_change_nothing() {
     dev.start_node("c2");
     dev.ok(&["cluster", "status", "--wait", "60s"]);
     let status = dev.status();
-    assert_eq!(status["nodes"].as_array().unwrap().len(), 6, "nobody joined: {status}");
+    assert_eq!(status["nodes"].as_array().unwrap().len(), 6, "no node joined: {status}");
     dev.ok(&["snapshots"]);
     dev.stop();
 }

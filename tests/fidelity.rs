@@ -142,16 +142,12 @@ fn no_change_hides() {
     reset();
     replace();
     put("edited", "after!", "2020-01-02 03:04:05.678901234");
-    assert_eq!(changed(&[]), ["replaced", "edited"], "another inode; only ctime tells");
+    assert_eq!(changed(&[]), ["replaced", "edited"], "a new inode, and a new ctime");
 
     reset();
     replace();
     put("edited", "after!", "2020-01-02 03:04:05.678901234");
-    assert_eq!(
-        changed(&["--ignore-ctime"]),
-        ["replaced"],
-        "the inode tells; nothing is left that tells of the edit"
-    );
+    assert_eq!(changed(&["--ignore-ctime"]), ["replaced"], "only the new inode is detected");
 
     // The file's time falls within the scan, and a second write keeps the same time.
     reset();
@@ -165,9 +161,9 @@ fn no_change_hides() {
     dev.stop();
 }
 
-struct Draw(u64);
+struct Rng(u64);
 
-impl Draw {
+impl Rng {
     /// Seeds from `FARSHORE_SEED` or the clock, and prints the seed so that a run can be
     /// reproduced.
     fn new() -> Self {
@@ -176,7 +172,7 @@ impl Draw {
         let seed =
             std::env::var("FARSHORE_SEED").map_or_else(|_| now() % 1_000_000, |text| text.parse().unwrap());
         eprintln!("FARSHORE_SEED={seed}");
-        Draw(seed)
+        Rng(seed)
     }
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -226,7 +222,7 @@ fn noise(dir: &Path, megabytes: &[u64]) -> u64 {
 /// Bound on the data lost with a killed client: 16 MiB of read buffer, chunks being sealed, and the
 /// small packs in flight. If its lease expires, data stored since the last checkpoint is lost too.
 /// The bound is less than the two default-size packs that are uploaded at a time.
-const IN_HAND_BYTES: u64 = 60 << 20;
+const IN_FLIGHT_BYTES: u64 = 60 << 20;
 
 fn percent(part: u64, of: u64) -> f64 {
     part as f64 * 100.0 / of as f64
@@ -256,7 +252,7 @@ fn a_backup_that_was_killed_is_not_sent_again() {
             total >> 20,
             percent(sent, total)
         );
-        assert!(sent <= total / 10 + IN_HAND_BYTES, "{second}");
+        assert!(sent <= total / 10 + IN_FLIGHT_BYTES, "{second}");
         let back = work.path().join("back");
         restore(&dev, &tree, &back, &[]);
         assert_same(&tree, &back, &[]);
@@ -290,7 +286,7 @@ fn read_by_nodes(dev: &Dev) -> u64 {
 #[test]
 #[ignore = "moves gigabytes: .ci/long slow"]
 fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
-    let mut draw = Draw::new();
+    let mut rng = Rng::new();
     let work = tempfile::tempdir().unwrap();
     let (tree, back) = (work.path().join("tree"), work.path().join("back"));
     let total = noise(&tree, &[200, 1, 150, 30, 100, 2, 90, 27]);
@@ -307,7 +303,7 @@ fn a_restore_that_was_killed_again_and_again_fetches_little_twice() {
     let args = ["restore", &spec, "--target", back.to_str().unwrap(), "--resume", "--json"];
     let before = read_by_nodes(&dev);
     // Ten such amounts, plus what is restored before each signal arrives, are less than the total.
-    let killed = (0..10).filter(|_| kill_after(&dev, &args, draw.below(total / 20))).count();
+    let killed = (0..10).filter(|_| kill_after(&dev, &args, rng.below(total / 20))).count();
     assert_eq!(killed, 10);
     dev.ok(&args);
     let all = read_by_nodes(&dev) - before;

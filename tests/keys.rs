@@ -153,7 +153,7 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     running.envs(dev.env()).env_remove("FARSHORE_PASSWORD").env("FARSHORE_PASSWORD_FILE", &second);
     let running = running.args(["backup", source.to_str().unwrap()]).stdout(Stdio::piped()).spawn().unwrap();
     let said = by_new(&["key", "rotate"]);
-    assert!(said.starts_with("epoch 2 has begun; what is stored from now on opens with 3 keys"), "{said}");
+    assert!(said.starts_with("started key epoch 2; new data can be opened with 3 keys"), "{said}");
     ok(running.wait_with_output().unwrap());
     for (way, target) in [(("PASSWORD_FILE", &second), "again-1"), (("RECOVERY_KEY_FILE", &paper), "again-2")]
     {
@@ -209,12 +209,11 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     let mut added = 0;
     for (name, output) in &both {
         let opens = with(&dev, &[("PASSWORD_FILE", &path(name))], &["snapshots"]);
-        match output.status.success() {
-            true => drop(ok(opens)),
-            false => {
-                fails(output, 1, "changed since you looked");
-                fails(&opens, 12, "no key slot opens");
-            }
+        if output.status.success() {
+            drop(ok(opens))
+        } else {
+            fails(output, 1, "changed since you looked");
+            fails(&opens, 12, "no key slot opens");
         }
         added += usize::from(output.status.success());
     }

@@ -8,9 +8,9 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-struct Draw(u64);
+struct Rng(u64);
 
-impl Draw {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
@@ -27,7 +27,7 @@ fn number(name: &str, default: u64) -> u64 {
 #[test]
 fn nothing_acknowledged_is_lost_by_sigkill() {
     let rounds = number("FARSHORE_ROUNDS", 2);
-    let mut draw = Draw(number("FARSHORE_SEED", 7));
+    let mut rng = Rng(number("FARSHORE_SEED", 7));
     let work = tempfile::tempdir().unwrap();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
@@ -36,13 +36,13 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
     let mut kept = Vec::new();
     for round in 0..rounds {
         for file in 0..20 {
-            let len = 400_000 + draw.below(400_000) as usize;
-            fs::write(source.join(format!("{}", (round * 7 + file) % 60)), draw.noise(len)).unwrap();
+            let len = 400_000 + rng.below(400_000) as usize;
+            fs::write(source.join(format!("{}", (round * 7 + file) % 60)), rng.noise(len)).unwrap();
         }
         // The victim is the leader in every third round, and otherwise a random node.
         let victim = match (round % 3, dev.leader()) {
             (0, Some(leader)) => leader,
-            _ => ["a1", "a2", "b1", "b2", "c1", "c2"][draw.below(6) as usize].to_owned(),
+            _ => ["a1", "a2", "b1", "b2", "c1", "c2"][rng.below(6) as usize].to_owned(),
         };
         let backup = farshore()
             .envs(dev.env())
@@ -51,7 +51,7 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        std::thread::sleep(Duration::from_millis(draw.below(900)));
+        std::thread::sleep(Duration::from_millis(rng.below(900)));
         dev.kill_nodes(&[&victim]);
         let output = backup.wait_with_output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -73,7 +73,7 @@ async fn snapshots(repository: &Repository) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn examples_work_and_dropped_work_is_gone_on_with() {
+async fn examples_work_and_cancelled_work_resumes() {
     let work = tempfile::tempdir().unwrap();
     let (source, back) = (work.path().join("source"), work.path().join("back"));
     make_tree(&source, 160);
@@ -107,7 +107,7 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     let saved = watch_progress::back_up_until(&repository, paths, never, show).await.unwrap();
     assert_eq!(saved, Some(repository.latest().await.unwrap().id));
     assert!(seen.scan_done && seen.files_done == 160 && seen.bytes_done == seen.bytes_found, "{seen:?}");
-    assert!(calls > 1, "it was told on the way");
+    assert!(calls > 1, "progress is reported along the way");
     let whole = 160 << 20;
     assert!(stored > 0 && seen.bytes_stored + stored < whole + (whole >> 6), "{stored} then {seen:?}");
 
@@ -133,12 +133,12 @@ async fn examples_work_and_dropped_work_is_gone_on_with() {
     assert!(0 < rest && rest < all, "{rest} of {all}");
     assert_eq!(tree_differences(&source, &back.join(source.strip_prefix("/").unwrap())), "");
     dev.ok(&["check", "--read-data"]);
-    is_told_when_it_asks(&dev);
+    sigusr1_prints_progress(&dev);
     dev.stop();
 }
 
 /// SIGUSR1 prints a progress line and does not end the backup.
-fn is_told_when_it_asks(dev: &Dev) {
+fn sigusr1_prints_progress(dev: &Dev) {
     let mut backup = farshore();
     backup.envs(dev.env()).args(["backup", "--stdin"]);
     let mut backup = backup.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -155,7 +155,7 @@ fn is_told_when_it_asks(dev: &Dev) {
     while !caught() {
         std::thread::sleep(Duration::from_millis(10));
     }
-    let mut told = String::new();
+    let mut line = String::new();
     let mut errors = BufReader::new(backup.stderr.take().unwrap());
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -164,10 +164,10 @@ fn is_told_when_it_asks(dev: &Dev) {
                 std::thread::sleep(Duration::from_millis(50));
             }
         });
-        errors.read_line(&mut told).unwrap();
+        errors.read_line(&mut line).unwrap();
         done.store(true, Ordering::Relaxed);
     });
-    assert!(told.starts_with("[0:") && told.trim_end().ends_with("0 errors"), "{told:?}");
+    assert!(line.starts_with("[0:") && line.trim_end().ends_with("0 errors"), "{line:?}");
     drop(input);
     assert!(backup.wait().unwrap().success());
 }

@@ -5,6 +5,7 @@
 mod agent;
 mod alarms;
 mod asking;
+mod browse;
 mod bucket;
 mod bucket_servers;
 mod choosing;
@@ -23,8 +24,8 @@ mod join;
 mod keys;
 mod kill_nine;
 mod library;
-mod looking;
 mod migrate;
+mod output;
 mod providers;
 mod put_only;
 mod readme;

@@ -55,7 +55,7 @@ fn a_server_adds_and_its_owner_reads() {
     assert_eq!(json_line(&added, "key_added")["put_only"], true);
     let listed: Value = serde_json::from_str(&dev.ok(&["key", "list", "--json"])).unwrap();
     assert_eq!((&listed[0]["put_only"], &listed[1]["put_only"]), (&json!(false), &json!(true)));
-    assert!(dev.ok(&["key", "list"]).lines().last().unwrap().contains("only add"));
+    assert!(dev.ok(&["key", "list"]).lines().last().unwrap().contains("put-only"));
     let server = Server { dev: &dev, key: &key, cache: &cache };
 
     // Files written within two seconds of a scan are read again, because their times are

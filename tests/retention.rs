@@ -87,7 +87,7 @@ fn what_is_kept_and_why_and_the_way_back() {
 
     // A snapshot goes to the trash and is recovered intact.
     let said = dev.ok(&["forget", "--keep-last", "2"]);
-    assert!(said.contains("2 snapshots moved to the trash, for good in 7 days"), "{said}");
+    assert!(said.contains("2 snapshots moved to the trash for 7 days"), "{said}");
     assert_eq!(snapshots(&dev), made[2..]);
     let trash = value(&dev, &["undelete"]);
     assert_eq!(ids(&trash), made[..2]);
@@ -108,7 +108,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     assert_eq!(ids(&plan[0]["keep"]), [empty[1].clone(), empty[0].clone(), made[3].clone()]);
     assert_eq!(plan[0]["suspects"].as_array().unwrap().len(), 2);
     let said = dev.ok(&["forget", "--keep-last", "1", "-n"]);
-    assert!(said.contains("shrunk from") && said.contains("it uses up no count"), "{said}");
+    assert!(said.contains("shrunk from") && said.contains("does not count towards the rules"), "{said}");
 
     // With the flag and a filter, every matching snapshot is removed without a policy.
     dev.ok(&["forget", "--unsafe-allow-remove-all", "--host", "h"]);
@@ -129,7 +129,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
     let made: Vec<String> = (0..3).map(|_| backup(&dev, &source, &[])).collect();
 
     // A governance lock can be bypassed, and a compliance lock cannot. Both can be extended.
-    dev.fails(&["lock", &made[0]], 1, "for how long");
+    dev.fails(&["lock", &made[0]], 1, "no duration specified");
     dev.fails(&["lock", &made[0], "--until", "2020-01-31"], 1, "nothing would be locked");
     let locks = value(&dev, &["lock", &made[0], "--for", "1d"]);
     assert_eq!(locks["snapshots"][0]["mode"], "governance");
@@ -173,7 +173,7 @@ fn locks_hold_policies_run_and_garbage_goes() {
 
     // A stored policy is applied automatically to each group, and keeps locked snapshots.
     let lone = backup(&dev, &other, &["--tag", "x"]);
-    dev.fails(&["forget", "--set-policy"], 1, "which policy");
+    dev.fails(&["forget", "--set-policy"], 1, "no policy specified");
     dev.fails(&["forget", "--use-policy", "-n"], 1, "has no policy");
     let stored = value(&dev, &["forget", "--keep-last", "1", "--keep-tag", "x", "--set-policy"]);
     assert_eq!(stored["text"], "keep 1 latest snapshots and all snapshots with tags [x]");
@@ -194,8 +194,8 @@ fn locks_hold_policies_run_and_garbage_goes() {
     assert_eq!(value(&dev, &["forget", "--show-policy"])["policy"], Value::Null);
 
     // A forgotten snapshot's data is kept while it is in the trash, and deleted once it is purged.
-    let looked = value(&dev, &["prune", "--dry-run"]);
-    assert_eq!((&looked["dropped"], &looked["dry_run"]), (&Value::from(0), &Value::from(true)));
+    let report = value(&dev, &["prune", "--dry-run"]);
+    assert_eq!((&report["dropped"], &report["dry_run"]), (&Value::from(0), &Value::from(true)));
     dev.ok(&["forget", &lone, "--prune"]);
     assert_eq!(value(&dev, &["prune"])["dropped"], 0, "the trash needs it");
     dev.ok(&["undelete", &lone]);
@@ -217,8 +217,8 @@ fn locks_hold_policies_run_and_garbage_goes() {
     fs::write(other.join("file"), noise(14_000_000, 3)).unwrap();
     backup(&dev, &other, &[]);
     dev.ok(&["forget", &whole, "--purge"]);
-    let looked = value(&dev, &["prune", "--dry-run"]);
-    assert!(looked["sparse_bytes"].as_u64() > Some(0), "{looked}");
+    let report = value(&dev, &["prune", "--dry-run"]);
+    assert!(report["sparse_bytes"].as_u64() > Some(0), "{report}");
 
     // The checkpoint of an interrupted backup is not listed, but is purged with its host's
     // snapshots.
@@ -236,9 +236,9 @@ fn locks_hold_policies_run_and_garbage_goes() {
     dying.kill().unwrap();
     dying.wait().unwrap();
     let plan = value(&dev, &["forget", "--unsafe-allow-remove-all", "--host", "gone", "--purge", "-n"]);
-    assert_eq!(plan[0]["remove"][0]["hostname"], "gone", "scripts are told of all that would go: {plan}");
+    assert_eq!(plan[0]["remove"][0]["hostname"], "gone", "the JSON lists the checkpoint: {plan}");
     let said = dev.ok(&["forget", "--unsafe-allow-remove-all", "--host", "gone", "--purge"]);
-    assert!(said.contains("1 snapshot removed for good"), "{said}");
+    assert!(said.contains("1 snapshot permanently removed"), "{said}");
 
     // The cluster's own actions are audited too, and the hash chain still contains the earlier
     // head.

@@ -40,7 +40,7 @@ async fn all_at_once(profile: &Path) {
     // A confirmed status always comes from the leader, so this reads the local replica's.
     let answering =
         async |by: &Arc<Conversation>| ask(by, Freshness::AsFound).status().await.unwrap().answering;
-    assert_ne!(answering(&here).await, answering(&there).await, "they are others");
+    assert_ne!(answering(&here).await, answering(&there).await, "two different nodes answer");
     let ids: Vec<_> = (0..SESSIONS_OPEN_MAX).map(|_| SessionId(random(host.entropy.as_ref()))).collect();
 
     let mut opened = Vec::new();
@@ -51,7 +51,7 @@ async fn all_at_once(profile: &Path) {
     drop(answers);
     let one_more = SessionId(random(host.entropy.as_ref()));
     let refused = api.open_session(one_more, repo, seen).await.map(|open| open.id);
-    let refused = refused.expect_err("there is room for no more").to_string();
+    let refused = refused.expect_err("the session limit is reached").to_string();
     assert!(refused.contains("sessions are open; wait"), "{refused}");
 
     // The sessions are independent: the last one opened works like the first.
@@ -65,7 +65,7 @@ async fn all_at_once(profile: &Path) {
     late.expect_err("an id that has ended is not opened again");
     let renewed = api.renew_session(ids[1]).await;
     renewed.expect_err("a session that has ended is not renewed");
-    api.open_session(one_more, repo, seen).await.expect("there is room again");
+    api.open_session(one_more, repo, seen).await.expect("a slot is free again");
 }
 
 async fn nothing_is_there(api: &GrpcCatalogue, repo: RepoId, id: SessionId) -> farshore_client::Result<()> {

@@ -3,36 +3,89 @@
 use crate::args::{CatArgs, CatObject, Global};
 use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::output::entry::found_json;
-use crate::output::snapshot::snapshot_json;
+use crate::output::entry::EntryJson;
+use crate::output::json::{self, Id};
+use crate::output::snapshot::SnapshotJson;
 use farshore_client::list::{Filter, ListedEntry};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Runs `farshore cat`.
 pub async fn run(args: CatArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
-    let spec = args.snapshot.ok_or_else(|| Exit::failure("which snapshot? give its id, or `latest`"));
+    let spec = args.snapshot.ok_or_else(|| Exit::failure("no snapshot specified: give its id, or `latest`"));
     let value = match args.what {
         CatObject::Config => {
-            let c = repository.config();
-            json!({
-                "id": repository.id().to_string(), "name": repository.name().as_str(),
-                "policy": repository.policy().to_string(), "pack_bytes": c.pack_bytes, "zstd_level": c.zstd_level,
-                "chunks": {"min": c.chunks.min, "mean": c.chunks.mean, "max": c.chunks.max},
+            let config = repository.config();
+            let chunks = config.chunks;
+            json::to_value(&Config {
+                id: Id::new(repository.id()),
+                name: repository.name().to_string(),
+                policy: repository.policy().to_string(),
+                pack_bytes: config.pack_bytes,
+                zstd_level: config.zstd_level,
+                chunks: ChunkSizes { min: chunks.min, mean: chunks.mean, max: chunks.max },
             })
         }
         CatObject::Snapshot => {
-            snapshot_json(&repository.resolve(spec?.as_bytes(), &Filter::default()).await?.0)
+            let (snapshot, _) = repository.resolve(spec?.as_bytes(), &Filter::default()).await?;
+            json::to_value(&SnapshotJson::from(&snapshot))
         }
         CatObject::Tree => {
             let (snapshot, path) = repository.resolve(spec?.as_bytes(), &Filter::default()).await?;
             let mut nodes = Vec::new();
-            let mut each = |entry: ListedEntry| nodes.push(found_json(&entry));
+            let mut each = |entry: ListedEntry| nodes.push(EntryJson::from(&entry));
             repository.ls(&snapshot, path.as_deref().unwrap_or(b"/"), false, &mut each).await?;
-            json!({"nodes": nodes})
+            json::to_value(&Tree { nodes })
         }
     };
-    let text = serde_json::to_string_pretty(&value).map_err(|e| Exit::failure(e.to_string()))?;
-    println!("{text}");
+    println!("{value:#}");
     Ok(exit::OK)
+}
+
+/// The output of `cat config`.
+#[derive(Serialize, JsonSchema)]
+struct Config {
+    /// The repository's id.
+    id: Id,
+    /// The repository's name.
+    name: String,
+    /// The failures that the repository must survive, such as `1 region + 1 node`.
+    policy: String,
+    /// Size of a full pack in bytes.
+    pack_bytes: u32,
+    /// The zstd compression level.
+    zstd_level: u8,
+    /// The chunk sizes.
+    chunks: ChunkSizes,
+}
+
+/// The parameters of the chunker.
+#[derive(Serialize, JsonSchema)]
+struct ChunkSizes {
+    /// Minimum size in bytes.
+    min: u32,
+    /// Average size in bytes.
+    mean: u32,
+    /// Maximum size in bytes.
+    max: u32,
+}
+
+/// The output of `cat tree`.
+#[derive(Serialize, JsonSchema)]
+struct Tree {
+    /// The entries of the directory.
+    nodes: Vec<EntryJson>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, untagged};
+
+    #[test]
+    fn schema_is_current() {
+        let objects = [untagged::<Config>(), untagged::<SnapshotJson>(), untagged::<Tree>()];
+        assert_lines("cat", "One object, printed over several lines.", &objects);
+    }
 }

@@ -8,7 +8,7 @@ pub fn run(args: CompletionArgs) -> Result<u8, Exit> {
     let mut command = <Cli as clap::CommandFactory>::command();
     if let Some(dir) = args.man {
         std::fs::create_dir_all(&dir)
-            .map_err(|e| Exit::failure(format!("cannot make {}: {e}", dir.display())))?;
+            .map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))?;
         clap_mangen::generate_to(command.disable_help_subcommand(true), &dir)
             .map_err(|e| Exit::failure(format!("cannot write manual pages to {}: {e}", dir.display())))?;
     } else if let Some(shell) = args.shell {

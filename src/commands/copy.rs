@@ -5,13 +5,15 @@ use crate::context::filter::select_snapshots;
 use crate::context::profile;
 use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::output::json::{self, Id};
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::warn;
 use crate::output::text::count;
 use farshore_client::Error;
 use farshore_client::copy::Copied;
 use farshore_core::units::Bytes;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -38,7 +40,7 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
     let from = profile::open(&source).await?;
     if from.id() == to.id() {
         return Err(Exit::failure(
-            "a repository cannot be copied into itself: --repo is where the copies go",
+            "a repository cannot be copied into itself: --repo must name the destination",
         ));
     }
     let is_named = !args.snapshots.is_empty();
@@ -57,14 +59,14 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
             Copied::Whole(there) => {
                 skipped += 1;
                 if !global.json && !global.quiet {
-                    println!("snapshot {} is there already as {}", snapshot.id.short(), there.id.short());
+                    println!("snapshot {} was already copied as {}", snapshot.id.short(), there.id.short());
                 }
                 continue;
             }
             Copied::Incomplete { id, newer: true } if !is_named => {
                 incomplete += 1;
                 let text = format!(
-                    "{} lacks paths of snapshot {}. Newer ones are there: name it to have it completed, and be the latest",
+                    "{} is an incomplete copy of snapshot {}, and newer copies exist; give its id to complete it, which makes it the latest",
                     id.short(),
                     snapshot.id.short()
                 );
@@ -95,11 +97,13 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
         copied += 1;
         let id = summary.snapshot.map(|id| id.to_string()).unwrap_or_default();
         if global.json {
-            let line = json!({
-                "message_type": "copied", "source_snapshot": snapshot.id.to_string(), "snapshot_id": id,
-                "bytes_read": summary.info.stats.bytes_read, "bytes_sent": summary.info.stats.bytes_sent,
+            let stats = &summary.info.stats;
+            json::print(&CopiedSnapshot {
+                source_snapshot: Id::new(snapshot.id),
+                snapshot_id: Id::new(id),
+                bytes_read: stats.bytes_read,
+                bytes_sent: stats.bytes_sent,
             });
-            println!("{line}");
         } else if !global.quiet {
             let (read, sent) = (summary.info.stats.bytes_read, summary.info.stats.bytes_sent);
             let short = id.get(..8).unwrap_or(&id);
@@ -112,15 +116,52 @@ pub async fn run(args: CopyArgs, global: &Global) -> Result<u8, Exit> {
         }
     }
     if global.json {
-        println!("{}", json!({"message_type": "summary", "copied": copied, "skipped": skipped}));
+        json::print(&Summary { copied, skipped });
     } else if !global.quiet {
-        println!("{} copied, {skipped} there already", count(copied, "snapshot"));
+        println!("{} copied, {skipped} already present", count(copied, "snapshot"));
     }
     match incomplete {
         0 => Ok(exit::OK),
         some => Err(Exit::failure(format!(
-            "{} left incomplete, each named above; later ones of their hosts and paths may wait for them: copy again",
+            "{} left incomplete (listed above); later snapshots of the same host and paths may be waiting: run copy again",
             count(some, "copy")
         ))),
+    }
+}
+
+/// A snapshot that was copied.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "copied")]
+struct CopiedSnapshot {
+    /// The snapshot in the source repository.
+    source_snapshot: Id,
+    /// The copy in the destination.
+    snapshot_id: Id,
+    /// Bytes read from the source.
+    bytes_read: u64,
+    /// Bytes sent to nodes, including parity.
+    bytes_sent: u64,
+}
+
+/// The last line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "summary")]
+struct Summary {
+    /// Number of snapshots copied.
+    copied: u64,
+    /// Number of snapshots that had been copied before.
+    skipped: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged};
+    use crate::output::progress::lines::BackupStatus;
+
+    #[test]
+    fn schema_is_current() {
+        let lines = [tagged::<BackupStatus>(), tagged::<CopiedSnapshot>(), tagged::<Summary>()];
+        assert_lines("copy", "Progress lines, a line for each copied snapshot, then a summary.", &lines);
     }
 }

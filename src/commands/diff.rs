@@ -3,12 +3,14 @@
 use crate::args::{DiffArgs, Global};
 use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::output::json::{self, Id};
 use crate::output::stdout;
 use crate::output::terminal::display_path;
 use farshore_client::diff::{Difference, Side, Tally, Totals};
 use farshore_client::list::Filter;
 use farshore_core::units::Bytes;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Runs `farshore diff`.
 pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
@@ -20,9 +22,10 @@ pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
     }
     let mut each = |difference: Difference| {
         let (letter, path) = (difference.change.letter(), display_path(&difference.path));
-        let line = match global.json {
-            true => json!({"message_type": "change", "path": path, "modifier": letter}).to_string(),
-            false => format!("{letter:<5}{path}"),
+        let line = if global.json {
+            json::to_value(&ChangedPath { path, modifier: letter }).to_string()
+        } else {
+            format!("{letter:<5}{path}")
         };
         stdout::write(line + "\n");
     };
@@ -32,18 +35,13 @@ pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
     );
     let totals = repository.diff(sides, args.metadata, &mut each).await?;
     if global.json {
-        let tally = |t: &Tally| {
-            json!({
-                "files": t.files, "dirs": t.dirs, "others": t.others, "data_blobs": null, "tree_blobs": null,
-                "bytes": t.bytes,
-            })
-        };
-        let line = json!({
-            "message_type": "statistics", "source_snapshot": one.id.to_string(),
-            "target_snapshot": other.id.to_string(), "changed_files": totals.changed_files,
-            "added": tally(&totals.added), "removed": tally(&totals.removed),
+        json::print(&Statistics {
+            source_snapshot: Id::new(one.id),
+            target_snapshot: Id::new(other.id),
+            changed_files: totals.changed_files,
+            added: (&totals.added).into(),
+            removed: (&totals.removed).into(),
         });
-        println!("{line}");
     } else if !global.quiet {
         print!("{}", totals_text(&totals));
     }
@@ -65,4 +63,74 @@ fn totals_text(totals: &Totals) -> String {
         Bytes(added.bytes),
         Bytes(removed.bytes)
     )
+}
+
+/// A path that differs.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "change")]
+struct ChangedPath {
+    /// Absolute path, with a trailing slash for a directory.
+    path: String,
+    /// `+` added, `-` removed, `M` contents changed, `?` contents changed but metadata did not, `U`
+    /// metadata changed, `T` type changed.
+    #[schemars(extend("enum" = ["+", "-", "M", "?", "U", "T"]))]
+    modifier: &'static str,
+}
+
+/// The last line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "statistics")]
+struct Statistics {
+    /// The first snapshot.
+    source_snapshot: Id,
+    /// The second snapshot.
+    target_snapshot: Id,
+    /// Number of files whose contents differ.
+    changed_files: u64,
+    /// The entries that are only in the second snapshot.
+    added: EntryCounts,
+    /// The entries that are only in the first snapshot.
+    removed: EntryCounts,
+}
+
+/// The entries that only one snapshot has.
+#[derive(Serialize, JsonSchema)]
+struct EntryCounts {
+    /// Number of files.
+    files: u64,
+    /// Number of directories.
+    dirs: u64,
+    /// Number of links, devices, pipes and sockets.
+    others: u64,
+    /// Always null.
+    data_blobs: (),
+    /// Always null.
+    tree_blobs: (),
+    /// Bytes in the files. restic counts the bytes of chunks instead.
+    bytes: u64,
+}
+
+impl From<&Tally> for EntryCounts {
+    fn from(tally: &Tally) -> Self {
+        EntryCounts {
+            files: tally.files,
+            dirs: tally.dirs,
+            others: tally.others,
+            data_blobs: (),
+            tree_blobs: (),
+            bytes: tally.bytes,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged};
+
+    #[test]
+    fn schema_is_current() {
+        let lines = [tagged::<ChangedPath>(), tagged::<Statistics>()];
+        assert_lines("diff", "A line for each difference, then the totals.", &lines);
+    }
 }

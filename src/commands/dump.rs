@@ -26,7 +26,7 @@ pub async fn run(args: DumpArgs, global: &Global) -> Result<u8, Exit> {
     let dump = repository.dump(&snapshot, root.as_deref(), args.what.as_bytes()).await?;
     if args.target.is_none() && dump.is_archive() && io::stdout().is_terminal() {
         return Err(Exit::failure(
-            "an archive does not belong on a terminal; redirect the output, or give --target FILE",
+            "refusing to write an archive to a terminal; redirect the output, or give --target FILE",
         ));
     }
     let archive = match args.archive {

@@ -4,15 +4,17 @@ use crate::args::{FindArgs, Global};
 use crate::context::filter::filter_with_default_host;
 use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
+use crate::output::entry::EntryJson;
 use crate::output::entry::entry_text;
-use crate::output::entry::found_json;
+use crate::output::json::{self, Id};
 use crate::output::{stdout, zone};
 use farshore_client::Error;
 use farshore_client::find::Wanted;
 use farshore_client::list::{ListedEntry, pick};
 use farshore_client::pattern::Case;
 use farshore_client::select::Select;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Runs `farshore find`.
 pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
@@ -21,7 +23,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
         text.map(zone::parse_signed_time).transpose().map_err(|e| Exit::failure(format!("{flag}: {e}")))
     };
     let case = if args.ignore_case { Case::Ignored } else { Case::Kept };
-    let include = patterns::wanted(&args.patterns, case)?;
+    let include = patterns::parse_includes(&args.patterns, case)?;
     let wanted = Wanted {
         select: Select { include, ..Select::default() },
         since_ms: time("--oldest", args.oldest.as_deref())?,
@@ -45,7 +47,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
         let mut first = true;
         let mut each = |entry: ListedEntry| {
             if global.json {
-                found.push(found_json(&entry));
+                found.push(EntryJson::from(&entry));
                 return;
             }
             if std::mem::take(&mut first) {
@@ -64,19 +66,49 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
             Err(error) => return Err(error.into()),
         }
         if !found.is_empty() {
-            report.push(json!({"hits": found.len(), "snapshot": snapshot.id.to_string(), "matches": found}));
+            report.push(SnapshotMatches {
+                hits: found.len(),
+                snapshot: Id::new(snapshot.id),
+                matches: found,
+            });
         } else if !first {
             println!();
         }
     }
     if global.json {
-        println!("{}", Value::from(report));
+        json::print(&report);
     }
     match why {
         None => Ok(exit::OK),
         Some(error) => {
-            let said = format!("not all was searched of {}: {error}", damaged.join(", "));
-            Err(Exit::code(error.exit_code(), said))
+            let message = format!("could not search all of snapshot {}: {error}", damaged.join(", "));
+            Err(Exit::code(error.exit_code(), message))
         }
+    }
+}
+
+/// The matches in one snapshot.
+#[derive(Serialize, JsonSchema)]
+struct SnapshotMatches {
+    /// Number of matches.
+    hits: usize,
+    /// The snapshot's id.
+    snapshot: Id,
+    /// The matching entries.
+    matches: Vec<EntryJson>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, untagged};
+
+    #[test]
+    fn schema_is_current() {
+        assert_lines(
+            "find",
+            "One array of the snapshots with matches.",
+            &[untagged::<Vec<SnapshotMatches>>()],
+        );
     }
 }

@@ -4,18 +4,20 @@ use crate::args::{Global, InitArgs};
 use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
 use crate::health::survival::can_keep_quorum;
+use crate::output::json::{self, Id};
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
 use farshore_core::level::LEVEL_KEYS;
 use farshore_core::policy::{self, Policy};
 use farshore_core::topology::NodeRecord;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Runs `farshore init`.
 pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
-    let asked = args.survive.as_deref().map(str::parse::<Policy>).transpose();
-    let asked = asked.map_err(|e| Exit::failure(format!("--survive: {e}")))?;
+    let requested = args.survive.as_deref().map(str::parse::<Policy>).transpose();
+    let requested = requested.map_err(|e| Exit::failure(format!("--survive: {e}")))?;
     let name = profile::repo_name(global)?.to_owned();
     let client = profile::connect(global).await?;
     if client.find_repository(&name).await.is_ok() {
@@ -27,19 +29,20 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     // format.
     let old = client.status().await.is_ok_and(|status| status.feature_level < LEVEL_KEYS);
     let topology = client.topology().await?;
-    let policy = asked.unwrap_or_else(|| policy::default_for(&topology.nodes));
+    let policy = requested.unwrap_or_else(|| policy::default_for(&topology.nodes));
     let repository = client.create_repository_with(&name, policy, &key, RepoConfig::default(), old).await?;
     let scheme = client.scheme_for(&policy).await?;
     if global.json {
-        let line = json!({
-            "message_type": "initialized", "id": repository.id().to_string(), "repository": name,
-            "policy": policy.to_string(), "scheme": scheme.to_string(),
-            "overhead": scheme.n() as f64 / scheme.k() as f64,
+        json::print(&Initialized {
+            id: Id::new(repository.id()),
+            repository: name,
+            policy: policy.to_string(),
+            scheme: scheme.to_string(),
+            overhead: scheme.n() as f64 / scheme.k() as f64,
         });
-        println!("{line}");
     } else if !global.quiet {
         println!("created repository {name} ({})", repository.id());
-        if asked.is_none() {
+        if requested.is_none() {
             println!("{}", describe_default(&policy));
         }
         println!("{}", policy::explain(scheme, &policy, &topology.nodes));
@@ -47,7 +50,8 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
             println!("{warning}");
         }
         println!(
-            "Nobody can help if the passphrase is lost: keep a copy of it elsewhere, or a recovery key on paper (farshore key add --recovery)."
+            "If you lose the passphrase, the data cannot be recovered. Keep a copy elsewhere,\n\
+             or print a recovery key with: farshore key add --recovery"
         );
     }
     Ok(exit::OK)
@@ -66,7 +70,34 @@ fn quorum_warning(policy: &Policy, nodes: &[NodeRecord]) -> Option<String> {
     (goal.names_domains() && !can_keep_quorum(&goal, nodes)).then(|| {
         format!(
             "The quorum does not survive the loss of any {goal}: backups would stop, and restores need --stale. \
-             Add a witness in a further place."
+             Add a witness in another failure domain."
         )
     })
+}
+
+/// The new repository.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "initialized")]
+struct Initialized {
+    /// The repository's id.
+    id: Id,
+    /// The repository's name.
+    repository: String,
+    /// The failures that the repository must survive, such as `1 region + 1 node`.
+    policy: String,
+    /// The erasure scheme: data and parity shards, such as `4+2`.
+    scheme: String,
+    /// Bytes stored on nodes for each byte of a pack.
+    overhead: f64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged};
+
+    #[test]
+    fn schema_is_current() {
+        assert_lines("init", "One line that describes the new repository.", &[tagged::<Initialized>()]);
+    }
 }

@@ -5,12 +5,14 @@ use crate::args::{Global, KeyCommand, NewKeyArgs};
 use crate::context::secret::{self, KEY_SAVED, SHOWN_ONCE};
 use crate::context::{passphrase, profile};
 use crate::exit::{self, Exit};
-use crate::output::zone;
+use crate::output::table::{Table, left};
+use crate::output::{json, zone};
 use farshore_client::Repository;
 use farshore_client::client::{Key, NewKey};
 use farshore_client::crypto::{KdfParams, Secret, SlotInfo};
 use farshore_core::host::real::OsEntropy;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
@@ -20,7 +22,8 @@ use std::path::Path;
 pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
     if matches!(&command, KeyCommand::Passwd(args) if args.recovery) {
         return Err(Exit::failure(
-            "a recovery key takes no other key's place: if it were lost on its way to the screen, nothing might open the repository; run farshore key add --recovery, open the repository with that key, and then farshore key remove the old one",
+            "a recovery key cannot replace the key in use: if its output were lost, no key might be left; \
+             run farshore key add --recovery, open the repository with the new key, and remove the old one",
         ));
     }
     let repository = profile::open(global).await?;
@@ -33,11 +36,11 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
         KeyCommand::Passwd(args) => write(&repository, args, Write::Change, global).await,
         KeyCommand::Rotate => rotate(&repository, global).await,
         KeyCommand::Remove(args) => {
-            let gone = repository.remove_key(&args.id).await?;
+            let removed = repository.remove_key(&args.id).await?;
             if global.json {
-                println!("{}", json!({"message_type": "key_removed", "id": gone.id.to_string()}));
+                json::print(&KeyChange::Removed { id: removed.id.to_string() });
             } else if !global.quiet {
-                println!("removed key {}", gone.id);
+                println!("removed key {}", removed.id);
             }
             Ok(exit::OK)
         }
@@ -45,26 +48,19 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
 }
 
 async fn list(repository: &Repository, global: &Global) -> Result<u8, Exit> {
-    let keys = repository.keys().await?;
+    let keys: Vec<ListedKey> = repository.keys().await?.iter().map(ListedKey::from).collect();
     if global.json {
-        println!("{}", Value::from(keys.iter().map(key_json).collect::<Vec<_>>()));
+        json::print(&keys);
         return Ok(exit::OK);
     }
-    println!(" {:<9} {:<12} {:<9} {:<16} {:<16} Created", "ID", "Kind", "May", "User", "Host");
+    let mut table = Table::new([" ID", "Kind", "Access", "User", "Host", "Created", ""].map(left));
     for key in &keys {
-        let mark = if key.current { '*' } else { ' ' };
-        let note = key.slot.note.as_ref();
-        println!(
-            "{mark}{:<9} {:<12} {:<9} {:<16} {:<16} {}{}",
-            key.slot.id.to_string(),
-            kind(&key.slot),
-            if key.slot.put_only { "only add" } else { "all" },
-            note.map_or("", |note| &note.user),
-            note.map_or("", |note| &note.host),
-            note.map_or_else(String::new, |note| zone::time(note.created_ms)),
-            if key.slot.vouched == Some(false) { "NOT MADE BY A HOLDER OF THE KEYS" } else { "" },
-        );
+        let id = format!("{}{}", if key.current { '*' } else { ' ' }, key.id);
+        let access = if key.put_only { "put-only" } else { "full" };
+        let warning = if key.vouched == Some(false) { "NOT ADDED BY A KEY HOLDER" } else { "" };
+        table.row([id.as_str(), key.kind, access, &key.user, &key.host, &key.created, warning]);
     }
+    println!("{table}");
     Ok(exit::OK)
 }
 
@@ -72,28 +68,18 @@ fn kind(slot: &SlotInfo) -> &'static str {
     slot.kind.map_or("unknown", |kind| kind.word())
 }
 
-fn key_json(key: &Key) -> Value {
-    let note = key.slot.note.as_ref();
-    json!({
-        "current": key.current, "id": key.slot.id.to_string(),
-        "userName": note.map_or("", |note| &note.user), "hostName": note.map_or("", |note| &note.host),
-        "created": note.map_or_else(String::new, |note| zone::time(note.created_ms)),
-        "kind": kind(&key.slot), "put_only": key.slot.put_only, "vouched": key.slot.vouched,
-    })
-}
-
 async fn rotate(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     let (epoch, keys) = repository.rotate_keys(&secret::note(None, None)).await?;
     let ids: Vec<String> = keys.iter().map(|slot| slot.id.to_string()).collect();
     if global.json {
-        println!("{}", json!({"message_type": "keys_rotated", "epoch": epoch, "keys": ids}));
+        json::print(&KeyChange::Rotated { epoch: epoch.into(), keys: ids });
     } else if !global.quiet {
         println!(
-            "epoch {epoch} has begun; what is stored from now on opens with {} keys: {}",
+            "started key epoch {epoch}; new data can be opened with {} keys: {}",
             ids.len(),
             ids.join(", ")
         );
-        println!("What was stored before is as it was.");
+        println!("Existing data was not re-encrypted.");
     }
     Ok(exit::OK)
 }
@@ -123,7 +109,7 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
         (Err(error), Some(path)) => {
             let mut exit = Exit::from(error);
             exit.message += &format!(
-                "; {} was written: see with `farshore key list` whether it is a key, and remove the file if it is none",
+                "; {} was written: check with `farshore key list` whether the key was added, and remove the file if not",
                 path.display()
             );
             return Err(exit);
@@ -131,12 +117,13 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
         (Err(error), None) => return Err(error.into()),
     };
     if global.json {
-        let line = json!({
-            "message_type": if change { "key_changed" } else { "key_added" }, "id": written.id.to_string(),
-            "kind": kind(&written), "put_only": written.put_only,
-            "recovery_key": groups.as_ref().map(|groups| groups.join("-")),
-        });
-        println!("{line}");
+        let key = SavedKey {
+            id: written.id.to_string(),
+            kind: kind(&written),
+            put_only: written.put_only,
+            recovery_key: groups.as_ref().map(|groups| groups.join("-")),
+        };
+        json::print(&if change { KeyChange::Changed(key) } else { KeyChange::Added(key) });
         return Ok(exit::OK);
     }
     if !global.quiet {
@@ -147,9 +134,7 @@ async fn write(repository: &Repository, args: NewKeyArgs, how: Write, global: &G
         println!("# Recovery key {} of repository {}", written.id, repository.name());
         groups.chunks(5).for_each(|line| println!("{}", line.join("-")));
         if !global.quiet {
-            println!(
-                "{SHOWN_ONCE}: write it down and keep it where no fire reaches both it and this machine."
-            );
+            println!("{SHOWN_ONCE}: write it down and store it away from this machine.");
         }
     }
     Ok(exit::OK)
@@ -168,7 +153,8 @@ fn new_secret(args: &NewKeyArgs) -> Result<(Secret, Option<Vec<String>>), Exit> 
         // Reads the file back, so that the key is what the file really contains.
         return Ok((secret::key_file(path)?, None));
     }
-    let passphrase = passphrase::new(args.new_password_file.as_deref(), args.new_password_command.as_deref());
+    let passphrase =
+        passphrase::read_new(args.new_password_file.as_deref(), args.new_password_command.as_deref());
     Ok((Secret::passphrase(passphrase?), None))
 }
 
@@ -182,19 +168,105 @@ fn write_key_file(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     fs::File::open(dir)?.sync_all()
 }
 
+/// A key of the repository.
+#[derive(Serialize, JsonSchema)]
+struct ListedKey {
+    /// Whether this command opened the repository with the key.
+    current: bool,
+    /// The key's id.
+    id: String,
+    /// The user who added the key.
+    #[serde(rename = "userName")]
+    user: String,
+    /// The host on which the key was added.
+    #[serde(rename = "hostName")]
+    host: String,
+    /// When the key was added, in local time as in restic; empty if unknown.
+    created: String,
+    /// The kind of secret.
+    #[schemars(extend("enum" = ["passphrase", "key-file", "recovery", "unknown"]))]
+    kind: &'static str,
+    /// Whether the key can only add snapshots.
+    put_only: bool,
+    /// Whether a holder of the repository's keys added it; null if that cannot be determined.
+    vouched: Option<bool>,
+}
+
+impl From<&Key> for ListedKey {
+    fn from(key: &Key) -> Self {
+        let note = key.slot.note.as_ref();
+        ListedKey {
+            current: key.current,
+            id: key.slot.id.to_string(),
+            user: note.map_or_else(String::new, |note| note.user.clone()),
+            host: note.map_or_else(String::new, |note| note.host.clone()),
+            created: note.map_or_else(String::new, |note| zone::time(note.created_ms)),
+            kind: kind(&key.slot),
+            put_only: key.slot.put_only,
+            vouched: key.slot.vouched,
+        }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type")]
+enum KeyChange {
+    /// The result of `key add`.
+    #[serde(rename = "key_added")]
+    Added(SavedKey),
+    /// The result of `key passwd`.
+    #[serde(rename = "key_changed")]
+    Changed(SavedKey),
+    /// The result of `key remove`.
+    #[serde(rename = "key_removed")]
+    Removed {
+        /// The removed key's id.
+        id: String,
+    },
+    /// The result of `key rotate`.
+    #[serde(rename = "keys_rotated")]
+    Rotated {
+        /// The number of the new key epoch.
+        epoch: u64,
+        /// The ids of the keys that open the new epoch.
+        keys: Vec<String>,
+    },
+}
+
+/// A new key.
+#[derive(Serialize, JsonSchema)]
+struct SavedKey {
+    /// The key's id.
+    id: String,
+    /// The kind of secret.
+    #[schemars(extend("enum" = ["passphrase", "key-file", "recovery", "unknown"]))]
+    kind: &'static str,
+    /// Whether the key can only add snapshots.
+    put_only: bool,
+    /// The recovery key, which is shown only once; null for other kinds.
+    recovery_key: Option<String>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::args::{Cli, Command};
+    use crate::output::json::testing::{assert_lines, untagged};
     use clap::Parser as _;
 
     /// If the old key were removed before the new one is shown, a closed terminal would lock the
     /// owner out.
     #[tokio::test]
-    async fn a_recovery_key_takes_no_other_keys_place() {
+    async fn a_recovery_key_cannot_replace_the_key_in_use() {
         let cli = Cli::try_parse_from(["farshore", "key", "passwd", "--recovery"]).unwrap();
         let Command::Key(command) = cli.command else { panic!("another command") };
         let refused = run(command, &cli.global).await.unwrap_err();
         assert!(refused.message.contains("farshore key add --recovery"), "{}", refused.message);
+    }
+
+    #[test]
+    fn schema_is_current() {
+        assert_lines("key", "One line that describes the change.", &[untagged::<KeyChange>()]);
+        assert_lines("key-list", "One array of the repository's keys.", &[untagged::<Vec<ListedKey>>()]);
     }
 }

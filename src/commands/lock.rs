@@ -3,6 +3,8 @@
 use crate::args::{Global, LockArgs, LockModeArg};
 use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::output::json::{self, Id};
+use crate::output::snapshot::LockJson;
 use crate::output::{terminal, zone};
 use farshore_client::Repository;
 use farshore_client::list::Filter;
@@ -10,7 +12,8 @@ use farshore_core::catalogue::{Lock, LockMode, RepoLock};
 use farshore_core::duration::has_bare_m;
 use farshore_core::id::SnapshotId;
 use farshore_core::units::{parse_date, parse_duration, rfc3339};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Runs `farshore lock`.
 pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
@@ -34,14 +37,16 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
     let parse_until = |text: &str| parse_date(text.trim()).or_else(|_| zone::parse_time(text));
     let until_ms = args.until.as_deref().map(parse_until).transpose();
     let until_ms = until_ms.map_err(|e| Exit::failure(format!("--until: {e}")))?;
-    let asked = for_ms.is_some() || until_ms.is_some() || args.lift;
-    match (args.snapshots.is_empty(), asked) {
+    let is_change = for_ms.is_some() || until_ms.is_some() || args.lift;
+    match (args.snapshots.is_empty(), is_change) {
         (true, false) => {}
-        (false, false) => return Err(Exit::failure("for how long? give --for 30d or --until 2030-01-31")),
+        (false, false) => {
+            return Err(Exit::failure("no duration specified: give --for 30d or --until 2030-01-31"));
+        }
         (true, true) => {
             if until_ms.is_some() {
                 return Err(Exit::failure(
-                    "a repository locks each snapshot for a time after its commit: give --for 30d, or name snapshots",
+                    "--until cannot be used for a repository lock, which holds each snapshot for a time after its commit: give --for 30d, or name snapshots",
                 ));
             }
             repository.lock(for_ms.map(|for_ms| RepoLock { mode, for_ms }), args.bypass_governance).await?;
@@ -50,7 +55,7 @@ pub async fn run(args: LockArgs, global: &Global) -> Result<u8, Exit> {
             let (_, now_ms) = repository.settings().await?;
             if until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
                 return Err(Exit::failure(
-                    "--until names a time that has passed, or a day that has begun, so nothing would be locked; --lift takes a lock away",
+                    "--until is in the past (a date means the start of that day), so nothing would be locked; use --lift to remove a lock",
                 ));
             }
             let until_ms = until_ms.or(for_ms.map(|ms| now_ms.saturating_add(ms))).unwrap_or(0);
@@ -73,18 +78,17 @@ async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     let own = |lock: Option<Lock>| lock.filter(|lock| lock.holds(now_ms));
     let locks: Vec<_> = marks.filter_map(|(id, marks)| Some((id, own(marks.lock)?))).collect();
     if global.json {
-        let row = |(id, lock): &(SnapshotId, Lock)| json!({"id": id.to_string(), "mode": lock.mode.word(), "until": rfc3339(lock.until_ms)});
-        let repo =
-            settings.lock.map(|lock| json!({"mode": lock.mode.word(), "seconds": lock.for_ms / 1_000}));
-        let rows: Vec<Value> = locks.iter().map(row).collect();
-        println!("{}", json!({"message_type": "locks", "repository": repo, "snapshots": rows}));
+        let repository =
+            settings.lock.map(|lock| RepositoryLock { mode: lock.mode.word(), seconds: lock.for_ms / 1_000 });
+        let snapshots = locks.iter().map(|(id, lock)| SnapshotLock { id: Id::new(id), lock: (*lock).into() });
+        json::print(&Locks { repository, snapshots: snapshots.collect() });
         return Ok(exit::OK);
     }
     if global.quiet {
         return Ok(exit::OK);
     }
     match settings.lock {
-        None => println!("the repository locks no snapshot by itself"),
+        None => println!("the repository has no default lock"),
         Some(lock) => println!(
             "every snapshot is locked in {} mode for {} after its commit",
             lock.mode.word(),
@@ -109,5 +113,45 @@ fn span(ms: u64) -> String {
     match units.into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit)) {
         Some((unit, word)) => format!("{} {word}", seconds / unit),
         None => format!("{seconds} seconds"),
+    }
+}
+
+/// The current locks.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "locks")]
+struct Locks {
+    /// The lock that applies to every snapshot; null if there is none.
+    repository: Option<RepositoryLock>,
+    /// The snapshots that have their own lock.
+    snapshots: Vec<SnapshotLock>,
+}
+
+/// A lock on every snapshot of a repository.
+#[derive(Serialize, JsonSchema)]
+struct RepositoryLock {
+    /// The lock mode.
+    #[schemars(extend("enum" = ["governance", "compliance"]))]
+    mode: &'static str,
+    /// Seconds for which a snapshot is locked after its commit.
+    seconds: u64,
+}
+
+/// A lock on one snapshot.
+#[derive(Serialize, JsonSchema)]
+struct SnapshotLock {
+    /// The snapshot's id.
+    id: Id,
+    #[serde(flatten)]
+    lock: LockJson,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged};
+
+    #[test]
+    fn schema_is_current() {
+        assert_lines("lock", "One line with the current locks.", &[tagged::<Locks>()]);
     }
 }

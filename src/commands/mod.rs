@@ -44,10 +44,11 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     if let Some(file) = global.repository_file.take() {
         global.repo = Some(profile::repo_name_in(&file)?);
     }
-    let _asked = signals::asked()?;
+    // SIGUSR1 must not end a command that has no progress to report.
+    let _status_requests = signals::listen_for_status_request()?;
     if global.stale && !is_read_only(&cli.command) {
         return Err(Exit::failure(
-            "--stale goes with commands that only read: snapshots, ls, find, diff, cat, dump, mount, stats, restore, check",
+            "--stale can only be used with read-only commands: snapshots, ls, find, diff, cat, dump, mount, stats, restore, check",
         ));
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
@@ -91,7 +92,8 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Err(exit) if exit.code == exit::UNAVAILABLE => {
             let mut exit = profile::with_node_names(exit, &global).await;
             if could_be_stale {
-                exit.message += "; where most voters are gone, --stale reads what any node still knows";
+                exit.message +=
+                    "; if a majority of the voters is lost, --stale reads from any surviving replica";
             }
             Err(exit)
         }

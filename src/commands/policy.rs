@@ -4,11 +4,13 @@
 use crate::args::{Global, PolicyArgs};
 use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::output::json;
 use farshore_client::api::GarbageReport;
 use farshore_client::{Client, Error};
 use farshore_core::policy::{self, Policy};
 use farshore_core::units::{Bytes, parse_duration};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -53,37 +55,43 @@ async fn show(
         other => Ok(other?),
     };
     if global.json {
-        let scheme = code.ok().map(|s| {
-            let mut scheme = json!({"k": s.k(), "m": s.m(), "spread": s.spread()});
-            if let Some(limit) = s.provider_spread() {
-                scheme["provider_spread"] = limit.into();
-            }
-            scheme
+        let scheme = code.ok().map(|scheme| SchemeJson {
+            k: scheme.k(),
+            m: scheme.m(),
+            spread: scheme.spread(),
+            provider_spread: scheme.provider_spread(),
         });
-        let line = json!({
-            "message_type": "policy", "survive": policy.to_string(), "scheme": scheme, "packs": report.packs,
-            "bytes": report.bytes, "recode": report.recode, "recode_bytes": report.recode_bytes,
+        json::print(&PolicyJson {
+            survive: policy.to_string(),
+            scheme,
+            packs: report.packs,
+            bytes: report.bytes,
+            recode: report.recode,
+            recode_bytes: report.recode_bytes,
         });
-        println!("{line}");
     } else if !global.quiet {
         println!("survive {policy}");
         match code {
             Ok(scheme) => println!("{}", policy::explain(scheme, &policy, &topology.nodes)),
-            Err(error) => println!("new packs are coded as far as possible: {error}"),
+            Err(error) => println!("new packs get as much redundancy as the nodes allow: {error}"),
         }
         match report.recode {
             0 if was_set => {
-                println!("{} packs, {}: all coded as the policy asks for", report.packs, Bytes(report.bytes));
+                println!(
+                    "{} packs, {}: all encoded as the policy requires",
+                    report.packs,
+                    Bytes(report.bytes)
+                );
             }
             0 => println!(
-                "{} packs, {}: none waits to be coded anew; what was stored on fewer nodes keeps its code until \
+                "{} packs, {}: none awaits re-encoding; packs stored on fewer nodes keep their scheme until you run \
                  `farshore policy --survive \"{policy}\"`",
                 report.packs,
                 Bytes(report.bytes)
             ),
             n => println!(
-                "{n} of {} packs, {} of {}, are still to be coded anew; they stay readable, and `farshore policy --wait 1h` \
-                 waits for it",
+                "{n} of {} packs, {} of {}, still await re-encoding; they stay readable, and `farshore policy --wait 1h` \
+                 waits for them",
                 report.packs,
                 Bytes(report.recode_bytes),
                 Bytes(report.bytes)
@@ -91,4 +99,47 @@ async fn show(
         }
     }
     Ok(())
+}
+
+/// The repository's durability policy.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "policy")]
+struct PolicyJson {
+    /// The failures that the repository must survive, such as `1 region + 1 node`.
+    survive: String,
+    /// The erasure scheme of new packs; null if the current nodes cannot meet the policy.
+    scheme: Option<SchemeJson>,
+    /// Number of packs in the repository.
+    packs: u64,
+    /// Bytes in those packs.
+    bytes: u64,
+    /// Number of packs that await re-encoding.
+    recode: u64,
+    /// Bytes in the packs that await re-encoding.
+    recode_bytes: u64,
+}
+
+/// An erasure scheme.
+#[derive(Serialize, JsonSchema)]
+struct SchemeJson {
+    /// Number of data shards. Any k shards suffice to read a pack.
+    k: usize,
+    /// Number of parity shards.
+    m: usize,
+    /// Maximum number of shards in one region.
+    spread: u8,
+    /// Maximum number of shards with one provider; absent if there is no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider_spread: Option<u8>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged};
+
+    #[test]
+    fn schema_is_current() {
+        assert_lines("policy", "One line with the durability policy.", &[tagged::<PolicyJson>()]);
+    }
 }

@@ -4,15 +4,18 @@ use crate::args::{Global, SnapshotsArgs};
 use crate::context::filter::filter_with_default_host;
 use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::output::snapshot::snapshot_json;
-use crate::output::terminal::{self, display_path};
+use crate::output::snapshot::SnapshotJson;
+use crate::output::table::{Table, left, right};
+use crate::output::terminal::{self, display_paths};
 use crate::output::text::count;
-use crate::output::zone;
+use crate::output::{json, zone};
 use farshore_client::list::{Listing, Snapshot, Unreadable};
 use farshore_client::retention::{GroupBy, GroupKey, lock_of};
+use farshore_core::catalogue::SnapshotKind;
 use farshore_core::id::SnapshotId;
 use farshore_core::units::Bytes;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// Runs `farshore snapshots`.
@@ -32,12 +35,12 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
     }
     let Listing { snapshots: mut rows, unreadable } = listing;
     if let Some(most) = args.latest.or(args.last.then_some(1)).filter(|most| *most > 0) {
-        let mut seen = BTreeMap::<_, usize>::new();
+        let mut counts = BTreeMap::<_, usize>::new();
         rows.reverse();
         rows.retain(|s| {
-            let seen = seen.entry(s.group).or_default();
-            *seen += 1;
-            *seen <= most
+            let count = counts.entry(s.group).or_default();
+            *count += 1;
+            *count <= most
         });
         rows.reverse();
     }
@@ -52,9 +55,9 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
         }
     }
     if global.json {
-        let single = rows.iter().map(snapshot_json);
-        let all = single.chain(groups.iter().map(|(key, rows)| group_json(key, rows)));
-        println!("{}", Value::from(all.collect::<Vec<_>>()));
+        let single = rows.iter().map(|snapshot| Item::Snapshot(Box::new(snapshot.into())));
+        let grouped = groups.iter().map(|(key, rows)| Item::Group(Group::new(key, rows)));
+        json::print(&single.chain(grouped).collect::<Vec<_>>());
         return Ok(exit::OK);
     }
     for (key, rows) in &groups {
@@ -69,31 +72,31 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
 }
 
 fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) {
-    println!(
-        "{:<10} {:<20} {:<16} {:<12} {:<12} {:>12}  Paths",
-        "ID", "Time", "Host", "Kind", "Tags", "Size"
-    );
-    for s in rows {
-        let paths: Vec<String> = s.info.paths.iter().filter(|_| !compact).map(|p| display_path(p)).collect();
-        println!(
-            "{:<10} {:<20} {:<16} {:<12} {:<12} {:>12}  {}",
-            s.id.short(),
-            zone::time(s.info.time_ms),
-            s.info.host,
-            s.info.kind.word(),
-            s.info.tags.join(","),
-            Bytes(s.info.stats.total_bytes).to_string(),
-            paths.join(" ")
-        );
+    let paths_heading = if compact { "" } else { "Paths" };
+    let mut table = Table::new([
+        left("ID"),
+        left("Time"),
+        left("Host"),
+        left("Kind"),
+        left("Tags"),
+        right("Size"),
+        left(paths_heading),
+    ]);
+    for Snapshot { id, info, .. } in rows {
+        let paths = if compact { String::new() } else { display_paths(&info.paths).join(" ") };
+        table.row([
+            id.short(),
+            zone::time(info.time_ms),
+            info.host.clone(),
+            short_kind(info.kind).into(),
+            info.tags.join(","),
+            Bytes(info.stats.total_bytes).to_string(),
+            paths,
+        ]);
     }
+    println!("{table}");
     for s in unreadable {
-        println!(
-            "{:<10} {:<20} NOT READABLE (committed {}): {}",
-            s.id.short(),
-            "-",
-            zone::time(s.committed_ms),
-            s.why
-        );
+        println!("{}  NOT READABLE (committed {}): {}", s.id.short(), zone::time(s.committed_ms), s.why);
     }
     let locked = rows.iter().filter(|s| s.marks.lock.is_some()).count();
     let all = count((rows.len() + unreadable.len()) as u64, "snapshot");
@@ -101,11 +104,60 @@ fn print_snapshots(rows: &[Snapshot], unreadable: &[Unreadable], compact: bool) 
     println!("{all}{}", some.map(|(n, what)| format!(", {n} {what}")).collect::<String>());
 }
 
-/// Snapshots that belong together, with restic's field names.
-fn group_json(key: &GroupKey, rows: &[Snapshot]) -> Value {
-    let paths = key.paths.as_ref().map(|all| all.iter().map(|p| display_path(p)).collect::<Vec<_>>());
-    json!({
-        "group_key": {"hostname": key.host.as_deref().unwrap_or_default(), "paths": paths, "tags": key.tags},
-        "snapshots": rows.iter().map(snapshot_json).collect::<Vec<_>>(),
-    })
+fn short_kind(kind: SnapshotKind) -> &'static str {
+    match kind {
+        SnapshotKind::Full => "full",
+        SnapshotKind::Incremental => "incr",
+        SnapshotKind::Differential => "diff",
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+enum Item {
+    Snapshot(Box<SnapshotJson>),
+    Group(Group),
+}
+
+/// A group of snapshots, with --group-by.
+#[derive(Serialize, JsonSchema)]
+struct Group {
+    /// The values that the snapshots share.
+    group_key: GroupKeyJson,
+    /// The snapshots, oldest first.
+    snapshots: Vec<SnapshotJson>,
+}
+
+/// The values that a group of snapshots shares.
+#[derive(Serialize, JsonSchema)]
+struct GroupKeyJson {
+    /// The host; empty if not grouped by host.
+    hostname: String,
+    /// The paths; null if not grouped by paths.
+    paths: Option<Vec<String>>,
+    /// The tags; null if not grouped by tags.
+    tags: Option<Vec<String>>,
+}
+
+impl Group {
+    fn new(key: &GroupKey, rows: &[Snapshot]) -> Self {
+        let group_key = GroupKeyJson {
+            hostname: key.host.clone().unwrap_or_default(),
+            paths: key.paths.as_deref().map(display_paths),
+            tags: key.tags.clone(),
+        };
+        Group { group_key, snapshots: rows.iter().map(SnapshotJson::from).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, untagged};
+
+    #[test]
+    fn schema_is_current() {
+        let description = "One array of snapshots. Unreadable ones are named in a warning on standard error.";
+        assert_lines("snapshots", description, &[untagged::<Vec<Item>>()]);
+    }
 }

@@ -3,17 +3,19 @@
 use crate::args::{Global, UndeleteArgs};
 use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::output::snapshot::{count_snapshots, snapshot_json};
-use crate::output::terminal::print_info;
-use crate::output::terminal::{self, display_path};
+use crate::output::json::{self, Time};
+use crate::output::snapshot::SnapshotJson;
+use crate::output::table::{Table, left};
+use crate::output::terminal::{self, display_paths, print_info};
+use crate::output::text::count;
 use crate::output::zone;
 use farshore_client::Repository;
 use farshore_client::error::Error;
 use farshore_client::list::{Filter, Listing, Snapshot};
 use farshore_core::catalogue::SnapshotMarks;
 use farshore_core::id::SnapshotId;
-use farshore_core::units::rfc3339;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Runs `farshore undelete`.
 pub async fn run(args: UndeleteArgs, global: &Global) -> Result<u8, Exit> {
@@ -24,46 +26,76 @@ pub async fn run(args: UndeleteArgs, global: &Global) -> Result<u8, Exit> {
     }
     let ids = args.snapshots.iter().map(|name| match trash.id_of(name) {
         Err(Error::SnapshotMissing(name)) => Err(Exit::failure(format!(
-            "no snapshot in the trash matches {name:?}; farshore undelete lists those that are there"
+            "no snapshot in the trash matches {name:?}; farshore undelete lists the trash"
         ))),
         found => found.map_err(Exit::from),
     });
     let ids: Vec<SnapshotId> = ids.collect::<Result<_, Exit>>()?;
-    let count = repository.undelete(&ids).await?;
+    let undeleted = repository.undelete(&ids).await?;
     if global.json {
-        println!("{}", json!({"message_type": "summary", "undeleted": count}));
+        json::print(&Summary { undeleted });
     } else {
-        print_info(global, &format!("brought back: {}", count_snapshots(count.into())));
+        print_info(global, &format!("{} recovered", count(undeleted.into(), "snapshot")));
     }
     Ok(exit::OK)
 }
 
 async fn show_trash(repository: &Repository, trash: &Listing, global: &Global) -> Result<u8, Exit> {
     let trash_ms = repository.settings().await?.0.trash_ms();
-    let gone = |marks: &SnapshotMarks| marks.forgotten_ms.unwrap_or_default().saturating_add(trash_ms);
+    let expiry = |marks: &SnapshotMarks| marks.forgotten_ms.unwrap_or_default().saturating_add(trash_ms);
     if global.json {
         if let Some(notice) = trash.notice() {
             terminal::warn(global, &notice);
         }
-        let row = |s: &Snapshot| {
-            let mut value = snapshot_json(s);
-            value["forgotten"] = s.marks.forgotten_ms.map(rfc3339).into();
-            value["gone_after"] = rfc3339(gone(&s.marks)).into();
-            value
+        let row = |s: &Snapshot| TrashedSnapshot {
+            snapshot: s.into(),
+            forgotten: s.marks.forgotten_ms.map(Time::from_ms),
+            gone_after: Time::from_ms(expiry(&s.marks)),
         };
-        println!("{}", Value::from(trash.snapshots.iter().map(row).collect::<Vec<_>>()));
+        json::print(&trash.snapshots.iter().map(row).collect::<Vec<_>>());
         return Ok(exit::OK);
     }
-    println!("{:<10} {:<20} {:<20} {:<16} Paths", "ID", "Time", "For good after", "Host");
+    let mut table = Table::new(["ID", "Time", "Expires", "Host", "Paths"].map(left));
     for s in &trash.snapshots {
-        let paths: Vec<String> = s.info.paths.iter().map(|p| display_path(p)).collect();
-        let (time, gone) = (zone::time(s.info.time_ms), zone::time(gone(&s.marks)));
-        println!("{:<10} {time:<20} {gone:<20} {:<16} {}", s.id.short(), s.info.host, paths.join(" "));
+        let (time, expires) = (zone::time(s.info.time_ms), zone::time(expiry(&s.marks)));
+        table.row([s.id.short(), time, expires, s.info.host.clone(), display_paths(&s.info.paths).join(" ")]);
     }
     for s in &trash.unreadable {
-        let (time, gone) = (zone::time(s.committed_ms), zone::time(gone(&s.marks)));
-        println!("{:<10} {:<20} {gone:<20} NOT READABLE (committed {time}): {}", s.id.short(), "-", s.why);
+        let note = format!("NOT READABLE (committed {}): {}", zone::time(s.committed_ms), s.why);
+        table.row([s.id.short(), "-".into(), zone::time(expiry(&s.marks)), "-".into(), note]);
     }
-    println!("{} in the trash", count_snapshots((trash.snapshots.len() + trash.unreadable.len()) as u64));
+    println!("{table}");
+    println!("{} in the trash", count((trash.snapshots.len() + trash.unreadable.len()) as u64, "snapshot"));
     Ok(exit::OK)
+}
+
+/// A snapshot in the trash.
+#[derive(Serialize, JsonSchema)]
+struct TrashedSnapshot {
+    #[serde(flatten)]
+    snapshot: SnapshotJson,
+    /// When the snapshot was moved to the trash.
+    forgotten: Option<Time>,
+    /// When the snapshot is deleted permanently.
+    gone_after: Time,
+}
+
+/// The result of recovering snapshots.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "summary")]
+struct Summary {
+    /// Number of snapshots recovered.
+    undeleted: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged, untagged};
+
+    #[test]
+    fn schema_is_current() {
+        let lines = [untagged::<Vec<TrashedSnapshot>>(), tagged::<Summary>()];
+        assert_lines("undelete", "One array of the snapshots in the trash, or a summary.", &lines);
+    }
 }

@@ -37,9 +37,9 @@ pub fn own_or_given_dir(dir: &Path, given_to: Option<u32>) -> Result<(), Exit> {
         let is_ours = [0, rustix::process::geteuid().as_raw()].contains(&owner);
         let is_given = inner == whole && given_to == Some(owner);
         // A mount point is trusted, because mounting needs privileges.
-        if is_open_to_all && !is_ours && !is_given && mount(inner) == mount(&outer.join(".")) {
+        if is_open_to_all && !is_ours && !is_given && mount_id(inner) == mount_id(&outer.join(".")) {
             return Err(Exit::failure(format!(
-                "{} belongs to another user, who could read and exchange what is written there: name another directory",
+                "{} belongs to another user, who could read or replace the files written there: choose another directory",
                 inner.display()
             )));
         }
@@ -48,9 +48,9 @@ pub fn own_or_given_dir(dir: &Path, given_to: Option<u32>) -> Result<(), Exit> {
 }
 
 /// The id of the mount that contains a path. `None` on kernels before 5.8.
-fn mount(path: &Path) -> Option<u64> {
-    let seen = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
-    StatxFlags::from_bits_retain(seen.stx_mask).contains(StatxFlags::MNT_ID).then_some(seen.stx_mnt_id)
+fn mount_id(path: &Path) -> Option<u64> {
+    let stat = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID).ok()?;
+    StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::MNT_ID).then_some(stat.stx_mnt_id)
 }
 
 /// Reads a text file.

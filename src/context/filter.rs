@@ -22,7 +22,7 @@ pub async fn select_snapshots(
 }
 
 /// Converts the filter flags to the library's filter.
-pub fn filter(args: FilterArgs) -> Result<Filter, Exit> {
+pub fn parse_filter(args: FilterArgs) -> Result<Filter, Exit> {
     Ok(Filter {
         hosts: args.host.into_iter().filter(|host| !host.is_empty()).collect(),
         tags: args.tag.iter().map(|all| all.split(',').map(|tag| tag.trim().to_owned()).collect()).collect(),
@@ -30,12 +30,12 @@ pub fn filter(args: FilterArgs) -> Result<Filter, Exit> {
     })
 }
 
-/// Like [`filter`], but `--host` defaults to `FARSHORE_HOST`, as in restic, unless snapshots are
-/// named by id.
+/// Like [`parse_filter`], but `--host` defaults to `FARSHORE_HOST`, as in restic, unless snapshots
+/// are named by id.
 pub fn filter_with_default_host(mut args: FilterArgs, named: &[impl AsRef<OsStr>]) -> Result<Filter, Exit> {
     let by_id = named.iter().any(|name| Spec::parse(name.as_ref().as_bytes()).snapshot != LATEST);
     if args.host.is_empty() && !by_id {
         args.host.extend(std::env::var("FARSHORE_HOST").ok());
     }
-    filter(args)
+    parse_filter(args)
 }

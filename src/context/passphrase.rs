@@ -55,7 +55,7 @@ impl Passphrase {
 
 /// Reads the passphrase from the source that the flags name, or prompts for it (twice if it is
 /// new).
-pub fn given(global: &Global, new: bool) -> Result<Passphrase, Exit> {
+pub fn read(global: &Global, new: bool) -> Result<Passphrase, Exit> {
     match (&global.password_file, &global.password_command, &global.password) {
         (Some(path), ..) => from_file(path),
         (_, Some(command), _) => from_command(command),
@@ -69,7 +69,7 @@ pub fn given(global: &Global, new: bool) -> Result<Passphrase, Exit> {
 }
 
 /// Reads the passphrase of an additional key from a file or a command, or prompts for it twice.
-pub fn new(file: Option<&Path>, command: Option<&str>) -> Result<String, Exit> {
+pub fn read_new(file: Option<&Path>, command: Option<&str>) -> Result<String, Exit> {
     let none = "no new passphrase: give --new-password-file FILE, --new-key-file FILE or --recovery";
     let given = match (file, command) {
         (Some(path), _) => from_file(path),
@@ -84,7 +84,7 @@ fn prompt_for(prompt: &str, new: bool, none: &str) -> Result<Passphrase, Exit> {
         return Err(credential_error(none));
     }
     let first = ask(prompt)?;
-    if new && ask("once more: ")? != first {
+    if new && ask("repeat the passphrase: ")? != first {
         return Err(credential_error("the two passphrases differ; nothing was changed"));
     }
     Ok(Passphrase::exactly(&first, "the terminal"))
@@ -92,7 +92,8 @@ fn prompt_for(prompt: &str, new: bool, none: &str) -> Result<Passphrase, Exit> {
 
 fn from_file(path: &Path) -> Result<Passphrase, Exit> {
     let bytes = std::fs::File::open(path).and_then(|file| read_bounded(file, TEXT_FILE_BYTES_MAX));
-    let bytes = bytes.map_err(|e| credential_error(format!("cannot read passphrase file {}: {e}", path.display())))?;
+    let bytes = bytes
+        .map_err(|e| credential_error(format!("cannot read passphrase file {}: {e}", path.display())))?;
     Ok(Passphrase::in_file(&bytes, &path.display().to_string()))
 }
 
@@ -127,7 +128,7 @@ fn credential_error(why: impl std::fmt::Display) -> Exit {
 pub fn ask(prompt: &str) -> Result<String, Exit> {
     use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
     let stdin = std::io::stdin();
-    let failed = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot ask on the terminal: {e}"));
+    let failed = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot prompt on the terminal: {e}"));
     eprint!("{prompt}");
     std::io::stderr().flush().map_err(|e| failed(&e))?;
     let before = tcgetattr(&stdin).map_err(|e| failed(&e))?;
@@ -139,7 +140,7 @@ pub fn ask(prompt: &str) -> Result<String, Exit> {
     tcsetattr(&stdin, OptionalActions::Flush, &before).map_err(|e| failed(&e))?;
     eprintln!();
     match read.map_err(|e| failed(&e))? {
-        0 => Err(Exit::code(exit::INTERRUPTED, "nothing was typed")),
+        0 => Err(Exit::code(exit::INTERRUPTED, "no input was entered")),
         _ => Ok(line.trim_end_matches(['\r', '\n']).to_owned()),
     }
 }

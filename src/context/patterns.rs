@@ -32,14 +32,13 @@ pub fn excludes<T>(
 /// Parses the patterns of the include flags. An empty list would select every path, so flags that
 /// yield no pattern are an error.
 pub fn includes(args: &PathSelection, global: &Global) -> Result<Vec<Pattern>, Exit> {
-    let mut all = wanted(&lines(&args.include, &args.include_file, global)?, Case::Kept)?;
-    all.extend(wanted(&lines(&args.iinclude, &args.iinclude_file, global)?, Case::Ignored)?);
+    let mut all = parse_includes(&lines(&args.include, &args.include_file, global)?, Case::Kept)?;
+    all.extend(parse_includes(&lines(&args.iinclude, &args.iinclude_file, global)?, Case::Ignored)?);
     let flags = args.include.len() + args.iinclude.len() + args.include_file.len() + args.iinclude_file.len();
-    match all.is_empty() && flags > 0 {
-        true => {
-            Err(Exit::failure("the include list has no pattern; leave the flag out to restore everything"))
-        }
-        false => Ok(all),
+    if all.is_empty() && flags > 0 {
+        Err(Exit::failure("the include list has no pattern; omit the flag to restore everything"))
+    } else {
+        Ok(all)
     }
 }
 
@@ -55,11 +54,10 @@ pub fn xattr_filter(args: &PathSelection) -> Result<Option<XattrFilter>, Exit> {
 
 /// Parses include patterns. Before the first plain pattern there is nothing to negate, so a leading
 /// `!` is part of the name.
-pub fn wanted(lines: &[impl AsRef<[u8]>], case: Case) -> Result<Vec<Pattern>, Exit> {
+pub fn parse_includes(lines: &[impl AsRef<[u8]>], case: Case) -> Result<Vec<Pattern>, Exit> {
     let literal = lines.iter().take_while(|line| line.as_ref().starts_with(b"!")).count();
-    let parse = |(at, line): (usize, &[u8])| match at < literal {
-        true => Pattern::parse(line, case),
-        false => Pattern::parse_negatable(line, case),
+    let parse = |(at, line): (usize, &[u8])| {
+        if at < literal { Pattern::parse(line, case) } else { Pattern::parse_negatable(line, case) }
     };
     lines.iter().map(AsRef::as_ref).enumerate().map(parse).collect::<Result<_, _>>().map_err(Exit::failure)
 }
@@ -112,9 +110,9 @@ fn expand_variables(text: &[u8]) -> Result<Vec<u8>, String> {
         let (name, after) = braced.unwrap_or_else(bare);
         match name {
             b"" => out.push(b'$'),
-            name => {
-                out.extend(std::env::var_os(OsStr::from_bytes(name)).ok_or_else(|| display_path(name))?.into_vec())
-            }
+            name => out.extend(
+                std::env::var_os(OsStr::from_bytes(name)).ok_or_else(|| display_path(name))?.into_vec(),
+            ),
         }
         rest = after;
     }

@@ -35,7 +35,7 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
     {
         terminal::warn(
             global,
-            &format!("the certificate of this machine ends in {days} days; see farshore doctor"),
+            &format!("the certificate of this machine expires in {days} days; see farshore doctor"),
         );
     }
     let freshness = if global.stale { Freshness::AsFound } else { Freshness::Confirmed };
@@ -59,8 +59,8 @@ async fn warn_stale(client: &Client, global: &Global) -> Result<(), Exit> {
     let name = name_of(&status, status.answering);
     let age = real::SystemClock.now_ms().saturating_sub(status.catalogue_ms);
     let text = format!(
-        "stale: the catalogue is read as {name} or another replica knows it, unconfirmed; its last change was \
-         {} (log entry {}), and snapshots made later are not seen",
+        "stale: reading the catalogue from {name} or another replica without a quorum; it last changed \
+         {} (log entry {}), and later snapshots are not shown",
         text::ago(age),
         status.applied
     );
@@ -72,7 +72,7 @@ async fn warn_stale(client: &Client, global: &Global) -> Result<(), Exit> {
 pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
     let Some(path) = &global.profile else {
         return Err(Exit::failure(
-            "which cluster? give --profile FILE or set FARSHORE_PROFILE (try `farshore dev --dir ./dev` for one to play with)",
+            "no cluster specified: give --profile FILE or set FARSHORE_PROFILE (`farshore dev --dir ./dev` starts a local one)",
         ));
     };
     Ok(farshore_client::local::profile(path)?)
@@ -91,15 +91,16 @@ pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
 /// The name of the repository, from the flags or the environment.
 pub fn repo_name(global: &Global) -> Result<&str, Exit> {
     let given = global.repo.as_deref().filter(|name| !name.is_empty());
-    given.ok_or_else(|| Exit::failure("which repository? give -r NAME or set FARSHORE_REPOSITORY"))
+    given.ok_or_else(|| Exit::failure("no repository specified: give -r NAME or set FARSHORE_REPOSITORY"))
 }
 
 /// Reads the name of a repository from a file.
 pub fn repo_name_in(file: &Path) -> Result<String, Exit> {
     let name = files::read(file)?.trim().to_owned();
-    match name.is_empty() {
-        true => Err(Exit::failure(format!("{} is empty: it should name the repository", file.display()))),
-        false => Ok(name),
+    if name.is_empty() {
+        Err(Exit::failure(format!("{} is empty: it should name the repository", file.display())))
+    } else {
+        Ok(name)
     }
 }
 

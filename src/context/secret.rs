@@ -23,7 +23,7 @@ pub const SHOWN_ONCE: &str = "It is shown only now";
 pub fn for_new_repository(global: &Global) -> Result<Secret, Exit> {
     match key(global)? {
         Some(key) => Ok(key),
-        None => passphrase::given(global, true)?.for_new_key().map(Secret::passphrase),
+        None => passphrase::read(global, true)?.for_new_key().map(Secret::passphrase),
     }
 }
 
@@ -32,7 +32,7 @@ pub fn candidates(global: &Global) -> Result<(Secret, Vec<Secret>), Exit> {
     if let Some(key) = key(global)? {
         return Ok((key, Vec::new()));
     }
-    let (first, others) = passphrase::given(global, false)?.candidates()?;
+    let (first, others) = passphrase::read(global, false)?.candidates()?;
     Ok((Secret::passphrase(first), others.into_iter().map(Secret::passphrase).collect()))
 }
 
@@ -46,10 +46,12 @@ fn key(global: &Global) -> Result<Option<Secret>, Exit> {
 }
 
 fn recovery_key(path: &Path) -> Result<Secret, Exit> {
-    let text = match path.as_os_str() == "-" {
-        true if std::io::stdin().is_terminal() => passphrase::ask("recovery key, 13 groups: ")?,
-        true => text(read_bounded(std::io::stdin(), FILE_BYTES_MAX), "standard input")?,
-        false => text(read_file(path), &path.display().to_string())?,
+    let text = if path.as_os_str() != "-" {
+        text(read_file(path), &path.display().to_string())?
+    } else if std::io::stdin().is_terminal() {
+        passphrase::ask("recovery key, 13 groups: ")?
+    } else {
+        text(read_bounded(std::io::stdin(), FILE_BYTES_MAX), "standard input")?
     };
     Secret::recovery_key(&groups_in(&text)).map_err(credential_error)
 }
@@ -65,10 +67,15 @@ fn groups_in(text: &str) -> String {
 
 /// Reads a key file. A line ending that an editor or a secret store has added is ignored.
 pub fn key_file(path: &Path) -> Result<Secret, Exit> {
-    let bytes = read_file(path).map_err(|e| credential_error(format!("cannot read {}: {e}", path.display())))?;
+    let bytes =
+        read_file(path).map_err(|e| credential_error(format!("cannot read {}: {e}", path.display())))?;
     let key = ["", "\n", "\r\n"].iter().find_map(|end| Secret::key_file(bytes.strip_suffix(end.as_bytes())?));
     key.ok_or_else(|| {
-        credential_error(format!("{} is no key file: it has {} bytes instead of 32", path.display(), bytes.len()))
+        credential_error(format!(
+            "{} is not a key file: it has {} bytes instead of 32",
+            path.display(),
+            bytes.len()
+        ))
     })
 }
 
@@ -87,7 +94,8 @@ fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
 
 fn text(bytes: std::io::Result<Vec<u8>>, source: &str) -> Result<String, Exit> {
     let bytes = bytes.map_err(|e| credential_error(format!("cannot read {source}: {e}")))?;
-    decode_string(&bytes).map_err(|why| credential_error(format!("{source} holds no recovery key: {why}")))
+    decode_string(&bytes)
+        .map_err(|why| credential_error(format!("{source} does not contain a recovery key: {why}")))
 }
 
 fn credential_error(why: impl std::fmt::Display) -> Exit {

@@ -15,13 +15,16 @@ pub async fn interruptible<T>(
 ) -> Result<T, Exit> {
     tokio::select! {
         biased;
-        _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; what was stored will not be sent again")),
+        _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; data that is already stored will not be sent again")),
         result = work => Ok(result?),
     }
 }
 
 /// How long a command has to start handling a SIGHUP before it is cancelled.
 const HANDLER_GRACE: Duration = Duration::from_millis(200);
+
+/// How often a meter is updated while its work reports no events.
+const METER_TICK: Duration = Duration::from_millis(500);
 
 static HANGUP_STOPS: AtomicBool = AtomicBool::new(false);
 
@@ -84,7 +87,7 @@ fn is_hangup_ignored() -> bool {
 }
 
 /// Listens for SIGUSR1, which requests a progress line. Without a handler it would end the process.
-pub fn asked() -> Result<Signal, Exit> {
+pub fn listen_for_status_request() -> Result<Signal, Exit> {
     listen(SignalKind::user_defined1())
 }
 
@@ -93,13 +96,16 @@ pub async fn run_with_progress<T>(
     meter: &Meter,
     work: impl Future<Output = farshore_client::Result<T>>,
 ) -> Result<T, Exit> {
-    let mut asked = asked()?;
+    let mut requests = listen_for_status_request()?;
+    let mut ticks = tokio::time::interval(METER_TICK);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut work = pin!(interruptible(work));
     let done = loop {
         tokio::select! {
             biased;
-            Some(()) = asked.recv() => meter.tell(),
+            Some(()) = requests.recv() => meter.print_status(),
             done = &mut work => break done,
+            _ = ticks.tick() => meter.tick(),
         }
     };
     meter.finish();

@@ -1,13 +1,15 @@
 //! Formats the entries of a snapshot. JSON fields follow restic.
 
 use crate::args::EntryFormat;
+use crate::output::json::Time;
 use crate::output::terminal::display_path;
 use crate::output::{text, zone};
 use farshore_client::files::FileTime;
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
 use farshore_core::units::{Bytes, date_time};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// The last component of a path.
 pub fn file_name(path: &[u8]) -> &[u8] {
@@ -26,8 +28,8 @@ fn kind(node: &Node) -> (char, &'static str) {
     }
 }
 
-fn file_time(time: FileTime) -> String {
-    format!("{}.{:09}Z", date_time(time.secs, 'T'), time.nanos)
+fn file_time(time: FileTime) -> Time {
+    Time(format!("{}.{:09}Z", date_time(time.secs, 'T'), time.nanos))
 }
 
 /// The size of a file; 0 for other entries.
@@ -59,20 +61,76 @@ pub fn entry_text(entry: &ListedEntry, format: &EntryFormat) -> String {
     )
 }
 
-/// An entry with restic's field names.
-pub fn entry_json(entry: &ListedEntry) -> Value {
-    let (letter, word) = kind(&entry.node);
-    let m = &entry.meta;
-    let name = file_name(&entry.path);
-    let target = if let Node::Symlink { target } = &entry.node { display_path(target) } else { String::new() };
-    json!({
-        "name": display_path(name), "type": word, "path": display_path(&entry.path), "uid": m.uid, "gid": m.gid, "user": m.user,
-        "group": m.group, "size": size(&entry.node), "mode": go_mode(&entry.node, m.mode),
-        "permissions": text::permissions(letter, m.mode), "mtime": file_time(m.mtime), "ctime": file_time(m.ctime),
-        "atime": file_time(m.atime.unwrap_or(m.mtime)), "inode": m.ino, "device_id": m.dev, "links": m.nlink,
-        "linktarget": target, "inconsistent": entry.inconsistent,
-        "message_type": "node", "struct_type": "node",
-    })
+/// A file, directory or other entry of a snapshot.
+#[derive(Serialize, JsonSchema)]
+pub struct EntryJson {
+    /// The last component of the path.
+    name: String,
+    /// The type of entry; `dev` is a block device.
+    #[schemars(extend("enum" = ["file", "dir", "symlink", "fifo", "socket", "chardev", "dev"]))]
+    r#type: &'static str,
+    /// Absolute path in the snapshot. Bytes that are not UTF-8 become U+FFFD.
+    path: String,
+    /// Numeric id of the owner.
+    uid: u32,
+    /// Numeric id of the group.
+    gid: u32,
+    /// Name of the owner; empty if unknown.
+    user: String,
+    /// Name of the group; empty if unknown.
+    group: String,
+    /// Size of a file in bytes; 0 for other entries.
+    size: u64,
+    /// Type and permissions as Go's fs.FileMode, as in restic. The lowest 9 bits are those of
+    /// chmod.
+    mode: u32,
+    /// Type and permissions as `ls -l` prints them.
+    permissions: String,
+    /// When the contents last changed.
+    mtime: Time,
+    /// When the contents or metadata last changed.
+    ctime: Time,
+    /// When the entry was last read; equal to mtime unless the backup used --with-atime.
+    atime: Time,
+    /// Inode number.
+    inode: u64,
+    /// Id of the device that held the entry.
+    device_id: u64,
+    /// Number of hard links.
+    links: u64,
+    /// Target of a symbolic link; empty for other entries.
+    linktarget: String,
+    /// Whether the file changed while it was read, so that its contents may mix old and new data.
+    inconsistent: bool,
+}
+
+impl From<&ListedEntry> for EntryJson {
+    fn from(entry: &ListedEntry) -> Self {
+        let ((letter, r#type), meta) = (kind(&entry.node), &entry.meta);
+        EntryJson {
+            name: display_path(file_name(&entry.path)),
+            r#type,
+            path: display_path(&entry.path),
+            uid: meta.uid,
+            gid: meta.gid,
+            user: meta.user.clone(),
+            group: meta.group.clone(),
+            size: size(&entry.node),
+            mode: go_mode(&entry.node, meta.mode),
+            permissions: text::permissions(letter, meta.mode),
+            mtime: file_time(meta.mtime),
+            ctime: file_time(meta.ctime),
+            atime: file_time(meta.atime.unwrap_or(meta.mtime)),
+            inode: meta.ino,
+            device_id: meta.dev,
+            links: meta.nlink,
+            linktarget: match &entry.node {
+                Node::Symlink { target } => display_path(target),
+                _ => String::new(),
+            },
+            inconsistent: entry.inconsistent,
+        }
+    }
 }
 
 /// Encodes the type and permissions as Go's `fs.FileMode`, which restic prints.
@@ -89,13 +147,4 @@ fn go_mode(node: &Node, mode: u32) -> u32 {
     let special = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
     let special = special.into_iter().filter(|(bit, _)| mode & bit != 0).map(|(_, go)| go);
     kind | (mode & 0o777) | special.sum::<u32>()
-}
-
-/// An entry as part of another message.
-pub fn found_json(entry: &ListedEntry) -> Value {
-    let mut value = entry_json(entry);
-    if let Some(fields) = value.as_object_mut() {
-        fields.retain(|name, _| name != "message_type" && name != "struct_type");
-    }
-    value
 }

@@ -1,14 +1,41 @@
 //! Prints `--json` output from `Serialize` types.
 //!
-//! A command's lines are the variants of one enum with `#[serde(tag = "message_type")]`. The type
-//! also derives `JsonSchema`, and a test generates the command's file in `docs/json` from it. Doc
-//! comments become the descriptions there, so every field needs one that names its unit.
+//! A line is a struct with `#[serde(tag = "message_type", rename = "KIND")]`, or a variant of an
+//! enum with that tag. The type also derives `JsonSchema`, and a test generates the command's file
+//! in `docs/json` from it. Doc comments become the descriptions there, so every field needs one
+//! that names its unit.
 
 #[cfg(test)]
 pub mod testing;
 
+use farshore_core::units::rfc3339;
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
+
+/// A time in RFC 3339 form, in UTC.
+#[derive(Serialize, JsonSchema)]
+#[schemars(extend("pattern" = r"^-?\d{4,}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3,9}Z$"))]
+pub struct Time(pub String);
+
+impl Time {
+    /// Formats Unix milliseconds.
+    pub fn from_ms(unix_ms: u64) -> Self {
+        Time(rfc3339(unix_ms))
+    }
+}
+
+/// An id in lower-case hexadecimal digits.
+#[derive(Serialize, JsonSchema)]
+#[schemars(extend("pattern" = "^[0-9a-f]{16,64}$"))]
+pub struct Id(String);
+
+impl Id {
+    /// Formats any of the id types.
+    pub fn new(id: impl ToString) -> Self {
+        Id(id.to_string())
+    }
+}
 
 /// Converts an output type to a JSON value, which displays as one line with sorted keys.
 pub fn to_value(value: &impl Serialize) -> Value {
@@ -29,7 +56,7 @@ pub fn eprint(value: &impl Serialize) {
 ///
 /// Every field is required unless it has `skip_serializing_if`, and every object is closed.
 #[cfg_attr(not(test), allow(dead_code))]
-pub fn schema<T: schemars::JsonSchema>() -> Value {
+pub fn schema<T: JsonSchema>() -> Value {
     let settings = schemars::generate::SchemaSettings::draft2020_12()
         .for_serialize()
         .with(|settings| settings.inline_subschemas = true)

@@ -4,7 +4,7 @@ pub mod entry;
 pub mod json;
 pub mod progress;
 pub mod snapshot;
-pub mod status_line;
+pub mod stderr;
 pub mod stdout;
 pub mod table;
 pub mod terminal;

@@ -11,7 +11,8 @@ const PIPE_CLOSED: i32 = 141;
 /// The first error other than a closed pipe.
 static FAILURE: OnceLock<String> = OnceLock::new();
 
-/// Writes text, with control characters replaced on a terminal. Returns false if the reader is gone.
+/// Writes text, with control characters replaced on a terminal. Returns false if the reader is
+/// gone.
 pub fn write(text: impl fmt::Display) -> bool {
     record(io::stdout().write_all(sanitize_for_stdout(text).as_bytes()))
 }

@@ -48,6 +48,11 @@ pub fn ago(ms: u64) -> String {
     format!("{} ago", span(ms))
 }
 
+/// Converts millionths of a currency unit to the number that JSON output has.
+pub fn price(micros: u64) -> f64 {
+    micros as f64 / 1e6
+}
+
 /// Formats millionths of a currency unit as a decimal amount.
 pub fn money(micros: u64) -> String {
     let text = format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000);

@@ -45,7 +45,7 @@ fn show(text: &str, redraw: bool, seconds: u64, global: &Global) -> bool {
     let (text, time) = (terminal::sanitize_for_stdout(text), text::time(real::SystemClock.now_ms()));
     let page = match (redraw, global.json) {
         (_, true) => text,
-        (true, _) => format!("{REDRAW}every {seconds} s, {time} UTC; Ctrl-C ends\n\n{text}"),
+        (true, _) => format!("{REDRAW}every {seconds} s, {time} UTC; Ctrl-C to quit\n\n{text}"),
         (false, _) => format!("{time} UTC\n{text}\n"),
     };
     let mut out = std::io::stdout().lock();
@@ -62,12 +62,12 @@ mod tests {
 
     /// A program must not be given the last good result again during an outage.
     #[test]
-    fn a_program_reads_nothing_while_nobody_answers() {
+    fn a_failed_query_prints_no_json() {
         let page = |flag| {
             let cli = Cli::try_parse_from(["farshore", flag, "cluster", "status"]).unwrap();
-            failure_page(&Exit::failure("nobody answers"), &cli.global)
+            failure_page(&Exit::failure("no node responds"), &cli.global)
         };
         assert_eq!(page("--json"), "");
-        assert_eq!(page("--quiet"), "nobody answers\n");
+        assert_eq!(page("--quiet"), "no node responds\n");
     }
 }

@@ -1,11 +1,19 @@
-//! Local time: how far it is from UTC, since retention counts the days of the place where a snapshot was made, and times as
-//! people type and read them.
+//! Parses and formats times in the local time zone.
+//!
+//! File times can lie outside the years -9999 to 9999 that jiff supports. The Gregorian calendar
+//! repeats every 400 years, so such dates are shifted into its range by whole cycles.
 
 pub use farshore_client::local::utc_offset_min;
-use farshore_client::local::utc_offset_secs;
-use farshore_core::units::{civil, date_time, first_of_month};
+use farshore_core::units::date_time;
+use jiff::Timestamp;
+use jiff::civil::{Date, Time};
+use jiff::tz::TimeZone;
 
-/// Like [`parse_signed_time`], for a moment that cannot lie before 1970.
+/// Years and seconds in one cycle of the Gregorian calendar.
+const CYCLE_YEARS: i64 = 400;
+const CYCLE_SECS: i64 = 146_097 * 86_400;
+
+/// Like [`parse_signed_time`], but rejects times before 1970.
 pub fn parse_time(text: &str) -> Result<u64, String> {
     u64::try_from(parse_signed_time(text)?).map_err(|_| format!("{text:?} is before 1970"))
 }
@@ -14,81 +22,98 @@ pub fn parse_time(text: &str) -> Result<u64, String> {
 /// program prints, and restic's: `2026-11-20` or `20.11.2026`, then `15:59`, `15:59:59` or
 /// `15:59:59.123`, then `Z`, `UTC`, `+01:00` or `+0100`. Without a zone it is local time.
 pub fn parse_signed_time(text: &str) -> Result<i64, String> {
-    let bad =
-        || format!("{text:?} is no time: give 2026-11-20, \"2026-11-20 15:59:59\" or 2026-11-20T15:59:59Z");
-    moment(&text.trim().to_ascii_uppercase()).ok_or_else(bad)
+    let bad = || {
+        format!(
+            "{text:?} is not a valid time: use 2026-11-20, \"2026-11-20 15:59:59\" or 2026-11-20T15:59:59Z"
+        )
+    };
+    parse_unix_ms(&text.trim().to_ascii_uppercase()).ok_or_else(bad)
 }
 
-fn moment(text: &str) -> Option<i64> {
+fn parse_unix_ms(text: &str) -> Option<i64> {
     let (date, rest) = text.split_once([' ', 'T']).unwrap_or((text, ""));
     let rest = rest.trim_start();
     let (time, zone) =
         rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && !":.".contains(c)).unwrap_or(rest.len()));
-    let shown_ms = day(date)? * 86_400_000 + if time.is_empty() { 0 } else { time_of_day_ms(time)? };
+    let (date, cycles) = parse_date(date)?;
+    let time = if time.is_empty() { Time::midnight() } else { parse_time_of_day(time)? };
+    let as_utc = TimeZone::UTC.to_timestamp(date.to_datetime(time)).ok()?;
+    let wall_ms = as_utc.as_millisecond() + cycles * CYCLE_SECS * 1_000;
     let offset_secs = match zone.trim() {
-        "" => local_offset(shown_ms.div_euclid(1_000)),
-        zone => zone_offset(zone)?,
+        "" => offset_at_wall_time(wall_ms.div_euclid(1_000)),
+        zone => parse_offset(zone)?,
     };
-    Some(shown_ms - 1_000 * offset_secs)
+    Some(wall_ms - 1_000 * offset_secs)
 }
 
-/// A number of so many digits.
-fn number(text: &str, digits: std::ops::RangeInclusive<usize>) -> Option<i64> {
+/// Parses an unsigned number with this many digits.
+fn parse_digits(text: &str, digits: std::ops::RangeInclusive<usize>) -> Option<i64> {
     text.parse()
         .ok()
         .filter(|_| digits.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// Days since 1970-01-01.
-fn day(date: &str) -> Option<i64> {
+/// Returns the equivalent date in the years 2000 to 2399, and the cycles from there to the real
+/// one.
+fn parse_date(date: &str) -> Option<(Date, i64)> {
     let (sign, date) = date.strip_prefix('-').map_or((1, date), |date| (-1, date));
     let (year, month, day) = match date.split(['-', '.']).collect::<Vec<_>>()[..] {
         [day, month, year] if !date.contains('-') => (year, month, day),
         [year, month, day] => (year, month, day),
         _ => return None,
     };
-    let (year, month, day) = (sign * number(year, 4..=6)?, number(month, 1..=2)?, number(day, 1..=2)?);
-    Some(first_of_month(year, month) + day - 1).filter(|days| civil(*days) == (year, month, day))
+    let (year, month, day) =
+        (sign * parse_digits(year, 4..=6)?, parse_digits(month, 1..=2)?, parse_digits(day, 1..=2)?);
+    let date = Date::new(2000 + year.rem_euclid(CYCLE_YEARS) as i16, month as i8, day as i8).ok()?;
+    Some((date, (year - 2000).div_euclid(CYCLE_YEARS)))
 }
 
-fn time_of_day_ms(text: &str) -> Option<i64> {
+fn parse_time_of_day(text: &str) -> Option<Time> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let fields: Vec<i64> = whole.split(':').map(|field| number(field, 1..=2)).collect::<Option<_>>()?;
-    let seconds = match fields[..] {
-        [hours @ 0..24, minutes @ 0..60] if whole == text => hours * 3_600 + minutes * 60,
-        [hours @ 0..24, minutes @ 0..60, seconds @ 0..60] => hours * 3_600 + minutes * 60 + seconds,
-        _ => return None,
-    };
-    Some(seconds * 1_000 + number(fraction, 1..=9)? * 1_000 / 10i64.pow(fraction.len() as u32))
+    let nanos = parse_digits(fraction, 1..=9)? * 10i64.pow(9 - fraction.len() as u32);
+    let fields = whole.split(':').map(|field| Some(parse_digits(field, 1..=2)? as i8));
+    match fields.collect::<Option<Vec<_>>>()?[..] {
+        [hours, minutes] if whole == text => Time::new(hours, minutes, 0, 0).ok(),
+        [hours, minutes, seconds] => Time::new(hours, minutes, seconds, nanos as i32).ok(),
+        _ => None,
+    }
 }
 
-/// Seconds that a zone is ahead of UTC.
-fn zone_offset(zone: &str) -> Option<i64> {
+/// Parses a zone suffix into seconds ahead of UTC.
+fn parse_offset(zone: &str) -> Option<i64> {
     let (sign, digits) = match zone.split_at_checked(1)? {
         _ if ["Z", "UTC", "GMT"].contains(&zone) => return Some(0),
         ("+", digits) => (1, digits),
         ("-", digits) => (-1, digits),
         _ => return None,
     };
-    let both = number(&digits.replacen(':', "", 1), 4..=4).or_else(|| Some(number(digits, 2..=2)? * 100))?;
+    let both = parse_digits(&digits.replacen(':', "", 1), 4..=4)
+        .or_else(|| Some(parse_digits(digits, 2..=2)? * 100))?;
     (both / 100 < 24 && both % 100 < 60).then_some(sign * (both / 100 * 3_600 + both % 100 * 60))
 }
 
-/// The offset at the moment when local clocks show this time. Near a change of the clocks that is
-/// not the offset of the first guess.
-fn local_offset(shown_secs: i64) -> i64 {
-    let offset = |at: i64| utc_offset_secs(at).unwrap_or(0);
-    offset(shown_secs - offset(shown_secs))
+/// The offset at the moment when local clocks show this time. Near a daylight saving change the
+/// first guess is wrong, so the offset is looked up twice.
+fn offset_at_wall_time(wall_secs: i64) -> i64 {
+    offset_at(wall_secs - offset_at(wall_secs))
 }
 
-/// `2026-11-20 15:59:59` in local time.
+/// Seconds that local time is ahead of UTC at a Unix time.
+fn offset_at(unix_secs: i64) -> i64 {
+    let last = Timestamp::MAX.as_second();
+    let in_range =
+        if unix_secs > last { last - (last - unix_secs).rem_euclid(CYCLE_SECS) } else { unix_secs };
+    TimeZone::system().to_offset(Timestamp::from_second(in_range).unwrap_or(Timestamp::MIN)).seconds().into()
+}
+
+/// Formats Unix milliseconds as `2026-11-20 15:59:59` in local time.
 pub fn time(unix_ms: u64) -> String {
     signed_time((unix_ms / 1_000) as i64)
 }
 
-/// The same for Unix seconds, which may lie before 1970.
+/// Like [`time`] for Unix seconds, which may lie before 1970.
 pub fn signed_time(unix_secs: i64) -> String {
-    date_time(unix_secs.saturating_add(utc_offset_secs(unix_secs).unwrap_or(0)), ' ')
+    date_time(unix_secs.saturating_add(offset_at(unix_secs)), ' ')
 }
 
 #[cfg(test)]
@@ -109,6 +134,16 @@ mod tests {
         for secs in [-152_391_233, 253_402_387_200, -62_200_000_000] {
             assert_eq!(parse_signed_time(&signed_time(secs)), Ok(secs * 1_000));
         }
+    }
+
+    #[test]
+    fn leap_days_are_checked_in_every_year() {
+        for (year, is_leap) in
+            [("2000", true), ("2100", false), ("1896", true), ("-0004", true), ("10100", false)]
+        {
+            assert_eq!(parse_signed_time(&format!("{year}-02-29")).is_ok(), is_leap, "{year}");
+        }
+        assert_eq!(parse_signed_time("1969-12-31 23:59:59.9999Z"), Ok(-1));
     }
 
     #[test]

@@ -28,9 +28,10 @@ pub fn make(dir: &Path) {
     make_acls(&wide.join("lists"));
     make_xattrs(&wide.join("attributes"));
     make_modes(&wide.join("modes"));
-    match is_root() {
-        true => make_privileged(&wide),
-        false => eprintln!("SKIPPED: only root may set owners, devices, capabilities and trusted xattrs"),
+    if is_root() {
+        make_privileged(&wide)
+    } else {
+        eprintln!("SKIPPED: only root may set owners, devices, capabilities and trusted xattrs")
     }
     make_deep(&dir.join("deep"), &large[..1_500_000]);
     walk(dir, &mut |_, path| set_time(path, 981_173_106, 123_456_789));

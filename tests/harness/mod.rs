@@ -57,7 +57,8 @@ pub fn send_signal(pid: u32, signal: Signal) -> rustix::io::Result<()> {
     kill_process(Pid::from_raw(pid as i32).unwrap(), signal)
 }
 
-/// Builds `bad_machine.c`, which shifts the clock and slows syncs; returns the path for `LD_PRELOAD`.
+/// Builds `bad_machine.c`, which shifts the clock and slows syncs; returns the path for
+/// `LD_PRELOAD`.
 pub fn bad_machine(work: &Path) -> String {
     let library = work.join("bad_machine.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/bad_machine.c");
@@ -69,8 +70,8 @@ pub fn bad_machine(work: &Path) -> String {
 /// Binds a port below the ephemeral range, where an outgoing connection cannot take it while its
 /// node is stopped.
 pub fn free_port() -> TcpListener {
-    let drawn = || 12_000 + OsEntropy.below(20_000) as u16;
-    (0..200).find_map(|_| TcpListener::bind(("127.0.0.1", drawn())).ok()).unwrap()
+    let random_port = || 12_000 + OsEntropy.below(20_000) as u16;
+    (0..200).find_map(|_| TcpListener::bind(("127.0.0.1", random_port())).ok()).unwrap()
 }
 
 /// The last JSON line of this type.
@@ -123,9 +124,9 @@ pub fn try_get(addr: &str, request: &str) -> std::io::Result<(u16, String)> {
 }
 
 /// Polls until the condition holds, and panics after 90 seconds.
-pub fn wait_for(what: &str, look: impl Fn() -> bool) {
+pub fn wait_for(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(90);
-    while !look() {
+    while !condition() {
         assert!(Instant::now() < deadline, "{what}");
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -301,9 +302,12 @@ impl Dev {
         for name in names {
             let path = self.dir.join("nodes").join(name).join("node.toml");
             let text = fs::read_to_string(&path).unwrap();
-            let lines = text.lines().map(|line| match line.starts_with("capacity") {
-                true => format!("capacity = \"{capacity}\"\n"),
-                false => format!("{line}\n"),
+            let lines = text.lines().map(|line| {
+                if line.starts_with("capacity") {
+                    format!("capacity = \"{capacity}\"\n")
+                } else {
+                    format!("{line}\n")
+                }
             });
             fs::write(&path, lines.collect::<String>()).unwrap();
         }

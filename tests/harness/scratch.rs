@@ -99,7 +99,8 @@ impl Scratch {
         files.map(|file| file["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>().join(" ")
     }
 
-    /// Mounts a file system at a new directory. `None`, with the reason printed, where that is not permitted.
+    /// Mounts a file system at a new directory. `None`, with the reason printed, where that is not
+    /// permitted.
     pub fn mount(&self, kind: &str, name: &str, options: &str) -> Option<Mount> {
         let (at, options) = (self.path(name), CString::new(self.expand(options)).unwrap());
         fs::create_dir_all(&at).unwrap();

@@ -1,18 +1,17 @@
 //! `farshore backup`: saves a snapshot of the given paths or of a stream.
 
-pub mod path_lists;
+mod path_lists;
+mod summary;
 
-use crate::args::{BackupArgs, Global, BackupKind, BackupExclusions};
+use crate::args::{BackupArgs, BackupExclusions, BackupKind, Global};
 use crate::context::paths::{self, absolute};
 use crate::context::signals::run_with_progress;
 use crate::context::{patterns, profile};
 use crate::exit::{self, Exit};
-use crate::health::status::{is_away, until_full};
+use crate::health::status::until_full;
 use crate::output::progress::{Meter, Work};
-use crate::output::snapshot::stats_json;
-use crate::output::{terminal, zone};
+use crate::output::{json, terminal, zone};
 use farshore_client::Error;
-use farshore_client::api::ClusterStatus;
 use farshore_client::backup::base::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
 use farshore_client::backup::{self, Gaps, Parent};
@@ -23,27 +22,24 @@ use farshore_client::list::Filter;
 use farshore_client::local;
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::Host;
-use farshore_core::policy::Policy;
-use farshore_core::units::{Bytes, clock, rfc3339};
+use farshore_core::units::Bytes;
 use path_lists::Expanded;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
+use summary::Outcome;
 
 /// Runs `farshore backup`.
 pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     // Validates the arguments before prompting or connecting.
     let is_stream = args.input.stdin || args.input.stdin_from_command;
-    let (paths, gaps) = match is_stream {
-        true => (
-            vec![absolute(&Path::new("/").join(&args.input.stdin_filename).into_os_string())?],
-            Gaps::default(),
-        ),
-        false => all_paths(&args, global)?,
+    let (paths, gaps) = if is_stream {
+        (vec![absolute(&Path::new("/").join(&args.input.stdin_filename).into_os_string())?], Gaps::default())
+    } else {
+        all_paths(&args, global)?
     };
     let kind = match (args.kind, args.force) {
         (BackupKind::Full, _) | (_, true) => SnapshotKind::Full,
@@ -51,12 +47,10 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         (BackupKind::Differential, _) => SnapshotKind::Differential,
     };
     if args.parent.is_some() && kind != SnapshotKind::Incremental {
-        return Err(Exit::failure(
-            "--parent goes with --kind incremental: the other kinds know what to build on",
-        ));
+        return Err(Exit::failure("--parent can only be used with --kind incremental"));
     }
     let rules = rules(&args.exclusions, global)?;
-    let compression = args.compression.as_deref().map(compression).transpose()?;
+    let compression = args.compression.as_deref().map(parse_compression).transpose()?;
     let group_by = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
     let time_ms = args.time.as_deref().map(parse_snapshot_time).transpose()?.flatten();
     let opened = profile::open_any_key(global).await?;
@@ -117,7 +111,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         Access::Whole(_) => client.status().await.ok(),
         Access::PutOnly(_) => None,
     };
-    let survives = survives(summary.under_target, policy, now.as_ref());
+
     let stats = &summary.info.stats;
     if stats.total_files + stats.others + stats.unreadable == 0 && !args.dry_run {
         terminal::warn(
@@ -125,17 +119,22 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
             "the backup has no file: its paths are empty, or everything in them is excluded",
         );
     }
+    let outcome = Outcome {
+        summary: &summary,
+        policy,
+        survives: summary::survives(summary.under_target, policy, now.as_ref()),
+        elapsed: meter.elapsed(),
+        dry_run: args.dry_run,
+    };
     if global.json {
-        let mut line = backup_json(&summary, policy, survives, (now_ms, end), &meter, args.dry_run);
-        line["sources_missing"] = missing_sources(&options, stats, is_stream).into();
-        println!("{line}");
+        json::print(&outcome.json((now_ms, end), missing_sources(&options, stats, is_stream)));
     } else if !global.quiet {
-        print!("{}", backup_text(&summary, &survives, &meter, args.dry_run));
+        print!("{}", outcome.text());
     }
     if let (Some(snapshot), 1..) = (summary.snapshot, summary.under_target) {
-        let next = now.as_ref().map_or_else(|| "repair owes the rest".into(), until_full);
+        let next = now.as_ref().map_or_else(|| "repair will add the missing shards".into(), until_full);
         let text = format!(
-            "snapshot {} is saved but {} of its packs are not at full strength; {next}",
+            "snapshot {} is saved, but {} of its packs are degraded; {next}",
             snapshot.short(),
             summary.under_target
         );
@@ -168,7 +167,7 @@ fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Ga
     let (mut expanded, mut gaps) = (Expanded::default(), Gaps::default());
     files.iter().try_for_each(|file| expanded.read(file))?;
     for line in expanded.unmatched {
-        terminal::warn(global, &format!("{}: nothing is there", line.display()));
+        terminal::warn(global, &format!("{}: no file matches", line.display()));
     }
     for (dir, error) in expanded.unlisted {
         terminal::warn(global, &format!("cannot list {}: {error}", dir.display()));
@@ -190,7 +189,7 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<Vec<u8>>, Gaps),
         all.extend(path_lists::raw(file)?);
     }
     if all.is_empty() {
-        return Err(Exit::failure("nothing to back up: the lists name no path that is there"));
+        return Err(Exit::failure("nothing to back up: no path in the lists exists"));
     }
     let mut paths = Vec::with_capacity(all.len());
     for path in all {
@@ -204,7 +203,9 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<Vec<u8>>, Gaps),
     let typed = asked().take(args.paths.len());
     for link in typed.filter(|path| !args.image && !global.quiet && path.is_symlink() && !is_ancestor(path)) {
         let link = link.display();
-        let text = format!("{link} is a link and saved as one: name what it leads to, to save that");
+        let text = format!(
+            "{link} is a symbolic link and is saved as a link; give its target to back up the contents"
+        );
         terminal::warn(global, &text);
     }
     let mut known = BTreeSet::new();
@@ -220,7 +221,7 @@ fn rules(args: &BackupExclusions, global: &Global) -> Result<Rules, Exit> {
         let (name, header) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         if name.is_empty() || name.contains(&b'/') || header.len() > MARKER_BYTES_MAX {
             return Err(Exit::failure(format!(
-                "--exclude-if-present {}: that is no file name",
+                "--exclude-if-present {}: expected NAME[:HEADER], with a file name without `/` and a header of at most {MARKER_BYTES_MAX} bytes",
                 text.display()
             )));
         }
@@ -240,7 +241,7 @@ fn rules(args: &BackupExclusions, global: &Global) -> Result<Rules, Exit> {
 }
 
 /// Parses `--compression`.
-pub fn compression(text: &str) -> Result<Compression, Exit> {
+fn parse_compression(text: &str) -> Result<Compression, Exit> {
     match text {
         "auto" => Ok(Compression::Auto),
         "off" => Ok(Compression::Off),
@@ -290,113 +291,11 @@ fn source(args: &BackupArgs, host: &Host, paths: &[Vec<u8>]) -> Result<Arc<dyn S
             if status.success() {
                 return Ok(());
             }
-            Err(std::io::Error::other(format!("{name} has failed ({status}); no snapshot was saved")))
+            Err(std::io::Error::other(format!("{name} failed ({status}); no snapshot was saved")))
         };
         return Ok(stream(Box::pin(output), Box::pin(verdict)));
     }
     let source = RealSource::new(host.compute.clone());
     let source = if args.with_atime { source.with_atime() } else { source };
     Ok(Arc::new(if args.image { source.with_images(paths) } else { source.leading_to(paths) }))
-}
-
-fn backup_json(
-    summary: &backup::Summary,
-    policy: Policy,
-    survives: String,
-    (start_ms, end_ms): (u64, u64),
-    meter: &Meter,
-    dry_run: bool,
-) -> Value {
-    let mut line = stats_json(&summary.info.stats);
-    let more = json!({
-        "message_type": "summary", "total_duration": meter.elapsed().as_secs_f64(),
-        "backup_start": rfc3339(start_ms), "backup_end": rfc3339(end_ms),
-        "snapshot_id": summary.snapshot.map(|id| id.to_string()), "dry_run": dry_run,
-        "kind": summary.info.kind.word(), "parent": summary.info.parent.map(|p| p.to_string()),
-        "base": summary.info.base.map(|b| b.to_string()),
-        "durability": {
-            "scheme": summary.scheme.to_string(), "policy": policy.to_string(),
-            "full_strength": summary.under_target == 0, "packs_under_target": summary.under_target,
-            "packs_degraded": summary.degraded_packs, "survives": survives,
-        },
-    });
-    if let (Some(line), Value::Object(more)) = (line.as_object_mut(), more) {
-        line.extend(more);
-    }
-    line
-}
-
-/// Describes the failures that the snapshot survives right now.
-fn survives(under_target: u32, policy: Policy, now: Option<&ClusterStatus>) -> String {
-    let unreachable: Vec<&str> = now
-        .iter()
-        .flat_map(|s| &s.nodes)
-        .filter(|n| is_away(n.node.state, n.silent_ms))
-        .map(|n| n.node.name.as_str())
-        .collect();
-    match (under_target, now) {
-        (0, Some(status)) if !status.survives_region && !unreachable.is_empty() => {
-            format!("the loss of {policy} once these nodes are back: {}", unreachable.join(", "))
-        }
-        (0, _) => format!("the loss of {policy}"),
-        _ if policy.floor_nodes == 1 => "the loss of one more node, until repair has caught up".into(),
-        _ => format!("the loss of any {} more nodes, until repair has caught up", policy.floor_nodes),
-    }
-}
-
-fn backup_text(summary: &backup::Summary, survives: &str, meter: &Meter, dry_run: bool) -> String {
-    let s = &summary.info.stats;
-    let seconds = meter.elapsed().as_secs_f64();
-    let rate = Bytes((s.total_bytes as f64 / seconds.max(0.001)) as u64);
-    let kind = summary.info.kind.word();
-    let parent = summary.info.parent.map_or(String::new(), |p| format!(", parent {}", p.short()));
-    let skipped = match (summary.info.parent, s.total_bytes.saturating_sub(s.bytes_read)) {
-        (Some(parent), bytes @ 1..) => {
-            let (bytes, all) = (Bytes(bytes), Bytes(s.total_bytes));
-            let parent = parent.short();
-            format!("{bytes} of {all} were not read: unchanged since {parent}, or further names of a file\n")
-        }
-        _ => String::new(),
-    };
-    let end = match (summary.snapshot, dry_run) {
-        (Some(id), _) => format!("{kind} snapshot {} saved{parent}; it survives {survives}", id.short()),
-        (None, true) => format!("nothing was stored: this was a dry run of a backup of kind {kind}{parent}"),
-        (None, false) => format!("no snapshot was saved{parent}: nothing has changed since"),
-    };
-    format!(
-        "Files:   {:>8} new, {:>8} changed, {:>8} unmodified\nDirs:    {:>8} new, {:>8} changed, {:>8} unmodified\n\
-         Read {}, new {} in {} chunks, packed {}, sent {} as {} shards\n{skipped}\
-         processed {} files, {} in {} ({rate}/s)\n{end}\n",
-        s.files_new,
-        s.files_changed,
-        s.files_unmodified,
-        s.dirs_new,
-        s.dirs_changed,
-        s.dirs_unmodified,
-        Bytes(s.bytes_read),
-        Bytes(s.data_added + s.tree_added),
-        s.data_blobs + s.tree_blobs,
-        Bytes(s.bytes_packed),
-        Bytes(s.bytes_sent),
-        summary.scheme,
-        s.total_files,
-        Bytes(s.total_bytes),
-        clock(seconds as u64),
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::health::report;
-    use farshore_core::topology::NodeState;
-
-    /// An unreachable node counts as missing even while it is draining.
-    #[test]
-    fn a_silent_node_that_is_to_be_emptied_is_missed() {
-        let mut status = report::sample();
-        status.nodes.truncate(1);
-        (status.nodes[0].node.state, status.nodes[0].silent_ms) = (NodeState::Draining, 90_000);
-        assert!(survives(0, Policy::default(), Some(&status)).ends_with("are back: n1"));
-    }
 }

@@ -107,17 +107,16 @@ pub fn verbatim(file: &Path) -> Result<Vec<OsString>, Exit> {
 pub fn raw(file: &Path) -> Result<Vec<OsString>, Exit> {
     let text = list_bytes(file)?;
     let Some(text) = text.strip_suffix(b"\0") else {
-        return match text.is_empty() {
-            true => Ok(Vec::new()),
-            false => {
-                Err(Exit::failure(format!("{}: the last path does not end with a zero byte", file.display())))
-            }
+        return if text.is_empty() {
+            Ok(Vec::new())
+        } else {
+            Err(Exit::failure(format!("{}: the last path does not end with a NUL byte", file.display())))
         };
     };
     let mut paths = Vec::new();
     for path in text.split(|b| *b == 0) {
         if path.is_empty() {
-            return Err(Exit::failure(format!("{}: a path in it is empty", file.display())));
+            return Err(Exit::failure(format!("{}: the list contains an empty path", file.display())));
         }
         paths.push(OsStr::from_bytes(path).to_owned());
     }

@@ -1,20 +1,22 @@
 //! `farshore check`: verifies snapshots and, on request, their data.
 
-pub mod against;
+mod compare;
+mod summary;
 
 use crate::args::{CheckArgs, Global};
 use crate::context::profile;
 use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
+use crate::output::json;
 use crate::output::progress::{Meter, Work};
 use crate::output::terminal::display_path;
 use crate::output::text::count;
-use against::Comparison;
+use compare::Comparison;
 use farshore_client::check::{self, Subset};
 use farshore_core::id::PackNo;
 use farshore_core::units::Bytes;
-use serde_json::{Value, json};
 use std::sync::Arc;
+use summary::Summary;
 
 /// Runs `farshore check`.
 pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
@@ -24,7 +26,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
     let report = run_with_progress(&meter, repository.check(options, &*meter)).await?;
     if let (Some(file), Some(next)) = (&args.cursor, report.next) {
         std::fs::write(file, format!("{}\n", next.0))
-            .map_err(|e| Exit::failure(format!("cannot note in {} where to go on: {e}", file.display())))?;
+            .map_err(|e| Exit::failure(format!("cannot write the cursor file {}: {e}", file.display())))?;
     }
     let against = match &args.against {
         Some(path) => {
@@ -35,7 +37,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
         None => None,
     };
     if global.json {
-        println!("{}", check_json(&report, against.as_ref()));
+        json::print(&Summary::new(&report, against.as_ref()));
     } else if !global.quiet {
         print!(
             "{}{}",
@@ -49,7 +51,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
         wrong => Err(Exit::code(
             exit::CHECK_FAILED,
             format!(
-                "{wrong} paths are not what was backed up, and nobody changed them by the usual ways; each is named above"
+                "{wrong} paths differ from the backup although their metadata is unchanged; they are listed above"
             ),
         )),
     }
@@ -64,57 +66,17 @@ fn subset(args: &CheckArgs) -> Result<Subset, Exit> {
     let Some(file) = &args.cursor else { return Ok(subset) };
     let Subset::Sample(share) = subset else {
         return Err(Exit::failure(
-            "--cursor goes with a share or a size: parts are read in turn by their numbers",
+            "--cursor can only be used with a share or a size, not with a numbered part",
         ));
     };
     let start = match farshore_client::local::read_text(file) {
         Ok(text) => text.trim().parse().map_err(|_| {
-            Exit::failure(format!("{} does not say where to go on; remove it to begin anew", file.display()))
+            Exit::failure(format!("{} is not a valid cursor file; remove it to start over", file.display()))
         })?,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => 0,
         Err(e) => return Err(Exit::failure(format!("cannot read {}: {e}", file.display()))),
     };
     Ok(Subset::From(PackNo(start), share))
-}
-
-fn check_json(report: &check::Report, against: Option<&Comparison>) -> Value {
-    let damaged: Vec<Value> = report
-        .damaged
-        .iter()
-        .map(|pack| {
-            let shards: Vec<Value> = pack
-                .shards
-                .iter()
-                .map(|s| json!({"index": s.index, "node": s.node, "trouble": format!("{:?}", s.trouble).to_lowercase(), "error": s.why}))
-                .collect();
-            json!({
-                "pack": pack.id.to_string(), "readable": pack.readable,
-                "shards": shards, "problems": pack.problems,
-            })
-        })
-        .collect();
-    let broken: Vec<Value> = report
-        .broken
-        .iter()
-        .map(|snapshot| {
-            let paths: Vec<Value> = snapshot
-                .problems
-                .iter()
-                .map(|(path, why)| json!({"path": display_path(path), "error": why}))
-                .collect();
-            json!({"snapshot": snapshot.id.to_string(), "problems": snapshot.count, "paths": paths})
-        })
-        .collect();
-    let unreadable = report.damaged.iter().filter(|pack| !pack.readable).map(|pack| pack.id.to_string());
-    json!({
-        "message_type": "summary",
-        "num_errors": (report.broken.len() + report.damaged.len()) as u64 + against.map_or(0, Comparison::wrong),
-        "broken_packs": unreadable.collect::<Vec<_>>(), "suggest_repair_index": false, "suggest_prune": false,
-        "snapshots": report.snapshots, "packs": report.packs, "packs_under_target": report.under_target,
-        "packs_unreadable": report.unreadable, "packs_read": report.packs_read, "shards_checked": report.shards, "chunks_opened": report.chunks,
-        "bytes_read": report.bytes, "damaged_packs": damaged, "broken_snapshots": broken,
-        "against": against.map(Comparison::json),
-    })
 }
 
 fn check_text(report: &check::Report, read: Subset) -> String {
@@ -134,14 +96,14 @@ fn check_text(report: &check::Report, read: Subset) -> String {
             line(format!(
                 "  shard {} on {}: {}",
                 s.index,
-                if s.node.is_empty() { "nobody" } else { &s.node },
+                if s.node.is_empty() { "no node" } else { &s.node },
                 s.why
             ));
         }
         pack.problems.iter().for_each(|why| line(format!("  {why}")));
     }
     line(format!(
-        "{}, {} and {} walked; {}, {} below full strength",
+        "{}, {} and {} checked; {}, {} degraded",
         count(report.snapshots, "snapshot"),
         count(report.dirs, "directory"),
         count(report.files, "file"),
@@ -164,7 +126,7 @@ mod tests {
     /// If a subset contains no pack, "no errors were found" alone would suggest that data was
     /// verified.
     #[test]
-    fn how_much_was_read_is_said_whenever_that_was_asked_for() {
+    fn an_empty_subset_is_reported() {
         let report = check::Report { packs: 5, ..check::Report::default() };
         assert!(check_text(&report, Subset::Part(3, 10)).contains("0 of 5 packs read"));
         assert!(!check_text(&report, Subset::Nothing).contains("packs read"));

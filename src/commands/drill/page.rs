@@ -17,38 +17,38 @@ text{font:14px system-ui,sans-serif;fill:var(--ink)}.n{fill:var(--dim)}rect{fill
 .lost{fill:none;stroke:var(--bad);stroke-dasharray:4 3}";
 
 /// Height of a region's row in the chart, in pixels.
-const ROW: usize = 34;
+const ROW_HEIGHT: usize = 34;
 
 /// X coordinate at which the bars start.
-const FROM: u64 = 210;
+const BAR_X: u64 = 210;
 
 /// Width of the longest bar.
-const LONGEST: u64 = 380;
+const BAR_WIDTH_MAX: u64 = 380;
 
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 /// Renders the page.
-pub fn page(drill: &Drill) -> String {
+pub fn render(drill: &Drill) -> String {
     let (class, word) = if drill.report.passed() { ("passed", "passed") } else { ("failed", "FAILED") };
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\n\
          <title>Restore drill {word}: {repo}</title>\n<style>{STYLE}</style>\n\
          <h1 class=\"{class}\">Restore drill <b>{word}</b></h1>\n<p>{repo}, snapshot {snapshot} of {host}, {time}; cluster {cluster}</p>\n<table>\n",
-        repo = escaped(&drill.repository),
+        repo = escape(&drill.repository),
         snapshot = drill.snapshot.id.short(),
-        host = escaped(&drill.snapshot.info.host),
+        host = escape(&drill.snapshot.info.host),
         time = rfc3339(drill.began_ms),
-        cluster = escaped(&drill.cluster),
+        cluster = escape(&drill.cluster),
     );
     for (name, value) in drill.rows() {
-        let _ = writeln!(page, "<tr><th>{name}<td>{}", escaped(&value));
+        let _ = writeln!(page, "<tr><th>{name}<td>{}", escape(&value));
     }
     if !drill.missing.is_empty() {
-        page += "</table>\n<h2>What did not come back</h2>\n<table>\n";
+        page += "</table>\n<h2>Paths that were not restored</h2>\n<table>\n";
         for (path, why) in &drill.missing {
-            let _ = writeln!(page, "<tr><th>{}<td>{}", escaped(path), escaped(why));
+            let _ = writeln!(page, "<tr><th>{}<td>{}", escape(path), escape(why));
         }
         let more = drill.report.restored.problems.saturating_sub(drill.missing.len() as u64);
         if more > 0 {
@@ -65,23 +65,22 @@ fn chart(drill: &Drill) -> String {
     let most = sources.iter().map(|from| from.bytes).max().unwrap_or(0).max(1);
     let mut chart = format!(
         "<svg viewBox=\"0 0 700 {}\" role=\"img\" aria-label=\"Bytes read by region\">\n",
-        sources.len() * ROW
+        sources.len() * ROW_HEIGHT
     );
     for (at, from) in sources.iter().enumerate() {
-        let (top, middle) = (at * ROW + 5, at * ROW + 22);
-        let name = escaped(from.region.as_str());
+        let (top, middle) = (at * ROW_HEIGHT + 5, at * ROW_HEIGHT + 22);
+        let name = escape(from.region.as_str());
         let _ = write!(chart, "<text x=\"0\" y=\"{middle}\">{name}</text>");
-        let (class, width, label) = match drill.lost_regions.contains(&from.region) {
-            true => (" class=\"lost\"", LONGEST, "lost".into()),
-            false => {
-                let width = (from.bytes as f64 / most as f64 * LONGEST as f64) as u64;
-                ("", width.max(1), Bytes(from.bytes).to_string())
-            }
+        let (class, width, label) = if drill.lost_regions.contains(&from.region) {
+            (" class=\"lost\"", BAR_WIDTH_MAX, "lost".into())
+        } else {
+            let width = (from.bytes as f64 / most as f64 * BAR_WIDTH_MAX as f64) as u64;
+            ("", width.max(1), Bytes(from.bytes).to_string())
         };
-        let end = FROM + width + 8;
+        let end = BAR_X + width + 8;
         let _ = writeln!(
             chart,
-            "<rect{class} x=\"{FROM}\" y=\"{top}\" width=\"{width}\" height=\"24\" rx=\"3\"/><text class=\"n\" x=\"{end}\" y=\"{middle}\">{label}</text>"
+            "<rect{class} x=\"{BAR_X}\" y=\"{top}\" width=\"{width}\" height=\"24\" rx=\"3\"/><text class=\"n\" x=\"{end}\" y=\"{middle}\">{label}</text>"
         );
     }
     chart + "</svg>\n"

@@ -7,18 +7,20 @@ use crate::context::filter::filter_with_default_host;
 use crate::context::paths::absolute;
 use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::output::entry::{entry_json, entry_text, file_name, size};
-use crate::output::snapshot::snapshot_json;
-use crate::output::stdout;
+use crate::output::entry::{EntryJson, entry_text, file_name, size};
+use crate::output::snapshot::SnapshotJson;
+use crate::output::{json, stdout};
 use farshore_client::list::ListedEntry;
 use ncdu::Ncdu;
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 /// Runs `farshore ls`.
 pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
     if args.ncdu && global.json {
-        return Err(Exit::failure("--ncdu and --json are two output formats: give one of them"));
+        return Err(Exit::failure("--ncdu and --json cannot be used together"));
     }
     let repository = profile::open(global).await?;
     let filter = filter_with_default_host(args.filter, std::slice::from_ref(&args.snapshot))?;
@@ -33,28 +35,28 @@ pub async fn run(args: LsArgs, global: &Global) -> Result<u8, Exit> {
         roots.push(b"/".to_vec());
     }
     if global.json {
-        let mut line = snapshot_json(&snapshot);
-        line["message_type"] = "snapshot".into();
-        line["struct_type"] = "snapshot".into();
-        println!("{line}");
+        json::print(&SnapshotLine { snapshot: (&snapshot).into(), struct_type: "snapshot" });
     }
-    let mut ncdu = args.ncdu.then(|| Ncdu::begin(&snapshot_json(&snapshot)));
+    let mut ncdu = args.ncdu.then(|| Ncdu::begin(&(&snapshot).into()));
     let mut print = |entry: &ListedEntry| match &mut ncdu {
         Some(ncdu) => ncdu.entry(entry),
-        None if global.json => _ = stdout::write(format_args!("{}\n", entry_json(entry))),
+        None if global.json => {
+            let line = json::to_value(&EntryLine { entry: entry.into(), struct_type: "node" });
+            stdout::write(format_args!("{line}\n"));
+        }
         None => _ = stdout::write(entry_text(entry, &args.format) + "\n"),
     };
-    let (is_sorted, mut held) = (args.sort != SortBy::Name || args.reverse, Vec::new());
+    let (is_sorted, mut buffered) = (args.sort != SortBy::Name || args.reverse, Vec::new());
     for root in roots {
         let mut each = |mut entry: ListedEntry| {
             let below = entry.path.strip_prefix(base).filter(|below| !below.is_empty()).map(<[u8]>::to_vec);
             entry.path = below.unwrap_or(entry.path);
-            if is_sorted { held.push(entry) } else { print(&entry) }
+            if is_sorted { buffered.push(entry) } else { print(&entry) }
         };
         repository.ls(&snapshot, &[base, &root[..]].concat(), recursive, &mut each).await?;
     }
-    sort(&mut held, args.sort, args.reverse);
-    held.iter().for_each(print);
+    sort(&mut buffered, args.sort, args.reverse);
+    buffered.iter().for_each(print);
     ncdu.into_iter().for_each(Ncdu::end);
     Ok(exit::OK)
 }
@@ -78,4 +80,38 @@ fn sort(entries: &mut [ListedEntry], by: SortBy, reverse: bool) {
 fn extension(path: &[u8]) -> &[u8] {
     let name = file_name(path);
     name.iter().rposition(|byte| *byte == b'.').map_or(&[], |dot| &name[dot..])
+}
+
+/// The snapshot that is listed.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "snapshot")]
+struct SnapshotLine {
+    #[serde(flatten)]
+    snapshot: SnapshotJson,
+    /// The same as message_type, for scripts written for older versions of restic.
+    #[schemars(extend("const" = "snapshot"))]
+    struct_type: &'static str,
+}
+
+/// An entry of the snapshot.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "node")]
+struct EntryLine {
+    #[serde(flatten)]
+    entry: EntryJson,
+    /// The same as message_type, for scripts written for older versions of restic.
+    #[schemars(extend("const" = "node"))]
+    struct_type: &'static str,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged};
+
+    #[test]
+    fn schema_is_current() {
+        let lines = [tagged::<SnapshotLine>(), tagged::<EntryLine>()];
+        assert_lines("ls", "A line for the snapshot, then one for each entry.", &lines);
+    }
 }

@@ -2,12 +2,13 @@
 //! array of its own description and its entries.
 
 use crate::output::entry::{file_name, size};
-use crate::output::stdout;
+use crate::output::snapshot::SnapshotJson;
 use crate::output::terminal::display_path;
+use crate::output::{json, stdout};
 use farshore_client::format::Node;
 use farshore_client::list::ListedEntry;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// Disk usage is not recorded, so it is estimated by rounding the size up to whole sectors.
 const SECTOR_BYTES: u64 = 512;
@@ -27,6 +28,12 @@ struct Item {
     mtime: i64,
 }
 
+/// A directory of which only the name is known.
+#[derive(Serialize)]
+struct UnlistedDir {
+    name: String,
+}
+
 /// An export being written.
 pub struct Ncdu {
     /// Names of the directories whose arrays are open, outermost first.
@@ -35,8 +42,8 @@ pub struct Ncdu {
 
 impl Ncdu {
     /// Writes the header, with the snapshot as its metadata.
-    pub fn begin(snapshot: &Value) -> Self {
-        stdout::write(format_args!("[1, 2, {snapshot}, [{}", json!({"name": "/"})));
+    pub fn begin(snapshot: &SnapshotJson) -> Self {
+        stdout::write(format_args!("[1, 2, {}, [{}", json::to_value(snapshot), unlisted_dir(b"/")));
         Ncdu { open: Vec::new() }
     }
 
@@ -48,7 +55,7 @@ impl Ncdu {
         self.close_to(shared);
         // A listing of a path starts below directories that were not listed.
         for parent in &parents[shared..] {
-            self.open_dir(parent, &json!({"name": display_path(parent)}));
+            self.open_dir(parent, &unlisted_dir(parent));
         }
         match entry.node {
             Node::Dir { .. } => self.open_dir(file_name(&entry.path), &item(entry)),
@@ -74,7 +81,7 @@ impl Ncdu {
 
 fn item(entry: &ListedEntry) -> Value {
     let (meta, asize) = (&entry.meta, size(&entry.node));
-    json!(Item {
+    json::to_value(&Item {
         name: display_path(file_name(&entry.path)),
         asize,
         dsize: asize.div_ceil(SECTOR_BYTES).saturating_mul(SECTOR_BYTES),
@@ -88,4 +95,8 @@ fn item(entry: &ListedEntry) -> Value {
         // ncdu refuses a negative time.
         mtime: meta.mtime.secs.max(0),
     })
+}
+
+fn unlisted_dir(name: &[u8]) -> Value {
+    json::to_value(&UnlistedDir { name: display_path(name) })
 }

@@ -70,11 +70,11 @@ impl State {
     }
 
     fn listings(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<tokio::sync::Mutex<Listing>>>> {
-        self.listings.lock().expect("no holder of this lock panics")
+        self.listings.lock().expect("lock poisoned")
     }
 
     fn read_to(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
-        self.read_to.lock().expect("no holder of this lock panics")
+        self.read_to.lock().expect("lock poisoned")
     }
 
     /// Records a read and returns whether to prefetch: only sequential readers qualify. The first
@@ -86,7 +86,13 @@ impl State {
         let end = offset.saturating_add(len);
         *to = if is_sequential { end.max(*to) } else { end };
         // Prefers the newest handles, because a file that has long been open may be idle.
-        is_sequential && all.iter().rev().filter(|(_, to)| **to > 0).take(PREFETCHING_READERS_MAX).any(|(of, _)| *of == handle)
+        is_sequential
+            && all
+                .iter()
+                .rev()
+                .filter(|(_, to)| **to > 0)
+                .take(PREFETCHING_READERS_MAX)
+                .any(|(of, _)| *of == handle)
     }
 
     /// Passes entries from `offset` on to `add` until the reply is full. `.` and `..` come first.

@@ -20,7 +20,7 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
     let cannot = |e: &dyn std::fmt::Display| Exit::failure(format!("cannot mount on {}: {e}", at.display()));
     // Checks the mount point before prompting or connecting.
     if !std::fs::metadata(&at).map_err(|e| cannot(&e))?.is_dir() {
-        return Err(cannot(&"it is no directory"));
+        return Err(cannot(&"not a directory"));
     }
     let template = args.time_template.parse().map_err(|e| Exit::failure(format!("--time-template: {e}")))?;
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
@@ -76,11 +76,11 @@ fn unmount(mut unmounter: SessionUnmounter, at: &Path) -> Result<(), Exit> {
     let detached = rustix::mount::unmount(at, rustix::mount::UnmountFlags::DETACH).map_err(io::Error::from);
     match detached {
         Ok(()) => {
-            eprintln!("farshore: {} was in use and has been taken away all the same", at.display());
+            eprintln!("farshore: {} was in use and has been detached", at.display());
             Ok(())
         }
         Err(_) => Err(Exit::failure(format!(
-            "cannot unmount {}: {busy}; when nobody uses it, run: umount {}",
+            "cannot unmount {}: {busy}; when it is no longer in use, run: umount {}",
             at.display(),
             at.display()
         ))),

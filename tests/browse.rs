@@ -114,9 +114,10 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
     let (archive, out) = (work.join("many.zip"), work.join("unzipped"));
     let many = format!("{path}/many");
     good(dev.run(&["dump", "latest", &many, "-a", "zip", "--target", archive.to_str().unwrap()]));
-    match compare::second_opinions() {
-        true => _ = good(Command::new("unzip").arg("-q").arg(&archive).arg("-d").arg(&out).output().unwrap()),
-        false => zip::ZipArchive::new(fs::File::open(&archive).unwrap()).unwrap().extract(&out).unwrap(),
+    if compare::second_opinions() {
+        _ = good(Command::new("unzip").arg("-q").arg(&archive).arg("-d").arg(&out).output().unwrap());
+    } else {
+        zip::ZipArchive::new(fs::File::open(&archive).unwrap()).unwrap().extract(&out).unwrap()
     }
     let diff = Command::new("diff").arg("-r").arg(source.join("many")).arg(out.join(&many[1..])).output();
     assert!(good(diff.unwrap()).stdout.is_empty());

@@ -3,6 +3,7 @@
 use crate::context::paths::absolute;
 use crate::context::signals::run_with_progress;
 use crate::exit::Exit;
+use crate::output::json::Id;
 use crate::output::progress::Meter;
 use crate::output::text::count;
 use crate::output::{terminal, zone};
@@ -11,7 +12,8 @@ use farshore_client::files::{How, RealTarget};
 use farshore_client::list::{Filter, Snapshot};
 use farshore_client::restore::{Compared, Options};
 use farshore_core::units::Bytes;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -32,8 +34,9 @@ impl Comparison {
         meter: &Meter,
     ) -> Result<Self, Exit> {
         let path = absolute(path.as_os_str())?;
-        let unusable =
-            |e| Exit::failure(format!("cannot compare {} with its backup: {e}", terminal::display_path(&path)));
+        let unusable = |e| {
+            Exit::failure(format!("cannot compare {} with its backup: {e}", terminal::display_path(&path)))
+        };
         let here = Path::new(OsStr::from_bytes(&path));
         let is_dir = here.symlink_metadata().map_err(unusable)?.is_dir();
         let of_host = Filter { hosts: vec![host.clone()], ..Filter::default() };
@@ -44,7 +47,7 @@ impl Comparison {
         let Some(snapshot) = snapshots.iter().rev().find(has).cloned() else {
             let path = terminal::display_path(&path);
             return Err(Exit::failure(format!(
-                "no snapshot of {host} has {path}: back it up, or name another host with --host"
+                "no snapshot of {host} has {path}: back it up, or choose another host with --host"
             )));
         };
         // A directory is compared by its contents, and any other entry through its parent
@@ -62,19 +65,18 @@ impl Comparison {
     }
 
     /// The result as part of the check's JSON summary.
-    pub fn json(&self) -> Value {
+    pub fn json(&self) -> ComparisonJson {
         let Compared { files, bytes, changed, gone, new, wrong } = self.found;
-        json!({
-            "path": terminal::display_path(&self.path), "snapshot_id": self.snapshot.id.to_string(), "files": files,
-            "bytes": bytes, "changed": changed, "gone": gone, "new": new, "wrong": wrong,
-        })
+        let (path, snapshot_id) = (terminal::display_path(&self.path), Id::new(self.snapshot.id));
+        ComparisonJson { path, snapshot_id, files, bytes, changed, gone, new, wrong }
     }
 
     /// The result as text.
     pub fn text(&self) -> String {
         let Compared { files, bytes, changed, gone, new, wrong } = self.found;
         format!(
-            "{} against snapshot {} of {}: {} ({}) are as they were backed up\n  since then {changed} changed, {gone} gone, {new} new or left out; {wrong} differ though nothing says that they were changed\n",
+            "{} against snapshot {} of {}: {} ({}) match\n  {changed} changed, {gone} deleted, {new} new or excluded; \
+             {wrong} differ with unchanged metadata\n",
             terminal::display_path(&self.path),
             self.snapshot.id.short(),
             zone::time(self.snapshot.info.time_ms),
@@ -82,4 +84,25 @@ impl Comparison {
             Bytes(bytes),
         )
     }
+}
+
+/// The result of `--against`.
+#[derive(Serialize, JsonSchema)]
+pub struct ComparisonJson {
+    /// The path that was compared.
+    path: String,
+    /// The snapshot that it was compared with.
+    snapshot_id: Id,
+    /// Number of files that match the snapshot.
+    files: u64,
+    /// Bytes in the matching files.
+    bytes: u64,
+    /// Number of files whose size or time has changed.
+    changed: u64,
+    /// Number of paths that no longer exist.
+    gone: u64,
+    /// Number of paths that are not in the snapshot.
+    new: u64,
+    /// Number of paths that differ although their metadata is unchanged.
+    wrong: u64,
 }

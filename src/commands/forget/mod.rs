@@ -1,33 +1,33 @@
 //! `farshore forget`: removes snapshots by id or by a retention policy. Output and JSON fields
 //! follow restic.
 
+mod report;
+mod table;
+
 use crate::admin::garbage;
 use crate::args::{ForgetArgs, Global};
-use crate::context::filter::{self, filter_with_default_host};
+use crate::context::filter::{filter_with_default_host, parse_filter};
 use crate::context::profile;
 use crate::exit::{self, Exit};
-use crate::output::snapshot::{count_snapshots, snapshot_json};
-use crate::output::terminal::print_info;
-use crate::output::terminal::{self, display_path};
-use crate::output::zone;
+use crate::output::terminal::{self, print_info};
+use crate::output::{json, text};
 use farshore_client::Repository;
-use farshore_client::list::{Filter, Snapshot};
-use farshore_client::retention::{ForgetPlan, GroupPlan, Keep};
+use farshore_client::list::Filter;
+use farshore_client::retention::{ForgetPlan, Keep};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{Policy, Reason, Verdict};
-use farshore_core::units::rfc3339;
-use serde_json::{Value, json};
+use farshore_core::retention::{Policy, Reason};
+use report::{Group, StoredPolicy};
 
 /// Runs `farshore forget`.
 pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open(global).await?;
-    let mut keep = keep(&args)?;
+    let mut keep = parse_rules(&args)?;
     if args.show_policy {
         return show_policy(&repository, global).await;
     }
     if args.unset_policy {
         repository.store_policy(None).await?;
-        print_info(global, "no policy runs by itself any more");
+        print_info(global, "the stored policy was removed");
         return Ok(exit::OK);
     }
     if args.set_policy {
@@ -44,8 +44,8 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
         return forget_by_id(&repository, &args, &filter, global).await;
     }
     // Removing everything needs an explicit filter, so `FARSHORE_HOST` does not count here.
-    let said = filter::filter(args.filter.clone().into())?;
-    let remove_all = remove_all(&args, &keep, &said)?;
+    let explicit = parse_filter(args.filter.clone().into())?;
+    let remove_all = remove_all(&args, &keep, &explicit)?;
     let mut plan = repository.plan_forget(&keep, &filter).await?;
     if remove_all {
         drop_all(&mut plan);
@@ -53,7 +53,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
         && !args.unsafe_allow_remove_all
     {
         return Err(Exit::failure(format!(
-            "refusing to delete the last snapshot of the group {}; nothing was removed; add --unsafe-allow-remove-all if it is meant",
+            "refusing to delete the last snapshot of the group {}; nothing was removed; add --unsafe-allow-remove-all to confirm",
             group.key
         )));
     }
@@ -65,16 +65,16 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
         }
     }
     if global.json {
-        let mut groups: Vec<Value> = plan.groups.iter().map(|group| group_json(&plan, group)).collect();
+        let mut groups: Vec<Group> = plan.groups.iter().map(|group| Group::new(&plan, group)).collect();
         if !unlisted.is_empty() {
-            groups.push(removed_json(&unlisted));
+            groups.push(Group::removed(&unlisted));
         }
-        println!("{}", Value::from(groups));
+        json::print(&groups);
     } else if !global.quiet {
         if !remove_all {
             println!("Applying Policy: {}", plan.words());
         }
-        plan.groups.iter().for_each(|group| print_group(&plan, group, &args));
+        plan.groups.iter().for_each(|group| table::print_group(&plan, group, &args));
     }
     let mut removed = plan.removed();
     removed.extend(unlisted.iter().map(|snapshot| snapshot.id));
@@ -82,7 +82,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
 }
 
 /// Builds the retention rules from the flags.
-fn keep(args: &ForgetArgs) -> Result<Keep, Exit> {
+fn parse_rules(args: &ForgetArgs) -> Result<Keep, Exit> {
     let policy = Policy {
         keep_last: args.rules.keep_last,
         keep_hourly: args.rules.keep_hourly,
@@ -117,7 +117,7 @@ fn remove_all(args: &ForgetArgs, keep: &Keep, filter: &Filter) -> Result<bool, E
     }
     if *filter == Filter::default() {
         return Err(Exit::failure(
-            "--unsafe-allow-remove-all needs a policy, or --host, --tag or --path that say which; nothing was removed",
+            "--unsafe-allow-remove-all needs a policy, or a filter with --host, --tag or --path; nothing was removed",
         ));
     }
     Ok(true)
@@ -143,12 +143,12 @@ async fn forget_by_id(
     ids.dedup();
     if global.json {
         let chosen = listing.snapshots.iter().filter(|s| ids.contains(&s.id));
-        println!("{}", Value::from(vec![removed_json(chosen)]));
+        json::print(&[Group::removed(chosen)]);
         for bad in listing.unreadable.iter().filter(|bad| ids.contains(&bad.id)) {
             let id = bad.id.short();
             terminal::warn(
                 global,
-                &format!("snapshot {id} is removed too; nothing can be said of it: {}", bad.why),
+                &format!("snapshot {id} is removed too, but its metadata is unreadable: {}", bad.why),
             );
         }
     }
@@ -174,14 +174,14 @@ async fn remove(
         if args.purge {
             // This count includes snapshots that were already in the trash.
             let count = repository.purge(ids, true).await?;
-            print_info(global, &format!("{} removed for good", count_snapshots(count.into())));
+            print_info(global, &format!("{} permanently removed", text::count(count.into(), "snapshot")));
         } else {
             let days = repository.settings().await?.0.trash_ms() / 86_400_000;
             print_info(
                 global,
                 &format!(
-                    "{} moved to the trash, for good in {days} days; farshore undelete brings back what is there",
-                    count_snapshots(count.into())
+                    "{} moved to the trash for {days} days; use farshore undelete to recover",
+                    text::count(count.into(), "snapshot")
                 ),
             );
         }
@@ -194,10 +194,12 @@ async fn remove(
 
 async fn set_policy(repository: &Repository, keep: &Keep, global: &Global) -> Result<u8, Exit> {
     if keep.policy.is_empty() && keep.tags.is_empty() {
-        return Err(Exit::failure("which policy? give --keep-last N or another --keep-… with --set-policy"));
+        return Err(Exit::failure(
+            "no policy specified: give --keep-last N or another --keep-… with --set-policy",
+        ));
     }
     if keep.group_by != Default::default() {
-        return Err(Exit::failure("a stored policy looks at groups of host and paths; leave --group-by out"));
+        return Err(Exit::failure("a stored policy always groups by host and paths; omit --group-by"));
     }
     repository.store_policy(Some(keep)).await?;
     show_policy(repository, global).await
@@ -209,108 +211,11 @@ async fn show_policy(repository: &Repository, global: &Global) -> Result<u8, Exi
     let keep = Keep { policy: stored.clone().unwrap_or_default(), ..Keep::default() };
     let words = repository.plan_forget(&keep, &Filter::default()).await?.words();
     if global.json {
-        let text = stored.map(|policy| policy.to_string());
-        println!("{}", json!({"message_type": "retention_policy", "policy": text, "text": words}));
+        json::print(&StoredPolicy { policy: stored.map(|policy| policy.to_string()), text: words });
     } else if stored.is_some() {
-        println!("{words}; this runs by itself");
+        println!("{words}; applied automatically");
     } else {
-        println!("the repository has no policy: nothing is forgotten by itself");
+        println!("the repository has no policy: no snapshot is removed automatically");
     }
     Ok(exit::OK)
-}
-
-fn when(verdict: &Verdict) -> String {
-    let end = verdict.end();
-    match (end.ends, end.by_newer, end.not_before_ms) {
-        (false, ..) => "stays while the policy does".into(),
-        (true, false, Some(ms)) => format!("goes after {}", rfc3339(ms)),
-        (true, true, Some(ms)) => format!("goes for a newer one, not before {}", rfc3339(ms)),
-        (true, _, None) => "goes for a newer one".into(),
-    }
-}
-
-/// A group of snapshots that go without a policy having judged them.
-fn removed_json<'a>(snapshots: impl IntoIterator<Item = &'a Snapshot>) -> Value {
-    let remove: Vec<Value> = snapshots.into_iter().map(snapshot_json).collect();
-    json!({"tags": null, "host": "", "paths": null, "keep": [], "remove": remove, "reasons": [], "suspects": []})
-}
-
-fn group_json(plan: &ForgetPlan, group: &GroupPlan) -> Value {
-    let list = |kept: bool| -> Vec<Value> {
-        group.rows.iter().filter(|(_, v)| v.kept() == kept).map(|(s, _)| snapshot_json(s)).collect()
-    };
-    let suspicion = |v: &Verdict| v.suspicion.map(|suspicion| suspicion.to_string());
-    let reasons: Vec<Value> = group
-        .rows
-        .iter()
-        .filter(|(_, verdict)| verdict.kept())
-        .map(|(snapshot, verdict)| {
-            let until: Vec<String> = verdict.reasons.iter().map(Reason::until).collect();
-            let end = verdict.end();
-            json!({
-                "snapshot": snapshot_json(snapshot), "matches": plan.reasons(verdict), "until": until,
-                "ends": end.ends, "by_newer": end.by_newer, "not_before": end.not_before_ms.map(rfc3339),
-                "suspicion": suspicion(verdict),
-            })
-        })
-        .collect();
-    let odd = group.rows.iter().filter_map(|(s, v)| Some((s, suspicion(v)?)));
-    let suspects: Vec<Value> =
-        odd.map(|(s, why)| json!({"id": s.id.to_string(), "short_id": s.id.short(), "why": why})).collect();
-    json!({
-        "tags": group.key.tags, "host": group.key.host.clone().unwrap_or_default(),
-        "paths": group.key.paths.as_ref().map(|all| all.iter().map(|p| display_path(p)).collect::<Vec<_>>()),
-        "keep": list(true), "remove": list(false), "reasons": reasons, "suspects": suspects,
-    })
-}
-
-fn print_group(plan: &ForgetPlan, group: &GroupPlan, args: &ForgetArgs) {
-    println!("snapshots for ({}):\n", group.key);
-    for (kept, verb) in [(true, "keep"), (false, "remove")] {
-        let rows: Vec<_> = group.rows.iter().filter(|(_, verdict)| verdict.kept() == kept).collect();
-        if rows.is_empty() {
-            continue;
-        }
-        println!("{verb} {}:", count_snapshots(rows.len() as u64));
-        println!("{:<10} {:<20} {:<16} {:<12} {:<28} Paths", "ID", "Committed", "Host", "Tags", "Reasons");
-        for (snapshot, verdict) in rows {
-            print_row(plan, snapshot, verdict, args);
-        }
-        println!();
-    }
-    for (snapshot, verdict) in &group.rows {
-        if let Some(why) = verdict.suspicion {
-            println!("suspect: snapshot {}: {why}; it uses up no count", snapshot.id.short());
-        }
-    }
-}
-
-/// One snapshot: a line for each reason and each path, side by side; what each reason waits for below them.
-fn print_row(plan: &ForgetPlan, s: &Snapshot, verdict: &Verdict, args: &ForgetArgs) {
-    let (id, time, host) = (s.id.short(), zone::time(s.committed_ms), s.info.host.as_str());
-    let (tags, reasons) = (s.info.tags.join(","), plan.reasons(verdict));
-    let paths: Vec<String> = s.info.paths.iter().map(|p| display_path(p)).collect();
-    if args.compact {
-        println!("{id:<10} {time:<20} {host:<16} {tags:<12} {}", reasons.join(", "));
-    } else {
-        for line in 0..reasons.len().max(paths.len()).max(1) {
-            let first = |text: &str| if line == 0 { text.to_owned() } else { String::new() };
-            let (id, time, host, tags) = (first(&id), first(&time), first(host), first(&tags));
-            let part = |list: &[String]| list.get(line).cloned().unwrap_or_default();
-            let (reason, path) = (part(&reasons), part(&paths));
-            println!(
-                "{}",
-                format!("{id:<10} {time:<20} {host:<16} {tags:<12} {reason:<28} {path}").trim_end()
-            );
-        }
-    }
-    if args.explain {
-        for (reason, words) in verdict.reasons.iter().zip(&reasons) {
-            match reason {
-                Reason::Locked { .. } => println!("           {words}"),
-                _ => println!("           {words}: until {}", reason.until()),
-            }
-        }
-        println!("           {}", if verdict.kept() { when(verdict) } else { "no rule keeps it".into() });
-    }
 }

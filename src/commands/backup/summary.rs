@@ -1,0 +1,181 @@
+//! The summary of a backup, as JSON and as text. JSON fields follow restic, with additions.
+
+use crate::health::status::is_away;
+use crate::output::json::{Id, Time};
+use crate::output::snapshot::BackupStatsJson;
+use farshore_client::api::ClusterStatus;
+use farshore_client::backup;
+use farshore_core::policy::Policy;
+use farshore_core::units::{Bytes, clock};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::time::Duration;
+
+/// The result of a backup.
+pub struct Outcome<'a> {
+    pub summary: &'a backup::Summary,
+    pub policy: Policy,
+    /// The result of [`survives`].
+    pub survives: String,
+    pub elapsed: Duration,
+    pub dry_run: bool,
+}
+
+/// The last line of a backup.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "summary")]
+pub struct Summary {
+    #[serde(flatten)]
+    stats: BackupStatsJson,
+    /// Seconds that the backup took.
+    total_duration: f64,
+    /// When the backup started.
+    backup_start: Time,
+    /// When the backup ended.
+    backup_end: Time,
+    /// The new snapshot; null if none was saved.
+    snapshot_id: Option<Id>,
+    /// Whether this was a dry run, which stores nothing.
+    dry_run: bool,
+    /// Number of requested paths that are missing or unreadable. An empty input stream counts as
+    /// one.
+    sources_missing: u64,
+    /// The kind of backup.
+    #[schemars(extend("enum" = ["full", "incremental", "differential"]))]
+    kind: &'static str,
+    /// The parent snapshot; null if there was none.
+    parent: Option<Id>,
+    /// The newest full snapshot among its ancestors; null for a full snapshot.
+    base: Option<Id>,
+    /// The redundancy of the snapshot.
+    durability: Durability,
+}
+
+/// The redundancy of a new snapshot.
+#[derive(Serialize, JsonSchema)]
+struct Durability {
+    /// The erasure scheme of new packs: data and parity shards, such as `4+2`.
+    scheme: String,
+    /// The failures that the repository must survive, such as `1 region + 1 node`.
+    policy: String,
+    /// Whether every pack of the snapshot is fully redundant.
+    full_strength: bool,
+    /// Number of packs that the snapshot needs and that await repair.
+    packs_under_target: u32,
+    /// Number of new packs with a shard that could not be placed.
+    packs_degraded: u64,
+    /// The failures that the snapshot survives now, in words.
+    survives: String,
+}
+
+impl Outcome<'_> {
+    /// The summary as JSON. The times are Unix milliseconds.
+    pub fn json(&self, (start_ms, end_ms): (u64, u64), sources_missing: u64) -> Summary {
+        let (summary, info) = (self.summary, &self.summary.info);
+        Summary {
+            stats: (&info.stats).into(),
+            total_duration: self.elapsed.as_secs_f64(),
+            backup_start: Time::from_ms(start_ms),
+            backup_end: Time::from_ms(end_ms),
+            snapshot_id: summary.snapshot.map(Id::new),
+            dry_run: self.dry_run,
+            sources_missing,
+            kind: info.kind.word(),
+            parent: info.parent.map(Id::new),
+            base: info.base.map(Id::new),
+            durability: Durability {
+                scheme: summary.scheme.to_string(),
+                policy: self.policy.to_string(),
+                full_strength: summary.under_target == 0,
+                packs_under_target: summary.under_target,
+                packs_degraded: summary.degraded_packs,
+                survives: self.survives.clone(),
+            },
+        }
+    }
+
+    /// The summary as text.
+    pub fn text(&self) -> String {
+        let Outcome { summary, ref survives, dry_run, .. } = *self;
+        let s = &summary.info.stats;
+        let seconds = self.elapsed.as_secs_f64();
+        let rate = Bytes((s.total_bytes as f64 / seconds.max(0.001)) as u64);
+        let kind = summary.info.kind.word();
+        let parent = summary.info.parent.map_or(String::new(), |p| format!(", parent {}", p.short()));
+        let skipped = match (summary.info.parent, s.total_bytes.saturating_sub(s.bytes_read)) {
+            (Some(parent), bytes @ 1..) => {
+                let (bytes, all) = (Bytes(bytes), Bytes(s.total_bytes));
+                let parent = parent.short();
+                format!("{bytes} of {all} were not read: unchanged since {parent}, or hard links\n")
+            }
+            _ => String::new(),
+        };
+        let end = match (summary.snapshot, dry_run) {
+            (Some(id), _) => format!("{kind} snapshot {} saved{parent}; it survives {survives}", id.short()),
+            (None, true) => format!("dry run ({kind}{parent}): nothing was stored"),
+            (None, false) => format!("no snapshot was saved{parent}: nothing has changed"),
+        };
+        format!(
+            "Files:   {:>8} new, {:>8} changed, {:>8} unmodified\nDirs:    {:>8} new, {:>8} changed, {:>8} unmodified\n\
+             Read {}, new {} in {} chunks, packed {}, sent {} as {} shards\n{skipped}\
+             processed {} files, {} in {} ({rate}/s)\n{end}\n",
+            s.files_new,
+            s.files_changed,
+            s.files_unmodified,
+            s.dirs_new,
+            s.dirs_changed,
+            s.dirs_unmodified,
+            Bytes(s.bytes_read),
+            Bytes(s.data_added + s.tree_added),
+            s.data_blobs + s.tree_blobs,
+            Bytes(s.bytes_packed),
+            Bytes(s.bytes_sent),
+            summary.scheme,
+            s.total_files,
+            Bytes(s.total_bytes),
+            clock(seconds as u64),
+        )
+    }
+}
+
+/// Describes the failures that the snapshot survives right now.
+pub fn survives(under_target: u32, policy: Policy, now: Option<&ClusterStatus>) -> String {
+    let unreachable: Vec<&str> = now
+        .iter()
+        .flat_map(|s| &s.nodes)
+        .filter(|n| is_away(n.node.state, n.silent_ms))
+        .map(|n| n.node.name.as_str())
+        .collect();
+    match (under_target, now) {
+        (0, Some(status)) if !status.survives_region && !unreachable.is_empty() => {
+            format!("the loss of {policy} once these nodes are back: {}", unreachable.join(", "))
+        }
+        (0, _) => format!("the loss of {policy}"),
+        _ if policy.floor_nodes == 1 => "the loss of one more node, until repair has caught up".into(),
+        _ => format!("the loss of any {} more nodes, until repair has caught up", policy.floor_nodes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::report;
+    use crate::output::json::testing::{assert_lines, tagged};
+    use crate::output::progress::lines::{BackupItem, BackupStatus};
+    use farshore_core::topology::NodeState;
+
+    /// An unreachable node counts as missing even while it is draining.
+    #[test]
+    fn an_unreachable_draining_node_is_named() {
+        let mut status = report::sample();
+        status.nodes.truncate(1);
+        (status.nodes[0].node.state, status.nodes[0].silent_ms) = (NodeState::Draining, 90_000);
+        assert!(survives(0, Policy::default(), Some(&status)).ends_with("are back: n1"));
+    }
+
+    #[test]
+    fn schema_is_current() {
+        let lines = [tagged::<BackupStatus>(), tagged::<BackupItem<'_>>(), tagged::<Summary>()];
+        assert_lines("backup", "Progress lines, then a summary.", &lines);
+    }
+}
