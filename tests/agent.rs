@@ -1,5 +1,5 @@
-//! An agent at work: a job on a schedule with hooks, a job that follows changes, drills, two agents that want the same job, and a promise
-//! that is broken.
+//! End-to-end tests of the agent: schedules, hooks, watching, drills, job leases and missed
+//! backups.
 
 use crate::harness::scratch::Scratch;
 use crate::harness::{Dev, alerts, farshore, send_signal, wait_for};
@@ -42,7 +42,8 @@ fn jobs_run_when_it_is_time_or_something_changes() {
     let dev = Dev::start(&path("dev"));
     dev.init();
 
-    // Both are due at once: the watched one because nobody knows what has changed before, the other because its time has passed.
+    // Both jobs are due at once: a watching job always backs up at startup, and the other is
+    // overdue.
     let config = path("agent.toml");
     let here = work.path().display().to_string();
     let text = format!(
@@ -89,14 +90,14 @@ promised = "2s"
     assert!(!path("frozen").exists(), "what a hook has frozen is thawed");
     assert!(dev.ok(&["ls", &db]).contains("/db/dump"));
 
-    // A change is followed, and what nobody changes makes no snapshot.
+    // A change triggers a backup. No change, no snapshot.
     let before = snapshots(&dev);
     fs::write(path("docs/b"), "two").unwrap();
     wait_for("the change is backed up", || snapshots(&dev) == before + 1);
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(snapshots(&dev), before + 1, "backing up is no change");
 
-    // Both promises are long over; the job that has never run broke its own by that.
+    // Both promised intervals have passed, including that of the job that never ran.
     alerts::fire(&dev, &["RPO_MISSED"]);
     let status = dev.status();
     assert!(status["jobs"]["last_good_drill"].is_string(), "{status}");
@@ -104,7 +105,7 @@ promised = "2s"
     assert_eq!(late, 2);
     stop(first);
 
-    // A job that is no more is waited for until that is said.
+    // A removed job stays late until it is forgotten.
     dev.ok(&["agent", "forget", "never"]);
     dev.ok(&["agent", "forget", "db"]);
     alerts::end(&dev);
@@ -143,7 +144,7 @@ fn two_machines_take_turns_and_a_stop_thaws_what_was_frozen() {
     assert_eq!((snapshots(&dev), work.path().join("frozen-other").exists()), (0, false));
     stop(late);
 
-    // Told to end in the middle, it leaves nothing frozen and the job to whoever comes.
+    // An agent that is stopped during a run runs its `finally` hook and releases the lease.
     stop(slow);
     assert!(!work.path().join("frozen-slow").exists());
     assert_eq!(job(&dev, "data")["running"], false);

@@ -1,5 +1,5 @@
-//! Health codes provoked on a real cluster: each shows in the metrics, the alert in deploy/monitoring is for it, and what the alert
-//! says to do about it ends it.
+//! Provokes health codes on a real cluster. Each must show in the metrics, have an alert in
+//! deploy/monitoring, and clear when the alert's advice is followed.
 
 use crate::harness::{Dev, alerts, bad_machine, wait_for};
 use rustix::process::Signal;
@@ -8,7 +8,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::process::Command;
 
-/// A cluster that holds one small backup, and nothing is wrong with it.
+/// Starts a healthy cluster with a few small backups.
 fn well(work: &Path) -> Dev {
     let dev = Dev::start(&work.join("dev"));
     dev.init();
@@ -18,12 +18,12 @@ fn well(work: &Path) -> Dev {
     dev
 }
 
-/// Something new, of which every node gets its part.
+/// Backs up new data, so that every node receives a shard.
 fn back_up_news(dev: &Dev, work: &Path) {
     let tree = work.join("tree");
     let mut noise = fs::File::open("/dev/urandom").unwrap().take(300_000);
     std::io::copy(&mut noise, &mut fs::File::create(tree.join("file")).unwrap()).unwrap();
-    // 14: one of them may be about to come back, and repair gives it its part.
+    // Exit code 14: a node may still be starting, and repair writes its shards later.
     let backup = dev.run(&["backup", tree.to_str().unwrap()]);
     assert!(matches!(backup.status.code(), Some(0 | 14)), "{}", String::from_utf8_lossy(&backup.stderr));
 }
@@ -39,14 +39,14 @@ fn what_is_wrong_raises_its_alarm_and_what_the_alarm_says_ends_it() {
     dev.ok(&said.split(' ').skip(1).collect::<Vec<_>>());
     alerts::end(&dev);
 
-    // One region less: nothing moves during its grace, and nothing more may go.
+    // Lose one region. Nothing is rebuilt during the grace period, and no margin is left.
     let leader = dev.leader().unwrap();
     let regions = ["a", "b", "c"].map(|letter| [format!("{letter}1"), format!("{letter}2")]);
     let other = regions.iter().find(|region| !region.contains(&leader)).unwrap();
     let other = [other[0].as_str(), other[1].as_str()];
     dev.kill_nodes(&other);
     alerts::fire(&dev, &["NODE_DOWN", "REGION_FATAL", "NO_SPARE"]);
-    // One node more, of a region whose other node keeps the quorum.
+    // Lose one more node, a non-voter, so that the quorum holds.
     let third = regions.iter().find(|region| !region.contains(&leader) && region[0] != other[0]).unwrap();
     let status = dev.status();
     let nodes = status["nodes"].as_array().unwrap();
@@ -58,7 +58,7 @@ fn what_is_wrong_raises_its_alarm_and_what_the_alarm_says_ends_it() {
     other.iter().for_each(|name| dev.start_node(name));
     alerts::end(&dev);
 
-    // Two regions less: nobody leads, and those who are left say so.
+    // Lose two regions. The remaining nodes report that there is no quorum.
     let left = regions.iter().find(|region| region.contains(&leader)).unwrap();
     let gone: Vec<&str> =
         regions.iter().flatten().map(String::as_str).filter(|name| !left.iter().any(|l| l == name)).collect();
@@ -68,7 +68,7 @@ fn what_is_wrong_raises_its_alarm_and_what_the_alarm_says_ends_it() {
     gone.iter().for_each(|name| dev.start_node(name));
     alerts::end(&dev);
 
-    // The grace is over: what the region held cannot be made anew as it should be, until it is back.
+    // After the grace period, full redundancy cannot be restored until the region returns.
     dev.time("grace = \"2s\"");
     dev.restart();
     alerts::end(&dev);
@@ -89,7 +89,7 @@ fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
     let mut others = nodes.iter().map(|node| node["name"].as_str().unwrap()).filter(|name| *name != leader);
     let (name, other) = (others.next().unwrap(), others.next().unwrap());
 
-    // A calendar is wrong, and a disk is dying, which shows when it has something to keep.
+    // A wrong clock, and a failing disk, which shows only under writes.
     let bad = [(other, "BAD_CLOCK_S=300", "CLOCK_SKEW", 0), (name, "BAD_SYNC_MS=700", "NODE_SLOW", 8)];
     for (name, setting, code, backups) in bad {
         dev.kill_nodes(&[name]);
@@ -102,7 +102,7 @@ fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
         alerts::end(&dev);
     }
 
-    // A node has lost what it held, and the others may not tell it as fast as they could.
+    // A node loses its shards, and the budget throttles their repair.
     let shards = |name: &str| work.path().join("dev/nodes").join(name).join("data/shards");
     let lose = |name: &str| {
         let large =
@@ -118,14 +118,14 @@ fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
     dev.ok(&["cluster", "budget", "--node-rate", "none"]);
     alerts::end(&dev);
 
-    // It cannot keep what it is given.
+    // The node cannot store the rebuilt shards.
     block(&shards(name));
     lose(name);
     alerts::fire(&dev, &["REPAIR_FAILING"]);
     unblock(&shards(name));
     alerts::end(&dev);
 
-    // Nobody can keep anything, so the catalogue is safe nowhere but in its replicas.
+    // No node can store shards, so the catalogue cannot be exported.
     dev.time("export_every = \"200ms\"");
     dev.restart();
     nodes.iter().for_each(|node| block(&shards(node["name"].as_str().unwrap())));
@@ -134,7 +134,7 @@ fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
     nodes.iter().for_each(|node| unblock(&shards(node["name"].as_str().unwrap())));
     alerts::end(&dev);
 
-    // One comes and goes, which is remembered for ten minutes by whoever leads; so it has no vote to upset that with.
+    // A node flaps. The leader keeps the count, so use a non-voter, which cannot cause an election.
     let status = dev.status();
     let name = status["nodes"].as_array().unwrap().iter().find(|node| node["voter"] == false).unwrap();
     let name = name["name"].as_str().unwrap();
@@ -148,7 +148,7 @@ fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
     dev.stop();
 }
 
-/// The node can take no shard in.
+/// Makes every shard write fail on a node.
 fn block(shards: &Path) {
     fs::rename(shards.join("tmp"), shards.join("away")).unwrap();
     fs::write(shards.join("tmp"), "a file where a directory should be").unwrap();

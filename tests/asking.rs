@@ -1,4 +1,4 @@
-//! Asking a real cluster: what would be, why it is so, what is being done; and whether it comes as foretold.
+//! Tests `what-if`, `explain` and `repair` on a real cluster, and checks that the predictions hold.
 
 use crate::harness::{Dev, alerts, farshore, json_line};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ fn ask(dev: &Dev, args: &[&str], message: &str) -> Value {
     json_line(&dev.ok(&[&["--json", "cluster"], args].concat()), message)
 }
 
-/// Waits until the cluster calls so many nodes down.
+/// Waits until this many nodes are down.
 fn wait_for_down(dev: &Dev, count: usize) -> Value {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -26,7 +26,7 @@ fn wait_for_down(dev: &Dev, count: usize) -> Value {
     }
 }
 
-/// Stripes of which some node has a shard.
+/// The stripes of which the first node has a shard.
 fn stripes(dev: &Dev) -> Vec<String> {
     fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
         for entry in fs::read_dir(dir).unwrap() {
@@ -58,7 +58,7 @@ fn what_was_foretold_is_what_comes() {
     fs::write(source.join("more"), vec![7; 70_000]).unwrap();
     let second = backup(&dev);
 
-    // One region of three: all is readable, nothing is spare, backups go on.
+    // Without one of three regions, everything is readable with no margin, and backups continue.
     let south = ask(&dev, &["what-if", "--region", "cloud-b/south"], "what_if");
     let packs = south["packs"]["total"].as_u64().unwrap();
     assert!(packs >= 2, "{south}");
@@ -73,7 +73,7 @@ fn what_was_foretold_is_what_comes() {
     let same = ask(&dev, &["what-if", "--provider", "cloud-b", "--node", "b1"], "what_if");
     assert_eq!((&same["packs"], &same["nodes"]), (&south["packs"], &south["nodes"]));
 
-    // Two regions: nothing is, and the snapshots are named, the newest first.
+    // Without two regions, nothing is readable, and the snapshots are listed newest first.
     let two = ["what-if", "--region", "cloud-b/south", "--region", "cloud-a/north"];
     let lost = ask(&dev, &two, "what_if");
     assert_eq!(
@@ -96,7 +96,7 @@ fn what_was_foretold_is_what_comes() {
     dev.fails(&["cluster", "what-if", "--provider", "cloud-z"], 1, "cloud-a, cloud-b");
     dev.fails(&["cluster", "what-if"], 1, "say what would be gone");
 
-    // Why things are as they are, on a good day.
+    // `explain` on a healthy cluster.
     for code in alerts::known().keys().map(String::as_str) {
         let why = ask(&dev, &["explain", code], "explain_code");
         assert!(
@@ -133,7 +133,7 @@ fn what_was_foretold_is_what_comes() {
     assert!(scrub["shards"].as_u64().unwrap() >= 6 * packs, "{scrub}");
     watching_appends(&dev);
 
-    // The region dies, and it is as foretold.
+    // The region fails, and the prediction holds.
     dev.kill_region("cloud-b/south");
     let seen = wait_for_down(&dev, 2);
     assert_eq!(seen["safety"]["unreadable"], south["packs"]["unreadable"], "{seen}");
@@ -152,7 +152,7 @@ fn what_was_foretold_is_what_comes() {
     let scrub = ask(&dev, &["scrub", "--status"], "scrub_status");
     assert_eq!(scrub["silent"], 2, "{scrub}");
 
-    // One node more, and nothing can be read: a node without a vote, so that the cluster still says so itself.
+    // One more node makes the data unreadable. It is a non-voter, so the quorum holds.
     let nodes = seen["nodes"].as_array().unwrap();
     let led = nodes.iter().find(|n| n["leader"] == true).unwrap()["region"].as_str().unwrap();
     let is_idle = |n: &&Value| n["voter"] == false && n["state"] == "up" && n["region"] != led;
@@ -170,18 +170,18 @@ fn what_was_foretold_is_what_comes() {
     let text = dev.ok(&["cluster", "explain", "DATA_UNREADABLE"]);
     assert!(text.contains("disks hold") && text.contains("safety.unreadable"), "{text}");
 
-    // Without a quorum the nodes that are left still say what they know, and that nobody confirms it.
+    // Without a quorum the remaining nodes still answer, and mark the answer as stale.
     dev.kill_region(led);
     let alone = ask(&dev, &["what-if", "--region", left], "what_if");
     assert_eq!((&alone["stale"], &alone["packs"]["unreadable"]), (&json!(true), &json!(packs)), "{alone}");
     assert_eq!(ask(&dev, &["explain", &stripe], "explain_stripe")["stale"], true);
     assert_eq!(ask(&dev, &["explain", "b1"], "explain_node")["stale"], true);
-    // Regression: one that had not led missed itself, too.
+    // The answering node must not list itself as unreachable.
     let said = ask(&dev, &["explain", "NO_QUORUM"], "explain_code");
     let (who, missing) = said["found"][0]["text"].as_str().unwrap().split_once(" does not hear: ").unwrap();
     assert!(!missing.contains(who.rsplit(' ').next().unwrap()), "{said}");
 
-    // All back, and nothing was lost.
+    // All nodes return, and nothing is lost.
     dev.kill_all();
     dev.restart();
     dev.ok(&["cluster", "status", "--wait", "90s"]);
@@ -190,7 +190,7 @@ fn what_was_foretold_is_what_comes() {
     dev.stop();
 }
 
-/// In a pipe each look follows the one before.
+/// In a pipe, `--watch` appends each refresh instead of redrawing.
 fn watching_appends(dev: &Dev) {
     for args in [["status", "--watch", "1"], ["nodes", "--watch", "1"], ["repair", "--watch", "1"]] {
         let mut child =

@@ -1,5 +1,5 @@
-//! A cluster one of whose regions keeps its shards in buckets, on servers that tests/buckets.py starts: a region of
-//! directories dies, an object rots and another is lost, and all comes back.
+//! A cluster in which one region stores its shards in buckets, on servers that tests/buckets.py
+//! starts. It must survive a region outage, a corrupt object and a missing object.
 
 use crate::harness::{Dev, farshore, json_line};
 use farshore_core::host::Disk;
@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The node's part of a bucket, as the node itself sees it.
+/// A node's prefix in a bucket, opened as the node opens it.
 struct Bucket {
     disk: BucketDisk,
     runtime: tokio::runtime::Runtime,
@@ -40,7 +40,8 @@ impl Bucket {
         };
         self.runtime.block_on(all)
     }
-    /// One of a pack, and not of an export of the catalogue, whose shards are not repaired one by one.
+    /// Finds a shard of a pack. The small shards of catalogue exports are not repaired
+    /// individually.
     fn large(&self) -> String {
         self.shards().into_iter().find(|name| self.read(name).len() > 1 << 20).unwrap()
     }
@@ -64,7 +65,7 @@ fn config_of(work: &Path, name: &str) -> PathBuf {
     work.join("dev/nodes").join(name).join("node.toml")
 }
 
-/// What a node's configuration says of a server's bucket.
+/// The `[store]` section of a node's configuration for a server.
 fn store_section(server: &str, prefix: &str) -> String {
     let (url, endpoint) = server.split_once('=').unwrap();
     let mut text = format!("\n[store]\nurl = \"{url}/{prefix}\"\nallow_http = true\n");
@@ -74,7 +75,7 @@ fn store_section(server: &str, prefix: &str) -> String {
     text
 }
 
-/// Before anything is stored, the region's nodes go over to buckets of two providers.
+/// Switches the region's nodes to buckets of two providers, before anything is stored.
 fn move_to_buckets(dev: &mut Dev, work: &Path) {
     let servers =
         std::env::var("FARSHORE_TEST_BUCKETS").expect("tests/buckets.py starts servers and runs this");
@@ -111,7 +112,7 @@ fn scrub(dev: &Dev) -> Value {
     json_line(&dev.ok(&["cluster", "scrub", "--wait", "--json"]), "summary")
 }
 
-/// Scrubs until nothing is wrong any more.
+/// Scrubs until no shard is bad or missing.
 fn heals(dev: &Dev) {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -124,7 +125,7 @@ fn heals(dev: &Dev) {
     }
 }
 
-/// Does not start on another node's part of a bucket, and says whose it is.
+/// A node refuses to start on another node's prefix, and names the owner.
 fn refuses_the_other_prefix(dev: &mut Dev, work: &Path) {
     dev.kill_nodes(&["c1"]);
     let (own, other) = (config_of(work, "c1"), config_of(work, "c2"));
@@ -163,16 +164,16 @@ fn a_region_of_bucket_nodes_beside_regions_of_directories() {
         assert!(left.iter().all(|path| *path == temp), "{left:?}");
     }
 
-    // A region of directories dies; the shards of the buckets are needed now.
+    // A region with local disks fails, so the restore needs the shards in the buckets.
     dev.kill_region("cloud-a/north");
     dev.restores("latest", &source, &source);
 
-    // All start again, and find in the buckets what they had put there.
+    // After a restart the nodes find their shards in the buckets.
     dev.kill_all();
     dev.restart();
     dev.ok(&["cluster", "status", "--wait", "90s"]);
 
-    // One byte turns over in one bucket, and an object is lost from the other.
+    // Flip a bit in one bucket, and delete an object from the other.
     let mut rotten = s3.read(&s3.large());
     let middle = rotten.len() / 2;
     rotten[middle] ^= 0x10;

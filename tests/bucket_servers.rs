@@ -61,7 +61,8 @@ fn a_node_works_on_a_server_like_b2_and_its_outage_is_named() {
     cluster.wait_for("the node is back", |status| codes(status).is_empty());
 }
 
-/// What `farshore doctor` says about the bucket. Metadata services are a server that knows nothing.
+/// Returns the bucket line of `farshore doctor`. All metadata services point at a loopback mock
+/// that answers 404.
 fn diagnose(cluster: &Cluster, vars: &[(&str, &str)]) -> String {
     let metadata = S3::start();
     metadata.contents().fails_with = Some(StatusCode::NOT_FOUND);

@@ -1,5 +1,5 @@
-//! Bytes of a voter's own replica turn over at rest: it gives up its vote, learns the catalogue anew from the others, and
-//! shows nothing wrong meanwhile. An operator can have it do the same. Real processes, real files.
+//! Corrupts a voter's replica on disk. The node must give up its vote and resync, and never serve
+//! wrong data. `node rejoin` does the same by hand.
 
 use crate::harness::{Dev, farshore, json_line, tree_differences};
 use serde_json::Value;
@@ -16,7 +16,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Turns over one bit in the middle of each file; those that are empty stay.
+/// Flips one bit in the middle of each non-empty file.
 fn spoil(files: &[PathBuf]) {
     for path in files {
         let mut bytes = fs::read(path).unwrap();
@@ -28,7 +28,7 @@ fn spoil(files: &[PathBuf]) {
     }
 }
 
-/// The configuration names no other node any more.
+/// Removes all peers from a node's configuration.
 fn forget_peers(config: &Path) {
     let text = fs::read_to_string(config).unwrap();
     let (before, peers) = text.split_once("[[peers]]").unwrap();
@@ -83,14 +83,15 @@ fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
     let mut last = String::new();
     for round in 1..=4u8 {
         let now = eventually(&dev, "all nodes are up, three of them vote", all_well);
-        // Once the leader itself.
+        // Round 2 picks the leader.
         let leads = dev.leader().unwrap();
         let voter = voters(&now).into_iter().find(|name| (*name == leads) == (round == 2)).unwrap();
         let dir = work.path().join("dev/nodes").join(&voter).join("data");
         let config = dir.with_file_name("node.toml");
         dev.kill_nodes(&[&voter]);
         match round {
-            // Every file of the store, then only where the log and the latest rows are, then the promises.
+            // Corrupt every file of the store, then only its journals, then the Raft high-water
+            // mark.
             1 => spoil(&files(&dir.join("catalogue"))),
             2 => {
                 let journals = files(&dir.join("catalogue")).into_iter();
@@ -98,12 +99,12 @@ fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
                     journals.filter(|p| p.extension().is_some_and(|e| e == "jnl")).collect();
                 spoil(&journals);
             }
-            // Then whom to ask is known from what is given up.
+            // Without configured peers, the node must find them in the discarded replica.
             3 => {
                 fs::write(dir.join("raft/mark"), [7; 4096]).unwrap();
                 forget_peers(&config);
             }
-            // A sector that cannot be read heals by nothing else.
+            // An unreadable sector can only be fixed by hand.
             _ => {
                 let cluster = now["cluster"].as_str().unwrap();
                 let rejoin = ["node", "rejoin", "--i-give-up-this-replica", cluster, "--config"];
@@ -116,7 +117,8 @@ fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
         let deadline = Instant::now() + Duration::from_secs(60);
         while round < 4 && (!dir.join("catalogue.damaged").exists() || dir.join("raft/damaged").exists()) {
             assert!(Instant::now() < deadline, "round {round}: {voter} does not give its replica up");
-            // It may meet the damage only while it runs: then it ends, and whoever looks after it starts it again.
+            // The node may detect the damage only at run time and exit. Restart it, as a supervisor
+            // would.
             dev.revive(&voter);
             std::thread::sleep(Duration::from_millis(200));
         }
@@ -125,7 +127,7 @@ fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
         last = voter;
     }
 
-    // What it learnt is what the others know: it answers alone.
+    // The resynced replica is complete: it lists every snapshot on its own.
     let target = work.path().join("back");
     let others: Vec<String> = dev.nodes().iter().map(|n| n["name"].as_str().unwrap().to_owned()).collect();
     let others: Vec<&str> = others.iter().map(String::as_str).filter(|name| *name != last).collect();
@@ -140,7 +142,7 @@ fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
     ids.sort_unstable();
     assert_eq!(known, ids);
 
-    // A damaged replica is no foundation to go on from alone.
+    // `recover-quorum` refuses a damaged replica.
     dev.kill_nodes(&[&last]);
     let dir = work.path().join("dev/nodes").join(&last);
     fs::write(dir.join("data/raft/damaged"), "").unwrap();

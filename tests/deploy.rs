@@ -1,4 +1,4 @@
-//! What `deploy/` says to run is something this binary understands.
+//! Checks that the commands and scripts in `deploy/` work with this binary.
 
 use crate::harness::{farshore, succeed};
 use farshore_node::config::Config;
@@ -10,7 +10,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/deploy/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
 
-/// Runs with these arguments; the configuration they name is not on this machine, so that must be the complaint.
+/// Asserts that the arguments parse: the only error must be the missing configuration file.
 fn understood(args: &[String]) {
     let output = farshore().args(args).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -30,11 +30,12 @@ fn the_systemd_units_start_a_node_and_an_agent() {
     }
 }
 
-/// A new machine of a cloud below a directory, on which `terraform/start.sh` has run.
+/// A fake cloud machine in a temporary directory, on which `terraform/start.sh` has run.
 struct Machine(tempfile::TempDir);
 
 impl Machine {
-    /// Stand-ins for the programs that the script calls. The first join fails, as when the address changes.
+    /// Stubs for the programs that the script calls. The first join fails, as it does when the
+    /// address changes.
     const PROGRAMS: [(&str, &str); 6] = [
         ("curl", "touch usr/local/bin/farshore"),
         ("useradd", ""),
@@ -107,7 +108,7 @@ fn a_machine_of_a_cloud_joins_and_finds_its_bucket_by_its_configuration() {
     }
 }
 
-/// They have no join code. Without `[store]` their shards would fill the root disk.
+/// The first nodes have no join code. Without `[store]` their shards would fill the root disk.
 #[test]
 fn the_first_nodes_of_a_cluster_use_their_bucket_too() {
     let machine = Machine::boot("aws", "");
@@ -118,7 +119,7 @@ fn the_first_nodes_of_a_cluster_use_their_bucket_too() {
     }
 }
 
-/// Whoever named only the next node lost the one before it.
+/// A variable that omits an existing node must not destroy its machine.
 #[test]
 fn terraform_destroys_no_machine_that_is_not_named() {
     for cloud in ["aws", "azure", "gcp"] {
@@ -128,7 +129,7 @@ fn terraform_destroys_no_machine_that_is_not_named() {
     }
 }
 
-/// Ports were closed, one cloud's machines had no key, and those of another no user: Debian refused its name.
+/// Every cloud needs open ports and an SSH key. Debian refuses the user name `operator`.
 #[test]
 fn operators_get_onto_the_machines_of_every_cloud() {
     for (cloud, key) in [("aws", "\n  key_name "), ("azure", "\n  admin_ssh_key {"), ("gcp", "")] {
@@ -148,12 +149,12 @@ fn nothing_asks_for_a_static_glibc() {
     }
 }
 
-/// Google Cloud runs the script at every start, and the program was again the one that the machine began with.
+/// Google Cloud runs the script at every boot, which must not undo an upgrade.
 #[test]
 fn a_machine_that_is_set_up_is_left_alone_when_it_starts_again() {
     let units = tempfile::tempdir().unwrap();
     let script = read("terraform/start.sh").replace("/etc/systemd/system", units.path().to_str().unwrap());
-    // Without programs it can do nothing.
+    // With an empty PATH the script fails as soon as it runs a program.
     let starts = || {
         let output = Command::new("/bin/sh").args(["-c", &script]).env("PATH", "/none").output();
         output.unwrap().status.success()
@@ -163,7 +164,7 @@ fn a_machine_that_is_set_up_is_left_alone_when_it_starts_again() {
     assert!(starts());
 }
 
-/// Whoever types what is written here has the authority's key below this repository.
+/// The documented commands put the CA key inside this repository's directory.
 #[test]
 fn neither_git_nor_docker_takes_keys_along() {
     for file in ["../.gitignore", "../.dockerignore"] {
@@ -183,7 +184,7 @@ fn the_image_and_the_compose_file_start_nodes() {
     understood(&words(commands[0]));
     let nodes = compose.lines().filter(|l| l.trim() == "<<: *node").count();
     assert_eq!(nodes, 6);
-    // Every node is set up by the command in the file's head, at the port the services expose.
+    // The command in the file's header sets up every node, on the port that the services expose.
     for name in ["a1", "a2", "b1", "b2", "c1", "c2"] {
         assert!(compose.contains(&format!("={name}:7400")), "{name}");
         assert!(compose.contains(&format!("./cluster/nodes/{name}:/etc/farshore")), "{name}");
@@ -215,7 +216,7 @@ fn the_compose_files_setup_command_works() {
     assert_eq!(founders, 1);
 }
 
-/// Without a registry in its name it was looked for on Docker Hub.
+/// An image name without a registry would be pulled from Docker Hub.
 #[test]
 fn kubernetes_fetches_the_image_from_where_it_was_pushed() {
     let text = read("kubernetes/kustomization.yaml");
@@ -223,27 +224,28 @@ fn kubernetes_fetches_the_image_from_where_it_was_pushed() {
     assert!(text.contains(&format!("docker push {name}\n")), "{name}");
 }
 
-/// The node that leads may be in another region, and so in another cluster of Kubernetes.
+/// The leader may be in another region, and so in another Kubernetes cluster.
 #[test]
 fn one_prometheus_reaches_the_kubernetes_nodes_of_all_regions() {
     let services = read("kubernetes/services.yaml");
     assert!(services.split("type: LoadBalancer").skip(1).all(|service| service.contains("port: 7480")));
 }
 
-/// The procedures of the worst day were written for systemd alone.
+/// The disaster recovery runbooks must work on Kubernetes too.
 #[test]
 fn a_kubernetes_node_that_is_stopped_can_be_given_a_command() {
     let pod = read("kubernetes/rescue.yaml");
     understood(&words(pod.lines().find_map(|l| l.trim().strip_prefix("args: ")).unwrap()));
     let address = "statefulset.kubernetes.io/pod-name: farshore-0";
     assert!(pod.contains(address) && read("kubernetes/services.yaml").contains(address));
-    // Its volume is called after the claim and the pod.
+    // The volume is named after the claim and the pod.
     let nodes = read("kubernetes/nodes.yaml");
     let claim = nodes.split("volumeClaimTemplates:").nth(1).unwrap();
     assert!(claim.contains("name: data\n") && pod.contains("claimName: data-farshore-0"));
 }
 
-/// The image had lost its shell, and the keys lay elsewhere than the configuration said.
+/// The init container needs an image with a shell, and must put the keys where the configuration
+/// expects them.
 #[test]
 fn a_kubernetes_pod_finds_its_configuration_and_may_start_again() {
     let work = tempfile::tempdir().unwrap();
@@ -260,7 +262,7 @@ fn a_kubernetes_pod_finds_its_configuration_and_may_start_again() {
     let args: Vec<String> = ["cluster".to_string()].into_iter().chain(args.skip(1)).collect();
     let output = farshore().args(&args).output().unwrap();
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    // Copied a second time, new certificates went into a directory of their own, where nobody looks.
+    // A second copy must overwrite the certificates, not create a nested directory.
     let copy = head.lines().filter_map(|l| l.strip_prefix("#   mkdir"));
     let copy: String = copy.map(|rest| format!("mkdir{rest}\n")).collect();
     for certificate in ["old", "new"] {

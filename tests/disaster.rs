@@ -1,5 +1,5 @@
-//! The worst days: every replica of the catalogue gone, the majority of the voters gone, only one replica left. Real
-//! processes, real files.
+//! Disaster recovery with real processes: losing every catalogue replica, and losing a majority of
+//! the voters.
 
 use crate::harness::{Dev, farshore, json_line, tree_differences};
 use serde_json::Value;
@@ -30,7 +30,7 @@ fn backup(dev: &Dev, work: &Path, round: u64) -> (String, PathBuf) {
     }
     fs::write(source.join("sub").join(format!("only-{round}")), noise(round, 100_000)).unwrap();
     let output = dev.run(&["backup", source.to_str().unwrap(), "--json"]);
-    // 14: saved, and repair still owes shards of a node that is away or has lost them.
+    // Exit code 14: saved, but degraded because a node is down or has lost shards.
     assert!(matches!(output.status.code(), Some(0 | 14)), "{}", said(&output));
     let summary = json_line(&String::from_utf8_lossy(&output.stdout), "summary");
     let copy = work.join(format!("copy-{round}"));
@@ -72,7 +72,7 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-/// A node that serves its shards and waits.
+/// Nodes that run `node recover`.
 struct Recovering(Vec<(String, Child)>);
 
 impl Recovering {
@@ -84,7 +84,7 @@ impl Recovering {
         };
         Recovering(names.iter().map(start).collect())
     }
-    /// All of them end by themselves, well.
+    /// Asserts that all of them exit successfully on their own.
     fn end(mut self) {
         let deadline = Instant::now() + Duration::from_secs(20);
         for (name, child) in &mut self.0 {
@@ -124,12 +124,12 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     let mut kept = vec![backup(&dev, work, 1), backup(&dev, work, 2)];
     let made = json_line(&dev.ok(&["cluster", "export", "--json"]), "summary");
     assert_eq!((&made["k"], &made["n"]), (&Value::from(2), &Value::from(6)));
-    // What comes after the base is in increments, which come by themselves.
+    // Later changes go into incremental exports, which happen automatically.
     kept.extend([backup(&dev, work, 3), backup(&dev, work, 4)]);
     std::thread::sleep(Duration::from_secs(16));
     let listed = ids(&dev.ok(&["snapshots", "--json"]));
     assert_eq!(listed.len(), 4);
-    // A moment later everything dies: what was just committed may be in no export.
+    // Everything dies right after a commit, which may not be in any export.
     let (last, last_copy) = backup(&dev, work, 5);
     dev.kill_all();
 
@@ -141,7 +141,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
         }
     }
 
-    // A node does not start as if it were new, and nothing is rebuilt while nobody serves shards.
+    // A node refuses to start as if it were new, and a rebuild needs nodes in recovery mode.
     let refused = run(of_node(work, "a1", &["node", "run"]));
     assert_eq!(refused.status.code(), Some(1));
     assert!(said(&refused).contains("rebuild-catalogue"), "{}", said(&refused));
@@ -162,7 +162,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     let wrong = "0".repeat(32);
     dev.fails(&["cluster", "rebuild-catalogue", "--yes-i-lost-the-catalogue", &wrong], 1, "not the id");
 
-    // Nothing is rebuilt beside a node that lives.
+    // A rebuild is refused while a node runs normally.
     let data = node_dir(work, "c2").join("data");
     fs::rename(data.join("shards"), data.join("away")).unwrap();
     dev.start_node("c2");
@@ -186,7 +186,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     fs::remove_dir_all(&damaged).unwrap();
     let _ = fs::remove_dir_all(node_dir(work, "c2").join("data/catalogue"));
 
-    // Whoever gives the order and hangs up has given it.
+    // A confirmed rebuild continues when the client disconnects.
     let mut hung_up = farshore().envs(dev.env()).args(order).stderr(Stdio::piped()).spawn().unwrap();
     let mut first = String::new();
     std::io::BufRead::read_line(&mut std::io::BufReader::new(hung_up.stderr.take().unwrap()), &mut first)
@@ -202,7 +202,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
             break output;
         }
         assert!(Instant::now() < deadline, "{}", said(&output));
-        // What an export that was just being made has left behind can be more than c2's absence leaves readable.
+        // Without c2, the parts of an export that was in progress may be unreadable.
         if said(&output).contains("--accept-less") && !repeated.contains(&"--accept-less") {
             assert!(said(&output).contains("parts of exports"), "{}", said(&output));
             repeated.push("--accept-less");
@@ -215,15 +215,15 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     assert_eq!(result["done"], true, "{result}");
     let in_time = result["snapshots"] == 5;
     assert!(in_time || result["snapshots"] == 4, "{result}");
-    // If not the snapshot, its packs are there, two for each backup: they say themselves what is in them, unless an export was made
-    // between them and their snapshot.
+    // Even if the last snapshot is lost, its two packs survive. They are either adopted from their
+    // own headers or already in an export.
     let count = |what: &str| result[what].as_u64().unwrap();
     assert!(in_time || count("adopted_packs") >= 2 || count("packs") >= 10, "{result}");
     assert!(result["increments"].as_u64().unwrap() >= 1, "{result}");
     assert_eq!(result["silent"].as_array().unwrap().len(), 1, "c2 was not there: {result}");
     recovering.end();
 
-    // c2 was not part of it: it still has no replica and must not begin a life of its own.
+    // c2 missed the recovery. It has no replica and must not bootstrap a cluster of its own.
     let refused = run(of_node(work, "c2", &["node", "run"]));
     assert!(said(&refused).contains("node rejoin"), "{}", said(&refused));
     for name in &NODES[..5] {
@@ -250,7 +250,7 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     let summary = json_line(&String::from_utf8_lossy(&again.stdout), "summary");
     assert_eq!(summary["data_blobs"], 0, "nothing of it is sent again: {}", said(&again));
     restores(&dev, work, summary["snapshot_id"].as_str().unwrap(), &last_copy, &[]);
-    // And life goes on: full strength, three voters again, a new backup.
+    // The cluster returns to normal: full redundancy, three voters and a new backup.
     let (id, copy) = backup(&dev, work, 6);
     restores(&dev, work, &id, &copy, &[]);
     dev.ok(&["cluster", "status", "--wait", "90s"]);
@@ -277,7 +277,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     let cluster = cluster_id(work);
     let order = ["node", "recover-quorum", "--i-have-lost-the-other-voters", &cluster];
 
-    // Not while it runs, not while others answer, not without the cluster's id.
+    // Refused while the node runs, while other nodes answer, and without the cluster id.
     let refused = run(of_node(work, "a1", &order));
     assert!(said(&refused).contains("in use"), "{}", said(&refused));
     dev.kill_nodes(&["a1"]);
@@ -293,7 +293,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     dev.start_node("a1");
     dev.ok(&["cluster", "status", "--wait", "60s"]);
 
-    // Two of three voters burn; with them a snapshot is not lost, but nothing can be written or confirmed.
+    // Two of three voters are destroyed. No snapshot is lost, but there is no quorum.
     dev.kill_all();
     for name in ["b1", "c1"] {
         fs::remove_dir_all(node_dir(work, name).join("data")).unwrap();
@@ -306,7 +306,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
         assert!(Instant::now() < deadline, "no replica answers");
         std::thread::sleep(Duration::from_millis(200));
     }
-    // One surviving replica is enough to restore from, and says that it is not sure.
+    // A surviving replica is enough for a restore, with a warning that it may be stale.
     dev.kill_nodes(&["a2"]);
     let listing = dev.run(&["snapshots", "--stale", "--json"]);
     assert!(String::from_utf8_lossy(&listing.stderr).contains("stale:"), "{}", said(&listing));
@@ -316,7 +316,8 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     ["a1", "a2", "b2", "c2"].iter().for_each(|name| dev.listens(name));
     restores(&dev, work, &before.0, &before.1, &["--stale"]);
 
-    // Not while anybody answers, voter or not: they may have a majority that this replica has not heard of.
+    // Refused while any node answers, voter or not: the others may have a quorum that this replica
+    // does not know of.
     dev.kill_nodes(&["a1", "a2", "b2"]);
     let refused = run(of_node(work, "a1", &order));
     assert!(said(&refused).contains("answers at"), "{}", said(&refused));
@@ -325,7 +326,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     assert!(done.status.success(), "{}", said(&done));
     let again = run(of_node(work, "a1", &order));
     assert!(said(&again).contains("only voter"), "{}", said(&again));
-    // As if it had been killed before its last step.
+    // Simulate a crash before the last step.
     let unfinished = node_dir(work, "a1").join("data/raft/unfinished");
     fs::write(&unfinished, "farshore recovery under way\n").unwrap();
     let refused = run(of_node(work, "a1", &["node", "run"]));
@@ -336,10 +337,10 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
         dev.start_node(name);
     }
     dev.ok(&["snapshots"]);
-    // The learners' replicas may know more than the new era, or less: they stop, and learn anew.
+    // The learners' replicas may be ahead of or behind the new era, so they stop and must resync.
     for name in ["a2", "b2", "c2"] {
         dev.ends(name);
-        // An old configuration did not name the node that leads now, and nobody confirmed. The replica knows it.
+        // The configuration may not name the new leader. The node must find it in its replica.
         let config = node_dir(work, name).join("node.toml");
         let text = fs::read_to_string(&config).unwrap();
         let (before, peers) = text.split_once("[[peers]]").unwrap();

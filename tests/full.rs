@@ -1,5 +1,5 @@
-//! Nodes that are full: one, then a whole region. Backups go on while the policy can be met, the status says who is full, and what
-//! was acknowledged is there.
+//! Full nodes and a full region. Backups continue while the policy can be met, the status names the
+//! full nodes, and every acknowledged snapshot restores.
 
 use crate::harness::{Dev, alerts, farshore, json_line};
 use std::fs;
@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Less than the room that a node keeps for one large shard, and more than what it holds by then.
+/// A capacity that leaves less free space than one large shard needs.
 const LITTLE: &str = "24M";
 
-/// Waits until the status calls these nodes full. A leader that was just elected knows only of those it has heard.
+/// Waits until the status reports these nodes as full. A new leader needs their heartbeats first.
 fn wait_for_full(dev: &Dev, names: &[String]) {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -35,12 +35,12 @@ fn noise(seed: u32, bytes: usize) -> Vec<u8> {
     (0..bytes).map(next).collect()
 }
 
-/// Backs a tree up; the id and a copy of what it was, if it was acknowledged.
+/// Backs up a tree. If the backup is acknowledged, returns its id and a copy of the tree.
 fn back_up(dev: &Dev, work: &Path, source: &Path, round: u32) -> Option<(String, PathBuf)> {
     fs::write(source.join(format!("file-{round}")), noise(round + 1, 40_000_000)).unwrap();
     let output = dev.run(&["backup", source.to_str().unwrap(), "--json"]);
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    // 14: saved, and repair owes it some shards.
+    // Exit code 14: saved, but degraded.
     if !matches!(output.status.code(), Some(0 | 14)) {
         assert!(err.contains("full"), "it does not say why: {err}");
         return None;
@@ -84,8 +84,8 @@ fn a_full_node_and_a_full_region_lose_nothing_that_was_acknowledged() {
     dev.stop();
 }
 
-/// Runs a node with its data directory on a small disk of memory that nobody else sees: `$1` config, `$2` the directory,
-/// `$3` where its content is kept meanwhile, `$4` a file with which the disk runs full.
+/// Runs a node with its data directory on a small private tmpfs. `$1` is the configuration, `$2`
+/// the directory, `$3` a staging copy, and `$4` a file whose creation fills the disk.
 const ON_SMALL_DISK: &str = r#"
 set -e
 cp -a "$2" "$3"
@@ -96,7 +96,7 @@ if [ -e "$4" ]; then fill "$@"; else (until [ -e "$4" ]; do sleep 0.1; done; fil
 exec timeout 120 "$0" node run --config "$1"
 "#;
 
-/// How to get a file system of one's own here, if that is allowed.
+/// The `unshare` flags that give a private mount namespace here, if any do.
 fn apart() -> Option<Vec<&'static str>> {
     let ways = [vec!["--mount"], vec!["--map-root-user", "--mount"]];
     ways.into_iter().find(|way| {
@@ -105,7 +105,7 @@ fn apart() -> Option<Vec<&'static str>> {
     })
 }
 
-/// Its last words.
+/// Waits for the node to fail and returns its standard error.
 fn said(node: Child) -> String {
     let output = node.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1), "it ends by itself");
@@ -134,10 +134,10 @@ fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
         node.stderr(Stdio::piped()).spawn().unwrap()
     };
 
-    // At work: the cluster goes on, and the node has to write its log.
+    // While running: backups make the node write its Raft log.
     let mut node = start("kept-1");
     dev.ok(&["cluster", "status", "--wait", "30s"]);
-    // It has no room for a shard from the beginning, and two regions are enough.
+    // The node never has space for a shard, and two regions are enough.
     fs::write(source.join("first"), "x").unwrap();
     dev.ok(&["backup", source.to_str().unwrap()]);
     fs::write(&full, []).unwrap();
@@ -149,14 +149,14 @@ fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
         let mut backup = farshore();
         backup.envs(dev.env()).args(["--quiet", "backup", source.to_str().unwrap()]).stderr(Stdio::null());
         let mut backup = backup.spawn().unwrap();
-        // It would wait for a node that has ended.
+        // The backup would keep waiting for the node that has exited.
         while backup.try_wait().unwrap().is_none() && node.try_wait().unwrap().is_none() {
             std::thread::sleep(Duration::from_millis(50));
         }
         let _ = backup.kill();
         backup.wait().unwrap();
     }
-    // And at the start.
+    // The same message must appear at startup.
     for told in [said(node), said(start("kept-2"))] {
         let last = told.lines().rfind(|line| line.starts_with("farshore: ")).unwrap_or_default();
         assert!(last.contains(home.join("data").to_str().unwrap()) && last.contains("is full"), "{told}");

@@ -1,5 +1,5 @@
-//! How machines come into a cluster and stay in it: codes that work once, roles, a node that joins, and certificates that are renewed while
-//! everything runs.
+//! Enrolment with one-time codes, roles, certificate renewal on a running cluster, and the HTTP
+//! interface.
 
 use crate::harness::{Dev, farshore, get, wait_for};
 use serde_json::Value;
@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Prints a code and waits; the code, and the process.
+/// Starts `cluster invite`, and returns the code and the waiting process.
 fn invite(dev: &Dev, dir: &Path, args: &[&str]) -> (String, Child) {
     let mut command = farshore();
     command
@@ -18,7 +18,7 @@ fn invite(dev: &Dev, dir: &Path, args: &[&str]) -> (String, Child) {
         .args(["cluster", "invite", "--listen", "127.0.0.1:0", "--dir"])
         .arg(dir)
         .args(args);
-    // The port is drawn, so the name alone would lead nowhere else than here.
+    // The code contains this host's name, which is replaced with loopback below.
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
     let line = lines.find(|line| line.contains(" join ")).unwrap();
@@ -42,7 +42,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     let dev = Dev::start(&dir);
     dev.init();
 
-    // A client with a role, and what it may not do.
+    // A client gets a role and is limited to it.
     let profile = work.path().join("laptop.toml");
     let join = |code: &str, file: &Path| {
         farshore().args(["cluster", "join", code, "--write"]).arg(file).output().unwrap()
@@ -64,25 +64,25 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     assert_eq!(refused.status.code(), Some(16), "{}", String::from_utf8_lossy(&refused.stderr));
     dev.ok(&["cluster", "revoke", "laptop"]);
     assert_eq!(with(&profile, &dev, &["snapshots"]).status.code(), Some(16), "at once");
-    // Its name again would give a stolen certificate its role back.
+    // Inviting the name again would give a stolen certificate its access back.
     let again =
         ["cluster", "invite", "--dir", dir.to_str().unwrap(), "--client", "laptop", "--role", "backup"];
     dev.fails(&again, 1, "invite another name");
 
-    // A node.
+    // A node joins.
     let (listen, home) = (free_addr(), work.path().join("new"));
     let (code, mut inviting) = invite(&dev, &dir, &["--node", &format!("new=cloud-b/south={listen}")]);
     let nowhere = farshore().args(["node", "join", &code, "--write"]).arg(&source).output().unwrap();
     assert!(!nowhere.status.success(), "a file is no directory, and the code is good still");
-    // Among the arguments every user of the machine could read it.
+    // The code comes from standard input, because other users can read arguments.
     let mut command = farshore();
     command.args(["node", "join", "--write"]).arg(&home).stdin(Stdio::piped());
     let mut joining = command.spawn().unwrap();
-    // Whoever types it ends the line and not the input.
+    // A user who types the code ends the line but does not close the input.
     let mut typed = joining.stdin.take().unwrap();
     writeln!(typed, "{code}").unwrap();
     assert!(joining.wait().unwrap().success() && inviting.wait().unwrap().success());
-    // New certificates come by root's hand, and the key stays the file that the node can read.
+    // Renewal may run as root, so it must leave the node's key file untouched.
     let (code, mut inviting) = invite(&dev, &dir, &["--node", &format!("new=cloud-b/south={listen}")]);
     let key = || fs::metadata(home.join("node.key")).unwrap().ino();
     let before = key();
@@ -91,7 +91,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     let config = home.join("node.toml");
     let text = fs::read_to_string(&config).unwrap();
     let http = free_addr();
-    // Beside six others of this machine.
+    // Six other nodes on this host already have ports.
     let own_port = "127.0.0.1:7486";
     assert!(text.contains(own_port), "{text}");
     let text =
@@ -108,7 +108,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
         farshore().args(["node", "ready", "--config"]).arg(&config).output().unwrap().status.success()
     });
 
-    // Another authority, step by step, while everything runs.
+    // Rotate the CA step by step while the cluster runs.
     let renew = |args: &[&str]| {
         dev.ok(&[&["cluster", "renew", "--dir", dir.to_str().unwrap()], args].concat());
     };
@@ -127,7 +127,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     taken(2);
     let said = dev.ok(&["doctor"]);
     assert!(said.contains("good for 8"), "{said}");
-    // What the alert for the certificate of a node says to type looks at that one.
+    // The command in the certificate alert must check the node's certificate.
     let alerts = include_str!("../deploy/monitoring/alerts.yaml");
     let alert = alerts.split("FarshoreCertificateEnds").nth(1).unwrap();
     let next = alert.split(": farshore ").nth(1).unwrap().split('"').next().unwrap();
@@ -163,7 +163,7 @@ fn a_node_answers_http() {
     assert!(snapshot()["locked_until"].is_string(), "the repository's lock counts, too");
     assert_eq!(json("/v1/openapi.json")["openapi"], "3.1.0");
     assert!(json("/v1/clients").is_array());
-    // Whoever is merely on this machine changes nothing.
+    // Unauthenticated loopback access is read-only.
     assert_eq!(get(addr, "POST /v1/scrub/pause").0, 403);
     assert_eq!(get(addr, "GET /v1/repositories/none/snapshots").0, 404);
     assert_eq!(get(addr, "GET /").0, 404);
@@ -175,7 +175,7 @@ fn a_node_answers_http() {
     let leader = nodes.iter().find(leads).unwrap();
     let text = get(leader["http"].as_str().unwrap(), "GET /metrics").1;
     assert!(text.contains("farshore_node_up{node=\"") && text.contains("farshore_health{code=\"NODE_DOWN\""));
-    // Not everywhere; where it is, it judges names and types, and what the rules make of them.
+    // Where promtool is installed, it checks the metrics and the alert rules.
     if Command::new("promtool").arg("--version").output().is_ok() {
         let file = work.path().join("metrics");
         fs::write(&file, text).unwrap();

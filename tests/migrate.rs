@@ -1,5 +1,5 @@
-//! Regions and nodes are emptied while backups and restores go on: hot, cold, cancelled at half and taken up again. Nothing is
-//! lost, nothing is left behind, and the records say so and can be checked.
+//! Drains and region migrations under load: hot, cold, cancelled and resumed. No data is lost, no
+//! shard is left behind, and the verification records confirm it.
 
 use crate::harness::{self, Dev, alerts, farshore, json_line};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-/// A tree that is backed up again and again, each time a bit larger, and what came of it.
+/// A growing tree, with the id and a copy of each of its snapshots.
 struct Work {
     source: PathBuf,
     copies: PathBuf,
@@ -23,7 +23,7 @@ impl Work {
         fs::create_dir_all(&copies).unwrap();
         Work { source, copies, kept: Vec::new() }
     }
-    /// Adds to the tree, and sets a backup of it going.
+    /// Adds a file to the tree and starts a backup.
     fn begin(&mut self, dev: &Dev, bytes: u32) -> Child {
         let mut state = self.kept.len() as u32 * 7_919 + 1;
         let noise = (0..bytes).map(|_| {
@@ -80,7 +80,7 @@ fn codes(status: &Value) -> BTreeSet<String> {
     status["codes"].as_array().unwrap().iter().map(|c| c["code"].as_str().unwrap().into()).collect()
 }
 
-/// Shard files of a node, parts of catalogue exports aside: those belong to no pack and are made anew each day.
+/// The number of shards on a node.
 fn shard_files(dev: &Dev, name: &str) -> u64 {
     let nodes = dev.status()["nodes"].as_array().unwrap().clone();
     nodes.iter().find(|node| node["name"] == *name).unwrap()["shards"].as_u64().unwrap()
@@ -96,7 +96,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     let regions: Vec<String> =
         nodes.iter().step_by(2).map(|n| n["region"].as_str().unwrap().into()).collect();
     let [from, other, _, to] = &regions[..] else { panic!("{regions:?}") };
-    // The fourth region is given up before anything is stored, so that it comes back empty.
+    // The fourth region is lost before anything is stored, so that it comes back empty.
     dev.kill_region(to);
     wait_for(&dev, |status| all_in(status, to, "lost"));
     dev.init();
@@ -112,7 +112,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     wait_for(&dev, |status| all_in(status, to, "up"));
     dev.ok(&["cluster", "status", "--wait", "1m"]);
 
-    // What it would do and cost; and what makes no sense is refused before anything is done.
+    // A dry run shows traffic and cost. Invalid requests are refused before anything changes.
     let both = ["migrate", "--from", from.as_str(), "--to", to.as_str()];
     let link = format!("{from},{to},price=0.02");
     cluster(&dev, &["budget", "--node-rate", "1", "--link", &link], "budget");
@@ -127,7 +127,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     dev.fails(&["cluster", "migrate", "--from", from, "--cancel"], 1, &nothing);
     dev.fails(&["cluster", "migrate", "--from", "nowhere/at-all", "--wait", "1m"], 1, "there is no region");
 
-    // Cold, and so slow that it does not end: backups are refused, restores are not, and it can be given up.
+    // A throttled cold migration refuses backups, allows restores and can be cancelled.
     cluster(&dev, &[&both[..], &["--cold"]].concat(), "migration");
     let seen = wait_for(&dev, |status| status["repair"]["held"] != "" && status["repair"]["rebuilt"] != 0);
     assert!(codes(&seen).contains("WRITES_FROZEN"), "{seen}");
@@ -138,25 +138,26 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     let seen = wait_for(&dev, |status| all_in(status, from, "up"));
     assert!(!codes(&seen).contains("WRITES_FROZEN") && seen["migrations"] == json!([]), "{seen}");
 
-    // Hot: a backup runs beside it. One that ended before is coded over all four regions, and anew for the three that stay.
+    // A hot migration runs beside a backup. An earlier backup spans all four regions and is
+    // re-encoded for the remaining three.
     dev.ok(&["backup", work.source.to_str().unwrap()]);
     cluster(&dev, &["budget", "--node-rate", "none"], "budget");
     cluster(&dev, &both, "migration");
     let beside = work.begin(&dev, 3_000_000);
     work.end(beside);
-    // What an operator does who is in a hurry: garbage is collected once a minute.
+    // Garbage is collected only once a minute, so speed it up.
     dev.ok(&["prune"]);
     let done = cluster(&dev, &["migrate", "--from", from, "--wait", "2m"], "migration");
     assert_eq!(done["state"], "done");
     dev.ok(&["cluster", "status", "--wait", "1m"]);
     assert!(all_in(&dev.status(), from, "retired"));
-    // Those who have retired end well at every start, and nobody minds.
+    // Retired nodes exit successfully at every start.
     dev.restart();
     work.restores(&dev);
-    // What agents were told to try long ago names a region that is gone.
+    // An agent's drill may still name the retired region.
     dev.ok(&["drill", "--full", "--lose", &format!("region={from}")]);
 
-    // Each node that was emptied has its record, and every stripe in it is whole.
+    // Each drained node has a verification record, and all its stripes are complete.
     let records = cluster(&dev, &["verified"], "verified");
     assert_eq!(records["waiting"], json!([]), "{records}");
     let ended: Vec<_> =
@@ -172,7 +173,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
             record["stripes"]
         );
     }
-    // A cluster gets smaller: what is coded for six nodes is coded anew for the three that stay.
+    // Shrink the cluster: packs coded for six nodes are re-encoded for three.
     let leave = nodes.iter().step_by(2).filter(|node| node["region"] != **from);
     let leave: Vec<&str> = leave.map(|node| node["name"].as_str().unwrap()).collect();
     dev.fails(&["cluster", "drain", leave[0]], 1, "drain NODE --recode");
@@ -183,14 +184,14 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
         dev.ok(&["prune"]);
         leave.iter().all(|name| state_of(status, name) == "retired")
     });
-    // What the policy promised holds without the region that is gone.
+    // The policy still holds after the migration.
     dev.kill_region(other);
     work.restores(&dev);
     dev.stop();
 }
 
-/// Three regions of three nodes, of which one each is given up before anything is stored: the spare of its region, should it
-/// come back. `offered` is what the nodes of the first region offer.
+/// Starts three regions of three nodes. One node of each region is lost before anything is stored,
+/// so it can return empty. `offered` is the capacity of the first region's nodes.
 fn with_spares_away(dir: &Path, offered: Option<&str>) -> (Dev, Vec<String>) {
     let args = ["--regions", "3", "--nodes-per-region", "3", "--grace", "6s"];
     let mut dev = Dev::start_with(&dir.join("dev"), &args);
@@ -219,7 +220,7 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
     wait_for(&dev, |status| state_of(status, &names[2]) == "up");
     dev.ok(&["cluster", "status", "--wait", "1m"]);
     let seen = dev.status();
-    // Not the leader, whose counts go when it does.
+    // Not the leader, whose repair counters would be lost with it.
     let plain = seen["nodes"].as_array().unwrap().iter().filter(|node| node["leader"] == false);
     let victim = plain
         .map(|node| node["name"].as_str().unwrap())
@@ -246,7 +247,7 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
     dev.ok(&["cluster", "status", "--wait", "1m"]);
     work.restores(&dev);
 
-    // Whoever has left has not failed, now or at another start: a service manager would try for ever.
+    // A retired node exits successfully, or a service manager would restart it forever.
     let log = dir.path().join("dev/dev.log");
     let ended = format!("node {victim} ended (exit status: 0)");
     harness::wait_for("its process ends", || fs::read_to_string(&log).unwrap().contains(&ended));
@@ -260,7 +261,7 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
     let stripes: u64 = of_victim.iter().map(|record| record["stripes"].as_u64().unwrap()).sum();
     assert!(of_victim.iter().all(|r| r["short"] == 0 && r["ended_ms"] != Value::Null), "{records}");
     assert!(stripes >= moved && records["waiting"] == json!([]), "{records}");
-    // No orphan: what the nodes hold is what the catalogue names, and a scrub finds nothing.
+    // The nodes hold what the catalogue says, so a scrub finds nothing.
     let scrub = cluster(&dev, &["scrub", "--wait"], "summary");
     assert_eq!((&scrub["bad"], &scrub["missing"]), (&json!(0), &json!(0)), "{scrub}");
     dev.stop();
@@ -270,7 +271,7 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
 fn a_node_that_is_added_takes_its_share_of_its_region() {
     let dir = tempfile::tempdir().unwrap();
     let mut work = Work::new(dir.path());
-    // So small that what follows fills a fifth of them.
+    // The capacity is so small that this backup fills a fifth of it.
     let (mut dev, names) = with_spares_away(dir.path(), Some("96M"));
     work.backup(&dev, 80_000_000);
     dev.start_node(&names[2]);
@@ -281,7 +282,8 @@ fn a_node_that_is_added_takes_its_share_of_its_region() {
     wait_for(&dev, |status| {
         let used = [0, 1, 2].map(|at| used(status, &names[at]));
         let idle = status["repair"]["queued"] == 0 && status["repair"]["running"] == 0;
-        // Shards are of 8 MB, and one of 3 MB a node: it stops when one more would only turn the tables.
+        // Shards are 8 MB, plus one of 3 MB per node. Rebalancing stops when another move would
+        // only reverse the imbalance.
         idle && used[2] > 3 << 20
     });
     let seen = dev.status();

@@ -1,4 +1,4 @@
-//! Real processes with one provider that has most regions: what is stored survives its loss.
+//! A cluster in which one provider has most of the regions must survive the loss of that provider.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::json_line;
@@ -13,7 +13,7 @@ const NODES: [&str; 7] =
 const AWS: [&str; 3] = ["a1", "a2", "a3"];
 const FILE_BYTES: u64 = 1 << 20;
 
-/// The exit code of a backup that is saved, but below full strength.
+/// The exit code of a backup that is saved but degraded.
 const DEGRADED: i32 = 14;
 
 /// Adds a file that does not compress, and backs the directory up.

@@ -1,5 +1,5 @@
-//! A repository's policy is changed while it is in use: backups and restores go on, every restore is identical, and
-//! afterwards the packs survive what the new policy says.
+//! Changes a repository's policy under load. Backups and restores continue, and afterwards the
+//! packs survive the losses that the new policy names.
 
 use crate::harness::{Dev, farshore, json_line};
 use std::fs;
@@ -28,7 +28,7 @@ fn a_policy_is_changed_while_the_repository_is_in_use() {
     let changed = json_line(&dev.ok(&["policy", "--survive", "1 region", "--json"]), "policy");
     assert_eq!(changed["scheme"], serde_json::json!({"k": 4, "m": 2, "spread": 2}));
     assert!(changed["recode"].as_u64().unwrap() > 0, "{changed}");
-    // A backup beside it, and restores of every snapshot until all is done.
+    // Run a backup concurrently, and restore snapshots until re-encoding is done.
     write_files(&source, 9);
     let beside = farshore()
         .envs(dev.env())
@@ -40,7 +40,7 @@ fn a_policy_is_changed_while_the_repository_is_in_use() {
     for round in 0..60 {
         let (id, copy) = &kept[round % kept.len()];
         dev.restores(id, &source, copy);
-        // What an operator would do who is in a hurry.
+        // `prune` speeds up the re-encoding.
         dev.ok(&["prune"]);
         left = json_line(&dev.ok(&["policy", "--json"]), "policy")["recode"].as_u64().unwrap();
         if left == 0 {

@@ -1,5 +1,5 @@
-//! What repair moves between regions, with twelve real nodes in three regions: one sum a region instead of each shard, nothing
-//! for a node that comes back, in time or later.
+//! Cross-region repair traffic, with twelve nodes in three regions. A region sends one partial
+//! parity instead of its shards, and a node that returns causes no traffic.
 
 use crate::harness::Dev;
 use serde_json::Value;
@@ -39,7 +39,8 @@ fn a_region_sends_one_sum_and_who_comes_back_costs_no_link() {
     dev.ok(&["cluster", "status", "--wait", "1m"]);
     assert_eq!((repair(&dev)["rebuilt"].as_u64(), crossed(&repair(&dev))), (Some(0), 0));
 
-    // Given up: each lost shard is made in its own region from the three that are left there and one sum of four.
+    // The node is lost. Each shard is rebuilt from the three left in its region and one partial
+    // parity of four shards.
     dev.kill_nodes(&[&victim]);
     wait_for(&dev, |status| state_of(status, &victim) == "lost");
     // Every stripe has a shard on each node, so that another node of the region takes a second one for now.
@@ -52,7 +53,7 @@ fn a_region_sends_one_sum_and_who_comes_back_costs_no_link() {
     assert!(after["rebuilt"].as_u64().unwrap() > 0 && bytes > 0, "{after}");
     assert!(bytes as f64 * 4.0 <= 1.05 * singly as f64, "{bytes} bytes crossed, singly {singly}: {after}");
 
-    // It comes back, and what it still has counts again: nothing is sent, not even by its neighbours.
+    // The node returns and its shards are reused, so nothing is transferred.
     dev.start_node(&victim);
     wait_for(&dev, |status| state_of(status, &victim) == "up");
     dev.ok(&["cluster", "status", "--wait", "1m"]);
@@ -78,7 +79,7 @@ fn state_of(status: &Value, name: &str) -> String {
     node["state"].as_str().unwrap().into()
 }
 
-/// A node that has no vote, so that no leader goes and takes its counts along.
+/// Finds a non-voter. Killing the leader would reset the repair counters.
 fn follower(dev: &Dev) -> String {
     let status = dev.status();
     let plain = status["nodes"].as_array().unwrap().iter().find(|node| node["voter"] == false).unwrap();

@@ -1,4 +1,4 @@
-//! One trace per backup, from the client through the nodes and their consensus to the disk, as a collector of OpenTelemetry gets it.
+//! A backup is one OpenTelemetry trace, from the client through the nodes and Raft to the disk.
 
 use crate::harness::{Dev, farshore, wait_for};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;

@@ -1,5 +1,6 @@
-//! A rolling upgrade with real processes: nodes held back to the level of an older release, let go one by one while backups
-//! and restores go on; the cluster rises with the last of them, and nobody can stay behind from then on.
+//! A rolling upgrade with real processes. Nodes are capped at an old feature level and released one
+//! by one under load. The cluster's level rises with the last node, and a capped node cannot start
+//! afterwards.
 
 use crate::harness::{farshore, free_port, send_signal, tree_differences};
 use rustix::process::Signal;
@@ -10,7 +11,7 @@ use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// What this program can do.
+/// The highest feature level of this build.
 const NEWEST: u32 = farshore_core::level::FEATURE_LEVEL;
 
 /// Three nodes in three regions, each a process of its own.
@@ -35,7 +36,7 @@ impl Cluster {
         for name in NAMES {
             let path = cluster.config(name);
             let data = cluster.dir.join(format!("data-{name}"));
-            // On machines of their own they would lie in these two places.
+            // Replace the default paths, which assume one machine for each node.
             let text = fs::read_to_string(&path).unwrap();
             let text = text.replace("/var/lib/farshore", data.to_str().unwrap());
             let text = text.replace("/etc/farshore", path.parent().unwrap().to_str().unwrap());
@@ -73,7 +74,7 @@ impl Cluster {
     fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        // Committed under target is what happens while a node is away.
+        // Exit code 14: backups are degraded while a node is down.
         assert!(
             matches!(output.status.code(), Some(0 | 14)),
             "{args:?} ended with {}: {out}{err}",
@@ -108,7 +109,7 @@ impl Cluster {
         self.ok(&["backup", source.to_str().unwrap()]);
         self.restores(source, round);
     }
-    /// The newest snapshot is what was backed up.
+    /// Asserts that the latest snapshot restores as `source`.
     fn restores(&self, source: &Path, round: usize) {
         let target = self.dir.join(format!("back{round}"));
         let root = format!("latest:{}", source.to_str().unwrap());
@@ -152,7 +153,7 @@ fn a_cluster_rises_with_its_last_node_and_nobody_stays_behind() {
         let status = cluster.status();
         assert_eq!(status["feature_level"], 1, "{status}");
         cluster.stop(at);
-        // Of three nodes none may be away for a backup, but any one for a restore.
+        // With three nodes, a backup needs all of them, but a restore needs only two.
         cluster.restores(&source, 10 + at);
         cluster.hold(name, false);
         cluster.spawn(at);
@@ -173,7 +174,7 @@ fn a_cluster_rises_with_its_last_node_and_nobody_stays_behind() {
     cluster.ok(&["key", "rotate"]);
     assert_eq!(key(&cluster)["vouched"], true);
 
-    // From here on it is recorded what is done, and the rise came first.
+    // The audit log is now active, and the level change is its first record.
     cluster.ok(&["forget", "latest"]);
     let lines = cluster.ok(&["cluster", "audit", "--json"]);
     let records: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -181,7 +182,7 @@ fn a_cluster_rises_with_its_last_node_and_nobody_stays_behind() {
     assert!(records.iter().any(|record| record["act"] == "forget"), "{lines}");
     cluster.ok(&["cluster", "audit", "--verify"]);
 
-    // Whoever is held back now does not start, and says why.
+    // A node capped below the cluster's level refuses to start, and says why.
     cluster.stop(2);
     cluster.hold("c", true);
     let mut run = farshore();

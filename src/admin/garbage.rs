@@ -1,4 +1,4 @@
-//! Collecting garbage on request, for `prune` and `forget --prune`.
+//! On-demand garbage collection, for `prune` and `forget --prune`.
 
 use crate::args::Global;
 use crate::exit::Exit;
@@ -9,7 +9,7 @@ use farshore_core::id::RepoId;
 use farshore_core::units::Bytes;
 use serde_json::{Value, json};
 
-/// Collects what can be collected at once, or only looks, and prints the report.
+/// Collects the garbage that can be removed now and prints a report. A dry run only reports.
 pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Global) -> Result<(), Exit> {
     let report = client.prune(repo, dry_run).await?;
     if global.json {

@@ -5,7 +5,8 @@ use crate::exit::Exit;
 use farshore_client::Client;
 use farshore_core::id::RepoId;
 
-/// The repository that a grant or a question is about. Only a flag narrows it: a variable set for backups must not.
+/// The repository that a grant or query applies to, or `None` for the whole cluster. Only `--repo`
+/// narrows the scope: an environment variable that was set for backups must not.
 pub async fn scope(client: &Client, global: &Global) -> Result<Option<RepoId>, Exit> {
     match &global.repo {
         Some(name) if global.repo_typed => Ok(Some(client.find_repository(name).await?.id())),
@@ -13,6 +14,6 @@ pub async fn scope(client: &Client, global: &Global) -> Result<Option<RepoId>, E
     }
 }
 
-/// What whoever makes the first grant has to know.
+/// The notice after the first grant, which turns on access control.
 pub const FIRST_GRANT: &str =
     "This was the first grant: from now on a client that `farshore cluster clients` does not list is refused";

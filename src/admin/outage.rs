@@ -1,4 +1,4 @@
-//! The nodes that `--lose` names, for `what-if` and `drill`.
+//! Selects the nodes of a hypothetical outage, for `what-if` and `drill`.
 
 use crate::admin::topology;
 use crate::args::Gone;
@@ -8,7 +8,7 @@ use farshore_core::id::NodeId;
 use farshore_core::topology::NodeState;
 use std::collections::BTreeSet;
 
-/// The nodes that are meant. What nobody knows is an error that names what is known.
+/// Returns the ids of the selected nodes. An unknown name is an error that lists the known names.
 pub fn resolve(topology: &Topology, args: &Gone) -> Result<Vec<NodeId>, Exit> {
     let living = || topology.nodes.iter().filter(|node| node.state != NodeState::Retired);
     let known = |names: BTreeSet<&str>| names.into_iter().collect::<Vec<_>>().join(", ");
@@ -44,7 +44,7 @@ fn add(to: &mut BTreeSet<NodeId>, nodes: impl Iterator<Item = NodeId>) -> usize 
     nodes.len()
 }
 
-/// The flags of an outage, as text.
+/// Describes the selection, such as `region aws/eu and node a1`.
 pub fn asked(args: &Gone) -> String {
     let named = |word: &str, names: &[String]| match names {
         [] => None,

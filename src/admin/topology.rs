@@ -1,4 +1,4 @@
-//! Changing which nodes belong to the cluster. Every change is previewed before it is made.
+//! Membership changes: draining and removing nodes. Every change is planned before it is applied.
 
 use crate::args::{DrainArgs, Global};
 use crate::context::profile::connect;
@@ -12,10 +12,10 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between two looks at a node that is being emptied.
+/// How often `--wait` polls a draining node.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Empties a node, or lets it stay.
+/// Starts or cancels the drain of a node, and optionally waits until the node is retired.
 pub async fn drain(args: &DrainArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let wait = args.wait.as_deref().map(parse_duration).transpose().map_err(Exit::failure)?;
@@ -42,13 +42,13 @@ pub async fn drain(args: &DrainArgs, global: &Global) -> Result<u8, Exit> {
     }
 }
 
-/// How a node stands, if a leader has confirmed it: whoever is cut off may not have heard of a drain.
+/// The node's state, if a leader confirmed it. A partitioned replica may not know of the drain.
 fn confirmed_state(status: &ClusterStatus, id: NodeId) -> Option<NodeState> {
     let known = status.nodes.iter().find(|known| known.node.id == id && !status.stale)?;
     Some(known.node.state)
 }
 
-/// Looks at one change by itself and enacts it at once.
+/// Plans a single change and applies it at once, ignoring any staged changes.
 pub async fn change_now(
     client: &Client,
     change: Change,
@@ -58,7 +58,7 @@ pub async fn change_now(
 ) -> Result<(), Exit> {
     let operator = client.operator()?;
     let plan = operator.plan(&[change], true, &[]).await?;
-    // Whoever has packs coded anew hears from the node what else speaks against it.
+    // With `--recode`, the leader reports the remaining objections when the change is applied.
     if !plan.refused.is_empty() && !recode {
         return Err(Exit::failure(plan.refused.join("; ")));
     }
@@ -88,12 +88,12 @@ pub async fn change_now(
     Ok(())
 }
 
-/// A node by its name or id.
+/// Finds a node by name or id.
 pub fn find(topology: &Topology, text: &str) -> Result<NodeRecord, Exit> {
     let by_id = text.parse::<NodeId>().ok();
     let fits = |node: &&NodeRecord| Some(node.id) == by_id || node.name.as_str() == text;
     let all: Vec<&NodeRecord> = topology.nodes.iter().filter(fits).collect();
-    // A name may have been that of a node that is gone.
+    // A retired node's name may have been reused.
     let living: Vec<&NodeRecord> =
         all.iter().filter(|node| node.state != NodeState::Retired).copied().collect();
     match if living.is_empty() { all } else { living }.as_slice() {
@@ -105,13 +105,13 @@ pub fn find(topology: &Topology, text: &str) -> Result<NodeRecord, Exit> {
     }
 }
 
-/// `PROVIDER/REGION` or `PROVIDER/REGION=SIZE`.
+/// Parses a node for `cluster plan --with`: `PROVIDER/REGION` or `PROVIDER/REGION=SIZE`.
 pub fn thought_of(at: usize, text: &str) -> Result<NodeRecord, Exit> {
     let bad = |why: &dyn std::fmt::Display| Exit::failure(format!("--with {text}: {why}"));
     let (region, size) = text.split_once('=').map_or((text, None), |(region, size)| (region, Some(size)));
     let capacity = size.map(|size| size.parse::<Bytes>().map_err(|e| bad(&e))).transpose()?;
     Ok(NodeRecord {
-        // Ids are hashes of keys: nobody has these.
+        // Real ids are hashes of keys, so these do not collide with them.
         id: NodeId(u64::MAX - at as u64),
         name: format!("new{}", at + 1).parse().map_err(|e| bad(&e))?,
         region: region.parse().map_err(|e| bad(&e))?,
@@ -122,7 +122,7 @@ pub fn thought_of(at: usize, text: &str) -> Result<NodeRecord, Exit> {
     })
 }
 
-/// Bytes that a node thought of offers, if nothing else is said.
+/// Default capacity of a hypothetical node.
 const THOUGHT_OF_BYTES: u64 = 1 << 40;
 
 #[cfg(test)]

@@ -1,38 +1,40 @@
-//! Points in local time that come again and again: `OnCalendar` of systemd.time(7), and the five fields of crontab(5).
+//! Recurring times: `OnCalendar` expressions of systemd.time(7) and the five fields of crontab(5).
 //!
-//! When clocks are put back, a time of day comes twice and counts once; when they are put forward, one that is left out comes at the end
-//! of the gap. What happens every hour goes on every hour.
+//! When daylight saving time ends, a repeated time of day counts once. When it begins, a skipped
+//! time is delayed by the length of the gap. A schedule that fires every hour keeps doing so across
+//! both changes.
 
 use farshore_core::units::{civil, first_of_month};
 use std::str::FromStr;
 
-/// Says how many minutes local time is ahead of UTC at a moment, given in Unix milliseconds.
+/// Returns the UTC offset of local time, in minutes, at a Unix time in milliseconds.
 pub type Offset<'a> = &'a dyn Fn(u64) -> i64;
 
 const DAY_MIN: i64 = 24 * 60;
-/// A calendar without any day within so many is empty, such as the 30th of February.
+/// How far ahead to search. A schedule with no match by then is never due, such as 30 February.
 const DAYS_AHEAD: i64 = 9 * 366;
 
-/// Points in time, to the minute. Sets are bits.
+/// A set of recurring times, to the minute. The sets of months, days and so on are bit masks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Calendar {
     /// First and last year; both inclusive.
     years: (i64, i64),
     months: u64,
     days: u64,
-    /// Days count backwards, and the last of the month is 1: systemd's `~`.
+    /// Whether days count back from the end of the month, the last being 1: systemd's `~`.
     from_end: bool,
-    /// Local time if there is none.
+    /// `None` means local time.
     zone: Option<tz::TimeZone>,
     /// Monday is bit 0.
     weekdays: u64,
-    /// As cron has it: a day of the month or a day of the week is enough, if both are given.
+    /// Whether matching the day of the month or the weekday is enough. That is cron's rule when
+    /// both are given.
     either: bool,
     hours: u64,
     minutes: u64,
 }
 
-/// Text that names no points in time.
+/// The error for text that is not a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is no schedule: write daily, Mon..Fri 02:30, *-*-01 04:00, or as in a crontab 30 2 * * 1-5; a time zone at its end must be in /usr/share/zoneinfo"
@@ -47,7 +49,8 @@ fn all(from: u32, to: u32) -> u64 {
     (from..=to).fold(0, |set, n| set | 1 << n)
 }
 
-/// One field: a list of numbers, ranges and steps. `between` is what stands in a range.
+/// Parses one field, a list of numbers, ranges and steps, into a bit mask. `between` separates the
+/// ends of a range.
 fn set(text: &str, (from, to): (u32, u32), between: &str, names: &[&str]) -> Option<u64> {
     let number = |text: &str| {
         let text = text.trim().to_lowercase();
@@ -65,7 +68,7 @@ fn set(text: &str, (from, to): (u32, u32), between: &str, names: &[&str]) -> Opt
         let (first, last) = match range.split_once(between) {
             _ if range == "*" => (from, to),
             Some((first, last)) => (number(first)?, number(last)?),
-            // A step alone goes on to the end.
+            // A step without a range runs to the end.
             None if part.contains('/') => (number(range)?, to),
             None => (number(range)?, number(range)?),
         };
@@ -77,7 +80,7 @@ fn set(text: &str, (from, to): (u32, u32), between: &str, names: &[&str]) -> Opt
     Some(set)
 }
 
-/// `monday` for `mon`.
+/// Whether `text` is the full weekday name for `short`, such as `monday` for `mon`.
 fn is_long_name(text: &str, short: &str) -> bool {
     const LONG: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
     text.starts_with(short) && LONG.contains(&text)
@@ -98,7 +101,7 @@ impl FromStr for Calendar {
     }
 }
 
-/// What a shorthand of systemd, or one of cron with its `@`, stands for.
+/// Expands a shorthand of systemd, or an `@` shorthand of cron.
 fn shorthand(word: &str) -> Option<&'static [&'static str]> {
     Some(match word.to_ascii_lowercase().as_str() {
         "minutely" => &["*:*"],
@@ -114,18 +117,17 @@ fn shorthand(word: &str) -> Option<&'static [&'static str]> {
     })
 }
 
-/// `UTC`, or a zone of the system's database such as `Europe/Berlin`.
+/// Looks up `UTC`, or a zone of the system's database such as `Europe/Berlin`.
 fn zone_named(word: &str) -> Option<tz::TimeZone> {
     let is_name = word.starts_with(|c: char| c.is_ascii_uppercase()) && !word.contains('.');
     match word {
         "UTC" | "utc" => Some(tz::TimeZone::utc()),
-        // The colon asks for a file of the database, rather than a POSIX rule.
         _ if is_name => tz::TimeZone::from_posix_tz(&format!(":{word}")).ok(),
         _ => None,
     }
 }
 
-/// A year of systemd, which may have two digits.
+/// Parses a year of systemd, which may have two digits.
 fn year(text: &str) -> Option<i64> {
     Some(match text.parse().ok()? {
         year @ 0..70 => year + 2_000,
@@ -134,7 +136,8 @@ fn year(text: &str) -> Option<i64> {
     })
 }
 
-/// Days counted from the end of the month. A step goes on towards the end: `07/1` is the last week.
+/// Parses days counted from the end of the month. A step runs towards the end: `07/1` is the last
+/// week.
 fn days_from_end(text: &str) -> Option<u64> {
     match text.split_once('/').filter(|(first, _)| !first.contains(['.', ','])) {
         Some((first, step)) => {
@@ -147,7 +150,7 @@ fn days_from_end(text: &str) -> Option<u64> {
 }
 
 fn cron([minute, hour, day, month, weekday]: [&str; 5]) -> Option<Calendar> {
-    // 0 and 7 are Sunday; its name is 7, unless it begins a range.
+    // Both 0 and 7 are Sunday. The name means 7, unless it starts a range.
     let names = [&["0"][..], &WEEKDAYS].concat();
     let from_sunday = set(&weekday.to_lowercase().replace("sun-", "0-"), (0, 7), "-", &names)?;
     Some(Calendar {
@@ -163,7 +166,7 @@ fn cron([minute, hour, day, month, weekday]: [&str; 5]) -> Option<Calendar> {
     })
 }
 
-/// `[weekdays] [date] [time]`, each of them once.
+/// Parses `[weekdays] [date] [time]`, each at most once and in this order.
 fn systemd(words: &[&str]) -> Option<Calendar> {
     let mut calendar = Calendar {
         years: (0, i64::MAX),
@@ -216,7 +219,7 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
             _ => {
                 let parts: Vec<&str> = word.split(':').collect();
                 let (hour, minute) = match parts[..] {
-                    // Nobody needs a backup to the second.
+                    // Schedules have a resolution of one minute.
                     [hour, minute] | [hour, minute, "00" | "0"] => (hour, minute),
                     _ => return None,
                 };
@@ -228,13 +231,14 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
     Some(calendar)
 }
 
-/// Minutes that local time is ahead of UTC at a moment.
+/// The UTC offset of the local time zone, in minutes, at a Unix time in milliseconds.
 pub fn local_offset(ms: u64) -> i64 {
     farshore_client::local::utc_offset_min(ms).unwrap_or(0).into()
 }
 
 impl Calendar {
-    /// The first point after a moment, both in Unix milliseconds; nothing if there is none for years.
+    /// The first scheduled time after `ms`, both in Unix milliseconds. `None` if there is none for
+    /// years.
     pub fn after(&self, ms: u64, offset: Offset<'_>) -> Option<u64> {
         let in_zone = |ms: u64| match &self.zone {
             Some(zone) => {
@@ -245,7 +249,7 @@ impl Calendar {
         let offset: Offset<'_> = &in_zone;
         let today = (ms as i64 / 60_000 + offset(ms)).div_euclid(DAY_MIN);
         let mut found: Option<(i64, u64)> = None;
-        // A day later than the first one found, since clocks that are put back can change the order.
+        // Search one day past the first match: the end of daylight saving time can reorder times.
         for day in today - 1..today + DAYS_AHEAD {
             if found.is_some_and(|(at, _)| day > at + 1) {
                 break;
@@ -269,7 +273,7 @@ impl Calendar {
         (self.years.0..=self.years.1).contains(&year) && self.months >> month & 1 == 1 && on_day
     }
 
-    /// All points of a day, counted from 1970-01-01 in local time.
+    /// All scheduled times of a day. Days count from 1970-01-01 in local time.
     fn of_day(&self, day: i64, offset: Offset<'_>) -> Vec<u64> {
         if !self.has_day(day) {
             return Vec::new();
@@ -279,10 +283,10 @@ impl Calendar {
         minutes.flat_map(|minute| self.moments(day * DAY_MIN + minute, offset)).collect()
     }
 
-    /// When clocks show this minute of local time: once, twice or never.
+    /// The instants at which to fire for this minute of local time: one, two or none.
     fn moments(&self, local: i64, offset: Offset<'_>) -> Vec<u64> {
         let ms = |minute: i64| u64::try_from(minute.saturating_mul(60_000)).unwrap_or(0);
-        // Offsets a day before and after are those on both sides of a change.
+        // The offsets a day earlier and a day later cover both sides of a transition.
         let (before, after) = (offset(ms(local - DAY_MIN)), offset(ms(local + DAY_MIN)));
         let mut shown: Vec<u64> = [before, after]
             .into_iter()
@@ -293,7 +297,7 @@ impl Calendar {
         shown.dedup();
         let hourly = self.hours == all(0, 23);
         match shown.len() {
-            // Left out by the clocks: it comes as much later as they were put forward.
+            // The time was skipped, so it is delayed by the length of the gap.
             0 if !hourly => vec![ms(local - before)],
             2 if !hourly => vec![shown[0]],
             _ => shown,

@@ -1,4 +1,4 @@
-//! Warnings about a configuration that is valid but cannot work as this machine stands.
+//! Warnings about a configuration that is valid but cannot work on this machine.
 
 use super::calendar::Calendar;
 use super::calendar::local_offset as offset;
@@ -11,10 +11,10 @@ use rustix::fs::Access;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Runs of a schedule between which the longest gap is looked for: an hourly one's week.
+/// How many scheduled runs to search for the longest gap: about a week of an hourly schedule.
 const RUNS_AHEAD: usize = 200;
 
-/// Every warning, once.
+/// Returns all warnings, without duplicates.
 pub fn warnings(config: &Config, global: &Global, now_ms: u64) -> BTreeSet<String> {
     let mut found = BTreeSet::from_iter(state_warning(&config.state));
     for job in &config.jobs {

@@ -1,4 +1,6 @@
-//! The file that `farshore agent run --config` reads, and the command lines of its jobs.
+//! The agent's configuration file, and the command lines of its jobs.
+//!
+//! The doc comments of the fields become `docs/reference/agent-config.md`.
 
 use super::due::Plan;
 use crate::args::backup_host;
@@ -14,21 +16,21 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What is watched is looked at this often, too.
+/// Default interval between scans of watched paths that report no change.
 const LOOK_AGAIN: Duration = Duration::from_secs(3_600);
 
-/// Everything an agent does.
+/// The whole configuration of an agent.
 #[derive(serde::Deserialize, Clone, Debug)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// As `--profile`, `--repo` and `--password-file`; without them the environment says it.
+    /// The client profile, as `--profile`. Default: the agent's own flag or environment.
     pub profile: Option<PathBuf>,
     pub repository: Option<String>,
     pub password_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
-    /// Where it remembers what it has done.
+    /// Directory in which the agent records its runs, so that it can catch up after downtime.
     pub state: PathBuf,
-    /// Jobs that run at the same time.
+    /// How many jobs may run at the same time. With 1, a long job delays all others.
     #[serde(default = "one")]
     pub at_once: usize,
     #[serde(rename = "job")]
@@ -39,19 +41,20 @@ fn one() -> usize {
     1
 }
 
-/// A backup that is made again and again.
+/// A recurring backup. It needs a `schedule`, a `watch` or both.
 #[derive(serde::Deserialize, Clone, Debug)]
 #[serde(deny_unknown_fields)]
 pub struct Job {
     pub name: Name,
-    /// Another repository than the others'.
+    /// The repository of this job. Default: the top-level `repository`.
     pub repository: Option<String>,
     #[serde(default)]
     pub paths: Vec<PathBuf>,
-    /// A source that had data may be empty without failing the job, as a spool directory is.
+    /// Whether a source that had data may be empty, as a spool directory can be. Otherwise that
+    /// fails the run, because it looks like a missing mount.
     #[serde(default)]
     pub may_be_empty: bool,
-    /// Further flags of `farshore backup`.
+    /// Extra flags for `farshore backup`: any except `--dry-run`.
     #[serde(default)]
     pub flags: Vec<String>,
     pub schedule: Option<String>,
@@ -59,15 +62,19 @@ pub struct Job {
     pub jitter: Duration,
     #[serde(default = "yes")]
     pub run_missed: bool,
-    /// Backs up whenever something changes.
+    /// Back up whenever something below `paths` changes. Not every change is reported, so the paths
+    /// are also scanned every hour, or twice per `promised` if that is shorter.
     pub watch: Option<Watch>,
-    /// Reads everything again after so long.
+    /// Interval between full backups, which read every file. Other runs read only changed files.
     #[serde(default, deserialize_with = "some_duration")]
     pub full_every: Option<Duration>,
-    /// Promised longest time between good backups; the cluster raises an alarm when it is over.
+    /// The recovery point objective: the longest acceptable time between good backups. The cluster
+    /// raises `RPO_MISSED` when it is exceeded.
     #[serde(default, deserialize_with = "some_duration")]
     pub promised: Option<Duration>,
-    /// Flags of `farshore forget`, after each good backup, for this job's snapshots.
+    /// Flags for `farshore forget`, applied after each good backup to this host's snapshots of the
+    /// job. Without them every snapshot stays, unless the repository has a retention policy.
+    /// Snapshots that the policy keeps stay in any case.
     #[serde(default)]
     pub keep: Vec<String>,
     #[serde(default)]
@@ -82,10 +89,10 @@ fn yes() -> bool {
 #[derive(serde::Deserialize, Clone, Debug)]
 #[serde(deny_unknown_fields)]
 pub struct Watch {
-    /// Nothing has changed for so long.
+    /// Back up once nothing has changed for this long.
     #[serde(default = "quiet", deserialize_with = "duration")]
     pub quiet: Duration,
-    /// Or it has been changing for so long.
+    /// Back up after this long even if changes continue.
     #[serde(default = "at_most", deserialize_with = "duration")]
     pub at_most: Duration,
 }
@@ -98,19 +105,20 @@ fn at_most() -> Duration {
     Duration::from_secs(600)
 }
 
-/// Shell commands around a backup.
+/// Commands that `/bin/sh` runs around a backup. `FARSHORE_JOB` holds the job's name.
 #[derive(serde::Deserialize, Clone, Debug)]
 #[serde(deny_unknown_fields)]
 pub struct Hooks {
-    /// If it fails there is no backup.
+    /// Runs before the backup. If it fails, no backup is made.
     pub before: Option<String>,
-    /// After a good one.
+    /// Runs after a good backup. `FARSHORE_SNAPSHOT` holds the snapshot id.
     pub after: Option<String>,
-    /// After one that failed, or that `before` has prevented.
+    /// Runs after a failed backup or a failed `before`. `FARSHORE_EXIT_CODE` holds the exit code.
     pub failed: Option<String>,
-    /// In any case, at the end.
+    /// Runs last in every case, with `FARSHORE_EXIT_CODE`, even if the agent is stopped meanwhile.
+    /// After a crash it runs when the agent restarts. If it fails, the run has failed.
     pub finally: Option<String>,
-    /// Each is killed after so long.
+    /// Time limit for each hook.
     #[serde(default = "at_most", deserialize_with = "duration")]
     pub timeout: Duration,
 }
@@ -125,7 +133,8 @@ impl Default for Hooks {
 #[serde(deny_unknown_fields)]
 pub struct Drill {
     pub schedule: String,
-    /// Flags of `farshore drill`.
+    /// Flags for `farshore drill`. A drill writes nothing unless they include `--target DIR`. It
+    /// then restores into `DIR/farshore-drill-JOB`, replacing the previous drill's files.
     #[serde(default)]
     pub flags: Vec<String>,
 }
@@ -139,7 +148,7 @@ fn some_duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>,
 }
 
 impl Config {
-    /// Reads and checks it. Every schedule is known to be one afterwards.
+    /// Reads and validates a configuration file.
     pub fn read(path: &Path) -> Result<Self, Exit> {
         Self::parse(&files::read(path)?)
             .map_err(|e| Exit::failure(format!("{}: {}", path.display(), e.trim().replace('\n', " "))))
@@ -168,7 +177,7 @@ impl Config {
             }
             job.plan()?;
             job.drill_plan()?;
-            // What the agent adds for a full backup and for one after changes is in the way of no flag.
+            // The job's flags must not conflict with those that the agent adds.
             for further in [&["--kind", "full"][..], &["--skip-if-unchanged"]] {
                 understood(backup_args(job, further)).map_err(|e| format!("flags of job {name}: {e}"))?;
             }
@@ -202,13 +211,13 @@ impl Job {
         ])
     }
 
-    /// Longest time between two looks at what is watched: not everything that changes is told, and some must come to keep the
-    /// promise.
+    /// Longest time between two scans of watched paths. Change notifications can be missed, and the
+    /// promised interval needs a backup even without changes.
     pub fn look_again(&self) -> Duration {
         self.promised.map_or(LOOK_AGAIN, |promised| LOOK_AGAIN.min(promised / 2))
     }
 
-    /// When it runs, if it has a schedule.
+    /// The timing of the job's backups, if it has a schedule.
     pub fn plan(&self) -> Result<Option<Plan>, String> {
         let Some(text) = &self.schedule else { return Ok(None) };
         let calendar = text.parse().map_err(|e| format!("job {}: {e}", self.name))?;
@@ -216,7 +225,7 @@ impl Job {
         Ok(Some(Plan { calendar, jitter_ms, run_missed, seed: self.seed("backup") }))
     }
 
-    /// When its backups are tried, if they are.
+    /// The timing of the job's restore drills, if it has any.
     pub fn drill_plan(&self) -> Result<Option<Plan>, String> {
         let Some(drill) = &self.drill else { return Ok(None) };
         let calendar = drill.schedule.parse().map_err(|e| format!("drill of job {}: {e}", self.name))?;
@@ -224,9 +233,9 @@ impl Job {
     }
 }
 
-/// The command that makes a backup of a job. What is said last counts, and that is `further`.
+/// The arguments of a job's backup. `further` comes last, so it overrides the job's flags.
 pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
-    // Behind `--` stands a command whose output is backed up.
+    // After `--` comes a command whose output is backed up.
     let end = job.flags.iter().position(|flag| flag == "--").unwrap_or(job.flags.len());
     let (flags, command) = job.flags.split_at(end);
     let mut args = args(job, "backup", &["--json"], flags);
@@ -239,14 +248,15 @@ pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
     args
 }
 
-/// The command that forgets what a job is not to keep, of this machine alone: others with the same job keep what they want.
+/// The arguments that apply a job's retention. They select this host only: other hosts with the
+/// same job apply their own.
 pub fn forget_args(job: &Job) -> Vec<OsString> {
     let host = backup_host(backup_args(job, &[])).unwrap_or_else(farshore_client::local::host_name);
     args(job, "forget", &["--host", &host], &job.keep)
 }
 
-/// The command that tries a restore of a job's backup. If it writes, then in the place of the one before: no drill begins where
-/// anything stands.
+/// The arguments of a job's restore drill. `--name` makes a drill replace the previous one's files,
+/// because a drill refuses a target that is not empty.
 pub fn drill_args(job: &Job, flags: &[String]) -> Vec<OsString> {
     args(job, "drill", &["--json", &format!("--name={}", job.name)], flags)
 }
@@ -257,7 +267,7 @@ fn args(job: &Job, verb: &str, ours: &[&str], flags: &[String]) -> Vec<OsString>
     ours.into_iter().map(OsString::from).chain(flags.iter().map(OsString::from)).collect()
 }
 
-/// What tells the snapshots of a job from all others.
+/// The tag that marks the snapshots of a job.
 fn label(job: &Job) -> String {
     format!("job-{}", job.name)
 }
@@ -282,7 +292,7 @@ mod tests {
             Config::parse(&format!("state = \"/s\"\n[[job]]\nname = \"a\"\npaths = [\"/x\"]\n{rest}"))
         };
         assert!(job("schedule = \"daily\"").is_ok());
-        // Said twice, a flag was refused: no backup ever came.
+        // A flag that the agent also adds is allowed.
         assert!(
             job("schedule = \"daily\"\nflags = [\"--kind\", \"differential\", \"--skip-if-unchanged\"]")
                 .is_ok()
@@ -295,7 +305,7 @@ mod tests {
             "schedule = \"daily\"\n[[job]]\nname = \"b\"\npaths = [\"y\"]\nschedule = \"daily\"",
             "schedule = \"daily\"\n[job.drill]\nschedule = \"never\"",
             "schedule = \"daily\"\nflags = [\"--kindly\"]",
-            // Each run passed for a good backup.
+            // A dry run would count as a good backup.
             "schedule = \"daily\"\nflags = [\"--dry-run\"]",
             "schedule = \"daily\"\nkeep = [\"--keep-last\"]",
             "schedule = \"daily\"\n[job.drill]\nschedule = \"daily\"\nflags = [\"--loose\"]",

@@ -1,48 +1,53 @@
-//! When a job is due. Pure: clocks come as numbers, so that two days with every trick a clock can play take a moment to try.
+//! Decides when a job is due. The time is a parameter, so tests can simulate days of clock changes
+//! in a moment.
 
 use super::calendar::{Calendar, Offset};
 use farshore_core::id::hash_parts;
 
-/// A clock that goes back by more than this had been wrong before, and what was done in its future does not count.
+/// If the clock steps back by more than this, it was wrong before, and runs recorded in its future
+/// are ignored.
 const PUT_BACK_MS: u64 = 2 * 3_600_000;
-/// Later than this a point was missed: the machine slept, or the agent did not run.
+/// A scheduled time that is overdue by more than this was missed: the machine slept, or the agent
+/// was not running.
 const MISSED_MS: u64 = 10 * 60_000;
-/// The most that is drawn, some 49 days, whatever is asked for.
+/// Upper bound on the jitter, about 49 days.
 const JITTER_MS_MAX: u64 = u32::MAX as u64;
 
-/// A schedule.
+/// A schedule with its jitter and its rule for missed runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
-    /// When.
+    /// The scheduled times.
     pub calendar: Calendar,
-    /// Each time comes later by up to so much, drawn anew each time, so that a thousand machines do not begin together.
+    /// Upper bound on the pseudo-random delay of each run, which keeps a fleet from starting at
+    /// once.
     pub jitter_ms: u64,
-    /// What was missed is made up for, once.
+    /// Whether missed runs are caught up, with a single run.
     pub run_missed: bool,
-    /// Of this job on this machine.
+    /// Seed of the jitter, specific to the job and the host.
     pub seed: [u8; 32],
 }
 
-/// What comes next.
+/// When a job is due next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Due {
-    /// It is time.
+    /// The job is due now.
     Now,
-    /// Not before this.
+    /// The job is due at this Unix time in milliseconds.
     At(u64),
-    /// Nothing comes any more.
+    /// The job is never due again.
     Never,
 }
 
 impl Plan {
-    /// What is next; every point up to `served` was served. Once a run has begun, that is `now`.
+    /// Returns when the job is due. Every scheduled time up to `served` has been handled; the
+    /// caller sets it to `now` when a run starts.
     pub fn next(&self, served: &mut u64, now: u64, offset: Offset<'_>) -> Due {
         if *served > now + PUT_BACK_MS {
             *served = now;
         } else if *served > now
             && let Some(point) = self.calendar.after(now, offset)
         {
-            // It was put back by less: one point that comes again was served, and no more.
+            // The clock stepped back a little. Skip at most one repeated scheduled time.
             *served = point.min(*served);
         }
         loop {
@@ -54,7 +59,7 @@ impl Plan {
             if self.run_missed || now - start <= MISSED_MS {
                 return Due::Now;
             }
-            // Up to the last one that may still be in time.
+            // Skip ahead to the scheduled times that may still be on time.
             *served = point.max((now - MISSED_MS).saturating_sub(self.jitter_ms.min(JITTER_MS_MAX)));
         }
     }
@@ -78,7 +83,8 @@ mod tests {
         Plan { calendar: calendar.parse().unwrap(), jitter_ms: 5 * MINUTE, run_missed, seed: [3; 32] }
     }
 
-    /// Runs of 48 hours of true time, by a clock that is `skew` off.
+    /// Returns the start times of the runs in 48 hours of true time, with a clock that is off by
+    /// `skew`.
     fn runs(plan: &Plan, from: u64, steps: &mut dyn FnMut() -> u64, skew: &dyn Fn(u64) -> i64) -> Vec<u64> {
         let (mut time, mut runs) = (from, Vec::new());
         let mut served = from.saturating_add_signed(skew(0));
@@ -92,12 +98,12 @@ mod tests {
         runs
     }
 
-    /// Over both changes of the clocks of a year, a clock that is corrected by minutes every few hours, and an agent that
-    /// looks every minute or sleeps for half an hour.
+    /// Covers both daylight saving transitions, a clock that is corrected by minutes every few
+    /// hours, and an agent that polls every minute or sleeps for half an hour.
     #[test]
     fn in_48_hours_no_run_is_lost_and_none_doubled() {
         for (round, date) in (0..24u64).zip(["2026-03-28", "2026-10-24", "2026-06-01"].iter().cycle()) {
-            // Two of the daily points lie within the next 48 hours.
+            // Two daily runs fall within the next 48 hours.
             let from = parse_date(date).unwrap() + 4 * HOUR + round * 17 * MINUTE;
             let mut dice = round.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
             let mut draw = move |below: u64| {
@@ -126,7 +132,7 @@ mod tests {
         assert!(runs.iter().any(|at| (24 * HOUR..26 * HOUR).contains(&(at - from))), "{runs:?}");
     }
 
-    /// As one is that was set to local time and starts as if that were UTC.
+    /// This happens when a hardware clock holds local time and is read as UTC at boot.
     #[test]
     fn a_clock_that_began_two_hours_ahead_holds_up_no_job() {
         let from = parse_date("2026-06-01").unwrap();
@@ -149,7 +155,7 @@ mod tests {
         assert!(matches!(plan("daily", false).next(&mut served, later, &berlin), Due::At(at) if at > later));
     }
 
-    /// Regression: it divided by zero; and with a little less it went through every point since 1970.
+    /// The jitter bound must not overflow, and must not make `next` iterate from 1970.
     #[test]
     fn the_largest_jitter_is_one_like_others() {
         let (plan, now) =

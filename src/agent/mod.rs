@@ -1,4 +1,4 @@
-//! The agent: backups on a schedule, backups when something changes, and drills, from one file.
+//! The agent: runs scheduled backups, backups on change and restore drills from one configuration.
 
 mod calendar;
 mod check;
@@ -30,13 +30,13 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch as signal};
 use tokio::time::Instant;
 use watch::Changes;
 
-/// Clocks are looked at so often, since they may have been changed meanwhile.
+/// Longest sleep before the clock is read again, because it may have been changed.
 const LOOK: Duration = Duration::from_secs(20);
-/// A run that failed is tried again after a minute, then after two, and so on.
+/// First delay of the exponential backoff after a failed run.
 const RETRY_MS: u64 = 60_000;
-/// After so long it is looked whether another machine has done with a job.
+/// Delay before retrying a job whose lease another machine holds.
 const TURN_MS: u64 = 5 * RETRY_MS;
-/// Then its next time is waited for.
+/// Retries before the agent waits for the next scheduled time.
 const RETRIES: u32 = 5;
 
 struct Agent {
@@ -77,14 +77,14 @@ pub async fn serve(args: AgentRunArgs, global: &Global) -> Result<u8, Exit> {
         stopped = stop_signal() => stopped?,
         _ = &mut all => return Err(Exit::failure("no job has anything left to do")),
     }
-    // What is frozen gets thawed: hooks run to their end.
+    // Wait for the cleanup hooks, which may have to unfreeze a service or a file system.
     end.send_replace(true);
     all.await;
     tracing::info!("agent ended");
     Ok(exit::OK)
 }
 
-/// What a job is to do now.
+/// The next action of a job.
 enum Todo {
     Backup { changed: bool },
     Drill,
@@ -92,16 +92,16 @@ enum Todo {
 }
 
 impl Agent {
-    /// One job, for as long as the agent lives.
+    /// Runs one job until the agent stops.
     async fn tend(&self, job: &Job) {
-        // Both were tried when the file was read.
+        // Both schedules were validated when the file was read.
         let (plan, drill) = (job.plan().unwrap_or(None), job.drill_plan().unwrap_or(None));
         let watched = |watch| Changes::below(&job.paths, self.own_traces(), watch, job.look_again());
         let mut changes = job.watch.as_ref().map(watched);
         let mut stop = self.runner.stop.clone();
         let found = self.store.get(&job.name);
         if found.running {
-            // It was killed in the midst of a run: what that has frozen is frozen still.
+            // The agent was killed during a run, so the `finally` hook has not run yet.
             self.runner.thaw(job).await;
             self.store.put(&job.name, Memory { running: false, ..found });
         }
@@ -115,7 +115,7 @@ impl Agent {
                     if let Some(changes) = &mut changes {
                         changes.taken().await;
                     }
-                    // Others may have had the place for long.
+                    // Waiting for the permit may have taken long.
                     let now = SystemClock.now_ms();
                     let saved = self.back_up(job, memory, changed, now).await;
                     if let (false, Some(changes)) = (saved, &mut changes) {
@@ -144,7 +144,7 @@ impl Agent {
         }
     }
 
-    /// What every backup leaves behind: it is no change.
+    /// The files that every backup writes itself. They must not trigger another backup.
     fn own_traces(&self) -> Vec<PathBuf> {
         let state = std::path::absolute(&self.runner.config.state).into_iter();
         let notes = state.flat_map(|dir| state::FILES.map(|name| dir.join(name)));
@@ -152,7 +152,7 @@ impl Agent {
         notes.chain(cache.map(|cache| OwnList::dir(&cache))).collect()
     }
 
-    /// A place among the jobs that run at the same time; none once the agent is to end.
+    /// Waits for a permit under the `at_once` limit. `None` if the agent is stopping.
     async fn place(&self, job: &Job) -> Option<SemaphorePermit<'_>> {
         let place = match self.places.try_acquire() {
             Ok(place) => place,
@@ -166,13 +166,14 @@ impl Agent {
 
     async fn drill(&self, job: &Job, memory: Memory) {
         let drilled_ms = SystemClock.now_ms();
-        // As if it had not taken place: so that a crash neither loses it nor brings it again and again.
+        // Record a failure first, so that a crash neither loses the drill nor repeats it without
+        // backoff.
         self.store.put(&job.name, undrilled(&memory, drilled_ms));
         let flags = job.drill.as_ref().map(|drill| drill.flags.clone()).unwrap_or_default();
         let after = match self.runner.drill(job, &flags).await {
-            // It was cut short, so it is still to do.
+            // The drill was interrupted, so it is still due.
             _ if *self.runner.stop.borrow() => memory,
-            // One that found the backup bad has done its work.
+            // A drill that found the backup bad is complete too.
             Outcome::Saved | Outcome::Failed(exit::CHECK_FAILED) => {
                 Memory { drilled_ms, drill_failures: 0, drill_retry_ms: None, ..memory }
             }
@@ -181,12 +182,13 @@ impl Agent {
         self.store.put(&job.name, after);
     }
 
-    /// Whether there is a good backup now.
+    /// Runs a backup and records the outcome. Returns whether it was good.
     async fn back_up(&self, job: &Job, memory: Memory, changed: bool, now: u64) -> bool {
-        // One bad night does not spoil the next.
+        // The failure count starts over with each scheduled run.
         let failures = if memory.retry_ms.is_some() { memory.failures } else { 0 };
         let memory = Memory { served_ms: now, failures, ..memory };
-        // As if it had failed already: so that a crash neither loses the run nor brings it again and again.
+        // Record a failure first, so that a crash neither loses the run nor repeats it without
+        // backoff.
         let begun = unsaved(job, &memory, exit::INTERRUPTED, now);
         self.store.put(&job.name, Memory { running: true, ..begun });
         let full = job.full_every.is_some_and(|every| is_past(every, memory.full_ms, now));
@@ -203,7 +205,7 @@ impl Agent {
                 let full_ms = if full { now } else { memory.full_ms };
                 Memory { failures: 0, retry_ms: None, full_ms, ..memory }
             }
-            // After the other one it is this one's turn.
+            // Retry once the other machine has finished.
             Outcome::Elsewhere => {
                 let retry_ms = job.watch.is_none().then(|| SystemClock.now_ms() + TURN_MS);
                 Memory { retry_ms, ..memory }
@@ -215,23 +217,24 @@ impl Agent {
     }
 }
 
-/// Whether the last time is so long ago; or so far ahead, since then a clock was wrong.
+/// Whether `last_ms` is at least `every` in the past, or in the future because the clock was wrong.
 fn is_past(every: Duration, last_ms: u64, now: u64) -> bool {
     now.abs_diff(last_ms) >= every.as_millis() as u64
 }
 
-/// What is remembered of a backup that failed with this exit code.
+/// The job's state after a backup that failed with this exit code.
 fn unsaved(job: &Job, memory: &Memory, code: u8, now: u64) -> Memory {
-    // A laptop without a network may have one in an hour, and be off at the next time: so one try is always left.
+    // Never stop retrying while the cluster is unreachable: a laptop may be online in an hour and
+    // off at the next scheduled time.
     let failures_max = if code == exit::UNAVAILABLE && job.run_missed { RETRIES - 1 } else { u32::MAX };
     let failures = memory.failures.min(failures_max);
-    // A job that follows changes has no next time to wait for.
+    // A watching job has no scheduled time to fall back on.
     let is_tried_again = failures < RETRIES || job.watch.is_some();
     let retry_ms = is_tried_again.then(|| now + (RETRY_MS << failures.min(RETRIES)));
     Memory { failures: (failures + 1).min(failures_max), retry_ms, ..memory.clone() }
 }
 
-/// What is remembered of a drill that did not take place.
+/// The job's state after a drill that could not run.
 fn undrilled(memory: &Memory, now: u64) -> Memory {
     let failures = if memory.drill_retry_ms.is_some() { memory.drill_failures } else { 0 };
     let drill_retry_ms = (failures < RETRIES).then(|| now + (RETRY_MS << failures));
@@ -246,7 +249,8 @@ fn todo(
 ) -> Todo {
     let mut wait = LOOK;
     let left = |at: u64| Duration::from_millis(at.saturating_sub(now));
-    // An hour ahead is more than was ever planned: the clock was put back.
+    // No retry is planned more than about an hour ahead, so a later one means the clock stepped
+    // back.
     let has_come = |at: u64| at <= now || at > now + (RETRY_MS << (RETRIES + 1));
     match plans.0.map(|plan| plan.next(&mut memory.served_ms, now, &offset)) {
         Some(Due::Now) => return Todo::Backup { changed: false },
@@ -285,7 +289,7 @@ mod tests {
 
     const NOW: u64 = 1_800_000_000_000;
 
-    /// It counted as made before it had begun.
+    /// A drill must not count as done before it has run.
     #[test]
     fn a_drill_that_did_not_take_place_is_tried_again() {
         let calendar = "yearly".parse().unwrap();
@@ -300,7 +304,7 @@ mod tests {
         assert_eq!(waits, [1, 2, 4, 8, 16], "then its next time is waited for");
     }
 
-    /// A laptop that was offline for its first half hour made none that day, nor the next.
+    /// A laptop that is offline for its first half hour must still get its backup that day.
     #[test]
     fn a_backup_is_tried_for_as_long_as_the_cluster_is_out_of_reach() {
         let text = "state = \"/s\"\n[[job]]\nname = \"a\"\npaths = [\"/x\"]\nschedule = \"daily\"";
@@ -312,7 +316,7 @@ mod tests {
         };
         assert_eq!(waits(exit::FAILURE), [1, 2, 4, 8, 16], "then its next time is waited for");
         assert_eq!(waits(exit::UNAVAILABLE), [1, 2, 4, 8, 16, 16, 16, 16]);
-        // The last try was cut off, since the machine was switched off.
+        // The last retry was interrupted by a shutdown.
         let cut_off = Memory { failures: RETRIES, ..Memory::default() };
         let next = unsaved(&config.jobs[0], &cut_off, exit::UNAVAILABLE, 0);
         assert_eq!(next.retry_ms, Some(16 * RETRY_MS));

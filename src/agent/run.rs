@@ -1,5 +1,5 @@
-//! One job from its time to its report: lease, hooks, backup, retention. The backup itself is `farshore backup`, in a process of its
-//! own, so that its memory goes back and its end is never ours.
+//! Runs a job once: lease, hooks, backup, retention and the report to the cluster. The backup is a
+//! `farshore backup` child process, so its memory is released and its crash cannot kill the agent.
 
 use super::config::{Config, Hooks, Job, backup_args, drill_args, forget_args};
 use super::sources;
@@ -19,25 +19,25 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-/// A job belongs to an agent for so long; then somebody else may run it.
+/// Duration of the lease on a job. When it expires, another agent may run the job.
 const LEASE_MS: u64 = 300_000;
-/// So often the agent says that it still runs.
+/// How often the lease is renewed.
 const RENEW: Duration = Duration::from_secs(60);
-/// A process that was asked to end gets so long.
+/// Grace period between SIGINT and SIGKILL.
 const END: Duration = Duration::from_secs(30);
 
-/// What came of a run.
+/// The outcome of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// There is a good backup.
+    /// The backup is good, or the drill passed.
     Saved,
-    /// There is none; the exit code of what failed.
+    /// The run failed with this exit code.
     Failed(u8),
-    /// Another machine runs the job.
+    /// Another machine holds the job's lease.
     Elsewhere,
 }
 
-/// Whom to ask about a job.
+/// A connection to the cluster, with the job's repository.
 struct Cluster {
     client: Client,
     repo: RepoId,
@@ -47,13 +47,13 @@ struct Cluster {
 pub struct Runner {
     pub config: Config,
     pub global: Global,
-    /// This program.
+    /// Path of the `farshore` executable.
     pub program: PathBuf,
-    /// True once the agent is to end.
+    /// Becomes true when the agent is asked to stop.
     pub stop: watch::Receiver<bool>,
 }
 
-/// What was typed, with what the configuration says of a job.
+/// The agent's global flags, overridden by the configuration of a job.
 pub fn job_global(config: &Config, typed: &Global, job: &Job) -> Global {
     let mut global = typed.clone();
     global.profile = config.profile.clone().or(global.profile);
@@ -77,7 +77,7 @@ impl Runner {
         Ok(Cluster { client, repo })
     }
 
-    /// This program with these arguments, as the job wants it.
+    /// A `farshore` command with the job's global flags in its environment.
     fn command(&self, job: &Job, args: Vec<OsString>) -> Command {
         let global = self.global(job);
         let mut command = Command::new(&self.program);
@@ -103,7 +103,8 @@ impl Runner {
         command
     }
 
-    /// Tells the cluster what is promised, so that it misses also a job that never runs. Tried until it is heard.
+    /// Registers the job and its promised interval, so that the cluster notices a job that never
+    /// runs. Retries until it succeeds.
     pub async fn promise(&self, job: &Job) {
         let planned = JobReport::Planned { promised_ms: job.promised_ms() };
         let mut stop = self.stop.clone();
@@ -124,12 +125,13 @@ impl Runner {
         report(&cluster, job, what).await.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Makes a backup, with all that belongs to it. The hooks `failed` and `finally` run also if the agent is told to end meanwhile.
+    /// Runs a backup under the job's lease. The `failed` and `finally` hooks run even if the agent
+    /// is asked to stop meanwhile.
     pub async fn back_up(&self, job: &Job, further: &[&str], store: &Store) -> Outcome {
         let name = &job.name;
         let cluster = match self.cluster(job).await {
             Ok(cluster) => cluster,
-            // Nothing is frozen or dumped for a backup that cannot be.
+            // Run no hooks for a backup that cannot succeed.
             Err(exit) => {
                 tracing::error!(job = %name, error = %exit.message, "no backup: the cluster cannot be asked");
                 return Outcome::Failed(exit.code);
@@ -171,12 +173,12 @@ impl Runner {
         outcome
     }
 
-    /// What follows every run, for one that nobody has ended.
+    /// Runs the `finally` hook of a run that was killed.
     pub async fn thaw(&self, job: &Job) {
         if job.hooks.finally.is_some() {
             tracing::warn!(job = %job.name, "the last run was killed, so what follows every run comes now");
             let code = [("FARSHORE_EXIT_CODE", exit::INTERRUPTED.to_string())];
-            // What was wrong is in the log.
+            // `hook` logs its own failure.
             let _ = self.hook(job, "finally", &job.hooks.finally, &code).await;
         }
     }
@@ -188,7 +190,7 @@ impl Runner {
             Err(code) => Err(code),
         };
         let code = [("FARSHORE_EXIT_CODE", result.err().unwrap_or(0).to_string())];
-        // What follows a good backup does not make it a bad one.
+        // A failed `after` hook does not fail the run.
         let _ = match &result {
             Ok(snapshot) => {
                 let snapshot = snapshot.map(|id| id.to_string()).unwrap_or_default();
@@ -200,7 +202,7 @@ impl Runner {
             tracing::error!(job = %job.name, "the snapshots that are not to be kept were not forgotten");
         }
         if let (Err(code), Ok(_)) = (self.hook(job, "finally", &hooks.finally, &code).await, &result) {
-            // Something may still be frozen: somebody has to look.
+            // A service may still be stopped or frozen, which needs an operator's attention.
             result = Err(code);
         }
         result
@@ -209,7 +211,8 @@ impl Runner {
     async fn backup(&self, job: &Job, further: &[&str], store: &Store) -> Result<Option<SnapshotId>, u8> {
         let command = self.command(job, backup_args(job, further));
         let (code, said) = self.run(job, command).await?;
-        // With these a snapshot was saved, though some files were unreadable, or nodes were missing.
+        // With these codes a snapshot was saved, even if files were unreadable or packs are
+        // degraded.
         if !matches!(code, exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET) {
             return Err(code);
         }
@@ -228,7 +231,7 @@ impl Runner {
         }
     }
 
-    /// Tries a restore, and tells the cluster what came of it.
+    /// Runs a restore drill and reports the result to the cluster.
     pub async fn drill(&self, job: &Job, flags: &[String]) -> Outcome {
         let command = self.command(job, drill_args(job, flags));
         let (code, said) = match self.run(job, command).await {
@@ -237,7 +240,7 @@ impl Runner {
         };
         let drill = summary(&said);
         let seconds = drill.as_ref().and_then(|drill| drill["rto_seconds"].as_f64()).unwrap_or(0.0);
-        // Cut short, or not begun: nothing is known then, for good or for bad.
+        // A drill that was interrupted or never started proves nothing either way.
         if *self.stop.borrow() || !matches!(code, exit::OK | exit::CHECK_FAILED) {
             tracing::error!(job = %job.name, code, "the drill did not take place");
             return Outcome::Failed(code);
@@ -251,7 +254,7 @@ impl Runner {
         if passed { Outcome::Saved } else { Outcome::Failed(code) }
     }
 
-    /// Runs a process to its end, or asks it to end when the agent is to. Its exit code and what it printed.
+    /// Runs a child process, interrupting it if the agent stops. Returns its exit code and output.
     async fn run(&self, job: &Job, mut command: Command) -> Result<(u8, String), u8> {
         command.stdout(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
@@ -262,7 +265,7 @@ impl Runner {
         let mut said = Vec::new();
         let mut stop = self.stop.clone();
         let ended = async {
-            // Read to the end first, so that it never waits for us.
+            // Drain the pipe first, so that the child never blocks on it.
             let read = tokio::io::AsyncReadExt::read_to_end(&mut stdout, &mut said).await;
             read.map_err(|_| exit::FAILURE)
         };
@@ -296,7 +299,7 @@ impl Runner {
             exit::FAILURE
         })?;
         let Hooks { timeout, .. } = job.hooks;
-        // What thaws and cleans up is let go on when the agent is told to end; what comes before that is not.
+        // Stopping the agent interrupts `before` and `after`. The cleanup hooks run to completion.
         let mut stop = self.stop.clone();
         let stopped = async {
             match which {
@@ -333,7 +336,7 @@ async fn report(cluster: &Cluster, job: &Job, report: JobReport) -> farshore_cli
     cluster.client.operator()?.report_job(cluster.repo, &job.name, report).await
 }
 
-/// A signal has no exit code; as a shell does it, but never more than fits.
+/// The exit code of a process. Death by a signal counts as an interruption.
 fn code_of(status: Option<ExitStatus>) -> u8 {
     let code = status.and_then(|status| status.code()).and_then(|code| u8::try_from(code).ok());
     code.unwrap_or(exit::INTERRUPTED)
@@ -343,16 +346,16 @@ fn summary(said: &str) -> Option<Value> {
     said.lines().rev().find_map(|line| serde_json::from_str(line).ok())
 }
 
-/// The snapshot that a backup has saved, or, if nothing had changed, the one that holds it all already.
+/// The snapshot that the backup saved or, if nothing had changed, its parent.
 fn snapshot_in(said: &str) -> Option<SnapshotId> {
     let summary = summary(said)?;
     summary["snapshot_id"].as_str().or(summary["parent"].as_str())?.parse().ok()
 }
 
-/// Asks a process to end, with all that it has started, and makes it after a while.
+/// Sends SIGINT to a process and its group, then SIGKILL after the grace period.
 async fn end(child: &mut Child) -> Option<ExitStatus> {
     let pid = child.id().and_then(|pid| rustix::process::Pid::from_raw(pid as i32))?;
-    // A hook leads a group of its own; a backup has started nobody.
+    // A hook leads its own process group. A backup does not.
     if rustix::process::kill_process_group(pid, rustix::process::Signal::INT).is_err() {
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::INT);
     }
@@ -378,19 +381,19 @@ mod tests {
         Config::parse(&format!("{text}{job}")).unwrap()
     }
 
-    /// It looked for the machine's own name, found nothing, and kept everything.
+    /// Retention must select the host name that the backup recorded, or it would keep everything.
     #[test]
     fn what_is_not_kept_is_looked_for_where_it_was_recorded() {
         let named = config("paths = [\"/x\"]\nflags = [\"--host\", \"web\"]");
         let args = forget_args(&named.jobs[0]);
         assert!(args.windows(2).any(|pair| pair == ["--host", "web"]), "{args:?}");
-        // The machine's own name is meant, and no host at all would mean every one.
+        // An empty `--host` means this machine for a backup, but every host for `forget`.
         let unnamed = config("paths = [\"/x\"]\nflags = [\"--host\", \"\"]");
         let args = forget_args(&unnamed.jobs[0]);
         assert!(args.windows(2).all(|pair| pair != ["--host", ""]), "{args:?}");
     }
 
-    /// The command got the flags, and there was never a backup.
+    /// The agent's own flags must go before `--`.
     #[test]
     fn a_command_that_is_backed_up_gets_no_flags_of_the_backup() {
         let config = config("flags = [\"--stdin-from-command\", \"--\", \"pg_dump\", \"-a\"]");

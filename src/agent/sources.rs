@@ -1,5 +1,5 @@
-//! Whether a run that saved a snapshot was a good backup. It was not if a source gave nothing: a
-//! path is missing, or one that had data is empty, as a mount point is without its file system.
+//! Decides whether a run that saved a snapshot was a good backup. It was not if a path is missing,
+//! or if a path that had data is empty, as a mount point is without its file system.
 
 use super::config::Job;
 use super::state::Store;
@@ -10,15 +10,15 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Stands for everything that a job saves, beside its paths.
+/// Names the job's input as a whole, which also covers sources that are not paths.
 const WHOLE_JOB: &str = "the job's source";
 
-/// Judges a run by the summary of its backup, and remembers the sources of a good one.
+/// Checks a run by its backup summary. For a good run, records which sources had data.
 pub async fn judge(job: &Job, summary: &Value, store: &Store) -> Result<(), String> {
     if let Some(missing @ 1..) = summary["sources_missing"].as_u64() {
         return Err(format!("{missing} of its sources are missing or gave no data"));
     }
-    // What cannot be listed looks like an empty directory.
+    // A directory that cannot be listed is saved as an empty one.
     if summary["total_files_processed"] == 0 && summary["files_unreadable"] != 0 {
         return Err("no file could be read".into());
     }
@@ -40,7 +40,8 @@ async fn paths_with_data(paths: Vec<PathBuf>) -> BTreeSet<String> {
     tokio::task::spawn_blocking(find).await.unwrap_or_default()
 }
 
-/// Whether a path is, or contains, anything but directories and empty files. Stops at the first.
+/// Whether a path is, or contains, anything but directories and empty files. A path that cannot be
+/// read is not known to be empty, so it counts as having data.
 fn has_data(root: &Path) -> bool {
     let mut open = vec![root.to_owned()];
     while let Some(path) = open.pop() {
@@ -70,7 +71,7 @@ mod tests {
         let text = format!("state = {state:?}\n[[job]]\nname = 'a'\nschedule = 'daily'\npaths = [{share:?}]");
         let mut job = Config::parse(&text).unwrap().jobs.remove(0);
         let summary = json!({"total_files_processed": 9, "total_bytes_processed": 9, "files_unreadable": 0});
-        // The store is opened anew each time, as by an agent that restarts.
+        // Reopen the store each time, as a restarted agent would.
         let run = async |job: &Job| {
             judge(job, &summary, &Store::open(&state, [job.name.clone()].into_iter(), 0).unwrap()).await
         };

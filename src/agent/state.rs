@@ -1,4 +1,4 @@
-//! What an agent remembers between its runs. Small, written whole each time, and never half.
+//! The agent's persistent state: one small file that is replaced atomically.
 
 use crate::context::files::make_dir;
 use crate::exit::Exit;
@@ -11,38 +11,38 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-/// All that is written into the directory of an agent.
+/// Every file that the agent writes into its state directory.
 pub const FILES: [&str; 3] = ["agent.json", "agent.new", "lock"];
 
-/// Of one job. Times are this machine's, Unix milliseconds.
+/// The scheduling state of one job. Times are Unix milliseconds by this machine's clock.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Every point of its schedule up to this was served.
+    /// Every scheduled backup up to this time has been handled.
     pub served_ms: u64,
-    /// The same for its drills.
+    /// Every scheduled drill up to this time has been handled.
     #[serde(default)]
     pub drilled_ms: u64,
-    /// Drills that did not take place since the last one that did.
+    /// Consecutive drills that could not run.
     #[serde(default)]
     pub drill_failures: u32,
-    /// When it is tried again to make one.
+    /// When to retry the drill.
     #[serde(default)]
     pub drill_retry_ms: Option<u64>,
-    /// Last run that read everything.
+    /// Start of the last good full backup.
     #[serde(default)]
     pub full_ms: u64,
-    /// Runs that have failed since the last good one.
+    /// Consecutive failed backups.
     #[serde(default)]
     pub failures: u32,
-    /// When it is tried again.
+    /// When to retry the backup.
     #[serde(default)]
     pub retry_ms: Option<u64>,
-    /// A run has begun, and has not ended yet.
+    /// Whether a run has started and not finished.
     #[serde(default)]
     pub running: bool,
 }
 
-/// All that the file has of a job.
+/// The stored record of a job.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
 struct Record {
     #[serde(flatten)]
@@ -52,16 +52,16 @@ struct Record {
     with_data: BTreeSet<String>,
 }
 
-/// The memory of all jobs, in a file.
+/// The state of all jobs, backed by a file.
 pub struct Store {
     file: PathBuf,
     jobs: Mutex<BTreeMap<Name, Record>>,
-    /// Held for as long as this agent lives.
+    /// Keeps a second agent out of the directory.
     _lock: File,
 }
 
 impl Store {
-    /// Reads what there is. Jobs that are new begin now: their first run is at their next time.
+    /// Locks the directory and loads the state. A new job first runs at its next scheduled time.
     pub fn open(dir: &Path, names: impl Iterator<Item = Name>, now_ms: u64) -> Result<Self, Exit> {
         let failed = |what: &str, e: &dyn std::fmt::Display| {
             Exit::failure(format!("cannot {what} {}: {e}", dir.display()))
@@ -70,15 +70,17 @@ impl Store {
         let mut options = OpenOptions::new();
         options.create(true).truncate(false).write(true).mode(0o600);
         let lock = options.open(dir.join("lock")).map_err(|e| failed("write into", &e))?;
-        // Whoever can open it can hold it, and earlier releases let everybody.
+        // Any user who can open the file can hold the lock, and earlier releases made it
+        // world-readable.
         let _ = lock.set_permissions(Permissions::from_mode(0o600));
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| Exit::failure(format!("another agent runs with {}", dir.display())))?;
         let file = dir.join("agent.json");
         let known: BTreeMap<Name, Record> = match std::fs::read(&file) {
-            // It came with a restore and tells of the run that saved it: what follows every run would undo what was restored.
+            // A restored file describes the run that backed it up. Running that run's `finally`
+            // hook could delete restored data.
             Ok(_) if is_restored(&file) => BTreeMap::new(),
-            // One that is damaged costs a run at the wrong time at worst.
+            // A corrupt file costs at most one run at the wrong time.
             Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(e) => return Err(failed("read", &e)),
@@ -86,17 +88,18 @@ impl Store {
         let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
         let new = || Record { memory: memory.clone(), ..Record::default() };
         let jobs = names.map(|name| (name.clone(), known.get(&name).cloned().unwrap_or_else(new))).collect();
-        // A machine that is off at each of its times would be new at every start.
+        // Save now. Otherwise a job on a machine that is off at every scheduled time would stay new
+        // forever.
         keep(&file, &jobs);
         Ok(Store { file, jobs: Mutex::new(jobs), _lock: lock })
     }
 
-    /// What is known of a job.
+    /// Returns the state of a job.
     pub fn get(&self, job: &Name) -> Memory {
         self.record(job).memory
     }
 
-    /// Remembers it.
+    /// Updates and saves the state of a job.
     pub fn put(&self, job: &Name, memory: Memory) {
         self.replace(job, Record { memory, ..self.record(job) });
     }
@@ -106,7 +109,7 @@ impl Store {
         self.record(job).with_data
     }
 
-    /// Remembers them.
+    /// Records the sources that had data.
     pub fn set_sources_with_data(&self, job: &Name, with_data: BTreeSet<String>) {
         self.replace(job, Record { with_data, ..self.record(job) });
     }
@@ -123,13 +126,14 @@ impl Store {
     }
 }
 
-/// Whether a file is younger than what it says of itself. Its ctime proves nothing: `chown` changes that too.
+/// Whether the file was created well after its modification time, as a restored file is. The ctime
+/// would not do: `chown` changes it too.
 fn is_restored(file: &Path) -> bool {
     let times = std::fs::metadata(file).and_then(|meta| Ok((meta.created()?, meta.modified()?)));
     times.is_ok_and(|(made, changed)| made.duration_since(changed).is_ok_and(|late| late.as_secs() > 60))
 }
 
-/// What cannot be written is told and goes on in memory.
+/// Saves the state. On failure it logs the error, and the agent continues from memory.
 fn keep(file: &Path, jobs: &BTreeMap<Name, Record>) {
     if let Err(error) = write(file, jobs) {
         tracing::error!(%error, file = %file.display(), "remember what was done");
@@ -161,7 +165,7 @@ mod tests {
         drop(store);
         let store = open(&[&a, &b], 9).unwrap();
         assert_eq!((store.get(&a).served_ms, store.get(&a).failures, store.get(&b).served_ms), (7, 2, 9));
-        // As a restore leaves it.
+        // A restore leaves an old modification time on a new file.
         drop(store);
         let file = File::options().write(true).open(dir.path().join("agent.json")).unwrap();
         file.set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
@@ -171,7 +175,7 @@ mod tests {
         }
     }
 
-    /// Any user could hold the lock, and no agent began any more.
+    /// Another user must not be able to block the agent by holding its lock.
     #[test]
     fn nobody_else_can_hold_its_lock() {
         let outer = tempfile::tempdir().unwrap();
@@ -181,13 +185,13 @@ mod tests {
         let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
         open();
         assert_eq!((mode(&dir), mode(&lock)), (0o700, 0o600));
-        // As earlier releases have left it.
+        // The mode that earlier releases left.
         std::fs::set_permissions(&lock, Permissions::from_mode(0o644)).unwrap();
         open();
         assert_eq!(mode(&lock), 0o600);
     }
 
-    /// A laptop that was off every night never made a backup.
+    /// A laptop that is off at every scheduled time must still catch up.
     #[test]
     fn a_job_that_has_never_run_is_known_after_a_restart() {
         let (dir, a) = (tempfile::tempdir().unwrap(), "a".parse::<Name>().unwrap());

@@ -1,4 +1,4 @@
-//! Notices that something below some paths has changed. The home of `notify`.
+//! Detects changes below a set of paths. The only user of the `notify` crate.
 
 use super::config::Watch;
 use notify::{ErrorKind, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
@@ -7,48 +7,51 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Changes that no backup has seen yet.
+/// Tracks the changes that no backup has covered yet.
 pub struct Changes {
     paths: Vec<PathBuf>,
-    /// Nothing below these is a change.
+    /// Changes below these paths are ignored.
     own: Vec<PathBuf>,
     quiet: Duration,
     at_most: Duration,
-    /// What is told is not everything: whatever is mounted over a path, or put in the place of a directory, is not watched.
+    /// Interval between rescans. Notifications miss anything that is mounted over a path or
+    /// replaces a directory.
     again: Duration,
-    /// `None` if the system does not tell; then everything is taken to change all the time.
+    /// `None` if notifications are unavailable. The paths are then polled.
     told: Option<Told>,
-    /// When it was last asked to. The first backup sees everything anyway.
+    /// When the watches were last registered. `None` before the first backup, which sees
+    /// everything.
     asked: Option<Instant>,
-    /// Of the changes that are not backed up: the first one and the last.
+    /// Times of the first and the last change that is not backed up.
     open: Option<(Instant, Instant)>,
-    /// When it is looked again, though nothing was told.
+    /// When to rescan even without a notification.
     look: Instant,
 }
 
-/// Whoever tells what changes.
+/// A file system watcher with its notification channel.
 struct Told {
     changes: mpsc::Receiver<()>,
     _watcher: RecommendedWatcher,
 }
 
 impl Told {
-    /// Walks through all directories.
+    /// Registers watches, which walks every directory.
     fn of(paths: &[PathBuf], own: Vec<PathBuf>) -> Option<Self> {
         let (tell, changes) = mpsc::channel(1);
         let notice = move |event: notify::Result<notify::Event>| {
             let is_own = |path: &PathBuf| own.iter().any(|dir| path.starts_with(dir));
-            // Reading changes nothing, and backups read. An error, or an event of no path, means that events were lost.
+            // Ignore reads, which every backup causes. An error, or an event without a path, means
+            // that events were lost.
             let is_nothing = event.is_ok_and(|event| {
                 matches!(event.kind, EventKind::Access(_))
                     || (!event.paths.is_empty() && event.paths.iter().all(is_own))
             });
             if !is_nothing {
-                // Full: somebody was told already.
+                // A full channel already holds a notification.
                 let _ = tell.try_send(());
             }
         };
-        // A link is backed up as a link. What it leads to may be everything.
+        // A symlink is backed up as a link, and its target could be the whole file system.
         let config = notify::Config::default().with_follow_symlinks(false);
         let watcher = RecommendedWatcher::new(notice, config).and_then(|mut watcher| {
             let mut watch = |path: &Path| watcher.watch(path, RecursiveMode::Recursive);
@@ -63,8 +66,8 @@ impl Told {
     }
 }
 
-/// Watches a directory with all that is in it. What may not be read, or has just gone, ends the walk of `watch`: then the directories
-/// beside it are gone through one by one.
+/// Watches a directory recursively. An unreadable or vanished subdirectory aborts the walk of
+/// `watch`, so the subdirectories are then watched one by one.
 fn watch_below(path: &Path, watch: &mut dyn FnMut(&Path) -> notify::Result<()>) -> notify::Result<()> {
     let Err(error) = watch(path) else { return Ok(()) };
     let inside = match std::fs::read_dir(path) {
@@ -81,14 +84,14 @@ fn watch_below(path: &Path, watch: &mut dyn FnMut(&Path) -> notify::Result<()>) 
     Ok(())
 }
 
-/// Whether the system watches nothing more.
+/// Whether the system's limit on watches is reached.
 fn is_full(error: &notify::Error) -> bool {
     matches!(error.kind, ErrorKind::MaxFilesWatch)
 }
 
 impl Changes {
-    /// Watches these paths from the first backup on, but for what is below `own`, and wants a look after `again` at the latest. What
-    /// has changed before is not known, so there is something to back up at once.
+    /// Tracks `paths` from the first backup on, ignoring `own` and rescanning every
+    /// `rescan_interval`. Earlier changes are unknown, so a backup is pending from the start.
     pub fn below(paths: &[PathBuf], own: Vec<PathBuf>, watch: &Watch, again: Duration) -> Self {
         let now = Instant::now();
         let Watch { quiet, at_most } = *watch;
@@ -103,25 +106,26 @@ impl Changes {
             None => None,
         };
         if told.is_none() {
-            // Nobody will tell; `due` knows when to look again.
+            // No notification will come. `due` schedules the next poll.
             std::future::pending::<()>().await;
         }
         let now = Instant::now();
         self.open = Some((self.open.map_or(now, |(first, _)| first), now));
     }
 
-    /// When to make a backup: nothing has changed for a while, or it has changed for long, or nothing was told for very long.
+    /// When to back up: after a quiet period, after `at_most` of continuous changes, or at the next
+    /// rescan.
     pub fn due(&self) -> Instant {
         let due = self.open.map(|(first, last)| (last + self.quiet).min(first + self.at_most));
         due.map_or(self.look, |due| due.min(self.look))
     }
 
-    /// A backup begins: it sees everything up to now.
+    /// Clears the pending changes, because a backup is starting.
     pub async fn taken(&mut self) {
         if self.asked.is_none_or(|asked| asked.elapsed() >= self.again) {
             let (paths, own) = (self.paths.clone(), self.own.clone());
             let told = tokio::task::spawn_blocking(move || Told::of(&paths, own)).await;
-            // If it cannot be had the old one is good for most.
+            // If registering fails, the old watcher still covers most paths.
             self.told = told.ok().flatten().or(self.told.take());
             self.asked = Some(Instant::now());
         }
@@ -131,7 +135,7 @@ impl Changes {
         self.look = Instant::now() + again;
     }
 
-    /// The backup has failed, so it is all still to do.
+    /// Marks changes as pending again, because the backup failed.
     pub fn kept(&mut self) {
         let now = Instant::now();
         self.open.get_or_insert((now, now));
@@ -173,7 +177,8 @@ mod tests {
         assert!(soon(&changes));
     }
 
-    /// One link to `/` and all jobs waited for a walk through `/proc`; and each note of the agent's brought the next backup.
+    /// A link to `/` must not make the watcher walk `/proc`, and the agent's own files must not
+    /// trigger backups.
     #[tokio::test]
     async fn what_a_link_leads_to_and_what_a_backup_leaves_is_no_change() {
         let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -211,7 +216,7 @@ mod tests {
         assert!(watch_below(dir.path(), &mut full).is_err(), "there is no use in going on");
     }
 
-    /// The watcher stays with the old directory, and nothing was ever backed up again.
+    /// A watch stays with the old directory, so it must be registered again.
     #[tokio::test]
     async fn a_directory_that_takes_the_place_of_another_is_watched_after_a_while() {
         let home = tempfile::tempdir().unwrap();

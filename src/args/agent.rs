@@ -5,23 +5,23 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub enum AgentCommand {
-    /// Make backups and restore drills on a schedule or when something changes, until stopped
+    /// Run scheduled backups, backups on change and restore drills until stopped
     Run(AgentRunArgs),
-    /// List the jobs of all agents: when they last made a good backup, and whose promise is broken
+    /// List the jobs of all agents, with their last good backup and whether they are late
     Status,
-    /// Stop waiting for a job that no agent runs any more
+    /// Stop monitoring a job that no agent runs any more
     Forget {
-        /// Its name, as `agent status` has it; of the repository that -r names
+        /// Name of the job, as `agent status` shows it; -r selects the repository
         job: String,
     },
 }
 
 #[derive(Args, Debug)]
 pub struct AgentRunArgs {
-    /// What to do: docs/operations.md has an example
+    /// The agent's configuration; see docs/how-to/schedule.md
     #[arg(long, env = "FARSHORE_AGENT_CONFIG", value_name = "FILE")]
     pub config: PathBuf,
-    /// Only say whether the file is right
+    /// Validate the configuration and exit
     #[arg(long)]
     pub check: bool,
 }

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct BenchArgs {
-    /// Tree to measure with, which is copied first and never written to; by default one is generated
+    /// Directory to benchmark with; it is copied and never modified [default: generated data]
     pub path: Option<PathBuf>,
-    /// How large the generated tree is
+    /// Size of the generated data
     #[arg(long, default_value = "256M", value_name = "SIZE", conflicts_with = "path")]
     pub size: Bytes,
 }

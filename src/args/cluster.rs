@@ -8,19 +8,19 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub enum NodeCommand {
-    /// Run a node until it is told to stop
+    /// Run a storage node until it is stopped
     Run(NodeRunArgs),
-    /// Get this machine's certificate and configuration for a code that `farshore cluster invite` has printed
+    /// Get this machine's certificate and configuration with a code from `farshore cluster invite`
     Join(JoinArgs),
-    /// Ask the node on this machine whether it takes part in the cluster, as probes do
+    /// Check that the node on this machine is ready, for use as a readiness probe
     Ready(NodeReadyArgs),
-    /// Empty this node and take it out of the cluster (with the operator's profile)
+    /// Drain this node and retire it (needs the operator's profile)
     Leave(NodeLeaveArgs),
-    /// Serve the shards and nothing else, so that a lost catalogue can be rebuilt from them
+    /// Serve only this node's shards, so that a lost catalogue can be rebuilt from them
     Recover(NodeRunArgs),
-    /// Go on from this stopped node's replica alone, because the majority of the voters is lost for good
+    /// Make this stopped node the only voter, after a majority of the voters is permanently lost
     RecoverQuorum(RecoverQuorumArgs),
-    /// Give up this stopped node's replica of the catalogue and learn it anew; the shards stay
+    /// Discard this stopped node's catalogue replica so that it resyncs; its shards are kept
     Rejoin(RejoinArgs),
 }
 
@@ -36,7 +36,7 @@ pub struct NodeLeaveArgs {
     /// The node's configuration
     #[arg(long, env = "FARSHORE_NODE_CONFIG", value_name = "FILE")]
     pub config: PathBuf,
-    /// Wait until it is empty and retired, at most this long
+    /// Wait at most this long for the node to be drained and retired
     #[arg(long, value_name = "DURATION")]
     pub wait: Option<String>,
 }
@@ -46,7 +46,7 @@ pub struct RecoverQuorumArgs {
     /// The node's configuration
     #[arg(long, env = "FARSHORE_NODE_CONFIG", value_name = "FILE")]
     pub config: PathBuf,
-    /// Do it; without this the command only says where the replica stands
+    /// Confirm with the cluster id; without this, only show the state of the replica
     #[arg(long, value_name = "CLUSTER_ID")]
     pub i_have_lost_the_other_voters: Option<String>,
 }
@@ -56,7 +56,7 @@ pub struct RejoinArgs {
     /// The node's configuration
     #[arg(long, env = "FARSHORE_NODE_CONFIG", value_name = "FILE")]
     pub config: PathBuf,
-    /// Do it; without this the command only says what is there
+    /// Confirm with the cluster id; without this, only show the state of the replica
     #[arg(long, value_name = "CLUSTER_ID")]
     pub i_give_up_this_replica: Option<String>,
 }
@@ -66,62 +66,63 @@ pub struct NodeRunArgs {
     /// The node's configuration
     #[arg(long, env = "FARSHORE_NODE_CONFIG", value_name = "FILE")]
     pub config: PathBuf,
-    /// End when the parent process does (used by `dev` and `demo`)
+    /// Exit when the parent process exits (used by `dev` and `demo`)
     #[arg(long, hide = true)]
     pub with_parent: bool,
 }
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
-    /// Write certificates, configurations and the operator's profile of a new cluster to a directory
+    /// Write the certificates, node configurations and operator profile of a new cluster
     Init(ClusterInitArgs),
-    /// Health first, then regions, safety, repair, and what to type next
+    /// Show the cluster's health, regions, redundancy and repair, and what to do next
     Status(StatusArgs),
-    /// List the nodes
+    /// List the nodes with their state and usage
     Nodes(NodesArgs),
-    /// Re-read every shard now, report and rebuild what is bad; or say how far the scrub is that runs by itself
+    /// Verify every shard now and rebuild bad ones, or manage the background scrub
     Scrub(ScrubArgs),
-    /// Say what repair is doing: what runs, what is most urgent, how fast it goes and what failed last
+    /// Show the repair queue, its rate and its last error
     Repair(RepairArgs),
-    /// Say why a health code, a node or a stripe is as it is, and what to type next
+    /// Explain a health code, a node or a stripe, and what to do next
     Explain(ExplainArgs),
-    /// Empty a node; it is retired when nothing is left on it
+    /// Move all shards off a node, then retire it
     Drain(DrainArgs),
-    /// Take a node that is lost, or empty, out of the cluster for good
+    /// Remove a lost or drained node from the cluster permanently
     Remove(RemoveArgs),
-    /// Stage changes of the topology and show what they would do: moves, bytes, room, durability
+    /// Stage topology changes and preview their effect on traffic, space and durability
     Plan(PlanArgs),
-    /// Enact what is staged, if nothing has changed since it was shown
+    /// Apply the staged changes, if the topology has not changed since they were previewed
     Apply(ApplyArgs),
-    /// Empty a region into another while it is in use; without regions, say which are being emptied
+    /// Move all shards of one region to another, or list the running migrations
     Migrate(MigrateArgs),
-    /// Show or set what repair, drains and migrations may move: bytes per second, per day, and money
+    /// Show or set the traffic and cost limits of repair, drains and migrations
     Budget(BudgetArgs),
-    /// List what was read again after it was moved, or check such a record now
+    /// List the verifications that follow drains and re-encoding, or recheck one
     Verified(VerifiedArgs),
-    /// Say what would become of packs, snapshots, votes and backups if nodes were away or lost; changes nothing
+    /// Predict the effect of an outage on data, quorum and backups; changes nothing
     WhatIf(WhatIfArgs),
-    /// Give a client a role: in the whole cluster, or in one repository with --repo
+    /// Give a client a role in the whole cluster, or in one repository with --repo
     Grant(GrantArgs),
-    /// Take back everything a client was granted, or with --repo its role in one repository; at once, without a restart
+    /// Revoke all roles of a client, or its role in one repository with --repo; takes effect at
+    /// once
     Revoke(RevokeArgs),
-    /// List who was granted what
+    /// List the clients and their roles
     Clients,
-    /// Limit what a repository may take of the cluster; without a name, show what all of them take
+    /// Set the quota of a repository, or show the quotas and usage of all
     Quota(QuotaArgs),
-    /// Remove every snapshot of a repository for good; needs no key of it: for a customer who has gone
+    /// Delete every snapshot of a repository permanently; needs no repository key
     Empty(EmptyArgs),
-    /// Let one more machine in: prints a code that works once, and waits until it was used
+    /// Print a one-time code for a new node or client, and wait until it is used
     Invite(InviteArgs),
-    /// Get a profile for this machine for a code that `farshore cluster invite` has printed
+    /// Get a client profile with a code from `farshore cluster invite`
     Join(JoinArgs),
-    /// Make new certificates for the keys that there are, or change the authority; nothing is restarted
+    /// Renew certificates or rotate the certificate authority, without restarting nodes
     Renew(RenewArgs),
-    /// List administrative and destructive acts, newest last, or check that the record of them is whole
+    /// List the audit log of administrative and destructive actions, or verify it
     Audit(AuditArgs),
-    /// Export the whole catalogue into the shard stores now (it happens by itself, too)
+    /// Export the catalogue to the shard stores now; this also happens automatically
     Export,
-    /// Rebuild a catalogue that every node has lost from the exports among their shards
+    /// Rebuild the catalogue from its exports, after every replica is lost
     RebuildCatalogue(RebuildArgs),
 }
 
@@ -130,13 +131,14 @@ pub struct DrainArgs {
     /// Name or id of the node
     #[arg(value_name = "NODE")]
     pub node: String,
-    /// Stop emptying the node; it stays
+    /// Cancel the drain and keep the node
     #[arg(long)]
     pub cancel: bool,
-    /// Go on although packs are coded for more nodes than stay: they are coded anew, which no budget counts
+    /// Drain even if too few nodes remain for the current erasure scheme; affected packs are
+    /// re-encoded, and traffic budgets do not apply to that
     #[arg(long, conflicts_with = "cancel")]
     pub recode: bool,
-    /// Wait until it is empty and retired, at most this long
+    /// Wait at most this long for the node to be drained and retired
     #[arg(long, value_name = "DURATION", conflicts_with = "cancel")]
     pub wait: Option<String>,
 }
@@ -146,95 +148,96 @@ pub struct RemoveArgs {
     /// Name or id of the node
     #[arg(value_name = "NODE")]
     pub node: String,
-    /// Go on even if packs are lost for good that only lost nodes have
+    /// Proceed even if that permanently loses packs that need the lost nodes
     #[arg(long)]
     pub accept_loss: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct PlanArgs {
-    /// Stage the emptying of a node; may be repeated
+    /// Stage the drain of a node; may be repeated
     #[arg(long, value_name = "NODE")]
     pub drain: Vec<String>,
-    /// Stage the removal of a lost or empty node; may be repeated
+    /// Stage the removal of a lost or drained node; may be repeated
     #[arg(long, value_name = "NODE")]
     pub remove: Vec<String>,
-    /// Stage that a node which is being emptied stays; may be repeated
+    /// Stage cancelling the drain of a node; may be repeated
     #[arg(long, value_name = "NODE")]
     pub keep: Vec<String>,
-    /// Think of one more node in this region, as PROVIDER/REGION or PROVIDER/REGION=SIZE; nothing of it is staged
+    /// Preview with a hypothetical extra node, PROVIDER/REGION or PROVIDER/REGION=SIZE; it is not
+    /// staged
     #[arg(long = "with", value_name = "REGION")]
     pub with: Vec<String>,
-    /// Unstage what was staged before
+    /// Discard the previously staged changes
     #[arg(long)]
     pub clear: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct ApplyArgs {
-    /// Epoch that `farshore cluster plan` has shown
+    /// The epoch that `farshore cluster plan` showed
     #[arg(long)]
     pub epoch: u64,
-    /// Go on even if packs are lost for good that only lost nodes have
+    /// Proceed even if that permanently loses packs that need the lost nodes
     #[arg(long)]
     pub accept_loss: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct MigrateArgs {
-    /// Region to empty, PROVIDER/REGION
+    /// Region to drain, as PROVIDER/REGION
     #[arg(long, value_name = "REGION")]
     pub from: Option<String>,
-    /// Region that takes what it holds
+    /// Region that receives the shards
     #[arg(long, value_name = "REGION", requires = "from")]
     pub to: Option<String>,
-    /// Refuse all writes of clients until it has ended
+    /// Refuse all client writes until the migration ends
     #[arg(long, requires = "to")]
     pub cold: bool,
-    /// Show what it would do, and do nothing
+    /// Show the plan without starting the migration
     #[arg(short = 'n', long, requires = "to", conflicts_with = "wait")]
     pub dry_run: bool,
-    /// End it: what has moved stays where it is, and so does the rest
+    /// Cancel the migration; shards that have moved are not moved back
     #[arg(long, requires = "from", conflicts_with_all = ["to", "wait"])]
     pub cancel: bool,
-    /// Wait until the region is empty and its nodes are retired, at most this long
+    /// Wait at most this long for the region to be drained and its nodes retired
     #[arg(long, value_name = "DURATION", requires = "from")]
     pub wait: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct BudgetArgs {
-    /// Bytes per second that one node may be given, such as 50M; `none` for no limit
+    /// Bytes per second that one node may receive, such as 50M; `none` for no limit
     #[arg(long, value_name = "RATE")]
     pub node_rate: Option<String>,
     /// Limits and price of a link: FROM,TO[,rate=BYTES][,day=BYTES][,price=PER_GIB], or FROM,TO,none; may be repeated
     #[arg(long, value_name = "LINK")]
     pub link: Vec<String>,
-    /// Money that moving shards may cost in a day, in the unit of the prices; `none` for no limit
+    /// Most that moving shards may cost per day, in the currency of the prices; `none` for no limit
     #[arg(long, value_name = "MONEY")]
     pub spend: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct VerifiedArgs {
-    /// Number of a record: say what has become of its stripes since
+    /// Number of a record whose stripes to recheck
     #[arg(value_name = "NUMBER")]
     pub number: Option<u64>,
-    /// Have every shard of its stripes read once more
+    /// Read every shard of the record's stripes again
     #[arg(long, requires = "number")]
     pub read: bool,
 }
 
-/// Nodes that count as gone.
+/// The nodes of a hypothetical outage.
 #[derive(Args, Debug, Default)]
 pub struct Gone {
-    /// All nodes of a region, PROVIDER/REGION; may be repeated
+    /// Lose all nodes of a region, PROVIDER/REGION; may be repeated
     #[arg(long, value_name = "REGION")]
     pub region: Vec<String>,
-    /// All nodes of all regions of a provider; may be repeated
+    /// Lose all nodes of a provider; may be repeated
     #[arg(long, value_name = "PROVIDER")]
     pub provider: Vec<String>,
-    /// A node by its name or id; may be repeated
+    /// Lose a node, by name or id; may be repeated
     #[arg(long, value_name = "NODE")]
     pub node: Vec<String>,
 }
@@ -243,60 +246,61 @@ pub struct Gone {
 pub struct WhatIfArgs {
     #[command(flatten)]
     pub gone: Gone,
-    /// What a line carries in a second, for the estimates of time that nothing was measured for
+    /// Assumed link speed in bytes per second, for time estimates that have no measured rate
     #[arg(long, value_name = "SIZE", default_value = "100M")]
     pub line: String,
 }
 
 #[derive(Args, Debug)]
 pub struct InviteArgs {
-    /// Directory that `farshore cluster init` has written, with the authority's key
+    /// Directory written by `farshore cluster init`, which holds the CA key
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// A new node: its name, its region, and where others reach it
+    /// Invite a node with this name, region and address
     #[arg(long, value_name = "NAME=PROVIDER/REGION=HOST:PORT", conflicts_with = "client")]
     pub node: Option<String>,
-    /// A new client of this name
+    /// Invite a client with this name
     #[arg(long, value_name = "NAME")]
     pub client: Option<Name>,
-    /// What the client may do, as with `farshore cluster grant`; in one repository with --repo
+    /// Role to grant the client, as in `farshore cluster grant`; --repo limits it to one repository
     #[arg(long, value_name = "ROLE", requires = "client")]
     pub role: Option<Role>,
-    /// Where to wait for the new machine
+    /// Address on which to wait for the new machine
     #[arg(long, value_name = "HOST:PORT", default_value = "0.0.0.0:7499")]
     pub listen: String,
-    /// How the new machine reaches this one, if not by its host name
+    /// Address at which the new machine reaches this one [default: this host's name]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// The code is of no use after this
+    /// How long the code is valid
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     pub ttl: String,
-    /// The certificate is valid for so many days
+    /// How many days the certificate is valid
     #[arg(long, value_name = "DAYS", default_value_t = 825)]
     pub days: u64,
 }
 
 #[derive(Args, Debug)]
 pub struct JoinArgs {
-    /// What `farshore cluster invite` has printed; asked for if it is not given, since every user of a machine can read arguments
+    /// The code from `farshore cluster invite`; omit it to be prompted, since other users can read
+    /// arguments
     pub code: Option<String>,
-    /// Where to write what comes: the profile of a client [profile.toml], or the directory of a node [/etc/farshore]
+    /// Where to write the client's profile [profile.toml] or the node's directory [/etc/farshore]
     #[arg(long, value_name = "PATH")]
     pub write: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 pub struct RenewArgs {
-    /// Directory that `farshore cluster init` has written, with the authority's key
+    /// Directory written by `farshore cluster init`, which holds the CA key
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// The new certificates are valid for so many days; ten years as those of `farshore cluster init`, if nothing else is said
+    /// How many days the new certificates are valid
     #[arg(long, value_name = "DAYS", default_value_t = 3_653)]
     pub days: u64,
-    /// Make another authority, and have everybody trust both
+    /// Create a new CA and trust it alongside the old one
     #[arg(long)]
     pub authority: bool,
-    /// Trust the newest authority alone
+    /// Stop trusting the old CA
     #[arg(long, conflicts_with = "authority")]
     pub forget_old: bool,
 }
@@ -306,7 +310,8 @@ pub struct GrantArgs {
     /// Name in the client's certificate
     #[arg(value_name = "CLIENT")]
     pub client: String,
-    /// admin, backup (add, read, forget), append-only (add, read), restore (read), audit (look) or put (add)
+    /// admin, backup (add, read, forget), append-only (add, read), restore (read), audit (inspect)
+    /// or put (add)
     #[arg(value_name = "ROLE")]
     pub role: String,
 }
@@ -323,13 +328,13 @@ pub struct QuotaArgs {
     /// Name of the repository
     #[arg(value_name = "REPOSITORY")]
     pub repository: Option<String>,
-    /// Most bytes its shards may take on the nodes, parity included, such as 500G; "none" to lift the limit
+    /// Limit on stored bytes including parity, such as 500G; "none" for no limit
     #[arg(long, value_name = "SIZE", requires = "repository")]
     pub size: Option<String>,
-    /// Most new bytes it may take in a day (UTC); "none" to lift the limit
+    /// Limit on new bytes per day (UTC); "none" for no limit
     #[arg(long, value_name = "SIZE", requires = "repository")]
     pub daily: Option<String>,
-    /// Most backups at once; "none" to lift the limit
+    /// Limit on concurrent backups; "none" for no limit
     #[arg(long, value_name = "NUMBER", requires = "repository")]
     pub sessions: Option<String>,
 }
@@ -339,34 +344,34 @@ pub struct EmptyArgs {
     /// Name of the repository
     #[arg(value_name = "REPOSITORY")]
     pub repository: String,
-    /// Do it; nothing brings them back
+    /// Confirm the deletion, which cannot be undone
     #[arg(long)]
     pub yes_remove_every_snapshot: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct AuditArgs {
-    /// Read every record from the first one, recompute every hash, and print the head of the chain
+    /// Verify the whole hash chain and print its head
     #[arg(long, conflicts_with_all = ["limit", "since"])]
     pub verify: bool,
-    /// Check also that the chain still goes through this head, noted earlier: SEQ:HASH, as --verify prints it
+    /// Also verify that the chain contains this head from an earlier --verify
     #[arg(long, value_name = "SEQ:HASH", conflicts_with_all = ["limit", "since"])]
     pub head: Option<String>,
-    /// List at most so many of the newest
+    /// List at most this many of the newest records
     #[arg(long, value_name = "N")]
     pub limit: Option<usize>,
-    /// List those of this span of catalogue time up to now, or those since this time
+    /// List the records since this time, or within this duration of catalogue time
     #[arg(long, value_name = "DURATION")]
     pub since: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct RebuildArgs {
-    /// Do it; without this the command only says what was found
+    /// Confirm with the cluster id; without this, only show what was found
     #[arg(long, value_name = "CLUSTER_ID")]
     pub yes_i_lost_the_catalogue: Option<String>,
-    /// Do it even if more could be had: an export that leads further cannot be used as things are, or a node of the
-    /// cluster was not asked
+    /// Proceed even if more might be recoverable, because a newer export is unreadable or a node
+    /// was not reached
     #[arg(long, requires = "yes_i_lost_the_catalogue")]
     pub accept_less: bool,
 }
@@ -379,27 +384,27 @@ pub struct ClusterInitArgs {
     /// A node as NAME=PROVIDER/REGION=HOST:PORT; repeat for each node
     #[arg(long = "node", value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
-    /// Where a node keeps its data on its own machine
+    /// Data directory on each node's machine
     #[arg(long, default_value = "/var/lib/farshore", value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Where a node's configuration and keys will lie on its own machine
+    /// Directory of the configuration and keys on each node's machine
     #[arg(long, default_value = "/etc/farshore", value_name = "DIR")]
     pub config_dir: PathBuf,
 }
 
 #[derive(Args, Debug)]
 pub struct StatusArgs {
-    /// Wait until every pack is at full strength, repair is idle and no silent node is expected back, at most this long
+    /// Wait at most this long until no pack is degraded, repair is idle and no down node is awaited
     #[arg(long, value_name = "DURATION", conflicts_with = "watch")]
     pub wait: Option<String>,
     #[command(flatten)]
     pub watching: Watching,
 }
 
-/// Looking again and again.
+/// The `--watch` flag.
 #[derive(Args, Debug, Clone, Copy)]
 pub struct Watching {
-    /// Look again every so many seconds until Ctrl-C
+    /// Refresh at this interval until Ctrl-C
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2",
         value_parser = interval_seconds)]
     pub watch: Option<u64>,
@@ -419,34 +424,35 @@ pub struct RepairArgs {
 
 #[derive(Args, Debug)]
 pub struct ExplainArgs {
-    /// A health code such as NODE_DOWN, the name or id of a node, or the beginning of the id of a stripe or a pack
+    /// A health code such as NODE_DOWN, a node's name or id, or a prefix of a stripe or pack id
     #[arg(value_name = "TARGET")]
     pub target: String,
-    /// Of a stripe: have every shard re-read now
+    /// For a stripe: read and verify every shard now
     #[arg(long)]
     pub verify: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct ScrubArgs {
-    /// Wait for the result
+    /// Wait until the damaged shards are rebuilt
     #[arg(long)]
     pub wait: bool,
-    /// Read nothing, say how far each node is with the scrub that runs by itself
+    /// Show each node's progress in the background scrub
     #[arg(long, conflicts_with = "wait")]
     pub status: bool,
-    /// Let no node read its shards by itself until --resume
+    /// Pause the background scrub
     #[arg(long, conflicts_with_all = ["wait", "status", "resume"])]
     pub pause: bool,
-    /// Let the nodes read their shards again
+    /// Resume the background scrub
     #[arg(long, conflicts_with_all = ["wait", "status"])]
     pub resume: bool,
-    /// Have every shard read at least this often, such as 30d; `default` for what each node is configured with
+    /// Set the period of the background scrub, such as 30d; `default` uses each node's
+    /// configuration
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["wait", "status"])]
     pub every: Option<String>,
 }
 
-/// A number of seconds, or a duration.
+/// Parses a number of seconds or a duration.
 fn interval_seconds(text: &str) -> Result<u64, String> {
     let seconds = text.parse().or_else(|_| parse_duration(text).map(|interval| interval.as_secs()));
     let seconds = seconds.map_err(|error| error.to_string())?;

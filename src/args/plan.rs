@@ -5,16 +5,17 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct SitePlanArgs {
-    /// What to reckon with, as TOML: data, prices, failures, regions; without it the cluster of the profile
+    /// TOML file with the data size, prices, failure rates and regions [default: the profile's
+    /// cluster]
     #[arg(long, value_name = "FILE")]
     pub site: Option<PathBuf>,
-    /// Print such a file with every setting and its default
+    /// Print a site file with every setting and its default
     #[arg(long)]
     pub example: bool,
-    /// What must be survived: "1 region", "1 region + 1 node", "2 regions", "1 provider"
+    /// Loss to survive: "1 region", "1 region + 1 node", "2 regions", "1 provider"
     #[arg(long, default_value = "1 region", env = "FARSHORE_SURVIVE", value_name = "GOAL")]
     pub survive: String,
-    /// Bytes of files of one full backup
+    /// Size of the files in one full backup
     #[arg(long, value_name = "SIZE")]
     pub size: Option<String>,
 }

@@ -31,7 +31,7 @@ async fn forget(job: &str, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// `farshore agent status`: all jobs that the cluster has heard of.
+/// Lists all jobs that agents have reported.
 async fn status(global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let repo = scope(&client, global).await?;

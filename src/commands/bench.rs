@@ -1,5 +1,6 @@
-//! `farshore bench`: whole flows against a cluster on this machine, each beside a plain copy of the same tree, and beside restic
-//! where there is one. It prints ratios within one run: machines differ, and what else they do changes by the minute.
+//! `farshore bench`: times backups and restores on a local cluster against a plain copy, and
+//! against restic if it is installed. It prints ratios within one run, because absolute times
+//! depend on the machine and its load.
 
 use crate::args::{BenchArgs, Global};
 use crate::context::signals;
@@ -23,16 +24,16 @@ use tokio::time::Instant;
 /// Name and passphrase of both repositories.
 const NAME: &str = "bench";
 
-/// No shard is rebuilt because a busy machine has kept a node silent.
+/// A long grace period, so that a busy machine does not trigger repair.
 const GRACE: &str = "1h";
 
-/// One file in so many changes, and one byte in so many at most.
+/// One in this many files is changed, and at most one in this many bytes.
 const CHANGED: usize = 50;
 
-/// What Linux counts the processor time of others in, seconds.
+/// The unit of CPU times in `/proc`, in seconds.
 const TICK: f64 = 0.01;
 
-/// What is measured, in this order.
+/// The measured operations, in order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     First,
@@ -56,7 +57,8 @@ impl Step {
     }
 }
 
-/// Seconds that something took, or how often those of something else go into them.
+/// Wall and CPU time, either in seconds or as ratios of two measurements. A ratio below 1 is
+/// faster.
 #[derive(Clone, Copy, Serialize)]
 struct Took {
     wall: f64,
@@ -69,7 +71,7 @@ impl Took {
     }
 }
 
-/// One line of the table: this program's time ÷ that of others, and bytes sent or read ÷ those of the tree.
+/// The result of one step, as ratios.
 #[derive(Serialize)]
 struct Row {
     step: &'static str,
@@ -134,11 +136,11 @@ async fn measure(args: &BenchArgs, global: &Global, work: &Path) -> Result<u8, E
     Ok(exit::OK)
 }
 
-/// All that takes part, on one disk.
+/// The tree, the cluster and the restic repository, all on one disk.
 struct Bench {
     tree: PathBuf,
     extent: Extent,
-    /// The one that is restored alone.
+    /// The file for the single-file restore.
     file: PathBuf,
     /// Where copies and restored trees go.
     target: PathBuf,
@@ -181,7 +183,7 @@ impl Bench {
         })
     }
 
-    /// Everybody's turn. The copy comes first, and with it the tree into memory.
+    /// Runs one step with each program. The copy goes first, which warms the page cache.
     async fn take(&self, step: Step) -> Result<Row, Exit> {
         if step == Step::Changed {
             dataset::change(&self.tree, CHANGED)?;
@@ -200,9 +202,9 @@ impl Bench {
         })
     }
 
-    /// Does something and takes the time until all that it wrote is on the disk.
+    /// Times an operation, including the sync of everything that it wrote.
     async fn timed<T>(&self, work: impl Future<Output = Result<T, Exit>>) -> Result<(T, Took), Exit> {
-        // What others have written is not waited for.
+        // Flush earlier writes first, so that they are not counted.
         syncfs(&self.disk).map_err(Exit::failure)?;
         let (began, spent) = (Instant::now(), processor_seconds());
         let done = work.await?;
@@ -214,7 +216,8 @@ impl Bench {
         Ok((done, took))
     }
 
-    /// As a command does it, which connects first and makes a key of the passphrase. Says how much was sent or read.
+    /// Runs a step as the command would, including connecting and key derivation. Returns the bytes
+    /// sent or read.
     async fn own(&self, step: Step) -> Result<u64, Exit> {
         let client = Client::from_profile(self.cluster.profile_path()).await?;
         let repository = client.open_repository(NAME, NAME).await?;
@@ -232,7 +235,7 @@ impl Bench {
         }
     }
 
-    /// What all backups have left on the nodes, and in restic's repository, for each byte of the tree.
+    /// Bytes stored per source byte, on the nodes and in restic's repository.
     async fn stored(&self) -> Result<(f64, Option<f64>), Exit> {
         let client = Client::from_profile(self.cluster.profile_path()).await?;
         let stored = client.open_repository(NAME, NAME).await?.stored().await?;
@@ -245,27 +248,28 @@ impl Bench {
     }
 }
 
-/// Processor time of this process, and of those of its children that have ended. The nodes have not.
+/// CPU time of this process and its exited children. That excludes the nodes, which still run.
 fn processor_seconds() -> f64 {
     let own = clock_gettime(ClockId::ProcessCPUTime);
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     own.tv_sec as f64 + own.tv_nsec as f64 / 1e9 + children_seconds(&stat)
 }
 
-/// The 16th and 17th field. The second is a name in brackets, which may hold anything.
+/// Sums fields 16 and 17 of `/proc/self/stat`. Field 2 is a name in parentheses that may contain
+/// anything.
 fn children_seconds(stat: &str) -> f64 {
     let behind_name = stat.rsplit(')').next().unwrap_or_default();
     let ticks = behind_name.split_whitespace().skip(13).take(2).filter_map(|field| field.parse::<f64>().ok());
     ticks.sum::<f64>() * TICK
 }
 
-/// The other program, with a repository and a cache of its own.
+/// A restic installation with a temporary repository and cache.
 struct Restic {
     dir: PathBuf,
 }
 
 impl Restic {
-    /// If it is there, and new enough to compress.
+    /// Initializes the repository. Fails if restic is missing or too old to compress.
     async fn new(dir: PathBuf) -> Result<Self, Exit> {
         let restic = Restic { dir };
         restic.run(&["init", "--repository-version", "2"].map(OsStr::new)).await?;
@@ -292,7 +296,7 @@ impl Restic {
 
     async fn run(&self, arguments: &[&OsStr]) -> Result<(), Exit> {
         let mut command = tokio::process::Command::new("restic");
-        // Where this machine's backups go is none of our business.
+        // Never touch the user's own restic repository.
         for (name, _) in std::env::vars_os() {
             if name.as_bytes().starts_with(b"RESTIC_") {
                 command.env_remove(name);

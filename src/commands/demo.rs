@@ -1,4 +1,5 @@
-//! `farshore demo`: the whole story on this machine, with nothing to set up. Every line of its table was measured.
+//! `farshore demo`: a backup, a region outage, a restore and a repair on a temporary local cluster.
+//! Every reported result is measured.
 
 use crate::args::DemoArgs;
 use crate::context::signals;
@@ -21,16 +22,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Silence before the shards of a killed node are rebuilt elsewhere. Short, since nobody wants to watch a quarter hour.
+/// The nodes' grace period, shortened so that repair starts while the user watches.
 const GRACE: &str = "6s";
 
-/// What is waited for must come by then, or the demo has failed.
+/// How long the demo waits for the cluster before it fails.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// The region that dies.
+/// The region whose nodes are killed.
 const VICTIM: &str = "cloud-b/south";
 
-/// One line of the table.
 struct Step {
     what: String,
     seconds: f64,
@@ -54,7 +54,7 @@ impl Story {
     }
 }
 
-/// Runs the demo. Exit code 0 only if everything held.
+/// Runs the demo. The exit code is 0 only if every step passed.
 pub async fn run(args: DemoArgs) -> Result<u8, Exit> {
     let start = Instant::now();
     let work = Scratch::new("demo", args.dir)?;
@@ -148,10 +148,10 @@ async fn tell(story: &mut Story, work: &Path, source: &Path) -> Result<(), Exit>
     Ok(())
 }
 
-/// The region returns, but one of its machines with an empty disk: it joins as a new node.
+/// Restarts the region. One machine has an empty disk and joins as a new node.
 async fn comes_back(story: &mut Story, cluster: &mut DevCluster, client: &Client) -> Result<(), Exit> {
     let victims = cluster.of_region(VICTIM);
-    // The first node of each region votes in the Raft group; the other one only stores.
+    // The first node of each region is a voter, so wipe the last one.
     let Some(&emptied) = victims.last() else { return Err(Exit::failure("the region has no nodes")) };
     cluster.replace_disk(emptied)?;
     for at in victims {
@@ -159,7 +159,7 @@ async fn comes_back(story: &mut Story, cluster: &mut DevCluster, client: &Client
     }
     cluster.ready(client).await?;
     story.tell(format!("{VICTIM} returns, one disk is empty"), "it joins as a new node", true);
-    // Whoever had the old disk is gone for good; the cluster decides so when the grace period ends.
+    // The cluster declares the old node lost when its grace period ends.
     let in_state = |s: &ClusterStatus, state| s.nodes.iter().filter(|n| n.node.state == state).count();
     let running = cluster.children.len();
     until(client, |s| in_state(s, NodeState::Lost) > 0 && in_state(s, NodeState::Up) == running).await?;
@@ -167,7 +167,7 @@ async fn comes_back(story: &mut Story, cluster: &mut DevCluster, client: &Client
     Ok(())
 }
 
-/// The first status that satisfies `done`, or the last one when time is up.
+/// Polls until a confirmed status satisfies `done`. On timeout, returns the last status.
 async fn until(client: &Client, done: impl Fn(&ClusterStatus) -> bool) -> Result<ClusterStatus, Exit> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -217,7 +217,7 @@ async fn bring_back(
     std::fs::remove_dir_all(&into).map_err(Exit::failure)
 }
 
-/// A small tree beside the source. What the user pointed at is never written to.
+/// Creates a small second tree, so that the user's source is never modified.
 fn something_new(work: &Path) -> Result<PathBuf, Exit> {
     let tree = work.join("new");
     std::fs::create_dir_all(&tree).map_err(Exit::failure)?;

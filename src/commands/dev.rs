@@ -37,7 +37,7 @@ pub async fn run(args: DevArgs) -> Result<u8, Exit> {
     }
 }
 
-/// Tells when a node ends; returns when none is left.
+/// Reports each node that exits, and fails when none is left.
 async fn watch(cluster: &mut DevCluster) -> Result<u8, Exit> {
     loop {
         tokio::time::sleep(POLL).await;

@@ -1,4 +1,5 @@
-//! `farshore doctor`: what can be wrong on a machine before anything of Farshore is, each with what mends it.
+//! `farshore doctor`: checks this machine's configuration, certificates, disk, clock and
+//! connectivity, and gives advice for each problem.
 
 use crate::args::{DoctorArgs, Global};
 use crate::context::files;
@@ -20,10 +21,10 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Whoever takes longer does not answer.
+/// Timeout for opening a TCP connection.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A clock that is further off confuses retention and locks.
+/// Clock skew that is reported, because it distorts retention and locks.
 const SKEW_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +44,7 @@ impl Mark {
     }
 }
 
-/// What was looked at, what was found, and what to do about it.
+/// The result of one check.
 struct Finding {
     mark: Mark,
     what: String,
@@ -104,7 +105,7 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
     }
 }
 
-/// What a stranger needs to know, from what is no secret: each part is named here, and nothing else gets in.
+/// Writes a support bundle. It contains only the parts listed here, none of which is secret.
 async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Global) -> Result<(), Exit> {
     let found =
         findings.0.iter().map(|f| json!({"severity": f.mark.word(), "what": f.what, "found": f.found}));
@@ -123,7 +124,8 @@ async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Gl
         }
     }
     if let Some(config) = &args.config {
-        // Credentials are named in it by their files. What is no such configuration may have anything in it, and so may comments.
+        // A valid configuration names credentials only by path. Any other file, and comments, could
+        // contain secrets.
         let text = read_text(config).unwrap_or_default();
         if farshore_node::config::Config::parse(&text).is_ok() {
             whole["node"] = toml::from_str::<toml::Table>(&text).unwrap_or_default().to_string().into();
@@ -157,7 +159,7 @@ fn certificate(what: &str, credentials: &Credentials, findings: &mut Findings) {
     }
 }
 
-/// Whether somebody listens there, and how long it takes to get there and back.
+/// Opens a TCP connection and returns how long that took.
 async fn dial(addr: &str) -> Result<Duration, String> {
     let began = Instant::now();
     match tokio::time::timeout(PATIENCE, real::TcpNet.dial(addr)).await {
@@ -204,7 +206,7 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
             Err(why) => findings.add(Mark::Doubtful, what, why, line),
         }
     }
-    // Catalogue time stands still while nothing is committed, so only a clock that is behind says much.
+    // Catalogue time stands still between commits, so only a clock that is behind can be detected.
     let behind = status.catalogue_ms.saturating_sub(real::SystemClock.now_ms());
     let next = "set it right: `timedatectl set-ntp true`";
     match behind > SKEW_MS {
@@ -231,7 +233,7 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
     }
 }
 
-/// What the machine of a node has to have.
+/// Checks the machine of a node.
 async fn node(path: &Path, findings: &mut Findings) {
     let text = read_text(path).map_err(|e| e.to_string());
     let config = match text.and_then(|text| Config::parse(&text).map_err(|e| e.to_string())) {

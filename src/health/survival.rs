@@ -1,4 +1,5 @@
-//! Whether the data and the quorum survive the loss of a provider, and what else policies name.
+//! Whether the data and the Raft quorum survive the loss of a provider, or the losses that a
+//! repository's policy names.
 
 use farshore_client::api::{ClusterStatus, NodeStatus, StatusDetails};
 use farshore_core::policy::Policy;
@@ -7,7 +8,7 @@ use farshore_node::raft::voters::{choose_voters_for, quorum_survives};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// What a loss would leave of a cluster.
+/// A view of the status that evaluates the loss of failure domains.
 pub struct Survival<'a> {
     pub status: &'a ClusterStatus,
     pub details: &'a StatusDetails,
@@ -19,12 +20,12 @@ impl Survival<'_> {
         self.details.fatal_providers.as_ref().map(|fatal| fatal.is_empty() && self.status.unreadable == 0)
     }
 
-    /// Whether a majority of the voters answers after the loss of any one provider.
+    /// Whether a majority of the voters stays reachable after the loss of any one provider.
     pub fn quorum(&self) -> bool {
         self.quorum_fatal_providers().is_empty()
     }
 
-    /// Providers without which no majority of the voters would answer.
+    /// Providers whose loss would end the quorum.
     pub fn quorum_fatal_providers(&self) -> Vec<&str> {
         let answers = |n: &&NodeStatus| n.node.state.answers() || self.runs_without_store(n);
         let without = |provider: &str| {
@@ -34,18 +35,19 @@ impl Survival<'_> {
         providers.into_iter().filter(|provider| without(provider) * 2 <= self.voters().count()).collect()
     }
 
-    /// Policies whose losses the quorum would not survive, even with every silent voter back.
+    /// Policies whose losses the quorum would not survive, even if every unreachable voter
+    /// returned.
     pub fn unmet_policies(&self) -> Vec<Policy> {
         self.details.policies.iter().copied().filter(|policy| !self.voters_survive(policy)).collect()
     }
 
-    /// The providers and regions of those policies, where losing them alone ends the quorum.
+    /// The provider and region parts of the policies, where that loss alone ends the quorum.
     pub fn unmet_domains(&self) -> BTreeSet<Policy> {
         let domains = self.details.policies.iter().map(Policy::whole_domains);
         domains.filter(|goal| goal.names_domains() && !self.voters_survive(goal)).collect()
     }
 
-    /// What to do so that the quorum survives this goal.
+    /// Advice on how to make the quorum survive this goal.
     pub fn remedy(&self, goal: &Policy) -> String {
         let nodes: Vec<NodeRecord> = self.status.nodes.iter().map(|n| n.node.clone()).collect();
         if can_keep_quorum(goal, &nodes) {
@@ -57,7 +59,7 @@ impl Survival<'_> {
         format!("add a witness {place}; it votes and stores no shards (role = \"witness\" in its node.toml)")
     }
 
-    /// The lines of the safety section.
+    /// The provider lines in the safety section of `cluster status`.
     pub fn text(&self) -> String {
         let verdict = |fatal: &[&str]| match fatal {
             [] => "yes".to_string(),
@@ -78,7 +80,7 @@ impl Survival<'_> {
         out
     }
 
-    /// Such a node counts as down, and still votes.
+    /// Whether the node's storage has failed. Such a node counts as down, but still votes.
     fn runs_without_store(&self, node: &NodeStatus) -> bool {
         self.details.store_errors.contains_key(&node.node.id)
     }
@@ -93,7 +95,7 @@ impl Survival<'_> {
     }
 }
 
-/// Whether some of these nodes, as voters, keep a quorum through the losses that the goal names.
+/// Whether voters can be chosen among these nodes so that the quorum survives the goal.
 pub fn can_keep_quorum(goal: &Policy, nodes: &[NodeRecord]) -> bool {
     let expected = |node: &&NodeRecord| node.state.counts() && node.state != NodeState::Draining;
     let nodes: Vec<NodeRecord> = nodes.iter().filter(expected).cloned().collect();

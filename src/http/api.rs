@@ -1,4 +1,4 @@
-//! Every route of the HTTP interface, and the OpenAPI description made from the same table.
+//! The routes of the HTTP interface and their handlers.
 
 use super::metrics;
 use crate::health::report;
@@ -21,18 +21,18 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The services of the node.
+/// The state shared by all requests.
 #[derive(Clone)]
 pub struct Api {
     pub routes: farshore_node::rpc::Routes,
     pub node: NodeId,
-    /// Its certificates.
+    /// The node's TLS configuration, for the certificate metric.
     pub tls: Option<Arc<Tls>>,
-    /// Whether nobody is asked who he is.
+    /// Whether the listener is on loopback, where callers are not authenticated.
     pub local: bool,
 }
 
-/// The same, for one request.
+/// The state of one request, with its caller.
 pub struct Ask {
     inside: Inside,
     node: NodeId,
@@ -40,21 +40,21 @@ pub struct Ask {
 }
 
 impl Api {
-    /// What follows is asked in this caller's name.
+    /// Binds the services to a caller.
     pub fn asked_by(self, caller: Caller) -> Ask {
         Ask { inside: Inside { routes: self.routes, caller }, node: self.node, tls: self.tls }
     }
 }
 
-/// What is sent back.
+/// A successful response.
 pub enum Answer {
     Json(Value),
     Text(String),
-    /// It takes longer than anybody waits, and goes on by itself.
+    /// The operation outlasted the request timeout and continues in the background.
     Begun,
 }
 
-/// Why there is no answer.
+/// An error response.
 pub struct Failed {
     pub code: StatusCode,
     pub why: String,
@@ -82,17 +82,17 @@ impl From<ApiError> for Failed {
 
 type Answered = BoxFuture<'static, Result<Answer, Failed>>;
 
-/// One route. A path has at most one variable part.
+/// One route. A path has at most one parameter.
 pub struct Route {
     pub method: &'static str,
     pub path: &'static str,
     pub about: &'static str,
-    /// Name of the schema of the answer below `docs/json`, or a definition in `http.schema.json`; empty for text.
+    /// Generates the schema of a successful response. `None` for plain text.
     pub schema: &'static str,
     pub run: fn(Ask, String) -> Answered,
 }
 
-/// All of them.
+/// Every route. Both the router and the OpenAPI description are built from this table.
 pub const ROUTES: &[Route] = &[
     Route {
         method: "get",
@@ -212,7 +212,7 @@ impl Ask {
         }
     }
 
-    /// Each node tells of itself, so that a scrape of all of them asks the leader once.
+    /// Reads the local replica, so that scraping every node does not query the leader each time.
     async fn metrics(self) -> Result<Answer, Failed> {
         let jobs = self.catalogue().list_jobs(as_found(wire::ListJobsRequest::default())).await?;
         let reply = self.admin().status(as_found(StatusRequest {})).await?.into_inner();
@@ -294,7 +294,7 @@ impl Ask {
         Ok(Answer::Json(json!({"paused": set.scrub_paused})))
     }
 
-    /// Whatever keeps an export from being begun is known by the end of a call.
+    /// An export that cannot start fails within the call timeout, so a timeout means it is running.
     async fn export(self) -> Result<Answer, Failed> {
         let mut admin = self.admin();
         let call = admin.export_catalogue(wire::ExportCatalogueRequest {});
@@ -343,7 +343,6 @@ fn job(known: wire::KnownJob) -> Value {
     })
 }
 
-/// Schemas that the description has to contain.
 const SCHEMAS: &[(&str, &str)] = &[
     ("common", include_str!("../../docs/json/common.schema.json")),
     ("http", include_str!("../../docs/json/http.schema.json")),
@@ -391,7 +390,6 @@ fn openapi() -> Value {
     })
 }
 
-/// Where a schema of `docs/json` stands in the description.
 fn component(reference: &str, within: &str) -> String {
     let (file, inner) = reference.split_once('#').unwrap_or((reference, ""));
     let name = if file.is_empty() { within } else { file.trim_end_matches(".schema.json") };
@@ -426,7 +424,6 @@ mod tests {
         assert!(matches!(answer, Ok(Answer::Begun)));
     }
 
-    /// Every reference in the description leads somewhere.
     #[test]
     fn the_description_is_whole() {
         let whole = openapi();

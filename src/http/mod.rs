@@ -1,6 +1,8 @@
-//! The HTTP interface of a node: status, repositories, jobs and a few switches as JSON, metrics for Prometheus, and whether it is well.
-//! Each route asks the node's own services in the name of whoever asked, so that nobody can do here what he could not do over gRPC. Never a
-//! byte of a backup.
+//! A node's HTTP interface: status and administration as JSON, Prometheus metrics and health
+//! probes.
+//!
+//! Each route calls the node's own gRPC services as the HTTP caller, so HTTP grants nothing that
+//! gRPC would not. It never serves backup data.
 
 mod api;
 mod metrics;
@@ -19,8 +21,8 @@ use farshore_proto::web::{Door, start};
 use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 
-/// Listens until the result is dropped. On an address of this machine alone anybody may look; elsewhere a certificate of the cluster is
-/// needed.
+/// Serves HTTP until the result is dropped. A loopback address gives read access without
+/// authentication. Any other address requires a certificate of the cluster.
 pub async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
     let shared = node.shared();
     let door = match is_loopback(addr) {
@@ -59,7 +61,7 @@ fn router(api: Api) -> Router {
 }
 
 async fn answer(route: &Route, api: Api, params: &RawPathParams, request: Request<Body>) -> Response<Body> {
-    // A page in somebody's browser can have its own name point here; its requests say that name.
+    // Check the Host header against DNS rebinding: a web page can point its own name at loopback.
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     if api.local && !host.is_some_and(is_loopback) {
         return said(StatusCode::FORBIDDEN, &json!({"error": "ask for localhost or 127.0.0.1"}));

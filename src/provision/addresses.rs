@@ -4,7 +4,7 @@ use crate::exit::Exit;
 use crate::provision::setup::NewNode;
 use std::collections::BTreeMap;
 
-/// `NAME=PROVIDER/REGION=HOST:PORT`. The node listens on that port on every address.
+/// Parses `NAME=PROVIDER/REGION=HOST:PORT`. The node listens on that port on all interfaces.
 pub fn parse_node(text: &str) -> Result<NewNode, Exit> {
     let bad = |why: &dyn std::fmt::Display| {
         Exit::failure(format!("--node {text}: {why}; write NAME=PROVIDER/REGION=HOST:PORT"))
@@ -25,10 +25,10 @@ pub fn parse_node(text: &str) -> Result<NewNode, Exit> {
     })
 }
 
-/// Where the first node of a machine answers HTTP; further ones take the next ports.
+/// HTTP port of the first node on a host. Further nodes take the following ports.
 const HTTP_PORT: u16 = 7480;
 
-/// Gives each node a port of its own, in the order given.
+/// Assigns HTTP ports in order, so that the nodes of one host do not collide.
 pub fn give_http(nodes: &mut [NewNode]) {
     let mut taken = BTreeMap::<String, u16>::new();
     for node in nodes {

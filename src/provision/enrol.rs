@@ -1,4 +1,4 @@
-//! What the commands that invite, join and renew share.
+//! Helpers shared by the invite, join and renew commands.
 
 use crate::args::JoinArgs;
 use crate::context::files::{read_pem, write};
@@ -11,7 +11,7 @@ use std::fs;
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 use std::path::Path;
 
-/// No code is as long as this.
+/// Upper bound on the length of a join code read from standard input.
 const CODE_BYTES_MAX: u64 = 1 << 10;
 
 /// Loads the CA's certificate and key from a cluster's directory.
@@ -25,14 +25,14 @@ pub fn authority(dir: &Path) -> Result<Authority, Exit> {
     Authority::load(&read("ca.pem")?, &read("ca.key")?).map_err(Exit::failure)
 }
 
-/// Fails where no file can be written beside this one. Asked before a code is used up, since it works once.
+/// Checks that a file can be created beside this path. Call it before redeeming a one-time code.
 pub fn try_out(beside: &Path) -> Result<(), Exit> {
     let trial = beside.with_extension("trial");
     write(&trial, "", true)?;
     fs::remove_file(&trial).map_err(|e| Exit::failure(format!("cannot remove {}: {e}", trial.display())))
 }
 
-/// The code, typed or piped if it is not among the arguments.
+/// Reads the join code from the arguments, the terminal or standard input.
 pub fn given(args: &JoinArgs) -> Result<String, Exit> {
     match &args.code {
         Some(code) => Ok(code.clone()),

@@ -14,19 +14,19 @@ use farshore_proto::tls::Credentials;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What every command about a node on this machine begins with.
+/// Everything needed to open the node on this machine.
 pub struct Prepared {
-    /// The real seams, below the node's data directory.
+    /// The real I/O implementations, rooted at the node's data directory.
     pub host: Host,
     /// The node's configuration.
     pub config: Config,
-    /// Its keys.
+    /// The node's certificates and key.
     pub credentials: Credentials,
-    /// Where the permission to found the cluster lies, if there is one.
+    /// Path of `bootstrap.json`, which exists only on the node that bootstraps the cluster.
     pub founding: PathBuf,
 }
 
-/// Reads configuration and keys.
+/// Loads the node's configuration and credentials, and opens its storage.
 pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
     let mut config = read_config(path)?;
     let beside = path.parent().unwrap_or(Path::new("."));
@@ -45,12 +45,12 @@ pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
     Ok(Prepared { host, config, credentials, founding })
 }
 
-/// A node's configuration.
+/// Reads and parses a `node.toml`.
 pub fn read_config(path: &Path) -> Result<Config, Exit> {
     Config::parse(&read(path)?).map_err(|e| Exit::failure(format!("{}: {e}", path.display())))
 }
 
-/// The certificates and the key that a configuration names.
+/// Loads the certificates and the key that a configuration names.
 pub fn credentials(path: &Path, config: &Config) -> Result<Credentials, Exit> {
     let beside = path.parent().unwrap_or(Path::new("."));
     Ok(Credentials {

@@ -16,31 +16,31 @@ use std::path::{Path, PathBuf};
 /// A node to be set up.
 #[derive(Clone, Debug)]
 pub struct NewNode {
-    /// What people call it; also the name of its directory.
+    /// The node's name, which is also the name of its directory.
     pub name: Name,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub region: Region,
-    /// `host:port` it listens on.
+    /// The `host:port` to listen on.
     pub listen: String,
-    /// `host:port` under which others reach it.
+    /// The `host:port` that other machines connect to.
     pub advertise: String,
-    /// `host:port` of its HTTP interface.
+    /// The `host:port` of the HTTP interface.
     pub http: String,
 }
 
-/// Where a node's files will lie when it runs, and what else goes into its configuration.
+/// The paths and extra settings that go into each node's configuration.
 pub struct Placing<'a> {
     /// Directory of `ca.pem`, `node.pem`, `node.key`, by node name.
     pub config_dir: &'a dyn Fn(&Name) -> PathBuf,
-    /// Directory of everything the node keeps, by node name.
+    /// Data directory, by node name.
     pub data_dir: &'a dyn Fn(&Name) -> PathBuf,
-    /// Bytes each node offers, as text, such as `100G`.
+    /// Capacity of each node, such as `100G`.
     pub capacity: &'a str,
     /// TOML added at the end, such as a `[timing]` table.
     pub extra: &'a str,
 }
 
-/// One of the first voters, as written to `bootstrap.json`.
+/// An initial voter, as written to `bootstrap.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Founder {
@@ -50,11 +50,11 @@ pub struct Founder {
     pub addr: String,
 }
 
-/// Name of the file that makes a node found the cluster. It lies beside exactly one node's configuration, and that
-/// node puts it away once the cluster has formed, so that a node with an empty disk can never found a second one.
+/// The file that lets a node bootstrap the cluster. Exactly one node has it. That node renames it
+/// once the cluster exists, so that an empty disk can never bootstrap a second cluster.
 pub const BOOTSTRAP: &str = "bootstrap.json";
 
-/// The client whose profile a new cluster comes with: its first administrator.
+/// The client name of a new cluster's first administrator.
 pub const OPERATOR: &str = "operator";
 
 /// Writes a whole new cluster below `dir`. Returns the ids, in the order given.
@@ -90,7 +90,7 @@ pub fn write_cluster(dir: &Path, nodes: &[NewNode], placing: &Placing<'_>) -> Re
     let issued = authority.issue_client(&operator, validity).map_err(Exit::failure)?;
     let profile = Profile {
         cluster,
-        // Clients ask them in this order, and wait for each that is silent.
+        // Clients try the endpoints in this order and wait out a timeout on each unreachable one.
         endpoints: by_turns(nodes).into_iter().map(|at| nodes[at].advertise.clone()).collect(),
         ca_cert: authority.ca_cert_pem().into(),
         cert: issued.cert_pem,
@@ -100,7 +100,8 @@ pub fn write_cluster(dir: &Path, nodes: &[NewNode], placing: &Placing<'_>) -> Re
     Ok(ids)
 }
 
-/// Gives the node in `dir/nodes/NAME` a new key, and so a new identity: what a machine with a new disk needs.
+/// Gives the node in `dir/nodes/NAME` a new key, and so a new identity. A node needs one after its
+/// disk is replaced.
 pub fn renew_identity(dir: &Path, name: &Name) -> Result<NodeId, Exit> {
     let pki = dir.join("pki");
     let authority = Authority::load(&read_pem(&pki.join("ca.pem"))?, &read_pem(&pki.join("ca.key"))?);
@@ -133,7 +134,8 @@ fn check(nodes: &[NewNode]) -> Result<(), Exit> {
     }
 }
 
-/// Positions of all nodes, one of each region after the other, so that neighbours do not fail together.
+/// Indexes of all nodes, interleaved by region, so that neighbours in the list do not fail
+/// together.
 fn by_turns(nodes: &[NewNode]) -> Vec<usize> {
     let mut rounds = BTreeMap::<&str, usize>::new();
     let mut ranked: Vec<(usize, usize)> = nodes
@@ -149,7 +151,7 @@ fn by_turns(nodes: &[NewNode]) -> Vec<usize> {
     ranked.into_iter().map(|(_, at)| at).collect()
 }
 
-/// Positions of the first voters: those that the cluster would choose itself.
+/// Indexes of the initial voters: the ones that the cluster itself would choose.
 fn founders(nodes: &[NewNode]) -> Vec<usize> {
     let record = |(at, node): (u64, &NewNode)| NodeRecord {
         id: NodeId(at),
@@ -241,10 +243,10 @@ mod tests {
             return eprintln!("SKIPPED: only root can give directories away");
         }
         assert!(own_dir(&dir).is_err() && own_dir(&inner).is_err());
-        // Restored before, as his.
+        // A directory that an earlier restore gave to its original owner.
         own_or_given_dir(&dir, Some(1)).unwrap();
         assert!(own_or_given_dir(&dir, Some(2)).is_err() && own_or_given_dir(&inner, Some(1)).is_err());
-        // As a container has directories of its host.
+        // A bind mount, as a container has for directories of its host.
         let mounted = Command::new("mount").arg("--bind").args([&dir, &dir]).output();
         if mounted.is_ok_and(|done| done.status.success()) {
             let used = own_dir(&inner);

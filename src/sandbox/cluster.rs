@@ -18,17 +18,17 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a new development cluster should look like.
+/// The size and timing of a new development cluster.
 pub struct Shape {
     /// Number of regions.
     pub regions: u8,
-    /// Nodes in each.
+    /// Number of nodes in each region.
     pub nodes_per_region: u8,
-    /// Silence before a node's shards are rebuilt elsewhere, as text.
+    /// The grace period before an unreachable node's shards are rebuilt, such as `5m`.
     pub grace: String,
 }
 
-/// What is remembered of a node between runs.
+/// A node's entry in `nodes.json`, which persists between runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeFile {
     pub name: Name,
@@ -40,16 +40,16 @@ pub struct NodeFile {
 
 /// A running development cluster.
 pub struct DevCluster {
-    /// Its directory.
+    /// The cluster's directory.
     pub dir: PathBuf,
-    /// One child a node, in a fixed order.
+    /// One process for each node, in a fixed order.
     pub children: Vec<Child>,
-    /// Its nodes, in the same order.
+    /// The nodes, in the same order.
     pub nodes: Vec<NodeFile>,
     _lock: fs::File,
 }
 
-/// A cluster of this many processes must be ready by then, on a slow machine too.
+/// Startup timeout, generous enough for a slow machine.
 const READY: Duration = Duration::from_secs(60);
 
 /// How often the nodes are polled.
@@ -61,7 +61,7 @@ impl DevCluster {
         files::own_dir(dir)?;
         let dir = dir.canonicalize().map_err(|e| Exit::failure(format!("{}: {e}", dir.display())))?;
         let lock = lock(&dir).await?;
-        // A reader who waits for this file must not find the one of an earlier run.
+        // Scripts wait for this file, so they must not find one from an earlier run.
         let _ = fs::remove_file(dir.join("cluster.json"));
         let known = dir.join("nodes.json");
         if !known.exists() {
@@ -82,7 +82,8 @@ impl DevCluster {
         self.dir.join("profile.toml")
     }
 
-    /// A client with the operator's rights. When no node answers because one did not even start, the error is that node's.
+    /// Connects as the operator. If that fails because a node did not start, returns the node's
+    /// error.
     pub async fn client(&mut self) -> Result<Client, Exit> {
         let path = self.profile_path();
         let profile = Profile::parse(&read(&path)?);
@@ -94,7 +95,7 @@ impl DevCluster {
     }
 
     fn failed_start(&mut self) -> Option<Exit> {
-        // A node that was drained and is retired ends well at every start.
+        // A retired node exits successfully at every start.
         let (name, how) = std::iter::from_fn(|| self.ended()).find(|(_, how)| !how.success())?;
         let words = self.children.iter().find(|c| c.name == name).map(Child::last_words);
         Some(Exit::failure(format!("node {name} ended ({how}): {}", words.unwrap_or_default())))
@@ -123,24 +124,24 @@ impl DevCluster {
         }
     }
 
-    /// A child that has ended by itself since the last call, and how.
+    /// Returns the name and exit status of a node that has exited and was not reported yet.
     pub fn ended(&mut self) -> Option<(String, ExitStatus)> {
         self.children.iter_mut().find_map(|c| c.ended().map(|how| (c.name.clone(), how)))
     }
 
-    /// Positions of the nodes of a region.
+    /// Indexes of the nodes of a region.
     pub fn of_region(&self, region: &str) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&i| self.nodes[i].region == region).collect()
     }
 
-    /// Regions, in order, each once.
+    /// The distinct regions, in order.
     pub fn regions(&self) -> Vec<String> {
         let mut regions: Vec<String> = self.nodes.iter().map(|n| n.region.clone()).collect();
         regions.dedup();
         regions
     }
 
-    /// Puts an empty disk into a stopped node. With its disk it has lost its promises, so it comes back as a new node.
+    /// Wipes a stopped node's disk. Its Raft log and vote are gone, so it also gets a new identity.
     pub fn replace_disk(&mut self, at: usize) -> Result<(), Exit> {
         let data = node_dir(&self.dir, &self.nodes[at].name).join("data");
         fs::remove_dir_all(&data)
@@ -149,7 +150,7 @@ impl DevCluster {
         Ok(())
     }
 
-    /// Stops all nodes in good order.
+    /// Shuts all nodes down gracefully.
     pub async fn stop(mut self) {
         self.children.iter_mut().for_each(Child::terminate);
         let deadline = Instant::now() + Duration::from_secs(10);
@@ -157,7 +158,7 @@ impl DevCluster {
             let _ = self.ended();
             tokio::time::sleep(POLL).await;
         }
-        // Dropping a child kills what did not listen.
+        // Dropping a child kills it if it is still running.
     }
 
     fn write_files(&self, status: &ClusterStatus) -> Result<(), Exit> {
@@ -207,7 +208,7 @@ fn up(status: &ClusterStatus) -> usize {
     status.nodes.iter().filter(|n| n.node.state == NodeState::Up).count()
 }
 
-/// One `dev` a directory. Another that is just ending is waited for.
+/// Locks the directory against a second `dev`. Waits briefly for one that is shutting down.
 async fn lock(dir: &Path) -> Result<fs::File, Exit> {
     let path = dir.join("lock");
     let file = fs::File::options().create(true).truncate(false).write(true).open(&path);
@@ -235,11 +236,11 @@ const REGIONS: [&str; 9] = [
     "cloud-i/delta",
 ];
 
-/// Ports that nodes listen on. Below those that systems give to outgoing connections, of which one might take the port of
-/// a node that is not running at the moment.
+/// Ports for the nodes. They are below the ephemeral range, so an outgoing connection cannot take
+/// the port of a stopped node.
 const PORTS: std::ops::Range<u16> = 12_000..32_000;
 
-/// Ports tried before any port will do.
+/// Attempts before falling back to an ephemeral port.
 const PORTS_TRIED: usize = 200;
 
 fn free_port() -> Result<TcpListener, Exit> {
@@ -250,7 +251,7 @@ fn free_port() -> Result<TcpListener, Exit> {
 
 fn create(dir: &Path, shape: &Shape) -> Result<(), Exit> {
     let mut nodes = Vec::new();
-    // Held until all are drawn, so that none is drawn twice.
+    // Keep the listeners open until all ports are chosen, to avoid duplicates.
     let mut ports = Vec::new();
     for region in REGIONS.iter().take(usize::from(shape.regions)) {
         for number in 1..=shape.nodes_per_region {
@@ -270,7 +271,6 @@ fn create(dir: &Path, shape: &Shape) -> Result<(), Exit> {
     }
     let config_dir = |name: &Name| node_dir(dir, name);
     let data_dir = |name: &Name| node_dir(dir, name).join("data");
-    // Local machines answer at once, so silence means more here than between continents.
     let extra = format!("[timing]\ngrace = \"{}\"\n", shape.grace);
     let placing = Placing { config_dir: &config_dir, data_dir: &data_dir, capacity: "1T", extra: &extra };
     setup::write_cluster(dir, &nodes, &placing)?;

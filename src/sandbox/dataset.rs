@@ -1,5 +1,5 @@
-//! For `demo` and `bench`: trees of files, generated, copied and changed, and an independent comparison of two (not the code that
-//! restores).
+//! Test data for `demo` and `bench`: generates, copies, changes and compares file trees. The
+//! comparison shares no code with restore.
 
 use crate::exit::Exit;
 use farshore_core::units::Bytes;
@@ -12,7 +12,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What a tree holds.
+/// The size of a tree.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Extent {
     /// Regular files.
@@ -31,7 +31,7 @@ fn failed<'a>(verb: &'a str, path: &'a Path) -> impl FnOnce(std::io::Error) -> E
     move |e| Exit::failure(format!("cannot {verb} {}: {e}", path.display()))
 }
 
-/// A small repeatable source of bytes (xorshift64*, Vigna 2016).
+/// A small deterministic generator (xorshift64*, Vigna 2016).
 struct Draw(u64);
 
 impl Draw {
@@ -91,8 +91,7 @@ pub fn add_something(root: &Path) -> Result<(), Exit> {
     put(&root.join("written while a region was down.txt"), &draw.text(200_000), 0o644, 1_750_000_000)
 }
 
-/// Writes so many bytes, half of the files text and half noise: most are small, none is larger than a megabyte. May be cut between
-/// any two.
+/// Writes `bytes` in files of up to 1 MiB, half text and half random. Cancellable between files.
 pub async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
     let mut draw = Draw(0x00fa_25b0_7e5e_ed02);
     let dirs: Vec<PathBuf> = (0..40).map(|dir| root.join(format!("folder-{dir:02}"))).collect();
@@ -115,12 +114,13 @@ pub async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Files written just now are read again by the next backup, since their times prove nothing yet. Waits until they do.
+/// Waits until new files are old enough for a backup to trust their timestamps. Otherwise the next
+/// backup reads them again.
 pub async fn settle() {
     tokio::time::sleep(Duration::from_millis(2_100)).await;
 }
 
-/// Copies directories, links and the bytes of files. May be cut between any two pieces.
+/// Copies directories, symlinks and file contents. Cancellable between blocks.
 pub async fn copy(from: &Path, to: &Path) -> Result<(), Exit> {
     let found = walk(from)?;
     fs::create_dir(to).map_err(failed("create", to))?;
@@ -140,7 +140,7 @@ pub async fn copy(from: &Path, to: &Path) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Byte by byte: what the system copies may only share its blocks.
+/// Copies by reading and writing, because the system's copy may only create a reflink.
 async fn copy_file(source: &Path, target: &Path, piece: &mut [u8]) -> Result<(), Exit> {
     let mut input = fs::File::open(source).map_err(failed("open", source))?;
     let mut output = fs::File::create(target).map_err(failed("create", target))?;
@@ -154,7 +154,7 @@ async fn copy_file(source: &Path, target: &Path, piece: &mut [u8]) -> Result<(),
     }
 }
 
-/// Writes noise over the beginning of every `nth` file that is not empty, over one byte of `nth` at most.
+/// Overwrites the start of every `nth` non-empty file, changing at most one in `nth` bytes overall.
 pub fn change(root: &Path, nth: usize) -> Result<(), Exit> {
     let mut draw = Draw(0x0ed1_7000_0000_0002);
     let files = files(root)?;
@@ -186,7 +186,7 @@ pub fn measure(root: &Path) -> Result<Extent, Exit> {
     Ok(Extent { files: files.len() as u64, bytes: files.iter().map(|(_, len)| len).sum() })
 }
 
-/// Regular files in the order of their names, and their lengths.
+/// The regular files of a tree with their sizes, sorted by path.
 pub fn files(root: &Path) -> Result<Vec<(PathBuf, u64)>, Exit> {
     let mut files = Vec::new();
     for (name, stat) in walk(root)? {
@@ -243,7 +243,7 @@ fn walk(root: &Path) -> Result<BTreeMap<PathBuf, Stat>, Exit> {
     Ok(found)
 }
 
-/// For each name with several hard links inside the tree, the first of its names.
+/// Maps each hard-linked file to the first path of its inode.
 fn link_groups(tree: &BTreeMap<PathBuf, Stat>) -> BTreeMap<PathBuf, PathBuf> {
     let mut first = BTreeMap::new();
     let linked = tree

@@ -1,4 +1,4 @@
-//! Node processes of a cluster on this machine: start them from their directories, watch them, kill them.
+//! Starts, monitors and stops the node processes of a local cluster.
 
 use crate::exit::Exit;
 use std::fs::File;
@@ -47,9 +47,9 @@ impl Child {
         self.process.as_ref().map(std::process::Child::id)
     }
 
-    /// How the process has ended since it was started, once.
+    /// The exit status, if the process has exited. It is returned only once.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        // Whoever is our child and was not waited for can be watched.
+        // `try_wait` cannot fail for our own child that has not been reaped.
         let status = self.process.as_mut()?.try_wait().ok()??;
         self.process = None;
         Some(status)
@@ -60,7 +60,7 @@ impl Child {
         self.process.is_some()
     }
 
-    /// SIGKILL, as a power cut would.
+    /// Sends SIGKILL, which simulates a crash.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             // Both fail only if the process is gone already.
@@ -69,14 +69,14 @@ impl Child {
         }
     }
 
-    /// SIGTERM, so that the node stops in good order.
+    /// Sends SIGTERM for a graceful shutdown.
     pub fn terminate(&mut self) {
         if let Some(pid) = self.pid().and_then(|pid| rustix::process::Pid::from_raw(pid as i32)) {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
     }
 
-    /// The last line of its log, to say why it ended.
+    /// The last line of the node's log, which usually says why it exited.
     pub fn last_words(&self) -> String {
         let log = std::fs::read(self.dir.join("log")).unwrap_or_default();
         let text = String::from_utf8_lossy(&log[log.len().saturating_sub(4096)..]).into_owned();

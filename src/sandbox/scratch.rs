@@ -1,4 +1,4 @@
-//! Where `demo` and `bench` work: a directory that is gone when they end, also by Ctrl-C.
+//! The working directory of `demo` and `bench`. It is removed on exit, including Ctrl-C.
 
 use crate::context::files;
 use crate::exit::Exit;
@@ -6,22 +6,22 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What was interrupted writes for a moment longer, and nothing is removed in which something has just been made.
+/// Attempts to remove the directory. Interrupted tasks may still create files for a moment.
 const REMOVALS: usize = 10;
 
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A directory of its own for one run.
+/// A private directory for one run.
 pub struct Scratch {
-    /// Absolute, and without links.
+    /// The canonical path.
     pub path: PathBuf,
-    /// Whether it is removed, since nobody has named it.
+    /// Whether the directory is removed on drop. One that the user named is kept.
     pub temporary: bool,
     kept: Cell<bool>,
 }
 
 impl Scratch {
-    /// For this command; in `dir` if somebody has named one.
+    /// Creates the directory for a command: `dir` if given, otherwise a temporary one.
     pub fn new(verb: &str, dir: Option<PathBuf>) -> Result<Self, Exit> {
         let temporary = dir.is_none();
         let path = dir
@@ -32,14 +32,14 @@ impl Scratch {
                 path.display()
             )));
         }
-        // For its owner alone: copies of files come here that others may not be allowed to read.
+        // Owner-only, because it will hold copies of files that other users may not read.
         files::make_dir(&path)?;
         files::own_dir(&path)?;
         let path = path.canonicalize().map_err(Exit::failure)?;
         Ok(Scratch { path, temporary, kept: Cell::new(false) })
     }
 
-    /// Leaves it there after all.
+    /// Keeps a temporary directory, for debugging.
     pub fn keep(&self) -> &Path {
         self.kept.set(true);
         &self.path
@@ -49,7 +49,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if self.temporary && !self.kept.get() {
-            // A temporary directory that cannot be removed is the system's to clear.
+            // If removal keeps failing, leave the directory to the system's cleanup.
             for _ in 0..REMOVALS {
                 if std::fs::remove_dir_all(&self.path).is_ok() {
                     break;

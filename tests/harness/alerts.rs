@@ -1,11 +1,11 @@
-//! Alerts as Prometheus would see them: the rules of deploy/monitoring against what the nodes of a cluster tell.
+//! Evaluates the alerts of deploy/monitoring against the metrics of a running cluster.
 
 use super::{Dev, try_get, wait_for};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// By health code what its alert says to type.
+/// Maps each health code to the command that its alert recommends.
 pub fn known() -> BTreeMap<String, String> {
     let text =
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring/alerts.yaml")).unwrap();
@@ -17,7 +17,8 @@ pub fn known() -> BTreeMap<String, String> {
     text.split("- alert: ").filter_map(alert).collect()
 }
 
-/// Codes whose alert would fire: what any node tells counts, as in the rules, but whether there is a quorum is for whoever leads.
+/// The codes whose alerts would fire. As in the rules, any node can raise a code, but a leader
+/// overrules `NO_QUORUM`.
 pub fn firing(dev: &Dev) -> BTreeSet<String> {
     let (mut codes, mut has_quorum) = (BTreeSet::new(), false);
     for node in dev.nodes() {
@@ -48,7 +49,7 @@ pub fn fire(dev: &Dev, codes: &[&str]) {
     }
 }
 
-/// Waits until none fires, but for one that is remembered for ten minutes.
+/// Waits until no alert fires, except `NODE_FLAPPING`, which lasts ten minutes.
 pub fn end(dev: &Dev) {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {

@@ -100,7 +100,7 @@ impl Cluster {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Waits for a status that a leader confirms and that is as wanted.
+    /// Waits for a leader-confirmed status that satisfies the condition.
     pub fn wait_for(&self, what: &str, is_so: impl Fn(&Value) -> bool) {
         wait_for(what, || {
             let output = self.command().args(["cluster", "status", "--json"]).output().unwrap();

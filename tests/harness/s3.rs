@@ -21,7 +21,7 @@ pub struct Contents {
     /// Access key id and region of the requests so far.
     pub signers: BTreeSet<(String, String)>,
     pub requests: u64,
-    /// Every request is answered with this.
+    /// If set, every request fails with this status.
     pub fails_with: Option<StatusCode>,
     pub refuses_to_delete_versions: bool,
 }
@@ -96,7 +96,7 @@ async fn answer(
 }
 
 impl Contents {
-    /// Versions and delete markers of the keys that end so.
+    /// Counts the versions and delete markers of the keys with this suffix.
     pub fn versions(&self, suffix: &str) -> usize {
         self.objects.iter().filter(|(key, _)| key.ends_with(suffix)).map(|(_, all)| all.len()).sum()
     }

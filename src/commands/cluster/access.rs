@@ -1,4 +1,4 @@
-//! `farshore cluster grant`, `revoke` and `clients`: who may do what.
+//! `farshore cluster grant`, `revoke` and `clients`: access control.
 
 use crate::admin::grants::{FIRST_GRANT, scope};
 use crate::args::{Global, GrantArgs, RevokeArgs};
@@ -9,7 +9,7 @@ use farshore_core::id::RepoId;
 use farshore_core::topology::Name;
 use serde_json::{Value, json};
 
-/// As people read it.
+/// Describes the scope of a grant.
 fn scope_text(repo: Option<RepoId>, global: &Global) -> String {
     let name = global.repo.as_deref().filter(|_| repo.is_some());
     name.map_or_else(|| "the whole cluster".into(), |name| format!("repository {name}"))

@@ -5,7 +5,7 @@ use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use serde_json::json;
 
-/// Enacts what is staged.
+/// Applies the staged changes.
 pub async fn run(args: &ApplyArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let epoch = client.operator()?.apply(args.epoch, None, args.accept_loss, false).await?;

@@ -1,5 +1,5 @@
-//! `farshore cluster audit`: who did what, and whether the record of it is whole. The chain is checked here, by the program
-//! in the operator's hand, and not by the cluster that keeps it.
+//! `farshore cluster audit`: lists or verifies the audit log. The client verifies the hash chain
+//! itself, so it need not trust the cluster that stores the log.
 
 use crate::args::{AuditArgs, Global};
 use crate::context::profile::connect;
@@ -17,7 +17,7 @@ use farshore_core::units::{Bytes, clock, parse_duration, rfc3339};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
-/// Records listed if nothing is said.
+/// Default number of records to list.
 const LISTED: usize = 50;
 
 /// Lists the records, or checks the chain.
@@ -56,7 +56,7 @@ async fn verify(client: &Client, noted: Option<AuditHead>, global: &Global) -> R
     Ok(exit::OK)
 }
 
-/// The moment that `--since` names, by a duration or as a time.
+/// Parses `--since`, a duration or a time, into Unix milliseconds.
 fn start_ms(since: &str, now_ms: u64) -> Result<u64, Exit> {
     let by_duration = parse_duration(since).map(|span| now_ms.saturating_sub(span.as_millis() as u64));
     by_duration.or_else(|why| {
@@ -69,7 +69,7 @@ async fn list(client: &Client, args: &AuditArgs, global: &Global) -> Result<u8, 
     let limit = args.limit.unwrap_or(if args.since.is_some() { usize::MAX } else { LISTED });
     let head = operator.audit(1, 1).await?;
     let after_ms = args.since.as_deref().map(|since| start_ms(since, head.catalogue_ms)).transpose()?;
-    // Records carry a time, but are found by their number: the newest few by counting back, older ones by reading on.
+    // Records are indexed by sequence number, not by time, so `--since` scans from the start.
     let mut next = match after_ms {
         Some(_) => 1,
         None => (head.head.seq + 1).saturating_sub(limit as u64).max(1),

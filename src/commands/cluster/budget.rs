@@ -9,7 +9,7 @@ use farshore_core::topology::Region;
 use farshore_core::units::Bytes;
 use serde_json::{Value, json};
 
-/// What `money` writes.
+/// Parses an amount of money into millionths. The inverse of `money`.
 fn micros(text: &str) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
@@ -33,7 +33,7 @@ fn limit(flag: &str, text: &str) -> Result<Option<u64>, Exit> {
     }
 }
 
-/// `FROM,TO[,rate=BYTES][,day=BYTES][,price=PER_GIB]`, or `FROM,TO,none`.
+/// Parses `FROM,TO[,rate=BYTES][,day=BYTES][,price=PER_GIB]`, or `FROM,TO,none`.
 pub fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit> {
     let bad = |why: &dyn std::fmt::Display| {
         Exit::failure(format!("--link {text}: {why}; write FROM,TO,rate=10M,day=100G,price=0.02"))
@@ -62,7 +62,7 @@ pub fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit>
     }
 }
 
-/// Shows the budgets, after changing what is asked for.
+/// Applies the requested changes, then shows the budgets.
 pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
     let links: Vec<_> = args.link.iter().map(|text| link_of(text)).collect::<Result<_, _>>()?;
     let client = connect(global).await?;

@@ -17,10 +17,10 @@ use farshore_proto::pki::{Authority, Validity};
 use std::path::PathBuf;
 use tokio::time::Instant;
 
-/// Whoever tries more codes than this is guessing.
+/// Wrong codes tolerated before the invitation is cancelled, to stop guessing.
 const TRIES_MAX: u32 = 10;
 
-/// `farshore cluster invite`: prints a code and waits until somebody has used it.
+/// Prints a code and waits until a machine redeems it.
 pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
     let authority = authority(&args.dir)?;
     let ttl = parse_duration(&args.ttl).map_err(|e| Exit::failure(format!("--ttl: {e}")))?;
@@ -88,10 +88,11 @@ pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// A client is the name in its certificate, and certificates are good for years: with its name a stolen one would get its role back.
+/// Refuses to invite a revoked name. A client is identified by the name in its certificate, and
+/// certificates last for years, so a stolen one would get its access back.
 async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
     let operator = client.operator()?;
-    // What it may do now, whoever has its certificate may do already.
+    // The name has a grant now, so an old certificate gains nothing from the invitation.
     if operator.clients().await?.iter().any(|known| known.name == *name) {
         return Ok(());
     }
@@ -101,7 +102,7 @@ async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
             revoked = Some(record.entry.time_ms);
         }
     };
-    // Whether the chain is whole is for `cluster audit` to say.
+    // A broken hash chain is for `cluster audit` to report.
     if let Err(later @ AuditFault::Newer(..)) = operator.check_audit(None, note).await? {
         return Err(Exit::failure(later));
     }
@@ -115,13 +116,13 @@ async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
     }
 }
 
-/// Whether something that this client had been granted was taken back.
+/// Whether this audit entry revoked a grant of the client.
 fn takes_back(entry: &AuditEntry, name: &Name) -> bool {
     let its_own = matches!(&entry.act, Act::Revoke { client, .. } if client == name);
     its_own && entry.outcome != ActOutcome::NotGranted
 }
 
-/// Whom a new client may ask.
+/// The endpoints for a new client's profile, one a line.
 async fn endpoints(client: &Client) -> Result<String, Exit> {
     let nodes = client.topology().await?.nodes;
     let up = nodes.iter().filter(|node| node.state != NodeState::Retired);
@@ -129,7 +130,8 @@ async fn endpoints(client: &Client) -> Result<String, Exit> {
     Ok(begun_anywhere(addrs, client.host().entropy.as_ref()).join("\n"))
 }
 
-/// The same round from another place: a client stays with the first that answers, and a fleet would crowd one node.
+/// Rotates the list by a random amount. A client stays with the first node that answers, so a fleet
+/// with identical lists would overload one node.
 fn begun_anywhere<'a>(mut addrs: Vec<&'a str>, entropy: &dyn Entropy) -> Vec<&'a str> {
     let first = entropy.below(addrs.len() as u64) as usize;
     addrs.rotate_left(first);
@@ -140,7 +142,7 @@ async fn node_config(client: &Client, authority: &Authority, text: &str) -> Resu
     let new = parse_node(text)?;
     let mut known: Vec<_> =
         client.topology().await?.nodes.into_iter().filter(|n| n.state != NodeState::Retired).collect();
-    // The same one again gets a new certificate for the key that it has.
+    // Inviting an identical node again renews its certificate and keeps its key.
     let other = |node: &&NodeRecord| node.region != new.region || node.addr != new.advertise;
     if let Some(twice) = known.iter().filter(|node| node.name == new.name).find(other) {
         return Err(Exit::failure(format!("there is a node {} already, in {}", twice.name, twice.region)));
@@ -154,7 +156,7 @@ async fn node_config(client: &Client, authority: &Authority, text: &str) -> Resu
         http: String::new(),
     });
     let mut nodes: Vec<NewNode> = others.chain([new]).collect();
-    // The others of its machine have taken the first.
+    // Other nodes on the same host already use the first ports.
     give_http(&mut nodes);
     let (new, others) = nodes.split_last().expect("the new one is there");
     let ids: Vec<_> = known.iter().map(|node| node.id).collect();

@@ -7,7 +7,7 @@ use crate::provision::enrol::{given, joined, try_out};
 use farshore_core::host::real;
 use farshore_proto::profile::Profile;
 
-/// `farshore cluster join`: a client's profile for a code.
+/// Redeems the code and writes the profile.
 pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     let file = args.write.clone().unwrap_or_else(|| "profile.toml".into());
     if file.exists() {

@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between two looks at a region that is being emptied.
+/// How often `--wait` polls the migration.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Begins one, ends one, or says which are under way.
+/// Starts, cancels, waits for or lists migrations.
 pub async fn run(args: &MigrateArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let wait = args.wait.as_deref().map(parse_duration).transpose().map_err(Exit::failure)?;
@@ -114,7 +114,7 @@ fn shown(
 
 async fn cancel(client: &Client, from: &Region, global: &Global) -> Result<u8, Exit> {
     let operator = client.operator()?;
-    // A plan would tell it too, after a look at every pack.
+    // A plan also returns the epoch, but it scans every pack.
     let epoch = client.status().await?.epoch;
     operator.cancel_migration(epoch, from).await?;
     if global.json {
@@ -143,7 +143,7 @@ async fn until_gone(client: &Client, from: &Region, wait: Duration, global: &Glo
     let status = loop {
         let status = client.status().await?;
         let under_way = status.migrations.iter().find(|migration| migration.from == *from);
-        // Whoever goes by this may destroy machines.
+        // Require a confirmed answer: the operator may destroy machines on the strength of it.
         if under_way.is_none() && !status.stale {
             break status;
         }

@@ -16,7 +16,7 @@ use farshore_core::units::Bytes;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
-/// Stages what is asked for and shows what all that is staged would do.
+/// Stages the requested changes and shows the effect of all staged changes.
 pub async fn run(args: &PlanArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let topology = client.topology().await?;
@@ -152,7 +152,7 @@ fn as_text(plan: &TopologyPlan, topology: &Topology) -> String {
     out
 }
 
-/// Always both figures, and none without saying what it assumes.
+/// Describes a scheme with both loss estimates and the failure rates that they assume.
 fn in_words(code: &Result<PolicyCode, String>) -> String {
     let code = match code {
         Ok(code) => code,

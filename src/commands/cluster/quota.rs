@@ -50,7 +50,7 @@ pub async fn run(args: &QuotaArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// The limits of now with those that were named instead.
+/// The current quota with the requested changes applied.
 fn asked(args: &QuotaArgs, now: Quota) -> Result<Quota, Exit> {
     let size = |flag: &str, text: &Option<String>, now: Option<u64>| match text.as_deref() {
         None => Ok(now),

@@ -27,7 +27,7 @@ pub async fn run(args: &RebuildArgs, global: &Global) -> Result<u8, Exit> {
     if !global.json {
         print_standing(&asked);
     }
-    // A node that has begun to rebuild, or has done it, comes before any other: there must not be two of them.
+    // Prefer a node that has already started or finished a rebuild: there must never be two.
     let first = |found: &&Found| (!found.standing.rebuilding, found.standing.name.clone());
     let Some(at) = found.iter().min_by_key(first) else {
         return Err(Exit::code(
@@ -65,8 +65,8 @@ pub async fn run(args: &RebuildArgs, global: &Global) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// Ends the recovery of all nodes. The one that has the catalogue comes last: as long as it waits, whoever runs the command
-/// again is told what was done, and no other node is asked to do it a second time.
+/// Ends recovery mode on all nodes. The node with the catalogue comes last: while it waits, a
+/// repeated command reports the finished rebuild instead of starting another.
 async fn finish(recovery: &Recovery, at: &Found, found: &[Found]) -> Result<(), Exit> {
     let name = &at.standing.name;
     let mut failed = Vec::new();

@@ -6,7 +6,7 @@ use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use farshore_core::topology::Change;
 
-/// Takes a node out for good.
+/// Removes a lost or drained node permanently.
 pub async fn run(args: &RemoveArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let node = find(&client.topology().await?, &args.node)?;

@@ -13,7 +13,7 @@ use farshore_core::units::{Bytes, clock};
 use serde_json::json;
 use std::fmt::Write as _;
 
-/// Shows what repair is doing, once or again and again.
+/// Shows the state of repair once, or repeatedly with `--watch`.
 pub async fn run(args: &RepairArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let look = || look(&client, global.json);
@@ -82,7 +82,7 @@ fn text(status: &ClusterStatus) -> String {
         let _ = writeln!(out, "rate       {}/s: {shards} within the last {window}", Bytes(rate));
     }
     if repair.pending() > 0 {
-        // One shard of a pack is made after the other, so that the next ones are not in the queue yet.
+        // The shards of a pack are rebuilt one at a time, so later ones are not queued yet.
         let time = eta(repair).map_or_else(
             || "nothing was rebuilt within the last minute, so nobody knows when it is done".into(),
             |seconds| format!("at least {} at this rate", clock(seconds)),
@@ -111,7 +111,7 @@ fn text(status: &ClusterStatus) -> String {
     out
 }
 
-/// Why nothing is queued although something is owed.
+/// Explains why the queue is empty although packs are degraded.
 fn why_idle(status: &ClusterStatus) -> String {
     let named = |which: &dyn Fn(NodeState) -> bool| {
         let nodes = status.nodes.iter().filter(|node| which(node.node.state));

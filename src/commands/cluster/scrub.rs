@@ -26,7 +26,7 @@ pub async fn run(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
     }
 }
 
-/// Shards that a scrub names for people.
+/// Most damaged shards to list in text output.
 const SHARDS_SHOWN_MAX: usize = 20;
 
 async fn scrub_now(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
@@ -34,14 +34,14 @@ async fn scrub_now(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
     let before = client.status().await?.repair.rebuilt;
     let result = client.scrub().await?;
     let topology = client.topology().await?;
-    // What a node has found is its word alone until it has looked again; then repair follows within a planner's round.
+    // A node rechecks a suspect shard before it reports it. Repair starts on the next scan.
     let finders: Vec<_> =
         result.named.iter().map(|found| found.node).collect::<BTreeSet<_>>().into_iter().collect();
     let (mut repaired, mut open) = (0, args.wait && result.bad + result.missing > 0);
     let deadline = Instant::now() + Duration::from_secs(600);
     while open && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        // In this order, since what a node has told the catalogue shows in the status.
+        // Ask the nodes first: anything they have already reported then shows in the status.
         let standing = client.scrub_standing(&finders).await?;
         let status = client.status().await?;
         repaired = status.repair.rebuilt.saturating_sub(before);
@@ -84,10 +84,10 @@ async fn scrub_now(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
     Ok(if open { exit::CHECK_FAILED } else { exit::OK })
 }
 
-/// A node, and how far it is or why it does not say.
+/// A node with its scrub progress, or the reason why that is unknown.
 type Row = (NodeRecord, Result<ScrubStatusReply, String>);
 
-/// Shows how far each node is with the scrub that runs by itself.
+/// Shows each node's progress in the background scrub.
 async fn scrub_status(global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let mut nodes = client.topology().await?.nodes;
@@ -111,7 +111,7 @@ async fn scrub_status(global: &Global) -> Result<u8, Exit> {
 
 fn scrub_json(rows: &[Row]) -> Value {
     let row = |(node, said): &Row| {
-        // A node that says nothing has zeros beside its error.
+        // A node that did not answer has zeros beside its error.
         let s = said.as_ref().cloned().unwrap_or_default();
         json!({
             "id": node.id.to_string(), "name": node.name.as_str(), "shards": s.shards, "bytes": s.bytes,
@@ -175,7 +175,7 @@ fn scrub_text(rows: &[Row]) -> String {
     out
 }
 
-/// Pauses the scrub, lets it go on, or says how often it comes by.
+/// Pauses or resumes the background scrub, or sets its period.
 async fn configure(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
     let every = match args.every.as_deref() {
         None => None,

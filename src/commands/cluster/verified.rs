@@ -1,4 +1,4 @@
-//! `farshore cluster verified`: what was verified, and when.
+//! `farshore cluster verified`: the records of verifying shards after they were moved.
 
 use crate::args::{Global, VerifiedArgs};
 use crate::context::profile::connect;
@@ -9,7 +9,7 @@ use farshore_core::units::rfc3339;
 use farshore_proto::wire::{ListVerificationsReply, Verification, VerificationCheck};
 use serde_json::{Value, json};
 
-/// Lists the records, or looks at one again.
+/// Lists the records, or rechecks one.
 pub async fn run(args: &VerifiedArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let operator = client.operator()?;

@@ -9,14 +9,15 @@ use farshore_proto::pki::NewKey;
 use std::fs;
 use std::io::ErrorKind;
 
-/// `farshore node join`: configuration and keys of a node for a code. A node that has keys keeps them and gets a new certificate.
+/// Redeems the code and writes the node's files. A node that already has a key keeps it and gets a
+/// new certificate.
 pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     let dir = args.write.clone().unwrap_or_else(|| "/etc/farshore".into());
     let (config, own) = (dir.join("node.toml"), dir.join("node.key"));
     let known = match farshore_client::local::read_text(&own) {
         Ok(pem) => Some(NewKey::load(&pem).map_err(|e| Exit::failure(format!("{}: {e}", own.display())))?),
         Err(e) if e.kind() == ErrorKind::NotFound => None,
-        // With another key it would be another node.
+        // Generating a new key here would change the node's identity.
         Err(e) => return Err(Exit::failure(format!("cannot read {}: {e}", own.display()))),
     };
     let is_new = known.is_none();
@@ -25,7 +26,8 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     let joined = joined(&given(args)?, &real::client_host(), known).await?;
     write(&dir.join("ca.pem"), &joined.ca_pem, false)?;
     write(&dir.join("node.pem"), &joined.cert_pem, false)?;
-    // A file anew would belong to whoever runs this, and the node could not read it.
+    // A rewritten key file would belong to the current user, and the node might not be able to read
+    // it.
     if is_new {
         write(&own, &joined.key_pem, true)?;
     }

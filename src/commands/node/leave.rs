@@ -5,7 +5,7 @@ use crate::args::{DrainArgs, Global, NodeLeaveArgs};
 use crate::exit::Exit;
 use crate::provision::local_node::read_config;
 
-/// The operator's order to drain, for whoever sits at the node's own machine.
+/// Runs `cluster drain` for the node that the configuration names.
 pub async fn run(args: NodeLeaveArgs, global: &Global) -> Result<u8, Exit> {
     let config = read_config(&args.config)?;
     let drain = DrainArgs { node: config.name.to_string(), cancel: false, recode: false, wait: args.wait };

@@ -11,12 +11,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Asks the node on this machine whether it takes part, as a probe does.
+/// Asks the node on this machine whether it is ready.
 pub async fn run(path: &Path) -> Result<u8, Exit> {
     let config = read_config(path)?;
     match &config.http {
         Some(addr) if crate::http::is_loopback(addr) => ready_by_http(addr),
-        // There a certificate is asked for, as for everything else; so everything else can be asked as well.
+        // HTTP on other addresses needs a client certificate too, so gRPC is just as easy.
         _ => ready_by_grpc(path, &config).await,
     }
 }
@@ -38,7 +38,8 @@ async fn ready_by_grpc(path: &Path, config: &Config) -> Result<u8, Exit> {
     }
 }
 
-/// Where this machine reaches a node that listens there. Others may come through a balancer that waits for it to be ready.
+/// The local address of a node that listens on `listen`. The advertised address will not do: it may
+/// be a load balancer that waits for this probe.
 fn from_here(listen: &str) -> String {
     match listen.parse::<SocketAddr>() {
         Ok(addr) if addr.ip().is_unspecified() => {
@@ -49,7 +50,7 @@ fn from_here(listen: &str) -> String {
     }
 }
 
-/// For how long a node may think about whether it is ready.
+/// Timeout of the readiness probe.
 const PROBE: Duration = Duration::from_secs(5);
 
 fn ready_by_http(addr: &str) -> Result<u8, Exit> {
@@ -79,7 +80,7 @@ fn ready_by_http(addr: &str) -> Result<u8, Exit> {
 mod tests {
     use super::*;
 
-    /// It went by way of the address that others use: a balancer that sends nobody to a pod before it is ready.
+    /// A load balancer sends no traffic to a pod before it is ready, so the probe must bypass it.
     #[test]
     fn a_node_is_asked_for_its_readiness_where_it_listens() {
         assert_eq!(from_here("0.0.0.0:7400"), "127.0.0.1:7400");

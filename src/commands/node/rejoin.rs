@@ -28,7 +28,7 @@ pub async fn run(args: RejoinArgs) -> Result<u8, Exit> {
     Ok(exit::OK)
 }
 
-/// Gives a directory a name that nothing uses; `None` if it is not there.
+/// Renames a directory to an unused name and returns that. `None` if it does not exist.
 fn move_away(dir: &Path, name: &str) -> Result<Option<PathBuf>, Exit> {
     let from = dir.join(name);
     if !from.exists() {

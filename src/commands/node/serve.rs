@@ -9,10 +9,11 @@ use farshore_proto::tls::Credentials;
 use std::path::Path;
 use tokio::signal::unix::SignalKind;
 
-/// New certificates in the files are taken up after so long, or at once on SIGHUP.
+/// How often the certificate files are reloaded. SIGHUP reloads them at once.
 const CERTIFICATES_EVERY: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Takes up certificates that have changed. Half of a new set, or one of somebody else, leaves the old ones in use.
+/// Reloads changed certificates. An incomplete set, or one of another node, leaves the old ones in
+/// use.
 fn renew(node: &Node, path: &Path, known: &mut Credentials) {
     let found = match read_config(path).and_then(|config| credentials(path, &config)) {
         Ok(found) if found.ca_pem == known.ca_pem && found.cert_pem == known.cert_pem => return,
@@ -68,7 +69,7 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
         result = stop_signal() => result?,
         failed = wait_and_put_away => return failed,
         why = node.failed() => match node.is_retired() {
-            // No failure, or a service manager would start it again for ever.
+            // Exit successfully, or a service manager would restart a retired node forever.
             true => println!("{why}"),
             false => return Err(Exit::failure(why)),
         },
@@ -77,7 +78,8 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
     Ok(crate::exit::OK)
 }
 
-/// The cluster has formed: the permission to found it must not lie around for a day when this disk is empty again.
+/// Renames `bootstrap.json` once the cluster exists. Otherwise this node would bootstrap a second
+/// cluster after losing its disk.
 fn put_away(founding: &Path) -> Result<(), Exit> {
     std::fs::rename(founding, founding.with_extension("done"))
         .map_err(|e| Exit::failure(format!("cannot put away {}: {e}", founding.display())))

@@ -1,5 +1,5 @@
-//! `farshore plan`: what each way to store the data costs and survives, computed from a cluster or from a file. Every figure bears the
-//! id of its formula (`core/src/reliability`), and what it was computed from stands beside it.
+//! `farshore plan`: compares the cost and durability of coding schemes, for a cluster or a site
+//! file. The results are model estimates; the formulas are in `core/src/reliability`.
 
 mod profile;
 #[doc(hidden)]
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use site::Site;
 use std::fmt::Write as _;
 
-/// Goals that are looked at besides the one that was asked for.
+/// Goals to compare with the requested one.
 const GOALS: [&str; 5] = ["1 node", "1 region", "1 region + 1 node", "1 provider", "2 regions"];
 
 /// `farshore plan`.
@@ -48,7 +48,7 @@ async fn site(args: &SitePlanArgs, global: &Global) -> Result<Site, Exit> {
         let client = connect(global).await?;
         let (topology, status) = (client.topology().await?, client.status().await?);
         let stored: u64 = status.nodes.iter().map(|node| node.used).sum();
-        // Parity aside, about.
+        // Subtract the parity, roughly.
         site.of(&topology, stored * 2 / 3, &client.operator()?.upkeep().await?);
     }
     if let Some(size) = &args.size {
@@ -58,7 +58,7 @@ async fn site(args: &SitePlanArgs, global: &Global) -> Result<Site, Exit> {
     Ok(site)
 }
 
-/// Each code that some goal leads to on these nodes, once, and whole copies to compare with.
+/// Evaluates each distinct scheme that a goal compiles to, and replication for comparison.
 fn profiles(site: &Site, asked: Policy) -> Result<Vec<(Option<Policy>, Profile)>, Exit> {
     let nodes = site.nodes()?;
     let mut profiles: Vec<(Option<Policy>, Profile)> = Vec::new();
@@ -70,7 +70,8 @@ fn profiles(site: &Site, asked: Policy) -> Result<Vec<(Option<Policy>, Profile)>
             Err(error) if goal == asked => return Err(Exit::failure(error)),
             Err(_) => continue,
         };
-        // One that is spread unevenly is reckoned as if its last region were full, which flatters it by less than a shard.
+        // An uneven scheme is modelled as if its last region were full. That is optimistic by less
+        // than one shard.
         let spread = usize::from(scheme.spread()).min(scheme.n());
         let grid = Grid::of(scheme)
             .or_else(|_| Grid::reed_solomon(scheme.n().div_ceil(spread), spread, scheme.m()))
@@ -96,7 +97,7 @@ fn profiles(site: &Site, asked: Policy) -> Result<Vec<(Option<Policy>, Profile)>
     Ok(profiles)
 }
 
-/// The cheapest that gives at least what was asked for.
+/// Index of the cheapest profile that meets the requested goal.
 fn best(profiles: &[(Option<Policy>, Profile)], asked: Policy) -> usize {
     let gives = |goal: &Policy| {
         goal.regions >= asked.regions && goal.nodes >= asked.nodes && goal.providers >= asked.providers
@@ -122,14 +123,14 @@ struct Figure {
     from: String,
 }
 
-/// A way to run backups, by what it reads and sends.
+/// The traffic of one backup schedule.
 struct Schedule {
     name: &'static str,
     /// Bytes of files read in a month.
     read: f64,
     /// Bytes sent in a month, parity included.
     sent: f64,
-    /// Longest run, seconds.
+    /// Duration of the longest run, in seconds.
     window: f64,
 }
 
@@ -141,7 +142,7 @@ fn time(seconds: f64) -> String {
     span((seconds * 1_000.0) as u64)
 }
 
-/// Never a number of nines alone.
+/// Formats a probability. The nines never appear without the probability itself.
 fn loss(a_year: f64) -> String {
     if a_year == 0.0 { "0".into() } else { format!("{a_year:.1e} ({:.1} nines)", nines(a_year)) }
 }
@@ -288,7 +289,7 @@ impl Plan {
         ])
     }
 
-    /// T3 for each way, and what goes over the line in a month.
+    /// The traffic and the backup window of each kind of schedule.
     fn schedules(&self) -> Vec<Schedule> {
         let (site, overhead) = (&self.site, self.chosen().grid.overhead());
         let days = |seconds: f64| seconds / 86_400.0;
@@ -441,12 +442,12 @@ impl Plan {
     }
 }
 
-/// Mean length of a chunk, and of its row in the catalogue.
+/// Assumed mean bytes of a chunk, and of its row in the catalogue.
 const CHUNK: f64 = 1_048_576.0;
 
 const ENTRY: f64 = 120.0;
 
-/// `4/2/0`: after no region, after one, after two.
+/// `4/2/0`: nodes that may be lost in addition to no region, one region and two regions.
 fn survives(guarantees: &[usize]) -> String {
     guarantees.iter().map(usize::to_string).collect::<Vec<_>>().join("/")
 }
@@ -466,7 +467,7 @@ mod tests {
         let plan = plan("", "1 region");
         let p = plan.chosen();
         assert_eq!((p.code.as_str(), p.guarantees.as_slice()), ("4+2", &[2, 0][..]));
-        // As a year of table 1.5 does it: 1.5 × 12 × 0.021 a GB.
+        // 1.5 bytes stored per byte × 12 months × 0.021 per GB and month.
         let gb = plan.site.kept() / 1e9;
         assert!((p.cost.store / gb - 0.378).abs() < 1e-9);
         assert!(p.alone < p.with_regions && p.floor <= p.with_regions);
@@ -490,7 +491,7 @@ mod tests {
         assert!(error.message.contains("nearest possible"), "{}", error.message);
     }
 
-    /// All nodes were thought to mend at once.
+    /// The leader limits concurrent rebuilds, so repair does not scale with the number of nodes.
     #[test]
     fn nothing_is_mended_faster_than_the_leader_has_it_made() {
         let regions =

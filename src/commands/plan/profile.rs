@@ -1,5 +1,5 @@
-//! One way to store everything: what it costs, what it survives, and how long things take. All arithmetic is
-//! `farshore_core::reliability`; this file chooses its inputs.
+//! The cost, durability and recovery times of one coding scheme. The formulas are in
+//! `farshore_core::reliability`; this file chooses their inputs.
 
 use super::site::Site;
 use farshore_core::limits::REBUILDS_IN_FLIGHT_MAX;
@@ -9,7 +9,7 @@ use farshore_core::reliability::{BadModel, Grid, Rates, RegionModel};
 
 const YEAR_S: f64 = YEAR_HOURS * 3_600.0;
 
-/// What a row of a code's grid stands for.
+/// The failure domain that a row of the scheme's grid stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Domain {
     Region,
@@ -26,36 +26,36 @@ impl Domain {
     }
 }
 
-/// A code on the nodes of a site.
+/// A coding scheme evaluated for a site.
 #[derive(Clone, Debug)]
 pub struct Profile {
-    /// In words: a goal, or copies.
+    /// The goal that the scheme was chosen for.
     pub name: String,
-    /// `4+2`, or `×2`.
+    /// The scheme: `4+2`, or `×2` for replication.
     pub code: String,
-    /// Its shape.
+    /// The layout of the shards over the failure domains.
     pub grid: Grid,
-    /// What its shards are spread over.
+    /// The kind of failure domain.
     pub domain: Domain,
-    /// What was assumed to fail, and how fast it is mended here.
+    /// The assumed failure rates and the derived repair rates.
     pub rates: Rates,
-    /// D2.
+    /// At index `f`: how many nodes may be lost in addition to any `f` regions.
     pub guarantees: Vec<usize>,
-    /// D8, nothing but single nodes failing: losses of a stripe in a year.
+    /// Annual loss probability of a stripe if only single nodes fail (Markov model).
     pub alone: f64,
-    /// D8, with regions and providers.
+    /// Annual loss probability with region, provider and burst failures too (Markov model).
     pub with_regions: f64,
-    /// D9.
+    /// Lower bound on the annual loss probability of any scheme on this many regions.
     pub floor: f64,
-    /// D14.
+    /// Fraction of the time in which a stripe is unreadable.
     pub unavailable: f64,
-    /// R1.
+    /// Shards sent across regions to rebuild one shard.
     pub reads: RepairReads,
-    /// C1, a year.
+    /// Annual cost.
     pub cost: Cost,
-    /// T1 with everything there, and with one region dark.
+    /// Seconds for a full restore: with all regions, and with one region down.
     pub restore_s: (f64, f64),
-    /// T5 for a node, and for a region.
+    /// Seconds to rebuild a node, and a region.
     pub rebuild_s: (f64, f64),
 }
 
@@ -72,9 +72,9 @@ impl Profile {
         let held = site.kept() * grid.overhead();
         let nodes = site.regions.iter().map(|region| region.nodes).sum::<usize>().max(1) as f64;
         let regions = site.regions.len().max(1) as f64;
-        // The leader has at least so many shards made at a time, each over one node's line.
+        // The leader runs at least this many rebuilds in parallel, each limited by one node's link.
         let at_once = f.node_line * REBUILDS_IN_FLIGHT_MAX as f64;
-        // Every other node sends its part of what repair reads.
+        // All other nodes share the repair reads.
         let node_s = economy::rebuild_time(
             f.noticed,
             held / nodes,
@@ -124,7 +124,8 @@ impl Profile {
         })
     }
 
-    /// Losses of a stripe in a year if regions die so many times as often, and are rebuilt in so many times the time.
+    /// The annual loss probability if regions fail `often` times as often and take `long` times as
+    /// long to rebuild.
     pub fn sensitivity(&self, site: &Site, often: f64, long: f64) -> Result<f64, BadModel> {
         let rates = Rates {
             region_loss: self.rates.region_loss * often,
@@ -135,7 +136,7 @@ impl Profile {
         loss(self.grid, self.domain, &rates, site)
     }
 
-    /// Without which kind of failure there would be the fewest losses, and the share that it makes.
+    /// The kind of failure that contributes most to the loss probability, and its share.
     pub fn dominating(&self, site: &Site) -> Result<(&'static str, f64), BadModel> {
         let rates = self.rates;
         let without = [
@@ -156,7 +157,8 @@ impl Profile {
     }
 }
 
-/// By how the site's regions belong to providers, if the code is in all of them; else each for itself.
+/// The annual loss probability. Regions are grouped by provider if the scheme spans all of them,
+/// and are independent otherwise.
 fn loss(grid: Grid, domain: Domain, rates: &Rates, site: &Site) -> Result<f64, BadModel> {
     if domain == Domain::Region && site.regions.len() == grid.regions() {
         RegionModel::with_providers(grid, rates, &site.providers())?.annual_loss()
@@ -165,13 +167,13 @@ fn loss(grid: Grid, domain: Domain, rates: &Rates, site: &Site) -> Result<f64, B
     }
 }
 
-/// What happens to a stored byte in a year. Everything is written once, and then whatever changes.
+/// Annual traffic per stored byte: one initial write, plus the changes.
 fn site_use(site: &Site) -> Use {
     let written = 1.0 + site.data.changed * economy::YEAR_DAYS;
     Use { written, restored: site.data.restored, churn: site.failures.node }
 }
 
-/// T1 of everything, from so many regions alike.
+/// Seconds for a full restore from this many equal regions.
 fn restore(site: &Site, regions: f64) -> f64 {
     let (sealed, files) = (site.data.size * site.data.stored, site.data.size);
     let nodes = site.regions.iter().map(|region| region.nodes).sum::<usize>().max(1) as f64;

@@ -1,5 +1,5 @@
-//! What `farshore plan` reckons with: a TOML file, or the cluster itself. Whatever is not said has a default that is shown beside the
-//! result.
+//! The inputs of `farshore plan`, from a TOML file or from the cluster. Every setting has a
+//! default.
 
 use crate::exit::Exit;
 use farshore_client::api::Topology;
@@ -55,7 +55,7 @@ name = "azure/northeurope"
 nodes = 2
 "#;
 
-/// Everything that is reckoned with. Sizes in bytes, times in seconds, prices a byte.
+/// All inputs of a plan. Sizes are in bytes and times in seconds.
 #[derive(serde::Deserialize, Clone, Debug)]
 #[serde(deny_unknown_fields)]
 pub struct Site {
@@ -152,7 +152,7 @@ fn region<'de, D: Deserializer<'de>>(from: D) -> Result<Region, D::Error> {
     text(from, str::parse)
 }
 
-/// A table over another: what the upper one does not say comes from the lower.
+/// Merges two tables recursively. Values in `upper` win.
 fn over(upper: toml::Table, mut lower: toml::Table) -> toml::Table {
     for (key, value) in upper {
         let value = match (value, lower.remove(&key)) {
@@ -168,14 +168,14 @@ fn over(upper: toml::Table, mut lower: toml::Table) -> toml::Table {
 
 const GB: f64 = 1e9;
 
-/// A cluster that holds less than this says nothing of what it will hold.
+/// A cluster that stores less than this is no guide to its eventual size.
 const TELLING_BYTES: u64 = 1 << 30;
 
-/// More than any topology has, and still reckoned at once.
+/// More than any real topology has, and still quick to compute.
 const NODES_MAX: usize = 1_000;
 
 impl Site {
-    /// How many regions each provider has, in the order in which they are named.
+    /// The number of regions of each provider, in order of first appearance.
     pub fn providers(&self) -> Vec<usize> {
         let mut providers: Vec<(&str, usize)> = Vec::new();
         for provider in self.regions.iter().map(|region| region.name.provider()) {
@@ -187,7 +187,7 @@ impl Site {
         providers.into_iter().map(|(_, regions)| regions).collect()
     }
 
-    /// From a file; what it leaves out is as in [`EXAMPLE`].
+    /// Parses a site file. Missing settings default to [`EXAMPLE`].
     pub fn parse(text: &str) -> Result<Self, String> {
         let given: toml::Table = text.parse().map_err(|e: toml::de::Error| e.to_string())?;
         let example: toml::Table = EXAMPLE.parse().map_err(|e: toml::de::Error| e.to_string())?;
@@ -236,7 +236,7 @@ impl Site {
         Ok(())
     }
 
-    /// What a cluster knows: its nodes, what is stored in it, and its dearest link.
+    /// Takes the nodes, the stored size and the highest link price from a cluster.
     pub fn of(&mut self, topology: &Topology, stored: u64, upkeep: &Upkeep) {
         let mut regions: Vec<Place> = Vec::new();
         for node in topology.nodes.iter().filter(|node| node.takes_shards()) {
@@ -246,9 +246,9 @@ impl Site {
             }
         }
         self.regions = regions;
-        // What hardly holds anything yet is planned for what the example says.
+        // A nearly empty cluster is planned for the example's size.
         if stored > TELLING_BYTES {
-            // Old snapshots are in it already.
+            // The stored size already includes old snapshots.
             self.data.size *= stored as f64 / self.kept();
         }
         if let Some(micros) =
@@ -258,7 +258,7 @@ impl Site {
         }
     }
 
-    /// The nodes as the policy compiler takes them.
+    /// The nodes, in the form that the policy compiler takes.
     pub fn nodes(&self) -> Result<Vec<NodeRecord>, Exit> {
         let places = self.regions.iter().flat_map(|place| (0..place.nodes).map(|_| &place.name));
         let node = |(id, region): (u64, &Region)| {
@@ -275,13 +275,13 @@ impl Site {
         (1..).zip(places).map(node).collect()
     }
 
-    /// Prices a byte.
+    /// The prices per byte.
     pub fn prices(&self) -> farshore_core::reliability::economy::Prices {
         let PricesGb { store, egress } = self.prices;
         farshore_core::reliability::economy::Prices { store: store / GB, egress: egress / GB }
     }
 
-    /// Bytes that the repository holds once snapshots are as old as they get, before coding.
+    /// Bytes in the repository at full retention, before erasure coding.
     pub fn kept(&self) -> f64 {
         let days = self.backup.keep / 86_400.0;
         self.data.size * self.data.stored * (1.0 + self.data.changed * days)
@@ -292,7 +292,7 @@ impl Site {
 mod tests {
     use super::*;
 
-    /// Old snapshots were added to what had them already.
+    /// Retained snapshots must not be counted twice.
     #[test]
     fn what_a_cluster_holds_is_what_is_reckoned_with() {
         let cluster = farshore_core::id::ClusterId([1; 16]);
