@@ -1,5 +1,6 @@
 //! The agent: runs scheduled backups, backups on change and restore drills from one configuration.
 
+#[path = "schedule.rs"]
 mod calendar;
 mod check;
 #[doc(hidden)]
