@@ -1,10 +1,8 @@
 //! Warnings about a configuration that is valid but cannot work on this machine.
 
-use super::calendar::Calendar;
-use super::calendar::local_offset as offset;
-use super::config::backup_args;
-use super::config::{Config, Job};
+use super::config::{Config, Job, backup_args};
 use super::run::job_global;
+use super::schedule::{Schedule, local_offset_minutes as offset};
 use crate::args::{Global, backup_input_files};
 use crate::output::text::span;
 use rustix::fs::Access;
@@ -35,9 +33,10 @@ fn unreadable(what: &str, path: &Path) -> Option<String> {
 
 fn state_warning(state: &Path) -> Option<String> {
     let existing = state.ancestors().find(|dir| dir.exists())?;
-    let why = match existing.is_dir() {
-        true => lacks(Access::WRITE_OK, existing)?.to_string(),
-        false => format!("{} is not a directory", existing.display()),
+    let why = if existing.is_dir() {
+        lacks(Access::WRITE_OK, existing)?.to_string()
+    } else {
+        format!("{} is not a directory", existing.display())
     };
     Some(format!("cannot write to the state directory {}: {why}", state.display()))
 }
@@ -61,7 +60,7 @@ fn source_warnings(job: &Job) -> Vec<String> {
 
 fn schedule_warnings(job: &Job, now_ms: u64) -> Vec<String> {
     let never = |what: &str, text: &str| {
-        let is_due = text.parse::<Calendar>().ok()?.after(now_ms, &offset).is_some();
+        let is_due = text.parse::<Schedule>().ok()?.after(now_ms, &offset).is_some();
         (!is_due).then(|| format!("{what} {text:?} is never due"))
     };
     let backup = job.schedule.as_deref().and_then(|text| never("the schedule", text));

@@ -17,22 +17,28 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Default interval between scans of watched paths that report no change.
-const LOOK_AGAIN: Duration = Duration::from_secs(3_600);
+const RESCAN_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The whole configuration of an agent.
 #[derive(serde::Deserialize, Clone, Debug)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// The client profile, as `--profile`. Default: the agent's own flag or environment.
     pub profile: Option<PathBuf>,
+    /// The repository, as `--repo`. Default: the agent's own flag or environment.
     pub repository: Option<String>,
+    /// File with the repository's password, as `--password-file`. This or `key_file` replaces any
+    /// credential in the agent's flags or environment.
     pub password_file: Option<PathBuf>,
+    /// A key file to use instead of a password, as `--key-file`.
     pub key_file: Option<PathBuf>,
     /// Directory in which the agent records its runs, so that it can catch up after downtime.
     pub state: PathBuf,
     /// How many jobs may run at the same time. With 1, a long job delays all others.
     #[serde(default = "one")]
     pub at_once: usize,
+    /// A recurring backup. It needs a `schedule`, a `watch` or both.
     #[serde(rename = "job")]
     pub jobs: Vec<Job>,
 }
@@ -43,23 +49,41 @@ fn one() -> usize {
 
 /// A recurring backup. It needs a `schedule`, a `watch` or both.
 #[derive(serde::Deserialize, Clone, Debug)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Job {
+    /// The job's name. Its snapshots get the tag `job-NAME`, by which `keep` and drills select
+    /// them. From feature level 7, a job named `CLIENT` or `CLIENT.SUFFIX` belongs to that client,
+    /// if the client may write to the repository. Only it or an administrator can then lease the
+    /// job, report on it or forget it; another client's agent still makes the backups, and logs
+    /// that its reports were refused. Any other name is open to every client that may write,
+    /// including a stolen one.
+    #[cfg_attr(test, schemars(with = "String"))]
     pub name: Name,
     /// The repository of this job. Default: the top-level `repository`.
     pub repository: Option<String>,
+    /// Absolute paths to back up. May be empty if `flags` name the source.
     #[serde(default)]
     pub paths: Vec<PathBuf>,
     /// Whether a source that had data may be empty, as a spool directory can be. Otherwise that
     /// fails the run, because it looks like a missing mount.
     #[serde(default)]
     pub may_be_empty: bool,
-    /// Extra flags for `farshore backup`: any except `--dry-run`.
+    /// Extra flags for `farshore backup`: any except `--dry-run`. A bandwidth limit can go here, or
+    /// on `farshore agent run` for all jobs.
     #[serde(default)]
     pub flags: Vec<String>,
+    /// When to back up: a systemd calendar event (`Mon..Fri 02:30`, `*:0/15`), a crontab line
+    /// (`30 2 * * 1-5`) or a shorthand of either (`hourly`, `quarterly`, `@daily`). Times are local
+    /// unless a zone follows: `02:30 Europe/Berlin`. A time that daylight saving skips runs an hour
+    /// later, and one that it repeats runs once. Correcting a wrong clock loses no run.
     pub schedule: Option<String>,
+    /// Delays each scheduled run by a random time up to this, so that machines do not start
+    /// together. Try `15m` for a hundred machines and `1h` for more.
     #[serde(default, deserialize_with = "duration")]
+    #[cfg_attr(test, schemars(with = "String", extend("default" = "0s")))]
     pub jitter: Duration,
+    /// Whether to catch up, with one run, on scheduled times that were missed.
     #[serde(default = "yes")]
     pub run_missed: bool,
     /// Back up whenever something below `paths` changes. Not every change is reported, so the paths
@@ -67,18 +91,22 @@ pub struct Job {
     pub watch: Option<Watch>,
     /// Interval between full backups, which read every file. Other runs read only changed files.
     #[serde(default, deserialize_with = "some_duration")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub full_every: Option<Duration>,
     /// The recovery point objective: the longest acceptable time between good backups. The cluster
     /// raises `RPO_MISSED` when it is exceeded.
     #[serde(default, deserialize_with = "some_duration")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub promised: Option<Duration>,
     /// Flags for `farshore forget`, applied after each good backup to this host's snapshots of the
     /// job. Without them every snapshot stays, unless the repository has a retention policy.
     /// Snapshots that the policy keeps stay in any case.
     #[serde(default)]
     pub keep: Vec<String>,
+    /// Commands that `/bin/sh` runs around a backup. `FARSHORE_JOB` holds the job's name.
     #[serde(default)]
     pub hooks: Hooks,
+    /// Restore drills, which restore part of the job's latest backup and verify every byte of it.
     pub drill: Option<Drill>,
 }
 
@@ -87,13 +115,16 @@ fn yes() -> bool {
 }
 
 #[derive(serde::Deserialize, Clone, Debug)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Watch {
     /// Back up once nothing has changed for this long.
     #[serde(default = "quiet", deserialize_with = "duration")]
+    #[cfg_attr(test, schemars(with = "String", extend("default" = "30s")))]
     pub quiet: Duration,
     /// Back up after this long even if changes continue.
     #[serde(default = "at_most", deserialize_with = "duration")]
+    #[cfg_attr(test, schemars(with = "String", extend("default" = "10m")))]
     pub at_most: Duration,
 }
 
@@ -107,6 +138,7 @@ fn at_most() -> Duration {
 
 /// Commands that `/bin/sh` runs around a backup. `FARSHORE_JOB` holds the job's name.
 #[derive(serde::Deserialize, Clone, Debug)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Hooks {
     /// Runs before the backup. If it fails, no backup is made.
@@ -120,6 +152,7 @@ pub struct Hooks {
     pub finally: Option<String>,
     /// Time limit for each hook.
     #[serde(default = "at_most", deserialize_with = "duration")]
+    #[cfg_attr(test, schemars(with = "String", extend("default" = "10m")))]
     pub timeout: Duration,
 }
 
@@ -130,8 +163,10 @@ impl Default for Hooks {
 }
 
 #[derive(serde::Deserialize, Clone, Debug)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Drill {
+    /// When to run a drill, in the syntax of the job's `schedule`.
     pub schedule: String,
     /// Flags for `farshore drill`. A drill writes nothing unless they include `--target DIR`. It
     /// then restores into `DIR/farshore-drill-JOB`, replacing the previous drill's files.
@@ -158,38 +193,10 @@ impl Config {
         let config: Config = toml::from_str(text).map_err(|e| e.to_string())?;
         let mut names = BTreeSet::new();
         for job in &config.jobs {
-            let name = &job.name;
-            if !names.insert(name) {
-                return Err(format!("there are two jobs {name}"));
+            if !names.insert(&job.name) {
+                return Err(format!("two jobs are named {}", job.name));
             }
-            if job.schedule.is_none() && job.watch.is_none() {
-                return Err(format!("job {name} has neither schedule nor watch, so it would never run"));
-            }
-            if job.paths.is_empty()
-                && (job.watch.is_some() || !job.flags.iter().any(|flag| flag.starts_with("--")))
-            {
-                return Err(format!("job {name} has no paths"));
-            }
-            if job.paths.iter().any(|path| path.is_relative()) {
-                return Err(format!(
-                    "job {name}: paths begin with /, since nobody knows where an agent is started"
-                ));
-            }
-            job.plan()?;
-            job.drill_plan()?;
-            // The job's flags must not conflict with those that the agent adds.
-            for further in [&["--kind", "full"][..], &["--skip-if-unchanged"]] {
-                understood(backup_args(job, further)).map_err(|e| format!("flags of job {name}: {e}"))?;
-            }
-            if is_dry_run(backup_args(job, &[])) {
-                return Err(format!("job {name} has --dry-run, so it would never save anything"));
-            }
-            if !job.keep.is_empty() {
-                understood(forget_args(job)).map_err(|e| format!("keep of job {name}: {e}"))?;
-            }
-            if let Some(drill) = &job.drill {
-                understood(drill_args(job, &drill.flags)).map_err(|e| format!("drill of job {name}: {e}"))?;
-            }
+            job.validate()?;
         }
         if config.jobs.is_empty() {
             return Err("there is no [[job]]".into());
@@ -199,6 +206,40 @@ impl Config {
 }
 
 impl Job {
+    fn validate(&self) -> Result<(), String> {
+        let name = &self.name;
+        if self.schedule.is_none() && self.watch.is_none() {
+            return Err(format!("job {name} has neither schedule nor watch, so it would never run"));
+        }
+        let flags_may_name_source = self.flags.iter().any(|flag| flag.starts_with("--"));
+        if self.paths.is_empty() && (self.watch.is_some() || !flags_may_name_source) {
+            return Err(format!("job {name} has no paths"));
+        }
+        if self.paths.iter().any(|path| path.is_relative()) {
+            return Err(format!("job {name}: paths must be absolute"));
+        }
+        self.plan()?;
+        self.drill_plan()?;
+        self.validate_flags()
+    }
+
+    fn validate_flags(&self) -> Result<(), String> {
+        let name = &self.name;
+        // The job's flags must not conflict with those that the agent adds.
+        for further in [&["--kind", "full"][..], &["--skip-if-unchanged"]] {
+            understood(backup_args(self, further)).map_err(|e| format!("flags of job {name}: {e}"))?;
+        }
+        if is_dry_run(backup_args(self, &[])) {
+            return Err(format!("job {name} has --dry-run, so it would never save anything"));
+        }
+        if !self.keep.is_empty() {
+            understood(forget_args(self)).map_err(|e| format!("keep of job {name}: {e}"))?;
+        }
+        if let Some(drill) = &self.drill {
+            understood(drill_args(self, &drill.flags)).map_err(|e| format!("drill of job {name}: {e}"))?;
+        }
+        Ok(())
+    }
     pub fn promised_ms(&self) -> Option<u64> {
         self.promised.map(|promised| promised.as_millis() as u64)
     }
@@ -213,8 +254,14 @@ impl Job {
 
     /// Longest time between two scans of watched paths. Change notifications can be missed, and the
     /// promised interval needs a backup even without changes.
+    pub fn rescan_interval(&self) -> Duration {
+        self.promised.map_or(RESCAN_INTERVAL, |promised| RESCAN_INTERVAL.min(promised / 2))
+    }
+
+    /// The released name of `rescan_interval`.
+    #[doc(hidden)]
     pub fn look_again(&self) -> Duration {
-        self.promised.map_or(LOOK_AGAIN, |promised| LOOK_AGAIN.min(promised / 2))
+        self.rescan_interval()
     }
 
     /// The timing of the job's backups, if it has a schedule.
@@ -273,44 +320,4 @@ fn label(job: &Job) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_documented_file_is_read() {
-        let docs = include_str!("../../docs/operations.md");
-        let example =
-            docs.split("```toml\n# agent.toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-        let config = Config::parse(example).unwrap();
-        assert!(config.jobs.len() >= 2 && config.jobs.iter().any(|job| job.watch.is_some()));
-        assert!(config.jobs.iter().any(|job| job.hooks.before.is_some() && job.drill.is_some()));
-    }
-
-    #[test]
-    fn what_would_never_run_is_refused() {
-        let job = |rest: &str| {
-            Config::parse(&format!("state = \"/s\"\n[[job]]\nname = \"a\"\npaths = [\"/x\"]\n{rest}"))
-        };
-        assert!(job("schedule = \"daily\"").is_ok());
-        // A flag that the agent also adds is allowed.
-        assert!(
-            job("schedule = \"daily\"\nflags = [\"--kind\", \"differential\", \"--skip-if-unchanged\"]")
-                .is_ok()
-        );
-        for bad in [
-            "",
-            "schedule = \"some day\"",
-            "schedule = \"daily\"\nevery = \"1d\"",
-            "schedule = \"daily\"\n[[job]]\nname = \"a\"\npaths = [\"/y\"]\nschedule = \"daily\"",
-            "schedule = \"daily\"\n[[job]]\nname = \"b\"\npaths = [\"y\"]\nschedule = \"daily\"",
-            "schedule = \"daily\"\n[job.drill]\nschedule = \"never\"",
-            "schedule = \"daily\"\nflags = [\"--kindly\"]",
-            // A dry run would count as a good backup.
-            "schedule = \"daily\"\nflags = [\"--dry-run\"]",
-            "schedule = \"daily\"\nkeep = [\"--keep-last\"]",
-            "schedule = \"daily\"\n[job.drill]\nschedule = \"daily\"\nflags = [\"--loose\"]",
-        ] {
-            assert!(job(bad).is_err(), "{bad}");
-        }
-    }
-}
+mod tests;

@@ -1,12 +1,12 @@
 //! Decides when a job is due. The time is a parameter, so tests can simulate days of clock changes
 //! in a moment.
 
-use super::calendar::{Calendar, Offset};
+use super::schedule::{Offset, Schedule};
 use farshore_core::id::hash_parts;
 
 /// If the clock steps back by more than this, it was wrong before, and runs recorded in its future
 /// are ignored.
-const PUT_BACK_MS: u64 = 2 * 3_600_000;
+const STEP_BACK_MS: u64 = 2 * 3_600_000;
 /// A scheduled time that is overdue by more than this was missed: the machine slept, or the agent
 /// was not running.
 const MISSED_MS: u64 = 10 * 60_000;
@@ -17,7 +17,7 @@ const JITTER_MS_MAX: u64 = u32::MAX as u64;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
     /// The scheduled times.
-    pub calendar: Calendar,
+    pub calendar: Schedule,
     /// Upper bound on the pseudo-random delay of each run, which keeps a fleet from starting at
     /// once.
     pub jitter_ms: u64,
@@ -42,7 +42,7 @@ impl Plan {
     /// Returns when the job is due. Every scheduled time up to `served` has been handled; the
     /// caller sets it to `now` when a run starts.
     pub fn next(&self, served: &mut u64, now: u64, offset: Offset<'_>) -> Due {
-        if *served > now + PUT_BACK_MS {
+        if *served > now + STEP_BACK_MS {
             *served = now;
         } else if *served > now
             && let Some(point) = self.calendar.after(now, offset)
@@ -72,7 +72,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use super::super::calendar::tests::berlin;
+    use super::super::schedule::tests::berlin;
     use super::*;
     use farshore_core::units::parse_date;
 
@@ -105,16 +105,16 @@ mod tests {
         for (round, date) in (0..24u64).zip(["2026-03-28", "2026-10-24", "2026-06-01"].iter().cycle()) {
             // Two daily runs fall within the next 48 hours.
             let from = parse_date(date).unwrap() + 4 * HOUR + round * 17 * MINUTE;
-            let mut dice = round.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-            let mut draw = move |below: u64| {
-                dice ^= dice << 13;
-                dice ^= dice >> 7;
-                dice ^= dice << 17;
-                dice % below
+            let mut rng = round.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+            let mut random = move |below: u64| {
+                rng ^= rng << 13;
+                rng ^= rng >> 7;
+                rng ^= rng << 17;
+                rng % below
             };
-            let offsets: Vec<i64> = (0..24).map(|_| draw(20) as i64 * 60_000 - 600_000).collect();
+            let offsets: Vec<i64> = (0..24).map(|_| random(20) as i64 * 60_000 - 600_000).collect();
             let skew = |passed: u64| offsets[(passed / (2 * HOUR)) as usize % 24];
-            let mut steps = || if draw(10) == 0 { 30 * MINUTE } else { MINUTE };
+            let mut steps = || if random(10) == 0 { 30 * MINUTE } else { MINUTE };
             let daily = runs(&plan("02:30", true), from, &mut steps, &skew);
             assert_eq!(daily.len(), 2, "{date}, round {round}: {daily:?}");
             assert!(daily[1] - daily[0] > 22 * HOUR, "{date}, round {round}: {daily:?}");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_missed_is_made_up_for_once_or_not_at_all() {
+    fn missed_runs_are_caught_up_once_or_skipped() {
         let monday = parse_date("2026-06-01").unwrap();
         let (mut served, later) = (monday, monday + 77 * HOUR);
         let eager = plan("daily", true);
@@ -157,7 +157,7 @@ mod tests {
 
     /// The jitter bound must not overflow, and must not make `next` iterate from 1970.
     #[test]
-    fn the_largest_jitter_is_one_like_others() {
+    fn the_largest_jitter_is_capped() {
         let (plan, now) =
             (Plan { jitter_ms: u64::MAX, ..plan("daily", false) }, parse_date("2026-06-01").unwrap());
         assert!(matches!(plan.next(&mut 0, now, &berlin), Due::At(at) if at - now <= JITTER_MS_MAX));

@@ -1,12 +1,11 @@
 //! The agent: runs scheduled backups, backups on change and restore drills from one configuration.
 
-#[path = "schedule.rs"]
-mod calendar;
 mod check;
 #[doc(hidden)]
 pub mod config;
 pub mod due;
 mod run;
+mod schedule;
 mod sources;
 pub mod state;
 mod watch;
@@ -17,13 +16,13 @@ use crate::context::signals::stop_signal;
 use crate::exit::{self, Exit};
 use crate::output::terminal::warn;
 use crate::output::text::count;
-use calendar::local_offset as offset;
 use config::{Config, Job};
 use due::{Due, Plan};
 use farshore_client::backup::own_list::OwnList;
 use farshore_core::host::{WallClock, real::SystemClock};
 use futures_util::future::{join, join_all};
 use run::{Outcome, Runner};
+use schedule::local_offset_minutes as offset;
 use state::{Memory, Store};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,18 +31,18 @@ use tokio::time::Instant;
 use watch::Changes;
 
 /// Longest sleep before the clock is read again, because it may have been changed.
-const LOOK: Duration = Duration::from_secs(20);
+const SLEEP_MAX: Duration = Duration::from_secs(20);
 /// First delay of the exponential backoff after a failed run.
 const RETRY_MS: u64 = 60_000;
 /// Delay before retrying a job whose lease another machine holds.
-const TURN_MS: u64 = 5 * RETRY_MS;
+const LEASE_RETRY_MS: u64 = 5 * RETRY_MS;
 /// Retries before the agent waits for the next scheduled time.
 const RETRIES: u32 = 5;
 
 struct Agent {
     runner: Runner,
     store: Store,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 /// Runs the jobs of a configuration file until it is stopped.
@@ -65,28 +64,28 @@ pub async fn serve(args: AgentRunArgs, global: &Global) -> Result<u8, Exit> {
     let names = config.jobs.iter().map(|job| job.name.clone());
     let store = Store::open(&config.state, names, SystemClock.now_ms())?;
     let (end, stop) = signal::channel(false);
-    let places = Semaphore::new(config.at_once);
-    let agent = Agent { runner: Runner { config, global: global.clone(), program, stop }, store, places };
-    tracing::info!(jobs = agent.runner.config.jobs.len(), "agent begins");
+    let permits = Semaphore::new(config.at_once);
+    let agent = Agent { runner: Runner { config, global: global.clone(), program, stop }, store, permits };
+    tracing::info!(jobs = agent.runner.config.jobs.len(), "agent started");
     for job in agent.runner.config.jobs.iter().filter(|job| job.keep.is_empty()) {
-        tracing::warn!(job = %job.name, "without `keep` every snapshot stays, unless `farshore forget --set-policy` was used");
+        tracing::warn!(job = %job.name, "no `keep`: only the repository's retention policy removes snapshots");
     }
-    let tend = |job| join(agent.runner.promise(job), agent.tend(job));
-    let all = join_all(agent.runner.config.jobs.iter().map(tend));
+    let run_job = |job| join(agent.runner.register(job), agent.run_job(job));
+    let all = join_all(agent.runner.config.jobs.iter().map(run_job));
     tokio::pin!(all);
     tokio::select! {
         stopped = stop_signal() => stopped?,
-        _ = &mut all => return Err(Exit::failure("no job has anything left to do")),
+        _ = &mut all => return Err(Exit::failure("all jobs have ended")),
     }
     // Wait for the cleanup hooks, which may have to unfreeze a service or a file system.
     end.send_replace(true);
     all.await;
-    tracing::info!("agent ended");
+    tracing::info!("agent stopped");
     Ok(exit::OK)
 }
 
 /// The next action of a job.
-enum Todo {
+enum Action {
     Backup { changed: bool },
     Drill,
     Wait(Duration),
@@ -94,40 +93,44 @@ enum Todo {
 
 impl Agent {
     /// Runs one job until the agent stops.
-    async fn tend(&self, job: &Job) {
+    async fn run_job(&self, job: &Job) {
         // Both schedules were validated when the file was read.
         let (plan, drill) = (job.plan().unwrap_or(None), job.drill_plan().unwrap_or(None));
-        let watched = |watch| Changes::below(&job.paths, self.own_traces(), watch, job.look_again());
+        let watched = |watch| Changes::new(&job.paths, self.own_files(), watch, job.rescan_interval());
         let mut changes = job.watch.as_ref().map(watched);
         let mut stop = self.runner.stop.clone();
         let found = self.store.get(&job.name);
         if found.running {
             // The agent was killed during a run, so the `finally` hook has not run yet.
-            self.runner.thaw(job).await;
+            self.runner.run_pending_finally(job).await;
             self.store.put(&job.name, Memory { running: false, ..found });
         }
         while !*stop.borrow() {
             let mut memory = self.store.get(&job.name);
             let now = SystemClock.now_ms();
-            match todo(&mut memory, (plan.as_ref(), drill.as_ref()), changes.as_ref().map(Changes::due), now)
-            {
-                Todo::Backup { changed } => {
-                    let Some(_place) = self.place(job).await else { return };
+            match next_action(
+                &mut memory,
+                (plan.as_ref(), drill.as_ref()),
+                changes.as_ref().map(Changes::due),
+                now,
+            ) {
+                Action::Backup { changed } => {
+                    let Some(_permit) = self.acquire_permit(job).await else { return };
                     if let Some(changes) = &mut changes {
-                        changes.taken().await;
+                        changes.start_backup().await;
                     }
                     // Waiting for the permit may have taken long.
                     let now = SystemClock.now_ms();
                     let saved = self.back_up(job, memory, changed, now).await;
                     if let (false, Some(changes)) = (saved, &mut changes) {
-                        changes.kept();
+                        changes.mark_pending();
                     }
                 }
-                Todo::Drill => {
-                    let Some(_place) = self.place(job).await else { return };
+                Action::Drill => {
+                    let Some(_permit) = self.acquire_permit(job).await else { return };
                     self.drill(job, memory).await;
                 }
-                Todo::Wait(time) => {
+                Action::Wait(time) => {
                     self.store.put(&job.name, memory);
                     let changed = async {
                         match &mut changes {
@@ -136,7 +139,7 @@ impl Agent {
                         }
                     };
                     tokio::select! {
-                        () = tokio::time::sleep(time.min(LOOK)) => {}
+                        () = tokio::time::sleep(time.min(SLEEP_MAX)) => {}
                         () = changed => {}
                         _ = stop.changed() => {}
                     }
@@ -146,7 +149,7 @@ impl Agent {
     }
 
     /// The files that every backup writes itself. They must not trigger another backup.
-    fn own_traces(&self) -> Vec<PathBuf> {
+    fn own_files(&self) -> Vec<PathBuf> {
         let state = std::path::absolute(&self.runner.config.state).into_iter();
         let notes = state.flat_map(|dir| state::FILES.map(|name| dir.join(name)));
         let cache = cache_dir(self.runner.global.cache_dir.as_deref()).ok().flatten();
@@ -154,22 +157,22 @@ impl Agent {
     }
 
     /// Waits for a permit under the `at_once` limit. `None` if the agent is stopping.
-    async fn place(&self, job: &Job) -> Option<SemaphorePermit<'_>> {
-        let place = match self.places.try_acquire() {
-            Ok(place) => place,
+    async fn acquire_permit(&self, job: &Job) -> Option<SemaphorePermit<'_>> {
+        let permit = match self.permits.try_acquire() {
+            Ok(permit) => permit,
             Err(_) => {
-                tracing::info!(job = %job.name, "waits for another job to end");
-                self.places.acquire().await.ok()?
+                tracing::info!(job = %job.name, "waiting for another job to finish");
+                self.permits.acquire().await.ok()?
             }
         };
-        (!*self.runner.stop.borrow()).then_some(place)
+        (!*self.runner.stop.borrow()).then_some(permit)
     }
 
     async fn drill(&self, job: &Job, memory: Memory) {
         let drilled_ms = SystemClock.now_ms();
         // Record a failure first, so that a crash neither loses the drill nor repeats it without
         // backoff.
-        self.store.put(&job.name, undrilled(&memory, drilled_ms));
+        self.store.put(&job.name, after_missed_drill(&memory, drilled_ms));
         let flags = job.drill.as_ref().map(|drill| drill.flags.clone()).unwrap_or_default();
         let after = match self.runner.drill(job, &flags).await {
             // The drill was interrupted, so it is still due.
@@ -178,7 +181,7 @@ impl Agent {
             Outcome::Saved | Outcome::Failed(exit::CHECK_FAILED) => {
                 Memory { drilled_ms, drill_failures: 0, drill_retry_ms: None, ..memory }
             }
-            Outcome::Failed(_) | Outcome::Elsewhere => undrilled(&memory, SystemClock.now_ms()),
+            Outcome::Failed(_) | Outcome::Elsewhere => after_missed_drill(&memory, SystemClock.now_ms()),
         };
         self.store.put(&job.name, after);
     }
@@ -190,7 +193,7 @@ impl Agent {
         let memory = Memory { served_ms: now, failures, ..memory };
         // Record a failure first, so that a crash neither loses the run nor repeats it without
         // backoff.
-        let begun = unsaved(job, &memory, exit::INTERRUPTED, now);
+        let begun = after_failed_backup(job, &memory, exit::INTERRUPTED, now);
         self.store.put(&job.name, Memory { running: true, ..begun });
         let full = job.full_every.is_some_and(|every| is_past(every, memory.full_ms, now));
         let mut flags = Vec::new();
@@ -208,10 +211,10 @@ impl Agent {
             }
             // Retry once the other machine has finished.
             Outcome::Elsewhere => {
-                let retry_ms = job.watch.is_none().then(|| SystemClock.now_ms() + TURN_MS);
+                let retry_ms = job.watch.is_none().then(|| SystemClock.now_ms() + LEASE_RETRY_MS);
                 Memory { retry_ms, ..memory }
             }
-            Outcome::Failed(code) => unsaved(job, &memory, code, SystemClock.now_ms()),
+            Outcome::Failed(code) => after_failed_backup(job, &memory, code, SystemClock.now_ms()),
         };
         self.store.put(&job.name, after);
         outcome == Outcome::Saved
@@ -224,7 +227,7 @@ fn is_past(every: Duration, last_ms: u64, now: u64) -> bool {
 }
 
 /// The job's state after a backup that failed with this exit code.
-fn unsaved(job: &Job, memory: &Memory, code: u8, now: u64) -> Memory {
+fn after_failed_backup(job: &Job, memory: &Memory, code: u8, now: u64) -> Memory {
     // Never stop retrying while the cluster is unreachable: a laptop may be online in an hour and
     // off at the next scheduled time.
     let failures_max = if code == exit::UNAVAILABLE && job.run_missed { RETRIES - 1 } else { u32::MAX };
@@ -236,52 +239,52 @@ fn unsaved(job: &Job, memory: &Memory, code: u8, now: u64) -> Memory {
 }
 
 /// The job's state after a drill that could not run.
-fn undrilled(memory: &Memory, now: u64) -> Memory {
+fn after_missed_drill(memory: &Memory, now: u64) -> Memory {
     let failures = if memory.drill_retry_ms.is_some() { memory.drill_failures } else { 0 };
     let drill_retry_ms = (failures < RETRIES).then(|| now + (RETRY_MS << failures));
     Memory { drilled_ms: now, drill_failures: failures + 1, drill_retry_ms, ..memory.clone() }
 }
 
-fn todo(
+fn next_action(
     memory: &mut Memory,
     plans: (Option<&Plan>, Option<&Plan>),
     changed: Option<Instant>,
     now: u64,
-) -> Todo {
-    let mut wait = LOOK;
+) -> Action {
+    let mut wait = SLEEP_MAX;
     let left = |at: u64| Duration::from_millis(at.saturating_sub(now));
     // No retry is planned more than about an hour ahead, so a later one means the clock stepped
     // back.
     let has_come = |at: u64| at <= now || at > now + (RETRY_MS << (RETRIES + 1));
     match plans.0.map(|plan| plan.next(&mut memory.served_ms, now, &offset)) {
-        Some(Due::Now) => return Todo::Backup { changed: false },
+        Some(Due::Now) => return Action::Backup { changed: false },
         Some(Due::At(at)) => wait = wait.min(left(at)),
         Some(Due::Never) | None => {}
     }
     match memory.retry_ms {
-        Some(at) if has_come(at) => return Todo::Backup { changed: false },
+        Some(at) if has_come(at) => return Action::Backup { changed: false },
         Some(at) => wait = wait.min(left(at)),
         None => {
             if let Some(at) = changed {
                 let left = at.saturating_duration_since(Instant::now());
                 if left.is_zero() {
-                    return Todo::Backup { changed: true };
+                    return Action::Backup { changed: true };
                 }
                 wait = wait.min(left);
             }
         }
     }
     match plans.1.map(|plan| plan.next(&mut memory.drilled_ms, now, &offset)) {
-        Some(Due::Now) => return Todo::Drill,
+        Some(Due::Now) => return Action::Drill,
         Some(Due::At(at)) => wait = wait.min(left(at)),
         Some(Due::Never) | None => {}
     }
     match memory.drill_retry_ms.filter(|_| plans.1.is_some()) {
-        Some(at) if has_come(at) => return Todo::Drill,
+        Some(at) if has_come(at) => return Action::Drill,
         Some(at) => wait = wait.min(left(at)),
         None => {}
     }
-    Todo::Wait(wait.max(Duration::from_millis(10)))
+    Action::Wait(wait.max(Duration::from_millis(10)))
 }
 
 #[cfg(test)]
@@ -295,14 +298,14 @@ mod tests {
     fn a_drill_that_did_not_take_place_is_tried_again() {
         let calendar = "yearly".parse().unwrap();
         let plan = Plan { calendar, jitter_ms: 0, run_missed: true, seed: [0; 32] };
-        let (mut memory, mut now, mut waits) = (undrilled(&Memory::default(), NOW), NOW, Vec::new());
+        let (mut memory, mut now, mut waits) = (after_missed_drill(&Memory::default(), NOW), NOW, Vec::new());
         while let Some(at) = memory.drill_retry_ms {
-            assert!(matches!(todo(&mut memory, (None, Some(&plan)), None, at - 1), Todo::Wait(_)));
-            assert!(matches!(todo(&mut memory, (None, Some(&plan)), None, at), Todo::Drill));
+            assert!(matches!(next_action(&mut memory, (None, Some(&plan)), None, at - 1), Action::Wait(_)));
+            assert!(matches!(next_action(&mut memory, (None, Some(&plan)), None, at), Action::Drill));
             waits.push((at - now) / RETRY_MS);
-            (memory, now) = (undrilled(&memory, at), at);
+            (memory, now) = (after_missed_drill(&memory, at), at);
         }
-        assert_eq!(waits, [1, 2, 4, 8, 16], "then its next time is waited for");
+        assert_eq!(waits, [1, 2, 4, 8, 16], "then the agent waits for the next scheduled time");
     }
 
     /// A laptop that is offline for its first half hour must still get its backup that day.
@@ -311,15 +314,19 @@ mod tests {
         let text = "state = \"/s\"\n[[job]]\nname = \"a\"\npaths = [\"/x\"]\nschedule = \"daily\"";
         let config = Config::parse(text).unwrap();
         let waits = |code| {
-            let failed = |memory: &Memory| Some(unsaved(&config.jobs[0], memory, code, 0));
+            let failed = |memory: &Memory| Some(after_failed_backup(&config.jobs[0], memory, code, 0));
             let tries = std::iter::successors(failed(&Memory::default()), failed);
             tries.map_while(|memory| Some(memory.retry_ms? / RETRY_MS)).take(8).collect::<Vec<_>>()
         };
-        assert_eq!(waits(exit::FAILURE), [1, 2, 4, 8, 16], "then its next time is waited for");
+        assert_eq!(
+            waits(exit::FAILURE),
+            [1, 2, 4, 8, 16],
+            "then the agent waits for the next scheduled time"
+        );
         assert_eq!(waits(exit::UNAVAILABLE), [1, 2, 4, 8, 16, 16, 16, 16]);
         // The last retry was interrupted by a shutdown.
         let cut_off = Memory { failures: RETRIES, ..Memory::default() };
-        let next = unsaved(&config.jobs[0], &cut_off, exit::UNAVAILABLE, 0);
+        let next = after_failed_backup(&config.jobs[0], &cut_off, exit::UNAVAILABLE, 0);
         assert_eq!(next.retry_ms, Some(16 * RETRY_MS));
     }
 
@@ -327,6 +334,6 @@ mod tests {
     fn a_clock_that_was_far_ahead_ends_no_full_backups() {
         let hour = Duration::from_secs(3_600);
         assert!(!is_past(hour, NOW - 3_599_999, NOW) && is_past(hour, NOW - 3_600_000, NOW));
-        assert!(is_past(hour, NOW + 400 * 86_400_000, NOW), "it was a year ahead then");
+        assert!(is_past(hour, NOW + 400 * 86_400_000, NOW), "the clock was a year ahead");
     }
 }

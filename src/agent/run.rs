@@ -2,7 +2,7 @@
 //! `farshore backup` child process, so its memory is released and its crash cannot kill the agent.
 
 use super::config::{Config, Hooks, Job, backup_args, drill_args, forget_args};
-use super::sources;
+use super::sources::{self, BackupSummary};
 use super::state::Store;
 use crate::args::Global;
 use crate::context::profile::{connect, repo_name};
@@ -11,7 +11,8 @@ use farshore_client::Client;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::random;
 use farshore_core::id::{RepoId, SnapshotId};
-use serde_json::Value;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -22,9 +23,9 @@ use tokio::sync::watch;
 /// Duration of the lease on a job. When it expires, another agent may run the job.
 const LEASE_MS: u64 = 300_000;
 /// How often the lease is renewed.
-const RENEW: Duration = Duration::from_secs(60);
+const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 /// Grace period between SIGINT and SIGKILL.
-const END: Duration = Duration::from_secs(30);
+const KILL_GRACE: Duration = Duration::from_secs(30);
 
 /// The outcome of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,22 +106,22 @@ impl Runner {
 
     /// Registers the job and its promised interval, so that the cluster notices a job that never
     /// runs. Retries until it succeeds.
-    pub async fn promise(&self, job: &Job) {
+    pub async fn register(&self, job: &Job) {
         let planned = JobReport::Planned { promised_ms: job.promised_ms() };
         let mut stop = self.stop.clone();
-        let told = async {
-            while let Err(error) = self.tell(job, planned.clone()).await {
-                tracing::warn!(job = %job.name, %error, "the cluster was not told what this job promises");
-                tokio::time::sleep(RENEW).await;
+        let reporting = async {
+            while let Err(error) = self.send_report(job, planned.clone()).await {
+                tracing::warn!(job = %job.name, %error, "cannot register the job with the cluster");
+                tokio::time::sleep(RENEW_INTERVAL).await;
             }
         };
         tokio::select! {
-            () = told => {}
+            () = reporting => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }
 
-    async fn tell(&self, job: &Job, what: JobReport) -> Result<(), String> {
+    async fn send_report(&self, job: &Job, what: JobReport) -> Result<(), String> {
         let cluster = self.cluster(job).await.map_err(|exit| exit.message)?;
         report(&cluster, job, what).await.map(drop).map_err(|error| error.to_string())
     }
@@ -133,7 +134,7 @@ impl Runner {
             Ok(cluster) => cluster,
             // Run no hooks for a backup that cannot succeed.
             Err(exit) => {
-                tracing::error!(job = %name, error = %exit.message, "no backup: the cluster cannot be asked");
+                tracing::error!(job = %name, error = %exit.message, "no backup: cannot open the repository");
                 return Outcome::Failed(exit.code);
             }
         };
@@ -145,38 +146,38 @@ impl Runner {
                 tracing::info!(job = %name, "another machine runs this job now");
                 return Outcome::Elsewhere;
             }
-            Err(error) => tracing::warn!(job = %name, %error, "the cluster was not told that the job begins"),
+            Err(error) => tracing::warn!(job = %name, %error, "cannot acquire the job's lease"),
         }
-        tracing::info!(job = %name, "backup begins");
+        tracing::info!(job = %name, "backup started");
         let work = self.with_hooks(job, further, store);
         let renewed = async {
             loop {
-                tokio::time::sleep(RENEW).await;
+                tokio::time::sleep(RENEW_INTERVAL).await;
                 if let Err(error) = report(&cluster, job, begin.clone()).await {
-                    tracing::warn!(job = %name, %error, "the cluster was not told that the job goes on");
+                    tracing::warn!(job = %name, %error, "cannot renew the job's lease");
                 }
             }
         };
         let result: Result<Option<SnapshotId>, u8> = tokio::select! {
             result = work => result,
-            () = renewed => unreachable!("it is renewed for ever"),
+            () = renewed => unreachable!("the renewal loop never ends"),
         };
-        let (outcome, told) = match result {
+        let (outcome, message) = match result {
             Ok(Some(snapshot)) => (Outcome::Saved, JobReport::Saved { run, snapshot }),
             Ok(None) => (Outcome::Failed(exit::FAILURE), JobReport::Failed { run, code: exit::FAILURE }),
             Err(code) => (Outcome::Failed(code), JobReport::Failed { run, code }),
         };
         tracing::info!(job = %name, ?outcome, "backup ended");
-        if let Err(error) = report(&cluster, job, told).await {
-            tracing::warn!(job = %name, %error, "the cluster was not told how the job ended");
+        if let Err(error) = report(&cluster, job, message).await {
+            tracing::warn!(job = %name, %error, "cannot report the job's outcome");
         }
         outcome
     }
 
     /// Runs the `finally` hook of a run that was killed.
-    pub async fn thaw(&self, job: &Job) {
+    pub async fn run_pending_finally(&self, job: &Job) {
         if job.hooks.finally.is_some() {
-            tracing::warn!(job = %job.name, "the last run was killed, so what follows every run comes now");
+            tracing::warn!(job = %job.name, "the last run was killed; running its finally hook now");
             let code = [("FARSHORE_EXIT_CODE", exit::INTERRUPTED.to_string())];
             // `hook` logs its own failure.
             let _ = self.hook(job, "finally", &job.hooks.finally, &code).await;
@@ -199,7 +200,7 @@ impl Runner {
             Err(_) => self.hook(job, "failed", &hooks.failed, &code).await,
         };
         if result.is_ok() && !job.keep.is_empty() && self.keep(job).await.is_err() {
-            tracing::error!(job = %job.name, "the snapshots that are not to be kept were not forgotten");
+            tracing::error!(job = %job.name, "applying the job's retention failed");
         }
         if let (Err(code), Ok(_)) = (self.hook(job, "finally", &hooks.finally, &code).await, &result) {
             // A service may still be stopped or frozen, which needs an operator's attention.
@@ -210,17 +211,18 @@ impl Runner {
 
     async fn backup(&self, job: &Job, further: &[&str], store: &Store) -> Result<Option<SnapshotId>, u8> {
         let command = self.command(job, backup_args(job, further));
-        let (code, said) = self.run(job, command).await?;
+        let (code, output) = self.run(job, command).await?;
         // With these codes a snapshot was saved, even if files were unreadable or packs are
         // degraded.
         if !matches!(code, exit::OK | exit::SOURCE_UNREADABLE | exit::UNDER_TARGET) {
             return Err(code);
         }
-        if let Err(why) = sources::judge(job, &summary(&said).ok_or(exit::FAILURE)?, store).await {
+        let summary: BackupSummary = last_json_line(&output).ok_or(exit::FAILURE)?;
+        if let Err(why) = sources::check(job, &summary, store).await {
             tracing::error!(job = %job.name, "not a good backup: {why}");
             return Err(exit::SOURCE_UNREADABLE);
         }
-        Ok(snapshot_in(&said))
+        Ok(summary.snapshot())
     }
 
     async fn keep(&self, job: &Job) -> Result<(), u8> {
@@ -234,22 +236,21 @@ impl Runner {
     /// Runs a restore drill and reports the result to the cluster.
     pub async fn drill(&self, job: &Job, flags: &[String]) -> Outcome {
         let command = self.command(job, drill_args(job, flags));
-        let (code, said) = match self.run(job, command).await {
+        let (code, output) = match self.run(job, command).await {
             Ok(ended) => ended,
             Err(code) => return Outcome::Failed(code),
         };
-        let drill = summary(&said);
-        let seconds = drill.as_ref().and_then(|drill| drill["rto_seconds"].as_f64()).unwrap_or(0.0);
+        let seconds = last_json_line::<DrillSummary>(&output).map_or(0.0, |drill| drill.rto_seconds);
         // A drill that was interrupted or never started proves nothing either way.
         if *self.stop.borrow() || !matches!(code, exit::OK | exit::CHECK_FAILED) {
-            tracing::error!(job = %job.name, code, "the drill did not take place");
+            tracing::error!(job = %job.name, code, "the drill could not run");
             return Outcome::Failed(code);
         }
         let passed = code == exit::OK;
         tracing::info!(job = %job.name, passed, seconds, "restore drill");
         let drilled = JobReport::Drilled { passed, took_ms: (seconds * 1_000.0) as u64 };
-        if let Err(error) = self.tell(job, drilled).await {
-            tracing::warn!(job = %job.name, %error, "the cluster was not told of the drill");
+        if let Err(error) = self.send_report(job, drilled).await {
+            tracing::warn!(job = %job.name, %error, "cannot report the drill's result");
         }
         if passed { Outcome::Saved } else { Outcome::Failed(code) }
     }
@@ -261,23 +262,21 @@ impl Runner {
             tracing::error!(job = %job.name, %error, "cannot start {}", self.program.display());
             exit::FAILURE
         })?;
-        let mut stdout = child.stdout.take().expect("it was piped");
-        let mut said = Vec::new();
+        let mut stdout = child.stdout.take().expect("stdout is piped");
+        let mut output = Vec::new();
         let mut stop = self.stop.clone();
         let ended = async {
             // Drain the pipe first, so that the child never blocks on it.
-            let read = tokio::io::AsyncReadExt::read_to_end(&mut stdout, &mut said).await;
+            let read = tokio::io::AsyncReadExt::read_to_end(&mut stdout, &mut output).await;
             read.map_err(|_| exit::FAILURE)
         };
         tokio::select! {
             read = ended => drop(read?),
             Ok(_) = stop.wait_for(|stop| *stop) => {}
         }
-        let status = match *self.stop.borrow() {
-            true => end(&mut child).await,
-            false => child.wait().await.ok(),
-        };
-        Ok((code_of(status), String::from_utf8_lossy(&said).into_owned()))
+        let is_stopping = *self.stop.borrow();
+        let status = if is_stopping { end(&mut child).await } else { child.wait().await.ok() };
+        Ok((code_of(status), String::from_utf8_lossy(&output).into_owned()))
     }
 
     async fn hook(
@@ -317,7 +316,7 @@ impl Runner {
         let status = match waited {
             Ok(status) => status.ok(),
             Err(_) => {
-                failed(&format!("it took longer than {} s", timeout.as_secs()));
+                failed(&format!("timed out after {} s", timeout.as_secs()));
                 end(&mut child).await;
                 return Err(exit::FAILURE);
             }
@@ -342,14 +341,15 @@ fn code_of(status: Option<ExitStatus>) -> u8 {
     code.unwrap_or(exit::INTERRUPTED)
 }
 
-fn summary(said: &str) -> Option<Value> {
-    said.lines().rev().find_map(|line| serde_json::from_str(line).ok())
+/// The part of a drill's JSON summary that the agent reports.
+#[derive(Deserialize)]
+struct DrillSummary {
+    rto_seconds: f64,
 }
 
-/// The snapshot that the backup saved or, if nothing had changed, its parent.
-fn snapshot_in(said: &str) -> Option<SnapshotId> {
-    let summary = summary(said)?;
-    summary["snapshot_id"].as_str().or(summary["parent"].as_str())?.parse().ok()
+/// Parses the last line of a command's output that has the shape of `T`.
+fn last_json_line<T: DeserializeOwned>(output: &str) -> Option<T> {
+    output.lines().rev().find_map(|line| serde_json::from_str(line).ok())
 }
 
 /// Sends SIGINT to a process and its group, then SIGKILL after the grace period.
@@ -359,7 +359,7 @@ async fn end(child: &mut Child) -> Option<ExitStatus> {
     if rustix::process::kill_process_group(pid, rustix::process::Signal::INT).is_err() {
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::INT);
     }
-    match tokio::time::timeout(END, child.wait()).await {
+    match tokio::time::timeout(KILL_GRACE, child.wait()).await {
         Ok(status) => status.ok(),
         Err(_) => {
             let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
@@ -383,7 +383,7 @@ mod tests {
 
     /// Retention must select the host name that the backup recorded, or it would keep everything.
     #[test]
-    fn what_is_not_kept_is_looked_for_where_it_was_recorded() {
+    fn retention_selects_the_host_of_the_backup() {
         let named = config("paths = [\"/x\"]\nflags = [\"--host\", \"web\"]");
         let args = forget_args(&named.jobs[0]);
         assert!(args.windows(2).any(|pair| pair == ["--host", "web"]), "{args:?}");

@@ -5,6 +5,8 @@
 //! both changes.
 
 use farshore_core::units::{civil, first_of_month};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use std::str::FromStr;
 
 /// Returns the UTC offset of local time, in minutes, at a Unix time in milliseconds.
@@ -16,7 +18,7 @@ const DAYS_AHEAD: i64 = 9 * 366;
 
 /// A set of recurring times, to the minute. The sets of months, days and so on are bit masks.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Calendar {
+pub struct Schedule {
     /// First and last year; both inclusive.
     years: (i64, i64),
     months: u64,
@@ -24,7 +26,7 @@ pub struct Calendar {
     /// Whether days count back from the end of the month, the last being 1: systemd's `~`.
     from_end: bool,
     /// `None` means local time.
-    zone: Option<tz::TimeZone>,
+    zone: Option<TimeZone>,
     /// Monday is bit 0.
     weekdays: u64,
     /// Whether matching the day of the month or the weekday is enough. That is cron's rule when
@@ -37,21 +39,22 @@ pub struct Calendar {
 /// The error for text that is not a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no schedule: write daily, Mon..Fri 02:30, *-*-01 04:00, or as in a crontab 30 2 * * 1-5; a time zone at its end must be in /usr/share/zoneinfo"
+    "{0:?} is not a schedule; write daily, Mon..Fri 02:30, *-*-01 04:00 or a crontab line such as \
+     30 2 * * 1-5; a trailing time zone must be in /usr/share/zoneinfo"
 )]
-pub struct BadCalendar(String);
+pub struct InvalidSchedule(String);
 
 const WEEKDAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 const MONTHS: [&str; 12] =
     ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 
 fn all(from: u32, to: u32) -> u64 {
-    (from..=to).fold(0, |set, n| set | 1 << n)
+    (from..=to).fold(0, |mask, n| mask | 1 << n)
 }
 
 /// Parses one field, a list of numbers, ranges and steps, into a bit mask. `between` separates the
 /// ends of a range.
-fn set(text: &str, (from, to): (u32, u32), between: &str, names: &[&str]) -> Option<u64> {
+fn parse_field(text: &str, (from, to): (u32, u32), between: &str, names: &[&str]) -> Option<u64> {
     let number = |text: &str| {
         let text = text.trim().to_lowercase();
         let named =
@@ -59,7 +62,7 @@ fn set(text: &str, (from, to): (u32, u32), between: &str, names: &[&str]) -> Opt
         let number = named.map(|at| at as u32 + from).or_else(|| text.parse().ok())?;
         (from..=to).contains(&number).then_some(number)
     };
-    let mut set = 0;
+    let mut mask = 0;
     for part in text.split(',') {
         let (range, step) = match part.split_once('/') {
             Some((range, step)) => (range, step.parse::<u32>().ok().filter(|step| *step > 0)?),
@@ -75,9 +78,9 @@ fn set(text: &str, (from, to): (u32, u32), between: &str, names: &[&str]) -> Opt
         if first > last {
             return None;
         }
-        set |= (first..=last).step_by(step as usize).fold(0, |set, n| set | 1 << n);
+        mask |= (first..=last).step_by(step as usize).fold(0, |mask, n| mask | 1 << n);
     }
-    Some(set)
+    Some(mask)
 }
 
 /// Whether `text` is the full weekday name for `short`, such as `monday` for `mon`.
@@ -86,18 +89,18 @@ fn is_long_name(text: &str, short: &str) -> bool {
     text.starts_with(short) && LONG.contains(&text)
 }
 
-impl FromStr for Calendar {
-    type Err = BadCalendar;
-    fn from_str(text: &str) -> Result<Self, BadCalendar> {
+impl FromStr for Schedule {
+    type Err = InvalidSchedule;
+    fn from_str(text: &str) -> Result<Self, InvalidSchedule> {
         let mut words: Vec<&str> = text.split_whitespace().collect();
-        let zone = words.last().and_then(|last| zone_named(last));
+        let zone = words.last().and_then(|last| find_zone(last));
         words.truncate(words.len() - usize::from(zone.is_some()));
         let found = match words[..] {
             [word] if let Some(words) = shorthand(word) => systemd(words),
             [minute, hour, day, month, weekday] => cron([minute, hour, day, month, weekday]),
             _ => systemd(&words),
         };
-        found.map(|calendar| Calendar { zone, ..calendar }).ok_or_else(|| BadCalendar(text.into()))
+        found.map(|schedule| Schedule { zone, ..schedule }).ok_or_else(|| InvalidSchedule(text.into()))
     }
 }
 
@@ -118,11 +121,11 @@ fn shorthand(word: &str) -> Option<&'static [&'static str]> {
 }
 
 /// Looks up `UTC`, or a zone of the system's database such as `Europe/Berlin`.
-fn zone_named(word: &str) -> Option<tz::TimeZone> {
+fn find_zone(word: &str) -> Option<TimeZone> {
     let is_name = word.starts_with(|c: char| c.is_ascii_uppercase()) && !word.contains('.');
     match word {
-        "UTC" | "utc" => Some(tz::TimeZone::utc()),
-        _ if is_name => tz::TimeZone::from_posix_tz(&format!(":{word}")).ok(),
+        "UTC" | "utc" => Some(TimeZone::UTC),
+        _ if is_name => TimeZone::get(word).ok().filter(|zone| !zone.is_unknown()),
         _ => None,
     }
 }
@@ -138,37 +141,37 @@ fn year(text: &str) -> Option<i64> {
 
 /// Parses days counted from the end of the month. A step runs towards the end: `07/1` is the last
 /// week.
-fn days_from_end(text: &str) -> Option<u64> {
+fn parse_days_from_end(text: &str) -> Option<u64> {
     match text.split_once('/').filter(|(first, _)| !first.contains(['.', ','])) {
         Some((first, step)) => {
             let first: u32 = first.parse().ok().filter(|first| (1..=31).contains(first))?;
             let step = step.parse().ok().filter(|step| *step > 0)?;
-            Some((1..=first).rev().step_by(step).fold(0, |set, n| set | 1 << n))
+            Some((1..=first).rev().step_by(step).fold(0, |mask, n| mask | 1 << n))
         }
-        None => set(text, (1, 31), "..", &[]),
+        None => parse_field(text, (1, 31), "..", &[]),
     }
 }
 
-fn cron([minute, hour, day, month, weekday]: [&str; 5]) -> Option<Calendar> {
+fn cron([minute, hour, day, month, weekday]: [&str; 5]) -> Option<Schedule> {
     // Both 0 and 7 are Sunday. The name means 7, unless it starts a range.
     let names = [&["0"][..], &WEEKDAYS].concat();
-    let from_sunday = set(&weekday.to_lowercase().replace("sun-", "0-"), (0, 7), "-", &names)?;
-    Some(Calendar {
+    let from_sunday = parse_field(&weekday.to_lowercase().replace("sun-", "0-"), (0, 7), "-", &names)?;
+    Some(Schedule {
         years: (0, i64::MAX),
-        months: set(month, (1, 12), "-", &MONTHS)?,
-        days: set(day, (1, 31), "-", &[])?,
+        months: parse_field(month, (1, 12), "-", &MONTHS)?,
+        days: parse_field(day, (1, 31), "-", &[])?,
         from_end: false,
         zone: None,
         weekdays: (from_sunday >> 1 | from_sunday << 6) & all(0, 6),
         either: !day.starts_with('*') && !weekday.starts_with('*'),
-        hours: set(hour, (0, 23), "-", &[])?,
-        minutes: set(minute, (0, 59), "-", &[])?,
+        hours: parse_field(hour, (0, 23), "-", &[])?,
+        minutes: parse_field(minute, (0, 59), "-", &[])?,
     })
 }
 
 /// Parses `[weekdays] [date] [time]`, each at most once and in this order.
-fn systemd(words: &[&str]) -> Option<Calendar> {
-    let mut calendar = Calendar {
+fn systemd(words: &[&str]) -> Option<Schedule> {
+    let mut schedule = Schedule {
         years: (0, i64::MAX),
         months: all(1, 12),
         days: all(1, 31),
@@ -197,8 +200,8 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
         last = place;
         match place {
             1 => {
-                calendar.weekdays =
-                    set(&word.trim_end_matches(',').replace('-', ".."), (0, 6), "..", &WEEKDAYS)?;
+                schedule.weekdays =
+                    parse_field(&word.trim_end_matches(',').replace('-', ".."), (0, 6), "..", &WEEKDAYS)?;
             }
             2 => {
                 let parts: Vec<&str> = word.split(['-', '~']).collect();
@@ -209,12 +212,15 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
                 };
                 if years != "*" {
                     let (from, to) = years.split_once("..").unwrap_or((years, years));
-                    calendar.years = (year(from)?, year(to)?);
+                    schedule.years = (year(from)?, year(to)?);
                 }
-                calendar.months = set(month, (1, 12), "..", &[])?;
-                calendar.from_end = word.ends_with(&format!("~{day}"));
-                calendar.days =
-                    if calendar.from_end { days_from_end(day)? } else { set(day, (1, 31), "..", &[])? };
+                schedule.months = parse_field(month, (1, 12), "..", &[])?;
+                schedule.from_end = word.ends_with(&format!("~{day}"));
+                schedule.days = if schedule.from_end {
+                    parse_days_from_end(day)?
+                } else {
+                    parse_field(day, (1, 31), "..", &[])?
+                };
             }
             _ => {
                 let parts: Vec<&str> = word.split(':').collect();
@@ -223,27 +229,30 @@ fn systemd(words: &[&str]) -> Option<Calendar> {
                     [hour, minute] | [hour, minute, "00" | "0"] => (hour, minute),
                     _ => return None,
                 };
-                calendar.hours = set(hour, (0, 23), "..", &[])?;
-                calendar.minutes = set(minute, (0, 59), "..", &[])?;
+                schedule.hours = parse_field(hour, (0, 23), "..", &[])?;
+                schedule.minutes = parse_field(minute, (0, 59), "..", &[])?;
             }
         }
     }
-    Some(calendar)
+    Some(schedule)
 }
 
 /// The UTC offset of the local time zone, in minutes, at a Unix time in milliseconds.
-pub fn local_offset(ms: u64) -> i64 {
+pub fn local_offset_minutes(ms: u64) -> i64 {
     farshore_client::local::utc_offset_min(ms).unwrap_or(0).into()
 }
 
-impl Calendar {
+fn zone_offset_minutes(zone: &TimeZone, ms: u64) -> i64 {
+    let instant = Timestamp::from_second((ms / 1_000) as i64).unwrap_or(Timestamp::MAX);
+    i64::from(zone.to_offset(instant).seconds() / 60)
+}
+
+impl Schedule {
     /// The first scheduled time after `ms`, both in Unix milliseconds. `None` if there is none for
     /// years.
     pub fn after(&self, ms: u64, offset: Offset<'_>) -> Option<u64> {
         let in_zone = |ms: u64| match &self.zone {
-            Some(zone) => {
-                zone.find_local_time_type((ms / 1_000) as i64).map_or(0, |at| i64::from(at.ut_offset() / 60))
-            }
+            Some(zone) => zone_offset_minutes(zone, ms),
             None => offset(ms),
         };
         let offset: Offset<'_> = &in_zone;
@@ -254,8 +263,8 @@ impl Calendar {
             if found.is_some_and(|(at, _)| day > at + 1) {
                 break;
             }
-            let of_day = self.of_day(day, offset).into_iter().filter(|at| *at > ms).min();
-            if let Some(at) = of_day {
+            let times_of_day = self.times_of_day(day, offset).into_iter().filter(|at| *at > ms).min();
+            if let Some(at) = times_of_day {
                 found = Some(found.map_or((day, at), |(first, best)| (first, best.min(at))));
             }
         }
@@ -274,17 +283,17 @@ impl Calendar {
     }
 
     /// All scheduled times of a day. Days count from 1970-01-01 in local time.
-    fn of_day(&self, day: i64, offset: Offset<'_>) -> Vec<u64> {
+    fn times_of_day(&self, day: i64, offset: Offset<'_>) -> Vec<u64> {
         if !self.has_day(day) {
             return Vec::new();
         }
         let minutes =
             (0..DAY_MIN).filter(|m| self.hours >> (m / 60) & 1 == 1 && self.minutes >> (m % 60) & 1 == 1);
-        minutes.flat_map(|minute| self.moments(day * DAY_MIN + minute, offset)).collect()
+        minutes.flat_map(|minute| self.instants(day * DAY_MIN + minute, offset)).collect()
     }
 
     /// The instants at which to fire for this minute of local time: one, two or none.
-    fn moments(&self, local: i64, offset: Offset<'_>) -> Vec<u64> {
+    fn instants(&self, local: i64, offset: Offset<'_>) -> Vec<u64> {
         let ms = |minute: i64| u64::try_from(minute.saturating_mul(60_000)).unwrap_or(0);
         // The offsets a day earlier and a day later cover both sides of a transition.
         let (before, after) = (offset(ms(local - DAY_MIN)), offset(ms(local + DAY_MIN)));
@@ -317,10 +326,10 @@ pub(super) mod tests {
     }
 
     fn times(text: &str, from: &str, count: usize) -> Vec<String> {
-        let calendar: Calendar = text.parse().unwrap();
+        let schedule: Schedule = text.parse().unwrap();
         let mut at = parse_date(from).unwrap() - 1;
         let next = || {
-            at = calendar.after(at, &berlin).unwrap();
+            at = schedule.after(at, &berlin).unwrap();
             rfc3339(at)[..16].replace('T', " ")
         };
         std::iter::repeat_with(next).take(count).collect()
@@ -367,12 +376,12 @@ pub(super) mod tests {
             assert_eq!(times("02:00 Asia/Tokyo", "2026-02-02", 1), ["2026-02-02 17:00"]);
         }
         assert!(
-            "02:00 Europe/Atlantis".parse::<Calendar>().is_err() && "@reboot".parse::<Calendar>().is_err()
+            "02:00 Europe/Atlantis".parse::<Schedule>().is_err() && "@reboot".parse::<Schedule>().is_err()
         );
     }
 
     #[test]
-    fn clocks_that_change_neither_lose_nor_double_a_time() {
+    fn daylight_saving_neither_skips_nor_repeats_a_time() {
         // 02:30 does not exist on 29 March, and comes twice on 25 October.
         let spring = times("02:30", "2026-03-28", 3);
         assert_eq!(spring, ["2026-03-28 01:30", "2026-03-29 01:30", "2026-03-30 00:30"]);
@@ -387,7 +396,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_names_no_time_is_refused() {
+    fn invalid_schedules_are_refused() {
         for bad in [
             "",
             "now",
@@ -400,9 +409,9 @@ pub(super) mod tests {
             "*/0 * * * *",
             "a b c d e",
         ] {
-            assert!(bad.parse::<Calendar>().is_err(), "{bad}");
+            assert!(bad.parse::<Schedule>().is_err(), "{bad}");
         }
-        let never: Calendar = "*-02-30 00:00".parse().unwrap();
+        let never: Schedule = "*-02-30 00:00".parse().unwrap();
         assert_eq!(never.after(0, &berlin), None);
     }
 }

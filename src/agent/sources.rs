@@ -4,64 +4,123 @@
 use super::config::Job;
 use super::state::Store;
 use farshore_client::files::real_source::list_names;
-use serde_json::Value;
+use farshore_core::id::SnapshotId;
+use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// Names the job's input as a whole, which also covers sources that are not paths.
 const WHOLE_JOB: &str = "the job's source";
 
-/// Checks a run by its backup summary. For a good run, records which sources had data.
-pub async fn judge(job: &Job, summary: &Value, store: &Store) -> Result<(), String> {
-    if let Some(missing @ 1..) = summary["sources_missing"].as_u64() {
-        return Err(format!("{missing} of its sources are missing or gave no data"));
+/// The part of a backup's JSON summary that the agent needs.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub struct BackupSummary {
+    snapshot_id: Option<String>,
+    parent: Option<String>,
+    sources_missing: u64,
+    total_files_processed: u64,
+    total_bytes_processed: u64,
+    files_unreadable: u64,
+}
+
+impl BackupSummary {
+    /// The snapshot that the backup saved or, if nothing had changed, its parent.
+    pub fn snapshot(&self) -> Option<SnapshotId> {
+        self.snapshot_id.as_ref().or(self.parent.as_ref())?.parse().ok()
     }
-    // A directory that cannot be listed is saved as an empty one.
-    if summary["total_files_processed"] == 0 && summary["files_unreadable"] != 0 {
+}
+
+/// Checks a run by its backup summary. For a good run, records which sources had data.
+pub async fn check(job: &Job, summary: &BackupSummary, store: &Store) -> Result<(), String> {
+    if summary.sources_missing > 0 {
+        return Err(format!("{} of its sources are missing or gave no data", summary.sources_missing));
+    }
+    if summary.total_files_processed == 0 && summary.files_unreadable > 0 {
         return Err("no file could be read".into());
     }
-    let mut with_data = paths_with_data(job.paths.clone()).await;
-    with_data.extend((summary["total_bytes_processed"] != 0).then(|| WHOLE_JOB.to_owned()));
+    let (paths, had_errors) = (job.paths.clone(), summary.files_unreadable > 0);
+    let scan = tokio::task::spawn_blocking(move || paths_with_data(&paths, had_errors, list_names));
+    let mut with_data = scan.await.map_err(|error| error.to_string())??;
+    with_data.extend((summary.total_bytes_processed > 0).then(|| WHOLE_JOB.to_owned()));
     let is_current =
         |source: &&String| *source == WHOLE_JOB || job.paths.iter().any(|path| path == Path::new(source));
     let had_data = store.sources_with_data(&job.name);
     if let Some(source) = had_data.difference(&with_data).find(is_current).filter(|_| !job.may_be_empty) {
-        return Err(format!("{source} had data and is empty now; if that is right, set may_be_empty = true"));
+        return Err(format!(
+            "{source} had data and is empty now; if that is expected, set may_be_empty = true"
+        ));
     }
     store.set_sources_with_data(&job.name, with_data);
     Ok(())
 }
 
-async fn paths_with_data(paths: Vec<PathBuf>) -> BTreeSet<String> {
-    let find =
-        move || paths.iter().filter(|path| has_data(path)).map(|path| path.display().to_string()).collect();
-    tokio::task::spawn_blocking(find).await.unwrap_or_default()
-}
+/// Returns the names in a directory.
+type List = fn(&Path) -> io::Result<Vec<Vec<u8>>>;
 
-/// Whether a path is, or contains, anything but directories and empty files. A path that cannot be
-/// read is not known to be empty, so it counts as having data.
-fn has_data(root: &Path) -> bool {
-    let mut open = vec![root.to_owned()];
-    while let Some(path) = open.pop() {
-        match path.symlink_metadata() {
-            Ok(found) if found.is_dir() => {
-                let names = list_names(&path).unwrap_or_default();
-                open.extend(names.iter().map(|name| path.join(OsStr::from_bytes(name))));
-            }
-            Ok(found) if !found.is_file() || found.len() > 0 => return true,
-            _ => {}
+/// The paths that have data. A path that shows none and is partly unreadable is an error, unless
+/// the backup had no read errors: then it excludes the unreadable part, such as `lost+found`.
+fn paths_with_data(
+    paths: &[PathBuf],
+    backup_had_errors: bool,
+    list: List,
+) -> Result<BTreeSet<String>, String> {
+    let mut with_data = BTreeSet::new();
+    for path in paths {
+        match has_data(path, list) {
+            Ok(true) => _ = with_data.insert(path.display().to_string()),
+            Err(why) if backup_had_errors => return Err(format!("{} gave no data: {why}", path.display())),
+            Ok(false) | Err(_) => {}
         }
     }
-    false
+    Ok(with_data)
+}
+
+/// Whether a path is, or contains, anything but directories and empty files. Fails if it finds no
+/// data and could not read everything.
+fn has_data(root: &Path, list: List) -> Result<bool, String> {
+    let (mut pending, mut result) = (vec![root.to_owned()], Ok(false));
+    while let Some(path) = pending.pop() {
+        let names = match path.symlink_metadata() {
+            Ok(found) if found.is_dir() => list(&path),
+            Ok(found) if !found.is_file() || found.len() > 0 => return Ok(true),
+            other => other.map(|_| Vec::new()),
+        };
+        match names {
+            Ok(names) => pending.extend(names.iter().map(|name| path.join(OsStr::from_bytes(name)))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => result = Err(format!("cannot read {}: {error}", path.display())),
+        }
+    }
+    result
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::config::Config;
     use super::*;
-    use serde_json::json;
+
+    #[test]
+    fn a_directory_that_cannot_be_listed_is_not_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("locked")).unwrap();
+        // Permissions would not stop root, so the failure is injected.
+        let list: List = |path| {
+            if path.ends_with("locked") {
+                Err(io::ErrorKind::PermissionDenied.into())
+            } else {
+                list_names(path)
+            }
+        };
+        let scan = |backup_had_errors| paths_with_data(&[dir.path().into()], backup_had_errors, list);
+        assert!(scan(true).unwrap_err().contains("locked: permission denied"));
+        assert_eq!(scan(false), Ok(BTreeSet::new()), "the backup excludes it");
+        std::fs::write(dir.path().join("file"), "x").unwrap();
+        assert_eq!(scan(true).unwrap().len(), 1, "the readable part has data");
+    }
 
     #[tokio::test]
     async fn a_path_that_had_data_fails_its_job_for_as_long_as_it_is_empty() {
@@ -70,10 +129,11 @@ mod tests {
         std::fs::create_dir_all(share.join("sub")).unwrap();
         let text = format!("state = {state:?}\n[[job]]\nname = 'a'\nschedule = 'daily'\npaths = [{share:?}]");
         let mut job = Config::parse(&text).unwrap().jobs.remove(0);
-        let summary = json!({"total_files_processed": 9, "total_bytes_processed": 9, "files_unreadable": 0});
+        let summary =
+            BackupSummary { total_files_processed: 9, total_bytes_processed: 9, ..Default::default() };
         // Reopen the store each time, as a restarted agent would.
         let run = async |job: &Job| {
-            judge(job, &summary, &Store::open(&state, [job.name.clone()].into_iter(), 0).unwrap()).await
+            check(job, &summary, &Store::open(&state, [job.name.clone()].into_iter(), 0).unwrap()).await
         };
         assert_eq!(run(&job).await, Ok(()), "it never had data");
         std::fs::write(share.join("sub/file"), "x").unwrap();

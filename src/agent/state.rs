@@ -73,8 +73,9 @@ impl Store {
         // Any user who can open the file can hold the lock, and earlier releases made it
         // world-readable.
         let _ = lock.set_permissions(Permissions::from_mode(0o600));
-        rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| Exit::failure(format!("another agent runs with {}", dir.display())))?;
+        rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(|_| {
+            Exit::failure(format!("another agent is using the state directory {}", dir.display()))
+        })?;
         let file = dir.join("agent.json");
         let known: BTreeMap<Name, Record> = match std::fs::read(&file) {
             // A restored file describes the run that backed it up. Running that run's `finally`
@@ -90,7 +91,7 @@ impl Store {
         let jobs = names.map(|name| (name.clone(), known.get(&name).cloned().unwrap_or_else(new))).collect();
         // Save now. Otherwise a job on a machine that is off at every scheduled time would stay new
         // forever.
-        keep(&file, &jobs);
+        save(&file, &jobs);
         Ok(Store { file, jobs: Mutex::new(jobs), _lock: lock })
     }
 
@@ -115,13 +116,13 @@ impl Store {
     }
 
     fn record(&self, job: &Name) -> Record {
-        self.jobs.lock().expect("no holder of this lock panics").get(job).cloned().unwrap_or_default()
+        self.jobs.lock().expect("lock poisoned").get(job).cloned().unwrap_or_default()
     }
 
     fn replace(&self, job: &Name, record: Record) {
-        let mut jobs = self.jobs.lock().expect("no holder of this lock panics");
+        let mut jobs = self.jobs.lock().expect("lock poisoned");
         if jobs.insert(job.clone(), record.clone()) != Some(record) {
-            keep(&self.file, &jobs);
+            save(&self.file, &jobs);
         }
     }
 }
@@ -134,9 +135,9 @@ fn is_restored(file: &Path) -> bool {
 }
 
 /// Saves the state. On failure it logs the error, and the agent continues from memory.
-fn keep(file: &Path, jobs: &BTreeMap<Name, Record>) {
+fn save(file: &Path, jobs: &BTreeMap<Name, Record>) {
     if let Err(error) = write(file, jobs) {
-        tracing::error!(%error, file = %file.display(), "remember what was done");
+        tracing::error!(%error, file = %file.display(), "cannot save the agent's state");
     }
 }
 
@@ -153,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_done_is_known_after_a_restart_and_two_agents_do_not_share_it() {
+    fn state_survives_a_restart_and_is_locked_against_a_second_agent() {
         let dir = tempfile::tempdir().unwrap();
         let (a, b): (Name, Name) = ("a".parse().unwrap(), "b".parse().unwrap());
         let open =
@@ -161,7 +162,7 @@ mod tests {
         let store = open(&[&a], 5).unwrap();
         assert_eq!(store.get(&a).served_ms, 5);
         store.put(&a, Memory { served_ms: 7, failures: 2, ..Memory::default() });
-        assert!(open(&[&a], 8).is_err(), "it is taken");
+        assert!(open(&[&a], 8).is_err(), "the directory is locked");
         drop(store);
         let store = open(&[&a, &b], 9).unwrap();
         assert_eq!((store.get(&a).served_ms, store.get(&a).failures, store.get(&b).served_ms), (7, 2, 9));
@@ -171,7 +172,7 @@ mod tests {
         file.set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
         for now in [10, 11] {
             let begun = Memory { served_ms: 10, drilled_ms: 10, ..Memory::default() };
-            assert_eq!(open(&[&a], now).unwrap().get(&a), begun, "it begins anew once");
+            assert_eq!(open(&[&a], now).unwrap().get(&a), begun, "restored state is reset only once");
         }
     }
 

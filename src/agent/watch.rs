@@ -11,44 +11,44 @@ use tokio::time::Instant;
 pub struct Changes {
     paths: Vec<PathBuf>,
     /// Changes below these paths are ignored.
-    own: Vec<PathBuf>,
+    ignored: Vec<PathBuf>,
     quiet: Duration,
     at_most: Duration,
     /// Interval between rescans. Notifications miss anything that is mounted over a path or
     /// replaces a directory.
-    again: Duration,
+    rescan_interval: Duration,
     /// `None` if notifications are unavailable. The paths are then polled.
-    told: Option<Told>,
+    notifications: Option<Notifications>,
     /// When the watches were last registered. `None` before the first backup, which sees
     /// everything.
-    asked: Option<Instant>,
+    registered_at: Option<Instant>,
     /// Times of the first and the last change that is not backed up.
-    open: Option<(Instant, Instant)>,
+    pending: Option<(Instant, Instant)>,
     /// When to rescan even without a notification.
-    look: Instant,
+    next_scan: Instant,
 }
 
 /// A file system watcher with its notification channel.
-struct Told {
+struct Notifications {
     changes: mpsc::Receiver<()>,
     _watcher: RecommendedWatcher,
 }
 
-impl Told {
+impl Notifications {
     /// Registers watches, which walks every directory.
-    fn of(paths: &[PathBuf], own: Vec<PathBuf>) -> Option<Self> {
-        let (tell, changes) = mpsc::channel(1);
+    fn of(paths: &[PathBuf], ignored: Vec<PathBuf>) -> Option<Self> {
+        let (sender, changes) = mpsc::channel(1);
         let notice = move |event: notify::Result<notify::Event>| {
-            let is_own = |path: &PathBuf| own.iter().any(|dir| path.starts_with(dir));
+            let is_ignored = |path: &PathBuf| ignored.iter().any(|dir| path.starts_with(dir));
             // Ignore reads, which every backup causes. An error, or an event without a path, means
             // that events were lost.
             let is_nothing = event.is_ok_and(|event| {
                 matches!(event.kind, EventKind::Access(_))
-                    || (!event.paths.is_empty() && event.paths.iter().all(is_own))
+                    || (!event.paths.is_empty() && event.paths.iter().all(is_ignored))
             });
             if !is_nothing {
                 // A full channel already holds a notification.
-                let _ = tell.try_send(());
+                let _ = sender.try_send(());
             }
         };
         // A symlink is backed up as a link, and its target could be the whole file system.
@@ -60,9 +60,9 @@ impl Told {
         });
         let watcher = watcher.inspect_err(|error| {
             let advice = if is_full(error) { "; raise fs.inotify.max_user_watches" } else { "" };
-            tracing::warn!(%error, "the system does not tell what changes, so it is looked for again and again{advice}");
+            tracing::warn!(%error, "cannot watch for changes, polling instead{advice}");
         });
-        Some(Told { changes, _watcher: watcher.ok()? })
+        Some(Notifications { changes, _watcher: watcher.ok()? })
     }
 }
 
@@ -77,7 +77,7 @@ fn watch_below(path: &Path, watch: &mut dyn FnMut(&Path) -> notify::Result<()>) 
     for dir in inside.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
         match watch_below(&dir.path(), watch) {
             Err(error) if is_full(&error) => return Err(error),
-            Err(error) => tracing::info!(%error, dir = %dir.path().display(), "changes in it are not told"),
+            Err(error) => tracing::info!(%error, dir = %dir.path().display(), "cannot watch this directory"),
             Ok(()) => {}
         }
     }
@@ -90,55 +90,73 @@ fn is_full(error: &notify::Error) -> bool {
 }
 
 impl Changes {
-    /// Tracks `paths` from the first backup on, ignoring `own` and rescanning every
+    /// Tracks `paths` from the first backup on, ignoring `ignored` and rescanning every
     /// `rescan_interval`. Earlier changes are unknown, so a backup is pending from the start.
-    pub fn below(paths: &[PathBuf], own: Vec<PathBuf>, watch: &Watch, again: Duration) -> Self {
+    pub fn new(paths: &[PathBuf], ignored: Vec<PathBuf>, watch: &Watch, rescan_interval: Duration) -> Self {
         let now = Instant::now();
         let Watch { quiet, at_most } = *watch;
-        let (paths, open, look) = (paths.to_vec(), Some((now, now)), now + again);
-        Changes { paths, own, quiet, at_most, again, told: None, asked: None, open, look }
+        let (paths, pending, next_scan) = (paths.to_vec(), Some((now, now)), now + rescan_interval);
+        Changes {
+            paths,
+            ignored,
+            quiet,
+            at_most,
+            rescan_interval,
+            notifications: None,
+            registered_at: None,
+            pending,
+            next_scan,
+        }
     }
 
     /// Waits for the next change. Cancel-safe.
     pub async fn next(&mut self) {
-        let told = match &mut self.told {
-            Some(told) => told.changes.recv().await,
+        let notifications = match &mut self.notifications {
+            Some(notifications) => notifications.changes.recv().await,
             None => None,
         };
-        if told.is_none() {
+        if notifications.is_none() {
             // No notification will come. `due` schedules the next poll.
             std::future::pending::<()>().await;
         }
         let now = Instant::now();
-        self.open = Some((self.open.map_or(now, |(first, _)| first), now));
+        self.pending = Some((self.pending.map_or(now, |(first, _)| first), now));
     }
 
     /// When to back up: after a quiet period, after `at_most` of continuous changes, or at the next
     /// rescan.
     pub fn due(&self) -> Instant {
-        let due = self.open.map(|(first, last)| (last + self.quiet).min(first + self.at_most));
-        due.map_or(self.look, |due| due.min(self.look))
+        let due = self.pending.map(|(first, last)| (last + self.quiet).min(first + self.at_most));
+        due.map_or(self.next_scan, |due| due.min(self.next_scan))
     }
 
     /// Clears the pending changes, because a backup is starting.
-    pub async fn taken(&mut self) {
-        if self.asked.is_none_or(|asked| asked.elapsed() >= self.again) {
-            let (paths, own) = (self.paths.clone(), self.own.clone());
-            let told = tokio::task::spawn_blocking(move || Told::of(&paths, own)).await;
+    pub async fn start_backup(&mut self) {
+        if self.registered_at.is_none_or(|registered_at| registered_at.elapsed() >= self.rescan_interval) {
+            let (paths, ignored) = (self.paths.clone(), self.ignored.clone());
+            let notifications = tokio::task::spawn_blocking(move || Notifications::of(&paths, ignored)).await;
             // If registering fails, the old watcher still covers most paths.
-            self.told = told.ok().flatten().or(self.told.take());
-            self.asked = Some(Instant::now());
+            self.notifications = notifications.ok().flatten().or(self.notifications.take());
+            self.registered_at = Some(Instant::now());
         }
-        while self.told.as_mut().is_some_and(|told| told.changes.try_recv().is_ok()) {}
-        self.open = None;
-        let again = if self.told.is_some() { self.again } else { self.again.min(self.at_most) };
-        self.look = Instant::now() + again;
+        while self
+            .notifications
+            .as_mut()
+            .is_some_and(|notifications| notifications.changes.try_recv().is_ok())
+        {}
+        self.pending = None;
+        let rescan_interval = if self.notifications.is_some() {
+            self.rescan_interval
+        } else {
+            self.rescan_interval.min(self.at_most)
+        };
+        self.next_scan = Instant::now() + rescan_interval;
     }
 
     /// Marks changes as pending again, because the backup failed.
-    pub fn kept(&mut self) {
+    pub fn mark_pending(&mut self) {
         let now = Instant::now();
-        self.open.get_or_insert((now, now));
+        self.pending.get_or_insert((now, now));
     }
 }
 
@@ -149,11 +167,11 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     #[tokio::test]
-    async fn without_anybody_who_tells_it_is_looked_again_and_again() {
+    async fn paths_are_polled_without_notifications() {
         let watch = Watch { quiet: Duration::ZERO, at_most: Duration::from_secs(60) };
-        let mut changes = Changes::below(&[PathBuf::from("/nowhere/at/all")], vec![], &watch, HOUR);
+        let mut changes = Changes::new(&[PathBuf::from("/nowhere/at/all")], vec![], &watch, HOUR);
         for _ in 0..2 {
-            changes.taken().await;
+            changes.start_backup().await;
             let wait = changes.due().saturating_duration_since(Instant::now());
             assert!(wait > Duration::from_secs(50) && wait <= Duration::from_secs(60));
         }
@@ -165,10 +183,10 @@ mod tests {
         std::fs::create_dir(dir.path().join("sub")).unwrap();
         std::fs::write(dir.path().join("sub/file"), "1").unwrap();
         let watch = Watch { quiet: Duration::from_millis(1), at_most: HOUR };
-        let mut changes = Changes::below(&[dir.path().to_path_buf()], vec![], &watch, HOUR);
+        let mut changes = Changes::new(&[dir.path().to_path_buf()], vec![], &watch, HOUR);
         let soon = |changes: &Changes| changes.due() < Instant::now() + HOUR / 2;
-        assert!(soon(&changes), "nobody knows what has changed before");
-        changes.taken().await;
+        assert!(soon(&changes), "earlier changes are unknown");
+        changes.start_backup().await;
         std::fs::read(dir.path().join("sub/file")).unwrap();
         let read = tokio::time::timeout(Duration::from_millis(200), changes.next()).await;
         assert!(read.is_err() && !soon(&changes));
@@ -180,18 +198,18 @@ mod tests {
     /// A link to `/` must not make the watcher walk `/proc`, and the agent's own files must not
     /// trigger backups.
     #[tokio::test]
-    async fn what_a_link_leads_to_and_what_a_backup_leaves_is_no_change() {
+    async fn link_targets_and_the_agents_own_files_are_ignored() {
         let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let own = dir.path().join("own");
-        std::fs::create_dir(&own).unwrap();
+        let ignored = dir.path().join("own");
+        std::fs::create_dir(&ignored).unwrap();
         std::os::unix::fs::symlink(elsewhere.path(), dir.path().join("link")).unwrap();
         let watch = Watch { quiet: Duration::ZERO, at_most: HOUR };
-        let mut changes = Changes::below(&[dir.path().to_path_buf()], vec![own.clone()], &watch, HOUR);
-        changes.taken().await;
+        let mut changes = Changes::new(&[dir.path().to_path_buf()], vec![ignored.clone()], &watch, HOUR);
+        changes.start_backup().await;
         std::fs::write(elsewhere.path().join("file"), "1").unwrap();
-        std::fs::write(own.join("file"), "1").unwrap();
+        std::fs::write(ignored.join("file"), "1").unwrap();
         assert!(tokio::time::timeout(Duration::from_millis(200), changes.next()).await.is_err());
-        std::fs::rename(own.join("file"), dir.path().join("file")).unwrap();
+        std::fs::rename(ignored.join("file"), dir.path().join("file")).unwrap();
         tokio::time::timeout(Duration::from_secs(10), changes.next()).await.unwrap();
     }
 
@@ -213,7 +231,7 @@ mod tests {
         watched.sort();
         assert_eq!(watched, [Path::new("a/b"), Path::new("d")]);
         let mut full = |_: &Path| Err(notify::Error::new(ErrorKind::MaxFilesWatch));
-        assert!(watch_below(dir.path(), &mut full).is_err(), "there is no use in going on");
+        assert!(watch_below(dir.path(), &mut full).is_err(), "the watch limit ends the walk");
     }
 
     /// A watch stays with the old directory, so it must be registered again.
@@ -223,15 +241,15 @@ mod tests {
         let dir = home.path().join("watched");
         std::fs::create_dir(&dir).unwrap();
         let watch = Watch { quiet: Duration::ZERO, at_most: HOUR };
-        let again = Duration::from_millis(20);
-        let mut changes = Changes::below(std::slice::from_ref(&dir), vec![], &watch, again);
-        changes.taken().await;
+        let rescan_interval = Duration::from_millis(20);
+        let mut changes = Changes::new(std::slice::from_ref(&dir), vec![], &watch, rescan_interval);
+        changes.start_backup().await;
         std::fs::rename(&dir, home.path().join("old")).unwrap();
         std::fs::create_dir(&dir).unwrap();
-        changes.taken().await;
-        assert!(changes.due() <= Instant::now() + again, "there is always a next look");
-        tokio::time::sleep(again).await;
-        changes.taken().await;
+        changes.start_backup().await;
+        assert!(changes.due() <= Instant::now() + rescan_interval, "a rescan is always scheduled");
+        tokio::time::sleep(rescan_interval).await;
+        changes.start_backup().await;
         std::fs::write(dir.join("file"), "1").unwrap();
         tokio::time::timeout(Duration::from_secs(10), changes.next()).await.unwrap();
     }
