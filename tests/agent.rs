@@ -87,7 +87,7 @@ promised = "2s"
     assert!(path("drill/farshore-drill-db").exists(), "the next one takes its place");
     let db = job(&dev, "db")["saved"]["snapshot_id"].as_str().unwrap().to_owned();
     assert_eq!(fs::read_to_string(path("after")).unwrap().trim(), db);
-    assert!(!path("frozen").exists(), "what a hook has frozen is thawed");
+    assert!(!path("frozen").exists(), "the finally hook has run");
     assert!(dev.ok(&["ls", &db]).contains("/db/dump"));
 
     // A change triggers a backup. No change, no snapshot.

@@ -9,17 +9,17 @@ use std::path::Path;
 use std::process::Command;
 
 /// Starts a healthy cluster with a few small backups.
-fn well(work: &Path) -> Dev {
+fn healthy_cluster(work: &Path) -> Dev {
     let dev = Dev::start(&work.join("dev"));
     dev.init();
     fs::create_dir(work.join("tree")).unwrap();
-    (0..3).for_each(|_| back_up_news(&dev, work));
+    (0..3).for_each(|_| back_up_new_data(&dev, work));
     alerts::end(&dev);
     dev
 }
 
 /// Backs up new data, so that every node receives a shard.
-fn back_up_news(dev: &Dev, work: &Path) {
+fn back_up_new_data(dev: &Dev, work: &Path) {
     let tree = work.join("tree");
     let mut noise = fs::File::open("/dev/urandom").unwrap().take(300_000);
     std::io::copy(&mut noise, &mut fs::File::create(tree.join("file")).unwrap()).unwrap();
@@ -29,9 +29,9 @@ fn back_up_news(dev: &Dev, work: &Path) {
 }
 
 #[test]
-fn what_is_wrong_raises_its_alarm_and_what_the_alarm_says_ends_it() {
+fn outages_raise_their_alerts_and_recovery_clears_them() {
     let work = tempfile::tempdir().unwrap();
-    let mut dev = well(work.path());
+    let mut dev = healthy_cluster(work.path());
 
     dev.ok(&["cluster", "scrub", "--pause"]);
     alerts::fire(&dev, &["SCRUB_PAUSED"]);
@@ -80,9 +80,9 @@ fn what_is_wrong_raises_its_alarm_and_what_the_alarm_says_ends_it() {
 }
 
 #[test]
-fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
+fn faults_of_one_machine_raise_their_alerts() {
     let work = tempfile::tempdir().unwrap();
-    let mut dev = well(work.path());
+    let mut dev = healthy_cluster(work.path());
     let library = bad_machine(work.path());
     let leader = dev.leader().unwrap();
     let nodes = dev.nodes();
@@ -95,7 +95,7 @@ fn a_machine_that_is_wrong_in_itself_raises_its_alarm() {
         dev.kill_nodes(&[name]);
         dev.start_node_where(name, &[("LD_PRELOAD", &library), setting.split_once('=').unwrap()]);
         dev.listens(name);
-        (0..backups).for_each(|_| back_up_news(&dev, work.path()));
+        (0..backups).for_each(|_| back_up_new_data(&dev, work.path()));
         alerts::fire(&dev, &[code]);
         dev.kill_nodes(&[name]);
         dev.start_node(name);

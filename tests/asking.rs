@@ -42,7 +42,7 @@ fn stripes(dev: &Dev) -> Vec<String> {
 }
 
 #[test]
-fn what_was_foretold_is_what_comes() {
+fn predictions_match_a_real_outage() {
     let work = tempfile::tempdir().unwrap();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
@@ -88,13 +88,13 @@ fn what_was_foretold_is_what_comes() {
         (&json!(false), &json!(false))
     );
     let said = dev.ok(&[&["cluster"], two.as_slice()].concat());
-    for words in ["UNREADABLE", &second[..8], "NO QUORUM", "LOST FOR GOOD"] {
+    for words in ["UNREADABLE", &second[..8], "NO QUORUM", "PERMANENTLY LOST"] {
         assert!(said.contains(words), "{words} is not in {said}");
     }
     dev.fails(&["cluster", "what-if", "--region", "cloud-x/y"], 1, "cloud-a/north, cloud-b/south");
     dev.fails(&["cluster", "what-if", "--node", "z9"], 1, "a1, a2, b1, b2");
     dev.fails(&["cluster", "what-if", "--provider", "cloud-z"], 1, "cloud-a, cloud-b");
-    dev.fails(&["cluster", "what-if"], 1, "say what would be gone");
+    dev.fails(&["cluster", "what-if"], 1, "no outage given");
 
     // `explain` on a healthy cluster.
     for code in alerts::known().keys().map(String::as_str) {
@@ -178,7 +178,7 @@ fn what_was_foretold_is_what_comes() {
     assert_eq!(ask(&dev, &["explain", "b1"], "explain_node")["stale"], true);
     // The answering node must not list itself as unreachable.
     let said = ask(&dev, &["explain", "NO_QUORUM"], "explain_code");
-    let (who, missing) = said["found"][0]["text"].as_str().unwrap().split_once(" does not hear: ").unwrap();
+    let (who, missing) = said["found"][0]["text"].as_str().unwrap().split_once(" cannot reach: ").unwrap();
     assert!(!missing.contains(who.rsplit(' ').next().unwrap()), "{said}");
 
     // All nodes return, and nothing is lost.

@@ -55,7 +55,7 @@ fn a_node_works_on_a_server_like_b2_and_its_outage_is_named() {
     });
     for said in [cluster.ok(&["cluster", "status"]), cluster.ok(&["cluster", "explain", "s3"])] {
         assert!(said.contains("s3://shards/n") && said.contains("403"), "{said}");
-        assert!(!said.contains("NODE_DOWN") && !said.contains("start it again"), "{said}");
+        assert!(!said.contains("NODE_DOWN") && !said.contains("start the node"), "{said}");
     }
     server.contents().fails_with = None;
     cluster.wait_for("the node is back", |status| codes(status).is_empty());

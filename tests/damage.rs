@@ -17,7 +17,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Flips one bit in the middle of each non-empty file.
-fn spoil(files: &[PathBuf]) {
+fn corrupt(files: &[PathBuf]) {
     for path in files {
         let mut bytes = fs::read(path).unwrap();
         let middle = bytes.len() / 2;
@@ -72,7 +72,7 @@ fn backup(dev: &Dev, source: &Path, round: u8) -> String {
 }
 
 #[test]
-fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
+fn a_voter_with_a_corrupt_replica_gives_up_its_vote_and_resyncs() {
     let work = tempfile::tempdir().unwrap();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
@@ -92,12 +92,12 @@ fn a_voter_with_a_rotten_replica_gives_up_its_vote_and_learns_anew() {
         match round {
             // Corrupt every file of the store, then only its journals, then the Raft high-water
             // mark.
-            1 => spoil(&files(&dir.join("catalogue"))),
+            1 => corrupt(&files(&dir.join("catalogue"))),
             2 => {
                 let journals = files(&dir.join("catalogue")).into_iter();
                 let journals: Vec<_> =
                     journals.filter(|p| p.extension().is_some_and(|e| e == "jnl")).collect();
-                spoil(&journals);
+                corrupt(&journals);
             }
             // Without configured peers, the node must find them in the discarded replica.
             3 => {

@@ -24,7 +24,8 @@ fn words(json: &str) -> Vec<String> {
 #[test]
 fn the_systemd_units_start_a_node_and_an_agent() {
     for unit in ["systemd/farshore-node.service", "systemd/farshore-agent.service"].map(read) {
-        // Without a directory, so that the unit finds the program in /usr/bin and in /usr/local/bin.
+        // Without a directory, so that the unit finds the program in /usr/bin and in
+        // /usr/local/bin.
         let line = unit.lines().find_map(|l| l.strip_prefix("ExecStart=farshore ")).unwrap();
         understood(&line.split_whitespace().map(String::from).collect::<Vec<_>>());
     }
@@ -209,11 +210,11 @@ fn the_compose_files_setup_command_works() {
         .collect();
     let output = farshore().args(&args).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let founders = ["a1", "a2", "b1", "b2", "c1", "c2"]
+    let bootstrappers = ["a1", "a2", "b1", "b2", "c1", "c2"]
         .iter()
         .filter(|n| dir.path().join("nodes").join(n).join("bootstrap.json").exists())
         .count();
-    assert_eq!(founders, 1);
+    assert_eq!(bootstrappers, 1);
 }
 
 /// An image name without a registry would be pulled from Docker Hub.

@@ -50,7 +50,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     let (code, mut inviting) = invite(&dev, &dir, &["--client", "laptop", "--role", "append-only"]);
     let guessed =
         format!("{}{}", &code[..code.len() - 4], if code.ends_with("0000") { "1111" } else { "0000" });
-    assert_eq!(join(&guessed, &profile).status.code(), Some(12), "a guess lets nobody in");
+    assert_eq!(join(&guessed, &profile).status.code(), Some(12), "a wrong code is refused");
     let nowhere = work.path().join("nowhere/laptop.toml");
     assert!(!join(&code, &nowhere).status.success(), "which does not use the code up");
     let joined = join(&code, &profile);
@@ -126,14 +126,14 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     renew(&["--days", "825"]);
     taken(2);
     let said = dev.ok(&["doctor"]);
-    assert!(said.contains("good for 8"), "{said}");
+    assert!(said.contains("valid for 8"), "{said}");
     // The command in the certificate alert must check the node's certificate.
     let alerts = include_str!("../deploy/monitoring/alerts.yaml");
     let alert = alerts.split("FarshoreCertificateEnds").nth(1).unwrap();
     let next = alert.split(": farshore ").nth(1).unwrap().split('"').next().unwrap();
     let next = next.replace("/etc/farshore/node.toml", config.to_str().unwrap());
     let said = dev.ok(&next.split(' ').collect::<Vec<_>>());
-    assert!(said.contains("certificate of the node: good for"), "{said}");
+    assert!(said.contains("certificate of the node: valid for"), "{said}");
     node.kill().unwrap();
     node.wait().unwrap();
     dev.stop();

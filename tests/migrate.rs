@@ -105,7 +105,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     }
     let dry = dev.run(&["cluster", "migrate", "--from", from, "--to", other, "--dry-run"]);
     let said = String::from_utf8_lossy(&dry.stderr);
-    assert_eq!(said.matches("is lost: what finds no room without it").count(), 2, "{said}");
+    assert_eq!(said.matches("is lost: shards that need it").count(), 2, "{said}");
     for node in nodes.iter().filter(|node| node["region"] == **to) {
         dev.start_node(node["name"].as_str().unwrap());
     }
@@ -287,7 +287,7 @@ fn a_node_that_is_added_takes_its_share_of_its_region() {
         idle && used[2] > 3 << 20
     });
     let seen = dev.status();
-    assert_eq!(seen["repair"]["links"], json!([]), "nothing goes over a line between regions for it");
+    assert_eq!(seen["repair"]["links"], json!([]), "rebalancing stays within the region");
     work.restores(&dev);
     dev.stop();
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const GRACE: &str = "15s";
 
 #[test]
-fn a_region_sends_one_sum_and_who_comes_back_costs_no_link() {
+fn a_region_sends_one_partial_parity_and_a_returning_node_costs_nothing() {
     let work = tempfile::tempdir().unwrap();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
@@ -37,19 +37,20 @@ fn a_region_sends_one_sum_and_who_comes_back_costs_no_link() {
     dev.start_node(&victim);
     wait_for(&dev, |status| state_of(status, &victim) == "up");
     dev.ok(&["cluster", "status", "--wait", "1m"]);
-    assert_eq!((repair(&dev)["rebuilt"].as_u64(), crossed(&repair(&dev))), (Some(0), 0));
+    assert_eq!((repair(&dev)["rebuilt"].as_u64(), cross_region_bytes(&repair(&dev))), (Some(0), 0));
 
     // The node is lost. Each shard is rebuilt from the three left in its region and one partial
     // parity of four shards.
     dev.kill_nodes(&[&victim]);
     wait_for(&dev, |status| state_of(status, &victim) == "lost");
-    // Every stripe has a shard on each node, so that another node of the region takes a second one for now.
+    // Every stripe has a shard on each node, so that another node of the region takes a second one
+    // for now.
     wait_for(&dev, |status| {
         let (repair, packs) = (&status["repair"], status["safety"]["packs"].as_u64().unwrap());
         repair["rebuilt"].as_u64().unwrap() >= packs && repair["queued"] == 0 && repair["running"] == 0
     });
     let after = repair(&dev);
-    let (bytes, singly) = (crossed(&after), after["singly_bytes"].as_u64().unwrap());
+    let (bytes, singly) = (cross_region_bytes(&after), after["singly_bytes"].as_u64().unwrap());
     assert!(after["rebuilt"].as_u64().unwrap() > 0 && bytes > 0, "{after}");
     assert!(bytes as f64 * 4.0 <= 1.05 * singly as f64, "{bytes} bytes crossed, singly {singly}: {after}");
 
@@ -59,7 +60,7 @@ fn a_region_sends_one_sum_and_who_comes_back_costs_no_link() {
     dev.ok(&["cluster", "status", "--wait", "1m"]);
     std::thread::sleep(Duration::from_secs(5));
     let back = repair(&dev);
-    assert_eq!(crossed(&back), bytes);
+    assert_eq!(cross_region_bytes(&back), bytes);
     let regained = back["rebuilt"].as_u64().unwrap() - after["rebuilt"].as_u64().unwrap();
     assert!(regained > 0 && back["kept"].as_u64() == Some(regained), "{back}");
     let target = tempfile::tempdir().unwrap();
@@ -70,7 +71,7 @@ fn a_region_sends_one_sum_and_who_comes_back_costs_no_link() {
 fn repair(dev: &Dev) -> Value {
     dev.status()["repair"].clone()
 }
-fn crossed(repair: &Value) -> u64 {
+fn cross_region_bytes(repair: &Value) -> u64 {
     repair["links"].as_array().unwrap().iter().map(|link| link["bytes"].as_u64().unwrap()).sum()
 }
 fn state_of(status: &Value, name: &str) -> String {

@@ -128,7 +128,7 @@ impl Drop for Cluster {
 }
 
 #[test]
-fn a_cluster_rises_with_its_last_node_and_nobody_stays_behind() {
+fn the_feature_level_rises_with_the_last_upgraded_node() {
     let work = tempfile::tempdir().unwrap();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();

@@ -1,4 +1,4 @@
-# An alert for each health code. Written by a test: FARSHORE_WRITE_ALERTS=1 cargo test alerts
+# Generated from the health codes by FARSHORE_BLESS=1 cargo test --lib
 groups:
   - name: farshore
     rules:
@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: "NO_QUORUM in the Farshore cluster"
-          description: "No majority of the voters answers, so nothing can be committed: no backup, no repair, no change. What is stored stays as it is and can be read with --stale. Start the missing voters; only if they are lost for good, see the section Disaster of docs/operations.md. Type: farshore --stale snapshots"
+          description: "A majority of the voters is unreachable, so nothing can be committed: no backups, repairs or changes. Stored data is unaffected and can be read with --stale. Start the missing voters. Run: farshore --stale snapshots"
       - alert: FarshoreDataUnreadable
         expr: "max by (job) (farshore_health{code=\"DATA_UNREADABLE\"}) > 0"
         for: 1m
@@ -17,7 +17,7 @@ groups:
           severity: critical
         annotations:
           summary: "DATA_UNREADABLE in the Farshore cluster"
-          description: "Some packs have fewer shards on nodes that answer than are needed to read them. Nothing is lost yet if the disks of the silent nodes are whole: bring those nodes back before anything else. If no node is missing, the next backup sends again what its machine still has. Type: farshore cluster nodes"
+          description: "Some packs have too few good shards on reachable nodes to be read. No data is lost yet if the disks of the unreachable nodes are intact. Bring the missing nodes back before anything else. Run: farshore cluster nodes"
       - alert: FarshoreNoSpare
         expr: "max by (job) (farshore_health{code=\"NO_SPARE\"}) > 0"
         for: 1m
@@ -25,7 +25,7 @@ groups:
           severity: critical
         annotations:
           summary: "NO_SPARE in the Farshore cluster"
-          description: "Some packs are readable and cannot lose one shard more. Bring nodes back, or add nodes so that repair has somewhere to put what is missing. Type: farshore cluster repair"
+          description: "Some packs have no redundancy left. They are readable, but the loss of one more shard would make them unreadable. Bring nodes back, or add nodes so that repair has somewhere to rebuild the missing shards. Run: farshore cluster repair"
       - alert: FarshoreNodeDown
         expr: "max by (job) (farshore_health{code=\"NODE_DOWN\"}) > 0"
         for: 2m
@@ -33,7 +33,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_DOWN in the Farshore cluster"
-          description: "A node is silent and its grace is running. Its shards count as there, and nothing is moved before the grace ends, because a node that comes back brings them all along. Type: farshore cluster status"
+          description: "A node is unreachable and its grace period is running. Its shards are not rebuilt before the grace period ends, because the node may return with them. Start the node before its grace period ends, and no shard has to move. Run: farshore cluster status"
       - alert: FarshoreNodeLost
         expr: "max by (job) (farshore_health{code=\"NODE_LOST\"}) > 0"
         for: 1m
@@ -41,7 +41,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_LOST in the Farshore cluster"
-          description: "A node was silent for longer than its grace. Its shards are made anew on others, and its vote goes to another. If it comes back, what did not have to be made anew counts again. Type: farshore cluster repair"
+          description: "A node has been unreachable for longer than its grace period. Its shards are rebuilt on other nodes, and its vote moves to another node. If it returns, the shards that were not rebuilt count again. Start the node, or add a new node in its region. Run: farshore cluster repair"
       - alert: FarshoreUnderTarget
         expr: "max by (job) (farshore_health{code=\"UNDER_TARGET\"}) > 0"
         for: 15m
@@ -49,7 +49,7 @@ groups:
           severity: warning
         annotations:
           summary: "UNDER_TARGET in the Farshore cluster"
-          description: "Some packs have fewer shards than they should, or these lie too close together. They are readable; repair makes them good as far as there are nodes for it. Type: farshore cluster status --wait 10m"
+          description: "Some packs are degraded: shards are missing, or too many share a node, region or provider. Repair restores full redundancy as far as the remaining nodes allow. Wait for repair. Run: farshore cluster status --wait 10m"
       - alert: FarshoreRegionFatal
         expr: "max by (job) (farshore_health{code=\"REGION_FATAL\"}) > 0"
         for: 15m
@@ -57,7 +57,7 @@ groups:
           severity: warning
         annotations:
           summary: "REGION_FATAL in the Farshore cluster"
-          description: "The loss of one of the named regions or providers would make data unreadable that is to survive it by its repository's policy. Nothing has happened yet; bring nodes back, or add nodes elsewhere. Type: farshore cluster status"
+          description: "Losing one of the listed regions or providers would make data unreadable, although its repository's policy promises to survive that loss. No data is lost yet. Bring nodes back, or add nodes elsewhere. Run: farshore cluster status"
       - alert: FarshoreExportLate
         expr: "max by (job) (farshore_health{code=\"EXPORT_LATE\"}) > 0"
         for: 15m
@@ -65,7 +65,7 @@ groups:
           severity: warning
         annotations:
           summary: "EXPORT_LATE in the Farshore cluster"
-          description: "The catalogue has changed and no export of it has become durable for minutes. It matters only if every replica is lost: then what was committed since is lost as well. Type: farshore cluster export"
+          description: "The catalogue has changed but has not been exported for minutes, or full exports keep failing. If every replica were lost now, the changes since the last export would be lost too. Check the leader's log. Run: farshore cluster export"
       - alert: FarshoreClockSkew
         expr: "max by (job) (farshore_health{code=\"CLOCK_SKEW\"}) > 0"
         for: 15m
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: "CLOCK_SKEW in the Farshore cluster"
-          description: "The clock of a node is more than a minute off catalogue time, which is what the clocks of a majority of the voters have reached. Nothing rests on a single clock; set it right before there are two. Type: farshore cluster status"
+          description: "A node's clock differs from catalogue time by more than a minute. Catalogue time is the time that a majority of the voters' clocks has reached, so a single wrong clock does no harm. Correct the clock before a second one drifts. Run: farshore cluster status"
       - alert: FarshoreNodeLies
         expr: "max by (job) (farshore_health{code=\"NODE_LIES\"}) > 0"
         for: 15m
@@ -81,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_LIES in the Farshore cluster"
-          description: "A node added up the shards of its region for a rebuild, and what it sent was not their sum. It was noticed and not used. Bad memory is the likeliest reason: test the machine, and drain the node if in doubt. It is told until that node is retired or another one leads. Type: farshore cluster status"
+          description: "A node sent corrupt repair data: a partial parity that does not match the shards it was computed from. The data was detected and discarded. The most likely cause is faulty memory. Test the machine's memory, and drain the node if in doubt. Run: farshore cluster status"
       - alert: FarshoreRepairFailing
         expr: "max by (job) (farshore_health{code=\"REPAIR_FAILING\"}) > 0"
         for: 15m
@@ -89,7 +89,7 @@ groups:
           severity: warning
         annotations:
           summary: "REPAIR_FAILING in the Farshore cluster"
-          description: "Repair has work to do, and has failed at some of it within the last two minutes. Each try is repeated, later and later; the last error says why, and the log of the node that leads has all of them. Type: farshore cluster repair"
+          description: "Repair has work to do, and a rebuild failed within the last two minutes. Failed rebuilds are retried with exponential backoff. Read the last error in the status. Run: farshore cluster repair"
       - alert: FarshoreWritesFrozen
         expr: "max by (job) (farshore_health{code=\"WRITES_FROZEN\"}) > 0"
         for: 15m
@@ -97,7 +97,7 @@ groups:
           severity: warning
         annotations:
           summary: "WRITES_FROZEN in the Farshore cluster"
-          description: "A cold migration is under way: clients can restore and cannot back up until it has ended or was cancelled. Type: farshore cluster migrate"
+          description: "A cold migration is running. Clients can restore, but backups are refused until it ends. Wait with `farshore cluster migrate --from REGION --wait 1h`, or end the migration with --cancel. Run: farshore cluster migrate"
       - alert: FarshoreScrubPaused
         expr: "max by (job) (farshore_health{code=\"SCRUB_PAUSED\"}) > 0"
         for: 15m
@@ -105,7 +105,7 @@ groups:
           severity: warning
         annotations:
           summary: "SCRUB_PAUSED in the Farshore cluster"
-          description: "An operator has paused the scrub: no node reads its shards by itself, so that rot is found only by whoever needs the shard. Type: farshore cluster scrub --resume"
+          description: "An operator has paused the background scrub, so a corrupt shard is detected only when it is read. Resume the scrub once the reason for the pause has passed. Run: farshore cluster scrub --resume"
       - alert: FarshoreBudgetHeld
         expr: "max by (job) (farshore_health{code=\"BUDGET_HELD\"}) > 0"
         for: 15m
@@ -113,7 +113,7 @@ groups:
           severity: warning
         annotations:
           summary: "BUDGET_HELD in the Farshore cluster"
-          description: "Packs are not at full strength and repair waits because a budget is used up: a rate for the moment, bytes or money for the day. Type: farshore cluster budget"
+          description: "Packs are degraded, and repair is throttled by a budget: a rate limit, or a daily limit on bytes or cost. Wait, or raise the limit. Run: farshore cluster budget"
       - alert: FarshoreNodeFull
         expr: "max by (job) (farshore_health{code=\"NODE_FULL\"}) > 0"
         for: 15m
@@ -121,7 +121,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_FULL in the Farshore cluster"
-          description: "A node has no room for more shards, by its configuration or on its disk. Backups use other nodes as long as those can meet the policy; repair cannot put anything there. Type: farshore cluster status"
+          description: "A node has reached its configured capacity, or its disk is nearly full. Backups use other nodes as long as those can meet the policy. Repair cannot place shards on it. Free space with retention and `farshore prune`, raise `capacity` in node.toml, or add nodes. Run: farshore cluster status"
       - alert: FarshoreNodeSlow
         expr: "count_over_time((max by (job) (farshore_health{code=\"NODE_SLOW\"}) > 0)[1h:1m]) >= 3"
         for: 1m
@@ -129,7 +129,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_SLOW in the Farshore cluster"
-          description: "A node answers and is ten times as slow as others of its region, or takes more than a second, by its line or by its disk. It is read from last, by clients and by repair, and gets new shards only where no others can take them. A disk about to die often begins so. Type: farshore cluster status"
+          description: "A node's network or disk is far slower than those of the other nodes in its region. Clients and repair read from it last, and it gets new shards only if no other node can take them. This is often the first sign of a failing disk. Check its disk (`smartctl`) and its network connection, and drain it if it stays slow. Run: farshore cluster status"
       - alert: FarshoreNodeFlapping
         expr: "max by (job) (farshore_health{code=\"NODE_FLAPPING\"}) > 0"
         for: 15m
@@ -137,7 +137,7 @@ groups:
           severity: warning
         annotations:
           summary: "NODE_FLAPPING in the Farshore cluster"
-          description: "A node fell silent and came back three times or more within ten minutes. Each time it has to be heard for longer before it counts as up again; its shards count as there meanwhile. Look at its machine and its line. Type: farshore cluster status"
+          description: "A node became unreachable and returned at least three times within ten minutes. After each return it must stay reachable for longer before it counts as up. Its shards still count as available. Check the host, its network connection and its log. Run: farshore cluster status"
       - alert: FarshoreRpoMissed
         expr: "max by (job) (farshore_health{code=\"RPO_MISSED\"}) > 0"
         for: 15m
@@ -145,7 +145,7 @@ groups:
           severity: warning
         annotations:
           summary: "RPO_MISSED in the Farshore cluster"
-          description: "A job of an agent was promised to make a good backup within a certain time, and none has come. Its machine may be off, its agent stopped, or its runs fail; the code of the last run says which. What is backed up already is safe. Type: farshore agent status"
+          description: "An agent's job has made no good backup within its promised interval. Its machine may be off, its agent stopped, or its runs failing. Existing snapshots are unaffected. Check the machine and its agent's log. Run: farshore agent status"
       - alert: FarshoreStoreDown
         expr: "max by (job) (farshore_health{code=\"STORE_DOWN\"}) > 0"
         for: 15m
@@ -153,7 +153,7 @@ groups:
           severity: warning
         annotations:
           summary: "STORE_DOWN in the Farshore cluster"
-          description: "A node runs, but its bucket or shard disk does not work. It counts as down, and its shards are rebuilt elsewhere when its grace ends. It comes back by itself as soon as the storage does. Type: farshore cluster explain NODE"
+          description: "A node is running, but its bucket or shard disk does not work. It counts as down, and its shards are rebuilt elsewhere when its grace period ends. Restore access to the storage before the grace period ends. Run: farshore cluster status"
       - alert: FarshoreQuorumAtRisk
         expr: "max by (job) (farshore_health{code=\"QUORUM_AT_RISK\"}) > 0"
         for: 15m
@@ -161,7 +161,7 @@ groups:
           severity: warning
         annotations:
           summary: "QUORUM_AT_RISK in the Farshore cluster"
-          description: "The data is to survive the loss of a provider or region that a majority of the voters would not. After that loss, backups stop and restores need --stale. A witness in a further place gives the missing vote. Type: farshore cluster nodes"
+          description: "A policy requires data to survive the loss of a provider or region, but the quorum would not survive it. After that loss, backups would stop and restores would need --stale. Add a witness at another provider or in another region. Run: farshore cluster nodes"
       - alert: FarshoreJobFailed
         expr: "max by (job) (farshore_health{code=\"JOB_FAILED\"}) > 0"
         for: 15m
@@ -169,7 +169,7 @@ groups:
           severity: warning
         annotations:
           summary: "JOB_FAILED in the Farshore cluster"
-          description: "The last run of an agent's job made no good backup: it or a hook failed, a path was missing, or the source was suddenly empty. The agent's log says which. The next good run clears it. Type: farshore agent status"
+          description: "The last run of an agent's job made no good backup: the backup or a hook failed, a path was missing, or the source was unexpectedly empty. Check the agent's log for the cause. Run: farshore agent status"
       - alert: FarshoreRoomEnds
         expr: "max by (job, node) ((farshore_node_used_bytes > 0.9 * farshore_node_capacity_bytes or farshore_node_free_bytes < 0.1 * farshore_node_capacity_bytes) and farshore_node_capacity_bytes > 0 and farshore_node_up == 1)"
         for: 1h
@@ -177,7 +177,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} of the Farshore cluster is nearly full"
-          description: "Less than a tenth of its room is left. Nodes fill up together, and NODE_FULL comes only when shards are refused: free room or add nodes before. Type: farshore cluster plan"
+          description: "Less than 10% of the node's capacity is free. Nodes fill up together, and NODE_FULL is raised only once shards are refused. Free space or add nodes before then. Run: farshore cluster plan"
       - alert: FarshoreDrillFailed
         expr: "min by (repository, job, exported_job) (farshore_drill_passed) == 0"
         for: 1m
@@ -185,20 +185,20 @@ groups:
           severity: critical
         annotations:
           summary: "A restore drill failed: job {{ or $labels.exported_job $labels.job }}"
-          description: "What an agent tried to restore did not all come back: the newest backup may be of no use, or nodes were away. Its log names each path. The agent tries again at the drill's next time only: once farshore drill succeeds by hand, farshore agent forget JOB ends this, and the job is known again from its next run on. Type: farshore agent status"
+          description: "An agent could not restore all of a backup. The backup may be damaged, or nodes were unreachable. The agent's log names each path. The drill is not repeated before its next scheduled time. Once farshore drill succeeds by hand, farshore agent forget JOB clears this alert; the job registers again at its next run. Run: farshore agent status"
       - alert: FarshoreNoLeader
         expr: "max by (job) (max_over_time(farshore_raft_leader[1d])) unless on(job) farshore_raft_leader == 1 or on() absent(farshore_raft_leader)"
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "Nobody leads the Farshore cluster"
-          description: "No node that leads is being scraped: either the cluster has lost its majority, or Prometheus does not reach it. Type: farshore cluster status"
+          summary: "The Farshore cluster has no leader"
+          description: "No scraped node is the leader. Either the cluster has lost its quorum, or Prometheus cannot reach the leader. Run: farshore cluster status"
       - alert: FarshoreCertificateEnds
         expr: "min by (instance) (farshore_certificate_days) < 30"
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of a Farshore node ends soon"
-          description: "Then no other node listens to it. Type on its machine: farshore doctor --config /etc/farshore/node.toml"
+          summary: "The certificate of a Farshore node expires soon"
+          description: "Once it expires, the other nodes refuse this node's connections. Check it on the node's machine. Run: farshore doctor --config /etc/farshore/node.toml"

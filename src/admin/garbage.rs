@@ -2,34 +2,96 @@
 
 use crate::args::Global;
 use crate::exit::Exit;
+use crate::output::json;
 use crate::output::text::count;
 use farshore_client::Client;
 use farshore_client::api::GarbageReport;
 use farshore_core::id::RepoId;
 use farshore_core::units::Bytes;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Collects the garbage that can be removed now and prints a report. A dry run only reports.
 pub async fn collect(client: &Client, repo: RepoId, dry_run: bool, global: &Global) -> Result<(), Exit> {
     let report = client.prune(repo, dry_run).await?;
     if global.json {
-        println!("{}", report_json(&report, dry_run));
+        json::print(&Output::new(&report, dry_run));
     } else if !global.quiet {
         print!("{}", report_text(&report, dry_run));
     }
     Ok(())
 }
 
-fn report_json(r: &GarbageReport, dry_run: bool) -> Value {
-    json!({
-        "message_type": "summary", "dry_run": dry_run, "packs": r.packs, "bytes": r.bytes,
-        "dead": r.dead, "dead_bytes": r.dead_bytes, "condemned": r.condemned,
-        "condemned_bytes": r.condemned_bytes, "waiting": r.waiting, "in_use": r.in_use,
-        "in_use_bytes": r.in_use_bytes, "sparse": r.sparse, "sparse_bytes": r.sparse_bytes,
-        "recode": r.recode, "recode_bytes": r.recode_bytes,
-        "sessions": r.sessions, "trash": r.trash, "dropped": r.dropped, "dropped_bytes": r.dropped_bytes,
-        "unswept": r.unswept,
-    })
+/// The output of `farshore prune --json`: one line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum Output {
+    Summary {
+        /// Whether this was a dry run, which removes nothing.
+        dry_run: bool,
+        /// Number of packs in the repository.
+        packs: u64,
+        /// Bytes of all packs.
+        bytes: u64,
+        /// Number of unreferenced packs.
+        dead: u64,
+        /// Bytes of the unreferenced packs.
+        dead_bytes: u64,
+        /// Number of packs marked for deletion.
+        condemned: u64,
+        /// Bytes of the packs marked for deletion.
+        condemned_bytes: u64,
+        /// How many of the marked packs wait for open sessions to end.
+        waiting: u64,
+        /// Number of packs of open sessions.
+        in_use: u64,
+        /// Bytes of the packs of open sessions.
+        in_use_bytes: u64,
+        /// Number of partly unreferenced packs: all in a dry run, otherwise those worth compacting.
+        sparse: u64,
+        /// Estimated bytes of garbage in the partly unreferenced packs.
+        sparse_bytes: u64,
+        /// Number of packs that need re-encoding.
+        recode: u64,
+        /// Bytes of the packs that need re-encoding.
+        recode_bytes: u64,
+        /// Number of open sessions.
+        sessions: u64,
+        /// Number of snapshots in the trash.
+        trash: u64,
+        /// Number of packs removed.
+        dropped: u64,
+        /// Bytes of the removed packs.
+        dropped_bytes: u64,
+        /// Number of shards that their nodes have yet to delete.
+        unswept: u64,
+    },
+}
+
+impl Output {
+    fn new(r: &GarbageReport, dry_run: bool) -> Self {
+        Output::Summary {
+            dry_run,
+            packs: r.packs,
+            bytes: r.bytes,
+            dead: r.dead,
+            dead_bytes: r.dead_bytes,
+            condemned: r.condemned,
+            condemned_bytes: r.condemned_bytes,
+            waiting: r.waiting,
+            in_use: r.in_use,
+            in_use_bytes: r.in_use_bytes,
+            sparse: r.sparse,
+            sparse_bytes: r.sparse_bytes,
+            recode: r.recode,
+            recode_bytes: r.recode_bytes,
+            sessions: r.sessions,
+            trash: r.trash,
+            dropped: r.dropped,
+            dropped_bytes: r.dropped_bytes,
+            unswept: r.unswept,
+        }
+    }
 }
 
 fn report_text(r: &GarbageReport, dry_run: bool) -> String {
@@ -40,22 +102,28 @@ fn report_text(r: &GarbageReport, dry_run: bool) -> String {
             out.push('\n');
         }
     };
-    line(r.dead, format!("{} that nothing needs, {}", count(r.dead, "pack"), Bytes(r.dead_bytes)));
-    let condemned = format!("{} condemned, {}", count(r.condemned, "pack"), Bytes(r.condemned_bytes));
+    line(r.dead, format!("{} unreferenced, {}", count(r.dead, "pack"), Bytes(r.dead_bytes)));
+    let condemned =
+        format!("{} marked for deletion, {}", count(r.condemned, "pack"), Bytes(r.condemned_bytes));
     line(r.condemned, condemned);
     line(r.waiting, format!("  {} of them waiting for {}", r.waiting, count(r.sessions, "open session")));
-    line(
-        r.in_use,
-        format!("{} of sessions that are open, {}", count(r.in_use, "pack"), Bytes(r.in_use_bytes)),
-    );
-    let sparse = format!("{} partly garbage, about {}", count(r.sparse, "pack"), Bytes(r.sparse_bytes));
+    line(r.in_use, format!("{} in use by open sessions, {}", count(r.in_use, "pack"), Bytes(r.in_use_bytes)));
+    let sparse = format!("{} partly unreferenced, about {}", count(r.sparse, "pack"), Bytes(r.sparse_bytes));
     line(r.sparse, sparse);
-    line(r.trash, format!("{} snapshots in the trash still need what is theirs", r.trash));
-    line(r.unswept, format!("{} copies of shards that their nodes have yet to delete", r.unswept));
+    line(r.trash, format!("{} in the trash, whose data is kept", count(r.trash, "snapshot")));
+    line(r.unswept, format!("{} awaiting deletion by the nodes", count(r.unswept, "shard")));
     if dry_run {
         line(1, "nothing was removed: --dry-run".into());
     } else {
         line(1, format!("{} removed, {}", count(r.dropped, "pack"), Bytes(r.dropped_bytes)));
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("prune");
+    }
 }

@@ -15,5 +15,5 @@ pub async fn scope(client: &Client, global: &Global) -> Result<Option<RepoId>, E
 }
 
 /// The notice after the first grant, which turns on access control.
-pub const FIRST_GRANT: &str =
-    "This was the first grant: from now on a client that `farshore cluster clients` does not list is refused";
+pub const FIRST_GRANT: &str = "This was the first grant: from now on, only the clients that \
+    `farshore cluster clients` lists have access.";

@@ -10,28 +10,28 @@ use std::collections::BTreeSet;
 
 /// Returns the ids of the selected nodes. An unknown name is an error that lists the known names.
 pub fn resolve(topology: &Topology, args: &Gone) -> Result<Vec<NodeId>, Exit> {
-    let living = || topology.nodes.iter().filter(|node| node.state != NodeState::Retired);
+    let members = || topology.nodes.iter().filter(|node| node.state != NodeState::Retired);
     let known = |names: BTreeSet<&str>| names.into_iter().collect::<Vec<_>>().join(", ");
     let mut gone = BTreeSet::new();
     for region in &args.region {
-        let of = living().filter(|node| node.region.as_str() == region).map(|node| node.id);
+        let of = members().filter(|node| node.region.as_str() == region).map(|node| node.id);
         if add(&mut gone, of) == 0 {
-            let regions = known(living().map(|node| node.region.as_str()).collect());
-            return Err(Exit::failure(format!("there is no region {region}; there are {regions}")));
+            let regions = known(members().map(|node| node.region.as_str()).collect());
+            return Err(Exit::failure(format!("unknown region {region}; the cluster has {regions}")));
         }
     }
     for provider in &args.provider {
-        let of = living().filter(|node| node.region.provider() == provider).map(|node| node.id);
+        let of = members().filter(|node| node.region.provider() == provider).map(|node| node.id);
         if add(&mut gone, of) == 0 {
-            let providers = known(living().map(|node| node.region.provider()).collect());
-            return Err(Exit::failure(format!("there is no provider {provider}; there are {providers}")));
+            let providers = known(members().map(|node| node.region.provider()).collect());
+            return Err(Exit::failure(format!("unknown provider {provider}; the cluster has {providers}")));
         }
     }
     for name in &args.node {
-        let is_known = living().any(|node| node.name.as_str() == name || node.id.to_string() == *name);
+        let is_known = members().any(|node| node.name.as_str() == name || node.id.to_string() == *name);
         if !is_known {
-            let nodes = known(living().map(|node| node.name.as_str()).collect());
-            return Err(Exit::failure(format!("there is no node {name}; there are {nodes}")));
+            let nodes = known(members().map(|node| node.name.as_str()).collect());
+            return Err(Exit::failure(format!("unknown node {name}; the cluster has {nodes}")));
         }
         gone.insert(topology::find(topology, name)?.id);
     }

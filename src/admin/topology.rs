@@ -3,17 +3,41 @@
 use crate::args::{DrainArgs, Global};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
+use crate::output::json;
+use crate::output::text::count;
 use farshore_client::Client;
 use farshore_client::api::{ClusterStatus, Topology};
 use farshore_core::id::NodeId;
 use farshore_core::topology::{Change, NodeRecord, NodeState};
 use farshore_core::units::{Bytes, parse_duration};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often `--wait` polls a draining node.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The output of `farshore cluster drain --json` and `farshore cluster remove --json`: one line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum Output {
+    TopologyChange {
+        /// The change that was applied.
+        #[schemars(extend("enum" = ["drain", "keep", "remove"]))]
+        change: &'static str,
+        /// Node id, in hexadecimal.
+        node: String,
+        /// The node's name.
+        name: String,
+        /// The new topology epoch.
+        epoch: u64,
+        /// Number of shards to move.
+        moves: u64,
+        /// Bytes of those shards.
+        moved_bytes: u64,
+    },
+}
 
 /// Starts or cancels the drain of a node, and optionally waits until the node is retired.
 pub async fn drain(args: &DrainArgs, global: &Global) -> Result<u8, Exit> {
@@ -29,15 +53,15 @@ pub async fn drain(args: &DrainArgs, global: &Global) -> Result<u8, Exit> {
         match confirmed_state(&status, node.id) {
             Some(NodeState::Retired) => return Ok(exit::OK),
             Some(NodeState::Up | NodeState::Suspect | NodeState::Down) => {
-                return Err(Exit::failure(format!("node {} stays: its drain was cancelled", node.name)));
+                return Err(Exit::failure(format!("the drain of node {} was cancelled", node.name)));
             }
             _ if Instant::now() > deadline => {
                 return Err(Exit::failure(format!(
-                    "node {} has not left yet; `farshore cluster status` says what it waits for",
+                    "node {} is not retired yet; `farshore cluster status` shows the drain's progress",
                     node.name
                 )));
             }
-            _ => tokio::time::sleep(LOOK).await,
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -65,24 +89,29 @@ pub async fn change_now(
     let epoch = operator.apply(plan.epoch, Some(&[change]), accept_loss, recode).await?;
     let node = client.topology().await?.name_of(change.node());
     if global.json {
-        let line = json!({
-            "message_type": "topology_change", "change": change.word(), "node": change.node().to_string(), "name": node,
-            "epoch": epoch, "moves": plan.moves, "moved_bytes": plan.moved_bytes,
+        json::print(&Output::TopologyChange {
+            change: change.word(),
+            node: change.node().to_string(),
+            name: node,
+            epoch,
+            moves: plan.moves,
+            moved_bytes: plan.moved_bytes,
         });
-        println!("{line}");
     } else if !global.quiet {
         match change {
             Change::Drain(_) if recode => println!(
-                "node {node} is being emptied, and what is coded for more nodes than stay is coded anew; it is retired when \
-                 nothing is left on it"
+                "draining node {node} and re-encoding the packs that need more nodes than remain; \
+                 it is retired once it is empty"
             ),
             Change::Drain(_) => println!(
-                "node {node} is being emptied: {} shards, {}; it is retired when nothing is left on it",
-                plan.moves,
+                "draining node {node}: {}, {}; it is retired once it is empty",
+                count(plan.moves, "shard"),
                 Bytes(plan.moved_bytes)
             ),
-            Change::Keep(_) => println!("node {node} stays; what has moved stays where it is"),
-            Change::Remove(_) => println!("node {node} is out of the cluster for good"),
+            Change::Keep(_) => {
+                println!("cancelled the drain of node {node}; moved shards are not moved back")
+            }
+            Change::Remove(_) => println!("removed node {node} from the cluster"),
         }
     }
     Ok(())
@@ -94,19 +123,19 @@ pub fn find(topology: &Topology, text: &str) -> Result<NodeRecord, Exit> {
     let fits = |node: &&NodeRecord| Some(node.id) == by_id || node.name.as_str() == text;
     let all: Vec<&NodeRecord> = topology.nodes.iter().filter(fits).collect();
     // A retired node's name may have been reused.
-    let living: Vec<&NodeRecord> =
+    let members: Vec<&NodeRecord> =
         all.iter().filter(|node| node.state != NodeState::Retired).copied().collect();
-    match if living.is_empty() { all } else { living }.as_slice() {
+    match if members.is_empty() { all } else { members }.as_slice() {
         [one] => Ok((*one).clone()),
         [] => Err(Exit::failure(format!("there is no node {text}; `farshore cluster nodes` lists them"))),
         _ => Err(Exit::failure(format!(
-            "several nodes are called {text}; give the id (`farshore cluster nodes`)"
+            "several nodes are named {text}; give the id from `farshore cluster nodes`"
         ))),
     }
 }
 
 /// Parses a node for `cluster plan --with`: `PROVIDER/REGION` or `PROVIDER/REGION=SIZE`.
-pub fn thought_of(at: usize, text: &str) -> Result<NodeRecord, Exit> {
+pub fn hypothetical_node(at: usize, text: &str) -> Result<NodeRecord, Exit> {
     let bad = |why: &dyn std::fmt::Display| Exit::failure(format!("--with {text}: {why}"));
     let (region, size) = text.split_once('=').map_or((text, None), |(region, size)| (region, Some(size)));
     let capacity = size.map(|size| size.parse::<Bytes>().map_err(|e| bad(&e))).transpose()?;
@@ -116,14 +145,14 @@ pub fn thought_of(at: usize, text: &str) -> Result<NodeRecord, Exit> {
         name: format!("new{}", at + 1).parse().map_err(|e| bad(&e))?,
         region: region.parse().map_err(|e| bad(&e))?,
         zone: None,
-        addr: "thought:1".into(),
-        capacity: capacity.map_or(THOUGHT_OF_BYTES, |bytes| bytes.0),
+        addr: "hypothetical:1".into(),
+        capacity: capacity.map_or(HYPOTHETICAL_CAPACITY, |bytes| bytes.0),
         state: NodeState::Up,
     })
 }
 
 /// Default capacity of a hypothetical node.
-const THOUGHT_OF_BYTES: u64 = 1 << 40;
+const HYPOTHETICAL_CAPACITY: u64 = 1 << 40;
 
 #[cfg(test)]
 mod tests {
@@ -132,11 +161,21 @@ mod tests {
     use farshore_core::id::ClusterId;
 
     fn node(id: u64, name: &str, state: NodeState) -> NodeRecord {
-        NodeRecord { id: NodeId(id), name: name.parse().unwrap(), state, ..thought_of(0, "p/r").unwrap() }
+        NodeRecord {
+            id: NodeId(id),
+            name: name.parse().unwrap(),
+            state,
+            ..hypothetical_node(0, "p/r").unwrap()
+        }
     }
 
     #[test]
-    fn nodes_are_found_by_name_or_id_and_the_gone_make_way() {
+    fn schema_is_current() {
+        json::testing::assert_schema::<Output>("cluster-drain");
+    }
+
+    #[test]
+    fn nodes_are_found_by_name_or_id_and_retired_ones_come_last() {
         let nodes = vec![
             node(1, "a", NodeState::Retired),
             node(2, "a", NodeState::Up),
@@ -153,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_cut_off_cannot_say_that_a_drain_was_cancelled() {
+    fn a_stale_status_does_not_confirm_a_state() {
         let mut status = report::sample();
         assert_eq!(confirmed_state(&status, NodeId(1)), Some(NodeState::Up));
         status.stale = true;
@@ -161,9 +200,9 @@ mod tests {
     }
 
     #[test]
-    fn nodes_can_be_thought_of() {
-        let node = thought_of(1, "aws/x=2T").unwrap();
+    fn hypothetical_nodes_are_parsed() {
+        let node = hypothetical_node(1, "aws/x=2T").unwrap();
         assert_eq!((node.name.as_str(), node.region.as_str(), node.capacity), ("new2", "aws/x", 2 << 40));
-        assert!(thought_of(0, "aws").is_err() && thought_of(0, "aws/x=lots").is_err());
+        assert!(hypothetical_node(0, "aws").is_err() && hypothetical_node(0, "aws/x=lots").is_err());
     }
 }

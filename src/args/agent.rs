@@ -6,10 +6,15 @@ use std::path::PathBuf;
 #[derive(Subcommand, Debug)]
 pub enum AgentCommand {
     /// Run scheduled backups, backups on change and restore drills until stopped
+    #[command(after_help = "Examples:\n  \
+        farshore agent run --config agent.toml --check\n  \
+        farshore agent run --config agent.toml")]
     Run(AgentRunArgs),
     /// List the jobs of all agents, with their last good backup and whether they are late
+    #[command(after_help = "Examples:\n  farshore agent status")]
     Status,
     /// Stop monitoring a job that no agent runs any more
+    #[command(after_help = "Examples:\n  farshore agent forget web17.home --repo main")]
     Forget {
         /// Name of the job, as `agent status` shows it; -r selects the repository
         job: String,

@@ -9,18 +9,25 @@ use std::path::PathBuf;
 #[derive(Subcommand, Debug)]
 pub enum NodeCommand {
     /// Run a storage node until it is stopped
+    #[command(after_help = "Examples:\n  farshore node run --config /etc/farshore/node.toml")]
     Run(NodeRunArgs),
     /// Get this machine's certificate and configuration with a code from `farshore cluster invite`
+    #[command(after_help = "Examples:\n  farshore node join\n  farshore node join --write /srv/farshore/etc")]
     Join(JoinArgs),
     /// Check that the node on this machine is ready, for use as a readiness probe
+    #[command(after_help = "Examples:\n  farshore node ready --config /etc/farshore/node.toml")]
     Ready(NodeReadyArgs),
     /// Drain this node and retire it (needs the operator's profile)
+    #[command(after_help = "Examples:\n  farshore node leave --config /etc/farshore/node.toml --wait 2h")]
     Leave(NodeLeaveArgs),
     /// Serve only this node's shards, so that a lost catalogue can be rebuilt from them
+    #[command(after_help = "Examples:\n  farshore node recover --config /etc/farshore/node.toml")]
     Recover(NodeRunArgs),
     /// Make this stopped node the only voter, after a majority of the voters is permanently lost
+    #[command(after_help = "Examples:\n  farshore node recover-quorum --config /etc/farshore/node.toml")]
     RecoverQuorum(RecoverQuorumArgs),
     /// Discard this stopped node's catalogue replica so that it resyncs; its shards are kept
+    #[command(after_help = "Examples:\n  farshore node rejoin --config /etc/farshore/node.toml")]
     Rejoin(RejoinArgs),
 }
 
@@ -74,55 +81,107 @@ pub struct NodeRunArgs {
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
     /// Write the certificates, node configurations and operator profile of a new cluster
+    #[command(after_help = "Examples:\n  \
+        farshore cluster init --dir c --node a=aws/eu=a:7400 --node b=gcp/eu=b:7400")]
     Init(ClusterInitArgs),
     /// Show the cluster's health, regions, redundancy and repair, and what to do next
+    #[command(after_help = "Examples:\n  farshore cluster status\n  farshore cluster status --wait 10m")]
     Status(StatusArgs),
     /// List the nodes with their state and usage
+    #[command(after_help = "Examples:\n  farshore cluster nodes\n  farshore cluster nodes --watch")]
     Nodes(NodesArgs),
     /// Verify every shard now and rebuild bad ones, or manage the background scrub
+    #[command(after_help = "Examples:\n  \
+        farshore cluster scrub --wait\n  \
+        farshore cluster scrub --status\n  \
+        farshore cluster scrub --every 30d")]
     Scrub(ScrubArgs),
     /// Show the repair queue, its rate and its last error
+    #[command(after_help = "Examples:\n  farshore cluster repair\n  farshore cluster repair --watch")]
     Repair(RepairArgs),
     /// Explain a health code, a node or a stripe, and what to do next
+    #[command(after_help = "Examples:\n  \
+        farshore cluster explain NODE_DOWN\n  \
+        farshore cluster explain a1\n  \
+        farshore cluster explain 3fa9c2 --verify")]
     Explain(ExplainArgs),
     /// Move all shards off a node, then retire it
+    #[command(after_help = "Examples:\n  \
+        farshore cluster drain a1 --wait 2h\n  \
+        farshore cluster drain a1 --cancel")]
     Drain(DrainArgs),
     /// Remove a lost or drained node from the cluster permanently
+    #[command(after_help = "Examples:\n  farshore cluster remove a1")]
     Remove(RemoveArgs),
     /// Stage topology changes and preview their effect on traffic, space and durability
+    #[command(after_help = "Examples:\n  \
+        farshore cluster plan --drain a1 --with aws/eu-west-1=2T\n  \
+        farshore cluster plan --clear")]
     Plan(PlanArgs),
     /// Apply the staged changes, if the topology has not changed since they were previewed
+    #[command(after_help = "Examples:\n  farshore cluster apply --epoch 7")]
     Apply(ApplyArgs),
     /// Move all shards of one region to another, or list the running migrations
+    #[command(after_help = "Examples:\n  \
+        farshore cluster migrate --from aws/eu --to gcp/eu --dry-run\n  \
+        farshore cluster migrate --from aws/eu --wait 1h")]
     Migrate(MigrateArgs),
     /// Show or set the traffic and cost limits of repair, drains and migrations
+    #[command(after_help = "Examples:\n  \
+        farshore cluster budget --node-rate 50M\n  \
+        farshore cluster budget --link aws/eu,gcp/eu,day=100G,price=0.02")]
     Budget(BudgetArgs),
     /// List the verifications that follow drains and re-encoding, or recheck one
+    #[command(after_help = "Examples:\n  farshore cluster verified\n  farshore cluster verified 3 --read")]
     Verified(VerifiedArgs),
     /// Predict the effect of an outage on data, quorum and backups; changes nothing
+    #[command(after_help = "Examples:\n  \
+        farshore cluster what-if --region aws/eu-west-1\n  \
+        farshore cluster what-if --provider aws --node b1")]
     WhatIf(WhatIfArgs),
     /// Give a client a role in the whole cluster, or in one repository with --repo
+    #[command(after_help = "Examples:\n  \
+        farshore cluster grant alice admin\n  \
+        farshore cluster grant laptop append-only --repo main")]
     Grant(GrantArgs),
     /// Revoke all roles of a client, or its role in one repository with --repo; takes effect at
     /// once
+    #[command(after_help = "Examples:\n  farshore cluster revoke laptop")]
     Revoke(RevokeArgs),
     /// List the clients and their roles
+    #[command(after_help = "Examples:\n  farshore cluster clients")]
     Clients,
     /// Set the quota of a repository, or show the quotas and usage of all
+    #[command(after_help = "Examples:\n  \
+        farshore cluster quota\n  \
+        farshore cluster quota main --size 500G --daily 20G")]
     Quota(QuotaArgs),
     /// Delete every snapshot of a repository permanently; needs no repository key
+    #[command(after_help = "Examples:\n  farshore cluster empty old --yes-remove-every-snapshot")]
     Empty(EmptyArgs),
     /// Print a one-time code for a new node or client, and wait until it is used
+    #[command(after_help = "Examples:\n  \
+        farshore cluster invite --dir cluster --client laptop --role backup\n  \
+        farshore cluster invite --dir cluster --node c1=gcp/eu=c1:7400")]
     Invite(InviteArgs),
     /// Get a client profile with a code from `farshore cluster invite`
+    #[command(after_help = "Examples:\n  farshore cluster join --write profile.toml")]
     Join(JoinArgs),
     /// Renew certificates or rotate the certificate authority, without restarting nodes
+    #[command(after_help = "Examples:\n  \
+        farshore cluster renew --dir cluster --days 825\n  \
+        farshore cluster renew --dir cluster --authority")]
     Renew(RenewArgs),
     /// List the audit log of administrative and destructive actions, or verify it
+    #[command(after_help = "Examples:\n  \
+        farshore cluster audit --since 7d\n  \
+        farshore cluster audit --verify")]
     Audit(AuditArgs),
     /// Export the catalogue to the shard stores now; this also happens automatically
+    #[command(after_help = "Examples:\n  farshore cluster export")]
     Export,
     /// Rebuild the catalogue from its exports, after every replica is lost
+    #[command(after_help = "Examples:\n  farshore cluster rebuild-catalogue")]
     RebuildCatalogue(RebuildArgs),
 }
 
@@ -210,7 +269,8 @@ pub struct BudgetArgs {
     /// Bytes per second that one node may receive, such as 50M; `none` for no limit
     #[arg(long, value_name = "RATE")]
     pub node_rate: Option<String>,
-    /// Limits and price of a link: FROM,TO[,rate=BYTES][,day=BYTES][,price=PER_GIB], or FROM,TO,none; may be repeated
+    /// Limits and price of a link: FROM,TO[,rate=BYTES][,day=BYTES][,price=PER_GIB], or
+    /// FROM,TO,none; may be repeated
     #[arg(long, value_name = "LINK")]
     pub link: Vec<String>,
     /// Most that moving shards may cost per day, in the currency of the prices; `none` for no limit
@@ -456,5 +516,8 @@ pub struct ScrubArgs {
 fn interval_seconds(text: &str) -> Result<u64, String> {
     let seconds = text.parse().or_else(|_| parse_duration(text).map(|interval| interval.as_secs()));
     let seconds = seconds.map_err(|error| error.to_string())?;
-    (1..=86_400).contains(&seconds).then_some(seconds).ok_or_else(|| "give one second to one day".into())
+    (1..=86_400)
+        .contains(&seconds)
+        .then_some(seconds)
+        .ok_or_else(|| "the interval must be between 1 second and 1 day".into())
 }

@@ -4,11 +4,16 @@ use crate::admin::grants::scope;
 use crate::args::{AgentCommand, Global};
 use crate::context::profile::{connect, repo_name};
 use crate::exit::{self, Exit};
+use crate::http::json::Drill;
+use crate::output::json;
+use crate::output::table::{Table, left};
 use crate::output::text::ago;
+use farshore_client::session::jobs::KnownJob;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::{clock, rfc3339};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// Runs the sub-command.
 pub async fn run(command: AgentCommand, global: &Global) -> Result<u8, Exit> {
@@ -39,52 +44,99 @@ async fn status(global: &Global) -> Result<u8, Exit> {
     // Catalogue time stands still while nothing is written.
     let now = client.status().await?.catalogue_ms.max(SystemClock.now_ms());
     if global.json {
-        let job = |known: &farshore_client::session::jobs::KnownJob| {
-            let job = &known.job;
-            json!({
-                "job": job.name.as_str(), "repo": known.repo_name, "promised_seconds": job.promised_ms.map(|ms| ms / 1_000),
-                "late_seconds": known.late_ms / 1_000, "running": job.run.is_some_and(|run| run.until_ms > now),
-                "saved": job.saved.map(|saved| json!({"time": rfc3339(saved.at_ms), "snapshot_id": saved.snapshot.to_string()})),
-                "failed": job.failed.map(|failed| json!({"time": rfc3339(failed.at_ms), "exit_code": failed.code})),
-                "drill": job.drill.map(|drill| json!({
-                    "time": rfc3339(drill.at_ms), "passed": drill.passed, "seconds": drill.took_ms as f64 / 1e3,
-                })),
-            })
-        };
-        println!("{}", Value::from(jobs.iter().map(job).collect::<Vec<_>>()));
-        return Ok(exit::OK);
-    }
-    if jobs.is_empty() {
-        println!(
-            "No agent has reported a job yet: farshore agent run --config agent.toml (docs/operations.md, Agent)"
-        );
-        return Ok(exit::OK);
-    }
-    println!(
-        "{:<20} {:<16} {:<10} {:<18} {:<18} LAST DRILL",
-        "JOB", "REPOSITORY", "STATE", "LAST GOOD BACKUP", "PROMISED EVERY"
-    );
-    for known in &jobs {
-        let job = &known.job;
-        let state = match (job.run, job.failed) {
-            (Some(run), _) if run.until_ms > now => "running",
-            _ if known.late_ms > 0 => "LATE",
-            (_, Some(_)) => "failed",
-            _ if job.saved.is_none() => "waiting",
-            _ => "ok",
-        };
-        let since = |at: u64| ago(now.saturating_sub(at));
-        let saved = job.saved.map_or_else(|| "never".into(), |saved| since(saved.at_ms));
-        let promised = job.promised_ms.map_or_else(|| "-".into(), |ms| clock(ms / 1_000));
-        let drill = job.drill.map_or_else(
-            || "never".into(),
-            |drill| format!("{} {}", if drill.passed { "passed" } else { "FAILED" }, since(drill.at_ms)),
-        );
-        println!(
-            "{:<20} {:<16} {state:<10} {saved:<18} {promised:<18} {drill}",
-            job.name.as_str(),
-            known.repo_name
-        );
+        json::print(&Output(jobs.iter().map(|known| Job::new(known, now)).collect()));
+    } else if jobs.is_empty() {
+        println!("No agent has reported a job yet; see docs/how-to/schedule.md.");
+    } else {
+        let mut table =
+            Table::new(["JOB", "REPOSITORY", "STATE", "LAST GOOD", "PROMISED", "LAST DRILL"].map(left));
+        jobs.iter().for_each(|known| table.row(row(known, now)));
+        println!("{table}");
     }
     Ok(exit::OK)
+}
+
+fn row(known: &KnownJob, now: u64) -> [String; 6] {
+    let job = &known.job;
+    let state = match (job.run, job.failed) {
+        (Some(run), _) if run.until_ms > now => "running",
+        _ if known.late_ms > 0 => "LATE",
+        (_, Some(_)) => "failed",
+        _ if job.saved.is_none() => "waiting",
+        _ => "ok",
+    };
+    let since = |at: u64| ago(now.saturating_sub(at));
+    let saved = job.saved.map_or_else(|| "never".into(), |saved| since(saved.at_ms));
+    let promised = job.promised_ms.map_or_else(|| "-".into(), |ms| clock(ms / 1_000));
+    let drill = job.drill.map_or_else(
+        || "never".into(),
+        |drill| format!("{} {}", if drill.passed { "passed" } else { "FAILED" }, since(drill.at_ms)),
+    );
+    [job.name.to_string(), known.repo_name.clone(), state.into(), saved, promised, drill]
+}
+
+/// The output of `farshore agent status --json`: all reported jobs, by repository and name.
+#[derive(Serialize, JsonSchema)]
+struct Output(Vec<Job>);
+
+#[derive(Serialize, JsonSchema)]
+struct Job {
+    /// Name of the job.
+    job: String,
+    /// Name of the repository.
+    repo: String,
+    /// Promised longest time between good backups, in seconds; null if there is no promise.
+    promised_seconds: Option<u64>,
+    /// Seconds by which the promised backup is overdue; 0 if it is not.
+    late_seconds: u64,
+    /// Whether an agent is running the job now.
+    running: bool,
+    /// The last good backup; null if there was none.
+    saved: Option<Saved>,
+    /// The last run, if it failed; otherwise null.
+    failed: Option<Failed>,
+    /// The last restore drill; null if there was none.
+    drill: Option<Drill>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Saved {
+    /// When the backup was reported, RFC 3339 in UTC.
+    time: String,
+    /// Snapshot id, in hexadecimal.
+    snapshot_id: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Failed {
+    /// When the failure was reported, RFC 3339 in UTC.
+    time: String,
+    /// Exit code of the backup or of a hook.
+    exit_code: u8,
+}
+
+impl Job {
+    fn new(known: &KnownJob, now: u64) -> Self {
+        let job = &known.job;
+        Job {
+            job: job.name.to_string(),
+            repo: known.repo_name.clone(),
+            promised_seconds: job.promised_ms.map(|ms| ms / 1_000),
+            late_seconds: known.late_ms / 1_000,
+            running: job.run.is_some_and(|run| run.until_ms > now),
+            saved: job
+                .saved
+                .map(|saved| Saved { time: rfc3339(saved.at_ms), snapshot_id: saved.snapshot.to_string() }),
+            failed: job.failed.map(|failed| Failed { time: rfc3339(failed.at_ms), exit_code: failed.code }),
+            drill: job.drill.map(|drill| Drill::new(drill.at_ms, drill.passed, drill.took_ms)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("agent-status");
+    }
 }

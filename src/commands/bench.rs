@@ -5,15 +5,17 @@
 use crate::args::{BenchArgs, Global};
 use crate::context::signals;
 use crate::exit::{self, Exit};
+use crate::output::json;
+use crate::output::table::{Table, left, right};
 use crate::output::terminal::warn;
 use crate::sandbox::cluster::{DevCluster, Shape};
-use crate::sandbox::dataset::{self, Extent};
+use crate::sandbox::dataset::{self, TreeSize};
 use crate::sandbox::scratch::Scratch;
 use farshore_client::{Backup, Client, KdfParams, Policy, Restore};
 use rustix::fs::syncfs;
 use rustix::time::{ClockId, clock_gettime};
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -59,36 +61,65 @@ impl Step {
 
 /// Wall and CPU time, either in seconds or as ratios of two measurements. A ratio below 1 is
 /// faster.
-#[derive(Clone, Copy, Serialize)]
-struct Took {
+#[derive(Clone, Copy, Serialize, JsonSchema)]
+struct Times {
+    /// Wall-clock time until everything is on disk.
     wall: f64,
+    /// CPU time, excluding that of the nodes.
     cpu: f64,
 }
 
-impl Took {
-    fn over(self, other: Took) -> Took {
-        Took { wall: self.wall / other.wall, cpu: self.cpu / other.cpu.max(TICK) }
+impl Times {
+    fn over(self, other: Times) -> Times {
+        Times { wall: self.wall / other.wall, cpu: self.cpu / other.cpu.max(TICK) }
     }
 }
 
 /// The result of one step, as ratios.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Row {
+    /// The operation.
+    #[schemars(extend("enum" = Step::ALL.map(Step::word)))]
     step: &'static str,
-    copy: Took,
-    restic: Option<Took>,
+    /// Its time divided by that of a plain copy of the whole tree to the same disk.
+    copy: Times,
+    /// Its time divided by that of the same step in restic; null if restic is not installed.
+    restic: Option<Times>,
+    /// Bytes sent to the nodes including parity, or read from them, per byte of the tree.
     traffic: f64,
 }
 
-impl Row {
-    fn text(&self) -> String {
-        let Row { step, copy, restic, traffic } = self;
-        let [wall, cpu] = [restic.map(|r| r.wall), restic.map(|r| r.cpu)].map(shown);
-        format!("{step:<20} {:>11.2} {:>11.2} {wall:>14} {cpu:>13} {traffic:>17.2}", copy.wall, copy.cpu)
-    }
+/// The output of `farshore bench --json`: one object. Its ratios describe one run on one machine,
+/// and are not comparable across runs.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum Output {
+    Bench {
+        /// Number of files in the tree.
+        files: u64,
+        /// Bytes of those files.
+        bytes: u64,
+        /// The steps, in the order in which they ran.
+        steps: Vec<Row>,
+        /// Bytes on the nodes after all backups, including parity, per byte of the tree.
+        stored: f64,
+        /// Bytes in restic's repository per byte of the tree; null if restic is not installed.
+        restic_stored: Option<f64>,
+    },
 }
 
-fn shown(ratio: Option<f64>) -> String {
+fn table(rows: &[Row]) -> Table {
+    let ratios = ["WALL/COPY", "CPU/COPY", "WALL/RESTIC", "CPU/RESTIC", "TRAFFIC"].map(right);
+    let mut table = Table::new([left("STEP")].into_iter().chain(ratios));
+    for Row { step, copy, restic, traffic } in rows {
+        let ratios =
+            [Some(copy.wall), Some(copy.cpu), restic.map(|r| r.wall), restic.map(|r| r.cpu), Some(*traffic)];
+        table.row([(*step).to_owned()].into_iter().chain(ratios.map(format_ratio)));
+    }
+    table
+}
+
+fn format_ratio(ratio: Option<f64>) -> String {
     ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"))
 }
 
@@ -103,35 +134,32 @@ pub async fn run(args: BenchArgs, global: &Global) -> Result<u8, Exit> {
 }
 
 async fn measure(args: &BenchArgs, global: &Global, work: &Path) -> Result<u8, Exit> {
-    let tell = |line: &str| {
+    let say = |line: &str| {
         if !global.json && !global.quiet {
             println!("{line}");
         }
     };
-    tell(&format!("farshore bench: six nodes on this machine, working in {}", work.display()));
+    say(&format!("farshore bench: six nodes on this machine, working in {}", work.display()));
     let bench = Bench::prepare(args, global, work).await?;
-    let Extent { files, bytes } = bench.extent;
-    tell(&format!("{}\n", bench.extent));
-    tell("Step                 wall ÷ copy  CPU ÷ copy  wall ÷ restic  CPU ÷ restic  traffic ÷ source");
+    let TreeSize { files, bytes } = bench.extent;
+    say(&bench.extent.to_string());
     let mut rows = Vec::new();
     for step in Step::ALL {
-        let row = bench.take(step).await?;
-        tell(&row.text());
-        rows.push(row);
+        say(&format!("measuring: {}", step.word()));
+        rows.push(bench.take(step).await?);
     }
     let (stored, restic_stored) = bench.stored().await?;
     bench.cluster.stop().await;
-    tell(&format!("\nStored ÷ source: {stored:.2}, parity included; restic {}", shown(restic_stored)));
-    tell(
-        "2.00 ÷ copy is twice what a plain copy of the whole tree takes until it is on the disk; the six nodes share this machine, so \
-         that their work is in the wall times, though in no CPU time.",
-    );
+    say(&format!("\n{}\n", table(&rows)));
+    say(&format!(
+        "Bytes stored per source byte: {stored:.2} with parity; restic {}",
+        format_ratio(restic_stored)
+    ));
+    say("Times are ratios to a plain, synced copy of the whole tree, and to restic.");
+    say("TRAFFIC is the bytes sent or read per source byte. The six nodes share this");
+    say("machine, so their work counts in the wall times, but not in the CPU times.");
     if global.json {
-        let line = json!({
-            "message_type": "bench", "files": files, "bytes": bytes, "steps": rows, "stored": stored,
-            "restic_stored": restic_stored,
-        });
-        println!("{line}");
+        json::print(&Output::Bench { files, bytes, steps: rows, stored, restic_stored });
     }
     Ok(exit::OK)
 }
@@ -139,7 +167,7 @@ async fn measure(args: &BenchArgs, global: &Global, work: &Path) -> Result<u8, E
 /// The tree, the cluster and the restic repository, all on one disk.
 struct Bench {
     tree: PathBuf,
-    extent: Extent,
+    extent: TreeSize,
     /// The file for the single-file restore.
     file: PathBuf,
     /// Where copies and restored trees go.
@@ -160,7 +188,7 @@ impl Bench {
         let extent = dataset::measure(&tree)?;
         let mut files = dataset::files(&tree)?;
         files.retain(|(_, len)| *len > 0);
-        let nothing = || Exit::failure("there is nothing to measure with: no file has anything in it");
+        let nothing = || Exit::failure("the directory has no non-empty file to benchmark with");
         let (file, _) = files.get(files.len() / 2).ok_or_else(nothing)?;
 
         let shape = Shape { regions: 3, nodes_per_region: 2, grace: GRACE.into() };
@@ -170,7 +198,7 @@ impl Bench {
         client.create_repository(NAME, Policy::default(), NAME, KdfParams::default()).await?;
         let restic = Restic::new(work.join("restic")).await;
         if let (Err(why), false) = (&restic, global.quiet) {
-            warn(global, &format!("not beside restic: {}", why.message));
+            warn(global, &format!("skipping the comparison with restic: {}", why.message));
         }
         Ok(Bench {
             file: file.clone(),
@@ -193,7 +221,7 @@ impl Bench {
             Some(restic) => Some(self.timed(restic.take(step, self)).await?.1),
             None => None,
         };
-        let (traffic, own) = self.timed(self.own(step)).await?;
+        let (traffic, own) = self.timed(self.run_farshore(step)).await?;
         Ok(Row {
             step: step.word(),
             copy: own.over(copy),
@@ -203,13 +231,13 @@ impl Bench {
     }
 
     /// Times an operation, including the sync of everything that it wrote.
-    async fn timed<T>(&self, work: impl Future<Output = Result<T, Exit>>) -> Result<(T, Took), Exit> {
+    async fn timed<T>(&self, work: impl Future<Output = Result<T, Exit>>) -> Result<(T, Times), Exit> {
         // Flush earlier writes first, so that they are not counted.
         syncfs(&self.disk).map_err(Exit::failure)?;
         let (began, spent) = (Instant::now(), processor_seconds());
         let done = work.await?;
         syncfs(&self.disk).map_err(Exit::failure)?;
-        let took = Took { wall: began.elapsed().as_secs_f64(), cpu: processor_seconds() - spent };
+        let took = Times { wall: began.elapsed().as_secs_f64(), cpu: processor_seconds() - spent };
         if self.target.exists() {
             fs::remove_dir_all(&self.target).map_err(Exit::failure)?;
         }
@@ -218,7 +246,7 @@ impl Bench {
 
     /// Runs a step as the command would, including connecting and key derivation. Returns the bytes
     /// sent or read.
-    async fn own(&self, step: Step) -> Result<u64, Exit> {
+    async fn run_farshore(&self, step: Step) -> Result<u64, Exit> {
         let client = Client::from_profile(self.cluster.profile_path()).await?;
         let repository = client.open_repository(NAME, NAME).await?;
         if matches!(step, Step::First | Step::Unchanged | Step::Changed) {
@@ -306,14 +334,12 @@ impl Restic {
         command.env("RESTIC_CACHE_DIR", self.dir.join("cache"));
         let running = command.args(arguments).arg("--quiet").stdin(Stdio::null()).kill_on_drop(true).output();
         let done = running.await.map_err(|e| Exit::failure(format!("cannot start restic: {e}")))?;
-        match done.status.success() {
-            true => Ok(()),
-            false => {
-                let said = String::from_utf8_lossy(&done.stderr);
-                let why = said.trim().lines().next_back().unwrap_or_default();
-                Err(Exit::failure(format!("restic has failed ({}): {why}", done.status)))
-            }
+        if done.status.success() {
+            return Ok(());
         }
+        let stderr = String::from_utf8_lossy(&done.stderr);
+        let why = stderr.trim().lines().next_back().unwrap_or_default();
+        Err(Exit::failure(format!("restic failed ({}): {why}", done.status)))
     }
 }
 
@@ -338,6 +364,11 @@ mod tests {
         let stat = "71 (a b) S 1) S 1 71 71 0 -1 4194560 9 9 0 0 900 800 150 50 20 0 1 0 5 1 1";
         assert_eq!(children_seconds(stat), 2.0);
         assert_eq!(children_seconds(""), 0.0);
+    }
+
+    #[test]
+    fn schema_is_current() {
+        json::testing::assert_schema::<Output>("bench");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::args::DevArgs;
 use crate::context::signals;
 use crate::exit::{self, Exit};
+use crate::output::table::{Table, left, right};
 use crate::sandbox::cluster::{DevCluster, POLL, Shape};
 use crate::sandbox::process::Child;
 use std::path::Path;
@@ -15,10 +16,12 @@ pub async fn run(args: DevArgs) -> Result<u8, Exit> {
     let client = cluster.client().await?;
     cluster.ready(&client).await?;
     println!("{} nodes in {} regions are up.", cluster.children.len(), cluster.regions().len());
+    let mut table = Table::new([left("NAME"), left("REGION"), left("ADDRESS"), left("HTTP"), right("PID")]);
     for (node, child) in cluster.nodes.iter().zip(&cluster.children) {
         let (pid, http) = (child.pid().unwrap_or(0), node.http.as_deref().unwrap_or("-"));
-        println!("  {:<4} {:<16} {:<22} http {http:<22} pid {pid}", node.name, node.region, node.addr);
+        table.row([node.name.as_str(), &node.region, &node.addr, http, &pid.to_string()]);
     }
+    println!("{table}");
     println!(
         "In another shell:\n  . {}\n  farshore init && farshore backup /etc",
         quoted(&cluster.dir.join("env"))

@@ -5,8 +5,10 @@ use crate::args::{DoctorArgs, Global};
 use crate::context::files;
 use crate::context::profile::{DAYS_FEW, connect, read_profile};
 use crate::exit::{self, Exit};
-use crate::health::codes::Code;
+use crate::health::codes::{Code, Severity};
+use crate::health::json::{Status, severities};
 use crate::health::report;
+use crate::output::json;
 use crate::provision::local_node;
 use farshore_client::local::read_text;
 use farshore_core::host::{Net, WallClock, real};
@@ -16,37 +18,68 @@ use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::{Credentials, days_left};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Timeout for opening a TCP connection.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Clock skew that is reported, because it distorts retention and locks.
 const SKEW_MS: u64 = 60_000;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Mark {
-    Good,
-    Doubtful,
-    Bad,
+/// The output of `farshore doctor --json`: one line for each check.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum Output {
+    Finding {
+        /// The result of the check.
+        #[schemars(extend("enum" = severities()))]
+        severity: &'static str,
+        /// What was checked.
+        what: String,
+        /// What was found.
+        found: String,
+        /// What to do if the result is not `ok`.
+        next: &'static str,
+    },
 }
 
-impl Mark {
-    fn word(self) -> &'static str {
-        match self {
-            Mark::Good => "ok",
-            Mark::Doubtful => "warn",
-            Mark::Bad => "error",
-        }
-    }
+/// The file that `--bundle` writes.
+#[derive(Serialize)]
+struct Bundle<'a> {
+    farshore: &'static str,
+    time: String,
+    system: String,
+    findings: Vec<BundleFinding<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<Status>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jobs: Option<Vec<BundleJob>>,
+    /// The node's configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<String>,
+}
+
+#[derive(Serialize)]
+struct BundleFinding<'a> {
+    severity: &'static str,
+    what: &'a str,
+    found: &'a str,
+}
+
+#[derive(Serialize)]
+struct BundleJob {
+    job: String,
+    late_seconds: u64,
+    failed: Option<u8>,
 }
 
 /// The result of one check.
 struct Finding {
-    mark: Mark,
+    severity: Severity,
     what: String,
     found: String,
     next: &'static str,
@@ -56,8 +89,14 @@ struct Finding {
 struct Findings(Vec<Finding>);
 
 impl Findings {
-    fn add(&mut self, mark: Mark, what: impl Into<String>, found: impl Into<String>, next: &'static str) {
-        self.0.push(Finding { mark, what: what.into(), found: found.into(), next });
+    fn add(
+        &mut self,
+        severity: Severity,
+        what: impl Into<String>,
+        found: impl Into<String>,
+        next: &'static str,
+    ) {
+        self.0.push(Finding { severity, what: what.into(), found: found.into(), next });
     }
 }
 
@@ -74,7 +113,7 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
         }
         Err(error) if args.config.is_none() => {
             findings.add(
-                Mark::Bad,
+                Severity::Error,
                 "profile",
                 error.message,
                 "set FARSHORE_PROFILE, or `farshore cluster join CODE`",
@@ -85,42 +124,55 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
     if let Some(file) = &args.bundle {
         bundle(file, &args, &findings, global).await?;
     }
-    let worst = findings.0.iter().map(|finding| finding.mark).max().unwrap_or(Mark::Good);
-    for Finding { mark, what, found, next } in &findings.0 {
+    let worst = findings.0.iter().map(|finding| finding.severity).max().unwrap_or(Severity::Ok);
+    for Finding { severity, what, found, next } in &findings.0 {
         if global.json {
-            println!(
-                "{}",
-                json!({"message_type": "finding", "severity": mark.word(), "what": what, "found": found, "next": next})
-            );
+            json::print(&Output::Finding {
+                severity: severity.word(),
+                what: what.clone(),
+                found: found.clone(),
+                next,
+            });
             continue;
         }
-        println!("{:<6} {what}: {found}", mark.word());
-        if *mark != Mark::Good {
+        println!("{:<6} {what}: {found}", severity.word());
+        if *severity != Severity::Ok {
             println!("       next: {next}");
         }
     }
     match worst {
-        Mark::Bad => Err(Exit::failure("something is wrong; each line says what to do")),
+        Severity::Error => Err(Exit::failure("some checks failed; see the advice for each")),
         _ => Ok(exit::OK),
     }
 }
 
 /// Writes a support bundle. It contains only the parts listed here, none of which is secret.
 async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Global) -> Result<(), Exit> {
-    let found =
-        findings.0.iter().map(|f| json!({"severity": f.mark.word(), "what": f.what, "found": f.found}));
-    let mut whole = json!({
-        "farshore": env!("CARGO_PKG_VERSION"), "time": rfc3339(real::SystemClock.now_ms()),
-        "system": rustix::system::uname().release().to_string_lossy(), "findings": found.collect::<Vec<_>>(),
+    let found = findings.0.iter().map(|f| BundleFinding {
+        severity: f.severity.word(),
+        what: &f.what,
+        found: &f.found,
     });
+    let mut bundle = Bundle {
+        farshore: env!("CARGO_PKG_VERSION"),
+        time: rfc3339(real::SystemClock.now_ms()),
+        system: rustix::system::uname().release().to_string_lossy().into(),
+        findings: found.collect(),
+        status: None,
+        jobs: None,
+        node: None,
+    };
     if let Ok(client) = connect(global).await {
         if let Ok(status) = client.detailed_status().await {
-            whole["status"] = report::detailed_report(status).json();
+            bundle.status = Some(Status::new(&report::detailed_report(status)));
         }
         if let Ok(operator) = client.operator() {
-            let job = |known: farshore_client::session::jobs::KnownJob| json!({"job": known.job.name.as_str(), "late_seconds": known.late_ms / 1_000, "failed": known.job.failed.map(|f| f.code)});
-            whole["jobs"] =
-                operator.jobs(None).await.unwrap_or_default().into_iter().map(job).collect::<Vec<_>>().into();
+            let jobs = operator.jobs(None).await.unwrap_or_default().into_iter().map(|known| BundleJob {
+                job: known.job.name.to_string(),
+                late_seconds: known.late_ms / 1_000,
+                failed: known.job.failed.map(|failed| failed.code),
+            });
+            bundle.jobs = Some(jobs.collect());
         }
     }
     if let Some(config) = &args.config {
@@ -128,14 +180,14 @@ async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Gl
         // contain secrets.
         let text = read_text(config).unwrap_or_default();
         if farshore_node::config::Config::parse(&text).is_ok() {
-            whole["node"] = toml::from_str::<toml::Table>(&text).unwrap_or_default().to_string().into();
+            bundle.node = Some(toml::from_str::<toml::Table>(&text).unwrap_or_default().to_string());
         }
     }
-    let text = serde_json::to_string_pretty(&whole).map_err(Exit::failure)?;
+    let text = format!("{:#}", json::to_value(&bundle));
     files::write(file, &text, true)?;
     if !global.json {
         println!(
-            "{} has no secrets, but names and addresses of nodes: look at it before you send it",
+            "{} contains node names and addresses, but no secrets; review it before sharing",
             file.display()
         );
     }
@@ -146,53 +198,58 @@ fn certificate(what: &str, credentials: &Credentials, findings: &mut Findings) {
     let next = "`farshore cluster renew`, or a new code from `farshore cluster invite`";
     match days_left(credentials, real::SystemClock.now_ms()) {
         Ok(Some(days)) if days >= DAYS_FEW => {
-            findings.add(Mark::Good, what, format!("good for {days} days"), next)
+            findings.add(Severity::Ok, what, format!("valid for {days} days"), next)
         }
-        Ok(Some(days)) => findings.add(Mark::Doubtful, what, format!("ends in {days} days"), next),
+        Ok(Some(days)) => findings.add(Severity::Warn, what, format!("expires in {days} days"), next),
         Ok(None) => findings.add(
-            Mark::Bad,
+            Severity::Error,
             what,
-            "not valid now: it has ended, or the clock of this machine is wrong",
+            "not valid now: it has expired, or this machine's clock is wrong",
             next,
         ),
-        Err(error) => findings.add(Mark::Bad, what, error.to_string(), next),
+        Err(error) => findings.add(Severity::Error, what, error.to_string(), next),
     }
 }
 
 /// Opens a TCP connection and returns how long that took.
 async fn dial(addr: &str) -> Result<Duration, String> {
     let began = Instant::now();
-    match tokio::time::timeout(PATIENCE, real::TcpNet.dial(addr)).await {
+    match tokio::time::timeout(TIMEOUT, real::TcpNet.dial(addr)).await {
         Ok(Ok(_)) => Ok(began.elapsed()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", PATIENCE.as_secs())),
+        Err(_) => Err(format!("no answer within {} s", TIMEOUT.as_secs())),
     }
 }
 
 async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
-    let line = "see whether the node runs, and whether a firewall lets its port through";
+    let advice = "check that the node is running and that no firewall blocks its port";
     let client = match connect(global).await {
         Ok(client) => client,
         Err(error) => {
             for addr in &profile.endpoints {
                 match dial(addr).await {
                     Ok(took) => findings.add(
-                        Mark::Good,
+                        Severity::Ok,
                         format!("port {addr}"),
                         format!("open, {} ms", took.as_millis()),
-                        line,
+                        advice,
                     ),
-                    Err(why) => findings.add(Mark::Bad, format!("port {addr}"), why, line),
+                    Err(why) => findings.add(Severity::Error, format!("port {addr}"), why, advice),
                 }
             }
-            return findings.add(Mark::Bad, "cluster", error.message, "start the nodes; `farshore node run`");
+            return findings.add(
+                Severity::Error,
+                "cluster",
+                error.message,
+                "start the nodes with `farshore node run`",
+            );
         }
     };
     let (status, details) = match client.detailed_status().await {
         Ok(status) => status,
         Err(error) => {
             return findings.add(
-                Mark::Bad,
+                Severity::Error,
                 "cluster",
                 error.to_string(),
                 "ask an administrator for a role: `farshore cluster grant`",
@@ -200,23 +257,26 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
         }
     };
     for node in status.nodes.iter().filter(|node| node.node.state != NodeState::Retired) {
-        let what = format!("line to {} in {}", node.node.name, node.node.region);
+        let what = format!("connection to {} in {}", node.node.name, node.node.region);
         match dial(&node.node.addr).await {
-            Ok(took) => findings.add(Mark::Good, what, format!("{:.1} ms", took.as_secs_f64() * 1e3), line),
-            Err(why) => findings.add(Mark::Doubtful, what, why, line),
+            Ok(took) => {
+                findings.add(Severity::Ok, what, format!("{:.1} ms", took.as_secs_f64() * 1e3), advice)
+            }
+            Err(why) => findings.add(Severity::Warn, what, why, advice),
         }
     }
     // Catalogue time stands still between commits, so only a clock that is behind can be detected.
     let behind = status.catalogue_ms.saturating_sub(real::SystemClock.now_ms());
-    let next = "set it right: `timedatectl set-ntp true`";
-    match behind > SKEW_MS {
-        true => findings.add(
-            Mark::Doubtful,
+    let next = "correct the clock: `timedatectl set-ntp true`";
+    if behind > SKEW_MS {
+        findings.add(
+            Severity::Warn,
             "clock",
             format!("{} behind the cluster's", clock(behind / 1_000)),
             next,
-        ),
-        false => findings.add(Mark::Good, "clock", "not behind the cluster's", next),
+        );
+    } else {
+        findings.add(Severity::Ok, "clock", "not behind the cluster's", next);
     }
     let report = report::detailed_report((status, details));
     let codes: Vec<&str> = Code::ALL
@@ -225,11 +285,12 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
         .map(|code| code.about().name)
         .collect();
     for finding in report.found(Code::JobFailed).chain(report.found(Code::RpoMissed)) {
-        findings.add(Mark::Doubtful, "backup job", &finding.text, "see the log of its agent");
+        findings.add(Severity::Warn, "backup job", &finding.text, "check its agent's log");
     }
-    match codes.is_empty() {
-        true => findings.add(Mark::Good, "cluster", "healthy", ""),
-        false => findings.add(Mark::Doubtful, "cluster", codes.join(", "), "farshore cluster status"),
+    if codes.is_empty() {
+        findings.add(Severity::Ok, "cluster", "healthy", "");
+    } else {
+        findings.add(Severity::Warn, "cluster", codes.join(", "), "farshore cluster status");
     }
 }
 
@@ -240,32 +301,35 @@ async fn node(path: &Path, findings: &mut Findings) {
         Ok(config) => config,
         Err(why) => {
             return findings.add(
-                Mark::Bad,
+                Severity::Error,
                 format!("{}", path.display()),
                 why,
-                "docs/operations.md lists every key",
+                "see docs/reference/node-config.md",
             );
         }
     };
-    findings.add(Mark::Good, format!("{}", path.display()), "is right", "");
+    findings.add(Severity::Ok, format!("{}", path.display()), "valid", "");
     match local_node::credentials(path, &config) {
         Ok(credentials) => certificate("certificate of the node", &credentials, findings),
-        Err(error) => {
-            findings.add(Mark::Bad, "certificate of the node", error.message, "`farshore node join CODE`")
-        }
+        Err(error) => findings.add(
+            Severity::Error,
+            "certificate of the node",
+            error.message,
+            "`farshore node join CODE`",
+        ),
     }
     let (dir, offered) = (&config.data_dir, Bytes(config.capacity));
     let next = "mount the right disk, or set `data_dir` and `capacity` in node.toml";
     match rustix::fs::statvfs(dir) {
         Ok(space) => {
             let (free, all) = (space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize);
-            let found = format!("{} of {} free, {offered} offered", Bytes(free), Bytes(all));
-            let mark =
-                if config.capacity > all && config.bucket.is_none() { Mark::Doubtful } else { Mark::Good };
-            findings.add(mark, format!("disk of {}", dir.display()), found, next);
+            let found = format!("{} of {} free, capacity {offered}", Bytes(free), Bytes(all));
+            let severity =
+                if config.capacity > all && config.bucket.is_none() { Severity::Warn } else { Severity::Ok };
+            findings.add(severity, format!("disk of {}", dir.display()), found, next);
         }
         Err(error) => {
-            findings.add(Mark::Doubtful, format!("disk of {}", dir.display()), error.to_string(), next)
+            findings.add(Severity::Warn, format!("disk of {}", dir.display()), error.to_string(), next)
         }
     }
     if let Some(bucket) = &config.bucket {
@@ -273,18 +337,26 @@ async fn node(path: &Path, findings: &mut Findings) {
         let next =
             "check `[store]` in node.toml, the bucket's server, and the credentials of the node's service";
         match BucketDisk::probe(bucket).await {
-            Ok(()) => findings.add(Mark::Good, "storage", format!("bucket {} answers", bucket.url), ""),
-            Err(error) => findings.add(Mark::Doubtful, "storage", error.to_string(), next),
+            Ok(()) => findings.add(Severity::Ok, "storage", format!("bucket {} answers", bucket.url), ""),
+            Err(error) => findings.add(Severity::Warn, "storage", error.to_string(), next),
         }
     }
     let advertised = config.advertise.as_deref().unwrap_or(&config.listen);
     match dial(advertised).await {
-        Ok(_) => findings.add(Mark::Good, format!("address {advertised}"), "answers", ""),
+        Ok(_) => findings.add(Severity::Ok, format!("address {advertised}"), "answers", ""),
         Err(why) => findings.add(
-            Mark::Doubtful,
+            Severity::Warn,
             format!("address {advertised}"),
             why,
-            "start the node; others reach it under `advertise`",
+            "start the node, or correct `advertise` in node.toml",
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("doctor");
     }
 }

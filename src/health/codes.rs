@@ -1,7 +1,8 @@
-//! The health codes: stable names that scripts and people go by, what each means, which numbers it is drawn from, and what to
-//! type next. `docs/operations.md` lists the same.
+//! The health codes: stable names for problems, each with its meaning and what to do about it.
+//!
+//! `docs/reference/health-codes.md` and `deploy/monitoring/alerts.yaml` are generated from them.
 
-/// A stable name of something that is not as it should be.
+/// A stable name for a problem. The variants are in the order of the table below.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Code {
     NoQuorum,
@@ -27,244 +28,34 @@ pub enum Code {
     JobFailed,
 }
 
-/// What does not change about a code.
+/// The fixed description of a code.
+#[derive(Clone, Copy)]
 pub struct About {
-    /// Its name.
+    /// The name that scripts and alerts match, such as `NODE_DOWN`.
     pub name: &'static str,
-    /// How bad it is.
+    /// The severity of every finding under this code.
     pub severity: Severity,
-    /// What it means, in a sentence or two.
+    /// What the code means, in a few sentences.
     pub meaning: &'static str,
-    /// Where `cluster status --json` has the numbers that it is drawn from.
+    /// The fields of `cluster status --json` that the code is derived from.
     pub metrics: &'static [&'static str],
-    /// The command to type next.
+    /// The command to run next.
     pub command: &'static str,
 }
 
-impl Code {
-    /// Every code, in the order of the documentation.
-    pub const ALL: [Code; 21] = [
-        Code::NoQuorum,
-        Code::DataUnreadable,
-        Code::NoSpare,
-        Code::NodeDown,
-        Code::NodeLost,
-        Code::UnderTarget,
-        Code::RegionFatal,
-        Code::ExportLate,
-        Code::ClockSkew,
-        Code::NodeLies,
-        Code::RepairFailing,
-        Code::WritesFrozen,
-        Code::ScrubPaused,
-        Code::BudgetHeld,
-        Code::NodeFull,
-        Code::NodeSlow,
-        Code::NodeFlapping,
-        Code::RpoMissed,
-        Code::StoreDown,
-        Code::QuorumAtRisk,
-        Code::JobFailed,
-    ];
-
-    /// The code of this name, in whatever case.
-    pub fn named(name: &str) -> Option<Self> {
-        Code::ALL.into_iter().find(|code| code.about().name.eq_ignore_ascii_case(name))
-    }
-
-    /// What does not change about it.
-    pub fn about(self) -> About {
-        let about =
-            |name, severity, meaning, metrics, command| About { name, severity, meaning, metrics, command };
-        match self {
-            Code::NoQuorum => about(
-                "NO_QUORUM",
-                Severity::Error,
-                "No majority of the voters answers, so nothing can be committed: no backup, no repair, no change. What is \
-                 stored stays as it is and can be read with --stale. Start the missing voters; only if they are lost for \
-                 good, see the section Disaster of docs/operations.md.",
-                &["stale", "nodes[].voter", "nodes[].silent_ms"],
-                "farshore --stale snapshots",
-            ),
-            Code::DataUnreadable => about(
-                "DATA_UNREADABLE",
-                Severity::Error,
-                "Some packs have fewer shards on nodes that answer than are needed to read them. Nothing is lost yet if the \
-                 disks of the silent nodes are whole: bring those nodes back before anything else. If no node is missing, the next \
-                 backup sends again what its machine still has.",
-                &["safety.unreadable", "safety.packs"],
-                "farshore cluster nodes",
-            ),
-            Code::NoSpare => about(
-                "NO_SPARE",
-                Severity::Error,
-                "Some packs are readable and cannot lose one shard more. Bring nodes back, or add nodes so that repair has \
-                 somewhere to put what is missing.",
-                &["safety.endangered", "safety.packs"],
-                "farshore cluster repair",
-            ),
-            Code::NodeDown => about(
-                "NODE_DOWN",
-                Severity::Warn,
-                "A node is silent and its grace is running. Its shards count as there, and nothing is moved before the grace \
-                 ends, because a node that comes back brings them all along.",
-                &["nodes[].state", "nodes[].silent_ms", "nodes[].grace_left_ms"],
-                "farshore cluster explain NODE",
-            ),
-            Code::NodeLost => about(
-                "NODE_LOST",
-                Severity::Warn,
-                "A node was silent for longer than its grace. Its shards are made anew on others, and its vote goes to another. \
-                 If it comes back, what did not have to be made anew counts again.",
-                &["nodes[].state", "nodes[].shards"],
-                "farshore cluster repair",
-            ),
-            Code::UnderTarget => about(
-                "UNDER_TARGET",
-                Severity::Warn,
-                "Some packs have fewer shards than they should, or these lie too close together. They are readable; repair \
-                 makes them good as far as there are nodes for it.",
-                &["safety.under_target", "repair.queued", "repair.running"],
-                "farshore cluster status --wait 10m",
-            ),
-            Code::RegionFatal => about(
-                "REGION_FATAL",
-                Severity::Warn,
-                "The loss of one of the named regions or providers would make data unreadable that is to survive it by its repository's \
-                 policy. Nothing has happened yet; bring nodes back, or add nodes elsewhere.",
-                &["safety.survives_region", "safety.fatal_regions"],
-                "farshore cluster what-if --region REGION",
-            ),
-            Code::ExportLate => about(
-                "EXPORT_LATE",
-                Severity::Warn,
-                "The catalogue has changed and no export of it has become durable for minutes. It matters only if every \
-                 replica is lost: then what was committed since is lost as well.",
-                &["export.unexported_ms", "export.error"],
-                "farshore cluster export",
-            ),
-            Code::ClockSkew => about(
-                "CLOCK_SKEW",
-                Severity::Warn,
-                "The clock of a node is more than a minute off catalogue time, which is what the clocks of a majority of the \
-                 voters have reached. Nothing rests on a single clock; set it right before there are two.",
-                &["nodes[].clock_offset_ms", "time"],
-                "timedatectl status",
-            ),
-            Code::NodeLies => about(
-                "NODE_LIES",
-                Severity::Warn,
-                "A node added up the shards of its region for a rebuild, and what it sent was not their sum. It was noticed and \
-                 not used. Bad memory is the likeliest reason: test the machine, and drain the node if in doubt. It is told until \
-                 that node is retired or another one leads.",
-                &["repair.liars"],
-                "farshore cluster status",
-            ),
-            Code::RepairFailing => about(
-                "REPAIR_FAILING",
-                Severity::Warn,
-                "Repair has work to do, and has failed at some of it within the last two minutes. Each try is repeated, later and \
-                 later; the last error says why, and the log of the node that leads has all of them.",
-                &["repair.failed", "repair.last_error", "repair.failed_ago_ms", "safety.under_target"],
-                "farshore cluster repair",
-            ),
-            Code::WritesFrozen => about(
-                "WRITES_FROZEN",
-                Severity::Warn,
-                "A cold migration is under way: clients can restore and cannot back up until it has ended or was cancelled.",
-                &["migrations[].cold", "migrations[].shards_left"],
-                "farshore cluster migrate",
-            ),
-            Code::ScrubPaused => about(
-                "SCRUB_PAUSED",
-                Severity::Warn,
-                "An operator has paused the scrub: no node reads its shards by itself, so that rot is found only by whoever \
-                 needs the shard.",
-                &["scrub.paused"],
-                "farshore cluster scrub --resume",
-            ),
-            Code::BudgetHeld => about(
-                "BUDGET_HELD",
-                Severity::Warn,
-                "Packs are not at full strength and repair waits because a budget is used up: a rate for the moment, bytes or \
-                 money for the day.",
-                &["repair.held", "repair.spent_micros", "safety.under_target"],
-                "farshore cluster budget",
-            ),
-            Code::NodeFull => about(
-                "NODE_FULL",
-                Severity::Warn,
-                "A node has no room for more shards, by its configuration or on its disk. Backups use other nodes as long as \
-                 those can meet the policy; repair cannot put anything there.",
-                &["nodes[].used", "nodes[].free", "nodes[].capacity"],
-                "farshore cluster status",
-            ),
-            Code::NodeSlow => about(
-                "NODE_SLOW",
-                Severity::Warn,
-                "A node answers and is ten times as slow as others of its region, or takes more than a second, by its line or by \
-                 its disk. It is read from last, by clients and by repair, and gets new shards only where no others can take them. \
-                 A disk about to die often begins so.",
-                &["nodes[].slow", "nodes[].rtt_ms", "nodes[].disk_ms"],
-                "farshore cluster explain NODE",
-            ),
-            Code::NodeFlapping => about(
-                "NODE_FLAPPING",
-                Severity::Warn,
-                "A node fell silent and came back three times or more within ten minutes. Each time it has to be heard for longer \
-                 before it counts as up again; its shards count as there meanwhile. Look at its machine and its line.",
-                &["nodes[].flaps", "nodes[].held_ms", "nodes[].state"],
-                "farshore cluster explain NODE",
-            ),
-            Code::RpoMissed => about(
-                "RPO_MISSED",
-                Severity::Warn,
-                "A job of an agent was promised to make a good backup within a certain time, and none has come. Its machine may be \
-                 off, its agent stopped, or its runs fail; the code of the last run says which. What is backed up already is safe.",
-                &["jobs.late"],
-                "farshore agent status",
-            ),
-            Code::StoreDown => about(
-                "STORE_DOWN",
-                Severity::Warn,
-                "A node runs, but its bucket or shard disk does not work. It counts as down, and its shards are rebuilt \
-                 elsewhere when its grace ends. It comes back by itself as soon as the storage does.",
-                &["nodes[].store_error", "nodes[].state", "nodes[].grace_left_ms"],
-                "farshore cluster explain NODE",
-            ),
-            Code::JobFailed => about(
-                "JOB_FAILED",
-                Severity::Warn,
-                "The last run of an agent's job made no good backup: it or a hook failed, a path was missing, or the source \
-                 was suddenly empty. The agent's log says which. The next good run clears it.",
-                &["jobs.failed"],
-                "farshore agent status",
-            ),
-            Code::QuorumAtRisk => about(
-                "QUORUM_AT_RISK",
-                Severity::Warn,
-                "The data is to survive the loss of a provider or region that a majority of the voters would not. After that \
-                 loss, backups stop and restores need --stale. A witness in a further place gives the missing vote.",
-                &["safety.quorum_unmet_policies", "safety.quorum_fatal_providers"],
-                "farshore cluster nodes",
-            ),
-        }
-    }
-}
-
-/// How bad a finding is. The order is the order of urgency.
+/// The severity of a finding, in order of urgency.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
-    /// Nothing to do.
+    /// No action is needed.
     Ok,
-    /// Data is safe; something is owed or reduced.
+    /// Data is readable, but redundancy or service is reduced.
     Warn,
-    /// Data or service is at risk, or gone.
+    /// Data or service is unavailable, or one failure away from it.
     Error,
 }
 
 impl Severity {
-    /// Lower-case word used in JSON and tables.
+    /// The lower-case name used in JSON and tables.
     pub fn word(self) -> &'static str {
         match self {
             Severity::Ok => "ok",
@@ -274,35 +65,337 @@ impl Severity {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::health::report;
-
-    /// Every code says what it means, what it is drawn from and what to type, and the documentation lists it.
-    #[test]
-    fn each_code_is_explained_and_documented() {
-        let docs = include_str!("../../docs/operations.md");
-        let table = docs.split("## Health codes").nth(1).and_then(|rest| rest.split("\n## ").next()).unwrap();
-        let documented: Vec<&str> =
-            table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
-        let status = report::report(report::sample());
-        for code in Code::ALL {
-            let about = code.about();
-            assert_eq!(Code::named(&about.name.to_lowercase()), Some(code));
-            assert!(about.meaning.len() > 40 && about.meaning.ends_with('.'), "{}", about.name);
-            assert!(about.command.contains(' '), "{} has no command", about.name);
-            assert!(!code.numbers(&status).is_empty(), "{} has no number", about.name);
-            for path in about.metrics {
-                let names = |given: &str| given.split('[').next() == path.split('[').next();
-                let answered = code.numbers(&status).iter().any(|(given, _)| names(given));
-                assert!(answered, "{}: {path} is known nowhere", about.name);
-            }
-            let row = table.lines().find(|line| line.starts_with(&format!("| `{}` |", about.name)));
-            let row = row.unwrap_or_else(|| panic!("docs/operations.md does not list {}", about.name));
-            let severity = row.split('|').nth(2).unwrap().trim();
-            assert_eq!(severity, about.severity.word(), "{}", about.name);
+impl Code {
+    /// Every code, in the order of the documentation.
+    pub const ALL: [Code; 21] = {
+        let (mut all, mut index) = ([Code::NoQuorum; 21], 0);
+        while index < all.len() {
+            all[index] = TABLE[index].code;
+            assert!(all[index] as usize == index, "TABLE must be in the order of the variants");
+            index += 1;
         }
-        assert_eq!(documented.len(), Code::ALL.len(), "{documented:?}");
+        all
+    };
+
+    /// Looks up a code by name, ignoring case.
+    pub fn named(name: &str) -> Option<Self> {
+        Code::ALL.into_iter().find(|code| code.about().name.eq_ignore_ascii_case(name))
+    }
+
+    /// The code's fixed description.
+    pub fn about(self) -> About {
+        TABLE[self as usize].about
+    }
+
+    /// General advice for the code. A finding has a shorter next step for its specific case.
+    pub(crate) fn advice(self) -> &'static str {
+        TABLE[self as usize].advice
     }
 }
+
+struct Entry {
+    code: Code,
+    about: About,
+    advice: &'static str,
+}
+
+const TABLE: [Entry; 21] = [
+    Entry {
+        code: Code::NoQuorum,
+        about: About {
+            name: "NO_QUORUM",
+            severity: Severity::Error,
+            meaning: "A majority of the voters is unreachable, so nothing can be committed: no \
+                backups, repairs or changes. Stored data is unaffected and can be read with \
+                --stale.",
+            metrics: &["stale", "nodes[].voter", "nodes[].silent_ms"],
+            command: "farshore --stale snapshots",
+        },
+        advice: "Start the missing voters. Only if they are permanently lost, follow \
+            docs/runbooks/lost-quorum.md.",
+    },
+    Entry {
+        code: Code::DataUnreadable,
+        about: About {
+            name: "DATA_UNREADABLE",
+            severity: Severity::Error,
+            meaning: "Some packs have too few good shards on reachable nodes to be read. No data is \
+                lost yet if the disks of the unreachable nodes are intact.",
+            metrics: &["safety.unreadable", "safety.packs"],
+            command: "farshore cluster nodes",
+        },
+        advice: "Bring the missing nodes back before anything else. If no node is missing, run a \
+            new backup, which uploads the data that its source still has. `farshore check` \
+            lists the affected files.",
+    },
+    Entry {
+        code: Code::NoSpare,
+        about: About {
+            name: "NO_SPARE",
+            severity: Severity::Error,
+            meaning: "Some packs have no redundancy left. They are readable, but the loss of one \
+                more shard would make them unreadable.",
+            metrics: &["safety.endangered", "safety.packs"],
+            command: "farshore cluster repair",
+        },
+        advice: "Bring nodes back, or add nodes so that repair has somewhere to rebuild the missing \
+            shards.",
+    },
+    Entry {
+        code: Code::NodeDown,
+        about: About {
+            name: "NODE_DOWN",
+            severity: Severity::Warn,
+            meaning: "A node is unreachable and its grace period is running. Its shards are not \
+                rebuilt before the grace period ends, because the node may return with them.",
+            metrics: &["nodes[].state", "nodes[].silent_ms", "nodes[].grace_left_ms"],
+            command: "farshore cluster explain NODE",
+        },
+        advice: "Start the node before its grace period ends, and no shard has to move. If the node \
+            is running, wait 30 seconds: DNS changes and broken connections resolve \
+            themselves. If it stays down, run `farshore doctor` on another machine. If that \
+            cannot reach the node either, open its port or fix its address. If it can, only \
+            the leader's connection is broken, so restart the leader. A node also exits when \
+            other files fill its disk completely. Free some space and start it again; its \
+            shards and its log are intact.",
+    },
+    Entry {
+        code: Code::NodeLost,
+        about: About {
+            name: "NODE_LOST",
+            severity: Severity::Warn,
+            meaning: "A node has been unreachable for longer than its grace period. Its shards are \
+                rebuilt on other nodes, and its vote moves to another node. If it returns, \
+                the shards that were not rebuilt count again.",
+            metrics: &["nodes[].state", "nodes[].shards"],
+            command: "farshore cluster repair",
+        },
+        advice: "Start the node, or add a new node in its region. If it will not return, run \
+            `farshore cluster remove NODE`.",
+    },
+    Entry {
+        code: Code::UnderTarget,
+        about: About {
+            name: "UNDER_TARGET",
+            severity: Severity::Warn,
+            meaning: "Some packs are degraded: shards are missing, or too many share a node, region \
+                or provider. Repair restores full redundancy as far as the remaining nodes \
+                allow.",
+            metrics: &["safety.under_target", "repair.queued", "repair.running"],
+            command: "farshore cluster status --wait 10m",
+        },
+        advice: "Wait for repair. If a node was removed and repair stays idle, the packs are coded \
+            for more nodes than remain. Add a node, or re-encode them with `farshore policy \
+            --survive GOAL`.",
+    },
+    Entry {
+        code: Code::RegionFatal,
+        about: About {
+            name: "REGION_FATAL",
+            severity: Severity::Warn,
+            meaning: "Losing one of the listed regions or providers would make data unreadable, \
+                although its repository's policy promises to survive that loss. No data is \
+                lost yet.",
+            metrics: &["safety.survives_region", "safety.fatal_regions"],
+            command: "farshore cluster what-if --region REGION",
+        },
+        advice: "Bring nodes back, or add nodes elsewhere. If a provider is listed, then also \
+            re-encode with `farshore policy --survive GOAL`.",
+    },
+    Entry {
+        code: Code::ExportLate,
+        about: About {
+            name: "EXPORT_LATE",
+            severity: Severity::Warn,
+            meaning: "The catalogue has changed but has not been exported for minutes, or full \
+                exports keep failing. If every replica were lost now, the changes since the \
+                last export would be lost too.",
+            metrics: &["export.unexported_ms", "export.error"],
+            command: "farshore cluster export",
+        },
+        advice: "Check the leader's log. Nodes that are full or unreachable cannot store their part \
+            of an export.",
+    },
+    Entry {
+        code: Code::ClockSkew,
+        about: About {
+            name: "CLOCK_SKEW",
+            severity: Severity::Warn,
+            meaning: "A node's clock differs from catalogue time by more than a minute. Catalogue \
+                time is the time that a majority of the voters' clocks has reached, so a \
+                single wrong clock does no harm.",
+            metrics: &["nodes[].clock_offset_ms", "time"],
+            command: "timedatectl status",
+        },
+        advice: "Correct the clock before a second one drifts. If most voters appear to be behind, \
+            leave their clocks alone: catalogue time never runs backwards, so it is ahead and \
+            waits for them.",
+    },
+    Entry {
+        code: Code::NodeLies,
+        about: About {
+            name: "NODE_LIES",
+            severity: Severity::Warn,
+            meaning: "A node sent corrupt repair data: a partial parity that does not match the \
+                shards it was computed from. The data was detected and discarded. The most \
+                likely cause is faulty memory.",
+            metrics: &["repair.liars"],
+            command: "farshore cluster status",
+        },
+        advice: "Test the machine's memory, and drain the node if in doubt. The code clears when \
+            the node is retired or the leader changes.",
+    },
+    Entry {
+        code: Code::RepairFailing,
+        about: About {
+            name: "REPAIR_FAILING",
+            severity: Severity::Warn,
+            meaning: "Repair has work to do, and a rebuild failed within the last two minutes. \
+                Failed rebuilds are retried with exponential backoff.",
+            metrics: &["repair.failed", "repair.last_error", "repair.failed_ago_ms", "safety.under_target"],
+            command: "farshore cluster repair",
+        },
+        advice: "Read the last error in the status. The leader's log has all of them.",
+    },
+    Entry {
+        code: Code::WritesFrozen,
+        about: About {
+            name: "WRITES_FROZEN",
+            severity: Severity::Warn,
+            meaning: "A cold migration is running. Clients can restore, but backups are refused \
+                until it ends.",
+            metrics: &["migrations[].cold", "migrations[].shards_left"],
+            command: "farshore cluster migrate",
+        },
+        advice: "Wait with `farshore cluster migrate --from REGION --wait 1h`, or end the migration \
+            with --cancel.",
+    },
+    Entry {
+        code: Code::ScrubPaused,
+        about: About {
+            name: "SCRUB_PAUSED",
+            severity: Severity::Warn,
+            meaning: "An operator has paused the background scrub, so a corrupt shard is detected \
+                only when it is read.",
+            metrics: &["scrub.paused"],
+            command: "farshore cluster scrub --resume",
+        },
+        advice: "Resume the scrub once the reason for the pause has passed.",
+    },
+    Entry {
+        code: Code::BudgetHeld,
+        about: About {
+            name: "BUDGET_HELD",
+            severity: Severity::Warn,
+            meaning: "Packs are degraded, and repair is throttled by a budget: a rate limit, or a \
+                daily limit on bytes or cost.",
+            metrics: &["repair.held", "repair.spent_micros", "safety.under_target"],
+            command: "farshore cluster budget",
+        },
+        advice: "Wait, or raise the limit. `farshore cluster budget` shows and sets the limits.",
+    },
+    Entry {
+        code: Code::NodeFull,
+        about: About {
+            name: "NODE_FULL",
+            severity: Severity::Warn,
+            meaning: "A node has reached its configured capacity, or its disk is nearly full. \
+                Backups use other nodes as long as those can meet the policy. Repair cannot \
+                place shards on it.",
+            metrics: &["nodes[].used", "nodes[].free", "nodes[].capacity"],
+            command: "farshore cluster status",
+        },
+        advice: "Free space with retention and `farshore prune`, raise `capacity` in node.toml, or \
+            add nodes.",
+    },
+    Entry {
+        code: Code::NodeSlow,
+        about: About {
+            name: "NODE_SLOW",
+            severity: Severity::Warn,
+            meaning: "A node's network or disk is far slower than those of the other nodes in its \
+                region. Clients and repair read from it last, and it gets new shards only if \
+                no other node can take them. This is often the first sign of a failing disk.",
+            metrics: &["nodes[].slow", "nodes[].rtt_ms", "nodes[].disk_ms"],
+            command: "farshore cluster explain NODE",
+        },
+        advice: "Check its disk (`smartctl`) and its network connection, and drain it if it stays \
+            slow. A node is slow if it takes ten times as long as its neighbours, and at least \
+            50 ms per heartbeat or 250 ms per MiB on disk. One second is always slow. The \
+            figures are the fastest of the last ten heartbeats and the median of recent disk \
+            operations. The disk figure expires after a minute without work, so that the node \
+            is tried again.",
+    },
+    Entry {
+        code: Code::NodeFlapping,
+        about: About {
+            name: "NODE_FLAPPING",
+            severity: Severity::Warn,
+            meaning: "A node became unreachable and returned at least three times within ten \
+                minutes. After each return it must stay reachable for longer before it counts \
+                as up. Its shards still count as available.",
+            metrics: &["nodes[].flaps", "nodes[].held_ms", "nodes[].state"],
+            command: "farshore cluster explain NODE",
+        },
+        advice: "Check the host, its network connection and its log. The hold-down starts at twice \
+            `suspect_after` and doubles with each return, up to five minutes or half the grace \
+            period. Every heartbeat restarts the grace period, so no shard is moved. A new \
+            leader resets the count.",
+    },
+    Entry {
+        code: Code::RpoMissed,
+        about: About {
+            name: "RPO_MISSED",
+            severity: Severity::Warn,
+            meaning: "An agent's job has made no good backup within its promised interval. Its \
+                machine may be off, its agent stopped, or its runs failing. Existing \
+                snapshots are unaffected.",
+            metrics: &["jobs.late"],
+            command: "farshore agent status",
+        },
+        advice: "Check the machine and its agent's log. The finding shows the exit code if the last \
+            run failed.",
+    },
+    Entry {
+        code: Code::StoreDown,
+        about: About {
+            name: "STORE_DOWN",
+            severity: Severity::Warn,
+            meaning: "A node is running, but its bucket or shard disk does not work. It counts as \
+                down, and its shards are rebuilt elsewhere when its grace period ends.",
+            metrics: &["nodes[].store_error", "nodes[].state", "nodes[].grace_left_ms"],
+            command: "farshore cluster explain NODE",
+        },
+        advice: "Restore access to the storage before the grace period ends. The node recovers \
+            without a restart.",
+    },
+    Entry {
+        code: Code::QuorumAtRisk,
+        about: About {
+            name: "QUORUM_AT_RISK",
+            severity: Severity::Warn,
+            meaning: "A policy requires data to survive the loss of a provider or region, but the \
+                quorum would not survive it. After that loss, backups would stop and restores \
+                would need --stale.",
+            metrics: &["safety.quorum_unmet_policies", "safety.quorum_fatal_providers"],
+            command: "farshore cluster nodes",
+        },
+        advice: "Add a witness at another provider or in another region. A witness votes and stores \
+            no shards.",
+    },
+    Entry {
+        code: Code::JobFailed,
+        about: About {
+            name: "JOB_FAILED",
+            severity: Severity::Warn,
+            meaning: "The last run of an agent's job made no good backup: the backup or a hook \
+                failed, a path was missing, or the source was unexpectedly empty.",
+            metrics: &["jobs.failed"],
+            command: "farshore agent status",
+        },
+        advice: "Check the agent's log for the cause. The next good run clears the code.",
+    },
+];
+
+#[cfg(test)]
+mod tests;

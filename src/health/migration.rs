@@ -1,42 +1,35 @@
-//! The progress of a region migration, as text and JSON.
+//! The progress of a region migration.
 
-use crate::output::text;
+use crate::output::text::count;
 use farshore_client::api::{ClusterStatus, NodeStatus};
 use farshore_core::catalogue::Migration;
 use farshore_core::topology::NodeState;
-use farshore_core::units::clock;
-use serde_json::{Value, json};
+use farshore_core::units::{clock, total};
 
-/// One migration, as JSON forms give it.
-pub fn as_json(migration: &Migration, status: &ClusterStatus) -> Value {
-    let left: Vec<&str> = left(migration, status).map(|n| n.node.name.as_str()).collect();
-    json!({
-        "from": migration.from.as_str(), "to": migration.to.as_str(), "cold": migration.cold,
-        "since_ms": migration.since_ms, "nodes": migration.nodes.len(), "nodes_left": left,
-        "shards_left": shards_left(migration, status),
-    })
+/// Describes a migration and its progress in one line.
+pub fn describe(migration: &Migration, status: &ClusterStatus) -> String {
+    format!("{} -> {}: {}", migration.from, migration.to, progress(migration, status))
 }
 
-/// One migration, for people.
-pub fn line(migration: &Migration, status: &ClusterStatus) -> String {
-    let since = clock(status.catalogue_ms.saturating_sub(migration.since_ms) / 1_000);
-    let (nodes, shards) = (left(migration, status).count() as u64, shards_left(migration, status));
-    let cold = if migration.cold { ", and nothing is written meanwhile" } else { "" };
-    format!(
-        "{} -> {} for {since}: {} left on {}{cold}",
-        migration.from,
-        migration.to,
-        text::count(shards, "shard"),
-        text::count(nodes, "node"),
-    )
+/// Describes how far a migration is.
+pub fn progress(migration: &Migration, status: &ClusterStatus) -> String {
+    let elapsed = clock(status.catalogue_ms.saturating_sub(migration.since_ms) / 1_000);
+    let shards = count(shards_left(migration, status), "shard");
+    let nodes = count(nodes_left(migration, status).count() as u64, "node");
+    let cold = if migration.cold { "; writes are frozen" } else { "" };
+    format!("{shards} left on {nodes} after {elapsed}{cold}")
 }
 
-fn left<'a>(migration: &'a Migration, status: &'a ClusterStatus) -> impl Iterator<Item = &'a NodeStatus> {
+/// The migration's nodes that are not retired yet.
+pub fn nodes_left<'a>(
+    migration: &'a Migration,
+    status: &'a ClusterStatus,
+) -> impl Iterator<Item = &'a NodeStatus> {
     let nodes = status.nodes.iter().filter(|n| migration.nodes.contains(&n.node.id));
     nodes.filter(|n| n.node.state != NodeState::Retired)
 }
 
-/// Shards that its nodes still hold.
+/// The shards that those nodes still store.
 pub fn shards_left(migration: &Migration, status: &ClusterStatus) -> u64 {
-    left(migration, status).map(|n| n.shards).sum()
+    total(nodes_left(migration, status).map(|n| n.shards))
 }

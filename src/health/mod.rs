@@ -1,9 +1,15 @@
-//! From a cluster's status to health codes, findings and advice.
+//! Evaluates a cluster's status: `checks` produce findings under the `codes`, and a `report` of
+//! them is rendered as `text` or `json`.
 
+pub mod checks;
 pub mod codes;
 mod figures;
+pub mod json;
 pub mod migration;
 pub mod repair;
 pub mod report;
 pub mod status;
 pub mod survival;
+#[cfg(test)]
+mod testing;
+mod text;

@@ -51,23 +51,23 @@ impl Survival<'_> {
     pub fn remedy(&self, goal: &Policy) -> String {
         let nodes: Vec<NodeRecord> = self.status.nodes.iter().map(|n| n.node.clone()).collect();
         if can_keep_quorum(goal, &nodes) {
-            return "wait a minute while votes move; if this stays, the policies of two repositories need \
-                    different voters: add a witness at a further provider"
+            return "wait a minute for the voters to be reassigned; if this persists, two repositories' \
+                    policies need different voters: add a witness at another provider"
                 .into();
         }
-        let place = if goal.providers > 0 { "at a further provider" } else { "in a further region" };
+        let place = if goal.providers > 0 { "at another provider" } else { "in another region" };
         format!("add a witness {place}; it votes and stores no shards (role = \"witness\" in its node.toml)")
     }
 
     /// The provider lines in the safety section of `cluster status`.
-    pub fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         let verdict = |fatal: &[&str]| match fatal {
             [] => "yes".to_string(),
             _ => format!("NO, not the loss of {}", fatal.join(" or ")),
         };
         let data = match &self.details.fatal_providers {
             _ if self.status.packs == 0 => "nothing stored yet".into(),
-            _ if self.status.unreadable > 0 => "NO, some is unreadable already".into(),
+            _ if self.status.unreadable > 0 => "NO, some is already unreadable".into(),
             Some(fatal) => verdict(&fatal.iter().map(String::as_str).collect::<Vec<_>>()),
             None => "not known yet".into(),
         };
@@ -130,7 +130,7 @@ mod tests {
     fn two_providers_raise_a_code_that_names_the_witness() {
         let two = cluster(&["aws/eu", "aws/us", "gcp/eu"], "1 provider");
         let finding = two.found(Code::QuorumAtRisk).next().unwrap();
-        assert!(finding.next.starts_with("add a witness at a further provider"), "{}", finding.next);
+        assert!(finding.next.starts_with("add a witness at another provider"), "{}", finding.next);
         assert!(two.text().contains("quorum survives any 1 provider: NO, not the loss of aws\n"));
         let three = cluster(&["aws/eu", "home/attic", "gcp/eu"], "1 provider");
         assert_eq!(three.found(Code::QuorumAtRisk).count(), 0);

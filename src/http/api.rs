@@ -1,10 +1,13 @@
 //! The routes of the HTTP interface and their handlers.
 
+use super::json::{Alive, Export, Grant, Job, Ready, Repository, Scrub, Snapshot};
 use super::metrics;
-use crate::health::report;
+use super::openapi::{self, Body, Endpoint};
+use crate::health::json::{Nodes, Status};
+use crate::health::report::{Report, detailed_report};
+use crate::output::json::to_value;
 use axum::http::StatusCode;
 use farshore_client::session::grpc::detailed_status_of;
-use farshore_core::catalogue::RepoLock;
 use farshore_core::id::{NodeId, hex};
 use farshore_core::limits::CATALOGUE_CALL_MS;
 use farshore_core::units::rfc3339;
@@ -17,7 +20,8 @@ use farshore_proto::wire::admin_client::AdminClient;
 use farshore_proto::wire::catalogue_client::CatalogueClient;
 use farshore_proto::wire::{self, StatusRequest};
 use futures_util::future::BoxFuture;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,41 +36,40 @@ pub struct Api {
     pub local: bool,
 }
 
-/// The state of one request, with its caller.
-pub struct Ask {
-    inside: Inside,
+/// The state of one request: in-process gRPC services that act as its caller.
+pub struct Handler {
+    services: Inside,
     node: NodeId,
     tls: Option<Arc<Tls>>,
 }
 
 impl Api {
-    /// Binds the services to a caller.
-    pub fn asked_by(self, caller: Caller) -> Ask {
-        Ask { inside: Inside { routes: self.routes, caller }, node: self.node, tls: self.tls }
+    pub fn handler_for(self, caller: Caller) -> Handler {
+        Handler { services: Inside { routes: self.routes, caller }, node: self.node, tls: self.tls }
     }
 }
 
 /// A successful response.
-pub enum Answer {
+pub enum Reply {
     Json(Value),
     Text(String),
     /// The operation outlasted the request timeout and continues in the background.
-    Begun,
+    Accepted,
 }
 
 /// An error response.
-pub struct Failed {
+pub struct HttpError {
     pub code: StatusCode,
-    pub why: String,
+    pub message: String,
 }
 
-impl From<tonic::Status> for Failed {
+impl From<tonic::Status> for HttpError {
     fn from(status: tonic::Status) -> Self {
         ApiError::from_status(status).into()
     }
 }
 
-impl From<ApiError> for Failed {
+impl From<ApiError> for HttpError {
     fn from(error: ApiError) -> Self {
         let code = match error {
             ApiError::Denied(_) | ApiError::Locked(_) => StatusCode::FORBIDDEN,
@@ -76,180 +79,134 @@ impl From<ApiError> for Failed {
             ApiError::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Failed { code, why: error.to_string() }
+        HttpError { code, message: error.to_string() }
     }
 }
 
-type Answered = BoxFuture<'static, Result<Answer, Failed>>;
+type Outcome = Result<Reply, HttpError>;
 
-/// One route. A path has at most one parameter.
+/// Handles a request, given the value of the path's parameter.
+type Run = fn(Handler, String) -> BoxFuture<'static, Outcome>;
+
 pub struct Route {
-    pub method: &'static str,
-    pub path: &'static str,
-    pub about: &'static str,
-    /// Generates the schema of a successful response. `None` for plain text.
-    pub schema: &'static str,
-    pub run: fn(Ask, String) -> Answered,
+    pub endpoint: Endpoint,
+    pub run: Run,
+}
+
+const fn get(path: &'static str, summary: &'static str, body: Option<Body>, run: Run) -> Route {
+    Route { endpoint: Endpoint { method: "get", path, summary, body }, run }
+}
+
+const fn post(path: &'static str, summary: &'static str, body: Option<Body>, run: Run) -> Route {
+    Route { endpoint: Endpoint { method: "post", path, summary, body }, run }
+}
+
+const fn body<T: schemars::JsonSchema>(name: &'static str) -> Option<Body> {
+    Some(Body::of::<T>(name))
 }
 
 /// Every route. Both the router and the OpenAPI description are built from this table.
 pub const ROUTES: &[Route] = &[
-    Route {
-        method: "get",
-        path: "/healthz",
-        about: "Whether the process is alive",
-        schema: "http.schema.json#/$defs/alive",
-        run: |_, _| Box::pin(async { Ok(Answer::Json(json!({"alive": true}))) }),
-    },
-    Route {
-        method: "get",
-        path: "/readyz",
-        about: "Whether the node takes part in the cluster: 503 with the reasons if it does not",
-        schema: "http.schema.json#/$defs/ready",
-        run: |ask, _| Box::pin(ask.ready()),
-    },
-    Route {
-        method: "get",
-        path: "/metrics",
-        about: "Metrics for Prometheus",
-        schema: "",
-        run: |ask, _| Box::pin(ask.metrics()),
-    },
-    Route {
-        method: "get",
-        path: "/v1/openapi.json",
-        about: "This description",
-        schema: "http.schema.json#/$defs/any",
-        run: |_, _| Box::pin(async { Ok(Answer::Json(openapi())) }),
-    },
-    Route {
-        method: "get",
-        path: "/v1/status",
-        about: "How the cluster is",
-        schema: "cluster-status.schema.json",
-        run: |ask, _| Box::pin(ask.status()),
-    },
-    Route {
-        method: "get",
-        path: "/v1/nodes",
-        about: "Every node",
-        schema: "cluster-nodes.schema.json",
-        run: |ask, _| Box::pin(ask.nodes()),
-    },
-    Route {
-        method: "get",
-        path: "/v1/repositories",
-        about: "Every repository",
-        schema: "http.schema.json#/$defs/repositories",
-        run: |ask, _| Box::pin(ask.repositories()),
-    },
-    Route {
-        method: "get",
-        path: "/v1/repositories/{name}/snapshots",
-        about: "Snapshots of a repository, as far as the cluster knows them: hosts, paths and contents are sealed",
-        schema: "http.schema.json#/$defs/snapshots",
-        run: |ask, name| Box::pin(ask.snapshots(name)),
-    },
-    Route {
-        method: "get",
-        path: "/v1/jobs",
-        about: "Jobs of all agents, with their drills",
-        schema: "http.schema.json#/$defs/jobs",
-        run: |ask, _| Box::pin(ask.jobs()),
-    },
-    Route {
-        method: "get",
-        path: "/v1/clients",
-        about: "Who was granted what",
-        schema: "http.schema.json#/$defs/clients",
-        run: |ask, _| Box::pin(ask.clients()),
-    },
-    Route {
-        method: "post",
-        path: "/v1/scrub/pause",
-        about: "No node reads its shards by itself from now on",
-        schema: "http.schema.json#/$defs/scrub",
-        run: |ask, _| Box::pin(ask.scrub(true)),
-    },
-    Route {
-        method: "post",
-        path: "/v1/scrub/resume",
-        about: "The nodes read their shards again",
-        schema: "http.schema.json#/$defs/scrub",
-        run: |ask, _| Box::pin(ask.scrub(false)),
-    },
-    Route {
-        method: "post",
-        path: "/v1/catalogue/export",
-        about: "Exports the catalogue now; asked of the leader",
-        schema: "http.schema.json#/$defs/export",
-        run: |ask, _| Box::pin(ask.export()),
-    },
+    get("/healthz", "Liveness probe", body::<Alive>("alive"), |_, _| {
+        Box::pin(async { json(Alive { alive: true }) })
+    }),
+    get("/readyz", "Readiness probe: 503 with the reasons if not ready", body::<Ready>("ready"), |h, _| {
+        Box::pin(h.ready())
+    }),
+    get("/metrics", "Prometheus metrics", None, |h, _| Box::pin(h.metrics())),
+    get("/v1/openapi.json", "This description", body::<Map<String, Value>>("any"), |_, _| {
+        Box::pin(async { json(description()) })
+    }),
+    get("/v1/status", "The cluster's status", body::<Status>("cluster-status"), |h, _| Box::pin(h.status())),
+    get("/v1/nodes", "List the nodes", body::<Nodes>("cluster-nodes"), |h, _| Box::pin(h.nodes())),
+    get("/v1/repositories", "List the repositories", body::<Vec<Repository>>("repositories"), |h, _| {
+        Box::pin(h.repositories())
+    }),
+    get(
+        "/v1/repositories/{name}/snapshots",
+        "List a repository's snapshots, without hosts, paths and contents, which are encrypted",
+        body::<Vec<Snapshot>>("snapshots"),
+        |h, name| Box::pin(h.snapshots(name)),
+    ),
+    get("/v1/jobs", "List the jobs of all agents", body::<Vec<Job>>("jobs"), |h, _| Box::pin(h.jobs())),
+    get("/v1/clients", "List the grants", body::<Vec<Grant>>("clients"), |h, _| Box::pin(h.clients())),
+    post("/v1/scrub/pause", "Pause the background scrub", body::<Scrub>("scrub"), |h, _| {
+        Box::pin(h.set_scrub_paused(true))
+    }),
+    post("/v1/scrub/resume", "Resume the background scrub", body::<Scrub>("scrub"), |h, _| {
+        Box::pin(h.set_scrub_paused(false))
+    }),
+    post("/v1/catalogue/export", "Export the catalogue; leader only", body::<Export>("export"), |h, _| {
+        Box::pin(h.export())
+    }),
 ];
 
-impl Ask {
+fn description() -> openapi::Document {
+    openapi::describe(ROUTES.iter().map(|route| &route.endpoint))
+}
+
+fn json(body: impl Serialize) -> Outcome {
+    Ok(Reply::Json(to_value(&body)))
+}
+
+impl Handler {
     fn admin(&self) -> AdminClient<Inside> {
-        AdminClient::new(self.inside.clone())
+        AdminClient::new(self.services.clone())
     }
+
     fn catalogue(&self) -> CatalogueClient<Inside> {
-        CatalogueClient::new(self.inside.clone())
+        CatalogueClient::new(self.services.clone())
     }
 
-    async fn seen(&self) -> Result<report::Report, Failed> {
+    async fn report(&self) -> Result<Report, HttpError> {
         let reply = self.admin().status(StatusRequest {}).await?.into_inner();
-        Ok(report::detailed_report(detailed_status_of(reply)?))
+        Ok(detailed_report(detailed_status_of(reply)?))
     }
 
-    async fn ready(self) -> Result<Answer, Failed> {
-        let seen = self.seen().await?;
-        let status = seen.status();
-        let known = status.nodes.iter().find(|node| node.node.id == self.node);
+    async fn ready(self) -> Outcome {
+        let report = self.report().await?;
+        let status = report.status();
+        let own = status.nodes.iter().find(|node| node.node.id == self.node);
         let leader = status.leader.filter(|_| !status.stale);
-        let reasons = unready(leader, known.map(|node| node.node.state));
-        match reasons.is_empty() {
-            true => Ok(Answer::Json(json!({"ready": true, "reasons": reasons}))),
-            false => Err(Failed { code: StatusCode::SERVICE_UNAVAILABLE, why: reasons.join("; ") }),
+        let reasons = unready(leader, own.map(|node| node.node.state));
+        if !reasons.is_empty() {
+            return Err(HttpError { code: StatusCode::SERVICE_UNAVAILABLE, message: reasons.join("; ") });
         }
+        json(Ready { ready: true, reasons: Vec::new() })
     }
 
     /// Reads the local replica, so that scraping every node does not query the leader each time.
-    async fn metrics(self) -> Result<Answer, Failed> {
+    async fn metrics(self) -> Outcome {
         let jobs = self.catalogue().list_jobs(as_found(wire::ListJobsRequest::default())).await?;
         let reply = self.admin().status(as_found(StatusRequest {})).await?.into_inner();
-        let text = metrics::text(
-            &report::detailed_report(detailed_status_of(reply)?),
-            self.node,
-            &jobs.into_inner().jobs,
-        );
+        let report = detailed_report(detailed_status_of(reply)?);
+        let text = metrics::text(&report, self.node, &jobs.into_inner().jobs);
         let certificate = self.tls.map(|tls| metrics::certificate(tls.days_left()));
-        Ok(Answer::Text(text + &certificate.unwrap_or_default()))
+        Ok(Reply::Text(text + &certificate.unwrap_or_default()))
     }
 
-    async fn status(self) -> Result<Answer, Failed> {
-        Ok(Answer::Json(self.seen().await?.json()))
+    async fn status(self) -> Outcome {
+        json(Status::new(&self.report().await?))
     }
 
-    async fn nodes(self) -> Result<Answer, Failed> {
-        Ok(Answer::Json(self.seen().await?.json()["nodes"].take()))
+    async fn nodes(self) -> Outcome {
+        json(Nodes::new(&self.report().await?))
     }
 
-    async fn repositories(self) -> Result<Answer, Failed> {
+    async fn repositories(self) -> Outcome {
         let (mut after, mut all) = (bytes::Bytes::new(), Vec::new());
         loop {
-            let page = self
-                .catalogue()
-                .list_repositories(wire::ListRepositoriesRequest { after })
-                .await?
-                .into_inner();
-            all.extend(page.repos.iter().map(repository));
+            let request = wire::ListRepositoriesRequest { after };
+            let page = self.catalogue().list_repositories(request).await?.into_inner();
+            all.extend(page.repos.iter().map(Repository::new));
             match page.repos.last() {
                 Some(last) if page.more => after = last.id.clone(),
-                _ => return Ok(Answer::Json(all.into())),
+                _ => return json(all),
             }
         }
     }
 
-    async fn snapshots(self, name: String) -> Result<Answer, Failed> {
+    async fn snapshots(self, name: String) -> Outcome {
         let repo =
             self.catalogue().get_repository(wire::GetRepositoryRequest { name }).await?.into_inner().id;
         let request = wire::GetSettingsRequest { repo: repo.clone() };
@@ -258,186 +215,92 @@ impl Ask {
         loop {
             let request = wire::ListSnapshotsRequest { repo: repo.clone(), after, trash: false };
             let page = self.catalogue().list_snapshots(request).await?.into_inner();
-            let whole =
+            let complete =
                 page.snapshots.iter().filter(|s| !s.label.as_ref().is_some_and(|label| label.partial));
-            all.extend(whole.map(|found| snapshot(found, &settings)));
+            all.extend(complete.map(|snapshot| Snapshot::new(snapshot, &settings)));
             match page.snapshots.last() {
                 Some(last) if page.more => after = last.id.clone(),
-                _ => return Ok(Answer::Json(all.into())),
+                _ => return json(all),
             }
         }
     }
 
-    async fn jobs(self) -> Result<Answer, Failed> {
+    async fn jobs(self) -> Outcome {
         let jobs = self.catalogue().list_jobs(wire::ListJobsRequest::default()).await?.into_inner().jobs;
-        Ok(Answer::Json(jobs.into_iter().map(job).collect::<Vec<_>>().into()))
+        json(jobs.into_iter().map(Job::new).collect::<Vec<_>>())
     }
 
-    async fn clients(self) -> Result<Answer, Failed> {
-        let clients =
-            AccessClient::new(self.inside.clone()).list_clients(wire::ListClientsRequest {}).await?;
+    async fn clients(self) -> Outcome {
+        let clients = AccessClient::new(self.services).list_clients(wire::ListClientsRequest {}).await?;
         let mut grants = Vec::new();
         for client in clients.into_inner().clients {
+            let grant = |role, repo| Grant { client: client.client.clone(), role, repo };
             if !client.cluster.is_empty() {
-                grants.push(json!({"client": client.client, "role": client.cluster, "repo": null}));
+                grants.push(grant(client.cluster, None));
             }
-            let of_repo = |grant: &wire::RepoGrant| json!({"client": client.client, "role": grant.role, "repo": grant.name});
-            grants.extend(client.repos.iter().map(of_repo));
+            grants.extend(client.repos.into_iter().map(|repo| grant(repo.role, Some(repo.name))));
         }
-        Ok(Answer::Json(grants.into()))
+        json(grants)
     }
 
-    async fn scrub(self, paused: bool) -> Result<Answer, Failed> {
-        let upkeep = self.admin().get_upkeep(wire::GetUpkeepRequest {}).await?.into_inner();
-        let set =
-            self.admin().set_upkeep(wire::Upkeep { scrub_paused: paused, ..upkeep }).await?.into_inner();
-        Ok(Answer::Json(json!({"paused": set.scrub_paused})))
+    async fn set_scrub_paused(self, paused: bool) -> Outcome {
+        let current = self.admin().get_upkeep(wire::GetUpkeepRequest {}).await?.into_inner();
+        let set = self.admin().set_upkeep(wire::Upkeep { scrub_paused: paused, ..current }).await?;
+        json(Scrub { paused: set.into_inner().scrub_paused })
     }
 
     /// An export that cannot start fails within the call timeout, so a timeout means it is running.
-    async fn export(self) -> Result<Answer, Failed> {
+    async fn export(self) -> Outcome {
         let mut admin = self.admin();
         let call = admin.export_catalogue(wire::ExportCatalogueRequest {});
-        let made = match tokio::time::timeout(Duration::from_millis(CATALOGUE_CALL_MS), call).await {
-            Ok(made) => made?.into_inner(),
-            Err(_) => return Ok(Answer::Begun),
+        let Ok(export) = tokio::time::timeout(Duration::from_millis(CATALOGUE_CALL_MS), call).await else {
+            return Ok(Reply::Accepted);
         };
-        Ok(Answer::Json(
-            json!({"id": hex(&made.id), "bytes": made.bytes, "time": rfc3339(made.catalogue_ms)}),
-        ))
-    }
-}
-
-fn repository(repo: &wire::Repository) -> Value {
-    let policy = repo.policy.unwrap_or_default();
-    json!({
-        "id": hex(&repo.id), "name": repo.name, "survives": {
-            "regions": policy.regions, "nodes": policy.nodes, "providers": policy.providers,
-        },
-    })
-}
-
-fn snapshot(snapshot: &wire::Snapshot, settings: &wire::RepositorySettings) -> Value {
-    let marks = snapshot.marks.unwrap_or_default();
-    let from_repository = settings.lock.map(|lock| RepoLock::from(lock).of(snapshot.committed_ms).until_ms);
-    let locked_ms = marks.lock.map(|lock| lock.until_ms).max(from_repository);
-    json!({
-        "id": hex(&snapshot.id), "kind": snapshot.kind, "time": rfc3339(snapshot.committed_ms),
-        "parent": if snapshot.parent.is_empty() { None } else { Some(hex(&snapshot.parent)) },
-        "bytes": snapshot.label.as_ref().map_or(0, |label| label.bytes),
-        "locked_until": locked_ms.filter(|until_ms| *until_ms > settings.catalogue_ms).map(rfc3339),
-        "verified": marks.verified_ms.map(rfc3339),
-    })
-}
-
-fn job(known: wire::KnownJob) -> Value {
-    let job = known.job.unwrap_or_default();
-    let time = |ms: u64| Some(ms).filter(|ms| *ms > 0).map(rfc3339);
-    json!({
-        "repo": known.repo_name, "job": job.name, "promised_seconds": job.promised_ms.map(|ms| ms / 1_000),
-        "late_seconds": known.late_ms / 1_000, "saved": time(job.saved_ms),
-        "exit_code": Some(job.failed_code).filter(|code| *code > 0),
-        "drill": job.drill.map(|drill| json!({
-            "time": rfc3339(drill.at_ms), "passed": drill.passed, "seconds": drill.took_ms as f64 / 1e3,
-        })),
-    })
-}
-
-const SCHEMAS: &[(&str, &str)] = &[
-    ("common", include_str!("../../docs/json/common.schema.json")),
-    ("http", include_str!("../../docs/json/http.schema.json")),
-    ("cluster-status", include_str!("../../docs/json/cluster-status.schema.json")),
-    ("cluster-nodes", include_str!("../../docs/json/cluster-nodes.schema.json")),
-];
-
-fn openapi() -> Value {
-    let mut paths = serde_json::Map::new();
-    for route in ROUTES {
-        let content = match route.schema {
-            "" => json!({"text/plain": {"schema": {"type": "string"}}}),
-            schema => json!({"application/json": {"schema": {"$ref": component(schema, "")}}}),
-        };
-        let also = |about: &str, schema: &str| json!({"description": about, "content": {"application/json": {"schema": {"$ref": component(schema, "")}}}});
-        let failed = |about: &str| also(about, "http.schema.json#/$defs/error");
-        let mut operation = json!({
-            "summary": route.about, "operationId": route.path.trim_matches('/').replace(['/', '{', '}', '.'], "-"),
-            "responses": {
-                "200": {"description": route.about, "content": content},
-                "403": failed("The caller was not granted it"), "503": failed("The cluster cannot answer now"),
-            },
-        });
-        if route.path.contains('{') {
-            operation["parameters"] =
-                json!([{"name": "name", "in": "path", "required": true, "schema": {"type": "string"}}]);
-            operation["responses"]["404"] = failed("There is none of this name");
-            operation["responses"]["400"] = failed("This is no name");
-        }
-        if route.path == "/v1/catalogue/export" {
-            operation["responses"]["202"] =
-                also("It takes longer, and goes on by itself", "http.schema.json#/$defs/begun");
-        }
-        paths.entry(route.path).or_insert_with(|| json!({}))[route.method] = operation;
-    }
-    let schemas = SCHEMAS.iter().map(|(name, text)| {
-        let mut schema: Value = serde_json::from_str(text).unwrap_or_default();
-        point(&mut schema, name);
-        ((*name).to_owned(), schema)
-    });
-    json!({
-        "openapi": "3.1.0",
-        "info": {"title": "Farshore node", "version": env!("CARGO_PKG_VERSION")},
-        "paths": paths, "components": {"schemas": schemas.collect::<serde_json::Map<_, _>>()},
-    })
-}
-
-fn component(reference: &str, within: &str) -> String {
-    let (file, inner) = reference.split_once('#').unwrap_or((reference, ""));
-    let name = if file.is_empty() { within } else { file.trim_end_matches(".schema.json") };
-    format!("#/components/schemas/{name}{inner}")
-}
-
-fn point(schema: &mut Value, within: &str) {
-    match schema {
-        Value::Object(fields) => {
-            fields.remove("$schema");
-            for (name, value) in fields.iter_mut() {
-                match value.as_str() {
-                    Some(reference) if name == "$ref" => *value = component(reference, within).into(),
-                    _ => point(value, within),
-                }
-            }
-        }
-        Value::Array(items) => items.iter_mut().for_each(|item| point(item, within)),
-        _ => {}
+        let export = export?.into_inner();
+        json(Export { id: hex(&export.id), bytes: export.bytes, time: rfc3339(export.catalogue_ms) })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::json::testing::assert_generated;
 
     #[tokio::test(start_paused = true)]
-    async fn an_export_outlives_the_patience_of_who_asked_for_it() {
-        let silent = axum::Router::new().fallback(std::future::pending::<StatusCode>);
-        let api = Api { routes: silent.into(), node: NodeId(1), tls: None, local: true };
-        let answer = api.asked_by(Caller::Node(NodeId(1))).export().await;
-        assert!(matches!(answer, Ok(Answer::Begun)));
+    async fn a_slow_export_is_answered_with_accepted() {
+        let hanging = axum::Router::new().fallback(std::future::pending::<StatusCode>);
+        let api = Api { routes: hanging.into(), node: NodeId(1), tls: None, local: true };
+        let reply = api.handler_for(Caller::Node(NodeId(1))).export().await;
+        assert!(matches!(reply, Ok(Reply::Accepted)));
     }
 
     #[test]
-    fn the_description_is_whole() {
-        let whole = openapi();
-        assert_eq!(whole["paths"].as_object().unwrap().len(), ROUTES.len());
-        let mut open = vec![&whole];
-        while let Some(value) = open.pop() {
+    fn the_description_has_every_route_and_no_dangling_reference() {
+        let document = to_value(&description());
+        assert_eq!(document["paths"].as_object().unwrap().len(), ROUTES.len());
+        let mut pending = vec![&document];
+        while let Some(value) = pending.pop() {
             if let Some(reference) = value["$ref"].as_str() {
-                assert!(whole.pointer(reference.trim_start_matches('#')).is_some(), "{reference}");
+                assert!(document.pointer(reference.trim_start_matches('#')).is_some(), "{reference}");
             }
             match value {
-                Value::Object(fields) => open.extend(fields.values()),
-                Value::Array(items) => open.extend(items),
+                Value::Object(fields) => pending.extend(fields.values()),
+                Value::Array(items) => pending.extend(items),
                 _ => {}
             }
         }
+    }
+
+    #[test]
+    fn schema_is_current() {
+        let mut bodies = description().components.schemas;
+        bodies.retain(|name, _| !name.starts_with("cluster-"));
+        let schema = serde_json::json!({
+            "$schema": "https://json-schema.org/draft/2020-12/schema",
+            "title": "http",
+            "description": "The response bodies of the HTTP interface that no command prints.",
+            "$defs": bodies,
+        });
+        assert_generated("docs/json/http.schema.json", &format!("{schema:#}\n"));
     }
 }

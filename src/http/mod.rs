@@ -5,10 +5,13 @@
 //! gRPC would not. It never serves backup data.
 
 mod api;
+pub mod json;
 mod metrics;
+mod openapi;
 
 use crate::exit::Exit;
-use api::{Api, ROUTES, Route};
+use crate::output::json::to_value;
+use api::{Api, ROUTES, Reply, Route};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawPathParams, State};
@@ -18,20 +21,22 @@ use farshore_core::host::task::Owned;
 use farshore_node::{Node, rpc};
 use farshore_proto::tls::Caller;
 use farshore_proto::web::{Door, start};
-use serde_json::{Value, json};
+use json::{Accepted, ErrorBody};
+use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};
 
 /// Serves HTTP until the result is dropped. A loopback address gives read access without
 /// authentication. Any other address requires a certificate of the cluster.
 pub async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
     let shared = node.shared();
-    let door = match is_loopback(addr) {
-        true => Door::Loopback(Caller::Node(node.id())),
-        false => Door::Locked(node.tls().clone()),
+    let door = if is_loopback(addr) {
+        Door::Loopback(Caller::Node(node.id()))
+    } else {
+        Door::Locked(node.tls().clone())
     };
     let listener = shared.host.net.listen(addr).await;
-    let listener = listener.map_err(|e| Exit::failure(format!("listen on {addr} for HTTP: {e}")))?;
-    tracing::info!(addr = %listener.local_addr(), "answering HTTP");
+    let listener = listener.map_err(|e| Exit::failure(format!("cannot listen on {addr} for HTTP: {e}")))?;
+    tracing::info!(addr = %listener.local_addr(), "serving HTTP");
     let (routes, tls) = (rpc::routes(shared), Some(node.tls().clone()));
     let api = Api { routes, node: node.id(), tls, local: is_loopback(addr) };
     Ok(start(listener, door, router(api)))
@@ -47,16 +52,14 @@ pub fn is_loopback(addr: &str) -> bool {
 fn router(api: Api) -> Router {
     let mut router = Router::new();
     for route in ROUTES {
-        let filter = if route.method == "post" { MethodFilter::POST } else { MethodFilter::GET };
+        let filter = if route.endpoint.method == "post" { MethodFilter::POST } else { MethodFilter::GET };
         let answer = move |State(api): State<Api>, params: RawPathParams, request: Request<Body>| async move {
             answer(route, api, &params, request).await
         };
-        router = router.route(route.path, on(filter, answer));
+        router = router.route(route.endpoint.path, on(filter, answer));
     }
     router
-        .fallback(|| async {
-            said(StatusCode::NOT_FOUND, &json!({"error": "no such path; see /v1/openapi.json"}))
-        })
+        .fallback(|| async { error_response(StatusCode::NOT_FOUND, "no such path; see /v1/openapi.json") })
         .with_state(api)
 }
 
@@ -64,26 +67,34 @@ async fn answer(route: &Route, api: Api, params: &RawPathParams, request: Reques
     // Check the Host header against DNS rebinding: a web page can point its own name at loopback.
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     if api.local && !host.is_some_and(is_loopback) {
-        return said(StatusCode::FORBIDDEN, &json!({"error": "ask for localhost or 127.0.0.1"}));
+        return error_response(
+            StatusCode::FORBIDDEN,
+            "the Host header must be localhost or a loopback address",
+        );
     }
     let Some(caller) = request.extensions().get::<Caller>().cloned() else {
-        return said(StatusCode::FORBIDDEN, &json!({"error": "caller is unknown"}));
+        return error_response(StatusCode::FORBIDDEN, "the caller is not authenticated");
     };
     let named = params.iter().next().map(|(_, value)| value.to_owned()).unwrap_or_default();
-    match (route.run)(api.asked_by(caller), named).await {
-        Ok(api::Answer::Json(value)) => said(StatusCode::OK, &value),
-        Ok(api::Answer::Begun) => said(StatusCode::ACCEPTED, &json!({"begun": true})),
-        Ok(api::Answer::Text(text)) => {
+    match (route.run)(api.handler_for(caller), named).await {
+        Ok(Reply::Json(value)) => json_response(StatusCode::OK, &value),
+        Ok(Reply::Accepted) => json_response(StatusCode::ACCEPTED, &Accepted { begun: true }),
+        Ok(Reply::Text(text)) => {
             let mut response = Response::new(Body::from(text));
             let plain = header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
             response.headers_mut().insert(header::CONTENT_TYPE, plain);
             response
         }
-        Err(failed) => said(failed.code, &json!({"error": failed.why})),
+        Err(error) => error_response(error.code, &error.message),
     }
 }
 
-fn said(code: StatusCode, value: &Value) -> Response<Body> {
+fn error_response(code: StatusCode, message: &str) -> Response<Body> {
+    json_response(code, &ErrorBody { error: message.into() })
+}
+
+fn json_response(code: StatusCode, body: &impl Serialize) -> Response<Body> {
+    let value = to_value(body);
     let mut response = Response::new(Body::from(format!("{value}\n")));
     *response.status_mut() = code;
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));

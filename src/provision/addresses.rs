@@ -29,7 +29,7 @@ pub fn parse_node(text: &str) -> Result<NewNode, Exit> {
 const HTTP_PORT: u16 = 7480;
 
 /// Assigns HTTP ports in order, so that the nodes of one host do not collide.
-pub fn give_http(nodes: &mut [NewNode]) {
+pub fn assign_http_ports(nodes: &mut [NewNode]) {
     let mut taken = BTreeMap::<String, u16>::new();
     for node in nodes {
         let host = node.advertise.rsplit_once(':').map_or("", |(host, _)| host);

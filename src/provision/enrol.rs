@@ -18,22 +18,21 @@ const CODE_BYTES_MAX: u64 = 1 << 10;
 pub fn authority(dir: &Path) -> Result<Authority, Exit> {
     let read = |name: &str| {
         let path = dir.join("pki").join(name);
-        let explain =
-            |e: Exit| Exit::failure(format!("{}; only who has the authority's key can do this", e.message));
+        let explain = |e: Exit| Exit::failure(format!("{}; this command needs the CA key", e.message));
         read_pem(&path).map_err(explain)
     };
     Authority::load(&read("ca.pem")?, &read("ca.key")?).map_err(Exit::failure)
 }
 
 /// Checks that a file can be created beside this path. Call it before redeeming a one-time code.
-pub fn try_out(beside: &Path) -> Result<(), Exit> {
+pub fn check_writable(beside: &Path) -> Result<(), Exit> {
     let trial = beside.with_extension("trial");
     write(&trial, "", true)?;
     fs::remove_file(&trial).map_err(|e| Exit::failure(format!("cannot remove {}: {e}", trial.display())))
 }
 
 /// Reads the join code from the arguments, the terminal or standard input.
-pub fn given(args: &JoinArgs) -> Result<String, Exit> {
+pub fn read_code(args: &JoinArgs) -> Result<String, Exit> {
     match &args.code {
         Some(code) => Ok(code.clone()),
         None if std::io::stdin().is_terminal() => ask("code: "),
@@ -47,7 +46,7 @@ pub fn given(args: &JoinArgs) -> Result<String, Exit> {
 }
 
 /// Redeems a one-time code.
-pub async fn joined(code: &str, host: &Host, key: Option<NewKey>) -> Result<Joined, Exit> {
+pub async fn redeem(code: &str, host: &Host, key: Option<NewKey>) -> Result<Joined, Exit> {
     let code: JoinCode = code.parse().map_err(Exit::failure)?;
     let stream = host.net.dial(&code.addr).await;
     let stream =

@@ -2,7 +2,7 @@
 
 use crate::context::files::{make_dir, read, read_pem};
 use crate::exit::Exit;
-use crate::provision::setup::{BOOTSTRAP, Founder};
+use crate::provision::setup::{BOOTSTRAP, InitialVoter};
 use farshore_core::host::{Host, real};
 use farshore_node::config::{Config, Seed};
 use farshore_node::disk::RealDisk;
@@ -23,16 +23,16 @@ pub struct Prepared {
     /// The node's certificates and key.
     pub credentials: Credentials,
     /// Path of `bootstrap.json`, which exists only on the node that bootstraps the cluster.
-    pub founding: PathBuf,
+    pub bootstrap_file: PathBuf,
 }
 
 /// Loads the node's configuration and credentials, and opens its storage.
 pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
     let mut config = read_config(path)?;
     let beside = path.parent().unwrap_or(Path::new("."));
-    let founding = beside.join(BOOTSTRAP);
-    if founding.exists() {
-        config.bootstrap = Some(read_founders(&founding)?);
+    let bootstrap_file = beside.join(BOOTSTRAP);
+    if bootstrap_file.exists() {
+        config.bootstrap = Some(read_initial_voters(&bootstrap_file)?);
     }
     let credentials = credentials(path, &config)?;
     let mut host = host(&config)?;
@@ -42,7 +42,7 @@ pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
         let bucket = Arc::new(bucket.await.map_err(Exit::failure)?);
         host.disk = Arc::new(Mount::new(host.disk, bucket, SHARDS_DIR, TEMP_DIR));
     }
-    Ok(Prepared { host, config, credentials, founding })
+    Ok(Prepared { host, config, credentials, bootstrap_file })
 }
 
 /// Reads and parses a `node.toml`.
@@ -61,10 +61,13 @@ pub fn credentials(path: &Path, config: &Config) -> Result<Credentials, Exit> {
     })
 }
 
-fn read_founders(path: &Path) -> Result<Vec<Seed>, Exit> {
+fn read_initial_voters(path: &Path) -> Result<Vec<Seed>, Exit> {
     let bad = |e: &dyn std::fmt::Display| Exit::failure(format!("{}: {e}", path.display()));
-    let founders: Vec<Founder> = serde_json::from_str(&read(path)?).map_err(|e| bad(&e))?;
-    founders.into_iter().map(|f| Ok(Seed { id: f.id.parse().map_err(|e| bad(&e))?, addr: f.addr })).collect()
+    let initial_voters: Vec<InitialVoter> = serde_json::from_str(&read(path)?).map_err(|e| bad(&e))?;
+    initial_voters
+        .into_iter()
+        .map(|f| Ok(Seed { id: f.id.parse().map_err(|e| bad(&e))?, addr: f.addr }))
+        .collect()
 }
 
 fn host(config: &Config) -> Result<Host, Exit> {

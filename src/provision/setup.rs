@@ -29,7 +29,7 @@ pub struct NewNode {
 }
 
 /// The paths and extra settings that go into each node's configuration.
-pub struct Placing<'a> {
+pub struct Layout<'a> {
     /// Directory of `ca.pem`, `node.pem`, `node.key`, by node name.
     pub config_dir: &'a dyn Fn(&Name) -> PathBuf,
     /// Data directory, by node name.
@@ -43,7 +43,7 @@ pub struct Placing<'a> {
 /// An initial voter, as written to `bootstrap.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Founder {
+pub struct InitialVoter {
     /// Node id in hexadecimal.
     pub id: String,
     /// `host:port`.
@@ -58,7 +58,7 @@ pub const BOOTSTRAP: &str = "bootstrap.json";
 pub const OPERATOR: &str = "operator";
 
 /// Writes a whole new cluster below `dir`. Returns the ids, in the order given.
-pub fn write_cluster(dir: &Path, nodes: &[NewNode], placing: &Placing<'_>) -> Result<Vec<NodeId>, Exit> {
+pub fn write_cluster(dir: &Path, nodes: &[NewNode], layout: &Layout<'_>) -> Result<Vec<NodeId>, Exit> {
     check(nodes)?;
     let now = real::SystemClock.now_ms();
     let validity = Validity::ten_years(now);
@@ -75,23 +75,23 @@ pub fn write_cluster(dir: &Path, nodes: &[NewNode], placing: &Placing<'_>) -> Re
         ids.push(write_keys(&node_dir(dir, &node.name), &authority, validity)?);
     }
     for node in nodes {
-        let text = configuration(cluster, node, nodes, &ids, placing);
+        let text = configuration(cluster, node, nodes, &ids, layout);
         write(&node_dir(dir, &node.name).join("node.toml"), &text, false)?;
     }
-    let founders = founders(nodes);
-    let seeds: Vec<Founder> = founders
+    let initial_voters = initial_voters(nodes);
+    let seeds: Vec<InitialVoter> = initial_voters
         .iter()
-        .map(|&at| Founder { id: ids[at].to_string(), addr: nodes[at].advertise.clone() })
+        .map(|&at| InitialVoter { id: ids[at].to_string(), addr: nodes[at].advertise.clone() })
         .collect();
     let text = serde_json::to_string_pretty(&seeds).map_err(Exit::failure)?;
-    write(&node_dir(dir, &nodes[founders[0]].name).join(BOOTSTRAP), &text, false)?;
+    write(&node_dir(dir, &nodes[initial_voters[0]].name).join(BOOTSTRAP), &text, false)?;
 
     let operator: Name = OPERATOR.parse().map_err(Exit::failure)?;
     let issued = authority.issue_client(&operator, validity).map_err(Exit::failure)?;
     let profile = Profile {
         cluster,
         // Clients try the endpoints in this order and wait out a timeout on each unreachable one.
-        endpoints: by_turns(nodes).into_iter().map(|at| nodes[at].advertise.clone()).collect(),
+        endpoints: interleave_regions(nodes).into_iter().map(|at| nodes[at].advertise.clone()).collect(),
         ca_cert: authority.ca_cert_pem().into(),
         cert: issued.cert_pem,
         key: issued.key_pem,
@@ -136,7 +136,7 @@ fn check(nodes: &[NewNode]) -> Result<(), Exit> {
 
 /// Indexes of all nodes, interleaved by region, so that neighbours in the list do not fail
 /// together.
-fn by_turns(nodes: &[NewNode]) -> Vec<usize> {
+fn interleave_regions(nodes: &[NewNode]) -> Vec<usize> {
     let mut rounds = BTreeMap::<&str, usize>::new();
     let mut ranked: Vec<(usize, usize)> = nodes
         .iter()
@@ -152,7 +152,7 @@ fn by_turns(nodes: &[NewNode]) -> Vec<usize> {
 }
 
 /// Indexes of the initial voters: the ones that the cluster itself would choose.
-fn founders(nodes: &[NewNode]) -> Vec<usize> {
+fn initial_voters(nodes: &[NewNode]) -> Vec<usize> {
     let record = |(at, node): (u64, &NewNode)| NodeRecord {
         id: NodeId(at),
         name: node.name.clone(),
@@ -173,26 +173,26 @@ pub fn configuration(
     node: &NewNode,
     nodes: &[NewNode],
     ids: &[NodeId],
-    placing: &Placing<'_>,
+    layout: &Layout<'_>,
 ) -> String {
-    let config = (placing.config_dir)(&node.name);
+    let config = (layout.config_dir)(&node.name);
     let file = |name: &str| quoted(&config.join(name).to_string_lossy());
-    let mut text = String::from("# A Farshore node. Every key is explained in docs/operations.md.\n");
+    let mut text = String::from("# A Farshore node. See docs/reference/node-config.md.\n");
     let _ = writeln!(text, "cluster = \"{cluster}\"");
     let _ = writeln!(text, "name = \"{}\"", node.name);
     let _ = writeln!(text, "region = \"{}\"", node.region);
     let _ = writeln!(text, "listen = {}", quoted(&node.listen));
     let _ = writeln!(text, "advertise = {}", quoted(&node.advertise));
     let _ = writeln!(text, "http = {}", quoted(&node.http));
-    let _ = writeln!(text, "data_dir = {}", quoted(&(placing.data_dir)(&node.name).to_string_lossy()));
-    let _ = writeln!(text, "capacity = {}", quoted(placing.capacity));
+    let _ = writeln!(text, "data_dir = {}", quoted(&(layout.data_dir)(&node.name).to_string_lossy()));
+    let _ = writeln!(text, "capacity = {}", quoted(layout.capacity));
     let _ = writeln!(text, "admins = [\"{OPERATOR}\"]");
     let (ca, cert, key) = (file("ca.pem"), file("node.pem"), file("node.key"));
     let _ = writeln!(text, "\n[credentials]\nca = {ca}\ncert = {cert}\nkey = {key}");
     for (peer, id) in nodes.iter().zip(ids).filter(|(peer, _)| peer.name != node.name) {
         let _ = writeln!(text, "\n[[peers]]\nid = \"{id}\"\naddr = {}", quoted(&peer.advertise));
     }
-    let _ = write!(text, "\n{}", placing.extra);
+    let _ = write!(text, "\n{}", layout.extra);
     text
 }
 
@@ -223,13 +223,13 @@ mod tests {
 
     #[test]
     fn first_voters_are_spread_and_odd() {
-        assert_eq!(founders(&nodes(3, 2)), [0, 2, 4]);
-        assert_eq!(founders(&nodes(5, 3)), [0, 3, 6, 9, 12]);
-        assert_eq!(founders(&nodes(4, 2)).len(), 3);
-        assert_eq!(founders(&nodes(2, 3)), [0, 1, 3]);
-        assert_eq!(founders(&nodes(1, 1)), [0]);
-        assert_eq!(founders(&nodes(1, 2)), [0]);
-        assert_eq!(by_turns(&nodes(3, 2)), [0, 2, 4, 1, 3, 5]);
+        assert_eq!(initial_voters(&nodes(3, 2)), [0, 2, 4]);
+        assert_eq!(initial_voters(&nodes(5, 3)), [0, 3, 6, 9, 12]);
+        assert_eq!(initial_voters(&nodes(4, 2)).len(), 3);
+        assert_eq!(initial_voters(&nodes(2, 3)), [0, 1, 3]);
+        assert_eq!(initial_voters(&nodes(1, 1)), [0]);
+        assert_eq!(initial_voters(&nodes(1, 2)), [0]);
+        assert_eq!(interleave_regions(&nodes(3, 2)), [0, 2, 4, 1, 3, 5]);
     }
 
     #[test]
@@ -263,8 +263,8 @@ mod tests {
         let nodes = nodes(3, 2);
         let place = |name: &Name| node_dir(dir.path(), name);
         let data = |name: &Name| node_dir(dir.path(), name).join("data");
-        let placing = Placing { config_dir: &place, data_dir: &data, capacity: "1G", extra: "" };
-        let ids = write_cluster(dir.path(), &nodes, &placing).unwrap();
+        let layout = Layout { config_dir: &place, data_dir: &data, capacity: "1G", extra: "" };
+        let ids = write_cluster(dir.path(), &nodes, &layout).unwrap();
         for (node, id) in nodes.iter().zip(&ids) {
             let text = fs::read_to_string(place(&node.name).join("node.toml")).unwrap();
             let config = farshore_node::config::Config::parse(&text).unwrap();
@@ -273,8 +273,8 @@ mod tests {
         }
         let profile = fs::read_to_string(dir.path().join("profile.toml")).unwrap();
         assert_eq!(Profile::parse(&profile).unwrap().endpoints.len(), 6);
-        let founding = nodes.iter().filter(|n| place(&n.name).join(BOOTSTRAP).exists()).count();
-        assert_eq!(founding, 1, "exactly one node founds the cluster");
+        let bootstrap_file = nodes.iter().filter(|n| place(&n.name).join(BOOTSTRAP).exists()).count();
+        assert_eq!(bootstrap_file, 1, "exactly one node bootstraps the cluster");
         assert_ne!(renew_identity(dir.path(), &nodes[1].name).unwrap(), ids[1]);
     }
 }

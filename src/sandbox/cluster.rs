@@ -2,7 +2,7 @@
 
 use crate::context::files::{self, read};
 use crate::exit::Exit;
-use crate::provision::setup::{self, NewNode, Placing, node_dir};
+use crate::provision::setup::{self, Layout, NewNode, node_dir};
 use crate::sandbox::process::Child;
 use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
@@ -97,7 +97,7 @@ impl DevCluster {
     fn failed_start(&mut self) -> Option<Exit> {
         // A retired node exits successfully at every start.
         let (name, how) = std::iter::from_fn(|| self.ended()).find(|(_, how)| !how.success())?;
-        let words = self.children.iter().find(|c| c.name == name).map(Child::last_words);
+        let words = self.children.iter().find(|c| c.name == name).map(Child::last_log_line);
         Some(Exit::failure(format!("node {name} ended ({how}): {}", words.unwrap_or_default())))
     }
 
@@ -244,8 +244,8 @@ const PORTS: std::ops::Range<u16> = 12_000..32_000;
 const PORTS_TRIED: usize = 200;
 
 fn free_port() -> Result<TcpListener, Exit> {
-    let drawn = || PORTS.start + u16::from_le_bytes(random(&OsEntropy)) % (PORTS.end - PORTS.start);
-    let free = (0..PORTS_TRIED).find_map(|_| TcpListener::bind(("127.0.0.1", drawn())).ok());
+    let random_port = || PORTS.start + u16::from_le_bytes(random(&OsEntropy)) % (PORTS.end - PORTS.start);
+    let free = (0..PORTS_TRIED).find_map(|_| TcpListener::bind(("127.0.0.1", random_port())).ok());
     free.map_or_else(|| TcpListener::bind("127.0.0.1:0").map_err(Exit::failure), Ok)
 }
 
@@ -272,8 +272,8 @@ fn create(dir: &Path, shape: &Shape) -> Result<(), Exit> {
     let config_dir = |name: &Name| node_dir(dir, name);
     let data_dir = |name: &Name| node_dir(dir, name).join("data");
     let extra = format!("[timing]\ngrace = \"{}\"\n", shape.grace);
-    let placing = Placing { config_dir: &config_dir, data_dir: &data_dir, capacity: "1T", extra: &extra };
-    setup::write_cluster(dir, &nodes, &placing)?;
+    let layout = Layout { config_dir: &config_dir, data_dir: &data_dir, capacity: "1T", extra: &extra };
+    setup::write_cluster(dir, &nodes, &layout)?;
     let files: Vec<NodeFile> = nodes
         .into_iter()
         .map(|n| NodeFile {

@@ -14,14 +14,14 @@ use std::time::Duration;
 
 /// The size of a tree.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Extent {
+pub struct TreeSize {
     /// Regular files.
     pub files: u64,
     /// Bytes in regular files.
     pub bytes: u64,
 }
 
-impl fmt::Display for Extent {
+impl fmt::Display for TreeSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} files, {}", self.files, Bytes(self.bytes))
     }
@@ -32,9 +32,9 @@ fn failed<'a>(verb: &'a str, path: &'a Path) -> impl FnOnce(std::io::Error) -> E
 }
 
 /// A small deterministic generator (xorshift64*, Vigna 2016).
-struct Draw(u64);
+struct Rng(u64);
 
-impl Draw {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -62,19 +62,20 @@ impl Draw {
     }
 }
 
-/// Writes a tree of a few hundred files: text and noise, small and large, links, odd modes, old times, odd names.
+/// Writes a tree of a few hundred files: text and noise, small and large, links, odd modes, old
+/// times, odd names.
 pub fn generate(root: &Path) -> Result<(), Exit> {
-    let mut draw = Draw(0x00fa_25b0_7e5e_ed01);
+    let mut rng = Rng(0x00fa_25b0_7e5e_ed01);
     for dir in 0..12 {
         let dir = root.join(format!("folder-{dir:02}")).join(if dir % 3 == 0 { "deep/er" } else { "docs" });
         fs::create_dir_all(&dir).map_err(failed("create", &dir))?;
         for file in 0..30 {
-            let len = (draw.next() % 40_000) as usize;
-            let bytes = if file % 2 == 0 { draw.text(len) } else { draw.noise(len) };
+            let len = (rng.next() % 40_000) as usize;
+            let bytes = if file % 2 == 0 { rng.text(len) } else { rng.noise(len) };
             put(&dir.join(format!("file {file:02}.txt")), &bytes, 0o640, 1_500_000_000 + file)?;
         }
         let big = dir.join("video.bin");
-        put(&big, &draw.noise(4 << 20), 0o600, 1_600_000_000)?;
+        put(&big, &rng.noise(4 << 20), 0o600, 1_600_000_000)?;
         put(&dir.join("empty"), b"", 0o444, 1)?;
         put(&dir.join("name with \n newline and \u{fc}"), b"odd", 0o755, 1_700_000_000)?;
         symlink("video.bin", dir.join("link")).map_err(failed("link", &dir))?;
@@ -87,13 +88,13 @@ pub fn generate(root: &Path) -> Result<(), Exit> {
 
 /// Writes a file that no snapshot has yet.
 pub fn add_something(root: &Path) -> Result<(), Exit> {
-    let mut draw = Draw(0x0ed1_7000_0000_0001);
-    put(&root.join("written while a region was down.txt"), &draw.text(200_000), 0o644, 1_750_000_000)
+    let mut rng = Rng(0x0ed1_7000_0000_0001);
+    put(&root.join("written while a region was down.txt"), &rng.text(200_000), 0o644, 1_750_000_000)
 }
 
 /// Writes `bytes` in files of up to 1 MiB, half text and half random. Cancellable between files.
 pub async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
-    let mut draw = Draw(0x00fa_25b0_7e5e_ed02);
+    let mut rng = Rng(0x00fa_25b0_7e5e_ed02);
     let dirs: Vec<PathBuf> = (0..40).map(|dir| root.join(format!("folder-{dir:02}"))).collect();
     for dir in &dirs {
         fs::create_dir_all(dir).map_err(failed("create", dir))?;
@@ -103,11 +104,11 @@ pub async fn grow(root: &Path, bytes: u64) -> Result<(), Exit> {
         if left == 0 {
             break;
         }
-        let most = 1u64 << (10 + draw.next() % 11);
-        let len = (draw.next() % most + 1).min(left);
+        let most = 1u64 << (10 + rng.next() % 11);
+        let len = (rng.next() % most + 1).min(left);
         left -= len;
         let is_text = number.is_multiple_of(2);
-        let bytes = if is_text { draw.text(len as usize) } else { draw.noise(len as usize) };
+        let bytes = if is_text { rng.text(len as usize) } else { rng.noise(len as usize) };
         put(&dir.join(format!("file {number:06}")), &bytes, 0o640, 1_500_000_000)?;
         tokio::task::yield_now().await;
     }
@@ -156,7 +157,7 @@ async fn copy_file(source: &Path, target: &Path, piece: &mut [u8]) -> Result<(),
 
 /// Overwrites the start of every `nth` non-empty file, changing at most one in `nth` bytes overall.
 pub fn change(root: &Path, nth: usize) -> Result<(), Exit> {
-    let mut draw = Draw(0x0ed1_7000_0000_0002);
+    let mut rng = Rng(0x0ed1_7000_0000_0002);
     let files = files(root)?;
     let mut left = files.iter().map(|(_, len)| len).sum::<u64>() / nth as u64;
     for (path, len) in files.iter().filter(|(_, len)| *len > 0).step_by(nth) {
@@ -164,7 +165,7 @@ pub fn change(root: &Path, nth: usize) -> Result<(), Exit> {
         let mut rest = left.min(*len);
         left -= rest;
         while rest > 0 {
-            let noise = draw.noise(rest.min(1 << 20) as usize);
+            let noise = rng.noise(rest.min(1 << 20) as usize);
             file.write_all(&noise).map_err(failed("write", path))?;
             rest -= noise.len() as u64;
         }
@@ -181,9 +182,9 @@ fn put(path: &Path, bytes: &[u8], mode: u32, mtime: i64) -> Result<(), Exit> {
 }
 
 /// Counts what is in a tree, without following links.
-pub fn measure(root: &Path) -> Result<Extent, Exit> {
+pub fn measure(root: &Path) -> Result<TreeSize, Exit> {
     let files = files(root)?;
-    Ok(Extent { files: files.len() as u64, bytes: files.iter().map(|(_, len)| len).sum() })
+    Ok(TreeSize { files: files.len() as u64, bytes: files.iter().map(|(_, len)| len).sum() })
 }
 
 /// The regular files of a tree with their sizes, sorted by path.
@@ -197,8 +198,8 @@ pub fn files(root: &Path) -> Result<Vec<(PathBuf, u64)>, Exit> {
     Ok(files)
 }
 
-/// Every difference between two trees: kind, contents, mode, owner, time in nanoseconds, link target, which names are
-/// hard links of each other. At most `limit` lines.
+/// Every difference between two trees: kind, contents, mode, owner, time in nanoseconds, link
+/// target, which names are hard links of each other. At most `limit` lines.
 pub fn differences(wanted: &Path, found: &Path, limit: usize) -> Result<Vec<String>, Exit> {
     let (a, b) = (walk(wanted)?, walk(found)?);
     let (links_a, links_b) = (link_groups(&a), link_groups(&b));
@@ -232,8 +233,8 @@ fn walk(root: &Path) -> Result<BTreeMap<PathBuf, Stat>, Exit> {
             let entry = entry.map_err(failed("list", &full))?;
             let name = dir.join(entry.file_name());
             let path = root.join(&name);
-            let stat = statat(CWD, &path, AtFlags::SYMLINK_NOFOLLOW)
-                .map_err(|e| failed("look at", &path)(e.into()))?;
+            let stat =
+                statat(CWD, &path, AtFlags::SYMLINK_NOFOLLOW).map_err(|e| failed("stat", &path)(e.into()))?;
             if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
                 todo.push(name.clone());
             }
@@ -264,7 +265,7 @@ fn difference(a_path: &Path, a: &Stat, b_path: &Path, b: &Stat) -> Result<Option
         return Ok(Some(format!("owner {}:{}, not {}:{}", b.st_uid, b.st_gid, a.st_uid, a.st_gid)));
     }
     if (a.st_mtime, a.st_mtime_nsec) != (b.st_mtime, b.st_mtime_nsec) {
-        return Ok(Some("other modification time".into()));
+        return Ok(Some("modification time differs".into()));
     }
     let same = match FileType::from_raw_mode(a.st_mode) {
         FileType::RegularFile => a.st_size == b.st_size && same_bytes(a_path, b_path)?,
@@ -275,7 +276,7 @@ fn difference(a_path: &Path, a: &Stat, b_path: &Path, b: &Stat) -> Result<Option
         FileType::CharacterDevice | FileType::BlockDevice => a.st_rdev == b.st_rdev,
         _ => true,
     };
-    Ok((!same).then(|| "other contents".into()))
+    Ok((!same).then(|| "contents differ".into()))
 }
 
 fn same_bytes(a: &Path, b: &Path) -> Result<bool, Exit> {

@@ -77,7 +77,7 @@ impl Child {
     }
 
     /// The last line of the node's log, which usually says why it exited.
-    pub fn last_words(&self) -> String {
+    pub fn last_log_line(&self) -> String {
         let log = std::fs::read(self.dir.join("log")).unwrap_or_default();
         let text = String::from_utf8_lossy(&log[log.len().saturating_sub(4096)..]).into_owned();
         text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("its log is empty").to_owned()

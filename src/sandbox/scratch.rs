@@ -66,7 +66,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn what_nobody_named_is_for_its_owner_and_goes() {
+    fn a_temporary_directory_is_private_and_removed() {
         let scratch = Scratch::new("test", None).unwrap();
         let path = scratch.path.clone();
         std::fs::write(path.join("file"), "").unwrap();

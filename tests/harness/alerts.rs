@@ -11,7 +11,7 @@ pub fn known() -> BTreeMap<String, String> {
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring/alerts.yaml")).unwrap();
     let alert = |rule: &str| {
         let code = rule.split("(farshore_health{code=\\\"").nth(1)?.split("\\\"").next()?;
-        let command = rule.split(" Type: ").nth(1)?.split('"').next()?;
+        let command = rule.split(" Run: ").nth(1)?.split('"').next()?;
         Some((code.to_owned(), command.to_owned()))
     };
     text.split("- alert: ").filter_map(alert).collect()
@@ -23,10 +23,10 @@ pub fn firing(dev: &Dev) -> BTreeSet<String> {
     let (mut codes, mut has_quorum) = (BTreeSet::new(), false);
     for node in dev.nodes() {
         let addr = node["http"].as_str().unwrap();
-        let Ok((_, told)) = try_get(addr, "GET /metrics") else { continue };
-        has_quorum |= told.contains("\nfarshore_raft_leader 1\n")
-            && told.contains("code=\"NO_QUORUM\",severity=\"error\"} 0\n");
-        for line in told.lines() {
+        let Ok((_, metrics)) = try_get(addr, "GET /metrics") else { continue };
+        has_quorum |= metrics.contains("\nfarshore_raft_leader 1\n")
+            && metrics.contains("code=\"NO_QUORUM\",severity=\"error\"} 0\n");
+        for line in metrics.lines() {
             let Some(rest) = line.strip_prefix("farshore_health{code=\"") else { continue };
             let (code, value) = (rest.split('"').next().unwrap(), rest.rsplit(' ').next().unwrap());
             if value.parse::<f64>().unwrap() > 0.0 {

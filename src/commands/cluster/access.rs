@@ -4,10 +4,49 @@ use crate::admin::grants::{FIRST_GRANT, scope};
 use crate::args::{Global, GrantArgs, RevokeArgs};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
+use crate::http::json::Grant;
+use crate::output::json;
+use crate::output::table::{Table, left};
 use farshore_core::catalogue::Role;
 use farshore_core::id::RepoId;
 use farshore_core::topology::Name;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The output of `farshore cluster grant --json`: one line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum GrantOutput {
+    Grant {
+        #[serde(flatten)]
+        grant: Grant,
+        /// Whether this was the first grant, before which every client had full access.
+        first: bool,
+    },
+}
+
+/// The output of `farshore cluster revoke --json`: one line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum RevokeOutput {
+    Revoke {
+        /// The name in the client's certificate.
+        client: String,
+        /// Number of roles revoked.
+        roles: u32,
+        /// Names of the nodes that have not confirmed the revocation.
+        nodes_behind: Vec<String>,
+    },
+}
+
+/// The output of `farshore cluster clients --json`: one object.
+#[derive(Serialize, JsonSchema)]
+struct ClientsOutput {
+    /// Whether there are no grants, so that every client has full access.
+    open: bool,
+    /// All grants, by client.
+    grants: Vec<Grant>,
+}
 
 /// Describes the scope of a grant.
 fn scope_text(repo: Option<RepoId>, global: &Global) -> String {
@@ -23,11 +62,9 @@ pub async fn grant(args: &GrantArgs, global: &Global) -> Result<u8, Exit> {
     let repo = scope(&client, global).await?;
     let first = client.operator()?.grant(&name, role, repo).await?;
     if global.json {
-        let repo = global.repo.as_deref().filter(|_| repo.is_some());
-        let line = json!({
-            "message_type": "grant", "client": name.as_str(), "role": role.word(), "repo": repo, "first": first,
-        });
-        println!("{line}");
+        let repo = global.repo.clone().filter(|_| repo.is_some());
+        let grant = Grant { client: name.to_string(), role: role.word().into(), repo };
+        json::print(&GrantOutput::Grant { grant, first });
     } else if !global.quiet {
         println!("{name} has the role {role} in {}", scope_text(repo, global));
         if first {
@@ -46,18 +83,15 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
     let topology = client.topology().await?;
     let behind: Vec<String> = behind.into_iter().map(|node| topology.name_of(node)).collect();
     if global.json {
-        let line = json!({
-            "message_type": "revoke", "client": name.as_str(), "roles": count, "nodes_behind": behind,
-        });
-        println!("{line}");
+        json::print(&RevokeOutput::Revoke { client: name.to_string(), roles: count, nodes_behind: behind });
     } else if !global.quiet {
         match count {
-            0 => println!("{name} had no grant there"),
-            _ => println!("{name} may do nothing more in {}", scope_text(repo, global)),
+            0 => println!("{name} had no role in {}", scope_text(repo, global)),
+            _ => println!("revoked the access of {name} to {}", scope_text(repo, global)),
         }
         if !behind.is_empty() {
             println!(
-                "Not heard of by {}: until then these nodes may give it shards that they hold",
+                "Not confirmed by {}. These nodes may still serve it shards until they catch up.",
                 behind.join(", ")
             );
         }
@@ -68,31 +102,39 @@ pub async fn revoke(args: &RevokeArgs, global: &Global) -> Result<u8, Exit> {
 /// `farshore cluster clients`.
 pub async fn clients(global: &Global) -> Result<u8, Exit> {
     let clients = connect(global).await?.operator()?.clients().await?;
-    let mut rows = Vec::new();
+    let mut grants = Vec::new();
     for client in &clients {
-        let name = client.name.as_str();
-        rows.extend(client.grants.cluster.map(|role| (name, role, None)));
-        let repos = client.grants.repos.iter();
-        rows.extend(repos.map(|(repo, role)| (name, *role, client.names.get(repo).map(String::as_str))));
+        let grant =
+            |role: Role, repo| Grant { client: client.name.to_string(), role: role.word().into(), repo };
+        grants.extend(client.grants.cluster.map(|role| grant(role, None)));
+        grants.extend(
+            client.grants.repos.iter().map(|(repo, role)| grant(*role, client.names.get(repo).cloned())),
+        );
     }
     if global.json {
-        let row = |(client, role, repo): &(&str, Role, Option<&str>)| json!({"client": client, "role": role.word(), "repo": repo});
-        let grants: Vec<Value> = rows.iter().map(row).collect();
-        println!("{}", json!({"open": clients.is_empty(), "grants": grants}));
-        return Ok(exit::OK);
-    }
-    if clients.is_empty() {
-        println!(
-            "Nobody was granted anything: every client with a certificate of this cluster may do everything."
-        );
-        println!(
-            "`farshore cluster grant CLIENT ROLE` ends that; whoever types it first is an administrator."
-        );
-        return Ok(exit::OK);
-    }
-    println!("{:<24}  {:<12}  REPOSITORY", "CLIENT", "ROLE");
-    for (client, role, repo) in rows {
-        println!("{client:<24}  {:<12}  {}", role.word(), repo.unwrap_or("(all)"));
+        json::print(&ClientsOutput { open: clients.is_empty(), grants });
+    } else if clients.is_empty() {
+        println!("There are no grants: every client with a certificate has full access.");
+        println!("`farshore cluster grant CLIENT ROLE` turns on access control, and makes the");
+        println!("client that runs it first an administrator.");
+    } else {
+        let mut table = Table::new(["CLIENT", "ROLE", "REPOSITORY"].map(left));
+        for Grant { client, role, repo } in grants {
+            table.row([client, role, repo.unwrap_or_else(|| "(all)".into())]);
+        }
+        println!("{table}");
     }
     Ok(exit::OK)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::output::json::testing::assert_schema;
+
+    #[test]
+    fn schemas_are_current() {
+        assert_schema::<super::GrantOutput>("cluster-grant");
+        assert_schema::<super::RevokeOutput>("cluster-revoke");
+        assert_schema::<super::ClientsOutput>("cluster-clients");
+    }
 }

@@ -3,18 +3,36 @@
 use crate::args::{ApplyArgs, Global};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use serde_json::json;
+use crate::output::json;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The output of `farshore cluster apply --json`: one line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum Output {
+    TopologyApplied {
+        /// The new topology epoch.
+        epoch: u64,
+    },
+}
 
 /// Applies the staged changes.
 pub async fn run(args: &ApplyArgs, global: &Global) -> Result<u8, Exit> {
     let client = connect(global).await?;
     let epoch = client.operator()?.apply(args.epoch, None, args.accept_loss, false).await?;
     if global.json {
-        println!("{}", json!({"message_type": "topology_applied", "epoch": epoch}));
+        json::print(&Output::TopologyApplied { epoch });
     } else if !global.quiet {
-        println!(
-            "done; the topology is at epoch {epoch}, and `farshore cluster status` shows how it goes on"
-        );
+        println!("applied; the topology is at epoch {epoch}; see `farshore cluster status`");
     }
     Ok(exit::OK)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("cluster-apply");
+    }
 }

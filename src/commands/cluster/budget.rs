@@ -3,14 +3,47 @@
 use crate::args::{BudgetArgs, Global};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
+use crate::output::json;
+use crate::output::table::{Table, left, right};
 use crate::output::text::money;
 use farshore_core::catalogue::{LinkBudget, Upkeep};
 use farshore_core::topology::Region;
 use farshore_core::units::Bytes;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The output of `farshore cluster budget --json`: one line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum Output {
+    Budget {
+        /// Most bytes per second that one node may receive; null for no limit.
+        node_bytes_per_second: Option<u64>,
+        /// Daily cost limit, in millionths of the currency unit; null for no limit.
+        spend_micros_per_day: Option<u64>,
+        /// Cost of today's traffic, in millionths of the currency unit.
+        spent_micros: u64,
+        /// The links that have a limit or a price.
+        links: Vec<Link>,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Link {
+    /// The sending region.
+    from: String,
+    /// The receiving region.
+    to: String,
+    /// Most bytes per second; null for no limit.
+    bytes_per_second: Option<u64>,
+    /// Most bytes per day; null for no limit.
+    bytes_per_day: Option<u64>,
+    /// Price per GiB, in millionths of the currency unit.
+    price_micros_per_gib: u64,
+}
 
 /// Parses an amount of money into millionths. The inverse of `money`.
-fn micros(text: &str) -> Option<u64> {
+fn parse_micros(text: &str) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
     if whole.is_empty() || !digits(whole) || !digits(part) || part.len() > 6 {
@@ -20,12 +53,12 @@ fn micros(text: &str) -> Option<u64> {
     whole.parse::<u64>().ok()?.checked_mul(1_000_000)?.checked_add(part)
 }
 
-fn limit(flag: &str, text: &str) -> Result<Option<u64>, Exit> {
+fn parse_limit(flag: &str, text: &str) -> Result<Option<u64>, Exit> {
     match text {
         "none" => Ok(None),
         text => match text.parse::<Bytes>() {
             Ok(Bytes(0)) => {
-                Err(Exit::failure(format!("{flag}: nothing would ever move; `none` for no limit")))
+                Err(Exit::failure(format!("{flag} must be greater than 0; use `none` for no limit")))
             }
             Ok(Bytes(bytes)) => Ok(Some(bytes)),
             Err(e) => Err(Exit::failure(format!("{flag}: {e}"))),
@@ -43,23 +76,21 @@ pub fn link_of(text: &str) -> Result<(Region, Region, Option<LinkBudget>), Exit>
     let (from, to) = (region()?, region()?);
     let mut link =
         LinkBudget { from: from.clone(), to: to.clone(), bytes_s: None, bytes_day: None, micros_gib: 0 };
-    let mut says = false;
+    let mut has_setting = false;
     for part in parts {
-        says = true;
+        has_setting = true;
         match part.split_once('=') {
-            Some(("rate", rate)) => link.bytes_s = limit("rate", rate)?,
-            Some(("day", bytes)) => link.bytes_day = limit("day", bytes)?,
+            Some(("rate", rate)) => link.bytes_s = parse_limit("rate", rate)?,
+            Some(("day", bytes)) => link.bytes_day = parse_limit("day", bytes)?,
             Some(("price", price)) => {
-                link.micros_gib = micros(price).ok_or_else(|| bad(&"a price is a number such as 0.02"))?;
+                link.micros_gib =
+                    parse_micros(price).ok_or_else(|| bad(&"the price must be a number such as 0.02"))?;
             }
             None if part == "none" => return Ok((from, to, None)),
-            _ => return Err(bad(&format!("{part:?} is no limit"))),
+            _ => return Err(bad(&format!("unknown setting {part:?}"))),
         }
     }
-    match says {
-        true => Ok((from, to, Some(link))),
-        false => Err(bad(&"it says nothing of the link")),
-    }
+    if has_setting { Ok((from, to, Some(link))) } else { Err(bad(&"no limit or price is given")) }
 }
 
 /// Applies the requested changes, then shows the budgets.
@@ -74,13 +105,13 @@ pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
         upkeep.links.extend(link);
     }
     if let Some(rate) = &args.node_rate {
-        upkeep.node_bytes_s = limit("--node-rate", rate)?;
+        upkeep.node_bytes_s = parse_limit("--node-rate", rate)?;
     }
     if let Some(spend) = &args.spend {
-        let bad = || Exit::failure(format!("--spend: {spend:?} is no amount of money such as 5 or 0.50"));
+        let bad = || Exit::failure(format!("--spend: {spend:?} is not an amount of money such as 5 or 0.50"));
         upkeep.spend_micros_day = match spend.as_str() {
             "none" => None,
-            spend => Some(micros(spend).ok_or_else(bad)?),
+            spend => Some(parse_micros(spend).ok_or_else(bad)?),
         };
     }
     if upkeep != before {
@@ -88,46 +119,51 @@ pub async fn run(args: &BudgetArgs, global: &Global) -> Result<u8, Exit> {
     }
     let spent = client.status().await?.repair.spent_micros;
     if global.json {
-        println!("{}", budget_json(&upkeep, spent));
+        json::print(&budget_json(&upkeep, spent));
     } else if !global.quiet {
         print!("{}", budget_text(&upkeep, spent));
     }
     Ok(exit::OK)
 }
 
-fn budget_json(upkeep: &Upkeep, spent: u64) -> Value {
-    let link = |link: &LinkBudget| {
-        json!({
-            "from": link.from.as_str(), "to": link.to.as_str(), "bytes_per_second": link.bytes_s,
-            "bytes_per_day": link.bytes_day, "price_micros_per_gib": link.micros_gib,
-        })
+fn budget_json(settings: &Upkeep, spent_micros: u64) -> Output {
+    let link = |link: &LinkBudget| Link {
+        from: link.from.to_string(),
+        to: link.to.to_string(),
+        bytes_per_second: link.bytes_s,
+        bytes_per_day: link.bytes_day,
+        price_micros_per_gib: link.micros_gib,
     };
-    json!({
-        "message_type": "budget", "node_bytes_per_second": upkeep.node_bytes_s,
-        "spend_micros_per_day": upkeep.spend_micros_day, "spent_micros": spent,
-        "links": upkeep.links.iter().map(link).collect::<Vec<_>>(),
-    })
+    Output::Budget {
+        node_bytes_per_second: settings.node_bytes_s,
+        spend_micros_per_day: settings.spend_micros_day,
+        spent_micros,
+        links: settings.links.iter().map(link).collect(),
+    }
 }
 
-fn budget_text(upkeep: &Upkeep, spent: u64) -> String {
+fn budget_text(settings: &Upkeep, spent_micros: u64) -> String {
     let rate = |rate: Option<u64>| rate.map_or("no limit".into(), |rate| format!("{}/s", Bytes(rate)));
-    let mut lines = vec![format!("each node    {}", rate(upkeep.node_bytes_s))];
-    let most = upkeep.spend_micros_day.map_or("no limit".into(), |most| format!("{} a day", money(most)));
-    lines.push(format!("money        {most}; {} since this leader's day began", money(spent)));
-    for link in &upkeep.links {
+    let (node, spent) = (rate(settings.node_bytes_s), money(spent_micros));
+    let cost = settings.spend_micros_day.map_or("no limit".into(), money);
+    let totals =
+        format!("rate per node  {node}\ncost per day   {cost}; {spent} spent today under this leader\n");
+    if settings.links.is_empty() {
+        return totals + "links          no limits or prices\n";
+    }
+    let mut table =
+        Table::new([left("FROM"), left("TO"), right("RATE"), right("PER DAY"), right("PRICE/GIB")]);
+    for link in &settings.links {
         let day = link.bytes_day.map_or("no limit".into(), |day| Bytes(day).to_string());
-        lines.push(format!(
-            "{} -> {}   {}, {day} a day, {} for a GiB",
-            link.from,
-            link.to,
+        table.row([
+            link.from.to_string(),
+            link.to.to_string(),
             rate(link.bytes_s),
-            money(link.micros_gib)
-        ));
+            day,
+            money(link.micros_gib),
+        ]);
     }
-    if upkeep.links.is_empty() {
-        lines.push("links        no limit, and no price is known".into());
-    }
-    lines.join("\n") + "\n"
+    format!("{totals}\n{table}\n")
 }
 
 #[cfg(test)]
@@ -135,20 +171,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn schema_is_current() {
+        json::testing::assert_schema::<Output>("cluster-budget");
+    }
+
+    #[test]
     fn money_is_written_and_read_exactly() {
         for (amount, text) in
             [(0, "0.00"), (5_000_000, "5.00"), (20_000, "0.02"), (1, "0.000001"), (1_234_500, "1.2345")]
         {
-            assert_eq!((money(amount).as_str(), micros(text)), (text, Some(amount)));
+            assert_eq!((money(amount).as_str(), parse_micros(text)), (text, Some(amount)));
         }
-        assert_eq!(micros("3"), Some(3_000_000));
+        assert_eq!(parse_micros("3"), Some(3_000_000));
         for bad in ["", ".5", "1.2345678", "-1", "1e3", "x", "99999999999999999999"] {
-            assert_eq!(micros(bad), None, "{bad:?}");
+            assert_eq!(parse_micros(bad), None, "{bad:?}");
         }
     }
 
     #[test]
-    fn links_are_limited_priced_and_let_go() {
+    fn link_budgets_are_parsed() {
         let (from, to, link) = link_of("aws/a,gcp/b,rate=10M,day=100G,price=0.02").unwrap();
         let link = link.unwrap();
         assert_eq!((from.as_str(), to.as_str()), ("aws/a", "gcp/b"));

@@ -4,9 +4,9 @@ use crate::admin::grants::{FIRST_GRANT, scope};
 use crate::args::{Global, InviteArgs};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::provision::addresses::{give_http, parse_node};
+use crate::provision::addresses::{assign_http_ports, parse_node};
 use crate::provision::enrol::authority;
-use crate::provision::setup::{self, NewNode, Placing};
+use crate::provision::setup::{self, Layout, NewNode};
 use farshore_client::Client;
 use farshore_core::catalogue::{Act, ActOutcome, AuditEntry, AuditFault, AuditRecord};
 use farshore_core::host::{Entropy, real};
@@ -26,7 +26,7 @@ pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
     let ttl = parse_duration(&args.ttl).map_err(|e| Exit::failure(format!("--ttl: {e}")))?;
     let client = connect(global).await?;
     if client.topology().await?.cluster != authority.cluster() {
-        return Err(Exit::failure("the authority is that of another cluster than the profile"));
+        return Err(Exit::failure("the CA in --dir and the profile belong to different clusters"));
     }
     let (guest, extra) = match (&args.node, &args.client) {
         (Some(text), _) => (Guest::Node, node_config(&client, &authority, text).await?),
@@ -35,9 +35,7 @@ pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
             (Guest::Client(name.clone()), endpoints(&client).await?)
         }
         (None, None) => {
-            return Err(Exit::failure(
-                "who is invited? --node NAME=PROVIDER/REGION=HOST:PORT or --client NAME",
-            ));
+            return Err(Exit::failure("give either --node NAME=PROVIDER/REGION=HOST:PORT or --client NAME"));
         }
     };
     let host = real::client_host();
@@ -45,21 +43,21 @@ pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
         .net
         .listen(&args.listen)
         .await
-        .map_err(|e| Exit::failure(format!("listen on {}: {e}", args.listen)))?;
+        .map_err(|e| Exit::failure(format!("cannot listen on {}: {e}", args.listen)))?;
     let port = listener.local_addr().rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default();
     let addr =
         args.advertise.clone().unwrap_or_else(|| format!("{}:{port}", farshore_client::local::host_name()));
     let code = JoinCode::new(addr, authority.ca_cert_pem(), host.entropy.as_ref());
     let verb = if guest == Guest::Node { "node join" } else { "cluster join" };
     println!("On the new machine, within {}:\n  farshore {verb} {code}", args.ttl);
-    println!("If it has other users, leave the code out and type it when asked: they could be quicker.");
+    println!("On a shared machine, omit the code and enter it at the prompt, or others could use it.");
 
     let (deadline, mut refused) = (Instant::now() + ttl, 0);
     let who = loop {
         let (stream, from) = match tokio::time::timeout_at(deadline, listener.accept()).await {
             Ok(Ok(accepted)) => accepted,
-            Ok(Err(error)) => return Err(Exit::failure(format!("wait for the new machine: {error}"))),
-            Err(_) => return Err(Exit::failure("nobody came in time; the code is of no use any more")),
+            Ok(Err(error)) => return Err(Exit::failure(format!("cannot accept a connection: {error}"))),
+            Err(_) => return Err(Exit::failure("the code expired unused; run the command again")),
         };
         let validity = Validity::days(host.clock.now_ms(), args.days);
         match admit(stream, &authority, &code, &guest, &extra, validity).await {
@@ -72,7 +70,7 @@ pub async fn run(args: &InviteArgs, global: &Global) -> Result<u8, Exit> {
         if refused >= TRIES_MAX {
             return Err(Exit::code(
                 exit::CHECK_FAILED,
-                "somebody guesses at the code, so it was given up; nobody has joined",
+                "too many wrong codes were tried, so the invitation is cancelled; no machine has joined",
             ));
         }
     };
@@ -98,7 +96,7 @@ async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
     }
     let mut revoked = None;
     let note = |record: AuditRecord| {
-        if takes_back(&record.entry, name) {
+        if is_revocation(&record.entry, name) {
             revoked = Some(record.entry.time_ms);
         }
     };
@@ -109,15 +107,15 @@ async fn refuse_revoked(client: &Client, name: &Name) -> Result<(), Exit> {
     match revoked {
         None => Ok(()),
         Some(at) => Err(Exit::failure(format!(
-            "{name} was revoked on {}, and whoever has that certificate would be let in again with the new one: invite another \
-             name, or `farshore cluster grant` {name} a role if it is to have its old place",
+            "{name} was revoked on {}, and inviting it again would also admit its old certificate; \
+             invite another name, or restore its access with `farshore cluster grant`",
             &rfc3339(at)[..10]
         ))),
     }
 }
 
 /// Whether this audit entry revoked a grant of the client.
-fn takes_back(entry: &AuditEntry, name: &Name) -> bool {
+fn is_revocation(entry: &AuditEntry, name: &Name) -> bool {
     let its_own = matches!(&entry.act, Act::Revoke { client, .. } if client == name);
     its_own && entry.outcome != ActOutcome::NotGranted
 }
@@ -127,12 +125,12 @@ async fn endpoints(client: &Client) -> Result<String, Exit> {
     let nodes = client.topology().await?.nodes;
     let up = nodes.iter().filter(|node| node.state != NodeState::Retired);
     let addrs = up.map(|node| node.addr.as_str()).collect();
-    Ok(begun_anywhere(addrs, client.host().entropy.as_ref()).join("\n"))
+    Ok(rotate_randomly(addrs, client.host().entropy.as_ref()).join("\n"))
 }
 
 /// Rotates the list by a random amount. A client stays with the first node that answers, so a fleet
 /// with identical lists would overload one node.
-fn begun_anywhere<'a>(mut addrs: Vec<&'a str>, entropy: &dyn Entropy) -> Vec<&'a str> {
+fn rotate_randomly<'a>(mut addrs: Vec<&'a str>, entropy: &dyn Entropy) -> Vec<&'a str> {
     let first = entropy.below(addrs.len() as u64) as usize;
     addrs.rotate_left(first);
     addrs
@@ -145,7 +143,7 @@ async fn node_config(client: &Client, authority: &Authority, text: &str) -> Resu
     // Inviting an identical node again renews its certificate and keeps its key.
     let other = |node: &&NodeRecord| node.region != new.region || node.addr != new.advertise;
     if let Some(twice) = known.iter().filter(|node| node.name == new.name).find(other) {
-        return Err(Exit::failure(format!("there is a node {} already, in {}", twice.name, twice.region)));
+        return Err(Exit::failure(format!("a node named {} already exists in {}", twice.name, twice.region)));
     }
     known.retain(|node| node.name != new.name);
     let others = known.iter().map(|node| NewNode {
@@ -157,13 +155,13 @@ async fn node_config(client: &Client, authority: &Authority, text: &str) -> Resu
     });
     let mut nodes: Vec<NewNode> = others.chain([new]).collect();
     // Other nodes on the same host already use the first ports.
-    give_http(&mut nodes);
-    let (new, others) = nodes.split_last().expect("the new one is there");
+    assign_http_ports(&mut nodes);
+    let (new, others) = nodes.split_last().expect("the new node was appended");
     let ids: Vec<_> = known.iter().map(|node| node.id).collect();
     let beside = |_: &Name| PathBuf::new();
     let data = |_: &Name| PathBuf::from("/var/lib/farshore");
-    let placing = Placing { config_dir: &beside, data_dir: &data, capacity: "1T", extra: "" };
-    Ok(setup::configuration(authority.cluster(), new, others, &ids, &placing))
+    let layout = Layout { config_dir: &beside, data_dir: &data, capacity: "1T", extra: "" };
+    Ok(setup::configuration(authority.cluster(), new, others, &ids, &layout))
 }
 
 #[cfg(test)]
@@ -174,9 +172,9 @@ mod tests {
 
     #[test]
     fn new_clients_do_not_all_begin_with_the_same_node() {
-        let first = |_| begun_anywhere(vec!["a", "b", "c"], &real::OsEntropy)[0];
+        let first = |_| rotate_randomly(vec!["a", "b", "c"], &real::OsEntropy)[0];
         assert_eq!((0..200).map(first).collect::<BTreeSet<_>>().len(), 3);
-        assert!(begun_anywhere(vec![], &real::OsEntropy).is_empty());
+        assert!(rotate_randomly(vec![], &real::OsEntropy).is_empty());
     }
 
     #[test]
@@ -185,7 +183,7 @@ mod tests {
         let counts = |client: &Name, repo: Option<&str>, outcome| {
             let act = Act::Revoke { client: client.clone(), repo: repo.map(|repo| repo.parse().unwrap()) };
             let actor = Actor::Client(other.clone());
-            takes_back(&AuditEntry { seq: 1, time_ms: 1, index: 1, actor, act, outcome }, &name)
+            is_revocation(&AuditEntry { seq: 1, time_ms: 1, index: 1, actor, act, outcome }, &name)
         };
         let done = || ActOutcome::Changed { count: 1 };
         assert!(counts(&name, None, done()) && counts(&name, Some("docs"), done()));

@@ -3,7 +3,7 @@
 use crate::args::JoinArgs;
 use crate::context::files::write;
 use crate::exit::{self, Exit};
-use crate::provision::enrol::{given, joined, try_out};
+use crate::provision::enrol::{check_writable, read_code, redeem};
 use farshore_core::host::real;
 use farshore_proto::profile::Profile;
 
@@ -13,8 +13,8 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     if file.exists() {
         return Err(Exit::failure(format!("{} exists; name another file with --write", file.display())));
     }
-    try_out(&file)?;
-    let joined = joined(&given(args)?, &real::client_host(), None).await?;
+    check_writable(&file)?;
+    let joined = redeem(&read_code(args)?, &real::client_host(), None).await?;
     let profile = Profile {
         cluster: joined.cluster,
         endpoints: joined.extra.lines().map(str::to_owned).collect(),
@@ -24,7 +24,7 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     };
     write(&file, &profile.to_toml(), true)?;
     println!(
-        "{} belongs to the cluster:\n  FARSHORE_PROFILE={} farshore snapshots",
+        "{} has joined the cluster. Try:\n  FARSHORE_PROFILE={} farshore snapshots",
         joined.who,
         file.display()
     );

@@ -3,20 +3,69 @@
 use crate::args::{Global, MigrateArgs};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::health::migration::{as_json, line};
-use crate::health::status::links;
+use crate::health::json::{Link, Migration};
+use crate::health::migration::describe;
+
+use crate::output::json;
 use crate::output::terminal;
 use crate::output::text::money;
 use farshore_client::Client;
 use farshore_client::session::TopologyPlan;
 use farshore_core::topology::{NodeState, Region};
 use farshore_core::units::{Bytes, parse_duration};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often `--wait` polls the migration.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The output of `farshore cluster migrate --json`: one line for each step.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type")]
+enum Output {
+    /// The running migrations, if no region is given.
+    #[serde(rename = "migrations")]
+    List {
+        /// The running migrations.
+        migrations: Vec<Migration>,
+    },
+    /// A migration was planned or started.
+    #[serde(rename = "migration")]
+    Planned {
+        /// `planned` for a dry run, otherwise `begun`.
+        #[schemars(extend("enum" = ["planned", "begun"]))]
+        state: &'static str,
+        /// The region to drain.
+        from: String,
+        /// The region that receives the shards.
+        to: String,
+        /// Whether client writes are refused during the migration.
+        cold: bool,
+        /// Number of nodes to drain.
+        nodes: usize,
+        /// Number of shards to move.
+        moves: u64,
+        /// Bytes of those shards.
+        moved_bytes: u64,
+        /// The traffic between regions.
+        links: Vec<Link>,
+        /// Cost of that traffic, in millionths of the currency unit.
+        price_micros: u64,
+        /// Reasons why the migration would be refused.
+        refused: Vec<String>,
+    },
+    /// A migration ended.
+    #[serde(rename = "migration")]
+    Ended {
+        /// How the migration ended.
+        #[schemars(extend("enum" = ["cancelled", "done"]))]
+        state: &'static str,
+        /// The region that was being drained.
+        from: String,
+    },
+}
 
 /// Starts, cancels, waits for or lists migrations.
 pub async fn run(args: &MigrateArgs, global: &Global) -> Result<u8, Exit> {
@@ -39,7 +88,7 @@ pub async fn run(args: &MigrateArgs, global: &Global) -> Result<u8, Exit> {
         None => {}
     }
     match wait {
-        Some(wait) => until_gone(&client, &from, wait, global).await,
+        Some(wait) => wait_until_drained(&client, &from, wait, global).await,
         None => Ok(exit::OK),
     }
 }
@@ -57,43 +106,43 @@ async fn begin(
         if node.state == NodeState::Lost && node.region != *from && !node.is_witness() {
             let name = &node.name;
             let text = format!(
-                "{name} is lost: what finds no room without it stays in {from} until it is back, replaced or removed"
+                "{name} is lost: shards that need it stay in {from} until it is back, replaced or removed"
             );
             terminal::warn(global, &text);
         }
     }
     if args.dry_run {
-        return shown(&plan, from, to, args.cold, "planned", global);
+        print_plan(&plan, from, to, args, global);
+        return Ok(());
     }
     if !plan.refused.is_empty() {
         return Err(Exit::failure(plan.refused.join("; ")));
     }
     operator.migrate(plan.epoch, from, to, args.cold).await?;
-    shown(&plan, from, to, args.cold, "begun", global)
+    print_plan(&plan, from, to, args, global);
+    Ok(())
 }
 
-fn shown(
-    plan: &TopologyPlan,
-    from: &Region,
-    to: &Region,
-    cold: bool,
-    state: &str,
-    global: &Global,
-) -> Result<(), Exit> {
+fn print_plan(plan: &TopologyPlan, from: &Region, to: &Region, args: &MigrateArgs, global: &Global) {
     if global.json {
-        let line = json!({
-            "message_type": "migration", "state": state, "from": from.as_str(), "to": to.as_str(), "cold": cold,
-            "nodes": plan.changes.len(), "moves": plan.moves, "moved_bytes": plan.moved_bytes,
-            "links": links(&plan.links), "price_micros": plan.price_micros, "refused": plan.refused,
+        return json::print(&Output::Planned {
+            state: if args.dry_run { "planned" } else { "begun" },
+            from: from.to_string(),
+            to: to.to_string(),
+            cold: args.cold,
+            nodes: plan.changes.len(),
+            moves: plan.moves,
+            moved_bytes: plan.moved_bytes,
+            links: Link::all(&plan.links),
+            price_micros: plan.price_micros,
+            refused: plan.refused.clone(),
         });
-        println!("{line}");
-        return Ok(());
     }
     if global.quiet {
-        return Ok(());
+        return;
     }
-    let is = if state == "begun" { "is being emptied" } else { "would be emptied" };
-    println!("region {from} {is} into {to}: {} shards, {}", plan.moves, Bytes(plan.moved_bytes));
+    let verb = if args.dry_run { "would migrate" } else { "migrating" };
+    println!("{verb} region {from} to {to}: {} shards, {}", plan.moves, Bytes(plan.moved_bytes));
     for (from, to, bytes) in &plan.links {
         println!("  {from} -> {to}   {}", Bytes(*bytes));
     }
@@ -103,13 +152,12 @@ fn shown(
     for why in &plan.refused {
         println!("  would be refused: {why}");
     }
-    if state == "begun" {
-        if cold {
-            println!("nothing can be backed up until it has ended");
+    if !args.dry_run {
+        if args.cold {
+            println!("backups are refused until the migration ends");
         }
         println!("next: farshore cluster migrate --from {from} --wait 1h");
     }
-    Ok(())
 }
 
 async fn cancel(client: &Client, from: &Region, global: &Global) -> Result<u8, Exit> {
@@ -118,9 +166,9 @@ async fn cancel(client: &Client, from: &Region, global: &Global) -> Result<u8, E
     let epoch = client.status().await?.epoch;
     operator.cancel_migration(epoch, from).await?;
     if global.json {
-        println!("{}", json!({"message_type": "migration", "state": "cancelled", "from": from.as_str()}));
+        json::print(&Output::Ended { state: "cancelled", from: from.to_string() });
     } else if !global.quiet {
-        println!("region {from} stays; what has moved stays where it is");
+        println!("cancelled the migration of {from}; moved shards are not moved back");
     }
     Ok(exit::OK)
 }
@@ -128,17 +176,21 @@ async fn cancel(client: &Client, from: &Region, global: &Global) -> Result<u8, E
 async fn list(client: &Client, global: &Global) -> Result<u8, Exit> {
     let status = client.status().await?;
     if global.json {
-        let all: Vec<Value> = status.migrations.iter().map(|m| as_json(m, &status)).collect();
-        println!("{}", json!({"message_type": "migrations", "migrations": all}));
+        json::print(&Output::List { migrations: Migration::all(&status) });
     } else if status.migrations.is_empty() {
-        println!("no region is being emptied");
+        println!("no migration is running");
     } else {
-        status.migrations.iter().for_each(|m| println!("{}", line(m, &status)));
+        status.migrations.iter().for_each(|m| println!("{}", describe(m, &status)));
     }
     Ok(exit::OK)
 }
 
-async fn until_gone(client: &Client, from: &Region, wait: Duration, global: &Global) -> Result<u8, Exit> {
+async fn wait_until_drained(
+    client: &Client,
+    from: &Region,
+    wait: Duration,
+    global: &Global,
+) -> Result<u8, Exit> {
     let deadline = Instant::now() + wait;
     let status = loop {
         let status = client.status().await?;
@@ -150,20 +202,20 @@ async fn until_gone(client: &Client, from: &Region, wait: Duration, global: &Glo
         if Instant::now() > deadline {
             return Err(Exit::failure(match under_way {
                 Some(migration) => {
-                    format!("{}; `farshore cluster repair` says what it waits for", line(migration, &status))
+                    format!("{}; see `farshore cluster repair`", describe(migration, &status))
                 }
                 None => format!("no leader confirms that region {from} is empty"),
             }));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     let left = status.nodes.iter().filter(|n| n.node.region == *from && n.node.state != NodeState::Retired);
     let left: Vec<_> = left.collect();
     if !left.is_empty() && left.iter().all(|n| n.node.state == NodeState::Lost) {
         let names: Vec<_> = left.iter().map(|n| n.node.name.as_str()).collect();
         return Err(Exit::failure(format!(
-            "region {from} is empty but for nodes that are lost: {}; farshore cluster remove each, or it takes shards again \
-             when it is back",
+            "region {from} is drained except for these lost nodes: {}; remove each with `farshore cluster \
+             remove`, or it will receive shards again if it returns",
             names.join(", ")
         )));
     }
@@ -175,9 +227,17 @@ async fn until_gone(client: &Client, from: &Region, wait: Duration, global: &Glo
         return Err(Exit::failure(format!("region {from} still has nodes: its migration was cancelled")));
     }
     if global.json {
-        println!("{}", json!({"message_type": "migration", "state": "done", "from": from.as_str()}));
+        json::print(&Output::Ended { state: "done", from: from.to_string() });
     } else if !global.quiet {
         println!("region {from} is empty and its nodes are retired; see farshore cluster verified");
     }
     Ok(exit::OK)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("cluster-migrate");
+    }
 }

@@ -3,18 +3,20 @@
 use crate::args::{Global, NodesArgs};
 use crate::context::profile;
 use crate::exit::{self, Exit};
+use crate::health::json::Nodes;
 use crate::health::report::load_report;
+use crate::output::json::to_value;
 use crate::output::watch;
 
 pub async fn run(args: &NodesArgs, global: &Global) -> Result<u8, Exit> {
     let client = profile::connect(global).await?;
-    let look = || async {
-        let seen = load_report(&client).await?;
-        Ok(if global.json { format!("{}\n", seen.json()["nodes"]) } else { seen.node_table() })
+    let render = || async {
+        let report = load_report(&client).await?;
+        Ok(if global.json { format!("{}\n", to_value(&Nodes::new(&report))) } else { report.node_table() })
     };
     if let Some(seconds) = args.watching.watch {
-        return watch::every(seconds, global, look).await;
+        return watch::every(seconds, global, render).await;
     }
-    print!("{}", look().await?);
+    print!("{}", render().await?);
     Ok(exit::OK)
 }

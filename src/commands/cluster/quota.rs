@@ -3,10 +3,40 @@
 use crate::args::{Global, QuotaArgs};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
+use crate::output::json;
+use crate::output::table::{Table, left, right};
 use farshore_client::session::quota::KnownRepository;
 use farshore_core::catalogue::Quota;
 use farshore_core::units::Bytes;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The output of `farshore cluster quota --json`: one line.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename_all = "snake_case")]
+enum Output {
+    Quotas {
+        /// The repositories, ordered by id.
+        repositories: Vec<Usage>,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Usage {
+    /// Name of the repository.
+    name: String,
+    /// Bytes of its shards on all nodes, without garbage; null without a quota, when nothing is
+    /// counted.
+    bytes: Option<u64>,
+    /// Limit on `bytes`; null for none.
+    bytes_max: Option<u64>,
+    /// Bytes of shards committed since midnight UTC; null without a quota.
+    bytes_today: Option<u64>,
+    /// Limit on `bytes_today`; null for none.
+    daily_bytes_max: Option<u64>,
+    /// Limit on concurrent sessions; null for none.
+    sessions_max: Option<u32>,
+}
 
 /// `farshore cluster quota`.
 pub async fn run(args: &QuotaArgs, global: &Global) -> Result<u8, Exit> {
@@ -24,28 +54,11 @@ pub async fn run(args: &QuotaArgs, global: &Global) -> Result<u8, Exit> {
         }
         known.retain(|repo| repo.name == *name);
     }
+    let repositories: Vec<Usage> = known.iter().map(usage).collect();
     if global.json {
-        println!(
-            "{}",
-            json!({"message_type": "quotas", "repositories": known.iter().map(row).collect::<Vec<_>>()})
-        );
+        json::print(&Output::Quotas { repositories });
     } else if !global.quiet {
-        println!(
-            "{:<24}  {:>10}  {:>10}  {:>10}  {:>10}  {:>8}",
-            "REPOSITORY", "HOLDS", "MAY HOLD", "TODAY", "A DAY", "SESSIONS"
-        );
-        for KnownRepository { name, quota, used, .. } in &known {
-            let size =
-                |bytes: Option<u64>| bytes.map_or_else(|| "-".into(), |bytes| Bytes(bytes).to_string());
-            println!(
-                "{name:<24}  {:>10}  {:>10}  {:>10}  {:>10}  {:>8}",
-                size(used.map(|(all, _)| all)),
-                size(quota.bytes),
-                size(used.map(|(_, today)| today)),
-                size(quota.daily_bytes),
-                quota.sessions.map_or_else(|| "-".into(), |max| max.to_string()),
-            );
-        }
+        println!("{}", table(&repositories));
     }
     Ok(exit::OK)
 }
@@ -72,11 +85,33 @@ fn asked(args: &QuotaArgs, now: Quota) -> Result<Quota, Exit> {
     })
 }
 
-/// A repository in JSON.
-fn row(repo: &KnownRepository) -> Value {
-    json!({
-        "name": repo.name, "bytes": repo.used.map(|(all, _)| all), "bytes_max": repo.quota.bytes,
-        "bytes_today": repo.used.map(|(_, today)| today), "daily_bytes_max": repo.quota.daily_bytes,
-        "sessions_max": repo.quota.sessions,
-    })
+fn usage(repo: &KnownRepository) -> Usage {
+    Usage {
+        name: repo.name.clone(),
+        bytes: repo.used.map(|(all, _)| all),
+        bytes_max: repo.quota.bytes,
+        bytes_today: repo.used.map(|(_, today)| today),
+        daily_bytes_max: repo.quota.daily_bytes,
+        sessions_max: repo.quota.sessions,
+    }
+}
+
+fn table(repositories: &[Usage]) -> Table {
+    let numbers = ["USED", "LIMIT", "TODAY", "DAILY LIMIT", "SESSIONS"].map(right);
+    let mut table = Table::new([left("REPOSITORY")].into_iter().chain(numbers));
+    for repo in repositories {
+        let sizes = [repo.bytes, repo.bytes_max, repo.bytes_today, repo.daily_bytes_max];
+        let sizes = sizes.map(|bytes| bytes.map_or("-".into(), |bytes| Bytes(bytes).to_string()));
+        let sessions = repo.sessions_max.map_or("-".into(), |max| max.to_string());
+        table.row([repo.name.clone()].into_iter().chain(sizes).chain([sessions]));
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("cluster-quota");
+    }
 }

@@ -25,7 +25,7 @@ pub fn run(args: &RenewArgs) -> Result<u8, Exit> {
     if !sign && !path.exists() {
         let path = path.display();
         return Err(Exit::failure(format!(
-            "{path} is gone: `farshore cluster renew` without other flags makes it anew, and comes first"
+            "{path} is missing; first recreate it by running `farshore cluster renew` without other flags"
         )));
     }
     let mut trusted = read_pem(&pki.join("ca.pem"))?;
@@ -33,7 +33,7 @@ pub fn run(args: &RenewArgs) -> Result<u8, Exit> {
         let old = authority(&args.dir)?;
         let new = Authority::create(old.cluster(), Validity::ten_years(now)).map_err(Exit::failure)?;
         fs::copy(pki.join("ca.key"), pki.join("ca-old.key"))
-            .map_err(|e| Exit::failure(format!("keep the old authority's key: {e}")))?;
+            .map_err(|e| Exit::failure(format!("cannot save the old CA key: {e}")))?;
         // The new CA comes first because it signs from now on. Both are trusted.
         trusted = format!("{}{trusted}", new.ca_cert_pem());
         write(&pki.join("ca.pem"), &trusted, false)?;
@@ -43,7 +43,7 @@ pub fn run(args: &RenewArgs) -> Result<u8, Exit> {
         // Keep the CA whose key we have. An interrupted rotation may not have written the newest
         // key.
         let signs = trusted.split_inclusive(end).find(|pem| Authority::load(pem, &key).is_ok());
-        let none = || Exit::failure("no certificate in pki/ca.pem is that of pki/ca.key");
+        let none = || Exit::failure("no certificate in pki/ca.pem matches pki/ca.key");
         trusted = signs.ok_or_else(none)?.to_owned();
         let cluster = authority(&args.dir)?.cluster();
         for node in node_dirs(&args.dir)? {
@@ -51,7 +51,8 @@ pub fn run(args: &RenewArgs) -> Result<u8, Exit> {
             let held = Credentials { cluster, ca_pem: trusted.clone(), cert_pem, key_pem: String::new() };
             if days_left(&held, now).map_err(Exit::failure)?.is_none() {
                 return Err(Exit::failure(format!(
-                    "{} has no certificate of the new authority yet: `farshore cluster renew` without other flags comes first",
+                    "{} has no certificate from the new CA yet; first run \
+                     `farshore cluster renew` without other flags",
                     node.display()
                 )));
             }
@@ -70,24 +71,26 @@ pub fn run(args: &RenewArgs) -> Result<u8, Exit> {
         }
     }
     let operator: Name = setup::OPERATOR.parse().map_err(Exit::failure)?;
-    let mut profile = match path.exists() {
-        true => Profile::parse(&read(&path)?).map_err(Exit::failure)?,
-        false => new_profile(&authority, &operator, &nodes, validity)?,
+    let mut profile = if path.exists() {
+        Profile::parse(&read(&path)?).map_err(Exit::failure)?
+    } else {
+        new_profile(&authority, &operator, &nodes, validity)?
     };
     if sign {
         let public = public_key_of(&profile.cert).map_err(Exit::failure)?;
         (_, profile.cert) = authority.certify_client(&operator, public, validity).map_err(Exit::failure)?;
     }
     write(&path, &Profile { ca_cert: trusted, ..profile }.to_toml(), true)?;
-    let what = match (args.authority, args.forget_old) {
-        (true, _) => "trust two authorities now. Copy each ca.pem to its machine, then `farshore cluster renew` signs with the new one".into(),
-        (_, true) => "trust the new authority alone. Copy each ca.pem to its machine".into(),
-        _ => format!("have certificates until {}. Copy each node.pem to its machine", &rfc3339(validity.not_after_ms)[..10]),
+    let (state, next) = match (args.authority, args.forget_old) {
+        (true, _) => ("trust both CAs".into(), "ca.pem to its machine, then run `farshore cluster renew`"),
+        (_, true) => ("trust only the new CA".into(), "ca.pem to its machine"),
+        _ => {
+            let expiry = &rfc3339(validity.not_after_ms)[..10];
+            (format!("have certificates until {expiry}"), "node.pem to its machine")
+        }
     };
-    println!(
-        "{} nodes and the operator's profile {what}; running nodes take it up by themselves within a minute.",
-        nodes.len()
-    );
+    println!("{} nodes and the operator's profile now {state}.", nodes.len());
+    println!("Copy each {next}.\nRunning nodes reload their certificates within a minute.");
     Ok(exit::OK)
 }
 
@@ -127,21 +130,21 @@ fn new_profile(
 mod tests {
     use super::*;
     use crate::provision::addresses::parse_node;
-    use crate::provision::setup::Placing;
+    use crate::provision::setup::Layout;
 
     fn laid_out() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let nodes = ["a1=aws/x=a1.example.org:7400", "b1=aws/y=b1.example.org:7400"];
         let nodes = nodes.map(|node| parse_node(node).unwrap());
         let place = |_: &Name| PathBuf::from("/etc/farshore");
-        let placing = Placing { config_dir: &place, data_dir: &place, capacity: "1T", extra: "" };
-        setup::write_cluster(dir.path(), &nodes, &placing).unwrap();
+        let layout = Layout { config_dir: &place, data_dir: &place, capacity: "1T", extra: "" };
+        setup::write_cluster(dir.path(), &nodes, &layout).unwrap();
         dir
     }
 
     /// The CA key alone is enough to regain access.
     #[test]
-    fn a_lost_profile_is_made_anew() {
+    fn a_lost_profile_is_recreated() {
         let dir = laid_out();
         let path = dir.path().join("profile.toml");
         let profile = || Profile::parse(&read(&path).unwrap()).unwrap();
@@ -150,7 +153,7 @@ mod tests {
 
         let renewed =
             |authority| run(&RenewArgs { dir: dir.path().into(), days: 10, authority, forget_old: false });
-        assert!(renewed(true).is_err() && !path.exists(), "nobody would know yet who has signed it");
+        assert!(renewed(true).is_err() && !path.exists(), "no node trusts the new CA yet");
         renewed(false).unwrap();
         let new = profile();
         assert_eq!((new.cluster, &new.endpoints), (lost.cluster, &lost.endpoints));
@@ -160,7 +163,7 @@ mod tests {
 
     /// A crash can leave the new CA certificate without its key. The rotation must be repeatable.
     #[test]
-    fn another_authority_that_was_half_made_is_made_again() {
+    fn an_interrupted_ca_rotation_can_be_repeated() {
         let dir = laid_out();
         let renewed = |authority, forget_old| {
             run(&RenewArgs { dir: dir.path().into(), days: 10, authority, forget_old }).unwrap()

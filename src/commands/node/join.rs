@@ -3,7 +3,7 @@
 use crate::args::JoinArgs;
 use crate::context::files::write;
 use crate::exit::{self, Exit};
-use crate::provision::enrol::{given, joined, try_out};
+use crate::provision::enrol::{check_writable, read_code, redeem};
 use farshore_core::host::real;
 use farshore_proto::pki::NewKey;
 use std::fs;
@@ -21,9 +21,9 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
         Err(e) => return Err(Exit::failure(format!("cannot read {}: {e}", own.display()))),
     };
     let is_new = known.is_none();
-    fs::create_dir_all(&dir).map_err(|e| Exit::failure(format!("cannot make {}: {e}", dir.display())))?;
-    try_out(&own)?;
-    let joined = joined(&given(args)?, &real::client_host(), known).await?;
+    fs::create_dir_all(&dir).map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))?;
+    check_writable(&own)?;
+    let joined = redeem(&read_code(args)?, &real::client_host(), known).await?;
     write(&dir.join("ca.pem"), &joined.ca_pem, false)?;
     write(&dir.join("node.pem"), &joined.cert_pem, false)?;
     // A rewritten key file would belong to the current user, and the node might not be able to read
@@ -32,12 +32,12 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
         write(&own, &joined.key_pem, true)?;
     }
     if config.exists() {
-        println!("{} has a new certificate; the node takes it up by itself", joined.who);
+        println!("{} has a new certificate; a running node reloads it within a minute", joined.who);
         return Ok(exit::OK);
     }
     write(&config, &joined.extra, false)?;
     println!(
-        "{} belongs to the cluster. Look at {} (`capacity`, `data_dir`), then",
+        "{} has joined the cluster. Check `capacity` and `data_dir` in {}, then run:",
         joined.who,
         config.display()
     );

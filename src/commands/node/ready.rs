@@ -1,6 +1,7 @@
 //! `farshore node ready`: the readiness probe.
 
 use crate::exit::Exit;
+use crate::http::json::ErrorBody;
 use crate::provision::local_node::{credentials, read_config};
 use farshore_core::host::real::{SystemClock, TcpNet};
 use farshore_node::config::Config;
@@ -23,16 +24,16 @@ pub async fn run(path: &Path) -> Result<u8, Exit> {
 
 async fn ready_by_grpc(path: &Path, config: &Config) -> Result<u8, Exit> {
     let tls = Tls::new(&credentials(path, config)?, Arc::new(SystemClock)).map_err(Exit::failure)?;
-    let addr = from_here(&config.listen);
-    let line = channel::connect(Arc::new(TcpNet), Arc::new(tls), addr.clone(), Expect::AnyNode);
-    let asked = tokio::time::timeout(PROBE, channel::is_serving(line)).await;
-    match asked.unwrap_or_else(|_| Err("it takes too long".into())) {
+    let addr = local_address(&config.listen);
+    let connection = channel::connect(Arc::new(TcpNet), Arc::new(tls), addr.clone(), Expect::AnyNode);
+    let asked = tokio::time::timeout(PROBE_TIMEOUT, channel::is_serving(connection)).await;
+    match asked.unwrap_or_else(|_| Err("timed out".into())) {
         Ok(true) => {
             println!("ready");
             Ok(crate::exit::OK)
         }
         Ok(false) => {
-            Err(Exit::code(crate::exit::UNAVAILABLE, "not ready: it has no leader, or the cluster misses it"))
+            Err(Exit::code(crate::exit::UNAVAILABLE, "not ready: the node has no leader, or is marked down"))
         }
         Err(why) => Err(Exit::code(crate::exit::UNAVAILABLE, format!("no answer from {addr}: {why}"))),
     }
@@ -40,7 +41,7 @@ async fn ready_by_grpc(path: &Path, config: &Config) -> Result<u8, Exit> {
 
 /// The local address of a node that listens on `listen`. The advertised address will not do: it may
 /// be a load balancer that waits for this probe.
-fn from_here(listen: &str) -> String {
+fn local_address(listen: &str) -> String {
     match listen.parse::<SocketAddr>() {
         Ok(addr) if addr.ip().is_unspecified() => {
             let own = if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
@@ -51,29 +52,26 @@ fn from_here(listen: &str) -> String {
 }
 
 /// Timeout of the readiness probe.
-const PROBE: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn ready_by_http(addr: &str) -> Result<u8, Exit> {
     use std::io::{Read, Write};
-    let silent =
+    let no_answer =
         |e: std::io::Error| Exit::code(crate::exit::UNAVAILABLE, format!("no answer from {addr}: {e}"));
-    let mut stream = std::net::TcpStream::connect(addr).map_err(silent)?;
-    stream.set_read_timeout(Some(PROBE)).map_err(silent)?;
+    let mut stream = std::net::TcpStream::connect(addr).map_err(no_answer)?;
+    stream.set_read_timeout(Some(PROBE_TIMEOUT)).map_err(no_answer)?;
     stream
         .write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .map_err(silent)?;
+        .map_err(no_answer)?;
     let mut answer = String::new();
-    stream.take(1 << 16).read_to_string(&mut answer).map_err(silent)?;
+    stream.take(1 << 16).read_to_string(&mut answer).map_err(no_answer)?;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
     if head.starts_with("HTTP/1.1 200") {
         println!("ready");
         return Ok(crate::exit::OK);
     }
-    let why: serde_json::Value = serde_json::from_str(body.trim()).unwrap_or_default();
-    Err(Exit::code(
-        crate::exit::UNAVAILABLE,
-        format!("not ready: {}", why["error"].as_str().unwrap_or(body.trim())),
-    ))
+    let why = serde_json::from_str::<ErrorBody>(body).map_or_else(|_| body.trim().into(), |body| body.error);
+    Err(Exit::code(crate::exit::UNAVAILABLE, format!("not ready: {why}")))
 }
 
 #[cfg(test)]
@@ -82,11 +80,11 @@ mod tests {
 
     /// A load balancer sends no traffic to a pod before it is ready, so the probe must bypass it.
     #[test]
-    fn a_node_is_asked_for_its_readiness_where_it_listens() {
-        assert_eq!(from_here("0.0.0.0:7400"), "127.0.0.1:7400");
-        assert_eq!(from_here("[::]:7400"), "[::1]:7400");
+    fn the_probe_uses_the_listen_address() {
+        assert_eq!(local_address("0.0.0.0:7400"), "127.0.0.1:7400");
+        assert_eq!(local_address("[::]:7400"), "[::1]:7400");
         for listen in ["10.0.0.5:7400", "a1.example.org:7400"] {
-            assert_eq!(from_here(listen), listen);
+            assert_eq!(local_address(listen), listen);
         }
     }
 }

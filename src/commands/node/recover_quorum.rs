@@ -13,8 +13,8 @@ pub async fn run(args: RecoverQuorumArgs) -> Result<u8, Exit> {
     let (found, era) =
         rescue::recover_quorum(host, config, credentials, confirmed).await.map_err(Exit::failure)?;
     println!(
-        "{name} goes on alone from log entry {} of term {}, in era {era}. Start it as usual; on every other node that is \
-         left run `farshore node rejoin`, then start it too.",
+        "{name} is now the only voter, from log entry {} of term {}, in era {era}.\n\
+         Start it as usual. On every other surviving node, run `farshore node rejoin`, then start it.",
         found.last_index, found.last_term
     );
     Ok(exit::OK)

@@ -20,11 +20,11 @@ pub async fn run(args: RejoinArgs) -> Result<u8, Exit> {
         kept.extend(move_away(&dir, name)?);
     }
     recover::forget(&host).await.map_err(|e| Exit::failure(format!("{}: {e}", dir.display())))?;
-    println!("Given up: {given_up}.");
+    println!("Discarded: {given_up}.");
     for path in kept {
-        println!("Kept for you as {}; delete it once the node is up to date.", path.display());
+        println!("Kept as {}; delete it once the node is up to date.", path.display());
     }
-    println!("Start the node as usual; it learns the catalogue from the others and keeps its shards.");
+    println!("Start the node as usual; it resyncs the catalogue and keeps its shards.");
     Ok(exit::OK)
 }
 

@@ -18,7 +18,7 @@ fn renew(node: &Node, path: &Path, known: &mut Credentials) {
     let found = match read_config(path).and_then(|config| credentials(path, &config)) {
         Ok(found) if found.ca_pem == known.ca_pem && found.cert_pem == known.cert_pem => return,
         Ok(found) => found,
-        Err(error) => return tracing::warn!(error = %error.message, "look for new certificates"),
+        Err(error) => return tracing::warn!(error = %error.message, "cannot reload the certificates"),
     };
     match node.tls().renew(&found) {
         Ok(()) => {
@@ -34,7 +34,7 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
         end_with_parent()?;
     }
     let mut hangup = listen(SignalKind::hangup())?;
-    let Prepared { host, config, credentials, founding } = prepare(&args.config).await?;
+    let Prepared { host, config, credentials, bootstrap_file } = prepare(&args.config).await?;
     let http = config.http.clone();
     let node = match Node::start(host, config, credentials.clone()).await {
         Err(retired @ StartError::Retired) => {
@@ -47,10 +47,10 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
         Some(addr) => Some(crate::http::listen(&node, addr).await?),
         None => None,
     };
-    let wait_and_put_away = async {
-        if founding.exists() {
+    let finish_bootstrap = async {
+        if bootstrap_file.exists() {
             node.formed().await;
-            put_away(&founding)?;
+            retire_bootstrap_file(&bootstrap_file)?;
         }
         std::future::pending().await
     };
@@ -65,14 +65,16 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
     };
     tokio::select! {
         biased;
-        () = renewing => unreachable!("certificates are looked at for ever"),
+        () = renewing => unreachable!("the reload loop never ends"),
         result = stop_signal() => result?,
-        failed = wait_and_put_away => return failed,
-        why = node.failed() => match node.is_retired() {
+        failed = finish_bootstrap => return failed,
+        why = node.failed() => {
+            if !node.is_retired() {
+                return Err(Exit::failure(why));
+            }
             // Exit successfully, or a service manager would restart a retired node forever.
-            true => println!("{why}"),
-            false => return Err(Exit::failure(why)),
-        },
+            println!("{why}");
+        }
     }
     node.stop().await;
     Ok(crate::exit::OK)
@@ -80,12 +82,12 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
 
 /// Renames `bootstrap.json` once the cluster exists. Otherwise this node would bootstrap a second
 /// cluster after losing its disk.
-fn put_away(founding: &Path) -> Result<(), Exit> {
-    std::fs::rename(founding, founding.with_extension("done"))
-        .map_err(|e| Exit::failure(format!("cannot put away {}: {e}", founding.display())))
+fn retire_bootstrap_file(bootstrap_file: &Path) -> Result<(), Exit> {
+    std::fs::rename(bootstrap_file, bootstrap_file.with_extension("done"))
+        .map_err(|e| Exit::failure(format!("cannot rename {}: {e}", bootstrap_file.display())))
 }
 
 fn end_with_parent() -> Result<(), Exit> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
-        .map_err(|e| Exit::failure(format!("cannot follow the parent process: {e}")))
+        .map_err(|e| Exit::failure(format!("cannot set the parent-death signal: {e}")))
 }

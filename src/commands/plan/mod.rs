@@ -1,6 +1,8 @@
 //! `farshore plan`: compares the cost and durability of coding schemes, for a cluster or a site
 //! file. The results are model estimates; the formulas are in `core/src/reliability`.
 
+mod figures;
+mod json;
 mod profile;
 #[doc(hidden)]
 pub mod site;
@@ -9,13 +11,16 @@ use crate::args::{Global, SitePlanArgs};
 use crate::context::files;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::output::text::span;
+use crate::output::json::to_value;
+use crate::output::table::{Table, left, right, wrapped};
 use farshore_core::policy::{Policy, compile};
-use farshore_core::reliability::economy::{self, YEAR_DAYS};
-use farshore_core::reliability::{Grid, independent, nines};
+use figures::{Figure, bytes, time, tolerance};
+use json::{Candidate, Output, Schedule};
+
+use farshore_core::reliability::{Grid, economy};
 use farshore_core::units::Bytes;
 use profile::{Domain, Profile};
-use serde_json::{Value, json};
+
 use site::Site;
 use std::fmt::Write as _;
 
@@ -32,9 +37,25 @@ pub async fn run(args: SitePlanArgs, global: &Global) -> Result<u8, Exit> {
     let asked: Policy = args.survive.parse().map_err(|e| Exit::failure(format!("--survive: {e}")))?;
     let profiles = profiles(&site, asked)?;
     let plan = Plan { best: best(&profiles, asked), site, asked, profiles };
-    let text = if global.json { format!("{}\n", plan.json()?) } else { plan.text()? };
+    let text = if global.json {
+        format!("{}\n", to_value(&plan.json()?))
+    } else {
+        plan.text(&origin(&args, global))?
+    };
     print!("{text}");
     Ok(exit::OK)
+}
+
+/// Says where the inputs come from, so that defaults are not mistaken for measurements.
+fn origin(args: &SitePlanArgs, global: &Global) -> String {
+    let source = match (&args.site, &global.profile) {
+        (Some(file), _) => format!("from {}; anything that it omits is an assumed default", file.display()),
+        (None, Some(_)) => "nodes from the cluster, as are the data size (once it stores over 1 GiB) and \
+                            the egress price (if a link has one); the rest are assumed defaults"
+            .into(),
+        (None, None) => "assumed defaults for an example site; no cluster was queried".into(),
+    };
+    if args.size.is_some() { source + "; data size from --size" } else { source }
 }
 
 async fn site(args: &SitePlanArgs, global: &Global) -> Result<Site, Exit> {
@@ -43,7 +64,7 @@ async fn site(args: &SitePlanArgs, global: &Global) -> Result<Site, Exit> {
         None => String::new(),
     };
     let mut site = Site::parse(&given)
-        .map_err(|e| Exit::failure(format!("what to reckon with: {}", e.trim().replace('\n', " "))))?;
+        .map_err(|e| Exit::failure(format!("invalid site file: {}", e.trim().replace('\n', " "))))?;
     if args.site.is_none() && global.profile.is_some() {
         let client = connect(global).await?;
         let (topology, status) = (client.topology().await?, client.status().await?);
@@ -114,179 +135,13 @@ struct Plan {
     best: usize,
 }
 
-/// One figure: formula, name, value, and what it was computed from.
-struct Figure {
-    id: &'static str,
-    name: &'static str,
-    value: f64,
-    text: String,
-    from: String,
-}
-
-/// The traffic of one backup schedule.
-struct Schedule {
-    name: &'static str,
-    /// Bytes of files read in a month.
-    read: f64,
-    /// Bytes sent in a month, parity included.
-    sent: f64,
-    /// Duration of the longest run, in seconds.
-    window: f64,
-}
-
-fn bytes(n: f64) -> Bytes {
-    Bytes(n as u64)
-}
-
-fn time(seconds: f64) -> String {
-    span((seconds * 1_000.0) as u64)
-}
-
-/// Formats a probability. The nines never appear without the probability itself.
-fn loss(a_year: f64) -> String {
-    if a_year == 0.0 { "0".into() } else { format!("{a_year:.1e} ({:.1} nines)", nines(a_year)) }
-}
-
 impl Plan {
     fn chosen(&self) -> &Profile {
         &self.profiles[self.best].1
     }
 
     fn figures(&self) -> Result<Vec<Figure>, Exit> {
-        let (site, p) = (&self.site, self.chosen());
-        let (n, k, s) = (p.grid.n(), p.grid.k(), p.grid.shards());
-        let f = &site.failures;
-        let (cause, share) = p.dominating(site).map_err(Exit::failure)?;
-        let sense = |often, long| p.sensitivity(site, often, long).map_err(Exit::failure);
-        let window = independent::repair_window(n, n - k, f.node, p.rebuild_s.0 / 86_400.0 / YEAR_DAYS)
-            .map_err(Exit::failure)?;
-        let stored = site.kept() * p.grid.overhead();
-        let figure = |id, name, value, text: String, from: String| Figure { id, name, value, text, from };
-        let rates = format!("node {} a year, mended in {}", f.node, time(p.rebuild_s.0));
-        Ok(vec![
-            figure(
-                "D1",
-                "space",
-                p.grid.overhead(),
-                format!("{:.3}×", p.grid.overhead()),
-                format!("{n} shards, {k} suffice"),
-            ),
-            figure(
-                "D2",
-                "survives",
-                p.guarantees.len() as f64 - 1.0,
-                survives(&p.guarantees),
-                format!("{} {} × {s} shards", p.grid.regions(), p.domain.plural()),
-            ),
-            figure(
-                "D3",
-                "loss of a pack a year, nodes independent",
-                window.annual,
-                loss(window.annual),
-                rates.clone(),
-            ),
-            figure("D8", "the same as a chain, nodes alone", p.alone, loss(p.alone), rates.clone()),
-            figure(
-                "D8",
-                "with regions, providers and bursts",
-                p.with_regions,
-                loss(p.with_regions),
-                format!(
-                    "region {} a year, rebuilt in {}; provider {}; burst {} × {}",
-                    f.region,
-                    time(p.rebuild_s.1),
-                    f.provider,
-                    f.burst,
-                    f.burst_kill
-                ),
-            ),
-            figure("D8", "most of it comes from", share, format!("{:.0} %", share * 100.0), cause.into()),
-            figure(
-                "D8",
-                "if regions die ten times as often",
-                sense(10.0, 1.0)?,
-                loss(sense(10.0, 1.0)?),
-                format!("a tenth as often: {}", loss(sense(0.1, 1.0)?)),
-            ),
-            figure(
-                "D8",
-                "if their rebuild takes ten times as long",
-                sense(1.0, 10.0)?,
-                loss(sense(1.0, 10.0)?),
-                format!("a tenth of the time: {}", loss(sense(1.0, 0.1)?)),
-            ),
-            figure(
-                "D9",
-                "no code does better in as many regions",
-                p.floor,
-                loss(p.floor),
-                "one more region lost than is survived, within the rebuild".into(),
-            ),
-            figure(
-                "D14",
-                "time in which a pack cannot be read",
-                p.unavailable,
-                format!("{:.1e}", p.unavailable),
-                format!("regions out {}, nodes out {}", f.region_out, f.node_out),
-            ),
-            figure(
-                "R1",
-                "shards that cross a border to mend one",
-                p.reads.summed as f64,
-                format!("{} instead of {}", p.reads.summed, p.reads.singly),
-                "one sum a region".into(),
-            ),
-            figure(
-                "T5",
-                "a lost node is made up for in",
-                p.rebuild_s.0,
-                time(p.rebuild_s.0),
-                format!("noticed in {}, {}/s a node", time(f.noticed), bytes(f.node_line)),
-            ),
-            figure(
-                "C1",
-                "cost of a year",
-                p.cost.total(),
-                format!("{:.2}", p.cost.total()),
-                format!(
-                    "stored {:.2}, written {:.2}, restored {:.2}, repaired {:.2}",
-                    p.cost.store, p.cost.write, p.cost.restore, p.cost.repair
-                ),
-            ),
-            figure(
-                "C3",
-                "cost of losing a region for good",
-                economy::region_exit(site.prices()) * site.kept(),
-                format!("{:.2}", economy::region_exit(site.prices()) * site.kept()),
-                "everything once over the border".into(),
-            ),
-            figure(
-                "T1",
-                "everything restored in",
-                p.restore_s.0,
-                time(p.restore_s.0),
-                format!(
-                    "with a region dark {}; line {}/s, disk {}/s",
-                    time(p.restore_s.1),
-                    bytes(site.machine.line),
-                    bytes(site.machine.disk)
-                ),
-            ),
-            figure(
-                "T2",
-                "at most so much work is lost",
-                self.rpo(),
-                time(self.rpo()),
-                format!("a run every {}", time(site.backup.every)),
-            ),
-            figure(
-                "M1",
-                "catalogue on every node",
-                economy::index_bytes(site.kept(), CHUNK, ENTRY),
-                bytes(economy::index_bytes(site.kept(), CHUNK, ENTRY)).to_string(),
-                format!("{} stored, {} with parity", bytes(site.kept()), bytes(stored)),
-            ),
-        ])
+        figures::all(&self.site, self.chosen(), self.rpo()).map_err(Exit::failure)
     }
 
     /// The traffic and the backup window of each kind of schedule.
@@ -311,31 +166,29 @@ impl Plan {
                 machine.line,
             )
         };
+        let schedule = |name, read: f64, longest_read| Schedule {
+            name,
+            bytes_read_month: read as u64,
+            bytes_sent_month: sent as u64,
+            window_seconds: window(longest_read),
+        };
+        let size = site.data.size;
+        let with_fulls = |partial: f64| partial * (runs - fulls).max(0.0) + size * fulls;
         vec![
-            Schedule { name: "full", read: site.data.size * runs, sent, window: window(site.data.size) },
-            Schedule { name: "incremental", read: changed * runs, sent, window: window(changed) },
-            Schedule {
-                name: "incremental, some full",
-                read: changed * (runs - fulls).max(0.0) + site.data.size * fulls,
-                sent,
-                window: window(site.data.size),
-            },
-            Schedule {
-                name: "differential, some full",
-                read: since_full * (runs - fulls).max(0.0) + site.data.size * fulls,
-                sent,
-                window: window(site.data.size),
-            },
+            schedule("full", size * runs, size),
+            schedule("incremental", changed * runs, changed),
+            schedule("incremental, some full", with_fulls(changed), size),
+            schedule("differential, some full", with_fulls(since_full), size),
         ]
     }
 
     fn rpo(&self) -> f64 {
-        economy::recovery_point(self.site.backup.every, self.schedules()[1].window)
+        economy::recovery_point(self.site.backup.every, self.schedules()[1].window_seconds)
     }
 
     fn why(&self) -> String {
         let (p, others) = (self.chosen(), self.profiles.iter().map(|(_, p)| p));
-        let mut why = format!("{} is the cheapest here that survives {}", p.code, self.asked);
+        let mut why = format!("{} is the cheapest scheme that survives {}", p.code, self.asked);
         let as_strong = |other: &&Profile| {
             let mut pairs = p.guarantees.iter().enumerate();
             pairs.all(|(at, nodes)| other.guarantees.get(at).is_some_and(|theirs| theirs >= nodes))
@@ -344,112 +197,108 @@ impl Plan {
         if let Some(copies) = copies.min_by(|a, b| a.cost.total().total_cmp(&b.cost.total())) {
             let _ = write!(
                 why,
-                "; whole copies ({}) would cost {:.1} times as much",
+                "; full copies ({}) would cost {:.1} times as much",
                 copies.code,
                 copies.cost.total() / p.cost.total()
             );
         }
         let spare = p.guarantees.last().copied().unwrap_or(0);
         if spare == 0 {
-            why += ". After the last loss that it survives nothing is spare: one node more in the goal costs little and lets a restore go on while a disk dies";
+            why += ". After that loss it has no redundancy left. Adding \"+ 1 node\" to the goal \
+                    costs little, and lets a restore continue if a disk fails";
         }
         why
     }
 
-    fn text(&self) -> Result<String, Exit> {
-        let site = &self.site;
-        let nodes: usize = site.regions.iter().map(|region| region.nodes).sum();
-        let mut text = format!(
-            "{} in files, {} new a day, snapshots for {}; {nodes} nodes in {} regions\n\n\
-             {:<24} {:<5} {:>6}  {:<9} {:>9} {:>10} {:>10} {:>8}\n",
-            bytes(site.data.size),
-            bytes(site.data.size * site.data.changed),
-            time(site.backup.keep),
-            site.regions.len(),
-            "Survives",
-            "Code",
-            "Space",
-            "Nodes",
-            "Loss/year",
-            "Nodes only",
-            "Cost/year",
-            "Restore",
-        );
-        for (at, (_, p)) in self.profiles.iter().enumerate() {
-            let _ = writeln!(
-                text,
-                "{}{:<23} {:<5} {:>5.2}×  {:<9} {:>9.1e} {:>10.1e} {:>10.2} {:>8}",
-                if at == self.best { '>' } else { ' ' },
-                p.name,
-                p.code,
-                p.grid.overhead(),
-                survives(&p.guarantees),
-                p.with_regions,
-                p.alone,
-                p.cost.total(),
-                time(p.restore_s.0),
-            );
-        }
-        text +=
-            "Nodes: how many may be lost for certain with no region, one region, two regions lost besides\n";
-        let _ = writeln!(text, "\n{}.\n", self.why());
-        for Figure { id, name, text: value, from, .. } in self.figures()? {
-            let _ = writeln!(text, "{id:<4} {name:<42} {value:<24} {from}");
-        }
-        let _ = writeln!(
-            text,
-            "\n{:<26} {:>14} {:>14} {:>12}",
-            "Runs", "Read/month", "Sent/month", "Longest run"
-        );
-        for s in self.schedules() {
-            let _ = writeln!(
-                text,
-                "{:<26} {:>14} {:>14} {:>12}",
-                s.name,
-                bytes(s.read).to_string(),
-                bytes(s.sent).to_string(),
-                time(s.window)
-            );
-        }
-        text += "\nEvery snapshot can be restored by itself, whichever way it was made: full runs only read more.\n\
-                 Losses rest on assumptions: `farshore plan --example` shows all of them, `--site FILE` takes yours. Costs are in the\n\
-                 currency of its prices. What D1 to M1 stand for: docs/operations.md, \"What it costs, before you decide\".\n";
-        Ok(text)
+    fn text(&self, origin: &str) -> Result<String, Exit> {
+        let sections = [
+            self.inputs_table(origin).to_string(),
+            self.comparison_table().to_string(),
+            LEGEND.into(),
+            paragraph(&format!("{}.", self.why())),
+            self.figures_table()?.to_string(),
+            self.schedules_table().to_string(),
+            FOOTER.into(),
+        ];
+        Ok(sections.join("\n\n") + "\n")
     }
 
-    fn json(&self) -> Result<Value, Exit> {
-        let profile = |(at, (_, p)): (usize, &(Option<Policy>, Profile))| {
-            json!({
-                "recommended": at == self.best, "survives": p.name, "code": p.code, "overhead": p.grid.overhead(),
-                "nodes_after_regions": p.guarantees, "loss_per_year": p.with_regions, "loss_per_year_nodes_only": p.alone,
-                "unavailable": p.unavailable, "cost_per_year": p.cost.total(), "restore_seconds": p.restore_s.0,
-                "restore_seconds_region_lost": p.restore_s.1,
-            })
-        };
-        let figures = self.figures()?;
-        let figure = |f: &Figure| json!({"id": f.id, "name": f.name, "value": f.value, "text": f.text, "from": f.from});
-        let schedule = |s: &Schedule| {
-            json!({
-                "name": s.name, "bytes_read_month": s.read as u64, "bytes_sent_month": s.sent as u64, "window_seconds": s.window,
-            })
-        };
-        Ok(json!({
-            "message_type": "plan", "asked": self.asked.to_string(), "why": self.why(),
-            "profiles": self.profiles.iter().enumerate().map(profile).collect::<Vec<_>>(),
-            "figures": figures.iter().map(figure).collect::<Vec<_>>(),
-            "schedules": self.schedules().iter().map(schedule).collect::<Vec<_>>(),
-        }))
+    fn inputs_table(&self, origin: &str) -> Table {
+        let Site { data, backup, prices, regions, .. } = &self.site;
+        let nodes: usize = regions.iter().map(|region| region.nodes).sum();
+        let (size, changed, keep) = (bytes(data.size), bytes(data.size * data.changed), time(backup.keep));
+        let mut table = Table::new([left(""), wrapped("")]);
+        table.row(["Inputs", origin]);
+        table.row(["Nodes", &format!("{nodes} in {} regions", regions.len())]);
+        table.row(["Data", &format!("{size} of files, {changed} changed per day, kept for {keep}")]);
+        table.row([
+            "Prices",
+            &format!("{:.3} per GB and month, {:.3} per GB of egress", prices.store, prices.egress),
+        ]);
+        table
+    }
+
+    fn comparison_table(&self) -> Table {
+        let numbers = ["SPACE", "NODES", "LOSS/YEAR", "COST/YEAR", "RESTORE"].map(right);
+        let mut table = Table::new([left(" SURVIVES"), left("SCHEME")].into_iter().chain(numbers));
+        for (index, (_, p)) in self.profiles.iter().enumerate() {
+            table.row([
+                format!("{}{}", if index == self.best { '>' } else { ' ' }, p.name),
+                p.code.clone(),
+                format!("{:.2}×", p.grid.overhead()),
+                tolerance(&p.guarantees),
+                format!("{:.1e}", p.with_regions),
+                format!("{:.2}", p.cost.total()),
+                time(p.restore_s.0),
+            ]);
+        }
+        table
+    }
+
+    fn figures_table(&self) -> Result<Table, Exit> {
+        let mut table = Table::new([left("FIGURE"), left("VALUE"), wrapped("MODEL AND INPUTS")]);
+        for Figure { kind, text, inputs, .. } in self.figures()? {
+            table.row([kind.label, &text, &format!("{}: {inputs}", kind.model())]);
+        }
+        Ok(table)
+    }
+
+    fn schedules_table(&self) -> Table {
+        let mut table =
+            Table::new([left("BACKUPS"), right("READ/MONTH"), right("SENT/MONTH"), right("LONGEST RUN")]);
+        for s in self.schedules() {
+            let (read, sent) = (Bytes(s.bytes_read_month), Bytes(s.bytes_sent_month));
+            table.row([s.name.into(), read.to_string(), sent.to_string(), time(s.window_seconds)]);
+        }
+        table
+    }
+
+    fn json(&self) -> Result<Output, Exit> {
+        let profiles = self.profiles.iter().enumerate();
+        Ok(Output::Plan {
+            asked: self.asked.to_string(),
+            why: self.why(),
+            profiles: profiles.map(|(index, (_, p))| Candidate::new(p, index == self.best)).collect(),
+            figures: self.figures()?.into_iter().map(Into::into).collect(),
+            schedules: self.schedules(),
+        })
     }
 }
 
-/// Assumed mean bytes of a chunk, and of its row in the catalogue.
-const CHUNK: f64 = 1_048_576.0;
+const LEGEND: &str = "\
+NODES: further nodes that may be lost along with no, one or two regions.
+LOSS/YEAR: probability of losing a given pack, by the Markov model below.";
 
-const ENTRY: f64 = 120.0;
+const FOOTER: &str = "\
+Every snapshot restores on its own; full backups only read more.
+Losses, costs and times are model estimates, not measurements.
+`farshore plan --example` lists the assumptions, and --site FILE overrides them.
+The models are described in docs/explanation/durability-model.md.";
 
-/// `4/2/0`: nodes that may be lost in addition to no region, one region and two regions.
-fn survives(guarantees: &[usize]) -> String {
-    guarantees.iter().map(usize::to_string).collect::<Vec<_>>().join("/")
+fn paragraph(text: &str) -> String {
+    let mut table = Table::new([wrapped("")]);
+    table.row([text]);
+    table.to_string()
 }
 
 #[cfg(test)]
@@ -471,8 +320,16 @@ mod tests {
         let gb = plan.site.kept() / 1e9;
         assert!((p.cost.store / gb - 0.378).abs() < 1e-9);
         assert!(p.alone < p.with_regions && p.floor <= p.with_regions);
-        assert!(plan.why().contains("copies (×3)") && plan.text().unwrap().contains(">1 region"));
-        assert!(plan.json().unwrap()["figures"].as_array().unwrap().len() > 10);
+        assert!(plan.why().contains("copies (×3)") && plan.text("").unwrap().contains(">1 region"));
+        assert!(plan.figures().unwrap().len() > 10);
+    }
+
+    #[test]
+    fn the_text_names_its_models_and_fits_the_terminal() {
+        let text = plan("", "1 region").text("assumed defaults").unwrap();
+        assert!(text.contains("Markov model") && text.contains("assumes") && !text.contains("D8"), "{text}");
+        let width = usize::from(crate::output::table::WIDTH);
+        assert!(text.lines().all(|line| line.chars().count() <= width), "{text}");
     }
 
     #[test]
@@ -481,11 +338,11 @@ mod tests {
         let site = regions.map(|(name, nodes)| format!("[[region]]\nname = \"{name}\"\nnodes = {nodes}\n"));
         let plan = plan(&site.concat(), "1 provider");
         assert_eq!(plan.chosen().code, "4+2");
-        assert!(plan.text().unwrap().contains("3 providers × 2 shards"));
+        assert!(plan.figures().unwrap().iter().any(|figure| figure.inputs == "3 providers × 2 shards"));
     }
 
     #[test]
-    fn what_the_nodes_cannot_give_is_an_error_that_names_what_they_can() {
+    fn an_impossible_goal_is_an_error_that_names_the_nearest_possible() {
         let (site, asked) = (Site::parse("").unwrap(), "3 regions".parse().unwrap());
         let error = profiles(&site, asked).err().unwrap();
         assert!(error.message.contains("nearest possible"), "{}", error.message);
@@ -493,7 +350,7 @@ mod tests {
 
     /// The leader limits concurrent rebuilds, so repair does not scale with the number of nodes.
     #[test]
-    fn nothing_is_mended_faster_than_the_leader_has_it_made() {
+    fn rebuild_time_respects_the_limit_on_concurrent_rebuilds() {
         let regions =
             ["a/a", "b/b", "c/c"].map(|name| format!("[[region]]\nname = \"{name}\"\nnodes = 20\n"));
         let plan = plan(&format!("[data]\nsize = \"100T\"\n{}", regions.concat()), "1 region");

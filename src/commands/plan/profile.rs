@@ -13,7 +13,8 @@ const YEAR_S: f64 = YEAR_HOURS * 3_600.0;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Domain {
     Region,
-    /// The model takes all shards of a provider to be in one of its regions, which is the worst case.
+    /// The model takes all shards of a provider to be in one of its regions, which is the worst
+    /// case.
     Provider,
 }
 

@@ -10,39 +10,39 @@ use farshore_core::units::{Bytes, parse_duration};
 use serde::de::{Deserialize, Deserializer, Error};
 
 /// Every setting with its default. Prices are list prices of November 2026, rounded.
-pub const EXAMPLE: &str = r#"# For `farshore plan --site FILE`. Prices and rates are assumptions: put your own in their place.
+pub const EXAMPLE: &str = r#"# For `farshore plan --site FILE`. These values are assumptions; replace them with yours.
 [data]
 size = "10T"        # files of one full backup
-stored = 0.6        # share of that which is left once equal chunks are stored once and compressed
-changed = 0.01      # share that is new or changed in a day
+stored = 0.6        # fraction that remains after deduplication and compression
+changed = 0.01      # fraction that is new or changed per day
 files = 10000000
-restored = 0.1      # share that is restored in a year
+restored = 0.1      # fraction that is restored per year
 
 [backup]
-every = "1d"        # time between two runs
-full = "30d"        # time between two that read everything
-keep = "90d"        # how long snapshots stay
+every = "1d"        # interval between backups
+full = "30d"        # interval between full backups
+keep = "90d"        # how long snapshots are kept
 
-[machine]           # the one that is backed up
-line = "100M"       # bytes a second that it sends and receives
-disk = "500M"       # bytes a second that it reads and writes
-files = 20000       # files it looks at in a second
-round_trip = "30ms" # to the nearest majority of the catalogue
+[machine]           # the machine that is backed up
+line = "100M"       # network speed, bytes per second
+disk = "500M"       # disk speed, bytes per second
+files = 20000       # files scanned per second
+round_trip = "30ms" # to the nearest majority of the voters
 
 [prices]            # in any currency
-store = 0.021       # a GB stored for a month
-egress = 0.087      # a GB that leaves a region
+store = 0.021       # per GB and month
+egress = 0.087      # per GB that leaves a region
 
-[failures]          # a year, unless something else is said
-node = 0.02         # share of nodes lost for good
-region = 0.001      # regions lost for good
-provider = 0.0001   # providers lost for good, with all their regions
-burst = 1.0         # power cuts and the like in a region
-burst_kill = 0.01   # share of its nodes that one destroys
-region_out = 0.001  # share of the time that a region cannot be reached
+[failures]          # rates are per year
+node = 0.02         # permanent failures per node
+region = 0.001      # permanent failures per region
+provider = 0.0001   # permanent failures per provider, with all its regions
+burst = 1.0         # correlated failures per region, such as power cuts
+burst_kill = 0.01   # fraction of the region's nodes that a burst destroys
+region_out = 0.001  # fraction of the time that a region is unreachable
 node_out = 0.005    # the same for a node
-node_line = "50M"   # bytes a second that a node gives for repair
-noticed = "15m"     # time until a lost node is taken for lost
+node_line = "50M"   # repair bandwidth per node, bytes per second
+noticed = "15m"     # time until a failed node is declared lost
 
 [[region]]
 name = "aws/eu-west-1"
@@ -153,11 +153,11 @@ fn region<'de, D: Deserializer<'de>>(from: D) -> Result<Region, D::Error> {
 }
 
 /// Merges two tables recursively. Values in `upper` win.
-fn over(upper: toml::Table, mut lower: toml::Table) -> toml::Table {
+fn merge(upper: toml::Table, mut lower: toml::Table) -> toml::Table {
     for (key, value) in upper {
         let value = match (value, lower.remove(&key)) {
             (toml::Value::Table(upper), Some(toml::Value::Table(lower))) => {
-                toml::Value::Table(over(upper, lower))
+                toml::Value::Table(merge(upper, lower))
             }
             (value, _) => value,
         };
@@ -169,7 +169,7 @@ fn over(upper: toml::Table, mut lower: toml::Table) -> toml::Table {
 const GB: f64 = 1e9;
 
 /// A cluster that stores less than this is no guide to its eventual size.
-const TELLING_BYTES: u64 = 1 << 30;
+const REPRESENTATIVE_BYTES: u64 = 1 << 30;
 
 /// More than any real topology has, and still quick to compute.
 const NODES_MAX: usize = 1_000;
@@ -191,7 +191,7 @@ impl Site {
     pub fn parse(text: &str) -> Result<Self, String> {
         let given: toml::Table = text.parse().map_err(|e: toml::de::Error| e.to_string())?;
         let example: toml::Table = EXAMPLE.parse().map_err(|e: toml::de::Error| e.to_string())?;
-        let site: Site = over(given, example).try_into().map_err(|e: toml::de::Error| e.to_string())?;
+        let site: Site = merge(given, example).try_into().map_err(|e: toml::de::Error| e.to_string())?;
         site.check()?;
         Ok(site)
     }
@@ -200,7 +200,7 @@ impl Site {
         let Site { data, backup, machine, prices, failures: f, regions } = self;
         let shares = [data.stored, data.changed, data.restored, f.burst_kill, f.region_out, f.node_out];
         if shares.iter().any(|share| !(0.0..=1.0).contains(share)) {
-            return Err("a share is a number from 0 to 1, such as 0.05 for 5 %".into());
+            return Err("a fraction must be between 0 and 1, such as 0.05 for 5%".into());
         }
         let needed = [
             data.size,
@@ -228,7 +228,7 @@ impl Site {
             machine.round_trip,
         ];
         if rates.iter().any(|n| !(*n >= 0.0 && n.is_finite())) {
-            return Err("prices and failures are numbers, 0 or more".into());
+            return Err("prices and failure rates must be 0 or more".into());
         }
         if regions.iter().map(|region| region.nodes).fold(0, usize::saturating_add) > NODES_MAX {
             return Err(format!("more than {NODES_MAX} nodes"));
@@ -247,7 +247,7 @@ impl Site {
         }
         self.regions = regions;
         // A nearly empty cluster is planned for the example's size.
-        if stored > TELLING_BYTES {
+        if stored > REPRESENTATIVE_BYTES {
             // The stored size already includes old snapshots.
             self.data.size *= stored as f64 / self.kept();
         }
@@ -294,7 +294,7 @@ mod tests {
 
     /// Retained snapshots must not be counted twice.
     #[test]
-    fn what_a_cluster_holds_is_what_is_reckoned_with() {
+    fn the_planned_size_equals_the_stored_size() {
         let cluster = farshore_core::id::ClusterId([1; 16]);
         let topology = Topology { cluster, nodes: vec![], leader: None, applied: 0, slow: vec![] };
         let mut site = Site::parse("").unwrap();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_leaves_out_is_as_in_the_example() {
+    fn missing_settings_default_to_the_example() {
         let site = Site::parse("[data]\nsize = \"1T\"\n[[region]]\nname = \"a/b\"\nnodes = 4").unwrap();
         assert_eq!((site.data.size, site.data.stored), ((1u64 << 40) as f64, 0.6));
         assert_eq!((site.regions.len(), site.nodes().unwrap().len()), (1, 4));

@@ -1,0 +1,306 @@
+//! The health checks: one function for each problem, from a cluster's status to findings.
+
+use super::codes::Code;
+use super::repair;
+use super::status::{HEARTBEAT_OVERDUE_MS, describe_latency, is_away, is_full, name_of, until_full};
+use super::survival::Survival;
+use crate::output::text::count;
+use farshore_client::api::{ClusterStatus, LateJob, NodeStatus, StatusDetails};
+use farshore_core::id::NodeId;
+use farshore_core::limits::{FLAP_WINDOW_MS, FLAPS_FREE};
+use farshore_core::topology::NodeState;
+use farshore_core::units::{clock, total};
+
+/// An export is late after this many export intervals at most.
+const EXPORT_LATE_INTERVALS: u64 = 30;
+
+/// An export is also late after two intervals plus this time.
+const EXPORT_LATE_MS: u64 = 300_000;
+
+/// The largest clock offset that is not reported.
+const SKEW_MS: u64 = 60_000;
+
+/// The next step for a node that runs without its bucket or shard disk.
+pub const STORE_DOWN_ADVICE: &str =
+    "restore access to its bucket or disk before its grace period ends; the node needs no restart";
+
+/// The next step for a node that is down.
+pub const NODE_DOWN_ADVICE: &str = "start the node before its grace period ends, and no shard has to move";
+
+/// The next step for a draining node that is unreachable.
+pub const DRAINING_DOWN_ADVICE: &str = "start the node: the drain may need its shards";
+
+const JOB_ADVICE: &str = "check its agent's log; farshore agent status lists all jobs";
+
+/// One problem in a cluster.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// The health code that the problem falls under.
+    pub code: Code,
+    /// A description of this instance of the problem.
+    pub text: String,
+    /// The next step.
+    pub next: String,
+}
+
+fn finding(code: Code, text: impl Into<String>, next: impl Into<String>) -> Finding {
+    Finding { code, text: text.into(), next: next.into() }
+}
+
+/// Runs every check, and returns the findings with the most severe first.
+pub fn run(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    findings.extend(check_quorum(status));
+    findings.extend(check_unreadable(status));
+    findings.extend(check_margin(status));
+    for node in &status.nodes {
+        findings.extend(check_store(details, node).or_else(|| check_reachable(status, node)));
+        findings.extend(check_latency(node));
+        findings.extend(check_flapping(node));
+        findings.extend(check_clock(status, node));
+    }
+    findings.extend(check_degraded(status));
+    findings.extend(check_fatal_domains(status));
+    findings.extend(check_voter_placement(status, details));
+    findings.extend(check_export(status));
+    findings.extend(check_frozen_writes(status));
+    findings.extend(check_scrub(status));
+    findings.extend(status.late_jobs.iter().map(late_job));
+    findings.extend(details.failed_jobs.iter().map(failed_job));
+    findings.extend(check_budget(status));
+    findings.extend(check_space(status));
+    findings.extend(check_repair(status));
+    findings.extend(check_repair_data(status));
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.code.about().severity));
+    findings
+}
+
+fn check_quorum(status: &ClusterStatus) -> Option<Finding> {
+    status.stale.then(|| {
+        let is_missing =
+            |n: &NodeStatus| n.voter && (n.node.state != NodeState::Up || n.silent_ms > HEARTBEAT_OVERDUE_MS);
+        let text = format!(
+            "no leader confirmed this status, so it may be out of date; voters that {} cannot reach: {}",
+            name_of(status, status.answering),
+            names(status, is_missing).unwrap_or_else(|| "unknown".into())
+        );
+        finding(Code::NoQuorum, text, "start the missing voters; until then, restore with --stale")
+    })
+}
+
+fn check_unreadable(status: &ClusterStatus) -> Option<Finding> {
+    let next = if status.stale || status.nodes.iter().any(|n| is_away(n.node.state, n.silent_ms)) {
+        "bring the missing nodes back: their disks hold the needed shards"
+    } else {
+        "no node is missing: run a new backup, which uploads what the sources still have; farshore \
+         check lists the affected files, and farshore forget removes snapshots that stay damaged"
+    };
+    let text = format!("too few good shards are reachable to read {}", count(status.unreadable, "pack"));
+    (status.unreadable > 0).then(|| finding(Code::DataUnreadable, text, next))
+}
+
+fn check_margin(status: &ClusterStatus) -> Option<Finding> {
+    let text = format!("no redundancy is left for {}", count(status.endangered, "pack"));
+    let next = "bring nodes back or add nodes; repair then rebuilds the missing shards";
+    (status.endangered > 0).then(|| finding(Code::NoSpare, text, next))
+}
+
+fn check_store(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
+    let error = details.store_errors.get(&node.node.id)?;
+    let text = format!("{} is running, but cannot store shards: {error}", label(node));
+    Some(finding(Code::StoreDown, text, STORE_DOWN_ADVICE))
+}
+
+/// A node in flap hold-down is reachable again, so `check_flapping` reports it instead.
+fn check_reachable(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
+    let (label, elapsed) = (label(node), clock(node.silent_ms / 1_000));
+    match node.node.state {
+        NodeState::Suspect | NodeState::Down if status.stale => {
+            let text = format!("{label} was unreachable when the cluster last had a leader");
+            Some(finding(Code::NodeDown, text, "start the node: without a quorum no shard is rebuilt"))
+        }
+        NodeState::Suspect | NodeState::Down if node.held_ms == 0 => {
+            let grace = clock(node.grace_left_ms / 1_000);
+            let text = format!("{label} has been unreachable for {elapsed}; repair starts in {grace}");
+            Some(finding(Code::NodeDown, text, NODE_DOWN_ADVICE))
+        }
+        state @ NodeState::Draining if is_away(state, node.silent_ms) && !status.stale => {
+            let text = format!("{label} is draining and has been unreachable for {elapsed}");
+            Some(finding(Code::NodeDown, text, DRAINING_DOWN_ADVICE))
+        }
+        NodeState::Lost if node.held_ms == 0 => Some(lost_node(status, node)),
+        _ => None,
+    }
+}
+
+fn lost_node(status: &ClusterStatus, node: &NodeStatus) -> Finding {
+    let progress = match status.repair.pending() {
+        0 => "repair has rebuilt what it could",
+        _ => "its shards are being rebuilt on other nodes",
+    };
+    let next = format!(
+        "start the node, or add a new one in its region; if it will not return: farshore cluster remove {}",
+        node.node.name
+    );
+    finding(Code::NodeLost, format!("{} is lost; {progress}", label(node)), next)
+}
+
+fn check_latency(node: &NodeStatus) -> Option<Finding> {
+    node.slow.then(|| {
+        let text = format!("{} is slow: {}", label(node), describe_latency(node.rtt_us, node.disk_us));
+        finding(Code::NodeSlow, text, "check its disk and network connection; drain it if it stays slow")
+    })
+}
+
+fn check_flapping(node: &NodeStatus) -> Option<Finding> {
+    if node.flaps as usize <= FLAPS_FREE || node.node.state == NodeState::Retired {
+        return None;
+    }
+    let window = clock(FLAP_WINDOW_MS / 1_000);
+    let mut text = format!("{} went down and returned {} times within {window}", label(node), node.flaps);
+    if node.held_ms > 0 {
+        text += &format!("; it counts as up in {} if it stays", clock(node.held_ms.div_ceil(1_000)));
+    }
+    let next = "check the host and its network connection; its shards still count as available";
+    Some(finding(Code::NodeFlapping, text, next))
+}
+
+fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
+    let skew = node.clock_offset_ms;
+    // Only the leader knows the other clocks, and catalogue time stands still without it.
+    if status.stale || !node.node.state.answers() || skew.unsigned_abs() <= SKEW_MS {
+        return None;
+    }
+    let (amount, side) = (clock(skew.unsigned_abs() / 1_000), if skew > 0 { "ahead of" } else { "behind" });
+    let text = format!("the clock of node {} is {amount} {side} catalogue time", node.node.name);
+    let next = if skew < 0 && is_catalogue_time_ahead(status) {
+        "leave it: most clocks are behind, so catalogue time is ahead and waits for them"
+    } else {
+        "correct the clock: catalogue time follows a majority of the voters' clocks"
+    };
+    Some(finding(Code::ClockSkew, text, next))
+}
+
+/// Catalogue time never runs backwards, so it stays ahead after most voters' clocks were once
+/// ahead.
+fn is_catalogue_time_ahead(status: &ClusterStatus) -> bool {
+    let voters = || status.nodes.iter().filter(|n| n.voter);
+    voters().filter(|n| n.clock_offset_ms < -(SKEW_MS as i64)).count() * 2 > voters().count()
+}
+
+fn check_degraded(status: &ClusterStatus) -> Option<Finding> {
+    let text = format!("{} of {} packs are degraded", status.under_target, status.packs);
+    (status.under_target > 0).then(|| finding(Code::UnderTarget, text, until_full(status)))
+}
+
+fn check_fatal_domains(status: &ClusterStatus) -> Option<Finding> {
+    let fatal = match &status.promised_fatal {
+        Some(fatal) => fatal.join(", "),
+        // The status says nothing of the policies, so fall back to the loss of any one region.
+        None if status.packs == 0 || status.survives_region => String::new(),
+        None if status.fatal_regions.is_empty() => "unknown".into(),
+        None => status.fatal_regions.join(", "),
+    };
+    let text = format!("losing any of these would make data unreadable, contrary to its policy: {fatal}");
+    let next = "bring nodes back, or add nodes elsewhere; if a provider is listed and all nodes are up, \
+                re-encode with farshore policy --survive";
+    (!fatal.is_empty() && status.unreadable == 0).then(|| finding(Code::RegionFatal, text, next))
+}
+
+fn check_voter_placement(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
+    let survival = Survival { status, details };
+    let at_risk = |goal| {
+        let text = format!("a repository must survive the loss of {goal}, but the quorum would not");
+        finding(Code::QuorumAtRisk, text, survival.remedy(&goal))
+    };
+    survival.unmet_domains().into_iter().filter(|_| !status.stale).map(at_risk).collect()
+}
+
+fn check_export(status: &ClusterStatus) -> Option<Finding> {
+    let every_ms = status.export_every_ms;
+    let late_ms =
+        every_ms.saturating_mul(EXPORT_LATE_INTERVALS).min(total([every_ms, every_ms, EXPORT_LATE_MS]));
+    if status.unexported_ms <= late_ms {
+        return None;
+    }
+    let mut text = format!(
+        "catalogue exports are {} behind; losing every replica could lose those changes",
+        clock(status.unexported_ms / 1_000)
+    );
+    if !status.export_error.is_empty() {
+        text += &format!(" (last error: {})", status.export_error);
+    }
+    let next = "check the leader's log; full or unreachable nodes cannot store their part of an export";
+    Some(finding(Code::ExportLate, text, next))
+}
+
+fn check_frozen_writes(status: &ClusterStatus) -> Option<Finding> {
+    let cold = status.migrations.iter().find(|migration| migration.cold)?;
+    let text = format!("backups are refused while region {} migrates to {}", cold.from, cold.to);
+    let next = format!("farshore cluster migrate --from {} --wait 1h, or --cancel", cold.from);
+    Some(finding(Code::WritesFrozen, text, next))
+}
+
+fn check_scrub(status: &ClusterStatus) -> Option<Finding> {
+    let text = "the background scrub is paused, so corrupt shards are detected only when read";
+    status.scrub_paused.then(|| finding(Code::ScrubPaused, text, "farshore cluster scrub --resume"))
+}
+
+fn late_job(job: &LateJob) -> Finding {
+    let overdue = clock(job.late_ms / 1_000);
+    let mut text = format!("job {} of repository {} is overdue by {overdue}", job.job, job.repo);
+    if let Some(code) = job.failed {
+        text += &format!("; its last run failed with exit code {code}");
+    }
+    finding(Code::RpoMissed, text, JOB_ADVICE)
+}
+
+fn failed_job(job: &LateJob) -> Finding {
+    let code = job.failed.unwrap_or_default();
+    let text = format!("job {} of repository {} failed with exit code {code}", job.job, job.repo);
+    finding(Code::JobFailed, text, JOB_ADVICE)
+}
+
+fn check_budget(status: &ClusterStatus) -> Option<Finding> {
+    (!status.repair.held.is_empty() && status.under_target > 0).then(|| {
+        let text = format!("repair is throttled by a budget: {}", status.repair.held);
+        finding(Code::BudgetHeld, text, "farshore cluster budget shows and sets the limits")
+    })
+}
+
+fn check_space(status: &ClusterStatus) -> Option<Finding> {
+    let text = format!("no space left on {}", names(status, is_full)?);
+    Some(finding(
+        Code::NodeFull,
+        text,
+        "free space (retention, farshore prune), raise capacity, or add nodes",
+    ))
+}
+
+fn check_repair(status: &ClusterStatus) -> Option<Finding> {
+    repair::is_failing(status).then(|| {
+        let failed = count(status.repair.failed, "rebuild");
+        let text = format!("{failed} failed; last error: {}", status.repair.last_error);
+        finding(Code::RepairFailing, text, "check the leader's log")
+    })
+}
+
+fn check_repair_data(status: &ClusterStatus) -> Option<Finding> {
+    let is_retired =
+        |id: NodeId| status.nodes.iter().any(|n| n.node.id == id && n.node.state == NodeState::Retired);
+    let senders = status.repair.liars.iter().filter(|id| !is_retired(**id));
+    let senders: Vec<String> = senders.map(|id| name_of(status, *id)).collect();
+    let text = format!("nodes sent corrupt repair data: {}", senders.join(", "));
+    let next = "test their memory; the corrupt data was detected and discarded";
+    (!senders.is_empty()).then(|| finding(Code::NodeLies, text, next))
+}
+
+fn label(node: &NodeStatus) -> String {
+    format!("node {} in {}", node.node.name, node.node.region)
+}
+
+/// The comma-separated names of the matching nodes. `None` if there are none.
+pub fn names(status: &ClusterStatus, matches: impl Fn(&NodeStatus) -> bool) -> Option<String> {
+    let names: Vec<&str> = status.nodes.iter().filter(|n| matches(n)).map(|n| n.node.name.as_str()).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}

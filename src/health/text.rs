@@ -1,0 +1,224 @@
+//! Renders a report as the text of `cluster status` and `cluster nodes`.
+
+use super::checks::names;
+use super::codes::Severity;
+use super::report::Report;
+use super::status::{HEARTBEAT_OVERDUE_MS, break_before_command, is_away};
+use super::{migration, repair};
+use crate::output::table::{Table, left, right, wrapped};
+use crate::output::text::count;
+use farshore_client::api::NodeStatus;
+use farshore_core::topology::NodeState;
+use farshore_core::units::{Bytes, clock, total};
+
+impl Report {
+    /// The text of `cluster status`.
+    pub fn text(&self) -> String {
+        let sections = [
+            self.summary_section(),
+            self.regions_section(),
+            self.safety_section(),
+            self.repair_section(),
+            self.drains_section(),
+            self.migrations_section(),
+            self.next_section(),
+        ];
+        sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
+    }
+
+    /// The table of `cluster nodes`. Retired nodes appear only in the JSON form.
+    pub fn node_table(&self) -> String {
+        let headings = [left("NAME"), left("REGION"), left("STATE"), left("RAFT")];
+        let mut table =
+            Table::new(headings.into_iter().chain([right("USED"), right("SHARDS"), left("ADDRESS")]));
+        self.members().for_each(|node| table.row(self.node_row(node)));
+        format!("{table}\n{}", self.node_ids())
+    }
+
+    fn node_row(&self, n: &NodeStatus) -> [String; 7] {
+        let role = match (self.status().leader == Some(n.node.id), n.voter) {
+            (true, _) => "leader",
+            (false, true) => "voter",
+            (false, false) => "-",
+        };
+        let reported = |value: String| if n.heard { value } else { "?".into() };
+        [
+            n.node.name.to_string(),
+            n.node.region.to_string(),
+            format!("{}{}", n.node.state.word(), if n.slow { ", slow" } else { "" }),
+            role.into(),
+            reported(Bytes(n.used).to_string()),
+            reported(n.shards.to_string()),
+            n.node.addr.clone(),
+        ]
+    }
+
+    /// The ids that commands may need: those of lost nodes, and of nodes that share a name. The
+    /// table has no space for a column of ids.
+    fn node_ids(&self) -> String {
+        let needs_id = |n: &&NodeStatus| {
+            n.node.state == NodeState::Lost
+                || self.members().filter(|m| m.node.name == n.node.name).count() > 1
+        };
+        let line =
+            |n: &NodeStatus| format!("{} ({}) has the id {}\n", n.node.name, n.node.state.word(), n.node.id);
+        self.members().filter(needs_id).map(line).collect()
+    }
+
+    /// Without a quorum, the answering node can only repeat what it last knew.
+    fn staleness(&self) -> &'static str {
+        if self.status().stale { ", as last confirmed" } else { "" }
+    }
+
+    fn summary_section(&self) -> String {
+        let status = self.status();
+        let health = match self.severity() {
+            Severity::Ok => "OK",
+            Severity::Warn => "WARNING",
+            Severity::Error => "ERROR",
+        };
+        let nodes = nodes_up(&self.members().collect::<Vec<_>>());
+        let (cluster, stale, level) = (status.cluster.short(), self.staleness(), status.feature_level);
+        let mut out = format!("{health}   cluster {cluster}, {nodes}{stale}, feature level {level}\n");
+        out += &self.pending_level();
+        let mut table = Table::new([left(""), wrapped("")]);
+        for finding in self.findings() {
+            let about = finding.code.about();
+            table.row([format!("  {}", about.severity.word()), format!("{}: {}", about.name, finding.text)]);
+            table.row([String::new(), format!("next: {}", break_before_command(&finding.next))]);
+        }
+        out + &lines(&table)
+    }
+
+    /// Names the nodes that keep the cluster from a feature level that others support.
+    fn pending_level(&self) -> String {
+        let nodes = self.status().nodes.iter().filter(|n| n.node.state.counts());
+        let best = nodes.map(|n| n.feature_level).max().unwrap_or(0);
+        let behind = names(self.status(), |n| n.node.state.counts() && n.feature_level < best);
+        behind.map_or_else(String::new, |names| format!("  feature level {best} waits for {names}\n"))
+    }
+
+    fn regions_section(&self) -> String {
+        let mut table = Table::new([left(""), left(""), right("")]);
+        for (region, nodes) in self.regions() {
+            let used = Bytes(total(nodes.iter().map(|n| n.used)));
+            table.row([format!("  {region}"), nodes_up(&nodes), used.to_string()]);
+        }
+        format!("regions{}\n{}", self.staleness(), lines(&table))
+    }
+
+    fn safety_section(&self) -> String {
+        let status = self.status();
+        // These nodes are not marked down yet, but a promise that counts on them would be unsafe.
+        let overdue = names(status, |n| n.node.state == NodeState::Up && n.silent_ms > HEARTBEAT_OVERDUE_MS);
+        let survives_region = match overdue {
+            _ if status.packs == 0 => "nothing stored yet".into(),
+            _ if !status.survives_region => "NO".into(),
+            Some(names) => format!("unknown, no heartbeat from {names}"),
+            None => "yes".into(),
+        };
+        format!(
+            "safety{}\n  data survives any 1 region: {survives_region}\n{}  \
+             fully redundant packs: {} of {}\n",
+            self.staleness(),
+            self.survival().text(),
+            status.packs.saturating_sub(status.under_target),
+            status.packs
+        )
+    }
+
+    fn repair_section(&self) -> String {
+        let repair = &self.status().repair;
+        let (running, queued, rebuilt) = (repair.running, repair.queued, count(repair.rebuilt, "shard"));
+        let bad = repair.bad_found;
+        let mut out =
+            format!("repair\n  {running} running, {queued} queued, {rebuilt} rebuilt, {bad} found bad\n");
+        if !repair.links.is_empty() {
+            let (moved, naive) = (total(repair.links.iter().map(|(.., bytes)| *bytes)), repair.singly_bytes);
+            out += &format!(
+                "  {} sent between regions ({} without partial parity)\n",
+                Bytes(moved),
+                Bytes(naive)
+            );
+        }
+        for (from, to, bytes) in &repair.links {
+            out += &format!("    {from} -> {to}   {}\n", Bytes(*bytes));
+        }
+        if !repair.held.is_empty() {
+            let mut table = Table::new([left(""), wrapped("")]);
+            table.row(["  throttled:", &repair.held]);
+            out += &lines(&table);
+        }
+        out
+    }
+
+    fn draining(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.members().filter(|n| n.node.state == NodeState::Draining)
+    }
+
+    fn drains_section(&self) -> String {
+        if self.draining().next().is_none() {
+            return String::new();
+        }
+        let mut table = Table::new([left(""), left("")]);
+        for n in self.draining() {
+            let remaining = if n.heard {
+                format!("{} ({}) left", count(n.shards, "shard"), Bytes(n.used))
+            } else {
+                "usage not reported yet".into()
+            };
+            table.row([format!("  {}", n.node.name), remaining]);
+        }
+        let mut out = format!("drains{}\n{}", self.staleness(), lines(&table));
+        let queue = &self.status().repair;
+        if let (Some(rate), Some(seconds)) = (repair::rate(queue), repair::eta(queue)) {
+            out += &format!("  moving {}/s, at least {} to go\n", Bytes(rate), clock(seconds));
+        }
+        out
+    }
+
+    fn migrations_section(&self) -> String {
+        let status = self.status();
+        if status.migrations.is_empty() {
+            return String::new();
+        }
+        let mut table = Table::new([left(""), wrapped("")]);
+        for running in &status.migrations {
+            table
+                .row([format!("  {} -> {}", running.from, running.to), migration::progress(running, status)]);
+        }
+        format!("migrations\n{}", lines(&table))
+    }
+
+    fn next_section(&self) -> String {
+        let is_draining = self.draining().next().is_some();
+        let next = match self.findings().first() {
+            Some(finding) => finding.next.as_str(),
+            None if is_draining && !self.status().repair.held.is_empty() => {
+                "wait for the drain, or raise its limits with farshore cluster budget"
+            }
+            None if is_draining => "wait for the drain; farshore cluster repair shows its queue",
+            None if self.status().packs == 0 => "farshore backup PATH",
+            None => "no action needed",
+        };
+        let mut table = Table::new([left(""), wrapped("")]);
+        table.row(["next:", &break_before_command(next)]);
+        lines(&table)
+    }
+}
+
+/// `5 of 6 nodes up (1 draining)`. A draining node still serves reads, so it is up while reachable.
+fn nodes_up(nodes: &[&NodeStatus]) -> String {
+    let draining = || nodes.iter().filter(|n| n.node.state == NodeState::Draining);
+    let up = nodes.iter().filter(|n| n.node.state == NodeState::Up).count()
+        + draining().filter(|n| !is_away(n.node.state, n.silent_ms)).count();
+    match draining().count() {
+        0 => format!("{up} of {} nodes up", nodes.len()),
+        draining => format!("{up} of {} nodes up ({draining} draining)", nodes.len()),
+    }
+}
+
+/// The table with a newline after each line, so that an empty table is an empty string.
+fn lines(table: &Table) -> String {
+    table.lines().map(|line| line + "\n").collect()
+}
