@@ -1,16 +1,16 @@
-//! Numbers every call that a simulated process makes through a seam that reaches outside (disk, stores, network), and
-//! stops the process at a chosen one: power fails at that very moment. It knows nothing of what the calls do.
+//! Crash points. Numbers every disk, store and network call of a simulated process, and cuts its
+//! power at a chosen call. This module does not know what the calls do.
 //!
-//! How a crash from inside a call is safe: the process's gate closes, so that this call and every later one neither
-//! has an effect nor returns, and whoever drives the simulation is told; it then crashes the machine as at any other
-//! time, before virtual time moves on.
+//! At the chosen call the process's gate closes: from then on, no call takes effect or returns. The
+//! simulation's driver is notified and crashes the machine in the usual way, before virtual time
+//! advances.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// A process as the event log and the network know it.
+/// The id of a process in the event log and the network.
 pub type Label = u64;
 
 /// A kind of call.
@@ -18,46 +18,47 @@ pub type Label = u64;
 pub enum Call {
     /// Disk: a file is created.
     Create,
-    /// Disk: bytes at the end of a file.
+    /// Disk: bytes are appended to a file.
     Append,
-    /// Disk: a file's bytes made durable.
+    /// Disk: a file is synced.
     Sync,
-    /// Disk: bytes read.
+    /// Disk: bytes are read.
     Read,
-    /// Disk: length of a file.
+    /// Disk: a file's length is read.
     Len,
-    /// Disk: a slot overwritten and synced.
+    /// Disk: a slot is overwritten and synced.
     WriteSlot,
-    /// Disk: a new name.
+    /// Disk: a file is renamed.
     Rename,
-    /// Disk: a name removed.
+    /// Disk: a file is removed.
     Remove,
-    /// Disk: names made durable.
+    /// Disk: a directory is synced.
     SyncDir,
-    /// Disk: names listed.
+    /// Disk: a directory is listed.
     List,
-    /// Disk: room asked for.
+    /// Disk: free space is queried.
     Space,
-    /// Stores: one opened.
+    /// Store: it is opened.
     KvOpen,
-    /// Stores: one destroyed.
+    /// Store: it is destroyed.
     KvDiscard,
-    /// Stores: a batch.
+    /// Store: a batch is written.
     KvWrite,
-    /// Stores: batches made durable.
+    /// Store: batches are flushed.
     KvFlush,
-    /// Network: a connection out.
+    /// Network: a connection is dialled.
     Dial,
-    /// Network: an address listened on.
+    /// Network: a listener is bound.
     Listen,
-    /// Network: a connection in.
+    /// Network: a connection is accepted.
     Accept,
-    /// Network: bytes sent.
+    /// Network: bytes are sent.
     Send,
 }
 
 impl Call {
-    /// Whether it changes anything outside its process: otherwise before and after it are the same.
+    /// Whether the call changes state outside its process. If not, a crash before it equals a crash
+    /// after it.
     pub fn has_effect(self) -> bool {
         !matches!(self, Call::Read | Call::Len | Call::List | Call::Space | Call::KvOpen | Call::Accept)
     }
@@ -69,30 +70,30 @@ impl fmt::Display for Call {
     }
 }
 
-/// On which side of a call's effect the process stops.
+/// Whether the process stops before or after a call takes effect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Moment {
-    /// The call was made and had no effect; of a slot, any part may have reached the disk.
+    /// The call has no effect. For a slot write, any part may have reached the disk.
     Before,
-    /// The call had its effect and never returned.
+    /// The call takes effect but never returns.
     After,
 }
 
-/// What a call was given as it began.
+/// Identifies a call in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ticket {
-    /// Its number among the calls of its process, from 1.
+    /// The call's sequence number in its process, starting at 1.
     pub number: u64,
-    /// What it is.
+    /// The kind of call.
     pub call: Call,
 }
 
-/// What a call finds as it begins or ends.
+/// Whether a call may proceed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Gate {
-    /// Go on.
+    /// The call proceeds.
     Open,
-    /// This is the chosen call.
+    /// This call is the crash point.
     Tripped,
     /// The process has been stopped.
     Closed,
@@ -109,7 +110,7 @@ pub struct Calls {
 struct Table {
     processes: BTreeMap<Label, Process>,
     tripped: VecDeque<Label>,
-    /// Whether the kind of each call is kept.
+    /// Whether the kind of each call is recorded.
     recording: bool,
 }
 
@@ -124,7 +125,7 @@ struct Process {
 
 impl Calls {
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().expect("no holder of this lock panics")
+        self.table.lock().expect("lock poisoned")
     }
 
     /// How many calls a process has made, over all its incarnations.
@@ -139,11 +140,11 @@ impl Calls {
     pub fn kinds(&self, label: Label) -> BTreeMap<Call, u64> {
         self.lock().processes.get(&label).map_or_else(BTreeMap::new, |process| process.kinds.clone())
     }
-    /// From now on remembers what each call was.
+    /// Starts recording the kind of each call.
     pub fn record(&self) {
         self.lock().recording = true;
     }
-    /// The remembered calls of a process, with their numbers.
+    /// The recorded calls of a process, with their numbers.
     pub fn recorded(&self, label: Label) -> Vec<(u64, Call)> {
         self.lock().processes.get(&label).map_or_else(Vec::new, |process| process.record.clone())
     }
@@ -152,12 +153,12 @@ impl Calls {
     pub fn crash_at(&self, label: Label, number: u64, moment: Moment) {
         self.lock().processes.entry(label).or_default().stop = Some((number, moment));
     }
-    /// Forgets what [`Calls::crash_at`] was told. Returns whether the call had not come yet.
+    /// Cancels the crash point set by [`Calls::crash_at`]. Returns whether it was still pending.
     pub fn call_off(&self, label: Label) -> bool {
         self.lock().processes.get_mut(&label).is_some_and(|process| process.stop.take().is_some())
     }
-    /// Waits until a process has been stopped at a call. Whoever learns it must crash its machine at once.
-    /// Cancel-safe: nothing is taken before it is returned.
+    /// Waits until a process reaches its crash point. The caller must then crash its machine at
+    /// once. This method is cancel-safe.
     pub async fn tripped(&self) -> Label {
         loop {
             if let Some(label) = self.lock().tripped.pop_front() {
@@ -170,14 +171,14 @@ impl Calls {
     pub fn is_closed(&self, label: Label) -> bool {
         self.lock().processes.get(&label).is_some_and(|process| process.closed)
     }
-    /// A new incarnation of a process may make calls again.
+    /// Lets a new incarnation of a process make calls.
     pub fn open(&self, label: Label) {
         if let Some(process) = self.lock().processes.get_mut(&label) {
             process.closed = false;
         }
     }
 
-    /// A call begins.
+    /// Counts a call and checks for a crash point before its effect.
     pub(crate) fn begin(&self, label: Label, call: Call) -> (Ticket, Gate) {
         let mut table = self.lock();
         let recording = table.recording;
@@ -193,7 +194,7 @@ impl Calls {
         }
         (ticket, self.pass(&mut table, label, ticket.number, Moment::Before))
     }
-    /// A call has had its effect.
+    /// Checks for a crash point after a call's effect.
     pub(crate) fn end(&self, label: Label, ticket: Ticket) -> Gate {
         self.pass(&mut self.lock(), label, ticket.number, Moment::After)
     }
@@ -226,12 +227,12 @@ mod tests {
         calls.crash_at(1, 2, Moment::Before);
         let (first, gate) = calls.begin(1, Call::Create);
         assert_eq!((first.number, gate, calls.end(1, first)), (1, Gate::Open, Gate::Open));
-        assert_eq!(calls.begin(2, Call::Send).1, Gate::Open, "others are not concerned");
+        assert_eq!(calls.begin(2, Call::Send).1, Gate::Open, "other processes are unaffected");
         assert!(calls.tripped().now_or_never().is_none());
         assert_eq!(calls.begin(1, Call::Sync).1, Gate::Tripped);
         assert_eq!(calls.tripped().now_or_never(), Some(1));
         assert_eq!(calls.begin(1, Call::Sync).1, Gate::Closed);
-        assert_eq!(calls.end(1, first), Gate::Closed, "a call under way does not return either");
+        assert_eq!(calls.end(1, first), Gate::Closed, "a call in flight does not return either");
         assert_eq!(calls.of(1), 2, "calls of a stopped process are not counted");
         calls.open(1);
         assert_eq!(calls.begin(1, Call::Sync).1, Gate::Open);

@@ -1,4 +1,4 @@
-//! The WallClock seam: virtual time plus each process's own error, which may jump.
+//! The simulated `WallClock`: virtual time plus a per-process skew, which may jump.
 
 use crate::world::World;
 use farshore_core::host::WallClock;
@@ -7,34 +7,35 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 /// When every simulation begins: 2026-12-01 00:00 UTC.
 pub const EPOCH_MS: u64 = 1_796_083_200_000;
 
-/// Longer than a leader goes by what a node said of its calendar.
+/// Longer than a leader relies on a node's reported wall-clock time.
 const BELIEVED_US: u64 = 30_000_000;
 
-/// The calendar as one process sees it.
+/// The wall clock of one process.
 pub struct SimClock {
     world: World,
     skew_ms: AtomicI64,
-    /// When it was last put right, microseconds of virtual time.
+    /// When the skew last returned to zero, in virtual microseconds.
     righted_us: AtomicU64,
 }
 
 impl SimClock {
-    /// A clock that is wrong by `skew_ms`.
+    /// Creates a clock with this skew.
     pub fn new(world: World, skew_ms: i64) -> Self {
         SimClock { world, skew_ms: AtomicI64::new(skew_ms), righted_us: AtomicU64::new(0) }
     }
-    /// By how much it is wrong.
+    /// The current skew.
     pub fn skew_ms(&self) -> i64 {
         self.skew_ms.load(Ordering::Relaxed)
     }
-    /// Makes it wrong by another amount.
+    /// Makes the clock jump to a new skew.
     pub fn set_skew_ms(&self, skew_ms: i64) {
         let was = self.skew_ms.swap(skew_ms, Ordering::Relaxed);
         if was != 0 && skew_ms == 0 {
             self.righted_us.store(self.world.now_us(), Ordering::Relaxed);
         }
     }
-    /// Whether somebody may still believe what it showed while it was wrong.
+    /// Whether the clock is skewed, or was so recently that other nodes may still rely on a skewed
+    /// reading.
     pub fn is_doubtful(&self) -> bool {
         let righted_us = self.righted_us.load(Ordering::Relaxed);
         self.skew_ms() != 0 || (righted_us > 0 && self.world.now_us() < righted_us + BELIEVED_US)
@@ -46,11 +47,11 @@ impl WallClock for SimClock {
     }
 }
 
-/// Milliseconds since 1970 on a clock that is right.
+/// The true Unix time, in milliseconds.
 pub fn now_ms(world: &World) -> u64 {
     EPOCH_MS + world.slept_ms() + world.now_us() / 1_000
 }
-/// Seconds since 1970 on a clock that is right.
+/// The true Unix time, in seconds.
 pub fn now_secs(world: &World) -> i64 {
     (now_ms(world) / 1_000) as i64
 }

@@ -1,8 +1,8 @@
-//! What the file of a shard must be by its format alone, whoever wrote it and whatever the catalogue says.
+//! Validates a shard file by its format alone, independently of its writer and of the catalogue.
 
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, hash_shard};
 
-/// Whether these bytes are a whole shard: header, payload and block sums, all of which the hash vouches for.
+/// Whether these bytes are a complete shard whose header, payload and block checksums match.
 pub fn is_whole(bytes: &[u8]) -> bool {
     let Some((head, rest)) = bytes.split_at_checked(SHARD_HEADER_BYTES) else { return false };
     let Ok(header) = ShardHeader::decode(head) else { return false };

@@ -1,4 +1,5 @@
-//! What the files and the stores of one machine share: the room, the pace, and the errors of one device.
+//! The storage device that a machine's files and stores share: its capacity, latency and I/O
+//! errors.
 
 use crate::entropy::Rng;
 use crate::event;
@@ -9,19 +10,19 @@ use std::time::Duration;
 
 /// Size of a simulated disk.
 pub const DISK_BYTES: u64 = 1 << 30;
-/// Linux's EIO, as no portable kind of error stands for it.
+/// Linux's EIO, which has no portable `io::ErrorKind`.
 pub(crate) const EIO: i32 = 5;
 
-/// Calls of a device, as errors tell them apart.
+/// The classes of call that an injected error can target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ops {
-    /// Every call below.
+    /// Every call.
     Any,
-    /// Bytes or a length read.
+    /// Reads of data or metadata.
     Read,
-    /// Bytes, names or batches written.
+    /// Writes of data, names or batches.
     Write,
-    /// Bytes, names or batches made durable.
+    /// Syncs and flushes.
     Sync,
 }
 
@@ -31,7 +32,7 @@ impl Ops {
     }
 }
 
-/// One machine's device. Clones are the same device.
+/// One machine's device. Clones share its state.
 #[derive(Clone)]
 pub struct Medium {
     world: World,
@@ -44,14 +45,14 @@ struct State {
     files: u64,
     rows: u64,
     slow: u64,
-    /// Errors to come: the calls that count and how many of them are still good.
+    /// Scheduled errors: the class of call, and how many such calls succeed first.
     failing: Vec<(Ops, u64)>,
     rate: (Ops, u64),
     rng: Rng,
 }
 
 impl Medium {
-    /// An empty device without faults.
+    /// Creates an empty device without faults.
     pub fn new(world: World, label: u64) -> Self {
         let rng = Rng::new(world.seed() ^ label << 8, 0x4d45);
         let (capacity, rate) = (DISK_BYTES, (Ops::Any, 0));
@@ -59,33 +60,33 @@ impl Medium {
         Medium { world, label, state: Arc::new(Mutex::new(state)) }
     }
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of this lock panics")
+        self.state.lock().expect("lock poisoned")
     }
-    /// Its world and its machine's label.
+    /// The device's world and its machine's label.
     pub(crate) fn home(&self) -> (World, u64) {
         (self.world.clone(), self.label)
     }
 
-    /// Every call takes so many times as long; 1 is the usual pace.
+    /// Multiplies the latency of every call. 1 is normal.
     pub fn set_slow(&self, factor: u64) {
         self.lock().slow = factor.max(1);
         event!(self.world, self.label, "disk is {factor} times as slow as usual");
     }
-    /// The n-th of these calls from now, 1 being the next, fails with EIO, once.
+    /// Fails the n-th matching call from now once with EIO; 1 is the next call.
     pub fn fail_call(&self, n: u64, ops: Ops) {
         self.lock().failing.push((ops, n.saturating_sub(1)));
         event!(self.world, self.label, "disk fails the {n}th {ops:?} from now");
     }
-    /// So many in a million of these calls fail with EIO; 0 ends it.
+    /// Fails matching calls with EIO at this rate, in parts per million. 0 ends the fault.
     pub fn fail_rate(&self, ppm: u64, ops: Ops) {
         self.lock().rate = (ops, ppm);
         event!(self.world, self.label, "disk fails {ppm} ppm of {ops:?}");
     }
-    /// No single call is to fail any more.
+    /// Cancels the errors scheduled by [`Medium::fail_call`].
     pub fn fail_no_call(&self) {
         self.lock().failing.clear();
     }
-    /// No error is to come any more.
+    /// Cancels all injected I/O errors.
     pub fn mend(&self) {
         let mut state = self.lock();
         state.failing.clear();
@@ -93,7 +94,7 @@ impl Medium {
         drop(state);
         event!(self.world, self.label, "disk fails no more");
     }
-    /// Somebody else takes all the room that is left.
+    /// Uses up all free space, as another process might.
     pub fn fill(&self) {
         let mut state = self.lock();
         state.capacity = state.files + state.rows;
@@ -106,12 +107,12 @@ impl Medium {
         event!(self.world, self.label, "disk has {bytes} bytes");
     }
 
-    /// Size and free room, in bytes.
+    /// The capacity and the free space, in bytes.
     pub(crate) fn space(&self) -> (u64, u64) {
         let state = self.lock();
         (state.capacity, state.capacity.saturating_sub(state.files + state.rows))
     }
-    /// Takes room for so many more bytes of files.
+    /// Allocates space for more file data.
     pub(crate) fn grow_files(&self, bytes: u64) -> io::Result<()> {
         let mut state = self.lock();
         if state.files + state.rows + bytes <= state.capacity {
@@ -122,23 +123,23 @@ impl Medium {
         event!(self.world, self.label, "disk has no room for {bytes} bytes");
         Err(io::ErrorKind::StorageFull.into())
     }
-    /// The files take so many bytes.
+    /// Sets the space used by files.
     pub(crate) fn set_files(&self, bytes: u64) {
         self.lock().files = bytes;
     }
-    /// The rows of the stores take so many bytes more (or less). False if there is no room for more; they take it
-    /// all the same, as their owner is about to fail.
+    /// Adjusts the space used by the stores. Returns false if growth does not fit. The space is
+    /// taken anyway, since the store is about to fail.
     pub(crate) fn grow_rows(&self, bytes: i64) -> bool {
         let mut state = self.lock();
         state.rows = state.rows.saturating_add_signed(bytes);
         bytes <= 0 || state.files + state.rows <= state.capacity
     }
-    /// How long a call takes whose usual time lies in this range.
+    /// Samples the latency of a call whose normal latency is in this range.
     pub(crate) fn time(&self, range: (u64, u64)) -> Duration {
         let mut state = self.lock();
         Duration::from_micros(state.rng.range(range.0, range.1) * state.slow)
     }
-    /// Whether this call fails.
+    /// Returns the injected error for this call, if any.
     pub(crate) fn strike(&self, op: Ops) -> io::Result<()> {
         let mut state = self.lock();
         let mut struck = false;
@@ -171,7 +172,7 @@ mod tests {
         assert!(medium.strike(Ops::Sync).is_ok());
         assert!(medium.strike(Ops::Read).is_ok());
         let error = medium.strike(Ops::Sync).unwrap_err();
-        assert_eq!(error.raw_os_error(), Some(EIO), "both strike at once");
+        assert_eq!(error.raw_os_error(), Some(EIO), "both errors hit the same call");
         assert!(medium.strike(Ops::Sync).is_ok());
         medium.fail_rate(500_000, Ops::Write);
         let failed = (0..100).filter(|_| medium.strike(Ops::Write).is_err()).count();

@@ -1,5 +1,6 @@
-//! Relays that lie. A node that builds a shard is sent one sum by each other region, for which nobody vouches
-//! (`farshore_core::gather`). Here some of them arrive with other bytes than their relays have added up.
+//! Fault injection for repair relays. A node that rebuilds a shard receives one partial parity sum
+//! from each other region, with no checksum to verify it (`farshore_core::gather`). This module
+//! corrupts some of those sums.
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -9,7 +10,7 @@ use futures_util::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Who lies in a world. Clones share it.
+/// The faulty relays of a simulation. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Relays(Arc<Mutex<Lies>>);
 
@@ -21,27 +22,27 @@ struct Lies {
 }
 
 impl Relays {
-    /// From now on this node sends wrong sums.
+    /// Makes this node send corrupt sums.
     pub fn begin(&self, node: NodeId) {
         self.lies().lying.insert(node);
     }
 
-    /// It sends right ones again.
+    /// Makes this node send correct sums again.
     pub fn end(&self, node: NodeId) {
         self.lies().lying.remove(&node);
     }
 
-    /// Whether this node has ever sent a wrong sum.
+    /// Whether this node has ever sent a corrupt sum.
     pub fn has_lied(&self, node: NodeId) -> bool {
         self.lies().liars.contains(&node)
     }
 
-    /// Wrong sums sent.
+    /// The number of corrupt sums sent.
     pub fn told(&self) -> u64 {
         self.lies().told
     }
 
-    /// Sums as they arrive in this world.
+    /// Wraps `sums` so that those from faulty relays arrive corrupt.
     pub fn wrap(&self, sums: Arc<dyn SumIo>) -> Arc<dyn SumIo> {
         Arc::new(Wrong { sums, relays: self.clone() })
     }
@@ -57,7 +58,7 @@ impl Relays {
     }
 
     fn lies(&self) -> MutexGuard<'_, Lies> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
 }
 
@@ -77,7 +78,7 @@ impl SumIo for Wrong {
     }
 }
 
-/// As long as it was, and another in its last byte.
+/// Corrupts the last byte and keeps the length.
 fn falsified(piece: Bytes) -> Bytes {
     let mut piece = BytesMut::from(piece);
     if let Some(last) = piece.last_mut() {

@@ -1,28 +1,31 @@
-//! Secrets that clients alone may know, and the search for them in whatever leaves a client (invariant 9). Secrets are
-//! byte strings that nothing but a leak can produce: random file contents, random file names, passphrases. Contents
-//! are incompressible, so that they would show even in what was compressed but not sealed.
+//! Taint tracking: searches everything that leaves a client for plaintext (invariant 9).
+//!
+//! A secret is a byte string that only a leak can produce: random file contents, a random file name
+//! or a passphrase. Contents are incompressible, so they also show in data that was compressed but
+//! not encrypted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Bytes that are compared first. Only every eighth position is looked at, so that watching a network costs little; each
-/// secret is known by eight of its beginnings instead.
+/// The scan compares aligned words of this size, which keeps it cheap. To find a secret at any
+/// offset, each is indexed under its first eight shifts.
 const WORD: usize = 8;
-/// No secret is shorter, so that a whole word of it lies at one of those positions.
+/// The shortest secret that always covers one aligned word.
 const SECRET_BYTES_MIN: usize = 2 * WORD - 1;
-/// Bits of the filter that most positions fail at once. With a few thousand secrets one in ten passes.
+/// The log2 size of the bitmap that rejects most words. With a few thousand secrets, one word in
+/// ten passes.
 const FILTER_BITS: u32 = 18;
-/// Most secrets watched for; later ones are left out.
+/// The maximum number of secrets. Later ones are ignored.
 const SECRETS_MAX: usize = 4_096;
 
-/// The secrets of one world, and the first place where one was seen. Clones share them.
+/// The secrets of one simulation and the first leak found. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Taint(Arc<Mutex<Secrets>>);
 
 #[derive(Default)]
 struct Secrets {
     all: Vec<Secret>,
-    /// Which secret has this word, and where in it.
+    /// For each word, the secrets that contain it and its offset in them.
     by_word: BTreeMap<u64, Vec<(usize, usize)>>,
     filter: Vec<u64>,
     leak: Option<String>,
@@ -35,7 +38,7 @@ struct Secret {
 }
 
 impl Taint {
-    /// Keeps a secret. One that is too short to be told from chance is not kept.
+    /// Registers a secret. One that is short enough to occur by chance is ignored.
     pub fn keep(&self, what: &str, bytes: &[u8]) {
         let mut secrets = self.lock();
         let known = secrets.all.iter().any(|known| known.bytes == bytes);
@@ -56,12 +59,12 @@ impl Taint {
         secrets.all.push(Secret { what: what.into(), bytes: bytes.into() });
     }
 
-    /// The first secret in these bytes, and where it begins.
+    /// Returns the first secret in these bytes and its offset.
     pub fn scan(&self, bytes: &[u8]) -> Option<(String, usize)> {
         self.lock().scan(bytes)
     }
 
-    /// Looks at bytes that nobody but a client may be able to read, and remembers the first secret seen.
+    /// Scans bytes that must contain no plaintext, and records the first leak.
     pub fn watch(&self, bytes: &[u8], place: impl FnOnce() -> String) {
         let mut secrets = self.lock();
         if secrets.leak.is_some() {
@@ -72,18 +75,18 @@ impl Taint {
         }
     }
 
-    /// The first place where a secret was seen.
+    /// The description of the first leak found.
     pub fn leak(&self) -> Option<String> {
         self.lock().leak.clone()
     }
 
-    /// Bytes looked at so far.
+    /// The number of bytes scanned so far.
     pub fn scanned(&self) -> u64 {
         self.lock().scanned
     }
 
     fn lock(&self) -> MutexGuard<'_, Secrets> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
 }
 
@@ -106,7 +109,8 @@ impl Secrets {
         None
     }
 
-    /// The secret that one word at `at` belongs to. What stands before it may be another piece of the same message.
+    /// The secret that the word at `at` belongs to. Only the bytes from `at` on are compared, since
+    /// the secret may start in an earlier piece of the message.
     fn found_at(&self, word: u64, bytes: &[u8], at: usize) -> Option<(String, usize)> {
         self.by_word.get(&word)?.iter().find_map(|(secret, shift)| {
             let secret = &self.all[*secret];
@@ -117,7 +121,7 @@ impl Secrets {
     }
 }
 
-/// Place and bit of the filter for a word: the upper bits of a product with an odd constant.
+/// Maps a word to an index and a bit of the filter by multiplicative hashing.
 fn filter_at(word: u64) -> (usize, u64) {
     let hash = word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - FILTER_BITS);
     ((hash >> 6) as usize, 1 << (hash & 63))

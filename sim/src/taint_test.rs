@@ -1,4 +1,4 @@
-//! What is planted is found.
+//! Tests that the scan finds planted secrets and nothing else.
 
 use super::*;
 use crate::entropy::Rng;

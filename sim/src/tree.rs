@@ -1,4 +1,5 @@
-//! The Source and Target seams: trees of files in memory, grown from a seed, and the comparison of two of them.
+//! The simulated `Source` and `Target`: in-memory file trees. Also generates, edits and compares
+//! trees.
 
 use crate::entropy::Rng;
 use crate::taint::Taint;
@@ -13,7 +14,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// One path of a tree.
+/// One file, directory or link of a tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
     /// Kind and attributes.
@@ -22,14 +23,15 @@ pub struct Entry {
     pub bytes: Bytes,
 }
 
-/// A tree: absolute path, without the leading slash, to entry. The root itself is not in it.
+/// Entries by absolute path without the leading slash. The root has no entry.
 pub type Tree = BTreeMap<Vec<u8>, Entry>;
 
-/// Files above this size are rare, so that most of a world fits a few packs.
+/// Files above this size are rare, so that most of a simulation's data fits in a few packs.
 const FILE_BYTES_USUAL: u64 = 20_000;
 const FILE_BYTES_LARGE: u64 = 3_000_000;
 
-/// Grows a tree below `src/`: directories, files of many sizes, links, odd names. `now_secs` is the newest time in it.
+/// Generates a tree below `src/` with directories, files of many sizes, links and odd names. No
+/// timestamp is later than `now_secs`.
 pub fn grow(rng: &mut Rng, files: u64, now_secs: i64) -> Tree {
     let mut tree = Tree::new();
     let mut inode = 100;
@@ -84,17 +86,17 @@ pub fn grow(rng: &mut Rng, files: u64, now_secs: i64) -> Tree {
     tree
 }
 
-/// Bytes of contents that make a secret: far too many to meet by chance.
+/// The length of a secret taken from file contents: far too long to occur by chance.
 const SECRET_BYTES: usize = 24;
 
-/// Adds a file with a random name and random contents, and has both watched for.
+/// Adds a file with a random name and random contents, and registers both as secrets.
 pub fn plant(rng: &mut Rng, tree: &mut Tree, taint: &Taint) {
     let Some(root) = tree.get(&b"src"[..]).cloned() else { return };
     let name = format!("{:016x}{:016x}", rng.draw(), rng.draw());
     let mut bytes = vec![0; rng.range(2_000, 6_000) as usize];
     rng.fill(&mut bytes);
     taint.keep("a file's name", name.as_bytes());
-    // Any long piece of it has some of these in it.
+    // Any long slice of the file contains one of these secrets.
     for at in (0..bytes.len() - SECRET_BYTES).step_by(500) {
         taint.keep("a file's contents", &bytes[at..at + SECRET_BYTES]);
     }
@@ -113,7 +115,7 @@ fn contents(rng: &mut Rng) -> Bytes {
     };
     let mut bytes = vec![0u8; len as usize];
     if rng.one_in(3) {
-        // Text-like: compresses.
+        // Compressible, text-like contents.
         let words: [&[u8]; 4] = [b"shore ", b"far ", b"harbour ", b"tide\n"];
         let mut at = 0;
         while at < bytes.len() {
@@ -128,7 +130,7 @@ fn contents(rng: &mut Rng) -> Bytes {
     bytes.into()
 }
 
-/// Changes some files and returns how many; their times move to `now_secs`.
+/// Changes random files at the time `now_secs`. Returns how many changed.
 pub fn edit(rng: &mut Rng, tree: &mut Tree, now_secs: i64) -> u64 {
     let paths: Vec<Vec<u8>> = tree.keys().cloned().collect();
     let mut changed = 0;
@@ -142,7 +144,7 @@ pub fn edit(rng: &mut Rng, tree: &mut Tree, now_secs: i64) -> u64 {
     changed
 }
 
-/// What people do to files.
+/// Applies one random edit to a file.
 fn change(rng: &mut Rng, tree: &mut Tree, path: Vec<u8>, mut entry: Entry, now_secs: i64) {
     let now = FileTime { secs: now_secs, nanos: rng.below(1_000_000_000) as u32 };
     let mut beside = path.clone();
@@ -154,13 +156,13 @@ fn change(rng: &mut Rng, tree: &mut Tree, path: Vec<u8>, mut entry: Entry, now_s
             tree.remove(&path);
             return;
         }
-        // Renamed, as it is.
+        // Rename.
         1 => {
             tree.remove(&path);
             tree.insert(beside, entry);
             return;
         }
-        // Copied, under an inode of its own.
+        // Copy to a new inode.
         2 => {
             entry.stat.meta.ino = rng.range(1 << 33, 1 << 34);
             tree.insert(beside, entry);
@@ -169,7 +171,7 @@ fn change(rng: &mut Rng, tree: &mut Tree, path: Vec<u8>, mut entry: Entry, now_s
         3 => entry.stat.meta.mode ^= 0o011,
         4 => bytes.extend_from_slice(&contents(rng)),
         5 => bytes.truncate(rng.below(bytes.len() as u64 + 1) as usize),
-        // In place: the length stays.
+        // Overwrite in place, keeping the length.
         6 if !bytes.is_empty() => {
             let at = rng.below(bytes.len() as u64) as usize;
             bytes[at] ^= 1 << rng.below(8);
@@ -184,11 +186,11 @@ fn change(rng: &mut Rng, tree: &mut Tree, path: Vec<u8>, mut entry: Entry, now_s
     tree.insert(path, entry);
 }
 
-/// Ends the line of a path that did not come back.
+/// The suffix with which [`differences`] reports a path that was not restored.
 pub const MISSING: &str = " is missing";
 
-/// Every difference between what was backed up and what came back, one line each. Inode numbers, change times and
-/// link counts belong to the file system and are not compared.
+/// Lists the differences between a backed-up and a restored tree, one per line. Inode numbers,
+/// change times and link counts depend on the file system and are not compared.
 pub fn differences(wanted: &Tree, found: &Tree) -> Vec<String> {
     let name = |path: &[u8]| String::from_utf8_lossy(path).into_owned();
     let mut lines = Vec::new();
@@ -212,14 +214,14 @@ pub fn differences(wanted: &Tree, found: &Tree) -> Vec<String> {
     lines
 }
 
-/// A tree to be backed up. Counts what is read of it.
+/// A backup source that counts the bytes read from it.
 pub struct SimSource {
     tree: Mutex<Tree>,
     bytes_read: AtomicU64,
 }
 
 impl SimSource {
-    /// Serves this tree.
+    /// Creates a source that serves this tree.
     pub fn new(tree: Tree) -> Self {
         SimSource { tree: Mutex::new(tree), bytes_read: AtomicU64::new(0) }
     }
@@ -232,7 +234,7 @@ impl SimSource {
         self.bytes_read.swap(0, Ordering::Relaxed)
     }
     fn lock(&self) -> MutexGuard<'_, Tree> {
-        self.tree.lock().expect("no holder of this lock panics")
+        self.tree.lock().expect("lock poisoned")
     }
 }
 
@@ -304,21 +306,21 @@ impl SourceFile for SimOpen {
     }
 }
 
-/// A place to restore into. Clones are the same place.
+/// A restore target. Clones share its state.
 #[derive(Clone, Default)]
 pub struct SimTarget(Arc<Mutex<Tree>>);
 
 impl SimTarget {
-    /// A place where this tree stands already.
+    /// Creates a target that already contains this tree.
     pub fn with(standing: Tree) -> Self {
         SimTarget(Arc::new(Mutex::new(standing)))
     }
-    /// What has been restored so far.
+    /// The current contents of the target.
     pub fn tree(&self) -> Tree {
         self.lock().clone()
     }
     fn lock(&self) -> MutexGuard<'_, Tree> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("lock poisoned")
     }
     fn put(&self, path: &RelPath, kind: FileKind, meta: &Meta, bytes: Bytes) -> io::Result<Kept> {
         let mut tree = self.lock();

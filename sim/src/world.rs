@@ -1,5 +1,5 @@
-//! One simulated world: its seed, its virtual time, and the log of everything that happened, folded into one hash.
-//! Two runs are the same run exactly if their hashes agree.
+//! The shared state of one simulation: its seed, its virtual time and its event log. All events are
+//! folded into one hash, which identifies the run.
 
 use crate::calls::{Call, Calls, Gate, Label, Ticket};
 use crate::taint::Taint;
@@ -10,24 +10,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::time::Instant;
 
-/// Events kept to be shown when something fails.
+/// The number of recent events kept for failure reports.
 const RECENT: usize = 1_000;
-/// Events of the world itself kept likewise: faults are few, and long before what they lead to.
+/// The number of world events kept in addition. Faults are rare and precede their effects by long.
 const RECENT_WORLD: usize = 40;
-/// Segments kept likewise; they are so many that they would push everything else out.
+/// The number of network segments kept. They are stored apart so as not to evict other events.
 const RECENT_SENT: usize = 60;
 
-/// What is wrong. The first word names the invariant.
+/// The description of an invariant violation. Its first word names the invariant.
 pub type Violation = String;
 
-/// Shared by every seam of a simulation.
+/// A handle to the simulation, shared by all simulated host interfaces.
 #[derive(Clone)]
 pub struct World(Arc<Inner>);
 
 struct Inner {
     seed: u64,
     start: Instant,
-    /// Milliseconds that every calendar has moved on while timers stood still.
+    /// Milliseconds by which all wall clocks have advanced without the timers.
     slept_ms: AtomicU64,
     log: Mutex<Log>,
     timeline: OnceLock<Mutex<Timeline>>,
@@ -38,7 +38,7 @@ struct Inner {
 struct Log {
     hash: u64,
     count: u64,
-    /// The event at which this run shall differ from itself, and by what.
+    /// A deliberate change to the log: the index of the event, and the value to append to it.
     disturbance: Option<(u64, u64)>,
     line: String,
     recent: VecDeque<String>,
@@ -47,7 +47,7 @@ struct Log {
     trace: Option<Box<dyn std::io::Write + Send>>,
 }
 
-/// A segment that went out.
+/// A network segment that was sent.
 struct Sent {
     now: u64,
     from: u64,
@@ -56,52 +56,52 @@ struct Sent {
     sum: u64,
 }
 
-/// How a run ended, in one number and a count.
+/// The fingerprint of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Digest {
-    /// Fold of every event, in order.
+    /// The hash of all events, in order.
     pub hash: u64,
-    /// How many there were.
+    /// The number of events.
     pub events: u64,
 }
 
-/// What a picture of a run is drawn from.
+/// The data from which a run's timeline is rendered.
 #[derive(Clone, Default, Debug)]
 pub struct Timeline {
-    /// In the order of time.
+    /// The marks, in time order.
     pub marks: Vec<Mark>,
     /// Bytes sent, by virtual second and sender.
     pub sent: BTreeMap<(u64, u64), u64>,
-    /// What the lanes are called, where the number of a process says too little.
+    /// Display names of lanes, by process label.
     pub lanes: BTreeMap<u64, String>,
 }
 
-/// A point of a timeline.
+/// One entry of a timeline.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mark {
     /// Virtual microseconds since the beginning.
     pub at_us: u64,
-    /// Whose lane; 0 is the world's, where faults are.
+    /// The lane, which is a process label. Lane 0 is the world's and shows the faults.
     pub label: u64,
-    /// What sort of point.
+    /// Whether this starts a span, ends one or is instantaneous.
     pub kind: MarkKind,
-    /// What began, ended or happened.
+    /// The name of the span or event.
     pub name: String,
 }
 
-/// Sorts of [`Mark`].
+/// The kinds of [`Mark`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MarkKind {
-    /// Something begins. Spans of a lane may overlap.
+    /// Starts a span. Spans in a lane may overlap.
     Begin,
-    /// The oldest open span of this lane and name ends.
+    /// Ends the oldest open span with this lane and name.
     End,
-    /// Something happens at once.
+    /// An instantaneous event.
     Point,
 }
 
 impl World {
-    /// A world that begins now, in virtual time.
+    /// Creates a world that starts at the current virtual time.
     pub fn new(seed: u64, trace: Option<Box<dyn std::io::Write + Send>>) -> Self {
         let log = Log {
             hash: 0xcbf2_9ce4_8422_2325,
@@ -124,7 +124,7 @@ impl World {
             taint: Taint::default(),
         }))
     }
-    /// What everything random is drawn from.
+    /// The seed of all randomness in the run.
     pub fn seed(&self) -> u64 {
         self.0.seed
     }
@@ -132,20 +132,20 @@ impl World {
     pub fn now_us(&self) -> u64 {
         Instant::now().saturating_duration_since(self.0.start).as_micros() as u64
     }
-    /// Moves every calendar on, right and wrong ones alike; timers do not notice.
+    /// Advances all wall clocks, skewed or not, without advancing timers.
     pub fn sleep_through(&self, ms: u64) {
         self.0.slept_ms.fetch_add(ms, Ordering::Relaxed);
     }
-    /// Milliseconds that calendars have moved on besides virtual time.
+    /// Milliseconds by which wall clocks have advanced beyond virtual time.
     pub fn slept_ms(&self) -> u64 {
         self.0.slept_ms.load(Ordering::Relaxed)
     }
-    /// The instant that lies so many virtual microseconds after the beginning.
+    /// Converts virtual microseconds since the start to an instant.
     pub fn instant(&self, at_us: u64) -> Instant {
         self.0.start + std::time::Duration::from_micros(at_us)
     }
     fn log(&self) -> MutexGuard<'_, Log> {
-        self.0.log.lock().expect("no holder of this lock panics")
+        self.0.log.lock().expect("lock poisoned")
     }
     /// Records an event of process `label` (0 is the world itself).
     pub fn event(&self, label: u64, what: fmt::Arguments<'_>) {
@@ -172,7 +172,8 @@ impl World {
         }
         log.recent.push_back(line);
     }
-    /// Records that a segment went out: the most frequent event by far, so nothing is made into text without need.
+    /// Records a sent segment. This is by far the most frequent event, so it is formatted only on
+    /// demand.
     pub fn sent(&self, from: u64, to: u64, bytes: &[u8]) {
         self.0.taint.watch(bytes, || format!("what p{from} sends p{to}"));
         let (now, len) = (self.now_us(), bytes.len() as u64);
@@ -192,7 +193,7 @@ impl World {
         drop(log);
         self.timeline(|timeline| *timeline.sent.entry((now / 1_000_000, from)).or_default() += len);
     }
-    /// What must not leave a client.
+    /// The secrets that must not leave a client.
     pub fn taint(&self) -> &Taint {
         &self.0.taint
     }
@@ -200,25 +201,25 @@ impl World {
     pub fn calls(&self) -> &Calls {
         &self.0.calls
     }
-    /// A call through a seam begins. It does not return if its process is stopped, at this call or before.
+    /// Starts a host call. Never returns if the process is stopped at or before this call.
     pub(crate) async fn enter(&self, label: Label, call: Call) -> Ticket {
         match self.try_enter(label, call) {
             Some(ticket) => ticket,
             None => std::future::pending().await,
         }
     }
-    /// A call has had its effect and returns, unless its process is stopped.
+    /// Completes a host call after its effect. Never returns if the process is stopped.
     pub(crate) async fn leave(&self, label: Label, ticket: Ticket) {
         if !self.try_leave(label, ticket) {
             std::future::pending::<()>().await;
         }
     }
-    /// As [`World::enter`], for calls that cannot wait: `None` if the process is stopped.
+    /// The non-blocking form of [`World::enter`]. Returns `None` if the process is stopped.
     pub(crate) fn try_enter(&self, label: Label, call: Call) -> Option<Ticket> {
         let (ticket, gate) = self.0.calls.begin(label, call);
         self.passed(label, ticket, gate, "before").then_some(ticket)
     }
-    /// As [`World::leave`], for calls that cannot wait: false if the process is stopped.
+    /// The non-blocking form of [`World::leave`]. Returns false if the process is stopped.
     pub(crate) fn try_leave(&self, label: Label, ticket: Ticket) -> bool {
         let gate = self.0.calls.end(label, ticket);
         self.passed(label, ticket, gate, "after")
@@ -229,7 +230,7 @@ impl World {
         }
         gate == Gate::Open
     }
-    /// The fold so far.
+    /// The digest of the events so far.
     pub fn digest(&self) -> Digest {
         let log = self.log();
         Digest { hash: log.hash, events: log.count }
@@ -238,46 +239,46 @@ impl World {
     pub fn recent(&self) -> Vec<String> {
         self.log().recent.iter().cloned().collect()
     }
-    /// The last events of the world itself, oldest first: faults, and how the run goes on.
+    /// The last events of the world itself, oldest first: faults and phases of the run.
     pub fn recent_world(&self) -> Vec<String> {
         self.log().world.iter().cloned().collect()
     }
-    /// The last segments that went out, oldest first.
+    /// The last segments sent, oldest first.
     pub fn recent_sent(&self) -> Vec<String> {
         self.log().sent.iter().map(Sent::to_string).collect()
     }
-    /// Makes the first event after the `at`-th differ by `what`: proof that a comparison of two runs finds a difference.
+    /// Appends `what` to the first event after the `at`-th. This shows that the determinism check
+    /// detects a difference.
     pub fn disturb(&self, at: u64, what: u64) {
         self.log().disturbance = Some((at, what));
     }
 }
 
-/// What is shown on a timeline. It is no part of the run: nothing of it reaches the hash, and it costs nothing unless
-/// somebody wants to see it.
+/// Timeline recording. It does not affect the run or its hash, and is off unless requested.
 impl World {
-    /// From now on marks are kept.
+    /// Starts recording the timeline.
     pub fn keep_timeline(&self) {
         self.0.timeline.get_or_init(Mutex::default);
     }
-    /// What was kept, if anything was to be.
+    /// Takes the recorded timeline; `None` if recording is off.
     pub fn take_timeline(&self) -> Option<Timeline> {
         let mut taken = None;
         self.timeline(|timeline| taken = Some(std::mem::take(timeline)));
         taken
     }
-    /// Something begins in the lane of `label`; 0 is the world's own.
+    /// Starts a span in the lane of `label`; 0 is the world's lane.
     pub fn mark_begin(&self, label: u64, name: &str) {
         self.put(label, MarkKind::Begin, name);
     }
-    /// The oldest span of this lane and name ends.
+    /// Ends the oldest open span with this lane and name.
     pub fn mark_end(&self, label: u64, name: &str) {
         self.put(label, MarkKind::End, name);
     }
-    /// Something happens at once.
+    /// Records an instantaneous event.
     pub fn mark(&self, label: u64, name: &str) {
         self.put(label, MarkKind::Point, name);
     }
-    /// Calls a lane something else than the number of its process.
+    /// Sets a lane's display name.
     pub fn name_lane(&self, label: u64, name: &str) {
         self.timeline(|timeline| drop(timeline.lanes.insert(label, name.into())));
     }
@@ -288,7 +289,7 @@ impl World {
     }
     fn timeline(&self, with: impl FnOnce(&mut Timeline)) {
         if let Some(timeline) = self.0.timeline.get() {
-            with(&mut timeline.lock().expect("no holder of this lock panics"));
+            with(&mut timeline.lock().expect("lock poisoned"));
         }
     }
 }
@@ -314,7 +315,7 @@ macro_rules! event {
     ($world:expr, $label:expr, $($what:tt)*) => { $world.event($label, format_args!($($what)*)) };
 }
 
-/// Mixes bytes into a hash. Not cryptographic: it only has to notice a difference.
+/// Mixes bytes into a hash. It is not cryptographic: it only has to detect a difference.
 pub fn fold(mut hash: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     for word in words {

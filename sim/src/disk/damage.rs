@@ -1,15 +1,15 @@
-//! What a disk does wrong: it loses power, lies, rots, is emptied, cut short, or gives one file's bytes for another's. And
-//! the shards may lie on one of their own, which is away for a while.
+//! Disk fault injection: power loss, dropped syncs, bit rot, wiping, truncation, swapped files, and
+//! a separate shard volume that is detached for a while.
 
 use super::{Ops, SHARDS_DIR, SimDisk, State};
 use crate::event;
 use crate::medium::{DISK_BYTES, EIO};
 
-/// Linux's ENOENT: there is nothing of this name.
+/// Linux's ENOENT: no such file or directory.
 const ENOENT: i32 = 2;
 
 impl SimDisk {
-    /// Power loss.
+    /// Simulates a power loss.
     pub fn crash(&self) {
         let mut guard = self.lock();
         let State { files, rng, .. } = &mut *guard;
@@ -18,7 +18,7 @@ impl SimDisk {
         drop(guard);
         event!(self.world, self.label, "disk lost power, {torn} files torn");
     }
-    /// An empty disk takes the place of this one.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&self) {
         let mut state = self.lock();
         state.files = super::Files::default();
@@ -26,39 +26,40 @@ impl SimDisk {
         drop(state);
         event!(self.world, self.label, "disk is wiped");
     }
-    /// The disk with the shards goes away with all that is on it. Every call on it fails if its line is cut; otherwise it is
-    /// unmounted, and nothing is found or taken in its place.
+    /// Detaches the shard volume. With `cut` it is unplugged, and every call on it fails with EIO.
+    /// Otherwise it is unmounted: its files are not found, and none can be created.
     pub fn detach(&self, cut: bool) {
         let mut state = self.lock();
         if cut {
             state.files.revert(SHARDS_DIR);
             state.away = Some(EIO);
         } else {
-            // Nothing is unmounted before it is written out.
+            // Unmounting flushes first.
             state.files.settle();
             state.away = Some(ENOENT);
         }
         drop(state);
         event!(self.world, self.label, "the disk with the shards is away, its line cut: {cut}");
     }
-    /// And is there again as it was.
+    /// Reattaches the shard volume.
     pub fn attach(&self) {
         self.lock().away = None;
         event!(self.world, self.label, "the disk with the shards is back");
     }
-    /// From now on a sync of a file or directory whose name begins with one of these says it is done and does
-    /// nothing; none ends it. What was lied about stays in danger until it is synced again or [`SimDisk::settle`].
+    /// Makes syncs of names with these prefixes succeed without effect. An empty list ends the
+    /// fault. The affected data stays volatile until its next real sync or [`SimDisk::settle`].
     pub fn set_lying(&self, prefixes: &[&str]) {
         self.lock().lying = prefixes.iter().map(|prefix| (*prefix).to_owned()).collect();
         event!(self.world, self.label, "disk lies about {prefixes:?}");
     }
-    /// Everything seen becomes durable, as it does on an idle disk after a while.
+    /// Makes all visible data durable, like background writeback on an idle disk.
     pub fn settle(&self) {
         self.lock().files.settle();
         event!(self.world, self.label, "disk has settled");
     }
 
-    /// The file's number and name, at random among those that `which` admits by name and that have so many bytes.
+    /// Picks a random file that `which` accepts and that has at least `len_min` bytes. Returns its
+    /// inode number and name.
     fn pick(&self, state: &mut State, which: impl Fn(&str) -> bool, len_min: usize) -> Option<(u64, String)> {
         let State { files, rng, .. } = state;
         let fits = |id| files.inodes.get(id).is_some_and(|inode| inode.bytes.len() >= len_min);
@@ -67,7 +68,7 @@ impl SimDisk {
         Some((*id, name.clone()))
     }
 
-    /// Flips one bit of one of the files that `which` admits by name. Returns its name.
+    /// Flips one bit in a random file that `which` accepts. Returns the file's name.
     pub fn rot(&self, which: impl Fn(&str) -> bool) -> Option<String> {
         let mut guard = self.lock();
         let (id, name) = self.pick(&mut guard, which, 1)?;
@@ -84,7 +85,7 @@ impl SimDisk {
         Some(name)
     }
 
-    /// Cuts one of the files that `which` admits by name short, by anything from one byte to all. Returns its name.
+    /// Truncates a random file that `which` accepts by at least one byte. Returns the file's name.
     pub fn truncate(&self, which: impl Fn(&str) -> bool) -> Option<String> {
         let mut guard = self.lock();
         let (id, name) = self.pick(&mut guard, which, 1)?;
@@ -99,7 +100,7 @@ impl SimDisk {
         Some(name)
     }
 
-    /// Two of the files that `which` admits by name exchange their contents. Returns their names.
+    /// Swaps the contents of two random files that `which` accepts. Returns their names.
     pub fn swap(&self, which: impl Fn(&str) -> bool) -> Option<(String, String)> {
         let mut guard = self.lock();
         let (one, first) = self.pick(&mut guard, &which, 0)?;
@@ -113,11 +114,11 @@ impl SimDisk {
         Some((first, second))
     }
 
-    /// Somebody else takes all the room that is left.
+    /// Uses up all free space, as another process might.
     pub fn fill(&self) {
         self.medium().fill();
     }
-    /// And gives it back.
+    /// Restores the default capacity.
     pub fn unfill(&self) {
         self.set_capacity(DISK_BYTES);
     }
@@ -125,16 +126,17 @@ impl SimDisk {
     pub fn set_capacity(&self, bytes: u64) {
         self.medium().set_capacity(bytes);
     }
-    /// Every call takes so many times as long; 1 is the usual pace. The machine's stores are as slow.
+    /// Multiplies the latency of every call, including those of the machine's stores. 1 is normal.
     pub fn set_slow(&self, factor: u64) {
         self.medium().set_slow(factor);
     }
-    /// The n-th of these calls from now, 1 being the next, fails with EIO, once. Syncs of the machine's stores count
-    /// among them. After a failed sync the next ones succeed and what it should have covered is never made durable.
+    /// Fails the n-th matching call from now once with EIO; 1 is the next call. Syncs of the
+    /// machine's stores count too. After a failed sync, later ones succeed, but the data it covered
+    /// never becomes durable.
     pub fn fail_call(&self, n: u64, ops: Ops) {
         self.medium().fail_call(n, ops);
     }
-    /// So many in a million of these calls fail with EIO; 0 ends it.
+    /// Fails matching calls with EIO at this rate, in parts per million. 0 ends the fault.
     pub fn fail_rate(&self, ppm: u64, ops: Ops) {
         self.medium().fail_rate(ppm, ops);
     }

@@ -1,4 +1,4 @@
-//! The simulated disk against the contract and against what real ones do.
+//! Tests the simulated disk against the `Disk` contract and the behaviour of real disks.
 
 use super::*;
 use farshore_core::host::publish;
@@ -120,7 +120,7 @@ async fn a_failed_sync_is_followed_by_syncs_that_do_nothing() {
     file.sync().await.unwrap();
     assert_eq!(disk.visible("a").as_deref(), Some(b"keptgonelate".as_slice()));
     assert_eq!(disk.durable("a").as_deref(), Some(b"kept\0\0\0\0late".as_slice()));
-    // A slot that is written again reaches the disk.
+    // Rewriting the slot makes it durable.
     disk.fail_call(1, Ops::Sync);
     assert!(disk.write_slot("slot", 0, b"one").await.is_err());
     assert_ne!(disk.durable("slot").as_deref(), Some(b"one".as_slice()));
@@ -161,7 +161,7 @@ async fn a_disk_of_shards_that_is_away_shows_nothing_and_loses_nothing() {
         assert_eq!(disk.list("shards/00").await.is_ok(), !cut);
         assert_eq!(disk.remove("shards/00/a").await.is_ok(), !cut, "nothing is there to be removed");
         assert_eq!(disk.sync_dir("shards/00").await.is_ok(), !cut);
-        assert_eq!(disk.durable("shards/00/a").as_deref(), Some(b"a".as_slice()), "those who check see it");
+        assert_eq!(disk.durable("shards/00/a").as_deref(), Some(b"a".as_slice()), "checks still see the file");
         disk.attach();
         assert_eq!(disk.read("shards/00/a", 0, 9).await.unwrap(), b"a"[..]);
         assert_eq!(disk.list("shards/00").await.unwrap(), ["a"]);
@@ -202,7 +202,7 @@ async fn power_fails_at_the_chosen_call_before_or_after_its_effect() {
     for (moment, named) in [(Moment::Before, false), (Moment::After, true)] {
         let world = World::new(1, None);
         let disk = SimDisk::new(world.clone(), 7);
-        // create, append, sync, rename, sync_dir
+        // The calls are create, append, sync, rename and sync_dir.
         world.calls().crash_at(7, 4, moment);
         let writing = async {
             let mut file = disk.create("tmp").await.unwrap();

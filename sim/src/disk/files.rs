@@ -1,4 +1,4 @@
-//! Files and names, each twice: as processes see them and as they would be found after a power loss.
+//! Inodes and directory entries, each in two versions: visible to processes, and durable.
 
 use crate::entropy::Rng;
 use farshore_core::host::dir_of;
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
-/// What a power loss keeps or loses as one.
+/// The unit that a power loss keeps or loses atomically.
 const PAGE_BYTES: usize = 4096;
 
 /// Every file of a disk.
@@ -16,7 +16,7 @@ pub(super) struct Files {
     pub(super) names: BTreeMap<String, u64>,
     pub(super) durable_names: BTreeMap<String, u64>,
     last_inode: u64,
-    /// Counts directory syncs as they are called, so that one that ends late does not undo a newer one.
+    /// Numbers directory syncs as they start, so that a slow one cannot undo a newer one.
     syncs: u64,
     synced: BTreeMap<String, u64>,
 }
@@ -26,12 +26,12 @@ pub(super) struct Files {
 pub(super) struct Inode {
     pub(super) bytes: Vec<u8>,
     pub(super) synced: Vec<u8>,
-    /// Bytes that a failed sync has given up: seen, and never made durable.
+    /// The range dropped by a failed sync. It stays visible but never becomes durable.
     given_up: Option<Range<usize>>,
     open: u32,
 }
 
-/// What a directory sync covers.
+/// The directory entries that a sync makes durable.
 pub(super) struct Covered {
     number: u64,
     names: BTreeMap<String, u64>,
@@ -78,7 +78,7 @@ impl Files {
             inode.bytes.resize(end, 0);
         }
         inode.bytes[offset..end].copy_from_slice(bytes);
-        // A page that is written again is tried again.
+        // Rewriting a page marks it dirty again.
         inode.given_up = None;
     }
     pub(super) fn begin_sync_dir(&mut self, dir: &str) -> Covered {
@@ -94,30 +94,30 @@ impl Files {
             self.durable_names.extend(covered.names);
         }
     }
-    /// Lets go of files without a name that nobody has open. Returns the bytes of the others.
+    /// Frees inodes that are unlinked and not open. Returns the total size of the rest.
     pub(super) fn tidy(&mut self) -> u64 {
         let named: BTreeSet<u64> = self.names.values().chain(self.durable_names.values()).copied().collect();
         self.inodes.retain(|id, inode| inode.open > 0 || named.contains(id));
         self.inodes.values().map(|inode| inode.bytes.len() as u64).sum()
     }
-    /// Everything becomes durable as it is seen.
+    /// Makes the visible state durable.
     pub(super) fn settle(&mut self) {
         self.durable_names = self.names.clone();
         self.inodes.values_mut().for_each(Inode::sync);
     }
-    /// What no sync has covered of the names below a directory is undone.
+    /// Reverts unsynced changes to the entries below a directory.
     pub(super) fn revert(&mut self, dir: &str) {
         let below = |name: &str| name.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/'));
         self.names.retain(|name, _| !below(name));
         let durable = self.durable_names.iter().filter(|(name, _)| below(name));
         self.names.extend(durable.map(|(name, id)| (name.clone(), *id)));
     }
-    /// Power loss. Returns how many files are torn.
+    /// Simulates a power loss. Returns the number of torn files.
     pub(super) fn crash(&mut self, rng: &mut Rng) -> u64 {
         let touched: BTreeSet<String> = self.names.keys().chain(self.durable_names.keys()).cloned().collect();
         for name in touched {
             let (visible, durable) = (self.names.get(&name).copied(), self.durable_names.get(&name).copied());
-            // A name that was not synced may have reached the disk all the same.
+            // An unsynced entry may still have reached the disk.
             if visible != durable && rng.one_in(2) {
                 match visible {
                     Some(inode) => self.durable_names.insert(name, inode),
@@ -146,13 +146,14 @@ impl Inode {
         }
         self.synced = synced;
     }
-    /// A sync has failed: what it should have made durable is not tried again.
+    /// Handles a failed sync: the dirty bytes are dropped and never retried.
     pub(super) fn give_up(&mut self) {
         let same = self.bytes.iter().zip(&self.synced).take_while(|(a, b)| a == b).count();
         let from = self.given_up.as_ref().map_or(same, |lost| lost.start.min(same));
         self.given_up = Some(from..self.bytes.len());
     }
-    /// What a power cut leaves of unsynced bytes: each page is old or new; the length anything between.
+    /// Tears unsynced data as a power loss does. Each page is old or new, and the length lies
+    /// between the old and the new length.
     fn tear(&mut self, rng: &mut Rng) {
         let (short, long) =
             (self.synced.len().min(self.bytes.len()), self.synced.len().max(self.bytes.len()));

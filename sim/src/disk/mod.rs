@@ -1,6 +1,8 @@
-//! The Disk seam: files in memory that live outside the process. Contents survive a power loss as far as they were
-//! synced, names as far as their directory was; of what was not, a random part is found again. What a disk can do
-//! wrong is in `damage`, errors and room in [`crate::medium`].
+//! The simulated `Disk`: in-memory files that outlive their process.
+//!
+//! File contents survive a power loss if they were synced, and names if their directory was. A
+//! random part of the unsynced state survives too. Fault injection is in `damage`; I/O errors and
+//! capacity are in [`crate::medium`].
 
 mod damage;
 
@@ -23,14 +25,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Shortest and longest time of one operation.
+/// The latency range of an ordinary operation.
 const OPERATION_US: (u64, u64) = (20, 400);
-/// Shortest and longest time of a sync.
+/// The latency range of a sync.
 const SYNC_US: (u64, u64) = (200, 4_000);
-/// Names kept for checks that ask what was removed and named; the oldest give way.
+/// The number of removed and of renamed files remembered for invariant checks. The oldest are
+/// dropped.
 const NEWS_MAX: usize = 4_096;
 
-/// The disk of one process. Clones are the same disk.
+/// The disk of one process. Clones share its state.
 #[derive(Clone)]
 pub struct SimDisk {
     world: World,
@@ -41,19 +44,19 @@ pub struct SimDisk {
 
 struct State {
     files: Files,
-    /// Names that begin so are synced in name only.
+    /// Syncs of names with these prefixes succeed without effect.
     lying: Vec<String>,
-    /// The disk with the shards is away: Linux's error for every call on it.
+    /// While the shard volume is detached, the errno of every call on it.
     away: Option<i32>,
     removed: VecDeque<String>,
     named: VecDeque<String>,
-    /// When each file was last read, microseconds.
+    /// When each file was last read, in virtual microseconds.
     read_us: BTreeMap<String, u64>,
     rng: Rng,
 }
 
 impl SimDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new(world: World, label: u64) -> Self {
         let state = State {
             files: Files::default(),
@@ -67,45 +70,47 @@ impl SimDisk {
         let medium = Medium::new(world.clone(), label);
         SimDisk { world, label, medium, state: Arc::new(Mutex::new(state)) }
     }
-    /// The device below it, which the machine's stores share: its room, pace and errors.
+    /// The underlying device, whose capacity, latency and errors the machine's stores share.
     pub fn medium(&self) -> &Medium {
         &self.medium
     }
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of this lock panics")
+        self.state.lock().expect("lock poisoned")
     }
 
     /// Names of all files with this prefix, for checks.
     pub fn names(&self, prefix: &str) -> Vec<String> {
         self.lock().files.names.keys().filter(|name| name.starts_with(prefix)).cloned().collect()
     }
-    /// What a process reads, for checks.
+    /// The contents that a process would read, for checks.
     pub fn visible(&self, name: &str) -> Option<Bytes> {
         let state = self.lock();
         let inode = state.files.names.get(name).and_then(|id| state.files.inodes.get(id))?;
         Some(Bytes::copy_from_slice(&inode.bytes))
     }
-    /// What surely is there after a power loss right now, for checks: a durable name's synced bytes.
+    /// The contents guaranteed to survive a power loss now, for checks. Both the name and the bytes
+    /// must be synced.
     pub fn durable(&self, name: &str) -> Option<Bytes> {
         let state = self.lock();
         let inode = state.files.durable_names.get(name).and_then(|id| state.files.inodes.get(id))?;
         Some(Bytes::copy_from_slice(&inode.synced))
     }
-    /// Names removed since this was last asked.
+    /// Returns the names removed since the previous call.
     pub fn take_removed(&self) -> Vec<String> {
         self.lock().removed.drain(..).collect()
     }
-    /// Names that files were renamed to since this was last asked.
+    /// Returns the targets of renames since the previous call.
     pub fn take_named(&self) -> Vec<String> {
         self.lock().named.drain(..).collect()
     }
 
-    /// When a file was last read, virtual microseconds, for checks.
+    /// When a file was last read, in virtual microseconds, for checks.
     pub fn last_read_us(&self, name: &str) -> Option<u64> {
         self.lock().read_us.get(name).copied()
     }
 
-    /// A call of the process on this file or directory begins.
+    /// Starts a call on this file or directory: counts it, waits out its latency and injects
+    /// errors.
     async fn begin(&self, name: &str, call: Call, op: Ops, range: (u64, u64)) -> io::Result<Ticket> {
         let ticket = self.world.enter(self.label, call).await;
         tokio::time::sleep(self.medium.time(range)).await;
@@ -114,7 +119,7 @@ impl SimDisk {
             Err(error) => self.end(ticket, Err(error)).await,
         }
     }
-    /// And returns.
+    /// Completes a call.
     async fn end<T>(&self, ticket: Ticket, result: io::Result<T>) -> io::Result<T> {
         self.world.leave(self.label, ticket).await;
         result
@@ -122,14 +127,14 @@ impl SimDisk {
     fn is_stopped(&self) -> bool {
         self.world.calls().is_closed(self.label)
     }
-    /// Whether this call on this file or directory fails.
+    /// Returns the injected error for this call, if any.
     fn strike(&self, op: Ops, name: &str) -> io::Result<()> {
         self.medium.strike(op)?;
         self.lock().reach(name)
     }
 }
 
-/// `Ok(None)` where there is no such file or directory.
+/// Maps `NotFound` to `Ok(None)`.
 fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -151,7 +156,7 @@ impl State {
             None => drop(self.read_us.insert(name.into(), now_us)),
         }
     }
-    /// Fails if this file or directory is on the disk that is away.
+    /// Fails if this file or directory is on a detached volume.
     fn reach(&self, name: &str) -> io::Result<()> {
         let error = self.away.filter(|_| name.split('/').next() == Some(SHARDS_DIR));
         error.map_or(Ok(()), |error| Err(io::Error::from_raw_os_error(error)))
@@ -196,12 +201,12 @@ impl Disk for SimDisk {
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if !self.is_stopped() && self.lock().reach(name).is_ok() {
             let mut state = self.lock();
-            // Only growth needs room.
+            // Only growth needs free space.
             let len = state.files.find(name).map_or(0, |inode| inode.bytes.len());
             self.medium.grow_files((offset as usize + bytes.len()).saturating_sub(len) as u64)?;
             state.files.write_slot(name, offset as usize, bytes);
         }
-        // A power loss at this call finds it under way: old, new or torn.
+        // A power loss at this call interrupts the write: the slot is old, new or torn.
         let ticket = self.world.enter(self.label, Call::WriteSlot).await;
         tokio::time::sleep(self.medium.time(SYNC_US)).await;
         let synced = self.sync_inode(name, None);
@@ -235,7 +240,7 @@ impl Disk for SimDisk {
     }
     async fn sync_dir(&self, dir: &str) -> io::Result<()> {
         let ticket = self.world.enter(self.label, Call::SyncDir).await;
-        // What is covered is decided when the sync is called, not when it ends.
+        // A sync covers the state at its start, not at its end.
         let covered = self.lock().files.begin_sync_dir(dir);
         tokio::time::sleep(self.medium.time(SYNC_US)).await;
         let struck = self.strike(Ops::Sync, dir);
@@ -271,7 +276,8 @@ impl Disk for SimDisk {
 }
 
 impl SimDisk {
-    /// Makes the bytes of a file durable, or fails, or only says so. `inode` if the caller has it open.
+    /// Syncs a file, subject to injected errors and dropped syncs. `inode` is set if the caller has
+    /// the file open.
     fn sync_inode(&self, name: &str, inode: Option<u64>) -> io::Result<()> {
         let struck = self.strike(Ops::Sync, name);
         let mut guard = self.lock();
@@ -282,7 +288,7 @@ impl SimDisk {
             None => state.files.find(name)?,
         };
         match struck {
-            // The system has tried and will not try these bytes again, whatever it says later.
+            // The kernel does not retry these bytes, even if later syncs succeed.
             Err(error) => {
                 inode.give_up();
                 Err(error)
@@ -301,7 +307,7 @@ impl SimDisk {
 
 struct SimFile {
     disk: SimDisk,
-    /// What it was called when it was created; renamed files are synced before.
+    /// The name at creation. Files are synced before they are renamed, so it stays valid.
     name: String,
     inode: u64,
 }

@@ -1,5 +1,5 @@
-//! The fleet beside the closed forms: where they must agree, and by how much they differ where the closed form's
-//! assumptions fail.
+//! Compares the fleet model with the closed forms. They must agree where the closed form's
+//! assumptions hold; the other cases measure its error.
 
 use super::estimate::{self, Estimate};
 use super::spec::{BadFleet, Failures, GROUPS_MAX, Mend, Shared, Spec};
@@ -7,54 +7,56 @@ use farshore_core::erasure::Scheme;
 use farshore_core::reliability::region::YEAR_HOURS;
 use farshore_core::reliability::{Grid, Rates, RegionModel};
 
-/// What is simulated, and what the closed form is asked for.
+/// One comparison of a simulated fleet with a closed form.
 #[derive(Clone, Debug)]
 pub struct Case {
-    /// What it is about.
+    /// A description of the case.
     pub name: String,
-    /// Rates, in a word.
+    /// A short name for the failure rates.
     pub rates: &'static str,
-    /// The fleet.
+    /// The simulated fleet.
     pub spec: Spec,
-    /// What the closed form says.
+    /// The closed form's probability of losing a stripe.
     pub exact: f64,
-    /// Years.
+    /// The simulated period, in years.
     pub years: f64,
-    /// By importance sampling, or plainly.
+    /// Whether to use importance sampling instead of plain Monte Carlo.
     pub rare: bool,
     /// Whether the closed form's assumptions hold.
     pub holds: bool,
-    /// Trials for each thousand that are asked for.
+    /// Trials to run per thousand requested.
     pub effort: u64,
 }
 
-/// One line of the table.
+/// The result of one comparison.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// What was compared.
+    /// The case that was run.
     pub case: Case,
-    /// Found by simulation: the loss of a certain stripe.
+    /// The simulated probability of losing one given stripe.
     pub found: Estimate,
 }
 
 impl Row {
-    /// Whether they agree where they must: within 4.5 standard errors, which chance exceeds once in 150,000 lines.
+    /// Whether the results agree within [`Z_MAX`], if they must. Chance exceeds that bound once in
+    /// 150,000 rows.
     pub fn ok(&self) -> bool {
         !self.case.holds || self.found.hits > 0 && self.found.z(self.case.exact).abs() <= Z_MAX
     }
 }
 
-/// Most standard errors between two figures that agree.
+/// The largest difference that counts as agreement, in standard errors.
 pub const Z_MAX: f64 = 4.5;
 
-/// Codes of the table: name, regions, shards in each, parity.
+/// The erasure codes compared: name, regions, shards per region, parity shards.
 const CODES: [(&str, usize, usize, usize); 4] =
     [("copy ×3", 3, 1, 2), ("RS(6,3) 3×3", 3, 3, 3), ("RS(5,4) 3×3", 3, 3, 4), ("RS(9,6) 3×5", 3, 5, 6)];
 
-/// Nodes that die many times a year, and nothing else.
+/// A high rate of node loss, and no other failures.
 const NODES_FAST: Rates = Rates { node_loss: 4.0, repair_cross: 20.0, ..Rates::NODES_ONLY };
 
-/// Every line: the four codes where the closed form holds, then where it does not.
+/// All cases: first the four codes under the closed form's assumptions, then the cases that test or
+/// break them.
 pub fn cases() -> Result<Vec<Case>, BadFleet> {
     let mut cases = Vec::new();
     for (name, regions, shards, m) in CODES {
@@ -70,7 +72,7 @@ pub fn cases() -> Result<Vec<Case>, BadFleet> {
     Ok(cases)
 }
 
-/// A fleet of twice as many nodes as a stripe has shards, under the closed form's own assumptions.
+/// A case under the closed form's assumptions, with twice as many nodes as a stripe has shards.
 pub fn memoryless(
     name: &str,
     rates_name: &'static str,
@@ -97,12 +99,13 @@ fn chain_like(regions: &[&str], grid: Grid, rates: &Rates, groups_max: usize) ->
     Ok(spec)
 }
 
-/// Two of four regions belong to one provider, which dies as often as a region.
+/// Two of four regions share a provider, which fails as often as a region.
 fn providers() -> Result<Vec<Case>, BadFleet> {
     let grid = Grid::reed_solomon(4, 3, 4)?;
     let rates = Rates { provider_loss: 1e-3, ..Rates::NOMINAL };
     let spec = chain_like(&["a/1", "a/2", "b/1", "c/1"], grid, &rates, 8)?;
-    // Of a provider with one region the chain knows without knowing providers: it is another way to lose the region.
+    // The Markov chain that ignores providers treats provider loss as another way to lose one
+    // region.
     let blind = Rates { region_loss: rates.region_loss + rates.provider_loss, ..Rates::NOMINAL };
     let case = |name: &str, exact, holds| {
         let (name, rates) = (name.to_string(), "nominal");
@@ -116,7 +119,7 @@ fn providers() -> Result<Vec<Case>, BadFleet> {
     ])
 }
 
-/// Real repair: shared links, and dead regions rebuilt elsewhere.
+/// Cases with realistic repair: shared links, and dead regions rebuilt elsewhere.
 fn shared_repair() -> Result<Vec<Case>, BadFleet> {
     let mut cases = Vec::new();
     let grid = Grid::reed_solomon(3, 3, 3)?;
@@ -128,7 +131,7 @@ fn shared_repair() -> Result<Vec<Case>, BadFleet> {
         spec.failures.node_loss = 12.0;
         let shared = Shared { replace_hours: 0.0, link_bytes_s, ..Shared::default() };
         spec.mend = Mend::Shared(shared);
-        // One group's shard takes half a day, if nothing else is going on.
+        // Size the nodes so that one group's shard takes half a day on an idle link.
         spec.node_bytes = shared.node_bytes_s * 43_200.0 * (64 * grid.n()) as f64 / spec.nodes() as f64;
         let alone = shared.patience() + 12.0 / YEAR_HOURS;
         let rates = Rates { node_loss: 12.0, repair_cross: 1.0 / alone, ..Rates::NODES_ONLY };
@@ -165,7 +168,7 @@ fn shared_repair() -> Result<Vec<Case>, BadFleet> {
     Ok(cases)
 }
 
-/// Runs one line; `trials` is for cheap ones, others get fewer.
+/// Runs one case, with `trials` scaled by its `effort`.
 pub fn run(case: Case, trials: u64, seed: u64) -> Result<Row, BadFleet> {
     let trials = (trials * case.effort / 1_000).max(2);
     let found = match case.rare {
@@ -183,10 +186,11 @@ mod tests {
         let row = run(case, trials, 7).unwrap();
         let (exact, found) = (row.case.exact, row.found);
         assert!(row.ok(), "{} {}: {exact:e} is not {found:?}", row.case.name, row.case.rates);
-        assert!(found.error < 0.25 * found.mean, "the test says something: {found:?}");
+        assert!(found.error < 0.25 * found.mean, "the estimate is too noisy to compare: {found:?}");
     }
 
-    // The seed is fixed, so these pass or fail always; a right model with another seed fails one line in 150,000.
+    // The seed is fixed, so these tests are deterministic. With another seed, a correct model fails
+    // one row in 150,000.
 
     #[test]
     fn plain_simulation_agrees_with_the_chain() {
@@ -215,7 +219,7 @@ mod tests {
         assert!(row.found.mean > 50.0 * row.case.exact, "{:e} {:?}", row.case.exact, row.found);
     }
 
-    /// Both ways to estimate the loss of any stripe, where both can: correlated losses included.
+    /// Both estimators agree on the loss of any stripe, including correlated losses.
     #[test]
     fn tilted_and_plain_runs_agree_on_the_loss_of_any_stripe() {
         let grid = Grid::reed_solomon(3, 3, 4).unwrap();
@@ -230,7 +234,7 @@ mod tests {
         }
     }
 
-    /// With repair as the product does it, no closed form knows the answer, but the two ways of finding it do.
+    /// No closed form covers shared-bandwidth repair, so the two estimators check each other.
     #[test]
     fn tilted_and_plain_runs_agree_under_shared_repair() {
         let mut spec = shared_repair().unwrap().swap_remove(1).spec;

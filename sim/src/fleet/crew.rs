@@ -1,6 +1,4 @@
-//! Repair as the product does it, on bandwidth that all of it shares: what is missing is planned onto the nodes that
-//! placement names, and started in the product's order of urgency as soon as the target and the link into its region
-//! have room. Sources are not limited: they are k times as many as targets.
+//! The state of the repair scheduler: planned and running tasks, and the bandwidth they use.
 
 use super::groups::{GroupIx, NONE, NodeIx};
 use super::life::{Event, Fleet};
@@ -11,23 +9,23 @@ use farshore_node::plan::{Priority, Urgency};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// Seconds of a year.
 pub const YEAR_SECONDS: f64 = YEAR_HOURS * 3_600.0;
 
-/// What is planned and under way.
+/// The repair scheduler's planned and running tasks.
 #[derive(Clone, Debug, Default)]
 pub struct Crew {
     tasks: BTreeMap<(GroupIx, u8), Task>,
-    /// By region of the target: tasks that wait for the link. An entry may be stale; its task knows better.
+    /// Tasks waiting for link bandwidth, by target region. Entries may be stale; `tasks` is
+    /// authoritative.
     waiting: Vec<BinaryHeap<Reverse<Urgency>>>,
-    /// Tasks that wait for a target that is busy.
+    /// Tasks waiting for a busy target node.
     at_node: BTreeMap<NodeIx, BinaryHeap<Reverse<Urgency>>>,
     busy: BTreeSet<NodeIx>,
-    /// By region: bytes a second taken by running tasks.
+    /// Bytes per second used by running tasks, by target region.
     link_used: Vec<f64>,
     running: usize,
     stamp: u64,
-    /// Groups that are placed less well than they should be.
+    /// Groups whose placement falls short of the policy.
     pub below_target: BTreeSet<GroupIx>,
 }
 
@@ -35,23 +33,23 @@ pub struct Crew {
 struct Task {
     to: NodeIx,
     born: f64,
-    /// Stamp, end, and bytes a second of the link, once it runs.
+    /// Once the task runs: its stamp, its end time and its link usage in bytes per second.
     run: Option<(u64, f64, f64)>,
 }
 
 impl Crew {
-    /// Nothing to do.
+    /// Creates an idle scheduler.
     pub fn new(regions: usize) -> Self {
         let waiting = vec![BinaryHeap::new(); regions];
         Crew { waiting, link_used: vec![0.0; regions], ..Crew::default() }
     }
 
-    /// Planned tasks that do not run yet.
+    /// The number of planned tasks that have not started.
     pub fn waiting(&self) -> usize {
         self.tasks.len() - self.running
     }
 
-    /// When the first running task of a group ends.
+    /// The earliest end time among a group's running tasks, or infinity.
     pub fn next_done(&self, group: GroupIx) -> f64 {
         let tasks = self.tasks.range((group, 0)..=(group, u8::MAX));
         tasks.filter_map(|(_, task)| task.run).map(|run| run.1).fold(f64::INFINITY, f64::min)
@@ -59,7 +57,7 @@ impl Crew {
 }
 
 impl Fleet {
-    /// Holders whose shards count for the catalogue, by index.
+    /// The holder of each shard that the catalogue counts as available, else `NONE`.
     fn good(&self, group: GroupIx) -> Vec<NodeIx> {
         let counts = |node: &NodeIx| *node != NONE && self.groups.nodes.all[*node as usize].state.counts();
         self.groups.holders(group).iter().map(|node| if counts(node) { *node } else { NONE }).collect()
@@ -70,7 +68,7 @@ impl Fleet {
         Priority::of(self.spec.scheme.k(), good.map(|node| self.groups.nodes.region(node)))
     }
 
-    /// Plans a group: tasks for shards that should be elsewhere, none for those that should not.
+    /// Plans a task for each missing or misplaced shard of a group, and cancels obsolete tasks.
     pub fn plan(&mut self, group: GroupIx) {
         let good = self.good(group);
         if good.iter().filter(|node| **node != NONE).count() < self.spec.scheme.k() {
@@ -83,7 +81,8 @@ impl Fleet {
                 *seat = to;
             }
         }
-        // Shards that are back need no task; without this their targets would be kept like holders.
+        // Cancel the tasks of shards that came back. Otherwise placement would treat their targets
+        // as holders.
         let unneeded = |i: usize| good[i] != NONE && self.is_idle(group, i as u8) && seats[i] != good[i];
         let returned: Vec<usize> = (0..good.len()).filter(|i| unneeded(*i)).collect();
         for index in returned {
@@ -117,7 +116,7 @@ impl Fleet {
         }
     }
 
-    /// Gives up a task that does not run. It may have been its target's next.
+    /// Cancels a task that has not started. It may have been next in its target's queue.
     fn cancel(&mut self, key: (GroupIx, u8)) {
         if let Some(task) = self.crew.tasks.remove(&key)
             && !self.crew.busy.contains(&task.to)
@@ -130,7 +129,7 @@ impl Fleet {
         self.crew.tasks.get(&(group, index)).is_some_and(|task| task.run.is_none())
     }
 
-    /// Starts all that can be, the most urgent of all regions first.
+    /// Starts as many tasks as the limits allow, most urgent first across all regions.
     pub fn dispatch(&mut self) {
         let Some(shared) = self.shared() else { return };
         let mut blocked = vec![false; self.crew.waiting.len()];
@@ -181,7 +180,8 @@ impl Fleet {
         self.queue.push(end, Event::Done(key.0, key.1, stamp));
     }
 
-    /// A rebuild ends; it counts if its target is still there and there was enough to read.
+    /// Ends a rebuild. It succeeds only if the target still accepts shards and k shards are
+    /// readable.
     pub fn finish(&mut self, group: GroupIx, index: u8, stamp: u64) {
         let key = (group, index);
         let Some(task) = self.crew.tasks.get(&key).copied() else { return };
@@ -211,13 +211,13 @@ impl Fleet {
         self.crew.busy.remove(&task.to);
         self.crew.running -= 1;
         let used = self.crew.link_used[region] - need;
-        // Sums of equal numbers, but not in one order.
+        // Floating-point sums depend on their order, so round the residue to zero.
         self.crew.link_used[region] = if used < 1.0 { 0.0 } else { used };
         self.admit_next(task.to, region);
     }
 
-    /// Lets the most urgent of those who waited for a target have their turn; all of them, if it takes no shards any
-    /// more and they need another one.
+    /// Requeues the most urgent task waiting for `target`. If the target no longer accepts shards,
+    /// requeues all of them, since they need another target.
     fn admit_next(&mut self, target: NodeIx, region: usize) {
         let open = self.groups.nodes.all[target as usize].state.takes_shards();
         while let Some(first) = self.crew.at_node.get_mut(&target).and_then(BinaryHeap::pop) {
@@ -233,8 +233,8 @@ impl Fleet {
         self.crew.at_node.remove(&target);
     }
 
-    /// Regions that the bytes for a shard come from, one entry for each shard read: the copy itself if it exists, else
-    /// k others, those of the target's region first.
+    /// The source region of each shard read to build this one. That is the shard itself if it is
+    /// readable, else k other shards, preferring the target's region.
     fn sources(&self, group: GroupIx, index: usize, to: NodeIx) -> Vec<usize> {
         let answers = |i: usize, node: NodeIx| {
             self.groups.is_intact(group, i) && self.groups.nodes.all[node as usize].state.answers()
@@ -252,7 +252,7 @@ impl Fleet {
         regions
     }
 
-    /// Counts what one rebuilt shard moves over the links.
+    /// Records the traffic of building one shard.
     pub fn count_bytes(&mut self, group: GroupIx, index: usize, to: NodeIx) {
         let own = self.groups.nodes.region(to);
         let sources = self.sources(group, index, to);
@@ -260,7 +260,7 @@ impl Fleet {
         self.stats.count(sources, own, self.shard_bytes, moved);
     }
 
-    /// The lost group's stripes are given up and others written in their place, so that the fleet lives on.
+    /// Replaces the stripes of a lost group with new ones, so that the simulation can continue.
     pub fn renew(&mut self, group: GroupIx) {
         for index in 0..self.spec.scheme.n() as u8 {
             let key = (group, index);

@@ -1,4 +1,4 @@
-//! From runs to probabilities with an interval.
+//! Estimates loss probabilities, with confidence intervals, from repeated trials.
 
 use super::dice::Dice;
 use super::groups::GroupIx;
@@ -7,23 +7,23 @@ use super::spec::{BadFleet, Spec};
 use super::tilt::Tilt;
 use std::sync::Arc;
 
-/// Half the width of a 95 % interval in standard errors.
+/// The half-width of a 95 % confidence interval, in standard errors.
 pub const Z95: f64 = 1.96;
 
-/// A mean of independent trials.
+/// The sample mean of independent trials.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Estimate {
-    /// The mean.
+    /// The sample mean.
     pub mean: f64,
-    /// Its standard error.
+    /// The standard error of the mean.
     pub error: f64,
-    /// Trials.
+    /// The number of trials.
     pub trials: u64,
-    /// Trials that were not 0.
+    /// The number of trials with a non-zero result.
     pub hits: u64,
 }
 
-/// Samples, added one by one without loss of digits (Welford 1962).
+/// A numerically stable running mean and variance (Welford 1962).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Samples {
     count: u64,
@@ -33,7 +33,7 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// One more.
+    /// Adds a sample.
     pub fn add(&mut self, value: f64) {
         self.count += 1;
         self.hits += u64::from(value != 0.0);
@@ -42,7 +42,7 @@ impl Samples {
         self.squares += off * (value - self.mean);
     }
 
-    /// Their mean.
+    /// The mean of the samples and its standard error.
     pub fn estimate(&self) -> Estimate {
         let count = self.count as f64;
         let error =
@@ -52,7 +52,8 @@ impl Samples {
 }
 
 impl Estimate {
-    /// 95 % interval, normal. Without a hit the rule of three bounds a plain probability from above.
+    /// The 95 % interval by normal approximation. With no hits, the rule of three gives an upper
+    /// bound, which is valid for plain Monte Carlo.
     pub fn interval(&self) -> (f64, f64) {
         if self.hits == 0 {
             return (0.0, (3.0 / self.trials.max(1) as f64).min(1.0));
@@ -60,22 +61,23 @@ impl Estimate {
         ((self.mean - Z95 * self.error).max(0.0), self.mean + Z95 * self.error)
     }
 
-    /// How many standard errors it is off.
+    /// The z-score: the distance from `exact` in standard errors.
     pub fn z(&self, exact: f64) -> f64 {
         (self.mean - exact) / self.error
     }
 }
 
-/// What a number of runs says about losing data.
+/// Estimated probabilities of data loss within the simulated period.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Losses {
-    /// A certain stripe is lost within the time.
+    /// The probability of losing one given stripe.
     pub stripe: Estimate,
-    /// Any stripe of the fleet is.
+    /// The probability of losing any stripe of the fleet.
     pub any: Estimate,
 }
 
-/// Plain simulation: in each trial the share of groups that were lost, and whether any was.
+/// Estimates by plain Monte Carlo. Each trial samples the fraction of groups lost, and whether any
+/// was lost.
 pub fn plain(spec: &Spec, years: f64, trials: u64, seed: u64) -> Result<Losses, BadFleet> {
     let fresh = fresh(spec)?;
     let (mut stripe, mut any) = (Samples::default(), Samples::default());
@@ -89,10 +91,14 @@ pub fn plain(spec: &Spec, years: f64, trials: u64, seed: u64) -> Result<Losses, 
     Ok(Losses { stripe: stripe.estimate(), any: any.estimate() })
 }
 
-/// Importance sampling. Each trial studies a random group. Its loss, times the likelihood ratio, estimates that of a
-/// stripe. Divided by the number of groups lost in the same run and times the number of groups, it estimates the loss
-/// of any: every run with losses is then counted once in all (Adler, Blanchet and Liu 2012), however many groups fall
-/// together. `stripe_only` ends runs early and leaves `any` without meaning.
+/// Estimates by importance sampling. Each trial tags a random group.
+///
+/// The tagged group's loss, weighted by the likelihood ratio, estimates the loss of one stripe. For
+/// the loss of any stripe, that weight is multiplied by the number of groups and divided by the
+/// number lost in the trial. Each run with losses then counts once, however many groups fail
+/// together (Adler, Blanchet and Liu 2012).
+///
+/// `stripe_only` ends a trial when the tagged group is lost, which makes `any` meaningless.
 pub fn rare(spec: &Spec, years: f64, trials: u64, seed: u64, stripe_only: bool) -> Result<Losses, BadFleet> {
     let fresh = fresh(spec)?;
     let groups = fresh.groups.count();

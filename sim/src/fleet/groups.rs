@@ -1,6 +1,8 @@
-//! The stripes of a fleet, by placement group: all stripes that draw the same copyset lie on the same nodes and are
-//! repaired onto the same nodes, so one of them stands for all. (They differ in which index is where; nobody here
-//! asks.) Where shards go is decided by `farshore_core::placement` and nothing else.
+//! The fleet's stripes, aggregated into placement groups. All stripes of one copyset are stored on,
+//! and repaired onto, the same nodes, so one stripe represents them all. They differ in which shard
+//! index is on which node, which the model ignores.
+//!
+//! All placement decisions come from `farshore_core::placement`.
 
 use super::spec::Spec;
 use farshore_core::id::{NodeId, StripeId};
@@ -8,43 +10,43 @@ use farshore_core::placement::{Candidate, Draw, Level, assign_among, copysets};
 use farshore_core::topology::{NodeState, Region};
 use std::sync::Arc;
 
-/// A node's place in [`Nodes`]; a machine that stands in for a dead one has another.
+/// An index into [`Nodes`]. The replacement of a dead node gets a new index.
 pub type NodeIx = u32;
-/// A group's number, which is its copyset.
+/// The index of a group, which is also its copyset number.
 pub type GroupIx = u32;
 
-/// Nobody.
+/// Marks a shard that has no holder.
 pub const NONE: NodeIx = NodeIx::MAX;
 
-/// Bytes that every node offers: they are alike.
+/// The capacity of every node, in bytes.
 const CAPACITY: u64 = 1 << 40;
 
-/// Nodes looked at beyond those that could be needed, since some may be silent.
+/// Extra candidates cached per region, in case some are unreachable.
 const HEAD_SPARE: usize = 4;
 
-/// One machine.
+/// One simulated node.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// In the order of regions.
+    /// The index of its region.
     pub region: u16,
-    /// What the catalogue thinks of it.
+    /// Its state in the catalogue.
     pub state: NodeState,
-    /// Its disks exist and hold what was written.
+    /// Whether its data still exists.
     pub data: bool,
-    /// Raised when what was foreseen for it no longer holds.
+    /// A generation number, incremented to invalidate the node's queued events.
     pub stamp: u32,
-    /// Shards that were put here; some may have left since.
+    /// Shards placed on this node. May include some that have since moved.
     pub shards: Vec<(GroupIx, u8)>,
 }
 
-/// All machines, dead ones included.
+/// All nodes, including dead ones.
 #[derive(Clone, Debug)]
 pub struct Nodes {
-    /// By number.
+    /// The nodes, by index.
     pub all: Vec<Node>,
-    /// By region: those that hold data, in no order.
+    /// The nodes that still have their data, by region, unordered.
     pub alive: Vec<Vec<NodeIx>>,
-    /// By node: its place in `alive`.
+    /// Each node's position in `alive`.
     place: Vec<u32>,
     regions: Arc<Vec<Region>>,
 }
@@ -62,7 +64,7 @@ impl Nodes {
         this
     }
 
-    /// A new, empty machine.
+    /// Adds an empty node.
     fn arrive(&mut self, region: usize) -> NodeIx {
         let node = self.all.len() as NodeIx;
         let (state, data) = (NodeState::Up, true);
@@ -72,7 +74,7 @@ impl Nodes {
         node
     }
 
-    /// Its data is gone.
+    /// Destroys a node's data.
     pub fn die(&mut self, node: NodeIx) {
         let it = &mut self.all[node as usize];
         if std::mem::replace(&mut it.data, false) {
@@ -84,7 +86,7 @@ impl Nodes {
         }
     }
 
-    /// It has its data again, as if nothing had been.
+    /// Restores a dead node with all its data.
     pub fn revive(&mut self, node: NodeIx) {
         let it = &mut self.all[node as usize];
         if !std::mem::replace(&mut it.data, true) {
@@ -94,12 +96,12 @@ impl Nodes {
         }
     }
 
-    /// Nodes with data.
+    /// The number of nodes that still have their data.
     pub fn alive_count(&self) -> usize {
         self.alive.iter().map(Vec::len).sum()
     }
 
-    /// Which region.
+    /// The index of a node's region.
     pub fn region(&self, node: NodeIx) -> usize {
         usize::from(self.all[node as usize].region)
     }
@@ -110,28 +112,28 @@ impl Nodes {
     }
 }
 
-/// Who holds what.
+/// The placement of every group's shards.
 #[derive(Clone, Debug)]
 pub struct Groups {
-    /// Machines.
+    /// The fleet's nodes.
     pub nodes: Nodes,
-    /// n for each group, by shard: the holder that the catalogue names.
+    /// The holder of each shard according to the catalogue, n per group.
     holders: Vec<NodeIx>,
-    /// By group: shards that really exist.
+    /// The number of shards that really exist, by group.
     pub intact: Vec<u8>,
-    /// By group: fewer than k were left, and it has not been whole since.
+    /// Whether each group fell below k shards and has not been fully redundant since.
     pub lost: Vec<bool>,
     count: usize,
     n: usize,
     spec: Arc<Spec>,
-    /// For each group and region: the first nodes of the region in the group's order, and the draw of the last one of
-    /// them. Nodes that died stay until the list runs short.
+    /// A cache for each group and region: the region's top-ranked nodes for the group. `bounds`
+    /// holds the draw of the last one. Dead nodes stay until the list runs short.
     heads: Vec<Vec<NodeIx>>,
     bounds: Vec<Draw>,
 }
 
 impl Groups {
-    /// Machines, and every group placed at full strength.
+    /// Creates the nodes and places every group with full redundancy.
     pub fn new(spec: Arc<Spec>) -> Self {
         let (n, count) =
             (spec.scheme.n(), copysets(spec.scheme.n(), spec.nodes()).min(spec.groups_max as u64));
@@ -170,12 +172,12 @@ impl Groups {
         self.count
     }
 
-    /// Who holds the shards of a group, as far as the catalogue knows.
+    /// The holders of a group's shards according to the catalogue.
     pub fn holders(&self, group: GroupIx) -> &[NodeIx] {
         &self.holders[group as usize * self.n..][..self.n]
     }
 
-    /// Names the holder of one shard.
+    /// Sets the holder of one shard.
     pub fn put(&mut self, group: GroupIx, index: usize, node: NodeIx) {
         self.holders[group as usize * self.n + index] = node;
         if node != NONE {
@@ -189,24 +191,24 @@ impl Groups {
         holder != NONE && self.nodes.all[holder as usize].data
     }
 
-    /// Shards the catalogue has on a node, in no order; what left is forgotten.
+    /// The shards that the catalogue places on a node. Also drops the node's stale entries.
     pub fn shards_on(&mut self, node: NodeIx) -> Vec<(GroupIx, u8)> {
         let mut shards = std::mem::take(&mut self.nodes.all[node as usize].shards);
         shards.retain(|(group, index)| self.holders(*group)[usize::from(*index)] == node);
-        // A shard that left and came back is there twice.
+        // A shard that left and came back is listed twice.
         shards.sort_unstable();
         shards.dedup();
         self.nodes.all[node as usize].shards.clone_from(&shards);
         shards
     }
 
-    /// A new machine, which every group may have use for.
+    /// Adds an empty node and ranks it for every group.
     pub fn arrive(&mut self, region: usize) -> NodeIx {
         let node = self.nodes.arrive(region);
         let (id, regions) = (id_of(node), self.spec.places.len());
         for group in 0..self.count {
             let at = group * regions + region;
-            // A short list has everybody in it.
+            // A short list already contains every node of the region.
             let full = self.heads[at].len() >= self.n + HEAD_SPARE;
             let draw = match full {
                 true => Draw::before(&self.bounds[at], group as u64, id, CAPACITY),
@@ -224,7 +226,7 @@ impl Groups {
         node
     }
 
-    /// Where the shards of a group should be, given who holds them and may keep them.
+    /// Computes the target placement of a group, given the holders that may keep their shards.
     pub fn wanted(&mut self, group: GroupIx, held: &[NodeIx]) -> (Vec<NodeIx>, Level) {
         let mut loads = vec![0; self.spec.places.len()];
         held.iter().filter(|node| **node != NONE).for_each(|node| loads[self.nodes.region(*node)] += 1);
@@ -233,7 +235,8 @@ impl Groups {
         let above: usize = loads.iter().map(|load| load.saturating_sub(spread)).sum();
         // Shards above a provider's limit may have to move as well.
         let above = if self.spec.scheme.provider_spread().is_some() { held.len() } else { above };
-        // No region can get more shards than have no place, so nobody behind its first few matters.
+        // A region gains at most as many shards as need a place, so only that many candidates
+        // matter.
         let found = self.assign(group, held, spread.min(missing + above));
         if found.1 == Level::Full {
             return found;
@@ -255,12 +258,12 @@ impl Groups {
             |node: &NodeIx| Candidate { id: id_of(*node), region: region(*node), capacity: CAPACITY };
         let candidates: Vec<Candidate> = chosen.iter().map(candidate).collect();
         let held: Vec<_> = held.iter().map(|node| (*node != NONE).then(|| id_of(*node))).collect();
-        // Holders who may keep what they have take nothing new unless they could anyway.
+        // A current holder keeps its shard, but gets another only if it accepts shards.
         let barred = |id: NodeId, index: u8| {
             held[usize::from(index)] != Some(id) && !self.nodes.takes_shards(id.0 as NodeIx - 1)
         };
         let stripe = stripe_of(group);
-        // Regions have many nodes here, or none: none has to take two for its region.
+        // Regions here have many nodes or none, so no node has to hold two shards.
         let per_node = 1;
         let found =
             assign_among(group.into(), stripe, self.spec.scheme, per_node, &candidates, &held, &barred);
@@ -268,7 +271,7 @@ impl Groups {
         (nodes, found.level)
     }
 
-    /// Adds the first nodes of a region, in the group's order, that take shards and are not in `chosen` yet.
+    /// Appends to `chosen` the region's top-ranked nodes that accept shards and are not yet in it.
     fn first_of(&mut self, group: GroupIx, region: usize, most: usize, chosen: &mut Vec<NodeIx>) {
         let at = group as usize * self.spec.places.len() + region;
         let before = chosen.len();
@@ -282,7 +285,7 @@ impl Groups {
         }
         let free = |node: &NodeIx| self.nodes.takes_shards(*node) && !chosen[..before].contains(node);
         let others: Vec<NodeIx> = self.nodes.alive[region].iter().copied().filter(free).collect();
-        // The list may be short because there is nobody else.
+        // The list may be short because the region has no other candidates.
         if chosen.len() - before >= most.min(others.len()) {
             return;
         }
@@ -294,7 +297,7 @@ impl Groups {
         }
     }
 
-    /// The first nodes with data of a region in a group's order.
+    /// Ranks a region's live nodes for a group. Returns the top ones and the draw of the last.
     fn draw_head(&self, group: GroupIx, region: usize) -> (Vec<NodeIx>, Draw) {
         let head = first_drawn(group, &self.nodes.alive[region], self.n + HEAD_SPARE);
         let bound = head.last().map_or(draw_of(group, 0), |(draw, _)| *draw);
@@ -302,7 +305,7 @@ impl Groups {
     }
 }
 
-/// The first of these nodes in a group's order.
+/// The `most` top-ranked of these nodes for a group.
 fn first_drawn(group: GroupIx, nodes: &[NodeIx], most: usize) -> Vec<(Draw, NodeIx)> {
     let mut first: Vec<(Draw, NodeIx)> = Vec::with_capacity(most + 1);
     for node in nodes {
@@ -328,7 +331,7 @@ fn id_of(node: NodeIx) -> NodeId {
     NodeId(u64::from(node) + 1)
 }
 
-/// Any stripe of the group.
+/// A stripe id that represents the group.
 fn stripe_of(group: GroupIx) -> StripeId {
     let mut id = [0; 16];
     id[..4].copy_from_slice(&group.to_le_bytes());
@@ -349,7 +352,7 @@ mod tests {
         Arc::new(Spec { groups_max: 64, ..Spec::even(nodes, &names[..regions], scheme).unwrap() })
     }
 
-    /// A stripe that draws this copyset.
+    /// Finds a stripe id that maps to this copyset.
     fn stripe_in(group: GroupIx, n: usize, nodes: usize, dice: &mut Dice) -> StripeId {
         loop {
             let id = StripeId(std::array::from_fn(|_| dice.below(256) as u8));
@@ -362,8 +365,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
-        /// Short lists and all: the set of holders is what the plain `assign` over every node says, through deaths,
-        /// silences and arrivals, as long as the number of nodes keeps its number of copysets.
+        /// The cached rankings give the same holders as `assign` over all nodes, through deaths,
+        /// outages and arrivals, as long as the number of copysets is unchanged.
         #[test]
         fn groups_lie_where_the_product_would_put_their_stripes(
             nodes in 40usize..60, regions in 2usize..5, spread in 2u8..5, seed: u64, silent in 0usize..12
@@ -387,7 +390,7 @@ mod tests {
                     }
                 }
                 let group = dice.below(groups.count()) as GroupIx;
-                // Silent holders keep their shards, dead ones do not.
+                // Unreachable holders keep their shards; dead ones do not.
                 let held: Vec<NodeIx> =
                     (0..6).map(|i| if groups.is_intact(group, i) { groups.holders(group)[i] } else { NONE }).collect();
                 let candidates: Vec<Candidate> = (0..groups.nodes.all.len() as NodeIx)

@@ -1,7 +1,8 @@
-//! The life of a fleet: one event after the other, by the clock of failures and the queue of what is due.
+//! The fleet's event loop, which interleaves random failures with queued events.
 //!
-//! Failures are Poisson processes, so that their next time can be drawn afresh after every event. Those that endanger
-//! a group under study may be forced (`tilt.rs`); all others come as they come.
+//! Failures are Poisson processes, so the time of the next one can be resampled after every event.
+//! Importance sampling (`tilt.rs`) may force failures that affect the tagged group. All others
+//! occur at their natural rates.
 
 use super::crew::Crew;
 use super::dice::Dice;
@@ -15,63 +16,63 @@ use farshore_core::reliability::region::YEAR_HOURS;
 use farshore_core::topology::NodeState;
 use std::sync::Arc;
 
-/// Something that is due.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The exponential repair of a group in a region is done, if it is still the one that was due then.
+    /// The memoryless repair of a group in a region completes, unless it was rescheduled.
     Mended(GroupIx, usize),
-    /// A dead region is whole again, or stands anew.
+    /// A dead region is restored, or replaced by empty nodes.
     RegionBack(usize),
-    /// A silent node is back, unless its stamp has changed.
+    /// An unreachable node returns, unless its stamp has changed.
     Return(NodeIx, u32),
-    /// A silent node is called lost.
+    /// An unreachable node is declared lost, unless its stamp has changed.
     Declare(NodeIx, u32),
-    /// A new machine for a dead one.
+    /// A new node replaces a dead one in this region.
     Replace(usize),
-    /// Shards of a broken disk are missed.
+    /// A disk failure is detected; these groups had shards on the disk.
     Notice(Box<[GroupIx]>),
-    /// A rebuild is done.
+    /// A rebuild completes: group, shard index and task stamp.
     Done(GroupIx, u8, u64),
-    /// What was lost is written anew, as another stripe.
+    /// A lost group is replaced by new stripes.
     Renew(GroupIx),
-    /// All groups that are not at full strength are looked at.
+    /// All groups that are below their placement target are replanned.
     Sweep,
 }
 
-/// A fleet at some moment.
+/// The state of a simulated fleet.
 #[derive(Clone, Debug)]
 pub struct Fleet {
-    /// Its making.
+    /// The model's parameters.
     pub spec: Arc<Spec>,
-    /// Years since it began.
+    /// The simulated time, in years.
     pub now: f64,
-    /// Chance.
+    /// The random number generator.
     pub dice: Dice,
-    /// Who holds what.
+    /// The placement of all shards.
     pub groups: Groups,
-    /// What is due.
+    /// Scheduled events.
     pub queue: Queue<Event>,
-    /// What happened.
+    /// Statistics collected so far.
     pub stats: Stats,
-    /// Repair under way, unless it is memoryless.
+    /// The repair scheduler's state. Unused with memoryless repair.
     pub crew: Crew,
-    /// The group under study, and the likelihood ratio.
+    /// The importance sampling state, if enabled.
     pub tilt: Option<Tilt>,
-    /// Bytes of one shard of all stripes of a group.
+    /// The size of one shard index, summed over all stripes of a group.
     pub shard_bytes: f64,
     providers: Vec<usize>,
-    /// By region: when it comes back, if it is dead.
+    /// When each dead region returns; `None` for a live region.
     back_at: Vec<Option<f64>>,
-    /// Memoryless repair, by group and region: when the present one is done.
+    /// Memoryless repair: when the current repair ends, by group and region.
     mended_at: Vec<f64>,
-    /// Memoryless repair, by group and shard: its region.
+    /// Memoryless repair: the region of each shard, by group and index.
     home: Vec<u16>,
-    /// Groups to be planned as soon as everything of this moment has happened.
+    /// Groups to plan once all events of the current instant are handled.
     to_plan: Vec<GroupIx>,
 }
 
 impl Fleet {
-    /// A fleet in full strength.
+    /// Creates a fleet in which every group is fully redundant.
     pub fn new(spec: Arc<Spec>, dice: Dice) -> Self {
         let groups = Groups::new(spec.clone());
         let (regions, n) = (spec.places.len(), spec.scheme.n());
@@ -95,12 +96,12 @@ impl Fleet {
         }
     }
 
-    /// The same fleet with other chance, and a group under study.
+    /// Clones the fleet with a new random number generator and importance sampling state.
     pub fn restart(&self, dice: Dice, tilt: Option<Tilt>) -> Self {
         Fleet { dice, tilt, ..self.clone() }
     }
 
-    /// Lives on until then, or until the group under study is lost if `at_loss` ends it.
+    /// Simulates until the time `until`. With `at_loss`, stops early if the tagged group is lost.
     pub fn run(&mut self, until: f64, at_loss: bool) {
         loop {
             let special = self.special();
@@ -152,7 +153,7 @@ impl Fleet {
         self.spec.failures
     }
 
-    /// Delays of real repair; `None` if repair is memoryless.
+    /// The parameters of shared-bandwidth repair; `None` if repair is memoryless.
     pub fn shared(&self) -> Option<Shared> {
         match self.spec.mend {
             Mend::Memoryless { .. } => None,
@@ -160,12 +161,12 @@ impl Fleet {
         }
     }
 
-    /// When a dead region comes back.
+    /// When a dead region returns; `None` if it is live.
     pub fn back_at(&self, region: usize) -> Option<f64> {
         self.back_at[region]
     }
 
-    /// Shards of the group under study that exist, with their holders.
+    /// The intact shards of the tagged group, with their holders.
     pub fn tagged(&self) -> Vec<(u8, NodeIx)> {
         let Some(tilt) = &self.tilt else { return Vec::new() };
         let holders = self.groups.holders(tilt.group).iter().copied();
@@ -173,7 +174,8 @@ impl Fleet {
         (0u8..).zip(holders).filter(intact).collect()
     }
 
-    /// Rates of what may endanger the group under study, by [`Kind`]; without one, of what strikes whole regions.
+    /// The rates of the events that affect the tagged group, by [`Kind`]. Without a tagged group,
+    /// the rates of region-wide failures.
     pub fn special(&self) -> Rates {
         let f = self.failures();
         let alive = self.back_at.iter().filter(|back| back.is_none()).count() as f64;
@@ -186,7 +188,7 @@ impl Fleet {
         [tagged as f64 * shard_loss, alive * f.region_loss, bursts, providers * f.provider_loss, mend, back]
     }
 
-    /// By region: bursts a year that destroy a node of the group under study.
+    /// The annual rate of bursts that destroy a node of the tagged group, by region.
     fn bursts_that_hit(&self) -> Vec<f64> {
         let f = self.failures();
         let mut nodes = vec![0; self.back_at.len()];
@@ -199,14 +201,15 @@ impl Fleet {
             .collect()
     }
 
-    /// By region: those that do not.
+    /// The annual rate of bursts that miss the tagged group, by region.
     fn bursts_that_spare(&self) -> Vec<f64> {
         let all = self.failures().burst;
         let spare = |(back, hit): (&Option<f64>, f64)| if back.is_none() { all - hit } else { 0.0 };
         self.back_at.iter().zip(self.bursts_that_hit()).map(spare).collect()
     }
 
-    /// Repair without a memory is one more Poisson process: for a group under study it is drawn among its failures.
+    /// The rates of shard repair and region recovery for the tagged group. Memoryless repair is a
+    /// Poisson process too, so it is sampled together with the group's failures.
     fn relief(&self) -> (f64, f64) {
         let (Some(tilt), Mend::Memoryless { repair }) = (&self.tilt, self.spec.mend) else {
             return (0.0, 0.0);
@@ -215,7 +218,7 @@ impl Fleet {
         (self.owed(tilt.group).len() as f64 * repair, dead / self.failures().region_rebuild)
     }
 
-    /// Live regions where a group misses shards.
+    /// The live regions in which a group is missing shards.
     fn owed(&self, group: GroupIx) -> Vec<usize> {
         if usize::from(self.groups.intact[group as usize]) == self.spec.scheme.n() {
             return Vec::new();
@@ -224,7 +227,8 @@ impl Fleet {
         live.filter(|region| self.missing_at(group, *region).is_some()).collect()
     }
 
-    /// Whether memoryless repair of this group is drawn instead of foreseen.
+    /// Whether this group's memoryless repair is sampled with its failures instead of being queued.
+    /// `None` asks about the recovery of regions.
     fn drawn(&self, group: Option<GroupIx>) -> bool {
         let tagged = self.tilt.as_ref().map(|tilt| tilt.group);
         tagged.is_some() && (group.is_none() || group == tagged) && self.shared().is_none()
@@ -238,8 +242,8 @@ impl Fleet {
         alive
     }
 
-    /// Rates of everything else: losses of nodes and of disks, silences of nodes and of regions, bursts that spare the
-    /// group under study.
+    /// The rates of all other failures: node loss, disk loss, node outage, region outage, and
+    /// bursts that miss the tagged group.
     fn others(&self) -> [f64; 5] {
         let f = self.failures();
         let alive = self.groups.nodes.alive_count() as f64;
@@ -374,14 +378,14 @@ impl Fleet {
                 None => at -= region.len(),
             }
         }
-        unreachable!("the place is below the sum of all lengths")
+        unreachable!("the index is below the number of live nodes")
     }
 
     fn disk_of(&self, group: GroupIx, index: u8) -> u32 {
         (splitmix(group.into(), index.into()) % u64::from(self.failures().disks)) as u32
     }
 
-    /// A node is gone for good.
+    /// Destroys a node permanently.
     fn lose_node(&mut self, node: NodeIx) {
         let shards = self.groups.shards_on(node);
         let region = self.groups.nodes.region(node);
@@ -421,7 +425,8 @@ impl Fleet {
         }
     }
 
-    /// `hits`: whether it destroys at least one node of the group under study, or none.
+    /// Applies a burst. `hits` selects whether it destroys at least one node of the tagged group,
+    /// or none.
     fn burst(&mut self, region: usize, hits: bool) {
         self.stats.bursts += 1;
         let tagged = self.tagged();
@@ -469,7 +474,7 @@ impl Fleet {
         }
         let regions = self.back_at.len();
         self.mended_at.iter_mut().skip(region).step_by(regions).for_each(|at| *at = f64::INFINITY);
-        // The catalogue goes on expecting these shards there, and so does their node.
+        // The shards stay assigned to these nodes, and return with them.
         for node in self.groups.nodes.alive[region].clone() {
             let shards = self.groups.shards_on(node);
             self.groups.nodes.die(node);
@@ -477,7 +482,7 @@ impl Fleet {
         }
     }
 
-    /// One shard less in a group.
+    /// Records that a group lost a shard.
     fn lose_shard(&mut self, group: GroupIx) {
         let at = group as usize;
         self.groups.intact[at] -= 1;
@@ -492,7 +497,7 @@ impl Fleet {
         }
     }
 
-    /// One shard more.
+    /// Records that a group regained a shard.
     pub fn gain_shard(&mut self, group: GroupIx) {
         let at = group as usize;
         self.groups.intact[at] += 1;
@@ -554,7 +559,8 @@ impl Fleet {
                 }
             }
             Event::Replace(region) => {
-                // A few groups may have waited for a place; after the end of a region all do, and are swept in the end.
+                // Replan at once if only a few groups wait for a node. After a region loss all of
+                // them do, and they are replanned when the region returns.
                 const AT_ONCE: usize = 1_000;
                 if self.back_at[region].is_none() {
                     self.groups.arrive(region);
@@ -624,7 +630,7 @@ impl Fleet {
 
     fn mend(&mut self, group: GroupIx, region: usize) {
         let at = group as usize * self.back_at.len() + region;
-        // Another time was set, or none: the region died meanwhile.
+        // The event is stale: the region died in the meantime.
         if self.mended_at[at] != self.now {
             return;
         }
@@ -635,15 +641,15 @@ impl Fleet {
         }
     }
 
-    /// A shard that nobody holds and that belongs into this region.
+    /// Finds a shard that has no holder and belongs in this region.
     fn missing_at(&self, group: GroupIx, region: usize) -> Option<usize> {
         let first = group as usize * self.spec.scheme.n();
         let holders = self.groups.holders(group);
         (0..holders.len()).find(|i| holders[*i] == NONE && usize::from(self.home[first + i]) == region)
     }
 
-    /// Places one missing shard in this region, on the node that placement names. Which of several missing shards goes
-    /// where is all the same, so two may change homes.
+    /// Rebuilds one missing shard in this region, on the node that placement selects. Missing
+    /// shards are interchangeable, so two of them may swap regions.
     fn mend_one(&mut self, group: GroupIx, region: usize) -> bool {
         let Some(owed) = self.missing_at(group, region) else { return false };
         let held = self.groups.holders(group).to_vec();

@@ -1,9 +1,9 @@
-//! The fleet model: thousands of nodes and years of failures, statistically. No byte moves here and no code of a node
-//! runs, except what decides: policy and placement of `farshore_core`, and the order of repair of
-//! `farshore_node::plan`.
+//! The fleet model: a statistical discrete-event simulation of thousands of nodes over years. It
+//! moves no data. The only product code it runs is policy and placement from `farshore_core` and
+//! the repair order from `farshore_node::plan`.
 //!
-//! Read downwards. It is checked against the closed forms of `farshore_core::reliability` where those hold, and shows
-//! by how much they are off where they do not.
+//! The model is checked against the closed forms of `farshore_core::reliability` where their
+//! assumptions hold. Elsewhere it measures their error. Modules are listed top-down.
 
 pub mod report;
 

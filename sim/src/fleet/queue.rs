@@ -1,10 +1,10 @@
-//! What is due, in the order of time; equal times in the order of their coming. Nothing is ever taken out early: an
-//! event that no longer holds is recognised by whoever receives it.
+//! The event queue, ordered by time and then by insertion. Events are never cancelled; their
+//! handlers ignore stale ones.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-/// Events to come.
+/// A priority queue of future events.
 #[derive(Clone, Debug)]
 pub struct Queue<E> {
     heap: BinaryHeap<Due<E>>,
@@ -19,7 +19,7 @@ struct Due<E> {
 }
 
 impl<E> Ord for Due<E> {
-    /// The heap gives the greatest first, and that shall be the earliest.
+    /// Reversed, so that the max-heap yields the earliest event.
     fn cmp(&self, other: &Self) -> Ordering {
         other.at.total_cmp(&self.at).then(other.number.cmp(&self.number))
     }
@@ -43,29 +43,29 @@ impl<E> Default for Queue<E> {
 }
 
 impl<E> Queue<E> {
-    /// Adds an event.
+    /// Schedules an event.
     pub fn push(&mut self, at: f64, event: E) {
-        debug_assert!(at.is_finite(), "events are due at some time");
+        debug_assert!(at.is_finite(), "event times are finite");
         self.heap.push(Due { at, number: self.count, event });
         self.count += 1;
     }
 
-    /// When the next one is due.
+    /// The time of the next event, or infinity.
     pub fn next_at(&self) -> f64 {
         self.heap.peek().map_or(f64::INFINITY, |due| due.at)
     }
 
-    /// Takes the next one.
+    /// Removes and returns the next event.
     pub fn pop(&mut self) -> Option<(f64, E)> {
         self.heap.pop().map(|due| (due.at, due.event))
     }
 
-    /// How many there are.
+    /// The number of queued events.
     pub fn len(&self) -> usize {
         self.heap.len()
     }
 
-    /// Whether there is none.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()
     }
@@ -79,7 +79,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Against a list that is sorted anew each time; pops in between.
+        /// Compares the queue with a list that is sorted after every push, with pops in between.
         #[test]
         fn it_is_a_stable_sort_by_time(steps in prop::collection::vec(prop::option::weighted(0.7, 0u8..6), 0..80)) {
             let (mut queue, mut model) = (Queue::default(), Vec::<(f64, usize)>::new());

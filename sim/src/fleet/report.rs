@@ -1,5 +1,5 @@
-//! One fleet over years, as people and programs read it: what failed, what repair moved and cost, what was lost, and
-//! how likely a loss is.
+//! The report of a fleet run, as text and JSON: failures, repair traffic, cost, observed losses and
+//! the estimated probability of loss.
 
 use super::crew::YEAR_SECONDS;
 use super::dice::Dice;
@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-/// What things cost, in dollars. Defaults are list prices of 2026 guides, rounded; they change, so give your own.
+/// Prices in dollars. The defaults are rounded 2026 list prices; supply current ones.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct Prices {
-    /// Storage, a GB and month.
+    /// Storage, per GB and month.
     pub storage: f64,
-    /// Bytes that leave a provider, a GB.
+    /// Traffic that leaves a provider, per GB.
     pub egress: f64,
-    /// Bytes between two regions of one provider, a GB.
+    /// Traffic between two regions of one provider, per GB.
     pub inter_region: f64,
 }
 
@@ -34,10 +34,10 @@ impl Default for Prices {
     }
 }
 
-/// Nodes in the smaller fleet that rare losses are estimated on: so many stripes side by side.
+/// The node count of the scaled-down fleet used for rare losses, in stripe widths.
 const SLICE_WIDTHS: usize = 4;
 
-/// A fleet's report.
+/// The results of simulating one fleet.
 pub struct Report {
     spec: Spec,
     years: f64,
@@ -53,22 +53,23 @@ pub struct Report {
     chain: Option<Chain>,
 }
 
-/// What the closed form says about a fleet like this one.
+/// The closed form's (Markov chain) annual loss probabilities for one stripe.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Chain {
-    /// Annual loss of one stripe if nothing but single nodes and disks fails.
+    /// With independent node and disk failures only.
     pub independent: f64,
-    /// With regions, bursts and providers.
+    /// With region, burst and provider failures as well.
     pub full: f64,
-    /// Losses to dead regions alone.
+    /// The lower bound set by region losses alone.
     pub floor: f64,
-    /// With region losses ten times as frequent, and a tenth.
+    /// With region losses ten times as frequent, and a tenth as frequent.
     pub region_loss: [f64; 2],
-    /// With rebuilding a region ten times as slow, and ten times as fast.
+    /// With region rebuilds ten times as slow, and ten times as fast.
     pub region_rebuild: [f64; 2],
 }
 
-/// Simulates, and estimates what simulating does not meet.
+/// Simulates the fleet, and estimates by importance sampling the losses that are too rare to
+/// observe.
 pub fn report(spec: Spec, years: f64, trials: u64, seed: u64, prices: Prices) -> Result<Report, BadFleet> {
     spec.check()?;
     let mut fleet = Fleet::new(Arc::new(spec.clone()), Dice::new(seed, 0));
@@ -97,8 +98,8 @@ pub fn report(spec: Spec, years: f64, trials: u64, seed: u64, prices: Prices) ->
     })
 }
 
-/// A fleet with the same regions, rates and time to rebuild a shard, and as few nodes as show the same: what a stripe
-/// meets does not depend on how many other nodes there are, but for the load on links, which is scaled.
+/// Scales a fleet down, keeping its regions, rates and time to rebuild a shard. A stripe's risk
+/// depends on the fleet's size only through link load, so link bandwidth is scaled too.
 fn slice(spec: &Spec) -> Spec {
     let most = (spec.scheme.n() * SLICE_WIDTHS).max(spec.places.len());
     let all = spec.nodes();
@@ -118,7 +119,8 @@ fn slice(spec: &Spec) -> Spec {
     slice
 }
 
-/// The closed form with the repair times that were measured, or foreseen if none were.
+/// Evaluates the closed form with the measured mean repair time, or the idle-link time if that is
+/// longer.
 fn chain(spec: &Spec, fleet: &Fleet, waits: Waits) -> Result<Option<Chain>, BadFleet> {
     let Ok(grid) = Grid::of(spec.scheme) else { return Ok(None) };
     if grid.regions() != spec.places.len() {
@@ -164,7 +166,7 @@ fn chain(spec: &Spec, fleet: &Fleet, waits: Waits) -> Result<Option<Chain>, BadF
 }
 
 impl Report {
-    /// Dollars a year for storage, and for the bytes of repair.
+    /// The annual cost in dollars of storage and of repair traffic.
     fn money(&self) -> (f64, f64) {
         const GB: f64 = 1e9;
         let storage = self.spec.node_bytes * self.spec.nodes() as f64 / GB * self.prices.storage * 12.0;
@@ -183,19 +185,20 @@ impl Report {
         (storage, repair / self.years)
     }
 
-    /// Any stripe of the whole fleet lost within a year: between that of the slice, since more stripes only add, and the
-    /// sum over all groups.
+    /// Bounds the annual probability of losing any stripe of the whole fleet. The scaled-down fleet
+    /// gives the lower bound, since more stripes only add risk. The union bound over all groups
+    /// gives the upper one.
     fn any(&self) -> (f64, f64) {
         let most = (self.rare.stripe.mean * self.groups as f64).min(1.0);
         (self.rare.any.mean.min(most), most)
     }
 
-    /// Bytes rebuilt a second if silences and losses come evenly, against what a bound on rebuilds under way lets through.
+    /// The mean repair throughput, in bytes per second.
     fn load(&self) -> f64 {
         (self.stats.rebuilt + self.stats.moved) as f64 * self.shard_bytes / self.years / YEAR_SECONDS
     }
 
-    /// For programs.
+    /// Renders the report as JSON.
     pub fn json(&self) -> Value {
         let (s, waits) = (&self.stats, self.stats.waits());
         let names: Vec<&str> = self.spec.places.iter().map(|(region, _)| region.as_str()).collect();
@@ -228,7 +231,7 @@ impl Report {
         })
     }
 
-    /// For people.
+    /// Renders the report as text.
     pub fn text(&self) -> String {
         let mut out = String::new();
         // Writing to a string cannot fail.
@@ -241,7 +244,7 @@ impl Report {
         writeln!(
             out,
             "fleet      {nodes} nodes in {} regions, {} with at most {} shards in a region, {:.3} PB of user data in {:.2e} \
-             stripes, followed as {} groups; {} years, seed {}",
+             stripes, simulated as {} groups; {} years, seed {}",
             self.spec.places.len(),
             self.spec.scheme,
             self.spec.scheme.spread(),
@@ -253,7 +256,7 @@ impl Report {
         )?;
         writeln!(
             out,
-            "failures   {} nodes, {} disks, {} bursts (killing {} nodes), {} regions and {} providers lost; {} silences of \
+            "failures   {} nodes, {} disks, {} bursts (killing {} nodes), {} regions and {} providers lost; {} outages of \
              nodes and {} of regions; {} nodes declared lost",
             s.node_losses,
             s.disk_losses,
@@ -267,7 +270,7 @@ impl Report {
         )?;
         writeln!(
             out,
-            "repair     {} shards of groups rebuilt, {} moved, {:.1} MB of each second on average; from plan to end \
+            "repair     {} shards of groups rebuilt, {} moved, {:.1} MB/s on average; from planning to completion \
              {:.2} h on average, half within {:.2} h, 99 % within {:.2} h, longest {:.1} h; waiting {:.1} on average, {} at most",
             s.rebuilt,
             s.moved,
@@ -283,13 +286,13 @@ impl Report {
         let (storage, repair) = self.money();
         writeln!(
             out,
-            "money      ${storage:.0} a year for storage, ${repair:.0} for repair between regions (${} a GB and month, ${} a GB \
+            "cost       ${storage:.0} a year for storage, ${repair:.0} for repair between regions (${} a GB and month, ${} a GB \
              out, ${} between regions of a provider; list prices of {PRICES_DATE} unless given)",
             self.prices.storage, self.prices.egress, self.prices.inter_region
         )?;
         writeln!(
             out,
-            "met        {} groups lost, in {} of {} years",
+            "observed   {} groups lost, in {} of {} years",
             s.losses.len(),
             self.years_with_loss,
             self.years.ceil()
@@ -326,12 +329,12 @@ impl Report {
         )?;
         match &self.chain {
             None => {
-                writeln!(out, "chain      D8 does not apply: the scheme does not fill all regions evenly")
+                writeln!(out, "chain      the Markov chain does not apply: the scheme does not fill all regions evenly")
             }
             Some(chain) => writeln!(
                 out,
-                "chain      D8 with the repair times above: {:.2e} a year for a stripe, {:.2e} if nothing but single nodes and \
-                 disks failed, floor of dead regions (D9) {:.2e}; region losses ×10 {:.2e}, ÷10 {:.2e}; rebuilding a \
+                "chain      Markov chain with the repair times above: {:.2e} a year for a stripe, {:.2e} if only single nodes and \
+                 disks failed, lower bound from region losses {:.2e}; region losses ×10 {:.2e}, ÷10 {:.2e}; rebuilding a \
                  region ×10 slower {:.2e}, ×10 faster {:.2e}",
                 chain.full,
                 chain.independent,
@@ -342,17 +345,17 @@ impl Report {
                 chain.region_rebuild[1]
             ),
         }?;
-        writeln!(out, "           Rates are assumptions of this run, not measurements: give your own.")
+        writeln!(out, "           Rates are assumptions of this run, not measurements; supply your own.")
     }
 }
 
-/// An estimate and its 95 % interval.
+/// Formats an estimate with its 95 % interval.
 pub fn with_interval(found: &Estimate) -> String {
     let (least, most) = found.interval();
     format!("{:.2e} (95 %: {least:.2e} to {most:.2e}, {} of {} runs)", found.mean, found.hits, found.trials)
 }
 
-/// The same for programs.
+/// An estimate with its 95 % interval, as JSON.
 pub fn figure(found: &Estimate) -> Value {
     let (least, most) = found.interval();
     json!({"mean": found.mean, "error": found.error, "low": least, "high": most, "hits": found.hits, "trials": found.trials})
@@ -378,8 +381,8 @@ mod tests {
         assert!(a.stats.waits().longest >= a.stats.waits().half);
     }
 
-    /// 64 groups of a hundred nodes die with their region and are rebuilt elsewhere long before it is back; then they
-    /// return.
+    /// When a region dies, all 64 groups are rebuilt elsewhere long before it returns. Then their
+    /// shards move back.
     #[test]
     fn a_dead_region_is_rebuilt_elsewhere_and_moves_back() {
         let mut spec = Spec::even(90, &["a/1", "b/1", "c/1"], Scheme::new(5, 4, 3).unwrap()).unwrap();

@@ -1,111 +1,112 @@
-//! What a fleet is made of and how it fails: every input of the model, with a unit and a default. Rates are per year,
-//! times are years unless the name says otherwise.
+//! The parameters of the fleet model, with their units and defaults. Rates are per year. Times are
+//! in years unless the name says otherwise.
 
 use farshore_core::erasure::Scheme;
 use farshore_core::reliability::Rates;
 use farshore_core::reliability::region::YEAR_HOURS;
 use farshore_core::topology::Region;
 
-/// Most nodes of a simulated fleet.
+/// The maximum number of nodes in a simulated fleet.
 pub const NODES_MAX: usize = 100_000;
-/// Most placement groups; more copysets than this are sampled.
+/// The maximum number of placement groups. With more copysets than this, a sample is simulated.
 pub const GROUPS_MAX: usize = 262_144;
 
-/// A fleet.
+/// The description of a fleet.
 #[derive(Clone, Debug)]
 pub struct Spec {
-    /// Its regions, and how many nodes each has.
+    /// The regions, with the number of nodes in each.
     pub places: Vec<(Region, usize)>,
-    /// How stripes are cut.
+    /// The erasure scheme.
     pub scheme: Scheme,
-    /// Placement groups to follow: one for each copyset if there are no more of those.
+    /// The maximum number of placement groups to simulate. Up to this limit, each copyset has one.
     pub groups_max: usize,
     /// Bytes of shards on each node.
     pub node_bytes: f64,
     /// Bytes of user data in a stripe.
     pub stripe_bytes: f64,
-    /// What goes wrong.
+    /// The failure rates.
     pub failures: Failures,
-    /// How it is mended.
+    /// The repair model.
     pub mend: Mend,
 }
 
-/// What goes wrong, in events a year.
+/// Failure rates, in events per year.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Failures {
     /// Permanent loss of one node.
     pub node_loss: f64,
-    /// Disks of a node; each shard is on one of them.
+    /// The number of disks per node. Each shard is on one of them.
     pub disks: u32,
     /// Permanent loss of one disk.
     pub disk_loss: f64,
-    /// A node falls silent and comes back with its data.
+    /// A temporary outage of one node, which keeps its data.
     pub outage: f64,
-    /// Mean hours of such silence, exponential.
+    /// The mean duration of a node outage, exponentially distributed.
     pub outage_hours: f64,
-    /// A region falls silent and comes back.
+    /// A temporary outage of one region.
     pub region_outage: f64,
-    /// Mean hours of that, exponential.
+    /// The mean duration of a region outage, exponentially distributed.
     pub region_outage_hours: f64,
     /// Permanent loss of one region.
     pub region_loss: f64,
-    /// Mean years until new nodes stand in its place, exponential.
+    /// The mean years until a lost region is replaced, exponentially distributed.
     pub region_rebuild: f64,
-    /// Bursts in one region.
+    /// Bursts of correlated node failures in one region.
     pub burst: f64,
-    /// Probability that a burst destroys a certain node.
+    /// The probability that a burst destroys any given node.
     pub burst_kill: f64,
     /// Permanent loss of a provider with all its regions.
     pub provider_loss: f64,
 }
 
-/// How losses are mended.
+/// The repair model.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Mend {
-    /// As the closed forms assume: noticed at once, one exponential repair at a time in each region for each stripe
-    /// whatever else goes on, and the shards of a dead region wait for it.
+    /// The closed forms' model. Losses are detected at once. Each stripe repairs one shard at a
+    /// time per region, in exponential time and regardless of load. The shards of a dead region
+    /// wait for its return.
     Memoryless {
-        /// Repairs a year.
+        /// Repairs per year.
         repair: f64,
     },
-    /// As the product does it: silence, grace, then rebuilding elsewhere in the order of urgency over links that all
-    /// share.
+    /// The product's model: failure detection, a grace period, then rebuilds on other nodes, in
+    /// order of urgency and over shared links.
     Shared(Shared),
 }
 
-/// Delays and bandwidths of real repair.
+/// The delays and bandwidths of shared-bandwidth repair.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Shared {
-    /// Hours until a silent node is called down, or a broken disk is noticed.
+    /// Hours until an unreachable node is marked down, or a failed disk is detected.
     pub detect_hours: f64,
-    /// Hours after which a node that is down is called lost.
+    /// Hours until a node that is down is declared lost.
     pub grace_hours: f64,
-    /// Hours until a new machine stands in for a dead one.
+    /// Hours until a dead node is replaced.
     pub replace_hours: f64,
-    /// Bytes a second that a node takes in for repair.
+    /// A node's inbound repair bandwidth, in bytes per second.
     pub node_bytes_s: f64,
-    /// Bytes a second that a region takes in from other regions for repair.
+    /// A region's inbound cross-region repair bandwidth, in bytes per second.
     pub link_bytes_s: f64,
-    /// Rebuilds under way at a time in the whole fleet, 0 for no bound.
+    /// The fleet-wide limit on concurrent rebuilds; 0 means unlimited.
     pub in_flight: usize,
 }
 
-/// Inputs that make no fleet.
+/// Invalid fleet parameters.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum BadFleet {
-    /// A number out of its range.
-    #[error("{0} = {1} is not usable")]
+    /// A parameter is out of range.
+    #[error("{0} = {1} is out of range")]
     Number(&'static str, f64),
-    /// Too few nodes, or too many.
+    /// The nodes, regions or scheme do not form a valid fleet.
     #[error("{0}")]
     Shape(String),
-    /// The closed form refused it.
+    /// The closed form rejected the parameters.
     #[error(transparent)]
     Model(#[from] farshore_core::reliability::BadModel),
 }
 
 impl Failures {
-    /// The rates of the closed forms.
+    /// Converts the rates of the closed forms.
     pub fn of(rates: &Rates) -> Self {
         Failures {
             node_loss: rates.node_loss,
@@ -150,14 +151,14 @@ fn number(name: &'static str, value: f64, least: f64, most: f64) -> Result<(), B
 }
 
 impl Shared {
-    /// Years from a node's last sign of life to the start of its repair.
+    /// Years from a node's last heartbeat to the start of its repair.
     pub fn patience(&self) -> f64 {
         (self.detect_hours + self.grace_hours) / YEAR_HOURS
     }
 }
 
 impl Default for Shared {
-    /// The product's own delays (30 s + 15 min of grace), and 100 MB/s a node.
+    /// The product's delays (30 s to detect, 15 min of grace), and 100 MB/s per node.
     fn default() -> Self {
         Shared {
             detect_hours: 30.0 / 3_600.0,
@@ -171,8 +172,9 @@ impl Default for Shared {
 }
 
 impl Default for Failures {
-    /// Assumptions, not measurements: nominal rates of the closed forms, six disks a node at Backblaze's 1.5 % a year,
-    /// one silence a year of 10 minutes, a region dark every two years for two hours.
+    /// Assumptions, not measurements. They are the closed forms' nominal rates, six disks per node
+    /// at Backblaze's 1.5 % a year, one 10-minute outage per node and year, and one 2-hour outage
+    /// per region every two years.
     fn default() -> Self {
         Failures {
             disks: 6,
@@ -187,10 +189,10 @@ impl Default for Failures {
 }
 
 impl Spec {
-    /// `nodes` nodes over the regions, as evenly as possible.
+    /// Spreads `nodes` nodes over the regions as evenly as possible.
     pub fn even(nodes: usize, regions: &[&str], scheme: Scheme) -> Result<Spec, BadFleet> {
         if regions.is_empty() {
-            return Err(BadFleet::Shape("a fleet has a region".into()));
+            return Err(BadFleet::Shape("a fleet needs at least one region".into()));
         }
         let share = |i: usize| nodes / regions.len() + usize::from(i < nodes % regions.len());
         let region = |label: &str| label.parse().map_err(|e| BadFleet::Shape(format!("{e}")));
@@ -208,7 +210,7 @@ impl Spec {
         Ok(spec)
     }
 
-    /// Whether it can be simulated.
+    /// Validates the parameters.
     pub fn check(&self) -> Result<(), BadFleet> {
         self.failures.check()?;
         number("bytes on a node", self.node_bytes, 1.0, 1e18)?;
@@ -228,7 +230,7 @@ impl Spec {
         if self.places.len() > 64 || !(self.scheme.n()..=NODES_MAX).contains(&nodes) {
             let n = self.scheme.n();
             return Err(BadFleet::Shape(format!(
-                "{nodes} nodes: {n} to {NODES_MAX}, in at most 64 regions, are possible"
+                "a fleet needs {n} to {NODES_MAX} nodes in at most 64 regions; it has {nodes} nodes"
             )));
         }
         let spread = usize::from(self.scheme.spread());
@@ -239,7 +241,7 @@ impl Spec {
         let room: usize = at_provider.into_iter().map(|room| self.scheme.per_provider().min(room)).sum();
         if room < self.scheme.n() {
             return Err(BadFleet::Shape(format!(
-                "the regions have room for {room} of the {} shards",
+                "the regions can hold only {room} of a stripe's {} shards; add regions or nodes",
                 self.scheme.n()
             )));
         }
@@ -261,7 +263,7 @@ impl Spec {
         self.node_bytes * self.nodes() as f64 * self.scheme.k() as f64 / self.scheme.n() as f64
     }
 
-    /// By region: the number of its provider.
+    /// The index of each region's provider.
     pub fn providers(&self) -> Vec<usize> {
         let mut names: Vec<&str> = Vec::new();
         let mut found = Vec::new();

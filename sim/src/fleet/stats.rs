@@ -1,97 +1,97 @@
-//! What a fleet has been through: counts, bytes and waiting times.
+//! Statistics of a fleet run: failure counts, repair traffic and repair times.
 
 use super::groups::GroupIx;
 use std::collections::BTreeSet;
 
-/// A group that fell below k.
+/// A data loss: a group fell below k shards.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Loss {
-    /// Years since the beginning.
+    /// The simulated time, in years.
     pub at: f64,
-    /// Which.
+    /// The lost group.
     pub group: GroupIx,
-    /// Dead regions at that moment.
+    /// The number of dead regions at that time.
     pub dead_regions: usize,
 }
 
-/// Everything counted.
+/// The counters of one run.
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
-    /// Nodes lost one by one.
+    /// Nodes lost to independent failures.
     pub node_losses: u64,
     /// Disks lost.
     pub disk_losses: u64,
-    /// Nodes that fell silent by themselves.
+    /// Outages of single nodes.
     pub outages: u64,
-    /// Regions that fell silent.
+    /// Outages of whole regions.
     pub region_outages: u64,
     /// Regions lost.
     pub region_losses: u64,
     /// Providers lost.
     pub provider_losses: u64,
-    /// Bursts.
+    /// Bursts of correlated node failures.
     pub bursts: u64,
-    /// Nodes they destroyed.
+    /// Nodes destroyed by bursts.
     pub burst_kills: u64,
-    /// Nodes called lost.
+    /// Nodes declared lost.
     pub declared: u64,
-    /// Groups' shards rebuilt from others.
+    /// Group shards rebuilt from other shards.
     pub rebuilt: u64,
-    /// Groups' shards moved as they were.
+    /// Group shards copied unchanged.
     pub moved: u64,
-    /// Groups that fell below k.
+    /// Every data loss, in time order.
     pub losses: Vec<Loss>,
-    /// Groups that did so at least once.
+    /// Groups that were lost at least once.
     pub ever_lost: BTreeSet<GroupIx>,
-    /// Bytes from region to region, row by row.
+    /// Bytes sent between regions, as a row-major matrix from source to target.
     pub bytes: Vec<f64>,
     regions: usize,
     waiting_years: f64,
-    /// Most tasks that waited at the same time.
+    /// The peak number of waiting tasks.
     pub waiting_most: usize,
-    /// By power of two of seconds: tasks that took so long from plan to end.
+    /// A histogram of task times from planning to completion, in power-of-two buckets of seconds.
     hours: Vec<u64>,
     mended_years: f64,
     mended_longest: f64,
 }
 
-/// How long repairs took from plan to end, in hours.
+/// Repair times from planning to completion, in hours.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Waits {
-    /// Mean.
+    /// The mean.
     pub mean: f64,
-    /// Half of them took no longer; exact to a factor of two, like the next.
+    /// The median, accurate to a factor of two.
     pub half: f64,
-    /// 99 of 100 took no longer.
+    /// The 99th percentile, accurate to a factor of two.
     pub most: f64,
-    /// The longest.
+    /// The maximum.
     pub longest: f64,
 }
 
 impl Stats {
-    /// Nothing yet.
+    /// Creates zeroed counters.
     pub fn new(regions: usize) -> Self {
         Stats { bytes: vec![0.0; regions * regions], regions, hours: vec![0; 64], ..Stats::default() }
     }
 
-    /// Time goes by with so many tasks waiting.
+    /// Records that `waiting` tasks waited for `years`.
     pub fn pass(&mut self, years: f64, waiting: usize) {
         self.waiting_years += years * waiting as f64;
         self.waiting_most = self.waiting_most.max(waiting);
     }
 
-    /// Mean number of tasks that waited.
+    /// The time-averaged number of waiting tasks.
     pub fn waiting_mean(&self, years: f64) -> f64 {
         self.waiting_years / years
     }
 
-    /// A group is lost.
+    /// Records a data loss.
     pub fn lose(&mut self, loss: Loss) {
         self.losses.push(loss);
         self.ever_lost.insert(loss.group);
     }
 
-    /// A shard was made from sources in these regions.
+    /// Records a shard built from sources in these regions.
     pub fn count(&mut self, sources: Vec<usize>, to: usize, bytes: f64, moved: bool) {
         *(if moved { &mut self.moved } else { &mut self.rebuilt }) += 1;
         sources.into_iter().for_each(|from| self.bytes[from * self.regions + to] += bytes);
@@ -102,7 +102,7 @@ impl Stats {
         self.bytes[from * self.regions + to]
     }
 
-    /// A task took so long.
+    /// Records the time of a repair, from planning to completion.
     pub fn mended(&mut self, years: f64) {
         let seconds = years * super::crew::YEAR_SECONDS;
         self.hours[seconds.max(1.0).log2().clamp(0.0, 63.0) as usize] += 1;
@@ -110,7 +110,7 @@ impl Stats {
         self.mended_longest = self.mended_longest.max(years);
     }
 
-    /// Waiting times.
+    /// Summarises the repair times.
     pub fn waits(&self) -> Waits {
         const HOURS: f64 = farshore_core::reliability::region::YEAR_HOURS;
         let all: u64 = self.hours.iter().sum();

@@ -1,76 +1,81 @@
-//! Importance sampling: rare losses made frequent, and the likelihood ratio that takes it back.
+//! Importance sampling: makes rare losses frequent, and corrects the bias with a likelihood ratio.
 //!
-//! One group is under study. Failures that touch it (of its nodes, of regions, bursts, of providers) are *forced*
-//! (Lewis and Böhm 1984) and their kinds *balanced* (Shahabuddin 1994): while the group is whole, the first failure of
-//! the run is made likely; while it is strained, that a failure comes before the next relief is. Where repair has no
-//! memory, failures and reliefs are one race whose times stay as they are, and only who wins is tilted: the likelihood
-//! ratio then does not depend on times at all. Where repair takes what it takes, there are windows instead. A window
-//! has a length that is fixed when it opens, and within it the first failure keeps its own distribution given that
-//! there is one: only whether there is one is decided by another probability. So the ratio of a failure is natural /
-//! forced however early it comes, exponential factors never pile up, and repair may have any distribution: the method
-//! needs failures to be Poisson and nothing else. Half of each choice stays as it would be (a defensive mixture,
-//! Hesterberg 1995), so that no choice ever weighs more than twice.
+//! One group is *tagged*. Failures that affect it (node, region, burst, provider) are *forced*
+//! (Lewis and Böhm 1984), and their kinds are *balanced* (Shahabuddin 1994). While the group is
+//! fully redundant, the run's first failure is made likely. While it is degraded, a failure before
+//! the next repair is made likely.
 //!
-//! Splitting was the other candidate. It needs stages that are reached now and then; here a loss is few steps, each
-//! one in thousands, with nothing between them to split at.
+//! - With memoryless repair, failures and repairs race. The timing stays natural and only the
+//!   winner is biased, so the likelihood ratio does not depend on time.
+//! - With any other repair, time is cut into *windows* whose length is fixed when they open. Only
+//!   the probability that a window contains a failure is biased; the failure's time keeps its
+//!   conditional distribution. The ratio of a failure is therefore natural / forced whenever it
+//!   occurs, and exponential factors do not accumulate. Only failures have to be Poisson.
+//!
+//! The choice of a kind or of a burst's victims is half natural (a defensive mixture, Hesterberg
+//! 1995), so its weight is at most 2.
+//!
+//! Multilevel splitting does not fit: it needs intermediate levels that are reached often. Here a
+//! loss takes a few steps, each with odds of one in thousands, with no level between them.
 
 use super::dice::Dice;
 use super::groups::GroupIx;
 use super::life::Fleet;
 
-/// What can be forced.
+/// The kinds of event that importance sampling controls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// One shard's node or disk.
+    /// Loss of the node or disk that holds one shard.
     Shard,
-    /// A region.
+    /// Loss of a region.
     Region,
-    /// Several nodes of a region.
+    /// Loss of several nodes of a region at once.
     Burst,
-    /// All regions of a provider.
+    /// Loss of all regions of a provider.
     Provider,
     /// Not a failure: memoryless repair of one shard.
     Mend,
-    /// Not a failure: a dead region is whole again, without a memory either.
+    /// Not a failure: memoryless recovery of a dead region.
     RegionBack,
 }
 
-/// By kind: events a year.
+/// Events per year, by [`Kind`].
 pub type Rates = [f64; 6];
 
-/// Kinds that are failures; they come first.
+/// The number of kinds that are failures. They come first in [`Rates`].
 const FAILURES: usize = 4;
 
 impl Kind {
-    /// In the order of rates.
+    /// All kinds, in the order of [`Rates`].
     pub const ALL: [Kind; 6] =
         [Kind::Shard, Kind::Region, Kind::Burst, Kind::Provider, Kind::Mend, Kind::RegionBack];
 }
 
-/// Probability that the first failure of a run is made to happen.
+/// The forced probability of a run's first failure.
 const FIRST: f64 = 0.9;
-/// Probability that a failure comes before the next relief.
+/// The forced probability that a degraded group has another failure before its next repair.
 const STRAINED: f64 = 0.8;
-/// The same once the group has been strained and was mended: what is spent on one time is missing on another.
+/// The same after the group has been degraded and repaired once. It is lower because bias spent on
+/// one episode is missing from the others.
 const STRAINED_AGAIN: f64 = 0.5;
-/// The same where the time of the next relief is a guess.
+/// The same when the time of the next repair is a guess.
 const GUESSED: f64 = 0.6;
-/// Probability of death of each node under study in a burst that is made worse.
+/// The forced probability that a burst destroys each node of the tagged group.
 const BURST_KILL: f64 = 0.5;
 
-/// The group under study.
+/// The importance sampling state of one run.
 #[derive(Clone, Debug)]
 pub struct Tilt {
-    /// Which.
+    /// The tagged group.
     pub group: GroupIx,
-    /// How many times likelier this run so far is in truth than here.
+    /// The likelihood ratio so far: the run's natural probability over its forced probability.
     pub weight: f64,
     window: Option<Window>,
-    /// End of the present race between failures and reliefs.
+    /// When the current race between failures and repairs ends.
     race_at: f64,
-    /// Times the group was whole.
+    /// The number of windows opened while the group was fully redundant.
     whole: u32,
-    /// Guessed windows since the group last changed.
+    /// The number of windows of guessed length since the group last changed.
     guesses: i32,
 }
 
@@ -79,19 +84,19 @@ struct Window {
     start: f64,
     end: f64,
     rate: f64,
-    /// Probability of a failure in it: in truth, and here.
+    /// The natural probability of a failure in the window; `forced` is the biased one.
     natural: f64,
     forced: f64,
     fires_at: f64,
 }
 
 impl Tilt {
-    /// A run yet to begin.
+    /// Tags a group, with a likelihood ratio of 1.
     pub fn new(group: GroupIx) -> Self {
         Tilt { group, weight: 1.0, window: None, race_at: f64::INFINITY, whole: 0, guesses: 0 }
     }
 
-    /// Opens a window if none is open.
+    /// Opens a window, or starts a race, unless a window is still open.
     pub fn look(&mut self, fleet: &mut Fleet, special: &Rates, until: f64) {
         if self.window.is_some_and(|window| window.end <= fleet.now) {
             self.close(fleet.now);
@@ -108,7 +113,7 @@ impl Tilt {
         let (end, wish) = self.plan(fleet, until);
         let natural = -(-rate * (end - now)).exp_m1();
         let forced = if natural > 0.0 { natural.max(wish) } else { 0.0 };
-        // Given that there is one, it comes as the first of a Poisson process would.
+        // Sample the first arrival of a Poisson process, conditional on one in the window.
         let fires_at = match fleet.dice.chance(forced) {
             true => now - (-natural * fleet.dice.uniform()).ln_1p() / rate,
             false => f64::INFINITY,
@@ -116,7 +121,7 @@ impl Tilt {
         self.window = Some(Window { start: now, end, rate, natural, forced, fires_at });
     }
 
-    /// How long the next window is, and how likely a failure shall be in it.
+    /// Returns the end of the next window and the desired probability of a failure in it.
     fn plan(&mut self, fleet: &Fleet, until: f64) -> (f64, f64) {
         let intact = usize::from(fleet.groups.intact[self.group as usize]);
         if fleet.stats.ever_lost.contains(&self.group) {
@@ -126,30 +131,32 @@ impl Tilt {
         let dead = dead.fold(f64::INFINITY, f64::min);
         if intact == fleet.spec.scheme.n() {
             self.whole += 1;
-            // A dead region that the group does not need any more ends the window, since it changes the rates.
+            // The return of a dead region changes the rates, so it ends the window even if the
+            // group no longer needs that region.
             return (until.min(dead), if self.whole == 1 { FIRST } else { 0.0 });
         }
         let known = dead.min(fleet.crew.next_done(self.group)).min(until);
-        // Without a relief to race against, the region that died is the last one.
+        // Memoryless repair gets here only if there is no repair to race against, so nothing is
+        // forced.
         let Some(shared) = fleet.shared() else { return (known, 0.0) };
-        // Nobody knows when a task that waits will run: guess, and guess twice as long each time.
+        // The start of a waiting task is unknown. Guess it, and double the guess each time.
         let task = fleet.shard_bytes / shared.node_bytes_s / super::crew::YEAR_SECONDS;
         let guess = fleet.now + (shared.patience() + task) * 2f64.powi(self.guesses.min(60));
         self.guesses += 1;
         (known.min(guess), GUESSED)
     }
 
-    /// When the forced failure comes, if it does, or the race ends.
+    /// When the forced failure occurs or the race ends; infinity if neither does.
     pub fn fires_at(&self) -> f64 {
         self.window.map_or(self.race_at, |window| window.fires_at)
     }
 
-    /// When the present window ends.
+    /// When the current window ends; infinity if none is open.
     pub fn window_end(&self) -> f64 {
         self.window.map_or(f64::INFINITY, |window| window.end)
     }
 
-    /// The window ends at this time without a failure.
+    /// Closes the window without a failure and updates the likelihood ratio.
     pub fn close(&mut self, now: f64) {
         let Some(window) = self.window.take() else { return };
         let passed = (now.min(window.end) - window.start) * window.rate;
@@ -163,13 +170,14 @@ impl Tilt {
         }
     }
 
-    /// The group, or what threatens it, has changed.
+    /// Closes the window because the tagged group or its failure rates changed.
     pub fn touch(&mut self, now: f64) {
         self.close(now);
         self.guesses = 0;
     }
 
-    /// The forced failure comes, or the race ends: by which kind. `force` tilts the race.
+    /// Picks the [`Kind`] of the forced failure, or the winner of the race. `force` biases the
+    /// race.
     pub fn fire(&mut self, dice: &mut Dice, special: &Rates, force: bool) -> usize {
         let (failures, reliefs) = special.split_at(FAILURES);
         let (failure, relief): (f64, f64) = (failures.iter().sum(), reliefs.iter().sum());
@@ -193,11 +201,11 @@ impl Tilt {
         kind
     }
 
-    /// Which of `count` nodes under study a burst destroys that destroys at least one.
+    /// Picks which of `count` tagged nodes a burst destroys, given that it destroys at least one.
     pub fn burst(&mut self, dice: &mut Dice, own: f64, count: usize) -> Vec<bool> {
         let worse = own.max(BURST_KILL);
         let used = if dice.chance(0.5) { worse } else { own };
-        // The first that is hit, then each of the others as it comes.
+        // Pick the first victim, then decide each later node independently.
         let none_before =
             |p: f64| (0..count).map(move |at| (1.0 - p).powi(at as i32) * p).collect::<Vec<_>>();
         let first = dice.pick(&none_before(used));
@@ -220,14 +228,14 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Over all ways a window can end, each with the probability it has here, the weights must average to 1.
+        /// The expected weight over all outcomes of a window is 1 under the forced distribution.
         #[test]
         fn windows_lose_no_probability(rate in 1e-6f64..5.0, length in 0.01f64..3.0, wish in 0.0f64..0.95, cut in 0.0f64..1.0) {
             let natural = -(-rate * length).exp_m1();
             let forced = natural.max(wish);
             let open = Window { start: 0.0, end: length, rate, natural, forced, fires_at: f64::INFINITY };
             let tilt = || Tilt { window: Some(open), ..Tilt::new(0) };
-            // The window is cut off at some time before its end, or not.
+            // The window may be closed before its end.
             let end = length * cut;
             let fired = forced * -(-rate * end).exp_m1() / natural;
             let mut closed = tilt();
@@ -248,7 +256,7 @@ mod tests {
             for _ in 0..TRIALS {
                 let mut tilt = Tilt::new(0);
                 tilt.fire(&mut dice, &rates, true);
-                // A relief may weigh 1 / (1 − STRAINED).
+                // A repair may weigh up to 1 / (1 − `DEGRADED`).
                 prop_assert!(tilt.weight <= 5.0 + 1e-9);
                 kinds += tilt.weight / f64::from(TRIALS);
                 let mut tilt = Tilt::new(0);
@@ -256,8 +264,8 @@ mod tests {
                 prop_assert!(tilt.weight <= 2.0 + 1e-9);
                 bursts += tilt.weight / f64::from(TRIALS);
             }
-            // Weights lie in 0 to 5 and 0 to 2: their means are off by so much once in e^(2·4000·0.05²)/2 = 2e8 runs
-            // (Hoeffding).
+            // The weights are bounded by 5 and by 2, so Hoeffding's inequality puts a deviation
+            // this large at once in e^(2·4000·0.05²)/2 = 2e8 runs.
             prop_assert!((kinds - 1.0).abs() < 0.25 && (bursts - 1.0).abs() < 0.1, "{kinds} {bursts}");
         }
     }

@@ -1,4 +1,4 @@
-//! The simulated stores against the contract and against what real engines do.
+//! Tests the simulated stores against the `Kv` contract and the behaviour of real engines.
 
 use super::*;
 use farshore_node::kv::conformance;
@@ -109,7 +109,7 @@ async fn a_lying_store_loses_what_it_said_was_flushed() {
     stores.set_lying(false);
     store.flush().await.unwrap();
     stores.crash();
-    assert_eq!(store.get(1, &[0]).unwrap(), Some(vec![0]), "an honest flush makes up for it");
+    assert_eq!(store.get(1, &[0]).unwrap(), Some(vec![0]), "a real flush makes the earlier write durable");
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,11 +125,11 @@ async fn a_full_disk_fails_the_stores_too() {
     disk.fill();
     assert!(store.write(vec![put(2)]).is_err());
     disk.unfill();
-    assert!(store.write(vec![put(2)]).is_err(), "what has failed stays so");
+    assert!(store.write(vec![put(2)]).is_err(), "a failed store stays poisoned");
     drop(store);
     let store = stores.open(KvRole::Catalogue).await.unwrap();
     store.write(vec![put(2), KvOp::Delete(1, vec![1])]).unwrap();
     store.flush().await.unwrap();
     let space = disk.space().await.unwrap();
-    assert_eq!(space.total - space.free, 2, "rows that are gone take no room");
+    assert_eq!(space.total - space.free, 2, "deleted rows free their space");
 }

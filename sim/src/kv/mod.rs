@@ -1,6 +1,8 @@
-//! The Kv seam: an ordered store that lives outside the process, so that a crash can take what was not flushed.
-//! After a crash a prefix of the unflushed batches is still there, as with one journal written in order. A store whose
-//! flush has failed takes nothing more until it is opened again, as the real engines have it.
+//! The simulated `Kv`: an ordered store that outlives its process and loses unflushed writes in a
+//! crash.
+//!
+//! A prefix of the unflushed batches survives, as with a sequential journal. After a failed flush,
+//! a store rejects writes until it is reopened, like the real engines.
 
 #[cfg(test)]
 mod kv_test;
@@ -18,10 +20,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-/// Rows by table; a table is copied only if it changes while a frozen view of it is alive.
+/// Rows by table. Tables are copy-on-write, so frozen views are cheap.
 type Tables = BTreeMap<Table, Arc<BTreeMap<Vec<u8>, Vec<u8>>>>;
 
-/// Shortest and longest time a flush takes.
+/// The latency range of a flush.
 const FLUSH_US: (u64, u64) = (200, 5_000);
 
 /// All stores of one process.
@@ -30,22 +32,22 @@ pub struct SimStores {
     label: u64,
     medium: Medium,
     stores: Mutex<BTreeMap<KvRole, Held>>,
-    /// Damaged replicas that were put away.
+    /// The number of damaged replicas set aside.
     put_away: AtomicU64,
 }
 
-/// A store and who has it open.
+/// A store and its open handle, if any.
 struct Held {
     store: SimKv,
     open: Weak<SimKv>,
 }
 
 impl SimStores {
-    /// Empty stores on a device of their own.
+    /// Creates empty stores on their own device.
     pub fn new(world: World, label: u64) -> Self {
         Self::on(&Medium::new(world, label))
     }
-    /// Empty stores on the disk of their machine: one is as full, slow and faulty as the other.
+    /// Creates empty stores that share the capacity, latency and errors of `disk`.
     pub fn beside(disk: &SimDisk) -> Self {
         Self::on(disk.medium())
     }
@@ -60,7 +62,7 @@ impl SimStores {
         }
     }
     fn lock(&self) -> MutexGuard<'_, BTreeMap<KvRole, Held>> {
-        self.stores.lock().expect("no holder of this lock panics")
+        self.stores.lock().expect("lock poisoned")
     }
     fn held<'a>(&self, stores: &'a mut BTreeMap<KvRole, Held>, role: KvRole) -> &'a mut Held {
         stores.entry(role).or_insert_with(|| {
@@ -68,27 +70,27 @@ impl SimStores {
             Held { store: SimKv::new(self.medium.clone(), role, rng), open: Weak::new() }
         })
     }
-    /// The process that had them open is gone.
+    /// Closes the stores after their process has died.
     pub fn release(&self) {
         for held in self.lock().values_mut() {
             held.open = Weak::new();
             held.store.reopen();
         }
     }
-    /// Power loss: only what was flushed, and a prefix of the rest, is found again.
+    /// Simulates a power loss: flushed batches and a prefix of the rest survive.
     pub fn crash(&self) {
         for (role, held) in self.lock().iter() {
             let (kept, lost) = held.store.crash();
             event!(self.world, self.label, "kv {role:?} keeps {kept} unflushed batches, loses {lost}");
         }
     }
-    /// The disk is replaced by an empty one.
+    /// Erases all stores, as when the disk is replaced.
     pub fn wipe(&self) {
         let mut stores = self.lock();
         stores.values().for_each(|held| held.store.empty());
         stores.clear();
     }
-    /// From now on a flush of any store says it is done and does nothing.
+    /// Sets whether flushes succeed without making anything durable.
     pub fn set_lying(&self, lying: bool) {
         let mut stores = self.lock();
         for role in [KvRole::Catalogue, KvRole::Index] {
@@ -97,18 +99,18 @@ impl SimStores {
         drop(stores);
         event!(self.world, self.label, "kv flushes lie: {lying}");
     }
-    /// The n-th flush of this store from now, 1 being the next, fails with EIO.
+    /// Fails the n-th flush of this store from now with EIO; 1 is the next flush.
     pub fn fail_flush(&self, role: KvRole, n: u64) {
         self.held(&mut self.lock(), role).store.lock().failing.push(n.saturating_sub(1));
         event!(self.world, self.label, "kv fails the {n}th flush of {role:?} from now");
     }
-    /// A bit of one row of this store turns over at rest: which table's, or `None` if there is no row.
+    /// Flips a bit in a random durable row. Returns the row's table, or `None` if there is no row.
     pub fn rot(&self, role: KvRole) -> Option<Table> {
         let table = self.lock().get(&role)?.store.rot()?;
         event!(self.world, self.label, "kv {role:?}: a row of table {table} rots");
         Some(table)
     }
-    /// How many damaged replicas were put away here.
+    /// The number of damaged replicas set aside on this machine.
     pub fn given_up(&self) -> u64 {
         self.put_away.load(Ordering::Relaxed)
     }
@@ -168,7 +170,7 @@ impl SimStores {
     }
 }
 
-/// One store. Clones are the same store.
+/// One store. Clones share its state.
 #[derive(Clone)]
 pub struct SimKv {
     world: World,
@@ -181,22 +183,21 @@ pub struct SimKv {
 struct State {
     visible: Tables,
     durable: Tables,
-    /// Written, not yet durable, oldest first.
+    /// Batches that are written but not yet durable, oldest first.
     pending: Vec<Changes>,
     /// How many batches became durable or were lost before `pending[0]`.
     base: u64,
-    /// Bytes counted on the medium.
+    /// The space that this store uses on the device.
     bytes: u64,
     lying: bool,
-    /// Flushes to fail: how many are still good.
+    /// For each scheduled failure, the number of flushes that still succeed before it.
     failing: Vec<u64>,
-    /// A flush has failed since the store was opened.
+    /// Whether a write or flush has failed since the store was opened.
     poisoned: bool,
     rng: Rng,
 }
 
 impl SimKv {
-    /// An empty store.
     fn new(medium: Medium, role: KvRole, rng: Rng) -> Self {
         let (world, label) = medium.home();
         let state = State {
@@ -213,9 +214,9 @@ impl SimKv {
         SimKv { world, label, medium, role, state: Arc::new(Mutex::new(state)) }
     }
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of this lock panics")
+        self.state.lock().expect("lock poisoned")
     }
-    /// Loses power. Returns how many unflushed batches survived and how many did not.
+    /// Simulates a power loss. Returns the numbers of unflushed batches kept and lost.
     fn crash(&self) -> (u64, u64) {
         let mut state = self.lock();
         let pending = std::mem::take(&mut state.pending);
@@ -229,7 +230,7 @@ impl SimKv {
         self.weigh(&mut state);
         (kept, pending.len() as u64 - kept)
     }
-    /// A new process finds it. After a failed flush the journal ends anywhere behind what was durable.
+    /// Reopens the store. After a failed flush, the journal ends anywhere past the durable batches.
     fn reopen(&self) {
         if self.lock().poisoned {
             let (kept, lost) = self.crash();
@@ -241,7 +242,7 @@ impl SimKv {
             );
         }
     }
-    /// Gives its room back.
+    /// Deletes all rows and frees their space.
     fn empty(&self) {
         let mut state = self.lock();
         (state.visible, state.durable) = (Tables::new(), Tables::new());
@@ -250,7 +251,7 @@ impl SimKv {
     }
     fn rot(&self) -> Option<Table> {
         let mut state = self.lock();
-        // One that is removed, and not yet flushed so, would rot unseen.
+        // Skip rows with an unflushed delete: their corruption would go unseen.
         let is_there = |table: &Table, key: &Vec<u8>| {
             state.visible.get(table).is_some_and(|rows| rows.contains_key(key))
         };
@@ -280,20 +281,20 @@ impl SimKv {
         }
         all
     }
-    /// Counts anew what it takes on the medium.
+    /// Recomputes the space that the store uses on the device.
     fn weigh(&self, state: &mut State) {
         let rows = state.durable.values().flat_map(|rows| rows.iter());
         let journal = state.pending.iter().map(weight).sum::<u64>();
         let bytes = rows.map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>() + journal;
         self.resize(state, bytes);
     }
-    /// Takes so many bytes on the medium. Returns whether there is room for them.
+    /// Sets the space that the store uses. Returns whether it fits on the device.
     fn resize(&self, state: &mut State, bytes: u64) -> bool {
         let more = bytes as i64 - state.bytes as i64;
         state.bytes = bytes;
         self.medium.grow_rows(more)
     }
-    /// Why a flush that ends now fails, if it does.
+    /// Returns the injected error for a flush that ends now, if any.
     fn strike(&self, state: &mut State) -> Result<(), String> {
         let mut struck = false;
         state.failing.retain_mut(|good| {
@@ -313,7 +314,7 @@ fn weight(batch: &Changes) -> u64 {
     batch.iter().map(|((_, key), value)| (key.len() + value.as_ref().map_or(0, Vec::len)) as u64).sum()
 }
 
-/// What an engine says that has failed before.
+/// The error of a store that has failed and was not reopened.
 fn poisoned() -> KvError {
     KvError::Io("the store has failed before and must be opened again".into())
 }
@@ -347,7 +348,7 @@ impl SimKv {
     }
 }
 
-/// Returns by how many bytes the rows have grown.
+/// Applies a batch. Returns the change in size, in bytes.
 fn apply(tables: &mut Tables, changes: &Changes) -> i64 {
     let mut more = 0;
     for ((table, key), value) in changes {
@@ -390,7 +391,7 @@ impl KvRead for SimKv {
 impl Kv for SimKv {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
         let changes = settle(batch)?;
-        // The caller does not run again, so it does not matter what it is told.
+        // A stopped process never runs again, so the error's content does not matter.
         let stopped = || KvError::Io("the machine has stopped".into());
         let ticket = self.world.try_enter(self.label, Call::KvWrite).ok_or_else(stopped)?;
         let mut state = self.lock();
@@ -415,7 +416,7 @@ impl Kv for SimKv {
     }
     async fn flush(&self) -> Result<(), KvError> {
         let ticket = self.world.enter(self.label, Call::KvFlush).await;
-        // What is covered is decided when the flush is called, not when it ends.
+        // A flush covers the batches written before its start, not before its end.
         let upto = {
             let state = self.lock();
             state.base + state.pending.len() as u64
@@ -426,7 +427,7 @@ impl Kv for SimKv {
         flushed
     }
     fn freeze(&self) -> Result<Arc<dyn KvRead>, KvError> {
-        // As the real engines of the two roles have it.
+        // This matches the real engines of the two roles.
         match self.role {
             KvRole::Catalogue => Ok(Arc::new(Frozen(self.lock().visible.clone()))),
             KvRole::Index => Err(KvError::Unsupported("be frozen")),

@@ -1,4 +1,4 @@
-//! What clients ask of the catalogue and what they can see of the answer, as data: recorded, replayed, checked, printed.
+//! Catalogue calls and their responses as data that can be recorded, replayed, checked and printed.
 
 use crate::net::Label;
 use crate::plan::ClientCall;
@@ -11,14 +11,14 @@ use farshore_core::topology::Name;
 use std::fmt;
 use std::sync::Arc;
 
-/// A call that took longer may have needed a second attempt. Leaders change more slowly than this, so a first attempt
-/// that was given up sooner can hardly be under way for long.
+/// A call slower than this may have been retried while its first attempt was still in flight. An
+/// election takes longer than this, so an attempt abandoned sooner is unlikely to linger.
 pub const SLOW_US: u64 = 500_000;
-/// One that took longer may have been carried out by a first attempt whose answer was lost: a connection that is reset just
-/// after the deed is made anew within two round trips.
+/// A call slower than this may have been applied by an earlier attempt whose response was lost. A
+/// connection that is reset just after the write is re-established within two round trips.
 pub const AGAIN_US: u64 = 100_000;
 
-/// A call.
+/// A client's call to the catalogue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Call {
     CreateRepository { repo: Arc<RepoRecord> },
@@ -36,7 +36,7 @@ pub enum Call {
 }
 
 impl Call {
-    /// Its kind, if it is one at which a client can be held up.
+    /// The kind of this call, if it is one at which a client can be stalled.
     pub fn kind(&self) -> Option<ClientCall> {
         match self {
             Call::Lookup { .. } => Some(ClientCall::Lookup),
@@ -49,30 +49,30 @@ impl Call {
     }
 }
 
-/// What a client learns. An error that leaves open whether the call took effect is no answer.
+/// A definite response. An error that leaves the call's outcome unknown is not an `Answer`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// Done.
+    /// Success without a value.
     Done,
-    /// The repository.
+    /// The repository's record.
     Repository(Arc<RepoRecord>),
-    /// The session is open since this log index.
+    /// The log index at which the session opened.
     Opened(u64),
-    /// One for each chunk asked for.
+    /// The ordinal of each requested chunk, if found.
     Ordinals(Vec<Option<Ordinal>>),
-    /// One for each pack sent.
+    /// The result for each committed pack.
     PacksCommitted(Vec<PackCommitted>),
     /// Catalogue time of the commit.
     SnapshotCommitted(u64),
-    /// So many snapshots were concerned.
+    /// The number of snapshots affected.
     Changed(u32),
-    /// A lock or what is there forbids it.
+    /// A lock or the current state forbids the call.
     Refused,
-    /// A page.
+    /// A page of snapshots.
     Snapshots(SnapshotPage),
-    /// Where chunks lie.
+    /// The locations of chunks.
     Located(Located),
-    /// A page.
+    /// A page of packs.
     Packs(PackPage),
     /// There is no repository of this name.
     RepositoryMissing,
@@ -82,12 +82,12 @@ pub enum Answer {
     SessionEnded,
     /// Too few nodes hold shards.
     BelowFloor,
-    /// The snapshot needs chunks that are not there; the list may be cut short.
+    /// The snapshot references missing chunks. The list may be truncated.
     ChunksGone(Vec<Ordinal>),
 }
 
 impl Answer {
-    /// What a client has seen, if it knows now what became of its call.
+    /// Converts a result; `None` if the call's outcome is unknown.
     pub fn of<T>(result: &Result<T>, seen: impl FnOnce(&T) -> Answer) -> Option<Answer> {
         match result {
             Ok(value) => Some(seen(value)),
@@ -101,7 +101,7 @@ impl Answer {
         }
     }
 
-    /// The same for a change of a repository: what is not there is refused as invalid.
+    /// Like [`Answer::of`], for a repository change, which reports a missing object as `Invalid`.
     pub fn of_change(result: &Result<u32>) -> Option<Answer> {
         match result {
             Err(Error::Invalid(_)) => Some(Answer::Refused),
@@ -120,7 +120,8 @@ impl Answer {
 }
 
 impl Call {
-    /// Whether it may change the catalogue. Renewing does not: leases are kept elsewhere.
+    /// Whether the call may change the catalogue. A renewal does not, since leases are kept outside
+    /// it.
     pub fn changes(&self) -> bool {
         use Call::*;
         matches!(
@@ -134,13 +135,13 @@ impl Call {
         )
     }
 
-    /// Whether it says how packs are coded from now on. Sent again a minute later it is another change, and would undo one
-    /// that came in between.
+    /// Whether the call sets the redundancy policy. That is not idempotent: a late replay would
+    /// undo a newer policy.
     pub fn sets_policy(&self) -> bool {
         matches!(self, Call::Change { change, .. } if matches!(**change, RepoChange::SetPolicy { .. }))
     }
 
-    /// The session it works under.
+    /// The session that the call belongs to.
     pub fn session(&self) -> Option<SessionId> {
         use Call::*;
         match self {
@@ -159,7 +160,7 @@ impl Call {
         }
     }
 
-    /// The repository it names.
+    /// The repository id in the call.
     pub fn repo(&self) -> Option<RepoId> {
         use Call::*;
         match self {
@@ -175,7 +176,7 @@ impl Call {
         }
     }
 
-    /// The repository's name it names.
+    /// The repository name in the call.
     pub fn name(&self) -> Option<&Name> {
         match self {
             Call::CreateRepository { repo } => Some(&repo.name),
@@ -184,7 +185,7 @@ impl Call {
         }
     }
 
-    /// How many ids are in it, for the bound on a history.
+    /// The number of chunk ids in the call, which counts towards the history's size limit.
     pub fn weight(&self) -> usize {
         match self {
             Call::Lookup { ids, .. } | Call::Locate { ids, .. } => ids.len(),
@@ -193,7 +194,7 @@ impl Call {
         }
     }
 
-    /// Sends a call that changes something. A call that does not has nothing to repeat.
+    /// Sends a write. Returns `None` for reads, which are never replayed.
     pub async fn send(&self, api: &dyn CatalogueApi) -> Option<Answer> {
         match self {
             Call::CreateRepository { repo } => {
@@ -224,31 +225,31 @@ impl Call {
     }
 }
 
-/// A call as it went.
+/// One recorded call and its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Op {
-    /// Who called.
+    /// The calling client.
     pub client: Label,
-    /// When it began and when the answer came, in virtual microseconds.
+    /// The times of the call and of its response, in virtual microseconds.
     pub at_us: (u64, Option<u64>),
-    /// What was asked.
+    /// The request.
     pub call: Call,
-    /// What came back.
+    /// The response, if a definite one arrived.
     pub answer: Option<Answer>,
-    /// Not the client's own doing.
+    /// Whether the client made this call, or it is a copy.
     pub origin: Origin,
 }
 
-/// Why a call was made.
+/// The source of a call.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Origin {
-    /// The client wanted it.
+    /// The client made it.
     Client,
-    /// The network sent it twice.
+    /// The network duplicated it.
     Duplicate,
-    /// The network sent it again, later.
+    /// The network replayed it later.
     Replay,
-    /// An earlier attempt of the same call may still be under way.
+    /// An earlier attempt of the same call, which may still be in flight.
     Echo,
 }
 
@@ -275,10 +276,10 @@ impl fmt::Display for Op {
     }
 }
 
-/// Most items of a list that are printed.
+/// The maximum number of list items printed.
 const PRINTED_MAX: usize = 6;
 
-/// The first items of a list.
+/// Formats the first items of a list.
 fn some<T: fmt::Display>(items: impl ExactSizeIterator<Item = T>) -> String {
     let len = items.len();
     let mut text: Vec<String> = items.take(PRINTED_MAX).map(|item| item.to_string()).collect();

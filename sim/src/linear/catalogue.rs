@@ -1,6 +1,8 @@
-//! What the catalogue promises its clients, one operation after the other: sets and maps, written from the promises of
-//! `CatalogueApi` and not from the node's code. What maintenance does on its own shows as changes that may come at any
-//! time: sessions run out, shards move to other nodes, garbage and what lay in the trash for its time goes.
+//! The sequential specification of the catalogue, derived from the `CatalogueApi` contract and not
+//! from the node's code.
+//!
+//! Maintenance is modelled as changes that may happen at any time: sessions expire, shards move,
+//! garbage is collected and expired trash is purged.
 
 use super::call::{AGAIN_US, Answer, Call, Op};
 use super::packs::{Live, Needed, PackTable, Packs};
@@ -14,19 +16,21 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The catalogue as clients see it.
+/// The catalogue as clients observe it.
 pub struct Catalogue {
     packs: PackTable,
-    /// When each snapshot was committed, as far as anybody has ever been told.
+    /// The commit time of each snapshot, if any response reported it.
     committed_ms: BTreeMap<SnapshotId, u64>,
-    /// Numbers that were said to be there, by session, and since when that is known: they stay until it ends.
+    /// The ordinals reported to each session, with the time of the first report. They stay valid
+    /// until the session ends.
     told: BTreeMap<SessionId, BTreeMap<u64, u64>>,
-    /// A session that was alive at some time is not ended for as long after, unless its client closes it.
+    /// A session lasts at least this long after it was opened or renewed, unless its client closes
+    /// it.
     lease_us: u64,
 }
 
 impl Catalogue {
-    /// For the packs that some client has tried to commit.
+    /// Creates the specification for a history.
     pub fn new<'a>(ops: impl Iterator<Item = &'a Op> + Clone, lease: Duration) -> Self {
         let mut committed_ms = BTreeMap::new();
         let mut told = BTreeMap::<SessionId, BTreeMap<u64, u64>>::new();
@@ -60,16 +64,17 @@ impl Catalogue {
     }
 }
 
-/// Everything operations can have changed. Parts are shared until one of them does.
+/// The model's state. Its parts are copy-on-write.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct State {
     repos: Arc<BTreeMap<RepoId, Arc<Repo>>>,
     sessions: Arc<BTreeMap<SessionId, Session>>,
-    /// Highest log index that has opened a session.
+    /// The highest log index at which a session opened.
     opened_last: u64,
 }
 
-/// Only the counts: states with the same operations behind them seldom differ, and equality decides.
+/// Hashes only the counts. States reached by the same operations rarely differ, and `Eq` resolves
+/// collisions.
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.opened_last, self.sessions.len()).hash(hasher);
@@ -86,7 +91,7 @@ struct Repo {
     record: Arc<RepoRecord>,
     packs: Packs,
     snapshots: BTreeMap<SnapshotId, Snapshot>,
-    /// Somebody has asked for a lock, which may be in force.
+    /// Whether a lock was requested and so may be in force.
     locked: bool,
     /// Catalogue time of the last commit of a snapshot.
     last_ms: u64,
@@ -96,28 +101,28 @@ struct Repo {
 struct Snapshot {
     record: Arc<SnapshotRecord>,
     live: Live,
-    /// Unknown until somebody has seen it.
+    /// `None` until a response reveals it.
     committed_ms: Option<u64>,
     place: Place,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// Where snapshots belong.
+    /// In the normal listing.
     Listed,
-    /// In the trash, or purged without anybody having noticed.
+    /// In the trash, or purged but not yet observed as such.
     Trash,
-    /// Not there any more.
+    /// Purged or replaced.
     Gone,
 }
 
-/// A session that was opened. It may have run out without anybody having noticed: the first refusal is the notice.
+/// An opened session. It may have expired unobserved; the first refusal reveals that.
 #[derive(Clone, PartialEq, Eq)]
 struct Session {
     repo: RepoId,
-    /// Unknown until somebody has seen it.
+    /// The log index at which it opened. `None` until a response reveals it.
     opened: Option<u64>,
-    /// Last time it was certainly given a full lease.
+    /// The latest time at which it certainly received a full lease.
     alive_us: u64,
     ended: bool,
 }
@@ -141,7 +146,8 @@ impl Spec for Catalogue {
         }
     }
 
-    /// What was made stays, and what was seen is known. Only sessions come and go, and snapshots into the trash and out.
+    /// Most writes only add state. The exceptions open or close sessions, replace snapshots or
+    /// change the repository.
     fn settles(&self, op: &Op) -> bool {
         let replaces = matches!(op.call, Call::CommitSnapshot { replaces: Some(_), .. });
         !replaces
@@ -161,9 +167,9 @@ impl Spec for Catalogue {
                 ids.iter().any(|id| sent(*id))
             }
             (CommitPacks { .. }, CommitPacks { .. } | CommitSnapshot { .. } | ListPacks { .. }) => true,
-            // Times of commits only rise.
+            // Commit times are monotonic.
             (CommitSnapshot { .. }, CommitSnapshot { .. } | ListSnapshots { .. } | Change { .. }) => true,
-            // What is named again must be there again.
+            // Data that is referenced again must be found again.
             (CommitSnapshot { .. } | Change { .. }, Locate { .. } | ListPacks { .. }) => true,
             (Change { .. }, CommitSnapshot { .. } | ListSnapshots { .. } | Change { .. }) => true,
             (Change { .. }, _) => false,
@@ -179,7 +185,7 @@ impl Spec for Catalogue {
 }
 
 impl Catalogue {
-    /// Whether the call can answer like this here; what it changes.
+    /// Applies a call to `state`. Returns whether it can give this response there.
     fn answers(&self, state: &mut State, op: &Op, answer: &Answer) -> bool {
         match (&op.call, answer) {
             (Call::CreateRepository { repo }, Answer::Repository(made)) => made == repo && state.create(repo),
@@ -189,7 +195,7 @@ impl Catalogue {
             (Call::OpenSession { session, repo, .. }, Answer::Opened(index)) => {
                 state.open(*session, *repo, Some(*index), op.at_us.0)
             }
-            // An id that has ended is not opened again.
+            // The id of an ended session cannot be reopened.
             (Call::OpenSession { session, .. }, Answer::SessionEnded) => {
                 state.sessions.contains_key(session) && state.has_run_out(*session, op, self.lease_us)
             }
@@ -214,7 +220,7 @@ impl Catalogue {
                 state.open_session(*session).is_some()
                     && ids.len() == found.len()
                     && ids.iter().zip(found).all(|(id, found)| {
-                        // A chunk may not be offered although it is there: its pack is condemned, or lost.
+                        // A lookup may omit an existing chunk whose pack is condemned or lost.
                         let packs = state.repo(*repo).map(|repo| &repo.packs);
                         let may_be = |o| packs.is_some_and(|packs| packs.may_be(&self.packs, id, o, &live));
                         found.is_none_or(may_be)
@@ -234,7 +240,8 @@ impl Catalogue {
                 state.commit_snapshot(*session, snapshot, *replaces, Some(*at))
             }
             (Call::Change { repo, change }, Answer::Changed(count)) => {
-                // The attempt that was answered may have found done what an earlier one did.
+                // An earlier attempt may have made the change, so that the answered one counts
+                // nothing.
                 let again = op.at_us.1.is_some_and(|ended| ended - op.at_us.0 >= AGAIN_US);
                 state.change(*repo, |repo| repo.change(change, Some(*count), again))
             }
@@ -265,17 +272,17 @@ impl Catalogue {
                     packs.list(&self.packs, *repo, *from, page, needed)
                 }),
             },
-            // A region moves, and nothing is written meanwhile: whether it did is looked at where it shows (invariant 8).
+            // A region migration may refuse writes. Invariant 8 checks that separately.
             (
                 Call::OpenSession { .. } | Call::CommitPacks { .. } | Call::CommitSnapshot { .. },
                 Answer::Refused,
             ) => true,
-            // An answer to another question.
+            // The response does not match the call.
             _ => false,
         }
     }
 
-    /// A look at packs, and what must be there at that moment.
+    /// Checks a read of packs against the data that must exist at that time.
     fn reads(
         &self,
         state: &mut State,
@@ -295,7 +302,7 @@ impl Catalogue {
         })
     }
 
-    /// What a call changes whose answer nobody has seen. Where it would be refused it changes nothing.
+    /// Applies a call whose response is unknown. If it would be refused, it changes nothing.
     fn happens(&self, state: &mut State, op: &Op) {
         let before = state.clone();
         let done = match &op.call {
@@ -309,7 +316,7 @@ impl Catalogue {
                 state.in_session(*session, |repo| repo.packs.commit(&self.packs, *session, packs, None, &[]))
             }
             Call::CommitSnapshot { session, snapshot, replaces } => {
-                // One that was replaced and is recorded again, by a copy of its commit, gets another time.
+                // A replaced snapshot that a replayed commit records again gets a new commit time.
                 let known = state.repo(snapshot.repo).is_some_and(|r| r.snapshots.contains_key(&snapshot.id));
                 let told = self.committed_ms.get(&snapshot.id).copied().filter(|_| !known);
                 state.commit_snapshot(*session, snapshot, *replaces, told)
@@ -332,7 +339,8 @@ impl State {
         self.repos.values().map(|repo| &repo.record).find(|record| record.name == *name)
     }
 
-    /// Changes a repository. One that is not there cannot be changed. If nothing changes, nothing is copied.
+    /// Applies `change` to a repository; fails if it does not exist. The map is copied only if the
+    /// repository changes.
     fn change(&mut self, id: RepoId, change: impl FnOnce(&mut Repo) -> bool) -> bool {
         let Some(known) = self.repos.get(&id) else { return false };
         let mut repo = known.as_ref().clone();
@@ -381,12 +389,12 @@ impl State {
         let session = match self.sessions.get(&id) {
             _ if self.repo(repo).is_none() => return false,
             Some(known) if known.repo != repo => return false,
-            // A repetition extends no lease.
+            // A repeated open does not extend the lease.
             Some(known) if !known.ended && (index.is_none() || known.opened == index) => return true,
             Some(known) if !known.ended && known.opened.is_none() => {
                 Session { opened: index, ..known.clone() }
             }
-            // Ended, and never opened again.
+            // An ended session cannot be reopened.
             Some(_) => return false,
             None if index.is_none_or(|index| index > self.opened_last) => fresh,
             None => return false,
@@ -403,14 +411,14 @@ impl State {
         true
     }
 
-    /// One that was not open is not opened any more, either.
+    /// Ends a session. Closing an unknown id also prevents it from being opened later.
     fn close(&mut self, id: SessionId) {
         let unknown = Session { repo: RepoId([0; 16]), opened: None, alive_us: 0, ended: true };
         let session = self.sessions.get(&id).cloned().unwrap_or(unknown);
         self.put_session(id, Session { ended: true, ..session });
     }
 
-    /// Whether the session can have ended, with or without notice. From here on it has.
+    /// Whether the session may have ended by now. If so, marks it as ended.
     fn has_run_out(&mut self, id: SessionId, op: &Op, lease_us: u64) -> bool {
         let (_, now_us) = op.at_us;
         if self.open_session(id).is_some_and(|s| now_us.is_none_or(|now| now < s.alive_us + lease_us)) {
@@ -456,7 +464,7 @@ impl State {
                 if let Some(old) = replaces.and_then(|id| repo.snapshots.get_mut(&id)) {
                     old.place = Place::Gone;
                 }
-                // No two commits of a repository have the same time.
+                // Commit times are unique within a repository.
                 let timely = at.is_none_or(|at| at > repo.last_ms);
                 repo.last_ms = repo.last_ms.max(at.unwrap_or(0));
                 in_session && all && timely
@@ -469,8 +477,9 @@ impl State {
         known.is_some_and(Snapshot::stays)
     }
 
-    /// Whether these are chunks that the snapshot needs and that may not be there: numbers not given out, all of them up
-    /// to where the list is cut, and some that no snapshot needs.
+    /// Whether `gone` is a valid list of missing chunks for this snapshot. It must hold the
+    /// snapshot's unassigned ordinals up to where it is truncated, and may hold ordinals that no
+    /// listed snapshot references.
     fn lacks(&self, snapshot: &SnapshotRecord, gone: &[Ordinal]) -> bool {
         let Some(repo) = self.repo(snapshot.repo) else { return false };
         let Some(live) = live(snapshot) else { return false };
@@ -509,7 +518,7 @@ impl State {
                 match rows.next_if(|row| row.id == *id) {
                     Some(row) if known.shows_as(row) => known.place = place,
                     None if known.place != place => {}
-                    // What was in the trash for its time is gone, and so is an old checkpoint.
+                    // Expired trash and old checkpoints may have been purged.
                     None if place == Place::Trash || !known.stays() => known.place = Place::Gone,
                     _ => return false,
                 }
@@ -520,19 +529,20 @@ impl State {
 }
 
 impl Repo {
-    /// What the listed snapshots need.
+    /// The live sets of the listed snapshots, except checkpoints.
     fn live(&self) -> Vec<Live> {
         let listed = self.snapshots.values().filter(|snapshot| snapshot.stays());
         listed.map(|snapshot| snapshot.live.clone()).collect()
     }
 
-    /// Carries out a change of snapshots, if it can answer like this; `again` if an earlier attempt may have done it.
+    /// Applies a change. Returns whether `count` is a possible response. `again` means that an
+    /// earlier attempt may have applied it.
     fn change(&mut self, change: &RepoChange, count: Option<u32>, again: bool) -> bool {
         let (mut concerned, mut unsure) = (0, 0);
         let (ids, from, to) = match change {
             RepoChange::Forget { snapshots, .. } => (snapshots, Place::Listed, Place::Trash),
             RepoChange::Undelete { snapshots } => (snapshots, Place::Trash, Place::Listed),
-            // Some of it may have gone before by itself, or not be due.
+            // Some snapshots may already be purged, or not be due yet.
             RepoChange::Purge { snapshots, early } => {
                 let purged = if *early { Place::Gone } else { Place::Trash };
                 for known in snapshots.iter().filter_map(|id| self.snapshots.get(id)) {
@@ -583,7 +593,7 @@ impl Repo {
             RepoChange::LockSnapshot { snapshot, .. } => self.locked || !is_listed(snapshot),
             RepoChange::MarkVerified { snapshot } => !is_listed(snapshot),
             RepoChange::Lock { .. } => self.locked,
-            // Their outcome hangs on slots and descriptions that are not followed here.
+            // These depend on key slots and descriptions, which the model does not track.
             RepoChange::SetKeySlots { .. } | RepoChange::Describe { .. } => true,
             RepoChange::Purge { .. }
             | RepoChange::SetTrash { .. }
@@ -595,7 +605,7 @@ impl Repo {
 }
 
 impl Snapshot {
-    /// It does not go by itself, as checkpoints do that nobody has replaced for long.
+    /// Whether the snapshot persists until it is forgotten. Checkpoints expire on their own.
     fn stays(&self) -> bool {
         self.place == Place::Listed && !self.record.label.partial
     }
@@ -604,7 +614,7 @@ impl Snapshot {
         let (committed_ms, live) = (row.committed_ms, Vec::new());
         let timely = self.committed_ms.is_none_or(|known| known == committed_ms);
         self.committed_ms = Some(committed_ms);
-        // Listings leave the live set out.
+        // Listings omit the live set.
         timely && *row == SnapshotRecord { committed_ms, live, ..self.record.as_ref().clone() }
     }
 }

@@ -1,4 +1,4 @@
-//! Histories of an honest catalogue must pass, and one wrong answer in them must not.
+//! Histories of a correct catalogue pass the check, and a single wrong response fails it.
 
 use super::call::*;
 use super::catalogue::Catalogue;
@@ -68,7 +68,7 @@ fn snapshot(n: u64, needs: impl IntoIterator<Item = u64>) -> Arc<SnapshotRecord>
     })
 }
 
-/// A catalogue with one repository, as plain as can be.
+/// A minimal reference catalogue with one repository.
 #[derive(Clone, Default)]
 struct Honest {
     made: bool,
@@ -180,7 +180,7 @@ impl Honest {
         Answer::Changed(count)
     }
 
-    /// Packs that no snapshot needs may go once nobody is left who was told that they are there.
+    /// Collects unreferenced packs, unless an open session may still rely on them.
     fn collect(&mut self, rng: &mut Rng) {
         if !self.open.is_empty() {
             return;
@@ -244,13 +244,13 @@ impl Honest {
     }
 }
 
-/// Several clients at once, each doing one thing after the other, on one catalogue.
+/// Concurrent clients, each sequential, on one catalogue.
 struct Play {
     rng: Rng,
     honest: Honest,
     rank: u64,
     history: Vec<Timed<Op>>,
-    /// Per client: its call under way, and what was answered though it has not arrived.
+    /// For each client: its call in flight, and the response if it is computed but not delivered.
     calls: Vec<Option<(usize, Option<Answer>)>>,
 }
 
@@ -284,7 +284,7 @@ impl Play {
         (timed.ended, timed.op.at_us.1, timed.op.answer) = (Some(ended), Some(ended * 1_000), Some(answer));
     }
 
-    /// A call that nothing overlaps.
+    /// Runs a call that overlaps no other.
     fn at_once(&mut self, call: Call) -> Answer {
         let at = self.begin(call.clone());
         let answer = self.honest.answer(&call);
@@ -297,7 +297,7 @@ impl Play {
     }
 
     fn draw(&mut self) -> Call {
-        // An id that has ended is of no use any more.
+        // The id of an ended session cannot be reused.
         let ended = self.honest.ended.len() as u64;
         let session = SessionId([self.rng.range(1.max(ended), 2 + ended) as u8; 16]);
         let ids =
@@ -321,7 +321,7 @@ impl Play {
             2..=4 => {
                 let drawn = |rng: &mut Rng| rng.below(12);
                 let packs = (0..self.rng.range(1, 2)).map(|_| drawn(&mut self.rng));
-                // A pack of a name always has the same chunks, and is never sent again under another session.
+                // A pack id always has the same chunks, and is never sent in another session.
                 let era = self.honest.ended.len() as u64 * 16;
                 let fixed = |n| pack((n + era) % 250, &[n, n + 1, (n * 5) % 4 + n + 2]);
                 Call::CommitPacks { session, packs: packs.map(fixed).collect() }
@@ -354,7 +354,7 @@ impl Play {
                 let call = self.draw();
                 self.calls[client] = Some((self.begin(call), None));
             }
-            // Its answer is lost, and it may or may not have happened.
+            // The response is lost, and the call may or may not have taken effect.
             Some((_, _)) if self.rng.one_in(20) => {}
             Some((at, None)) => {
                 let call = self.history[at].op.call.clone();
@@ -364,10 +364,10 @@ impl Play {
         }
     }
 
-    /// The search alone, without making what it finds readable.
+    /// Runs the search without shrinking.
     fn verdict(&self) -> Verdict {
         let parts = parts(self.history.clone());
-        // Sessions that were never opened are parts of their own.
+        // Sessions that were never opened form their own partitions.
         let verdict = |part: &Vec<Timed<Op>>| {
             let spec = Catalogue::new(part.iter().map(|timed| &timed.op), LEASE);
             search(&spec, part, 20_000).verdict
@@ -377,7 +377,7 @@ impl Play {
     }
 
     fn check(&self) -> Result<LinearReport, Violation> {
-        // Nothing runs out in so short a time, except by closing.
+        // No lease expires in so short a run; sessions end only by closing.
         check(self.history.clone(), LEASE)
     }
 }
@@ -399,7 +399,7 @@ fn honest_answers_have_an_order() {
     assert!(states < 300 * 1_000, "{states} states: the search goes astray");
 }
 
-/// Every answer that can be spoiled is spoiled, one at a time.
+/// Replaces each final response with a stale one, one at a time.
 #[test]
 fn one_stale_answer_at_the_end_is_found() {
     let (mut tried, mut found) = (0, 0);
@@ -408,7 +408,7 @@ fn one_stale_answer_at_the_end_is_found() {
         (0..60).for_each(|_| play.step());
         let mut old = play.honest.clone();
         (0..60).for_each(|_| play.step());
-        // Whoever has been answered is owed; whoever has not may be seen or not.
+        // Acknowledged writes must be visible; unacknowledged ones may be.
         let ids: Arc<[ChunkId]> = (0..20).map(chunk).collect();
         let reads =
             [listing(), Call::Locate { repo: REPO, ids }, Call::ListPacks { repo: REPO, from: PackNo(0) }];
@@ -426,7 +426,7 @@ fn one_stale_answer_at_the_end_is_found() {
             found += usize::from(spoilt.verdict() == Verdict::Impossible);
         }
     }
-    // Some of what is missing was never acknowledged, or may have been garbage.
+    // Some of the missing data was never acknowledged, or may have been garbage.
     assert!(tried > 250 && found * 10 > tried * 7, "{found} of {tried} were found");
 }
 
@@ -520,7 +520,7 @@ fn sessions_end_when_closed_or_run_out_and_stay_so() {
     let commit = Call::CommitSnapshot { session, snapshot: snapshot(5, [0]), replaces: None };
     assert!(refused(&play, commit.clone(), Answer::SnapshotCommitted(9_000)), "fenced");
     assert!(!refused(&play, commit.clone(), Answer::SessionEnded));
-    // An opening sent twice that comes late must not open it again.
+    // A late duplicate of the open call must not reopen the session.
     let at = play.begin(Call::OpenSession { session, repo: REPO, seen: 0 });
     play.history[at].op.origin = Origin::Replay;
     assert!(refused(&play, commit, Answer::SnapshotCommitted(9_000)));

@@ -1,14 +1,17 @@
-//! Whether the catalogue behaves as if one operation happened after the other (invariant 4). Clients' calls are
-//! recorded as they go; at the end an order is sought that explains every answer.
+//! The linearizability checker for the catalogue (invariant 4). It records the clients' calls, then
+//! searches for a sequential order that explains every response.
 //!
-//! The flow: `record` writes the history, `partition` cuts it into parts that cannot influence each other, `search` looks
-//! for an order of each part by the sequential specification in `catalogue`, and `reduce` makes an impossible one small.
+//! `record` writes the history, and `partition` splits it into independent parts. `search` checks
+//! each part against the sequential specification in `catalogue`. `reduce` shrinks a failing part.
 //!
-//! What the cluster promises is not quite one order, and the history says so before it is searched:
-//! - A lookup of chunks answers from any state since its session was opened: its call begins there.
-//! - Client and node repeat an unanswered attempt. The first may still be under way when the second is answered, so a
-//!   change that was refused, or an opening or closing of a session, leaves an echo if it took long: it may take effect
-//!   at any time later. For other changes a second time is like no time.
+//! The cluster's guarantee is slightly weaker than linearizability, so the history is adjusted
+//! first:
+//! - A chunk lookup may read any state since its session opened. Its call is extended back to that
+//!   point.
+//! - Clients and nodes retry unanswered attempts, and the first may still be in flight when the
+//!   second is answered. A slow call therefore gets an *echo*: an unanswered copy that may take
+//!   effect at any later time. This applies to refused writes, to opening and closing sessions, and
+//!   to repository changes. Other writes are idempotent.
 
 mod record;
 
@@ -38,27 +41,27 @@ use catalogue::Catalogue;
 use search::{Timed, Verdict, search};
 use std::time::Duration;
 
-/// States one part of a history may cost before it is given up as undecided.
+/// The search budget for one partition, in states. Beyond it, the partition is undecided.
 const STATES_MAX: u64 = 50_000;
-/// Lines printed of an impossible history.
+/// The maximum number of operations printed for a violation.
 const LINES_MAX: usize = 40;
 
-/// What a check has looked at.
+/// Statistics of a linearizability check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LinearReport {
-    /// Operations, those added for the checker's own sake not counted.
+    /// Recorded operations, not counting echoes.
     pub operations: u64,
-    /// Parts of the history that were searched by themselves.
+    /// Partitions that were searched independently.
     pub partitions: u64,
     /// States visited.
     pub states: u64,
-    /// Parts that were too tangled for the budget: neither passed nor failed.
+    /// Partitions that exceeded the search budget, and so neither passed nor failed.
     pub undecided: u64,
     /// Operations that were not recorded because the history was full.
     pub skipped: u64,
 }
 
-/// Checks operations with their ranks. Separate from recording, so that tests can bring their own.
+/// Checks a history. It is separate from recording, so that tests can supply their own.
 fn check(history: Vec<Timed<Op>>, lease: Duration) -> Result<LinearReport, Violation> {
     let mut report = LinearReport { operations: history.len() as u64, ..LinearReport::default() };
     for part in partition::parts(history) {
@@ -75,7 +78,8 @@ fn check(history: Vec<Timed<Op>>, lease: Duration) -> Result<LinearReport, Viola
     Ok(report)
 }
 
-/// The answers that no order explains. Changes whose outcome does not matter for that come last.
+/// Formats a violation: first the responses that no order explains, then the writes whose outcome
+/// is irrelevant.
 fn explain(history: &[Timed<Op>]) -> Violation {
     let (seen, open): (Vec<_>, Vec<_>) = history.iter().partition(|timed| timed.ended.is_some());
     let mut lines: Vec<String> = seen.iter().map(|timed| timed.op.to_string()).collect();

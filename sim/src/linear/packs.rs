@@ -1,6 +1,8 @@
-//! Packs and chunks of one repository, as the sequential specification has them. Which chunks are in a pack never
-//! changes, so that is kept once for a whole history; a state only says which packs were committed, in which order.
-//! What no snapshot needs and no open session may need can be collected as garbage at any time; all else stays.
+//! The packs and chunks of one repository in the sequential specification.
+//!
+//! A pack's contents are immutable, so they are stored once per history. A state records only which
+//! packs were committed, and in which order. Garbage collection may at any time remove data that no
+//! snapshot references and no open session may need.
 
 use super::call::{Answer, Call, Op};
 use farshore_client::api::{Located, PackPage};
@@ -12,9 +14,9 @@ use roaring::RoaringTreemap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What anybody has ever tried to commit: each pack by its id, and where each chunk may be. And what anybody has ever
-/// been told of the chunk behind a number, which never changes: it must come true in every order, so that an order in
-/// which it cannot is given up at once.
+/// The immutable facts of a history: every pack that a client tried to commit, the packs that
+/// contain each chunk, and the chunk reported for each ordinal. An ordinal never changes its chunk,
+/// so the search prunes orders that contradict a report.
 pub struct PackTable {
     packs: BTreeMap<PackId, PackCommit>,
     chunks: BTreeMap<ChunkId, Vec<(PackId, usize)>>,
@@ -22,7 +24,7 @@ pub struct PackTable {
 }
 
 impl PackTable {
-    /// From the commits of a history.
+    /// Builds the table from a history.
     pub fn new<'a>(ops: impl Iterator<Item = &'a Op>) -> Self {
         let mut table = PackTable { packs: BTreeMap::new(), chunks: BTreeMap::new(), owner: BTreeMap::new() };
         for op in ops {
@@ -61,7 +63,8 @@ impl PackTable {
         }
     }
 
-    /// Whether a place in the row of ordinals may belong to a chunk, or stay unused because it had one.
+    /// Whether this ordinal may be assigned to the chunk, or be skipped because the chunk already
+    /// had one.
     fn allows(&self, ordinal: Ordinal, id: &ChunkId) -> bool {
         self.owner.get(&ordinal).is_none_or(|owner| owner == id)
     }
@@ -70,15 +73,15 @@ impl PackTable {
 /// The live set of a snapshot.
 pub type Live = Arc<RoaringTreemap>;
 
-/// What must not have been collected as garbage.
+/// The data that garbage collection must have kept.
 pub struct Needed<'a> {
-    /// Of the snapshots that are listed.
+    /// The live sets of the listed snapshots.
     pub live: &'a [Live],
     /// Whether a session is certainly open.
     pub is_open: &'a dyn Fn(SessionId) -> bool,
 }
 
-/// The packs of a repository that were committed.
+/// The committed packs of a repository.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Packs {
     next: u64,
@@ -90,29 +93,29 @@ pub struct Packs {
 #[derive(Clone, PartialEq, Eq)]
 struct Pack {
     first: u64,
-    /// Unknown until somebody has seen it: numbers are shared with other repositories.
+    /// `None` until a response reveals it, since all repositories share one sequence of numbers.
     no: Option<PackNo>,
-    /// The last placement that somebody has seen.
+    /// The last observed placement: its generation and holders.
     placed: Option<(u64, Vec<Option<NodeId>>)>,
-    /// Session that committed it first.
+    /// The session that first committed the pack.
     session: SessionId,
-    /// Somebody has seen that it is not there any more.
+    /// Whether a listing has shown that the pack was collected.
     gone: bool,
 }
 
 impl Packs {
-    /// Every ordinal below it was given out.
+    /// The lowest unassigned ordinal.
     pub fn next_ordinal(&self) -> u64 {
         self.next
     }
 
-    /// Whether a pack is there.
+    /// Whether a pack was committed.
     pub fn has(&self, id: &PackId) -> bool {
         self.by_id.contains_key(id)
     }
 
-    /// Committed packs that brought a chunk, and its number there. It has the number of one of them; which one depends
-    /// on what was collected as garbage in between.
+    /// The committed packs that contain a chunk, with its position and ordinal in each. Which of
+    /// these ordinals it has depends on what was collected between the commits.
     fn homes<'a>(
         &'a self,
         table: &'a PackTable,
@@ -125,7 +128,8 @@ impl Packs {
         })
     }
 
-    /// Whether a chunk can have this number. While a snapshot names one of its numbers it can have no other.
+    /// Whether a chunk can have this ordinal. While a snapshot references one of its ordinals, it
+    /// cannot have another.
     pub fn may_be(&self, table: &PackTable, id: &ChunkId, ordinal: Ordinal, live: &[Live]) -> bool {
         let named = |o: Ordinal| live.iter().any(|live| live.contains(o.0));
         let mut homes = self.homes(table, id).map(|(_, _, number)| number);
@@ -133,7 +137,8 @@ impl Packs {
             && (named(ordinal) || !self.homes(table, id).any(|(_, _, number)| named(number)))
     }
 
-    /// Adds packs, all or none (the caller drops this state then), and compares with the answer if there is one.
+    /// Commits packs and checks the response, if there is one. On failure, the caller discards this
+    /// state.
     pub fn commit(
         &mut self,
         table: &PackTable,
@@ -161,7 +166,7 @@ impl Packs {
     }
 
     fn add(&mut self, table: &PackTable, session: SessionId, pack: &PackCommit) -> bool {
-        // A pack is known by its bytes, its table included; another one of the same name is refused.
+        // A pack id is a content hash, so a different pack with the same id is refused.
         if table.packs.get(&pack.id).is_none_or(|known| known.chunks != pack.chunks || known.len != pack.len)
         {
             return false;
@@ -179,7 +184,7 @@ impl Packs {
         true
     }
 
-    /// Whether a chunk cannot have been collected: a snapshot names its number, or its session is open.
+    /// Whether a chunk is safe from collection: a snapshot references it, or its session is open.
     fn is_chunk_needed(&self, table: &PackTable, id: &ChunkId, needed: &Needed<'_>) -> bool {
         self.homes(table, id).any(|(pack, _, ordinal)| {
             let own = self.by_id.get(&pack).is_some_and(|pack| (needed.is_open)(pack.session));
@@ -187,8 +192,8 @@ impl Packs {
         })
     }
 
-    /// Whether a pack cannot have been collected: its session is open, or a snapshot names a chunk that lives nowhere
-    /// else.
+    /// Whether a pack is safe from collection: its session is open, or a snapshot references a
+    /// chunk that is in no other pack.
     fn is_pack_needed(&self, table: &PackTable, id: &PackId, needed: &Needed<'_>) -> bool {
         let (Some(pack), Some(sent)) = (self.by_id.get(id), table.packs.get(id)) else { return false };
         let only_here = |chunk: &ChunkId| {
@@ -201,7 +206,7 @@ impl Packs {
         (needed.is_open)(pack.session) || named
     }
 
-    /// Notes the number of a pack: never two, and ascending in the order of the commits.
+    /// Records a pack's number. Fails unless numbers are stable and ascend in commit order.
     fn number(&mut self, id: PackId, no: PackNo) -> bool {
         let Some(pack) = self.by_id.get(&id) else { return false };
         if pack.no.is_some() {
@@ -219,7 +224,7 @@ impl Packs {
         true
     }
 
-    /// Whether a pack that is there can be described like this.
+    /// Whether `row` is a possible record of a committed pack.
     fn shows_as(&mut self, table: &PackTable, repo: RepoId, row: &PackRecord) -> bool {
         let Some(sent) = table.packs.get(&row.id) else { return false };
         let (k, m, _) = sent.scheme.into();
@@ -234,7 +239,7 @@ impl Packs {
         same && self.number(row.id, row.no) && self.by_id.get_mut(&row.id).is_some_and(|p| p.placed_as(row))
     }
 
-    /// Whether chunks can be found like this.
+    /// Whether `found` is a possible response to locating these chunks.
     pub fn locate(
         &mut self,
         table: &PackTable,
@@ -259,8 +264,8 @@ impl Packs {
             && found.packs.iter().all(|(no, row)| row.no == *no && self.shows_as(table, repo, row))
     }
 
-    /// Whether a page of the packs from a number on can look like this: those left out in between have smaller numbers
-    /// or were garbage, and the last page ends with the last pack.
+    /// Whether `page` is a possible listing of the packs from number `from` on. Omitted packs must
+    /// have lower numbers or be garbage. The last page must reach the last pack.
     pub fn list(
         &mut self,
         table: &PackTable,
@@ -282,7 +287,7 @@ impl Packs {
             None => order.len(),
         };
         for (at, id) in order.iter().enumerate().take(end).filter(|(_, id)| !shown.contains(id)) {
-            // Before the first one shown there may be smaller numbers, and no number is smaller than 0.
+            // Packs before the first one listed may have numbers below `from`, unless `from` is 0.
             let no = self.by_id.get(id).and_then(|pack| pack.no);
             let may_be_small = at < begin && from.0 > 0 && no.is_none_or(|no| no < from);
             if may_be_small {
@@ -300,7 +305,7 @@ impl Packs {
 }
 
 impl Pack {
-    /// Placements only move on, and one generation is one placement.
+    /// Checks a placement. Generations never decrease, and each has exactly one placement.
     fn placed_as(&mut self, row: &PackRecord) -> bool {
         let nodes: Vec<_> = row.stripe.shards.iter().map(|shard| shard.node).collect();
         let generation = row.stripe.generation;

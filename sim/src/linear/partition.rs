@@ -1,6 +1,8 @@
-//! Cuts a history into parts that share no repository, name or session. Linearizability is local to such parts
-//! (Herlihy and Wing 1990), and a search of several small parts is far shorter than one of the whole.
-//! Also says in the history what the cluster does not promise; see the module.
+//! Splits a history into partitions that share no repository, name or session. Linearizability is a
+//! local property (Herlihy and Wing 1990), and several small searches are far cheaper than one
+//! large one.
+//!
+//! Also adjusts the history for the weaker guarantees that the parent module describes.
 
 use super::call::{Answer, Call, Op, Origin, SLOW_US};
 use super::search::Timed;
@@ -8,7 +10,7 @@ use farshore_core::id::{RepoId, SessionId};
 use farshore_core::topology::Name;
 use std::collections::BTreeMap;
 
-/// The parts, ready to be searched.
+/// Returns the partitions, ready to be searched.
 pub fn parts(mut history: Vec<Timed<Op>>) -> Vec<Vec<Timed<Op>>> {
     widen_lookups(&mut history);
     let mut groups = Groups::default();
@@ -22,7 +24,7 @@ pub fn parts(mut history: Vec<Timed<Op>>) -> Vec<Vec<Timed<Op>>> {
     parts.into_values().map(prepare).collect()
 }
 
-/// Adds echoes and leaves out what nobody can notice. A part without any answer needs no order.
+/// Adds echoes, and drops unanswered operations whose effect no response can show.
 fn prepare(mut part: Vec<Timed<Op>>) -> Vec<Timed<Op>> {
     let echoes: Vec<_> = part.iter().filter_map(echo).collect();
     part.extend(echoes);
@@ -35,7 +37,7 @@ fn prepare(mut part: Vec<Timed<Op>>) -> Vec<Timed<Op>> {
     }
     let matters = |timed: &Timed<Op>| match timed.op.call {
         _ if timed.ended.is_some() => true,
-        // Nobody asks about the session any more.
+        // Relevant only if a later response concerns the session.
         Call::OpenSession { session, .. } | Call::CloseSession { session } => {
             observed.get(&session).is_some_and(|last| *last > timed.began)
         }
@@ -45,7 +47,7 @@ fn prepare(mut part: Vec<Timed<Op>>) -> Vec<Timed<Op>> {
     part
 }
 
-/// What may be left of an attempt before the one that was answered.
+/// Creates the echo of a slow call: an earlier attempt that may still take effect.
 fn echo(timed: &Timed<Op>) -> Option<Timed<Op>> {
     let op = &timed.op;
     let (began, ended) = op.at_us;
@@ -58,7 +60,8 @@ fn echo(timed: &Timed<Op>) -> Option<Timed<Op>> {
     (slow && again).then_some(Timed { began: timed.began, ended: None, op })
 }
 
-/// A lookup that was answered may have been answered from any state since its session was opened.
+/// Extends each answered lookup back to the opening of its session, since it may read any state
+/// from then on.
 fn widen_lookups(history: &mut [Timed<Op>]) {
     let mut opened = BTreeMap::<SessionId, u64>::new();
     for timed in history.iter() {
@@ -83,7 +86,7 @@ enum Key {
     Session(SessionId),
 }
 
-/// Everything an operation speaks of.
+/// The keys that an operation refers to.
 fn keys(op: &Op) -> Vec<Key> {
     let answered = match &op.answer {
         Some(Answer::Repository(repo)) => Some(Key::Repo(repo.id)),
@@ -99,7 +102,7 @@ fn keys(op: &Op) -> Vec<Key> {
     named.into_iter().flatten().collect()
 }
 
-/// Keys that were spoken of together, directly or by way of others.
+/// A union-find of keys. Keys used by one operation are in the same set.
 #[derive(Default)]
 struct Groups {
     of: BTreeMap<Key, usize>,

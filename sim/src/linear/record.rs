@@ -1,6 +1,7 @@
-//! The recorder between a client and the catalogue. It writes down every call, and now and then it does what a network
-//! may do: sends a change twice, or sends an old one again. Bounded: a full history ends at that moment, as if the run
-//! had; what had not been answered by then stays open.
+//! Records the calls between clients and the catalogue. It also injects network faults: it
+//! duplicates, replays and stalls calls.
+//!
+//! The history is bounded. When it is full, recording stops, and calls in flight stay unanswered.
 
 use super::call::{Answer, Call, Op, Origin};
 use super::search::Timed;
@@ -23,14 +24,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Most operations of a history.
+/// The maximum number of operations in a history.
 const OPERATIONS_MAX: usize = 20_000;
-/// Most chunk ids in a history, in calls and answers.
+/// The maximum number of chunk ids in a history.
 const IDS_MAX: usize = 1_000_000;
-/// A replayed change comes after 1 ms times a power of two, at most 2^16: within about a minute.
+/// A replay is delayed by 2^n ms, with n below this bound: about a minute at most.
 const REPLAY_POWERS: u64 = 17;
 
-/// Everything the clients of a world have asked of the catalogue. Clones share it.
+/// The catalogue calls of all clients in a simulation. Clones share the state.
 #[derive(Clone)]
 pub struct History(Arc<Inner>);
 
@@ -42,7 +43,7 @@ struct Inner {
 struct Log {
     rng: Rng,
     lease: Duration,
-    /// One change in so many is sent twice, or again; 0 is never.
+    /// One write in this many is duplicated or replayed; 0 means never.
     repeat_one_in: u64,
     events: u64,
     ops: Vec<Timed<Op>>,
@@ -52,34 +53,34 @@ struct Log {
     holds: BTreeMap<Label, Hold>,
 }
 
-/// What keeps the calls of a client from getting through.
+/// A stall of one client's calls.
 struct Hold {
     from: ClientCall,
     duration: Duration,
-    /// Virtual microseconds, once it has begun.
+    /// The end of the stall in virtual microseconds, once it has started.
     until_us: Option<u64>,
 }
 
-/// What a client did with a session, for checks that do not look at answers.
+/// A use of a session, for checks that ignore responses.
 #[derive(Clone, Debug)]
 pub enum SessionCall {
-    /// A client opened it, under an id that it had drawn.
+    /// A client opened a session under an id that it generated.
     Open(SessionId, Label),
-    /// A snapshot was offered under it.
+    /// A snapshot commit was sent in the session.
     Offer(SessionId, Arc<SnapshotRecord>),
 }
 
-/// How often the network repeated a change.
+/// Counts of the writes that the network repeated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Repeated {
-    /// Sent twice at the same time.
+    /// Copies sent concurrently with the original.
     pub duplicates: u64,
-    /// Sent again, later.
+    /// Copies sent later.
     pub replays: u64,
 }
 
 impl History {
-    /// An empty history that repeats nothing.
+    /// Creates an empty history that repeats no calls.
     pub fn new(world: World) -> Self {
         let log = Log {
             rng: Rng::new(world.seed(), 0x4c49),
@@ -95,45 +96,46 @@ impl History {
         History(Arc::new(Inner { world, log: Mutex::new(log) }))
     }
 
-    /// From now on one change in `one_in` is sent twice or again; 0 stops it. What waits to be sent again still is.
+    /// Duplicates or replays one write in `one_in` from now on; 0 turns that off. Replays already
+    /// scheduled are still sent.
     pub fn set_repeat(&self, one_in: u64) {
         self.log().repeat_one_in = one_in;
     }
 
-    /// How long the nodes let an unrenewed session live, if not the usual time.
+    /// Sets the session lease, if the nodes do not use the default.
     pub fn set_lease(&self, lease: Duration) {
         self.log().lease = lease;
     }
 
-    /// How often a change was repeated so far.
+    /// The numbers of duplicates and replays so far.
     pub fn repeated(&self) -> Repeated {
         self.log().repeated
     }
 
-    /// From a client's next call of this kind on, none of its calls gets through for so long; if it is a renewal, no
-    /// renewal does.
+    /// Stalls a client for `duration`, starting at its next call of the kind `from`. If `from` is a
+    /// renewal, only renewals stall.
     pub fn hold(&self, client: Label, from: ClientCall, duration: Duration) {
         self.log().holds.insert(client, Hold { from, duration, until_us: None });
     }
 
-    /// Whether a client was held up at that time or later.
+    /// Whether a client was stalled at or after `since_us`.
     pub fn was_held(&self, client: Label, since_us: u64) -> bool {
         let until_us = self.log().holds.get(&client).and_then(|hold| hold.until_us);
         until_us.is_some_and(|until| until >= since_us)
     }
 
-    /// Whether any client is held up now.
+    /// Whether any client is stalled now.
     pub fn is_anybody_held(&self) -> bool {
         let now_us = self.0.world.now_us();
         self.log().holds.values().any(|hold| hold.until_us.is_some_and(|until| until > now_us))
     }
 
-    /// Nobody is held up who is not yet.
+    /// Cancels the stalls that have not started.
     pub fn hold_no_more(&self) {
         self.log().holds.retain(|_, hold| hold.until_us.is_some());
     }
 
-    /// Until when a call that begins now does not get through, if it does not.
+    /// The end of the stall that applies to a call starting now, if any.
     fn held_until(&self, client: Label, call: &Call) -> Option<u64> {
         let now_us = self.0.world.now_us();
         let kind = call.kind()?;
@@ -146,12 +148,13 @@ impl History {
         hold.until_us.filter(|until| concerned && *until > now_us)
     }
 
-    /// The catalogue with a recorder in front of it.
+    /// Wraps `api` so that this client's calls are recorded.
     pub fn wrap(&self, api: Arc<dyn CatalogueApi>, client: Label) -> Arc<dyn CatalogueApi> {
         Arc::new(Recorder { api, history: self.clone(), client })
     }
 
-    /// Looks for an order that explains every answer so far. The violation prints as little as it takes to have none.
+    /// Checks that the history so far is linearizable. A violation shows a minimised
+    /// counterexample.
     pub fn check(&self) -> Result<LinearReport, Violation> {
         let (ops, lease, skipped) = {
             let log = self.log();
@@ -160,8 +163,8 @@ impl History {
         check(ops, lease).map(|report| LinearReport { skipped, ..report })
     }
 
-    /// Whether clients have made all of these packs, and nodes none. What nodes have coded anew lies where no call of a client has
-    /// put it, which is more than an order of calls can explain.
+    /// Whether clients committed all of these packs. Packs that nodes have re-encoded result from
+    /// no client call, so the specification cannot explain them.
     pub fn has_offered<'a>(&self, mut packs: impl Iterator<Item = &'a PackId>) -> bool {
         let log = self.log();
         let offered = log.ops.iter().filter_map(|Timed { op, .. }| match &op.call {
@@ -172,7 +175,7 @@ impl History {
         packs.all(|pack| offered.contains(pack))
     }
 
-    /// What was done with sessions, from the given place in the history on, and the place to go on from.
+    /// Returns the session calls from position `from` on, and the position to continue from.
     pub fn session_calls(&self, from: usize) -> (Vec<SessionCall>, usize) {
         let log = self.log();
         let ops = log.ops.get(from..).unwrap_or_default();
@@ -204,7 +207,7 @@ impl History {
         Pending { history: self.clone(), at }
     }
 
-    /// What the network makes of a change.
+    /// Decides at random whether to duplicate or replay a write, and after what delay.
     fn draw_repeat(&self) -> Option<(Origin, Duration)> {
         let mut log = self.log();
         let one_in = log.repeat_one_in;
@@ -221,7 +224,7 @@ impl History {
     }
 
     fn log(&self) -> MutexGuard<'_, Log> {
-        self.0.log.lock().expect("no holder of this lock panics")
+        self.0.log.lock().expect("lock poisoned")
     }
 }
 
@@ -232,7 +235,7 @@ impl Log {
     }
 }
 
-/// A call under way. If its client dies or gives up it stays open.
+/// A call in flight. It stays unanswered if its client dies or gives up.
 struct Pending {
     history: History,
     at: Option<usize>,
@@ -243,7 +246,7 @@ impl Pending {
         let (Some(at), Some(answer)) = (self.at, answer) else { return };
         let now_us = self.history.0.world.now_us();
         let mut log = self.history.log();
-        // What is answered after a full history may be the work of calls that are not in it.
+        // Once the history is full, a response may reflect calls that were not recorded.
         if log.skipped > 0 {
             return;
         }
@@ -281,7 +284,7 @@ impl Recorder {
         pending
     }
 
-    /// Sends a change by the side. Its answer goes nowhere but into the history.
+    /// Sends a copy of a write in the background. Its response goes only into the history.
     fn repeat(&self, call: Call, origin: Origin, after: Duration) {
         let (api, history, client) = (self.api.clone(), self.history.clone(), self.client);
         event!(history.0.world, client, "{origin:?} after {} ms of {call}", after.as_millis());

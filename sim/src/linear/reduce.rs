@@ -1,16 +1,18 @@
-//! Makes a history that has no order small enough to be read. Only ever weakens it: a read is left out, a change
-//! loses its answer. So what is left without an order is a fault of the same history.
+//! Shrinks a non-linearizable history to a readable size. Each step only weakens the history: it
+//! drops a read, or forgets the response of a write. So the result is a violation of the original
+//! history too.
 
 use super::search::{Spec, Timed, Verdict, search};
 
-/// States one reduction may visit. What is left then is left.
+/// The budget of one reduction, in states. When it is spent, shrinking stops.
 const STATES_MAX: u64 = 30_000;
-/// States one search of it may visit; one that needs more does not count as impossible.
+/// The budget of each search. A search that exceeds it does not count as a violation.
 const STATES_EACH_MAX: u64 = 1_000;
 
-/// The least of an impossible history that is still impossible, as far as a greedy search finds it.
+/// Greedily minimises a non-linearizable history.
 ///
-/// What a specification takes from a history beforehand it must take from the smaller one again: `spec_of` does.
+/// A specification may precompute facts from its history, so `spec_of` rebuilds it for each
+/// candidate.
 pub fn reduce<S: Spec<Op: Clone>>(
     spec_of: impl Fn(&[Timed<S::Op>]) -> S,
     history: &[Timed<S::Op>],
@@ -33,11 +35,11 @@ impl<S: Spec<Op: Clone>, F: Fn(&[Timed<S::Op>]) -> S> Reducer<S, F> {
         found.verdict == Verdict::Impossible
     }
 
-    /// Everything up to the first answer that no order explains.
+    /// The shortest prefix that is not linearizable.
     fn shortest(&mut self, history: &[Timed<S::Op>]) -> Vec<Timed<S::Op>> {
         let mut ends: Vec<u64> = history.iter().filter_map(|timed| timed.ended).collect();
         ends.sort_unstable();
-        // Beginnings of a history with an order have one too, so the first bad answer can be found by halving.
+        // Every prefix of a linearizable history is linearizable, so binary search applies.
         let (mut good, mut bad) = (0, ends.len());
         while bad - good > 1 {
             let middle = (good + bad) / 2;
@@ -51,7 +53,7 @@ impl<S: Spec<Op: Clone>, F: Fn(&[Timed<S::Op>]) -> S> Reducer<S, F> {
         if self.impossible(&short) { short } else { history.to_vec() }
     }
 
-    /// The history as it stood at a rank.
+    /// The prefix of the history up to `rank`.
     fn until(&self, history: &[Timed<S::Op>], rank: u64) -> Vec<Timed<S::Op>> {
         let whole = |timed: &Timed<S::Op>| timed.ended.is_none_or(|ended| ended <= rank);
         let begun = history.iter().filter(|timed| timed.began <= rank);
@@ -64,7 +66,7 @@ impl<S: Spec<Op: Clone>, F: Fn(&[Timed<S::Op>]) -> S> Reducer<S, F> {
         self.spec.forget(&timed.op).map(|op| Timed { began: timed.began, ended: None, op })
     }
 
-    /// Weakens as many operations as it can, many at a time at first.
+    /// Weakens as many operations as possible, in blocks of halving size.
     fn thin(&mut self, mut history: Vec<Timed<S::Op>>) -> Vec<Timed<S::Op>> {
         let mut step = history.len().next_power_of_two();
         while step > 0 {

@@ -1,83 +1,87 @@
-//! The search for an order: Wing and Gong's (1993), with Lowe's memory of where it has been (2017; Horn and Kroening
-//! 2015 keep the same pairs). Knows nothing of catalogues. Bounded: a history too tangled is undecided, never passed.
+//! A generic linearizability search: Wing and Gong's (1993), with Lowe's memoisation (2017; Horn
+//! and Kroening 2015 cache the same pairs). A history that exceeds the budget is undecided, never
+//! passed.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, DefaultHasher, Hash};
 
-/// What operations do when they come one after the other.
+/// A sequential specification.
 pub trait Spec {
-    /// Everything that earlier operations can have changed.
+    /// The state that operations act on.
     type State: Clone + Eq + Hash;
-    /// A call together with what it answered, if anybody saw that.
+    /// A call with its response, if one was observed.
     type Op;
-    /// Before the first operation.
+    /// The initial state.
     fn begin(&self) -> Self::State;
-    /// The state after the operation; `None` if it cannot answer like this here. An operation without an answer is
-    /// possible everywhere.
+    /// The state after the operation; `None` if it cannot give its response in `state`. An
+    /// unanswered operation is possible in every state.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
-    /// Whether the operation, where it changes nothing, would change nothing anywhere later either.
+    /// Whether the operation, if it is a no-op in some state, is also a no-op in all later states.
     fn settles(&self, op: &Self::Op) -> bool;
-    /// Whether an unanswered operation, put in order, may matter to one that comes right after it: whether that one
-    /// would answer otherwise without it, or leave it another effect.
+    /// Whether the unanswered operation `open` may affect the response or the effect of `next`, if
+    /// `next` directly follows it.
     fn matters(&self, open: &Self::Op, next: &Self::Op) -> bool;
-    /// What is left of an operation if its answer is forgotten: `None` if it cannot have changed anything.
+    /// The operation without its response; `None` if it cannot change the state.
     fn forget(&self, op: &Self::Op) -> Option<Self::Op>;
 }
 
-/// An operation and when it ran. Ranks are positions in the order of all events; what ended before another began comes
-/// before it.
+/// An operation and its interval. A rank is a position in the order of all calls and responses. An
+/// operation that ended before another began must precede it.
 #[derive(Clone, Debug)]
 pub struct Timed<T> {
     /// Rank of the call.
     pub began: u64,
-    /// Rank of the answer. Without one, the operation may take effect at any time later, or never.
+    /// Rank of the response. Without one, the operation may take effect at any later time, or
+    /// never.
     pub ended: Option<u64>,
-    /// Call and answer.
+    /// The call and its response.
     pub op: T,
 }
 
-/// What a search has found.
+/// The outcome of a search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// There is an order.
+    /// A valid order exists.
     Linearizable,
-    /// There is none.
+    /// No valid order exists.
     Impossible,
     /// The budget was used up.
     Undecided,
 }
 
-/// A verdict and what it cost.
+/// A verdict and its cost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Search {
-    /// What was found.
+    /// The outcome.
     pub verdict: Verdict,
     /// States visited.
     pub states: u64,
 }
 
-/// Looks for an order that explains every answer, visiting at most `states_max` states.
+/// Searches for an order that explains every response, visiting at most `states_max` states.
 pub fn search<S: Spec>(spec: &S, history: &[Timed<S::Op>], states_max: u64) -> Search {
     let mut walk = Walk::new(spec, history);
     let verdict = walk.run(states_max);
     Search { verdict, states: walk.states }
 }
 
-/// A point of the search: some operations are in order, these may come next.
+/// A frame of the depth-first search.
 struct Point<State> {
     state: State,
-    /// Operations put in order on arrival, since they answer so here and settle: whatever order works with such an
-    /// operation later works with it here, so there is nothing to go back to.
+    /// No-ops that were linearized on entry (see [`Spec::settles`]). Any order that is valid with
+    /// one of them later is valid with it here, so they need no backtracking.
     settled: Vec<usize>,
-    /// What may come next: answered operations first, since what nobody has seen need not have happened.
+    /// The candidates for the next step. Answered operations come first, since unanswered ones need
+    /// not have happened.
     next: Vec<usize>,
     tried: usize,
-    /// Unanswered operations just put in order that have not mattered yet. An answered operation to which one of them
-    /// does not matter is not taken before they have: the same order with that one moved back is as good.
+    /// Unanswered operations just linearized that have not affected another yet. An answered
+    /// operation may follow only if all of them affect it. Otherwise, the order with the unanswered
+    /// one postponed is equivalent.
     idle: Vec<usize>,
 }
 
-/// Which operations are in order, what came of them, and what has not mattered yet.
+/// The memoisation key: the linearized operations, the resulting state and the idle operations.
 type Place<State> = (Box<[u64]>, State, Vec<usize>);
 
 struct Walk<'a, S: Spec> {
@@ -85,7 +89,7 @@ struct Walk<'a, S: Spec> {
     history: &'a [Timed<S::Op>],
     line: Line,
     done: Vec<u64>,
-    /// Answered operations that are not in order yet.
+    /// The number of answered operations not yet linearized.
     owed: usize,
     been: HashSet<Place<S::State>, BuildHasherDefault<DefaultHasher>>,
     states: u64,
@@ -106,7 +110,7 @@ impl<'a, S: Spec> Walk<'a, S> {
 
     fn run(&mut self, states_max: u64) -> Verdict {
         let mut path = vec![self.arrive(self.spec.begin(), Vec::new())];
-        // The operation between each point of the path and the next.
+        // The operation that leads from each frame to the next.
         let mut steps = Vec::new();
         while let Some(point) = path.last_mut() {
             if self.owed == 0 {
@@ -136,7 +140,7 @@ impl<'a, S: Spec> Walk<'a, S> {
         Verdict::Impossible
     }
 
-    /// A new point, or a dead end if the search has been there.
+    /// Creates a frame. It has no candidates if the search has visited this state before.
     fn arrive(&mut self, state: S::State, mut idle: Vec<usize>) -> Point<S::State> {
         self.states += 1;
         let settled = self.settle(&state);
@@ -206,12 +210,12 @@ impl<'a, S: Spec> Walk<'a, S> {
     }
 }
 
-/// Calls and answers in their order, as a list that operations can be taken out of and put back into, last out first
-/// in. Entry 0 is both ends.
+/// Calls and responses in rank order, as a circular doubly linked list. Operations are unlinked and
+/// relinked in LIFO order. Entry 0 is the sentinel.
 struct Line {
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// Whose call (`Ok`) or answer (`Err`) an entry is.
+    /// The operation of each entry: `Ok` for its call, `Err` for its response.
     whose: Vec<Result<usize, usize>>,
     call: Vec<usize>,
     answer: Vec<Option<usize>>,
@@ -222,7 +226,7 @@ impl Line {
         let calls = history.iter().enumerate().map(|(op, timed)| (timed.began, false, op));
         let answers = history.iter().enumerate().filter_map(|(op, timed)| Some((timed.ended?, true, op)));
         let mut entries: Vec<(u64, bool, usize)> = calls.chain(answers).collect();
-        // At the same rank a call comes first: the two overlap.
+        // At equal rank a call sorts before a response, so the two operations overlap.
         entries.sort_unstable();
         let len = entries.len() + 1;
         let mut line = Line {
@@ -242,7 +246,7 @@ impl Line {
         line
     }
 
-    /// Operations that began before any other ended.
+    /// The operations that began before any remaining operation ended.
     fn first(&self) -> Vec<usize> {
         let mut first = Vec::new();
         let mut at = self.next[0];

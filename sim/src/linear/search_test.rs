@@ -1,20 +1,20 @@
-//! The search against a search that tries everything, on histories small enough for it.
+//! Compares the search with brute force on small histories.
 
 use super::reduce::reduce;
 use super::search::*;
 use proptest::prelude::*;
 use std::cell::Cell;
 
-/// A register: simple to reason about, and as hard to check as anything.
+/// A register: simple to specify, yet hard to check.
 struct Register;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Op {
     /// Always succeeds.
     Write(u8),
-    /// Saw this.
+    /// A read that returned this value.
     Read(u8),
-    /// Replaces the first by the second; whether it did, if anybody knows.
+    /// Compare-and-swap, with its result if that was observed.
     Swap(u8, u8, Option<bool>),
 }
 
@@ -34,7 +34,7 @@ impl Spec for Register {
             }
         }
     }
-    /// A write of what is there already is none of these: later it may undo another.
+    /// A write of the current value does not qualify: placed later, it may undo another write.
     fn settles(&self, op: &Op) -> bool {
         matches!(op, Op::Read(_))
     }
@@ -50,7 +50,7 @@ impl Spec for Register {
     }
 }
 
-/// Every order of every choice of unanswered operations.
+/// Tries every order of every subset of the unanswered operations.
 fn by_force(history: &[Timed<Op>], done: u32, state: u8) -> bool {
     let left = |at: usize| done & (1 << at) == 0;
     if history.iter().enumerate().all(|(at, timed)| !left(at) || timed.ended.is_none()) {
@@ -142,11 +142,11 @@ fn a_write_nobody_saw_answered_may_have_happened_at_any_time_or_never() {
 
 #[test]
 fn a_spent_budget_is_undecided() {
-    // Many writes at the same time and a read of what nobody wrote.
+    // Many concurrent writes, and a read of a value that was never written.
     let mut history: Vec<_> = (1..3).cycle().take(24).map(|value| timed(1, 2, Op::Write(value))).collect();
     history.push(timed(3, 4, Op::Read(3)));
     assert_eq!(search(&Register, &history, 50).verdict, Verdict::Undecided);
-    // Without memory it would be 24! orders.
+    // Without memoisation there would be 24! orders.
     history.truncate(10);
     history.push(timed(3, 4, Op::Read(3)));
     let all = search(&Register, &history, 100_000);

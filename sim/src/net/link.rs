@@ -1,5 +1,5 @@
-//! How long bytes are under way from one process to another: latency, bandwidth shared by the connections of a link,
-//! loss, stalls; and how many there were.
+//! The link model between processes: latency, shared bandwidth, packet loss, stalls and traffic
+//! counters.
 
 use super::{Hub, Label};
 use crate::entropy::Rng;
@@ -14,7 +14,7 @@ const RETRANSMIT_MAX_US: u64 = 4_000_000;
 /// One direction between two processes.
 type Way = (Label, Label);
 
-/// All links of a world.
+/// All links of a simulation.
 pub(super) struct Links {
     common: Pace,
     own: BTreeMap<Way, Own>,
@@ -29,7 +29,7 @@ struct Pace {
     bytes_per_ms: u64,
 }
 
-/// What a link has of its own; the rest is as everywhere.
+/// A link's overrides of the common parameters.
 #[derive(Clone, Copy, Default)]
 struct Own {
     latency_us: Option<(u64, u64)>,
@@ -41,7 +41,7 @@ struct Own {
 #[derive(Default)]
 struct Traffic {
     bytes: u64,
-    /// Connections with something under way; they share the bandwidth evenly.
+    /// The number of connections with data in flight. They share the bandwidth evenly.
     busy: u64,
 }
 
@@ -63,7 +63,7 @@ impl Links {
         };
         (pace, own.stalled_until_us)
     }
-    /// How long something without weight is under way.
+    /// Samples the delay of an empty segment, including retransmissions.
     pub(super) fn latency(&self, rng: &mut Rng, way: Way) -> u64 {
         let (Pace { latency_us: (low, high), loss_ppm, .. }, _) = self.pace(way);
         let mut delay = rng.range(low, high);
@@ -74,7 +74,8 @@ impl Links {
         }
         delay
     }
-    /// When a segment arrives and when its connection has sent it. `free_us` is when it had sent the last one.
+    /// Returns when a segment arrives and when its transmission ends. `free_us` is when the
+    /// connection finished transmitting the previous one.
     pub(super) fn send(&mut self, rng: &mut Rng, way: Way, len: usize, now: u64, free_us: u64) -> (u64, u64) {
         let (pace, stalled_until) = self.pace(way);
         let traffic = self.traffic.entry(way).or_default();
@@ -84,7 +85,7 @@ impl Links {
         let sent = now.max(free_us) + weight;
         (sent.max(stalled_until) + self.latency(rng, way), sent)
     }
-    /// A connection has something under way, or nothing any more.
+    /// Records that a connection now has, or no longer has, data in flight.
     pub(super) fn set_busy(&mut self, way: Way, busy: bool) {
         let traffic = self.traffic.entry(way).or_default();
         traffic.busy = traffic.busy.saturating_add_signed(if busy { 1 } else { -1 });
@@ -92,43 +93,44 @@ impl Links {
 }
 
 impl Hub {
-    /// Sets the range of one-way latencies, in microseconds, of every link that has none of its own.
+    /// Sets the default range of one-way latency, in microseconds.
     pub fn set_latency(&self, low_us: u64, high_us: u64) {
         self.lock().links.common.latency_us = (low_us, high_us.max(low_us));
     }
-    /// Sets how many segments in a million are lost (and sent again) on every link that has no rate of its own.
+    /// Sets the default segment loss rate, in parts per million. Lost segments are retransmitted.
     pub fn set_loss(&self, ppm: u64) {
         self.lock().links.common.loss_ppm = ppm;
         event!(self.world, 0, "net loses {ppm} ppm");
     }
-    /// Gives one direction a range of latencies of its own, in microseconds; `None` ends it.
+    /// Overrides the latency range of one direction, in microseconds. `None` restores the default.
     pub fn set_link(&self, from: Label, to: Label, latency_us: Option<(u64, u64)>) {
         let latency_us = latency_us.map(|(low, high)| (low, high.max(low)));
         self.lock().links.own.entry((from, to)).or_default().latency_us = latency_us;
         event!(self.world, from, "net takes {latency_us:?} us to p{to}");
     }
-    /// Gives one direction a rate of loss of its own; `None` ends it.
+    /// Overrides the loss rate of one direction. `None` restores the default.
     pub fn set_link_loss(&self, from: Label, to: Label, ppm: Option<u64>) {
         self.lock().links.own.entry((from, to)).or_default().loss_ppm = ppm;
         event!(self.world, from, "net loses {ppm:?} ppm to p{to}");
     }
-    /// Gives one direction a bandwidth of its own, in bytes per millisecond, shared by its connections; `None` ends it.
+    /// Overrides the bandwidth of one direction, in bytes per millisecond, shared by its
+    /// connections. `None` restores the default.
     pub fn set_link_speed(&self, from: Label, to: Label, bytes_per_ms: Option<u64>) {
         self.lock().links.own.entry((from, to)).or_default().bytes_per_ms = bytes_per_ms;
         event!(self.world, from, "net carries {bytes_per_ms:?} bytes/ms to p{to}");
     }
-    /// Whatever is sent in one direction from now on arrives only after this time.
+    /// Holds back everything sent in one direction until `duration` has passed.
     pub fn stall(&self, from: Label, to: Label, duration: Duration) {
         let until = self.world.now_us() + duration.as_micros() as u64;
         self.lock().links.own.entry((from, to)).or_default().stalled_until_us = until;
         event!(self.world, from, "net stalls for {duration:?} to p{to}");
     }
-    /// Ends everything that links have of their own: latency, loss, speed, stalls.
+    /// Removes all per-link overrides: latency, loss, bandwidth and stalls.
     pub fn level(&self) {
         self.lock().links.own.clear();
         event!(self.world, 0, "net is the same everywhere");
     }
-    /// Bytes sent by everybody so far.
+    /// Bytes sent so far on all links.
     pub fn bytes(&self) -> u64 {
         self.lock().links.bytes
     }

@@ -1,6 +1,8 @@
-//! The Net seam: TCP-like pipes with latency, bandwidth, loss (as retransmission delay), one-way cuts, stalls, reset
-//! and power loss, each per link, and ports that are closed. Bytes arrive in order or not at all, as TCP has it; TLS,
-//! HTTP/2 and tonic run over them unchanged.
+//! The simulated `Net`: TCP-like connections over which TLS, HTTP/2 and tonic run unchanged.
+//!
+//! Bytes arrive in order or not at all. Each link has latency, bandwidth and packet loss (modelled
+//! as retransmission delay). Faults are one-way partitions, stalls, resets, power loss and closed
+//! ports.
 
 mod link;
 
@@ -25,12 +27,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// First pause before an unanswered dial is tried again; doubles.
+/// The initial backoff before an unanswered dial is retried. It doubles each time.
 const DIAL_AGAIN: Duration = Duration::from_secs(1);
-/// How long an unanswered dial hangs before the system gives up; callers have shorter deadlines.
+/// The kernel's connect timeout. Callers have shorter deadlines.
 const DIAL_HANG: Duration = Duration::from_secs(60);
 
-/// What goes through and how fast. One for the whole world.
+/// The network of a simulation, with its faults and link parameters.
 #[derive(Clone)]
 pub struct Hub {
     world: World,
@@ -41,11 +43,11 @@ struct State {
     rng: Rng,
     links: Links,
     cuts: BTreeSet<(Label, Label)>,
-    /// Machines without power: nobody answers, not even with a refusal.
+    /// Machines without power. They neither accept nor refuse connections.
     dark: BTreeSet<Label>,
-    /// Who cannot be dialled, and whether whoever tries hears nothing, not even a refusal.
+    /// Processes whose port is closed. `true` drops dials silently; `false` refuses them.
     closed: BTreeMap<Label, bool>,
-    /// Who has or had an address.
+    /// The current or last owner of each address.
     homes: BTreeMap<String, Label>,
     listeners: BTreeMap<String, (Label, mpsc::UnboundedSender<Arrival>)>,
     /// The two pipes of a connection have the numbers 2n + 1 and 2n + 2.
@@ -56,14 +58,14 @@ struct State {
 type Arrival = (Label, End);
 
 impl State {
-    /// Whether what one sends arrives at the other, and the word that it has comes back.
+    /// Whether data reaches `to` and its acknowledgement reaches `from`.
     fn carries(&self, from: Label, to: Label) -> bool {
         !self.dark.contains(&to) && !self.cuts.contains(&(from, to)) && !self.cuts.contains(&(to, from))
     }
 }
 
 impl Hub {
-    /// A calm network.
+    /// Creates a network without faults.
     pub fn new(world: World) -> Self {
         let state = State {
             rng: Rng::new(world.seed(), 0x4e45),
@@ -79,32 +81,32 @@ impl Hub {
         Hub { world, state: Arc::new(Mutex::new(state)) }
     }
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of this lock panics")
+        self.state.lock().expect("lock poisoned")
     }
     /// The network as seen from one process.
     pub fn of(&self, label: Label) -> SimNet {
         SimNet { hub: self.clone(), label }
     }
 
-    /// Cuts one direction: what is sent is held up.
+    /// Partitions one direction. Data sent is held until the partition heals.
     pub fn cut(&self, from: Label, to: Label) {
         if self.lock().cuts.insert((from, to)) {
             event!(self.world, from, "net is cut towards p{to}");
         }
     }
-    /// Cuts both directions.
+    /// Partitions both directions.
     pub fn cut_both(&self, one: Label, other: Label) {
         self.cut(one, other);
         self.cut(other, one);
     }
-    /// Ends the cut of one direction. What was held up arrives now.
+    /// Heals one direction and delivers the held data.
     pub fn uncut(&self, from: Label, to: Label) {
         let mut state = self.lock();
         if !state.cuts.remove(&(from, to)) {
             return;
         }
         for pipe in state.pipes.values() {
-            let mut pipe = pipe.lock().expect("no holder of this lock panics");
+            let mut pipe = pipe.lock().expect("lock poisoned");
             if (pipe.from, pipe.to) == (from, to) {
                 wake(&mut pipe.reader);
             }
@@ -112,24 +114,25 @@ impl Hub {
         drop(state);
         event!(self.world, from, "net is whole towards p{to}");
     }
-    /// Ends all cuts. What was held up arrives now.
+    /// Heals all partitions and delivers the held data.
     pub fn heal(&self) {
         let cuts: Vec<_> = self.lock().cuts.iter().copied().collect();
         cuts.into_iter().for_each(|(from, to)| self.uncut(from, to));
     }
-    /// Whether a direction is cut.
+    /// Whether a direction is partitioned.
     pub fn is_cut(&self, from: Label, to: Label) -> bool {
         self.lock().cuts.contains(&(from, to))
     }
 
-    /// Nobody can dial a process any more, and connections that others have dialled end. It dials others as before.
+    /// Closes a process's port and resets its inbound connections. Outbound connections still work.
+    /// With `silent`, dials are dropped instead of refused.
     pub fn close_port(&self, label: Label, silent: bool) {
         let now = self.world.now_us();
         let mut state = self.lock();
         state.closed.insert(label, silent);
         for (id, pipe) in &state.pipes {
-            let mut pipe = pipe.lock().expect("no holder of this lock panics");
-            // The even one of the two leads back to whoever has dialled.
+            let mut pipe = pipe.lock().expect("lock poisoned");
+            // The even pipe of a pair leads back to the dialler.
             let dialled = if id.is_multiple_of(2) { pipe.from } else { pipe.to };
             if dialled == label {
                 pipe.break_off(now);
@@ -138,15 +141,15 @@ impl Hub {
         drop(state);
         event!(self.world, label, "port is closed, silent: {silent}");
     }
-    /// A process can be dialled again.
+    /// Reopens a process's port.
     pub fn open_port(&self, label: Label) {
         if self.lock().closed.remove(&label).is_some() {
             event!(self.world, label, "port is open");
         }
     }
 
-    /// Resets every connection between two processes: both sides see an error now, and what was under way is gone,
-    /// whatever its receiver would have done with it. Returns how many there were.
+    /// Resets every connection between two processes. Both ends get an error at once, and data in
+    /// flight is lost. Returns the number of connections.
     pub fn reset(&self, one: Label, other: Label) -> usize {
         self.reset_some(one, other, 1)
     }
@@ -157,7 +160,7 @@ impl Hub {
         let mut chosen = BTreeMap::new();
         let State { pipes, rng, .. } = &mut *state;
         for (id, pipe) in pipes.iter() {
-            let mut pipe = pipe.lock().expect("no holder of this lock panics");
+            let mut pipe = pipe.lock().expect("lock poisoned");
             if (pipe.from, pipe.to) != (one, other) && (pipe.from, pipe.to) != (other, one) {
                 continue;
             }
@@ -171,7 +174,8 @@ impl Hub {
         broken
     }
 
-    /// A process is gone. With `power` lost its peers hear nothing more; otherwise its system resets connections.
+    /// Kills a process. With `power` the machine loses power and its peers get no response.
+    /// Otherwise its kernel resets the connections.
     pub fn crash(&self, label: Label, power: bool) {
         let now = self.world.now_us();
         let mut state = self.lock();
@@ -181,7 +185,7 @@ impl Hub {
         }
         let State { pipes, rng, links, .. } = &mut *state;
         for pipe in pipes.values() {
-            let mut pipe = pipe.lock().expect("no holder of this lock panics");
+            let mut pipe = pipe.lock().expect("lock poisoned");
             if pipe.from != label {
                 continue;
             }
@@ -194,8 +198,8 @@ impl Hub {
             }
         }
     }
-    /// A machine has power again, and its process may make calls. Its new system knows none of the old connections
-    /// and resets them.
+    /// Powers a machine on and lets its process make calls. The new kernel resets the old
+    /// connections.
     pub fn boot(&self, label: Label) {
         self.world.calls().open(label);
         let now = self.world.now_us();
@@ -205,7 +209,7 @@ impl Hub {
         }
         let State { pipes, rng, links, .. } = &mut *state;
         for pipe in pipes.values() {
-            let mut pipe = pipe.lock().expect("no holder of this lock panics");
+            let mut pipe = pipe.lock().expect("lock poisoned");
             if pipe.from == label && pipe.dead {
                 pipe.dead = false;
                 pipe.reset = true;
@@ -215,13 +219,14 @@ impl Hub {
         }
     }
 
-    /// Whether anybody is there to accept or refuse a connection. An address nobody ever had is refused by its network.
+    /// Whether a dial gets a response, be it acceptance or refusal. The network refuses dials to an
+    /// address that was never used.
     fn reaches(&self, from: Label, addr: &str) -> bool {
         let state = self.lock();
         let answers = |to: &Label| state.carries(from, *to) && state.closed.get(to) != Some(&true);
         state.homes.get(addr).is_none_or(answers)
     }
-    /// Who takes connections to an address.
+    /// The listener that accepts connections to an address.
     fn taker(&self, addr: &str) -> Option<(Label, mpsc::UnboundedSender<Arrival>)> {
         let state = self.lock();
         state.listeners.get(addr).filter(|(owner, _)| !state.closed.contains_key(owner)).cloned()

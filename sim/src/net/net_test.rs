@@ -1,4 +1,4 @@
-//! The simulated network against what TCP does.
+//! Tests the simulated network against the behaviour of TCP.
 
 use super::link::RETRANSMIT_US;
 use super::pipe::{LOST_US, WINDOW_BYTES};
@@ -77,7 +77,7 @@ async fn a_connection_ends_when_nothing_arrives_for_long() {
     let (mut mine, _theirs) = pair(&hub).await;
     hub.cut(B, A);
     assert!(timeout(SOON * 100, get(&mut mine)).await.is_err(), "nothing was sent");
-    mine.write_all(b"it arrives, and nobody says so").await.unwrap();
+    mine.write_all(b"delivered, never acknowledged").await.unwrap();
     let start = Instant::now();
     assert_eq!(get(&mut mine).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     assert!(start.elapsed() >= Duration::from_micros(LOST_US));
@@ -139,7 +139,7 @@ async fn a_reset_takes_both_ends_and_what_was_under_way() {
     assert_eq!(hub.reset(A, B), 0);
     let mut listener = hub.of(B).listen("b:2").await.unwrap();
     let (mine, theirs) = (hub.of(A).dial("b:2").await.unwrap(), listener.accept().await.unwrap());
-    assert_eq!(hub.reset_some(A, 99, 1), 0, "others are not concerned");
+    assert_eq!(hub.reset_some(A, 99, 1), 0, "other links are unaffected");
     assert!((0..100).any(|_| hub.reset_some(A, B, 5) == 1));
     drop((mine, theirs));
 }
@@ -168,7 +168,7 @@ async fn behind_a_closed_port_others_are_dialled_and_nobody_dials() {
                 assert_eq!(refused.err().unwrap().kind(), io::ErrorKind::ConnectionRefused);
                 assert!(!silent);
             }
-            Err(_) => assert!(silent, "a refusal is no silence"),
+            Err(_) => assert!(silent, "a dial hangs only if the port drops it"),
         }
         hub.open_port(B);
     }

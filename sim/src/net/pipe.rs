@@ -1,4 +1,4 @@
-//! One end of a connection and the two pipes it reads from and writes to.
+//! Connection ends, and the one-way pipes that they read from and write to.
 
 use super::{Hub, Label, State};
 use crate::calls::Call;
@@ -14,10 +14,13 @@ use tokio::time::Sleep;
 
 /// Bytes in flight in one direction of a connection before the writer has to wait.
 pub(super) const WINDOW_BYTES: usize = 1 << 20;
-/// Largest piece delivered at once.
+/// The maximum number of bytes that one write sends.
 const SEGMENT_BYTES: usize = 64 << 10;
-/// A connection ends on which nothing arrives for this long of what is written. Real systems take twice the time, but soon send
-/// nothing new if nothing is said to have arrived. That is not played here, and a leader that hears nobody is followed till then.
+/// A connection times out once its writes go unacknowledged for this long.
+///
+/// A real kernel waits twice as long, but soon stops sending without acknowledgements. The
+/// simulator does not model that, so followers keep following a leader that receives nothing until
+/// this timeout.
 pub(super) const LOST_US: u64 = LINE_DEAD_MS * 1_000 / 2;
 
 /// One direction of a connection.
@@ -26,19 +29,19 @@ pub(super) struct Pipe {
     pub(super) to: Label,
     queue: VecDeque<(u64, Bytes)>,
     in_flight: usize,
-    /// Nothing may arrive before this, since bytes keep their order.
+    /// The earliest time at which the next data may arrive, which keeps bytes in order.
     pub(super) last_us: u64,
-    /// Until then the link is busy with what was written.
+    /// When the link finishes transmitting the data written so far.
     free_us: u64,
-    /// The writer has ended: end of file after the queue.
+    /// The writer has closed the pipe: end of file follows the queue.
     pub(super) closed: bool,
-    /// The writer's process is gone: an error at `last_us`.
+    /// The connection is reset: the reader gets an error at `last_us`.
     pub(super) reset: bool,
-    /// The writer's machine lost power: what is under way arrives, then silence.
+    /// The writer's machine lost power: data in flight arrives, then nothing more.
     pub(super) dead: bool,
-    /// The reader's end is closed: its system answers bytes with a reset.
+    /// The reader has closed its end, so its kernel answers data with a reset.
     unread: bool,
-    /// Nobody will ever read what is under way.
+    /// The reader is gone, so data in flight is never read.
     orphaned: bool,
     pub(super) reader: Option<Waker>,
     writer: Option<Waker>,
@@ -56,12 +59,12 @@ pub(super) struct End {
     reads_id: u64,
     reads: Arc<Mutex<Pipe>>,
     writes: Arc<Mutex<Pipe>>,
-    /// Since when nothing arrives of what is written.
+    /// Since when writes have gone unacknowledged.
     lost_since: Option<u64>,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// What a reader finds.
+/// The outcome of a read.
 enum Found {
     Bytes,
     End,
@@ -87,7 +90,7 @@ impl Pipe {
             writer: None,
         }
     }
-    /// Both ends see a reset from now on.
+    /// Resets the pipe at once and wakes both ends.
     pub(super) fn break_off(&mut self, now: u64) {
         self.reset = true;
         self.last_us = now;
@@ -141,7 +144,7 @@ impl AsyncRead for End {
         let now = this.hub.world.now_us();
         let wait = {
             let mut state = this.hub.lock();
-            let mut pipe = this.reads.lock().expect("no holder of this lock panics");
+            let mut pipe = this.reads.lock().expect("lock poisoned");
             let cut = state.cuts.contains(&(pipe.from, pipe.to));
             this.lost_since = this.lost_since.filter(|_| !state.carries(pipe.to, pipe.from));
             let gives_up = this.lost_since.map(|since| since + LOST_US);
@@ -184,17 +187,17 @@ impl AsyncWrite for End {
         let world = &this.hub.world;
         let now = world.now_us();
         let mut state = this.hub.lock();
-        let mut back = this.reads.lock().expect("no holder of this lock panics");
+        let mut back = this.reads.lock().expect("lock poisoned");
         if back.reset {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         if this.lost_since.is_none() && !state.carries(back.to, back.from) {
             this.lost_since = Some(now);
-            // Whoever reads finds out in the end.
+            // Wake the reader, so that it starts its timeout.
             wake(&mut back.reader);
         }
         drop(back);
-        let mut pipe = this.writes.lock().expect("no holder of this lock panics");
+        let mut pipe = this.writes.lock().expect("lock poisoned");
         if pipe.unread {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
@@ -202,7 +205,7 @@ impl AsyncWrite for End {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        // A stopped process waits for ever.
+        // A stopped process blocks forever.
         let Some(ticket) = world.try_enter(pipe.from, Call::Send) else { return Poll::Pending };
         let len = bytes.len().min(WINDOW_BYTES - pipe.in_flight).min(SEGMENT_BYTES);
         let way = (pipe.from, pipe.to);
@@ -230,7 +233,7 @@ impl AsyncWrite for End {
 }
 
 impl End {
-    /// The end that reads from one numbered pipe and writes to the other.
+    /// Creates the end that reads from one numbered pipe and writes to the other.
     pub(super) fn new(hub: &Hub, reads: &(u64, Arc<Mutex<Pipe>>), writes: &(u64, Arc<Mutex<Pipe>>)) -> Self {
         let (reads_id, reads) = reads.clone();
         End { hub: hub.clone(), reads_id, reads, writes: writes.1.clone(), lost_since: None, timer: None }
@@ -238,8 +241,8 @@ impl End {
     fn close(&self) {
         let now = self.hub.world.now_us();
         let mut state = self.hub.lock();
-        let mut pipe = self.writes.lock().expect("no holder of this lock panics");
-        // A stopped process does not even say that it ends.
+        let mut pipe = self.writes.lock().expect("lock poisoned");
+        // A stopped process does not even send a FIN.
         if !pipe.closed && !pipe.dead && !self.hub.world.calls().is_closed(pipe.from) {
             let State { links, rng, .. } = &mut *state;
             pipe.closed = true;
@@ -252,13 +255,13 @@ impl Drop for End {
     fn drop(&mut self) {
         self.close();
         let mut state = self.hub.lock();
-        let mut pipe = self.reads.lock().expect("no holder of this lock panics");
+        let mut pipe = self.reads.lock().expect("lock poisoned");
         pipe.queue.clear();
         pipe.orphaned = true;
         if pipe.in_flight > 0 {
             state.links.set_busy((pipe.from, pipe.to), false);
         }
-        // A machine without power answers nothing.
+        // A machine without power sends no reset.
         pipe.unread = !state.dark.contains(&pipe.to) && !self.hub.world.calls().is_closed(pipe.to);
         wake(&mut pipe.writer);
         state.pipes.remove(&self.reads_id);
