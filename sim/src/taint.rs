@@ -128,5 +128,4 @@ fn filter_at(word: u64) -> (usize, u64) {
 }
 
 #[cfg(test)]
-#[path = "taint_test.rs"]
 mod tests;

@@ -9,7 +9,7 @@ mod damage;
 mod files;
 
 #[cfg(test)]
-mod disk_test;
+mod tests;
 
 use crate::calls::{Call, Ticket};
 use crate::entropy::Rng;

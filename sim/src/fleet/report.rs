@@ -329,7 +329,10 @@ impl Report {
         )?;
         match &self.chain {
             None => {
-                writeln!(out, "chain      the Markov chain does not apply: the scheme does not fill all regions evenly")
+                writeln!(
+                    out,
+                    "chain      the Markov chain does not apply: the scheme does not fill all regions evenly"
+                )
             }
             Some(chain) => writeln!(
                 out,

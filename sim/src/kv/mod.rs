@@ -5,7 +5,7 @@
 //! a store rejects writes until it is reopened, like the real engines.
 
 #[cfg(test)]
-mod kv_test;
+mod tests;
 
 use crate::calls::Call;
 use crate::disk::SimDisk;

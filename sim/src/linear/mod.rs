@@ -28,10 +28,7 @@ mod search;
 mod call;
 
 #[cfg(test)]
-mod search_test;
-
-#[cfg(test)]
-mod catalogue_test;
+mod tests;
 
 pub use record::{History, SessionCall};
 

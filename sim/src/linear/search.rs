@@ -275,3 +275,6 @@ impl Line {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

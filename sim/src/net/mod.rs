@@ -9,7 +9,7 @@ mod link;
 mod pipe;
 
 #[cfg(test)]
-mod net_test;
+mod tests;
 
 pub use crate::calls::Label;
 

@@ -1,7 +1,7 @@
 //! Compares the search with brute force on small histories.
 
-use super::reduce::reduce;
-use super::search::*;
+use super::*;
+use crate::linear::reduce::reduce;
 use proptest::prelude::*;
 use std::cell::Cell;
 

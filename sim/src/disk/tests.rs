@@ -161,7 +161,11 @@ async fn a_disk_of_shards_that_is_away_shows_nothing_and_loses_nothing() {
         assert_eq!(disk.list("shards/00").await.is_ok(), !cut);
         assert_eq!(disk.remove("shards/00/a").await.is_ok(), !cut, "nothing is there to be removed");
         assert_eq!(disk.sync_dir("shards/00").await.is_ok(), !cut);
-        assert_eq!(disk.durable("shards/00/a").as_deref(), Some(b"a".as_slice()), "checks still see the file");
+        assert_eq!(
+            disk.durable("shards/00/a").as_deref(),
+            Some(b"a".as_slice()),
+            "checks still see the file"
+        );
         disk.attach();
         assert_eq!(disk.read("shards/00/a", 0, 9).await.unwrap(), b"a"[..]);
         assert_eq!(disk.list("shards/00").await.unwrap(), ["a"]);
