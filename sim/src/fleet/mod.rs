@@ -13,6 +13,12 @@ pub mod estimate;
 
 pub mod life;
 
+mod scheduler;
+
+mod forcing;
+
+mod state;
+
 pub mod crew;
 
 pub mod tilt;

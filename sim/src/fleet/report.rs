@@ -1,11 +1,10 @@
 //! The report of a fleet run, as text and JSON: failures, repair traffic, cost, observed losses and
 //! the estimated probability of loss.
 
-use super::crew::YEAR_SECONDS;
 use super::dice::Dice;
 use super::estimate::{self, Estimate, Losses};
 use super::life::Fleet;
-use super::spec::{BadFleet, Mend, Spec};
+use super::spec::{BadFleet, Mend, Spec, YEAR_SECONDS};
 use super::stats::{Stats, Waits};
 use farshore_core::reliability::region::{YEAR_HOURS, floor};
 use farshore_core::reliability::{Grid, Rates, RegionModel};

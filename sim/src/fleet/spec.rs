@@ -6,6 +6,8 @@ use farshore_core::reliability::Rates;
 use farshore_core::reliability::region::YEAR_HOURS;
 use farshore_core::topology::Region;
 
+/// The length of a year, in seconds.
+pub const YEAR_SECONDS: f64 = YEAR_HOURS * 3_600.0;
 /// The maximum number of nodes in a simulated fleet.
 pub const NODES_MAX: usize = 100_000;
 /// The maximum number of placement groups. With more copysets than this, a sample is simulated.

@@ -1,6 +1,7 @@
 //! Statistics of a fleet run: failure counts, repair traffic and repair times.
 
 use super::groups::GroupIx;
+use super::spec::YEAR_SECONDS;
 use std::collections::BTreeSet;
 
 /// A data loss: a group fell below k shards.
@@ -104,7 +105,7 @@ impl Stats {
 
     /// Records the time of a repair, from planning to completion.
     pub fn mended(&mut self, years: f64) {
-        let seconds = years * super::crew::YEAR_SECONDS;
+        let seconds = years * YEAR_SECONDS;
         self.hours[seconds.max(1.0).log2().clamp(0.0, 63.0) as usize] += 1;
         self.mended_years += years;
         self.mended_longest = self.mended_longest.max(years);

@@ -20,7 +20,6 @@
 
 use super::dice::Dice;
 use super::groups::GroupIx;
-use super::life::Fleet;
 
 /// The kinds of event that importance sampling controls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +42,7 @@ pub enum Kind {
 pub type Rates = [f64; 6];
 
 /// The number of kinds that are failures. They come first in [`Rates`].
-const FAILURES: usize = 4;
+pub(super) const FAILURES: usize = 4;
 
 impl Kind {
     /// All kinds, in the order of [`Rates`].
@@ -51,15 +50,11 @@ impl Kind {
         [Kind::Shard, Kind::Region, Kind::Burst, Kind::Provider, Kind::Mend, Kind::RegionBack];
 }
 
-/// The forced probability of a run's first failure.
-const FIRST: f64 = 0.9;
 /// The forced probability that a degraded group has another failure before its next repair.
 const STRAINED: f64 = 0.8;
 /// The same after the group has been degraded and repaired once. It is lower because bias spent on
 /// one episode is missing from the others.
 const STRAINED_AGAIN: f64 = 0.5;
-/// The same when the time of the next repair is a guess.
-const GUESSED: f64 = 0.6;
 /// The forced probability that a burst destroys each node of the tagged group.
 const BURST_KILL: f64 = 0.5;
 
@@ -70,80 +65,30 @@ pub struct Tilt {
     pub group: GroupIx,
     /// The likelihood ratio so far: the run's natural probability over its forced probability.
     pub weight: f64,
-    window: Option<Window>,
+    pub(super) window: Option<Window>,
     /// When the current race between failures and repairs ends.
-    race_at: f64,
+    pub(super) race_at: f64,
     /// The number of windows opened while the group was fully redundant.
-    whole: u32,
+    pub(super) whole: u32,
     /// The number of windows of guessed length since the group last changed.
-    guesses: i32,
+    pub(super) guesses: i32,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Window {
-    start: f64,
-    end: f64,
-    rate: f64,
+pub(super) struct Window {
+    pub(super) start: f64,
+    pub(super) end: f64,
+    pub(super) rate: f64,
     /// The natural probability of a failure in the window; `forced` is the biased one.
-    natural: f64,
-    forced: f64,
-    fires_at: f64,
+    pub(super) natural: f64,
+    pub(super) forced: f64,
+    pub(super) fires_at: f64,
 }
 
 impl Tilt {
     /// Tags a group, with a likelihood ratio of 1.
     pub fn new(group: GroupIx) -> Self {
         Tilt { group, weight: 1.0, window: None, race_at: f64::INFINITY, whole: 0, guesses: 0 }
-    }
-
-    /// Opens a window, or starts a race, unless a window is still open.
-    pub fn look(&mut self, fleet: &mut Fleet, special: &Rates, until: f64) {
-        if self.window.is_some_and(|window| window.end <= fleet.now) {
-            self.close(fleet.now);
-        }
-        self.race_at = f64::INFINITY;
-        if self.window.is_some() {
-            return;
-        }
-        if special[FAILURES..].iter().any(|relief| *relief > 0.0) {
-            self.race_at = fleet.now + fleet.dice.wait(special.iter().sum());
-            return;
-        }
-        let (now, rate) = (fleet.now, special.iter().sum::<f64>());
-        let (end, wish) = self.plan(fleet, until);
-        let natural = -(-rate * (end - now)).exp_m1();
-        let forced = if natural > 0.0 { natural.max(wish) } else { 0.0 };
-        // Sample the first arrival of a Poisson process, conditional on one in the window.
-        let fires_at = match fleet.dice.chance(forced) {
-            true => now - (-natural * fleet.dice.uniform()).ln_1p() / rate,
-            false => f64::INFINITY,
-        };
-        self.window = Some(Window { start: now, end, rate, natural, forced, fires_at });
-    }
-
-    /// Returns the end of the next window and the desired probability of a failure in it.
-    fn plan(&mut self, fleet: &Fleet, until: f64) -> (f64, f64) {
-        let intact = usize::from(fleet.groups.intact[self.group as usize]);
-        if fleet.stats.ever_lost.contains(&self.group) {
-            return (until, 0.0);
-        }
-        let dead = (0..fleet.spec.places.len()).filter_map(|region| fleet.back_at(region));
-        let dead = dead.fold(f64::INFINITY, f64::min);
-        if intact == fleet.spec.scheme.n() {
-            self.whole += 1;
-            // The return of a dead region changes the rates, so it ends the window even if the
-            // group no longer needs that region.
-            return (until.min(dead), if self.whole == 1 { FIRST } else { 0.0 });
-        }
-        let known = dead.min(fleet.crew.next_done(self.group)).min(until);
-        // Memoryless repair gets here only if there is no repair to race against, so nothing is
-        // forced.
-        let Some(shared) = fleet.shared() else { return (known, 0.0) };
-        // The start of a waiting task is unknown. Guess it, and double the guess each time.
-        let task = fleet.shard_bytes / shared.node_bytes_s / super::crew::YEAR_SECONDS;
-        let guess = fleet.now + (shared.patience() + task) * 2f64.powi(self.guesses.min(60));
-        self.guesses += 1;
-        (known.min(guess), GUESSED)
     }
 
     /// When the forced failure occurs or the race ends; infinity if neither does.
