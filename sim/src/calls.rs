@@ -149,7 +149,8 @@ impl Calls {
         self.lock().processes.get(&label).map_or_else(Vec::new, |process| process.record.clone())
     }
 
-    /// Stops a process at its call of this number (counted over all its incarnations, the first is 1).
+    /// Stops a process at its call of this number (counted over all its incarnations, the first is
+    /// 1).
     pub fn crash_at(&self, label: Label, number: u64, moment: Moment) {
         self.lock().processes.entry(label).or_default().stop = Some((number, moment));
     }

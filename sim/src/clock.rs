@@ -8,20 +8,20 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 pub const EPOCH_MS: u64 = 1_796_083_200_000;
 
 /// Longer than a leader relies on a node's reported wall-clock time.
-const BELIEVED_US: u64 = 30_000_000;
+const SKEW_MEMORY_US: u64 = 30_000_000;
 
 /// The wall clock of one process.
 pub struct SimClock {
     world: World,
     skew_ms: AtomicI64,
     /// When the skew last returned to zero, in virtual microseconds.
-    righted_us: AtomicU64,
+    corrected_us: AtomicU64,
 }
 
 impl SimClock {
     /// Creates a clock with this skew.
     pub fn new(world: World, skew_ms: i64) -> Self {
-        SimClock { world, skew_ms: AtomicI64::new(skew_ms), righted_us: AtomicU64::new(0) }
+        SimClock { world, skew_ms: AtomicI64::new(skew_ms), corrected_us: AtomicU64::new(0) }
     }
     /// The current skew.
     pub fn skew_ms(&self) -> i64 {
@@ -31,14 +31,14 @@ impl SimClock {
     pub fn set_skew_ms(&self, skew_ms: i64) {
         let was = self.skew_ms.swap(skew_ms, Ordering::Relaxed);
         if was != 0 && skew_ms == 0 {
-            self.righted_us.store(self.world.now_us(), Ordering::Relaxed);
+            self.corrected_us.store(self.world.now_us(), Ordering::Relaxed);
         }
     }
     /// Whether the clock is skewed, or was so recently that other nodes may still rely on a skewed
     /// reading.
     pub fn is_doubtful(&self) -> bool {
-        let righted_us = self.righted_us.load(Ordering::Relaxed);
-        self.skew_ms() != 0 || (righted_us > 0 && self.world.now_us() < righted_us + BELIEVED_US)
+        let corrected_us = self.corrected_us.load(Ordering::Relaxed);
+        self.skew_ms() != 0 || (corrected_us > 0 && self.world.now_us() < corrected_us + SKEW_MEMORY_US)
     }
 }
 impl WallClock for SimClock {

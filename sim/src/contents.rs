@@ -37,9 +37,9 @@ mod tests {
         }
         assert!(!is_whole(&[&file[..], &[0]].concat()));
         for at in (0..file.len()).step_by(997).chain([file.len() - 1]) {
-            let mut spoilt = file.clone();
-            spoilt[at] ^= 1;
-            assert!(!is_whole(&spoilt), "{at}");
+            let mut corrupt = file.clone();
+            corrupt[at] ^= 1;
+            assert!(!is_whole(&corrupt), "{at}");
         }
     }
 }

@@ -63,7 +63,7 @@ impl Medium {
         self.state.lock().expect("lock poisoned")
     }
     /// The device's world and its machine's label.
-    pub(crate) fn home(&self) -> (World, u64) {
+    pub(crate) fn world_and_label(&self) -> (World, u64) {
         (self.world.clone(), self.label)
     }
 
@@ -140,19 +140,19 @@ impl Medium {
         Duration::from_micros(state.rng.range(range.0, range.1) * state.slow)
     }
     /// Returns the injected error for this call, if any.
-    pub(crate) fn strike(&self, op: Ops) -> io::Result<()> {
+    pub(crate) fn inject_error(&self, op: Ops) -> io::Result<()> {
         let mut state = self.lock();
-        let mut struck = false;
+        let mut injected = false;
         state.failing.retain_mut(|(ops, good)| {
             let now = ops.admit(op) && *good == 0;
             *good -= u64::from(ops.admit(op) && *good > 0);
-            struck |= now;
+            injected |= now;
             !now
         });
         let (ops, ppm) = state.rate;
-        struck |= ppm > 0 && ops.admit(op) && state.rng.below(1_000_000) < ppm;
+        injected |= ppm > 0 && ops.admit(op) && state.rng.below(1_000_000) < ppm;
         drop(state);
-        if !struck {
+        if !injected {
             return Ok(());
         }
         event!(self.world, self.label, "disk fails a {op:?}");
@@ -169,20 +169,20 @@ mod tests {
         let medium = Medium::new(World::new(1, None), 1);
         medium.fail_call(2, Ops::Sync);
         medium.fail_call(3, Ops::Any);
-        assert!(medium.strike(Ops::Sync).is_ok());
-        assert!(medium.strike(Ops::Read).is_ok());
-        let error = medium.strike(Ops::Sync).unwrap_err();
+        assert!(medium.inject_error(Ops::Sync).is_ok());
+        assert!(medium.inject_error(Ops::Read).is_ok());
+        let error = medium.inject_error(Ops::Sync).unwrap_err();
         assert_eq!(error.raw_os_error(), Some(EIO), "both errors hit the same call");
-        assert!(medium.strike(Ops::Sync).is_ok());
+        assert!(medium.inject_error(Ops::Sync).is_ok());
         medium.fail_rate(500_000, Ops::Write);
-        let failed = (0..100).filter(|_| medium.strike(Ops::Write).is_err()).count();
-        assert!((20..80).contains(&failed) && medium.strike(Ops::Read).is_ok());
+        let failed = (0..100).filter(|_| medium.inject_error(Ops::Write).is_err()).count();
+        assert!((20..80).contains(&failed) && medium.inject_error(Ops::Read).is_ok());
         medium.mend();
-        assert!((0..100).all(|_| medium.strike(Ops::Write).is_ok()));
+        assert!((0..100).all(|_| medium.inject_error(Ops::Write).is_ok()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn files_and_rows_share_the_room() {
+    async fn files_and_rows_share_the_capacity() {
         let medium = Medium::new(World::new(1, None), 1);
         medium.set_capacity(100);
         medium.grow_files(60).unwrap();

@@ -12,74 +12,75 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The faulty relays of a simulation. Clones share the state.
 #[derive(Clone, Default)]
-pub struct Relays(Arc<Mutex<Lies>>);
+pub struct Relays(Arc<Mutex<State>>);
 
 #[derive(Default)]
-struct Lies {
-    lying: BTreeSet<NodeId>,
-    liars: BTreeSet<NodeId>,
-    told: u64,
+struct State {
+    faulty: BTreeSet<NodeId>,
+    ever_corrupted: BTreeSet<NodeId>,
+    sent: u64,
 }
 
 impl Relays {
     /// Makes this node send corrupt sums.
     pub fn begin(&self, node: NodeId) {
-        self.lies().lying.insert(node);
+        self.state().faulty.insert(node);
     }
 
     /// Makes this node send correct sums again.
     pub fn end(&self, node: NodeId) {
-        self.lies().lying.remove(&node);
+        self.state().faulty.remove(&node);
     }
 
     /// Whether this node has ever sent a corrupt sum.
     pub fn has_lied(&self, node: NodeId) -> bool {
-        self.lies().liars.contains(&node)
+        self.state().ever_corrupted.contains(&node)
     }
 
     /// The number of corrupt sums sent.
     pub fn told(&self) -> u64 {
-        self.lies().told
+        self.state().sent
     }
 
     /// Wraps `sums` so that those from faulty relays arrive corrupt.
     pub fn wrap(&self, sums: Arc<dyn SumIo>) -> Arc<dyn SumIo> {
-        Arc::new(Wrong { sums, relays: self.clone() })
+        Arc::new(CorruptingSums { sums, relays: self.clone() })
     }
 
-    fn lie(&self, node: NodeId) -> bool {
-        let mut lies = self.lies();
-        if !lies.lying.contains(&node) {
+    fn should_corrupt(&self, node: NodeId) -> bool {
+        let mut state = self.state();
+        if !state.faulty.contains(&node) {
             return false;
         }
-        lies.liars.insert(node);
-        lies.told += 1;
+        state.ever_corrupted.insert(node);
+        state.sent += 1;
         true
     }
 
-    fn lies(&self) -> MutexGuard<'_, Lies> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("lock poisoned")
     }
 }
 
-struct Wrong {
+struct CorruptingSums {
     sums: Arc<dyn SumIo>,
     relays: Relays,
 }
 
 #[async_trait]
-impl SumIo for Wrong {
+impl SumIo for CorruptingSums {
     async fn sum(&self, relay: NodeId, terms: &[Term]) -> Result<SumPieces, ShardError> {
         let sum = self.sums.sum(relay, terms).await?;
-        match self.relays.lie(relay) {
-            true => Ok(sum.map(|piece| piece.map(falsified)).boxed()),
-            false => Ok(sum),
+        if self.relays.should_corrupt(relay) {
+            Ok(sum.map(|piece| piece.map(corrupt)).boxed())
+        } else {
+            Ok(sum)
         }
     }
 }
 
 /// Corrupts the last byte and keeps the length.
-fn falsified(piece: Bytes) -> Bytes {
+fn corrupt(piece: Bytes) -> Bytes {
     let mut piece = BytesMut::from(piece);
     if let Some(last) = piece.last_mut() {
         *last ^= 0x5a;

@@ -312,8 +312,8 @@ pub struct SimTarget(Arc<Mutex<Tree>>);
 
 impl SimTarget {
     /// Creates a target that already contains this tree.
-    pub fn with(standing: Tree) -> Self {
-        SimTarget(Arc::new(Mutex::new(standing)))
+    pub fn with(existing: Tree) -> Self {
+        SimTarget(Arc::new(Mutex::new(existing)))
     }
     /// The current contents of the target.
     pub fn tree(&self) -> Tree {
@@ -363,7 +363,7 @@ impl Target for SimTarget {
     async fn open_file(&self, path: &RelPath) -> io::Result<Arc<dyn ReadAt>> {
         let tree = self.lock();
         let entry = tree.get(path.as_bytes()).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Arc::new(SimStanding(entry.bytes.clone())))
+        Ok(Arc::new(ExistingFile(entry.bytes.clone())))
     }
     async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
         let mut tree = self.lock();
@@ -408,9 +408,9 @@ impl Target for SimTarget {
     }
 }
 
-struct SimStanding(Bytes);
+struct ExistingFile(Bytes);
 
-impl ReadAt for SimStanding {
+impl ReadAt for ExistingFile {
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let from = (offset as usize).min(self.0.len());
         Ok(self.0[from..(from + len).min(self.0.len())].to_vec())

@@ -14,7 +14,7 @@ impl SimDisk {
         let mut guard = self.lock();
         let State { files, rng, .. } = &mut *guard;
         let torn = files.crash(rng);
-        self.medium().set_files(files.tidy());
+        self.medium().set_files(files.free_unlinked());
         drop(guard);
         event!(self.world, self.label, "disk lost power, {torn} files torn");
     }
@@ -32,24 +32,24 @@ impl SimDisk {
         let mut state = self.lock();
         if cut {
             state.files.revert(SHARDS_DIR);
-            state.away = Some(EIO);
+            state.detached = Some(EIO);
         } else {
             // Unmounting flushes first.
             state.files.settle();
-            state.away = Some(ENOENT);
+            state.detached = Some(ENOENT);
         }
         drop(state);
         event!(self.world, self.label, "the disk with the shards is away, its line cut: {cut}");
     }
     /// Reattaches the shard volume.
     pub fn attach(&self) {
-        self.lock().away = None;
+        self.lock().detached = None;
         event!(self.world, self.label, "the disk with the shards is back");
     }
     /// Makes syncs of names with these prefixes succeed without effect. An empty list ends the
     /// fault. The affected data stays volatile until its next real sync or [`SimDisk::settle`].
     pub fn set_lying(&self, prefixes: &[&str]) {
-        self.lock().lying = prefixes.iter().map(|prefix| (*prefix).to_owned()).collect();
+        self.lock().drops_syncs = prefixes.iter().map(|prefix| (*prefix).to_owned()).collect();
         event!(self.world, self.label, "disk lies about {prefixes:?}");
     }
     /// Makes all visible data durable, like background writeback on an idle disk.
@@ -94,7 +94,7 @@ impl SimDisk {
         let len = rng.below(inode.bytes.len() as u64) as usize;
         inode.bytes.truncate(len);
         inode.synced.truncate(len);
-        self.medium().set_files(files.tidy());
+        self.medium().set_files(files.free_unlinked());
         drop(guard);
         event!(self.world, self.label, "disk cuts {name} to {len} bytes");
         Some(name)

@@ -27,7 +27,7 @@ pub(super) struct Inode {
     pub(super) bytes: Vec<u8>,
     pub(super) synced: Vec<u8>,
     /// The range dropped by a failed sync. It stays visible but never becomes durable.
-    given_up: Option<Range<usize>>,
+    dropped_range: Option<Range<usize>>,
     open: u32,
 }
 
@@ -79,7 +79,7 @@ impl Files {
         }
         inode.bytes[offset..end].copy_from_slice(bytes);
         // Rewriting a page marks it dirty again.
-        inode.given_up = None;
+        inode.dropped_range = None;
     }
     pub(super) fn begin_sync_dir(&mut self, dir: &str) -> Covered {
         self.syncs += 1;
@@ -95,7 +95,7 @@ impl Files {
         }
     }
     /// Frees inodes that are unlinked and not open. Returns the total size of the rest.
-    pub(super) fn tidy(&mut self) -> u64 {
+    pub(super) fn free_unlinked(&mut self) -> u64 {
         let named: BTreeSet<u64> = self.names.values().chain(self.durable_names.values()).copied().collect();
         self.inodes.retain(|id, inode| inode.open > 0 || named.contains(id));
         self.inodes.values().map(|inode| inode.bytes.len() as u64).sum()
@@ -135,7 +135,7 @@ impl Files {
 
 impl Inode {
     pub(super) fn sync(&mut self) {
-        let Some(lost) = self.given_up.clone() else {
+        let Some(lost) = self.dropped_range.clone() else {
             self.synced.clone_from(&self.bytes);
             return;
         };
@@ -147,10 +147,10 @@ impl Inode {
         self.synced = synced;
     }
     /// Handles a failed sync: the dirty bytes are dropped and never retried.
-    pub(super) fn give_up(&mut self) {
+    pub(super) fn drop_dirty(&mut self) {
         let same = self.bytes.iter().zip(&self.synced).take_while(|(a, b)| a == b).count();
-        let from = self.given_up.as_ref().map_or(same, |lost| lost.start.min(same));
-        self.given_up = Some(from..self.bytes.len());
+        let from = self.dropped_range.as_ref().map_or(same, |lost| lost.start.min(same));
+        self.dropped_range = Some(from..self.bytes.len());
     }
     /// Tears unsynced data as a power loss does. Each page is old or new, and the length lies
     /// between the old and the new length.
@@ -169,7 +169,7 @@ impl Inode {
         }
         self.synced.clone_from(&after);
         self.bytes = after;
-        self.given_up = None;
+        self.dropped_range = None;
         self.open = 0;
     }
 }

@@ -31,7 +31,7 @@ const OPERATION_US: (u64, u64) = (20, 400);
 const SYNC_US: (u64, u64) = (200, 4_000);
 /// The number of removed and of renamed files remembered for invariant checks. The oldest are
 /// dropped.
-const NEWS_MAX: usize = 4_096;
+const RECENT_NAMES_MAX: usize = 4_096;
 
 /// The disk of one process. Clones share its state.
 #[derive(Clone)]
@@ -45,9 +45,9 @@ pub struct SimDisk {
 struct State {
     files: Files,
     /// Syncs of names with these prefixes succeed without effect.
-    lying: Vec<String>,
+    drops_syncs: Vec<String>,
     /// While the shard volume is detached, the errno of every call on it.
-    away: Option<i32>,
+    detached: Option<i32>,
     removed: VecDeque<String>,
     named: VecDeque<String>,
     /// When each file was last read, in virtual microseconds.
@@ -60,8 +60,8 @@ impl SimDisk {
     pub fn new(world: World, label: u64) -> Self {
         let state = State {
             files: Files::default(),
-            lying: Vec::new(),
-            away: None,
+            drops_syncs: Vec::new(),
+            detached: None,
             removed: VecDeque::new(),
             named: VecDeque::new(),
             read_us: BTreeMap::new(),
@@ -114,7 +114,7 @@ impl SimDisk {
     async fn begin(&self, name: &str, call: Call, op: Ops, range: (u64, u64)) -> io::Result<Ticket> {
         let ticket = self.world.enter(self.label, call).await;
         tokio::time::sleep(self.medium.time(range)).await;
-        match self.strike(op, name) {
+        match self.inject_error(op, name) {
             Ok(()) => Ok(ticket),
             Err(error) => self.end(ticket, Err(error)).await,
         }
@@ -128,9 +128,9 @@ impl SimDisk {
         self.world.calls().is_closed(self.label)
     }
     /// Returns the injected error for this call, if any.
-    fn strike(&self, op: Ops, name: &str) -> io::Result<()> {
-        self.medium.strike(op)?;
-        self.lock().reach(name)
+    fn inject_error(&self, op: Ops, name: &str) -> io::Result<()> {
+        self.medium.inject_error(op)?;
+        self.lock().check_attached(name)
     }
 }
 
@@ -142,11 +142,11 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn remember(news: &mut VecDeque<String>, name: &str) {
-    if news.len() == NEWS_MAX {
-        news.pop_front();
+fn remember(recent: &mut VecDeque<String>, name: &str) {
+    if recent.len() == RECENT_NAMES_MAX {
+        recent.pop_front();
     }
-    news.push_back(name.into());
+    recent.push_back(name.into());
 }
 
 impl State {
@@ -157,12 +157,12 @@ impl State {
         }
     }
     /// Fails if this file or directory is on a detached volume.
-    fn reach(&self, name: &str) -> io::Result<()> {
-        let error = self.away.filter(|_| name.split('/').next() == Some(SHARDS_DIR));
+    fn check_attached(&self, name: &str) -> io::Result<()> {
+        let error = self.detached.filter(|_| name.split('/').next() == Some(SHARDS_DIR));
         error.map_or(Ok(()), |error| Err(io::Error::from_raw_os_error(error)))
     }
-    fn lies_about(&self, name: &str) -> bool {
-        self.lying.iter().any(|prefix| name.starts_with(prefix.as_str()))
+    fn drops_sync_of(&self, name: &str) -> bool {
+        self.drops_syncs.iter().any(|prefix| name.starts_with(prefix.as_str()))
     }
 }
 
@@ -199,7 +199,7 @@ impl Disk for SimDisk {
         self.end(ticket, Ok(len)).await
     }
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        if !self.is_stopped() && self.lock().reach(name).is_ok() {
+        if !self.is_stopped() && self.lock().check_attached(name).is_ok() {
             let mut state = self.lock();
             // Only growth needs free space.
             let len = state.files.find(name).map_or(0, |inode| inode.bytes.len());
@@ -243,17 +243,17 @@ impl Disk for SimDisk {
         // A sync covers the state at its start, not at its end.
         let covered = self.lock().files.begin_sync_dir(dir);
         tokio::time::sleep(self.medium.time(SYNC_US)).await;
-        let struck = self.strike(Ops::Sync, dir);
-        if struck.is_ok() {
+        let injected = self.inject_error(Ops::Sync, dir);
+        if injected.is_ok() {
             let mut state = self.lock();
-            if state.lies_about(&format!("{dir}/")) {
+            if state.drops_sync_of(&format!("{dir}/")) {
                 event!(self.world, self.label, "disk lies: {dir}/ is not synced");
             } else {
                 state.files.end_sync_dir(dir, covered);
-                self.medium.set_files(state.files.tidy());
+                self.medium.set_files(state.files.free_unlinked());
             }
         }
-        self.end(ticket, found(struck).map(|_| ())).await
+        self.end(ticket, found(injected).map(|_| ())).await
     }
     async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let begun = self.begin(dir, Call::List, Ops::Read, OPERATION_US).await;
@@ -279,21 +279,21 @@ impl SimDisk {
     /// Syncs a file, subject to injected errors and dropped syncs. `inode` is set if the caller has
     /// the file open.
     fn sync_inode(&self, name: &str, inode: Option<u64>) -> io::Result<()> {
-        let struck = self.strike(Ops::Sync, name);
+        let injected = self.inject_error(Ops::Sync, name);
         let mut guard = self.lock();
-        let lies = guard.lies_about(name);
+        let dropped = guard.drops_sync_of(name);
         let state = &mut *guard;
         let inode = match inode {
             Some(id) => state.files.inodes.get_mut(&id).ok_or(io::ErrorKind::NotFound)?,
             None => state.files.find(name)?,
         };
-        match struck {
+        match injected {
             // The kernel does not retry these bytes, even if later syncs succeed.
             Err(error) => {
-                inode.give_up();
+                inode.drop_dirty();
                 Err(error)
             }
-            Ok(()) if lies => {
+            Ok(()) if dropped => {
                 event!(self.world, self.label, "disk lies: {name} is not synced");
                 Ok(())
             }

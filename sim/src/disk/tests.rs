@@ -84,7 +84,7 @@ async fn write(disk: &SimDisk, name: &str, bytes: &'static [u8]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lying_disk_keeps_nothing_it_was_told_about() {
+async fn dropped_syncs_make_nothing_durable() {
     let mut lost = 0;
     for seed in 0..20 {
         let disk = SimDisk::new(World::new(seed, None), 1);
@@ -143,7 +143,7 @@ async fn reads_fail_when_told_and_a_slow_disk_takes_its_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_of_shards_that_is_away_shows_nothing_and_loses_nothing() {
+async fn a_detached_shard_volume_hides_its_files_and_keeps_them() {
     for cut in [false, true] {
         let disk = SimDisk::new(World::new(1, None), 1);
         write(&disk, "shards/00/a", b"a").await;
@@ -154,9 +154,10 @@ async fn a_disk_of_shards_that_is_away_shows_nothing_and_loses_nothing() {
         assert!(disk.create("shards/00/c").await.is_err());
         assert!(disk.write_slot("shards/here", 0, b"h").await.is_err());
         assert_eq!(disk.read("meta", 0, 9).await.unwrap(), b"m"[..]);
-        match cut {
-            true => assert_eq!(disk.len("shards/00/a").await.unwrap_err().raw_os_error(), Some(5)),
-            false => assert_eq!(disk.len("shards/00/a").await.unwrap(), None),
+        if cut {
+            assert_eq!(disk.len("shards/00/a").await.unwrap_err().raw_os_error(), Some(5))
+        } else {
+            assert_eq!(disk.len("shards/00/a").await.unwrap(), None)
         }
         assert_eq!(disk.list("shards/00").await.is_ok(), !cut);
         assert_eq!(disk.remove("shards/00/a").await.is_ok(), !cut, "nothing is there to be removed");
@@ -187,7 +188,7 @@ async fn files_are_cut_short_and_swapped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn removed_files_give_their_room_back_and_are_reported_once() {
+async fn removed_files_free_their_space_and_are_reported_once() {
     let disk = SimDisk::new(World::new(1, None), 1);
     write(&disk, "d/a", b"0123456789").await;
     let before = disk.space().await.unwrap().free;

@@ -171,9 +171,10 @@ fn shared_repair() -> Result<Vec<Case>, BadFleet> {
 /// Runs one case, with `trials` scaled by its `effort`.
 pub fn run(case: Case, trials: u64, seed: u64) -> Result<Row, BadFleet> {
     let trials = (trials * case.effort / 1_000).max(2);
-    let found = match case.rare {
-        true => estimate::rare(&case.spec, case.years, trials, seed, true)?,
-        false => estimate::plain(&case.spec, case.years, trials, seed)?,
+    let found = if case.rare {
+        estimate::rare(&case.spec, case.years, trials, seed, true)?
+    } else {
+        estimate::plain(&case.spec, case.years, trials, seed)?
     };
     Ok(Row { case, found: found.stripe })
 }
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_is_a_run() {
+    fn a_seed_determines_the_run() {
         let case = || shared_repair().unwrap().swap_remove(0);
         let (a, b) = (run(case(), 200, 5).unwrap(), run(case(), 200, 5).unwrap());
         assert_eq!(a.found, b.found);

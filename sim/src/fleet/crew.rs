@@ -28,7 +28,7 @@ pub struct Crew {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Task {
     pub(super) to: NodeIx,
-    pub(super) born: f64,
+    pub(super) planned_at: f64,
     /// Once the task runs: its stamp, its end time and its link usage in bytes per second.
     pub(super) run: Option<(u64, f64, f64)>,
 }

@@ -20,24 +20,25 @@ impl Tilt {
         if self.window.is_some() {
             return;
         }
-        if special[FAILURES..].iter().any(|relief| *relief > 0.0) {
+        if special[FAILURES..].iter().any(|repair| *repair > 0.0) {
             self.race_at = fleet.now + fleet.dice.wait(special.iter().sum());
             return;
         }
         let (now, rate) = (fleet.now, special.iter().sum::<f64>());
-        let (end, wish) = self.plan(fleet, until);
+        let (end, desired) = self.next_window(fleet, until);
         let natural = -(-rate * (end - now)).exp_m1();
-        let forced = if natural > 0.0 { natural.max(wish) } else { 0.0 };
+        let forced = if natural > 0.0 { natural.max(desired) } else { 0.0 };
         // Sample the first arrival of a Poisson process, conditional on one in the window.
-        let fires_at = match fleet.dice.chance(forced) {
-            true => now - (-natural * fleet.dice.uniform()).ln_1p() / rate,
-            false => f64::INFINITY,
+        let fires_at = if fleet.dice.chance(forced) {
+            now - (-natural * fleet.dice.uniform()).ln_1p() / rate
+        } else {
+            f64::INFINITY
         };
         self.window = Some(Window { start: now, end, rate, natural, forced, fires_at });
     }
 
     /// Returns the end of the next window and the desired probability of a failure in it.
-    fn plan(&mut self, fleet: &Fleet, until: f64) -> (f64, f64) {
+    fn next_window(&mut self, fleet: &Fleet, until: f64) -> (f64, f64) {
         let intact = usize::from(fleet.groups.intact[self.group as usize]);
         if fleet.stats.ever_lost.contains(&self.group) {
             return (until, 0.0);
@@ -45,10 +46,10 @@ impl Tilt {
         let dead = (0..fleet.spec.places.len()).filter_map(|region| fleet.back_at(region));
         let dead = dead.fold(f64::INFINITY, f64::min);
         if intact == fleet.spec.scheme.n() {
-            self.whole += 1;
+            self.healthy_windows += 1;
             // The return of a dead region changes the rates, so it ends the window even if the
             // group no longer needs that region.
-            return (until.min(dead), if self.whole == 1 { FIRST } else { 0.0 });
+            return (until.min(dead), if self.healthy_windows == 1 { FIRST } else { 0.0 });
         }
         let known = dead.min(fleet.crew.next_done(self.group)).min(until);
         // Memoryless repair gets here only if there is no repair to race against, so nothing is

@@ -22,7 +22,7 @@ pub const NONE: NodeIx = NodeIx::MAX;
 const CAPACITY: u64 = 1 << 40;
 
 /// Extra candidates cached per region, in case some are unreachable.
-const HEAD_SPARE: usize = 4;
+const HEAD_MARGIN: usize = 4;
 
 /// One simulated node.
 #[derive(Clone, Debug)]
@@ -157,8 +157,8 @@ impl Groups {
                 this.heads.push(head);
                 this.bounds.push(bound);
             }
-            let nobody = vec![NONE; n];
-            let (wanted, _) = this.wanted(group, &nobody);
+            let unplaced = vec![NONE; n];
+            let (wanted, _) = this.wanted(group, &unplaced);
             for (index, node) in wanted.into_iter().enumerate() {
                 this.put(group, index, node);
                 this.intact[group as usize] += u8::from(node != NONE);
@@ -209,10 +209,11 @@ impl Groups {
         for group in 0..self.count {
             let at = group * regions + region;
             // A short list already contains every node of the region.
-            let full = self.heads[at].len() >= self.n + HEAD_SPARE;
-            let draw = match full {
-                true => Draw::before(&self.bounds[at], group as u64, id, CAPACITY),
-                false => Some(Draw::of(group as u64, id, CAPACITY)),
+            let full = self.heads[at].len() >= self.n + HEAD_MARGIN;
+            let draw = if full {
+                Draw::before(&self.bounds[at], group as u64, id, CAPACITY)
+            } else {
+                Some(Draw::of(group as u64, id, CAPACITY))
             };
             let Some(draw) = draw else { continue };
             let head = &mut self.heads[at];
@@ -299,7 +300,7 @@ impl Groups {
 
     /// Ranks a region's live nodes for a group. Returns the top ones and the draw of the last.
     fn draw_head(&self, group: GroupIx, region: usize) -> (Vec<NodeIx>, Draw) {
-        let head = first_drawn(group, &self.nodes.alive[region], self.n + HEAD_SPARE);
+        let head = first_drawn(group, &self.nodes.alive[region], self.n + HEAD_MARGIN);
         let bound = head.last().map_or(draw_of(group, 0), |(draw, _)| *draw);
         (head.into_iter().map(|(_, node)| node).collect(), bound)
     }
@@ -436,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn every_group_begins_whole_and_within_its_limits() {
+    fn every_group_starts_fully_redundant_and_within_its_limits() {
         let groups = Groups::new(spec(30, 3, Scheme::new(5, 4, 3).unwrap()));
         for group in 0..groups.count() as GroupIx {
             let mut per_region = [0; 3];

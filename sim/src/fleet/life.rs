@@ -28,24 +28,24 @@ impl Fleet {
                 None => self.now + self.dice.wait(special.iter().sum()),
             };
             let window_end = self.tilt.as_ref().map_or(f64::INFINITY, Tilt::window_end);
-            let others = self.others();
-            let other_at = self.now + self.dice.wait(others.iter().sum());
+            let background_rates = self.background_rates();
+            let other_at = self.now + self.dice.wait(background_rates.iter().sum());
             let queue_at = self.queue.next_at();
             let next = special_at.min(window_end).min(other_at).min(queue_at);
             if next >= until {
-                self.pass(until);
+                self.advance_to(until);
                 self.tilt.iter_mut().for_each(|tilt| tilt.close(until));
                 return;
             }
-            self.pass(next);
+            self.advance_to(next);
             if next == queue_at {
                 if let Some((_, event)) = self.queue.pop() {
-                    self.take(event);
+                    self.handle(event);
                 }
             } else if next == special_at {
-                self.strike(&special);
+                self.apply_special(&special);
             } else if next == other_at {
-                self.strike_others(&others);
+                self.apply_background(&background_rates);
             }
             if self.queue.next_at() > self.now {
                 self.plan_all();
@@ -57,7 +57,7 @@ impl Fleet {
         }
     }
 
-    fn pass(&mut self, next: f64) {
+    fn advance_to(&mut self, next: f64) {
         self.stats.pass(next - self.now, self.crew.waiting());
         self.now = next;
     }
@@ -71,9 +71,9 @@ impl Fleet {
         let tagged =
             self.tilt.as_ref().map_or(0, |tilt| usize::from(self.groups.intact[tilt.group as usize]));
         let shard_loss = f.node_loss + f.disk_loss;
-        let (mend, back) = self.relief();
+        let (repair, back) = self.recovery_rates();
         let bursts = if self.tilt.is_some() { self.bursts_that_hit().iter().sum() } else { alive * f.burst };
-        [tagged as f64 * shard_loss, alive * f.region_loss, bursts, providers * f.provider_loss, mend, back]
+        [tagged as f64 * shard_loss, alive * f.region_loss, bursts, providers * f.provider_loss, repair, back]
     }
 
     /// The annual rate of bursts that destroy a node of the tagged group, by region.
@@ -90,7 +90,7 @@ impl Fleet {
     }
 
     /// The annual rate of bursts that miss the tagged group, by region.
-    fn bursts_that_spare(&self) -> Vec<f64> {
+    fn bursts_that_miss(&self) -> Vec<f64> {
         let all = self.failures().burst;
         let spare = |(back, hit): (&Option<f64>, f64)| if back.is_none() { all - hit } else { 0.0 };
         self.back_at.iter().zip(self.bursts_that_hit()).map(spare).collect()
@@ -98,16 +98,16 @@ impl Fleet {
 
     /// The rates of shard repair and region recovery for the tagged group. Memoryless repair is a
     /// Poisson process too, so it is sampled together with the group's failures.
-    fn relief(&self) -> (f64, f64) {
+    fn recovery_rates(&self) -> (f64, f64) {
         let (Some(tilt), Mend::Memoryless { repair }) = (&self.tilt, self.spec.mend) else {
             return (0.0, 0.0);
         };
         let dead = self.back_at.iter().filter(|back| back.is_some()).count() as f64;
-        (self.owed(tilt.group).len() as f64 * repair, dead / self.failures().region_rebuild)
+        (self.degraded_regions(tilt.group).len() as f64 * repair, dead / self.failures().region_rebuild)
     }
 
     /// The live regions in which a group is missing shards.
-    fn owed(&self, group: GroupIx) -> Vec<usize> {
+    fn degraded_regions(&self, group: GroupIx) -> Vec<usize> {
         if usize::from(self.groups.intact[group as usize]) == self.spec.scheme.n() {
             return Vec::new();
         }
@@ -117,7 +117,7 @@ impl Fleet {
 
     /// Whether this group's memoryless repair is sampled with its failures instead of being queued.
     /// `None` asks about the recovery of regions.
-    fn drawn(&self, group: Option<GroupIx>) -> bool {
+    fn is_repair_sampled(&self, group: Option<GroupIx>) -> bool {
         let tagged = self.tilt.as_ref().map(|tilt| tilt.group);
         tagged.is_some() && (group.is_none() || group == tagged) && self.shared().is_none()
     }
@@ -132,7 +132,7 @@ impl Fleet {
 
     /// The rates of all other failures: node loss, disk loss, node outage, region outage, and
     /// bursts that miss the tagged group.
-    fn others(&self) -> [f64; 5] {
+    fn background_rates(&self) -> [f64; 5] {
         let f = self.failures();
         let alive = self.groups.nodes.alive_count() as f64;
         let tagged =
@@ -143,15 +143,15 @@ impl Fleet {
             (alive * f64::from(f.disks) - tagged).max(0.0) * f.disk_loss,
             alive * f.outage,
             self.back_at.len() as f64 * f.region_outage,
-            if self.tilt.is_some() { self.bursts_that_spare().iter().sum() } else { 0.0 },
+            if self.tilt.is_some() { self.bursts_that_miss().iter().sum() } else { 0.0 },
         ]
     }
 
-    fn strike(&mut self, special: &Rates) {
+    fn apply_special(&mut self, special: &Rates) {
         let kind = match self.tilt.take() {
             Some(mut tilt) => {
-                let strained = !self.stats.ever_lost.contains(&tilt.group);
-                let kind = tilt.fire(&mut self.dice, special, strained);
+                let still_recoverable = !self.stats.ever_lost.contains(&tilt.group);
+                let kind = tilt.fire(&mut self.dice, special, still_recoverable);
                 self.tilt = Some(tilt);
                 kind
             }
@@ -171,11 +171,11 @@ impl Fleet {
                 }
             }
             Kind::Region => {
-                let region = self.some_live_region();
+                let region = self.random_live_region();
                 self.lose_region(region);
             }
             Kind::Burst if self.tilt.is_none() => {
-                let region = self.some_live_region();
+                let region = self.random_live_region();
                 self.burst(region, false);
             }
             Kind::Burst => {
@@ -192,9 +192,9 @@ impl Fleet {
             }
             Kind::Mend => {
                 let group = self.tilt.as_ref().map_or(0, |tilt| tilt.group);
-                let owed = self.owed(group);
-                let region = owed[self.dice.below(owed.len())];
-                self.mend_one(group, region);
+                let degraded_regions = self.degraded_regions(group);
+                let region = degraded_regions[self.dice.below(degraded_regions.len())];
+                self.repair_one(group, region);
             }
             Kind::RegionBack => {
                 let dead: Vec<usize> =
@@ -205,18 +205,18 @@ impl Fleet {
         }
     }
 
-    fn some_live_region(&mut self) -> usize {
+    fn random_live_region(&mut self) -> usize {
         let live: Vec<usize> =
             (0..self.back_at.len()).filter(|region| self.back_at[*region].is_none()).collect();
         live[self.dice.below(live.len())]
     }
 
-    fn strike_others(&mut self, others: &[f64; 5]) {
-        match self.dice.pick(others) {
+    fn apply_background(&mut self, background_rates: &[f64; 5]) {
+        match self.dice.pick(background_rates) {
             0 => {
                 let tagged = self.tagged();
                 let node = loop {
-                    let node = self.some_node();
+                    let node = self.random_node();
                     if tagged.iter().all(|(_, other)| *other != node) {
                         break node;
                     }
@@ -228,7 +228,7 @@ impl Fleet {
                 let tagged = self.tagged();
                 let (node, disk) = loop {
                     let (node, disk) =
-                        (self.some_node(), self.dice.below(self.failures().disks as usize) as u32);
+                        (self.random_node(), self.dice.below(self.failures().disks as usize) as u32);
                     let group = self.tilt.as_ref().map_or(0, |tilt| tilt.group);
                     if tagged.iter().all(|(i, other)| *other != node || self.disk_of(group, *i) != disk) {
                         break (node, disk);
@@ -237,28 +237,28 @@ impl Fleet {
                 self.lose_disk(node, disk);
             }
             2 => {
-                let node = self.some_node();
+                let node = self.random_node();
                 let back = self.now + self.dice.wait(YEAR_HOURS / self.failures().outage_hours);
                 self.stats.outages += 1;
-                self.silence(node, back);
+                self.start_outage(node, back);
             }
             3 => {
                 let region = self.dice.below(self.back_at.len());
                 let back = self.now + self.dice.wait(YEAR_HOURS / self.failures().region_outage_hours);
                 self.stats.region_outages += 1;
                 for node in self.groups.nodes.alive[region].clone() {
-                    self.silence(node, back);
+                    self.start_outage(node, back);
                 }
                 self.queue.push(back, Event::Sweep);
             }
             _ => {
-                let region = self.dice.pick(&self.bursts_that_spare());
+                let region = self.dice.pick(&self.bursts_that_miss());
                 self.burst(region, false);
             }
         }
     }
 
-    fn some_node(&mut self) -> NodeIx {
+    fn random_node(&mut self) -> NodeIx {
         let mut at = self.dice.below(self.groups.nodes.alive_count());
         for region in &self.groups.nodes.alive {
             match region.get(at) {
@@ -284,11 +284,11 @@ impl Fleet {
             self.groups.arrive(region);
             for (group, _) in shards {
                 self.lose_shard(group);
-                self.begin_mending(group, region);
+                self.start_repair(group, region);
             }
             return;
         };
-        self.fall_silent(node, shared);
+        self.mark_down(node, shared);
         if self.back_at[region].is_none() {
             self.queue.push(self.now + shared.replace_hours / YEAR_HOURS, Event::Replace(region));
         }
@@ -305,7 +305,7 @@ impl Fleet {
             self.lose_shard(*group);
         }
         match self.shared() {
-            None => shards.iter().for_each(|(group, _)| self.begin_mending(*group, region)),
+            None => shards.iter().for_each(|(group, _)| self.start_repair(*group, region)),
             Some(shared) => {
                 let groups = shards.into_iter().map(|(group, _)| group).collect();
                 self.queue.push(self.now + shared.detect_hours / YEAR_HOURS, Event::Notice(groups));
@@ -321,14 +321,14 @@ impl Fleet {
         let tagged: Vec<NodeIx> = tagged.into_iter().map(|(_, node)| node).collect();
         let own = self.failures().burst_kill;
         let nodes = self.groups.nodes.alive[region].clone();
-        let studied = nodes.iter().filter(|node| tagged.contains(node)).count();
+        let tagged_count = nodes.iter().filter(|node| tagged.contains(node)).count();
         let mut hit = match self.tilt.take() {
             tilt if !hits => {
                 self.tilt = tilt;
                 Vec::new()
             }
             Some(mut tilt) => {
-                let hit = tilt.burst(&mut self.dice, own, studied);
+                let hit = tilt.burst(&mut self.dice, own, tagged_count);
                 self.tilt = Some(tilt);
                 hit
             }
@@ -349,7 +349,7 @@ impl Fleet {
     fn lose_region(&mut self, region: usize) {
         self.stats.region_losses += 1;
         self.touch();
-        if self.drawn(None) {
+        if self.is_repair_sampled(None) {
             self.back_at[region] = Some(f64::INFINITY);
         } else {
             let back = self.now + self.dice.wait(1.0 / self.failures().region_rebuild);
@@ -361,7 +361,7 @@ impl Fleet {
             return;
         }
         let regions = self.back_at.len();
-        self.mended_at.iter_mut().skip(region).step_by(regions).for_each(|at| *at = f64::INFINITY);
+        self.repair_ends_at.iter_mut().skip(region).step_by(regions).for_each(|at| *at = f64::INFINITY);
         // The shards stay assigned to these nodes, and return with them.
         for node in self.groups.nodes.alive[region].clone() {
             let shards = self.groups.shards_on(node);
@@ -370,16 +370,16 @@ impl Fleet {
         }
     }
 
-    fn silence(&mut self, node: NodeIx, back: f64) {
+    fn start_outage(&mut self, node: NodeIx, back: f64) {
         let Some(shared) = self.shared() else { return };
         if self.groups.nodes.all[node as usize].state == NodeState::Up {
-            self.fall_silent(node, shared);
+            self.mark_down(node, shared);
             let stamp = self.groups.nodes.all[node as usize].stamp;
             self.queue.push(back, Event::Return(node, stamp));
         }
     }
 
-    fn fall_silent(&mut self, node: NodeIx, shared: Shared) {
+    fn mark_down(&mut self, node: NodeIx, shared: Shared) {
         let it = &mut self.groups.nodes.all[node as usize];
         it.stamp += 1;
         if it.state.counts() {
@@ -388,9 +388,9 @@ impl Fleet {
         }
     }
 
-    fn take(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
-            Event::Mended(group, region) => self.mend(group, region),
+            Event::Mended(group, region) => self.finish_repair(group, region),
             Event::RegionBack(region) => self.region_back(region),
             Event::Return(node, stamp) => {
                 let it = &mut self.groups.nodes.all[node as usize];
@@ -413,10 +413,10 @@ impl Fleet {
             Event::Replace(region) => {
                 // Replan at once if only a few groups wait for a node. After a region loss all of
                 // them do, and they are replanned when the region returns.
-                const AT_ONCE: usize = 1_000;
+                const SWEEP_AT_ONCE_MAX: usize = 1_000;
                 if self.back_at[region].is_none() {
                     self.groups.arrive(region);
-                    if self.crew.below_target.len() <= AT_ONCE {
+                    if self.crew.below_target.len() <= SWEEP_AT_ONCE_MAX {
                         self.sweep();
                     }
                 }
@@ -463,33 +463,33 @@ impl Fleet {
             self.groups.shards_on(node).into_iter().for_each(|(group, _)| self.gain_shard(group));
         }
         for group in 0..self.groups.count() as GroupIx {
-            while self.mend_one(group, region) {}
+            while self.repair_one(group, region) {}
         }
     }
 
-    fn begin_mending(&mut self, group: GroupIx, region: usize) {
+    fn start_repair(&mut self, group: GroupIx, region: usize) {
         let Mend::Memoryless { repair } = self.spec.mend else { return };
-        if self.drawn(Some(group)) {
+        if self.is_repair_sampled(Some(group)) {
             return;
         }
         let regions = self.back_at.len();
         let at = group as usize * regions + region;
-        if self.mended_at[at].is_infinite() && self.back_at[region].is_none() {
-            self.mended_at[at] = self.now + self.dice.wait(repair);
-            self.queue.push(self.mended_at[at], Event::Mended(group, region));
+        if self.repair_ends_at[at].is_infinite() && self.back_at[region].is_none() {
+            self.repair_ends_at[at] = self.now + self.dice.wait(repair);
+            self.queue.push(self.repair_ends_at[at], Event::Mended(group, region));
         }
     }
 
-    fn mend(&mut self, group: GroupIx, region: usize) {
+    fn finish_repair(&mut self, group: GroupIx, region: usize) {
         let at = group as usize * self.back_at.len() + region;
         // The event is stale: the region died in the meantime.
-        if self.mended_at[at] != self.now {
+        if self.repair_ends_at[at] != self.now {
             return;
         }
-        self.mended_at[at] = f64::INFINITY;
-        self.mend_one(group, region);
+        self.repair_ends_at[at] = f64::INFINITY;
+        self.repair_one(group, region);
         if self.missing_at(group, region).is_some() {
-            self.begin_mending(group, region);
+            self.start_repair(group, region);
         }
     }
 
@@ -497,13 +497,14 @@ impl Fleet {
     fn missing_at(&self, group: GroupIx, region: usize) -> Option<usize> {
         let first = group as usize * self.spec.scheme.n();
         let holders = self.groups.holders(group);
-        (0..holders.len()).find(|i| holders[*i] == NONE && usize::from(self.home[first + i]) == region)
+        (0..holders.len())
+            .find(|i| holders[*i] == NONE && usize::from(self.shard_region[first + i]) == region)
     }
 
     /// Rebuilds one missing shard in this region, on the node that placement selects. Missing
     /// shards are interchangeable, so two of them may swap regions.
-    fn mend_one(&mut self, group: GroupIx, region: usize) -> bool {
-        let Some(owed) = self.missing_at(group, region) else { return false };
+    fn repair_one(&mut self, group: GroupIx, region: usize) -> bool {
+        let Some(degraded_regions) = self.missing_at(group, region) else { return false };
         let held = self.groups.holders(group).to_vec();
         let (wanted, _) = self.groups.wanted(group, &held);
         let fits = |i: &usize| {
@@ -511,7 +512,7 @@ impl Fleet {
         };
         let Some(index) = (0..held.len()).find(fits) else { return false };
         let first = group as usize * held.len();
-        self.home.swap(first + owed, first + index);
+        self.shard_region.swap(first + degraded_regions, first + index);
         self.count_bytes(group, index, wanted[index]);
         self.groups.put(group, index, wanted[index]);
         self.gain_shard(group);

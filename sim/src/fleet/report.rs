@@ -166,7 +166,7 @@ fn chain(spec: &Spec, fleet: &Fleet, waits: Waits) -> Result<Option<Chain>, BadF
 
 impl Report {
     /// The annual cost in dollars of storage and of repair traffic.
-    fn money(&self) -> (f64, f64) {
+    fn annual_cost(&self) -> (f64, f64) {
         const GB: f64 = 1e9;
         let storage = self.spec.node_bytes * self.spec.nodes() as f64 / GB * self.prices.storage * 12.0;
         let providers = self.spec.providers();
@@ -193,7 +193,7 @@ impl Report {
     }
 
     /// The mean repair throughput, in bytes per second.
-    fn load(&self) -> f64 {
+    fn repair_bytes_s(&self) -> f64 {
         (self.stats.rebuilt + self.stats.moved) as f64 * self.shard_bytes / self.years / YEAR_SECONDS
     }
 
@@ -203,7 +203,7 @@ impl Report {
         let names: Vec<&str> = self.spec.places.iter().map(|(region, _)| region.as_str()).collect();
         let links = (0..names.len()).flat_map(|from| (0..names.len()).map(move |to| (from, to)));
         let link = |(from, to): (usize, usize)| json!({"from": names[from], "to": names[to], "bytes_year": s.sent(from, to) / self.years});
-        let (storage, repair) = self.money();
+        let (storage, repair) = self.annual_cost();
         let (least, most) = self.any();
         json!({
             "message_type": "fleet", "nodes": self.spec.nodes(), "regions": names, "scheme": self.spec.scheme.to_string(),
@@ -217,7 +217,7 @@ impl Report {
             "repair": {
                 "shards_rebuilt": s.rebuilt, "shards_moved": s.moved, "waiting_mean": s.waiting_mean(self.years),
                 "waiting_most": s.waiting_most, "hours_mean": waits.mean, "hours_half": waits.half,
-                "hours_99": waits.most, "hours_longest": waits.longest, "bytes_s_mean": self.load(),
+                "hours_99": waits.most, "hours_longest": waits.longest, "bytes_s_mean": self.repair_bytes_s(),
                 "links": links.map(link).collect::<Vec<_>>(),
             },
             "lost": {"groups": s.losses.len(), "years_with_loss": self.years_with_loss},
@@ -273,7 +273,7 @@ impl Report {
              {:.2} h on average, half within {:.2} h, 99 % within {:.2} h, longest {:.1} h; waiting {:.1} on average, {} at most",
             s.rebuilt,
             s.moved,
-            self.load() / 1e6,
+            self.repair_bytes_s() / 1e6,
             waits.mean,
             waits.half,
             waits.most,
@@ -282,7 +282,7 @@ impl Report {
             s.waiting_most
         )?;
         self.write_links(out)?;
-        let (storage, repair) = self.money();
+        let (storage, repair) = self.annual_cost();
         writeln!(
             out,
             "cost       ${storage:.0} a year for storage, ${repair:.0} for repair between regions (${} a GB and month, ${} a GB \
@@ -376,7 +376,7 @@ mod tests {
         let (a, b) = (of(1), of(1));
         assert_eq!((a.json(), a.text()), (b.json(), b.text()));
         assert_ne!(a.json(), of(2).json());
-        assert!(a.stats.rebuilt > 0 && a.money().1 > 0.0);
+        assert!(a.stats.rebuilt > 0 && a.annual_cost().1 > 0.0);
         let sent: f64 = a.stats.bytes.iter().sum();
         let read = (a.stats.rebuilt * 5 + a.stats.moved) as f64 * a.shard_bytes;
         assert!((sent - read).abs() < 1e-6 * read, "k shards are read for each one rebuilt");

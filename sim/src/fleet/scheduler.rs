@@ -30,25 +30,25 @@ impl Fleet {
         if good.iter().filter(|node| **node != NONE).count() < self.spec.scheme.k() {
             return;
         }
-        let mut seats = good.clone();
-        for (index, seat) in seats.iter_mut().enumerate() {
+        let mut assigned = good.clone();
+        for (index, holder) in assigned.iter_mut().enumerate() {
             let planned = self.crew.tasks.get(&(group, index as u8)).map(|task| task.to);
             if let Some(to) = planned.filter(|to| self.groups.nodes.all[*to as usize].state.takes_shards()) {
-                *seat = to;
+                *holder = to;
             }
         }
         // Cancel the tasks of shards that came back. Otherwise placement would treat their targets
         // as holders.
-        let unneeded = |i: usize| good[i] != NONE && self.is_idle(group, i as u8) && seats[i] != good[i];
+        let unneeded = |i: usize| good[i] != NONE && self.is_idle(group, i as u8) && assigned[i] != good[i];
         let returned: Vec<usize> = (0..good.len()).filter(|i| unneeded(*i)).collect();
         for index in returned {
             self.cancel((group, index as u8));
-            seats[index] = good[index];
+            assigned[index] = good[index];
         }
-        if seats == good && !good.contains(&NONE) && !self.crew.below_target.contains(&group) {
+        if assigned == good && !good.contains(&NONE) && !self.crew.below_target.contains(&group) {
             return;
         }
-        let (wanted, level) = self.groups.wanted(group, &seats);
+        let (wanted, level) = self.groups.wanted(group, &assigned);
         match level {
             Level::Full => self.crew.below_target.remove(&group),
             _ => self.crew.below_target.insert(group),
@@ -59,14 +59,14 @@ impl Fleet {
             if self.crew.tasks.get(&key).is_some_and(|task| task.run.is_some()) {
                 continue;
             }
-            let born = self.crew.tasks.get(&key).map_or(self.now, |task| task.born);
+            let planned_at = self.crew.tasks.get(&key).map_or(self.now, |task| task.planned_at);
             if self.crew.tasks.get(&key).is_some_and(|task| task.to != to) {
                 self.cancel(key);
             }
             if to == NONE || to == good[usize::from(index)] {
                 continue;
             }
-            self.crew.tasks.insert(key, Task { to, born, run: None });
+            self.crew.tasks.insert(key, Task { to, planned_at, run: None });
             let urgency = (priority, PackNo(group.into()), index);
             self.crew.waiting[self.groups.nodes.region(to)].push(Reverse(urgency));
         }
@@ -121,8 +121,8 @@ impl Fleet {
                 blocked[region] = true;
                 continue;
             }
-            let pace = shared.node_bytes_s * (shared.link_bytes_s / need.max(1e-9)).min(1.0);
-            self.begin(key, task, self.shard_bytes / pace / YEAR_SECONDS, need);
+            let rate = shared.node_bytes_s * (shared.link_bytes_s / need.max(1e-9)).min(1.0);
+            self.begin(key, task, self.shard_bytes / rate / YEAR_SECONDS, need);
         }
     }
 
@@ -158,7 +158,7 @@ impl Fleet {
         if !was_intact {
             self.gain_shard(group);
         }
-        self.stats.mended(self.now - task.born);
+        self.stats.mended(self.now - task.planned_at);
     }
 
     fn release(&mut self, key: (GroupIx, u8), task: Task, need: f64) {

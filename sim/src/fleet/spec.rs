@@ -240,10 +240,10 @@ impl Spec {
         for ((_, nodes), provider) in self.places.iter().zip(self.providers()) {
             at_provider[provider] += spread.min(*nodes);
         }
-        let room: usize = at_provider.into_iter().map(|room| self.scheme.per_provider().min(room)).sum();
-        if room < self.scheme.n() {
+        let slots: usize = at_provider.into_iter().map(|slots| self.scheme.per_provider().min(slots)).sum();
+        if slots < self.scheme.n() {
             return Err(BadFleet::Shape(format!(
-                "the regions can hold only {room} of a stripe's {} shards; add regions or nodes",
+                "the regions can hold only {slots} of a stripe's {} shards; add regions or nodes",
                 self.scheme.n()
             )));
         }

@@ -57,9 +57,9 @@ pub struct Fleet {
     /// When each dead region returns; `None` for a live region.
     pub(super) back_at: Vec<Option<f64>>,
     /// Memoryless repair: when the current repair ends, by group and region.
-    pub(super) mended_at: Vec<f64>,
+    pub(super) repair_ends_at: Vec<f64>,
     /// Memoryless repair: the region of each shard, by group and index.
-    pub(super) home: Vec<u16>,
+    pub(super) shard_region: Vec<u16>,
     /// Groups to plan once all events of the current instant are handled.
     pub(super) to_plan: Vec<GroupIx>,
 }
@@ -70,7 +70,7 @@ impl Fleet {
         let groups = Groups::new(spec.clone());
         let (regions, n) = (spec.places.len(), spec.scheme.n());
         let homes = |group| groups.holders(group).iter().map(|node| groups.nodes.all[*node as usize].region);
-        let home = (0..groups.count() as GroupIx).flat_map(homes).collect();
+        let shard_region = (0..groups.count() as GroupIx).flat_map(homes).collect();
         Fleet {
             now: 0.0,
             dice,
@@ -81,8 +81,8 @@ impl Fleet {
             shard_bytes: spec.node_bytes * spec.nodes() as f64 / (groups.count() * n) as f64,
             providers: spec.providers(),
             back_at: vec![None; regions],
-            mended_at: vec![f64::INFINITY; groups.count() * regions],
-            home,
+            repair_ends_at: vec![f64::INFINITY; groups.count() * regions],
+            shard_region,
             to_plan: Vec::new(),
             groups,
             spec,

@@ -51,9 +51,9 @@ pub struct Stats {
     /// The peak number of waiting tasks.
     pub waiting_most: usize,
     /// A histogram of task times from planning to completion, in power-of-two buckets of seconds.
-    hours: Vec<u64>,
-    mended_years: f64,
-    mended_longest: f64,
+    histogram: Vec<u64>,
+    repair_years: f64,
+    repair_longest: f64,
 }
 
 /// Repair times from planning to completion, in hours.
@@ -72,7 +72,7 @@ pub struct Waits {
 impl Stats {
     /// Creates zeroed counters.
     pub fn new(regions: usize) -> Self {
-        Stats { bytes: vec![0.0; regions * regions], regions, hours: vec![0; 64], ..Stats::default() }
+        Stats { bytes: vec![0.0; regions * regions], regions, histogram: vec![0; 64], ..Stats::default() }
     }
 
     /// Records that `waiting` tasks waited for `years`.
@@ -106,28 +106,28 @@ impl Stats {
     /// Records the time of a repair, from planning to completion.
     pub fn mended(&mut self, years: f64) {
         let seconds = years * YEAR_SECONDS;
-        self.hours[seconds.max(1.0).log2().clamp(0.0, 63.0) as usize] += 1;
-        self.mended_years += years;
-        self.mended_longest = self.mended_longest.max(years);
+        self.histogram[seconds.max(1.0).log2().clamp(0.0, 63.0) as usize] += 1;
+        self.repair_years += years;
+        self.repair_longest = self.repair_longest.max(years);
     }
 
     /// Summarises the repair times.
     pub fn waits(&self) -> Waits {
         const HOURS: f64 = farshore_core::reliability::region::YEAR_HOURS;
-        let all: u64 = self.hours.iter().sum();
+        let all: u64 = self.histogram.iter().sum();
         if all == 0 {
             return Waits::default();
         }
         let upto = |share: f64| {
             let mut left = (all as f64 * share).ceil() as u64;
-            let class = self.hours.iter().position(|count| {
+            let class = self.histogram.iter().position(|count| {
                 let within = left <= *count;
                 left = left.saturating_sub(*count);
                 within
             });
-            (2f64.powi(class.unwrap_or(0) as i32 + 1) / 3_600.0).min(self.mended_longest * HOURS)
+            (2f64.powi(class.unwrap_or(0) as i32 + 1) / 3_600.0).min(self.repair_longest * HOURS)
         };
-        let mean = self.mended_years * HOURS / all as f64;
-        Waits { mean, half: upto(0.5), most: upto(0.99), longest: self.mended_longest * HOURS }
+        let mean = self.repair_years * HOURS / all as f64;
+        Waits { mean, half: upto(0.5), most: upto(0.99), longest: self.repair_longest * HOURS }
     }
 }

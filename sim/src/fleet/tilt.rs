@@ -51,10 +51,10 @@ impl Kind {
 }
 
 /// The forced probability that a degraded group has another failure before its next repair.
-const STRAINED: f64 = 0.8;
+const DEGRADED: f64 = 0.8;
 /// The same after the group has been degraded and repaired once. It is lower because bias spent on
 /// one episode is missing from the others.
-const STRAINED_AGAIN: f64 = 0.5;
+const DEGRADED_AGAIN: f64 = 0.5;
 /// The forced probability that a burst destroys each node of the tagged group.
 const BURST_KILL: f64 = 0.5;
 
@@ -69,7 +69,7 @@ pub struct Tilt {
     /// When the current race between failures and repairs ends.
     pub(super) race_at: f64,
     /// The number of windows opened while the group was fully redundant.
-    pub(super) whole: u32,
+    pub(super) healthy_windows: u32,
     /// The number of windows of guessed length since the group last changed.
     pub(super) guesses: i32,
 }
@@ -88,7 +88,7 @@ pub(super) struct Window {
 impl Tilt {
     /// Tags a group, with a likelihood ratio of 1.
     pub fn new(group: GroupIx) -> Self {
-        Tilt { group, weight: 1.0, window: None, race_at: f64::INFINITY, whole: 0, guesses: 0 }
+        Tilt { group, weight: 1.0, window: None, race_at: f64::INFINITY, healthy_windows: 0, guesses: 0 }
     }
 
     /// When the forced failure occurs or the race ends; infinity if neither does.
@@ -124,17 +124,17 @@ impl Tilt {
     /// Picks the [`Kind`] of the forced failure, or the winner of the race. `force` biases the
     /// race.
     pub fn fire(&mut self, dice: &mut Dice, special: &Rates, force: bool) -> usize {
-        let (failures, reliefs) = special.split_at(FAILURES);
-        let (failure, relief): (f64, f64) = (failures.iter().sum(), reliefs.iter().sum());
+        let (failures, repairs) = special.split_at(FAILURES);
+        let (failure, repair): (f64, f64) = (failures.iter().sum(), repairs.iter().sum());
         if let Some(window) = self.window.take() {
             self.weight *= window.natural / window.forced;
         } else {
-            let natural = failure / (failure + relief);
-            let wish = if self.whole <= 1 { STRAINED } else { STRAINED_AGAIN };
-            let forced = if force && failure > 0.0 { natural.max(wish) } else { natural };
+            let natural = failure / (failure + repair);
+            let desired = if self.healthy_windows <= 1 { DEGRADED } else { DEGRADED_AGAIN };
+            let forced = if force && failure > 0.0 { natural.max(desired) } else { natural };
             if !dice.chance(forced) {
                 self.weight *= (1.0 - natural) / (1.0 - forced);
-                return FAILURES + dice.pick(reliefs);
+                return FAILURES + dice.pick(repairs);
             }
             self.weight *= natural / forced;
         }
@@ -175,9 +175,9 @@ mod tests {
 
         /// The expected weight over all outcomes of a window is 1 under the forced distribution.
         #[test]
-        fn windows_lose_no_probability(rate in 1e-6f64..5.0, length in 0.01f64..3.0, wish in 0.0f64..0.95, cut in 0.0f64..1.0) {
+        fn windows_lose_no_probability(rate in 1e-6f64..5.0, length in 0.01f64..3.0, desired in 0.0f64..0.95, cut in 0.0f64..1.0) {
             let natural = -(-rate * length).exp_m1();
-            let forced = natural.max(wish);
+            let forced = natural.max(desired);
             let open = Window { start: 0.0, end: length, rate, natural, forced, fires_at: f64::INFINITY };
             let tilt = || Tilt { window: Some(open), ..Tilt::new(0) };
             // The window may be closed before its end.

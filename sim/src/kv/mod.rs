@@ -31,13 +31,13 @@ pub struct SimStores {
     world: World,
     label: u64,
     medium: Medium,
-    stores: Mutex<BTreeMap<KvRole, Held>>,
+    stores: Mutex<BTreeMap<KvRole, Slot>>,
     /// The number of damaged replicas set aside.
     put_away: AtomicU64,
 }
 
 /// A store and its open handle, if any.
-struct Held {
+struct Slot {
     store: SimKv,
     open: Weak<SimKv>,
 }
@@ -52,7 +52,7 @@ impl SimStores {
         Self::on(disk.medium())
     }
     fn on(medium: &Medium) -> Self {
-        let (world, label) = medium.home();
+        let (world, label) = medium.world_and_label();
         SimStores {
             world,
             label,
@@ -61,47 +61,47 @@ impl SimStores {
             put_away: AtomicU64::new(0),
         }
     }
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<KvRole, Held>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<KvRole, Slot>> {
         self.stores.lock().expect("lock poisoned")
     }
-    fn held<'a>(&self, stores: &'a mut BTreeMap<KvRole, Held>, role: KvRole) -> &'a mut Held {
+    fn slot<'a>(&self, stores: &'a mut BTreeMap<KvRole, Slot>, role: KvRole) -> &'a mut Slot {
         stores.entry(role).or_insert_with(|| {
             let rng = Rng::new(self.world.seed() ^ self.label << 8, 0x4b56 + role as u64);
-            Held { store: SimKv::new(self.medium.clone(), role, rng), open: Weak::new() }
+            Slot { store: SimKv::new(self.medium.clone(), role, rng), open: Weak::new() }
         })
     }
     /// Closes the stores after their process has died.
     pub fn release(&self) {
-        for held in self.lock().values_mut() {
-            held.open = Weak::new();
-            held.store.reopen();
+        for slot in self.lock().values_mut() {
+            slot.open = Weak::new();
+            slot.store.reopen();
         }
     }
     /// Simulates a power loss: flushed batches and a prefix of the rest survive.
     pub fn crash(&self) {
-        for (role, held) in self.lock().iter() {
-            let (kept, lost) = held.store.crash();
+        for (role, slot) in self.lock().iter() {
+            let (kept, lost) = slot.store.crash();
             event!(self.world, self.label, "kv {role:?} keeps {kept} unflushed batches, loses {lost}");
         }
     }
     /// Erases all stores, as when the disk is replaced.
     pub fn wipe(&self) {
         let mut stores = self.lock();
-        stores.values().for_each(|held| held.store.empty());
+        stores.values().for_each(|slot| slot.store.empty());
         stores.clear();
     }
     /// Sets whether flushes succeed without making anything durable.
-    pub fn set_lying(&self, lying: bool) {
+    pub fn set_lying(&self, drops_flushes: bool) {
         let mut stores = self.lock();
         for role in [KvRole::Catalogue, KvRole::Index] {
-            self.held(&mut stores, role).store.lock().lying = lying;
+            self.slot(&mut stores, role).store.lock().drops_flushes = drops_flushes;
         }
         drop(stores);
-        event!(self.world, self.label, "kv flushes lie: {lying}");
+        event!(self.world, self.label, "kv flushes lie: {drops_flushes}");
     }
     /// Fails the n-th flush of this store from now with EIO; 1 is the next flush.
     pub fn fail_flush(&self, role: KvRole, n: u64) {
-        self.held(&mut self.lock(), role).store.lock().failing.push(n.saturating_sub(1));
+        self.slot(&mut self.lock(), role).store.lock().failing.push(n.saturating_sub(1));
         event!(self.world, self.label, "kv fails the {n}th flush of {role:?} from now");
     }
     /// Flips a bit in a random durable row. Returns the row's table, or `None` if there is no row.
@@ -116,7 +116,7 @@ impl SimStores {
     }
     /// Every row of a store, for checks: table, key and value.
     pub fn scan_all(&self, role: KvRole) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
-        self.lock().get(&role).map_or_else(Vec::new, |held| held.store.scan_all())
+        self.lock().get(&role).map_or_else(Vec::new, |slot| slot.store.scan_all())
     }
 }
 
@@ -126,13 +126,13 @@ impl KvFactory for SimStores {
         let ticket = self.world.enter(self.label, Call::KvOpen).await;
         let opened = {
             let mut stores = self.lock();
-            let held = self.held(&mut stores, role);
-            if held.open.strong_count() > 0 {
+            let slot = self.slot(&mut stores, role);
+            if slot.open.strong_count() > 0 {
                 Err(KvError::InUse)
             } else {
-                held.store.reopen();
-                let opened = Arc::new(held.store.clone());
-                held.open = Arc::downgrade(&opened);
+                slot.store.reopen();
+                let opened = Arc::new(slot.store.clone());
+                slot.open = Arc::downgrade(&opened);
                 Ok(opened as Arc<dyn Kv>)
             }
         };
@@ -158,11 +158,11 @@ impl SimStores {
         let ticket = self.world.enter(self.label, Call::KvDiscard).await;
         {
             let mut stores = self.lock();
-            if stores.get(&role).is_some_and(|held| held.open.strong_count() > 0) {
+            if stores.get(&role).is_some_and(|slot| slot.open.strong_count() > 0) {
                 return Err(KvError::InUse);
             }
-            if let Some(held) = stores.remove(&role) {
-                held.store.empty();
+            if let Some(slot) = stores.remove(&role) {
+                slot.store.empty();
             }
         }
         self.world.leave(self.label, ticket).await;
@@ -189,7 +189,7 @@ struct State {
     base: u64,
     /// The space that this store uses on the device.
     bytes: u64,
-    lying: bool,
+    drops_flushes: bool,
     /// For each scheduled failure, the number of flushes that still succeed before it.
     failing: Vec<u64>,
     /// Whether a write or flush has failed since the store was opened.
@@ -199,14 +199,14 @@ struct State {
 
 impl SimKv {
     fn new(medium: Medium, role: KvRole, rng: Rng) -> Self {
-        let (world, label) = medium.home();
+        let (world, label) = medium.world_and_label();
         let state = State {
             visible: Tables::new(),
             durable: Tables::new(),
             pending: Vec::new(),
             base: 0,
             bytes: 0,
-            lying: false,
+            drops_flushes: false,
             failing: Vec::new(),
             poisoned: false,
             rng,
@@ -227,7 +227,7 @@ impl SimKv {
         state.base += pending.len() as u64;
         state.visible = state.durable.clone();
         state.poisoned = false;
-        self.weigh(&mut state);
+        self.recount_size(&mut state);
         (kept, pending.len() as u64 - kept)
     }
     /// Reopens the store. After a failed flush, the journal ends anywhere past the durable batches.
@@ -247,7 +247,7 @@ impl SimKv {
         let mut state = self.lock();
         (state.visible, state.durable) = (Tables::new(), Tables::new());
         state.pending.clear();
-        self.weigh(&mut state);
+        self.recount_size(&mut state);
     }
     fn rot(&self) -> Option<Table> {
         let mut state = self.lock();
@@ -282,9 +282,9 @@ impl SimKv {
         all
     }
     /// Recomputes the space that the store uses on the device.
-    fn weigh(&self, state: &mut State) {
+    fn recount_size(&self, state: &mut State) {
         let rows = state.durable.values().flat_map(|rows| rows.iter());
-        let journal = state.pending.iter().map(weight).sum::<u64>();
+        let journal = state.pending.iter().map(batch_bytes).sum::<u64>();
         let bytes = rows.map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>() + journal;
         self.resize(state, bytes);
     }
@@ -295,22 +295,22 @@ impl SimKv {
         self.medium.grow_rows(more)
     }
     /// Returns the injected error for a flush that ends now, if any.
-    fn strike(&self, state: &mut State) -> Result<(), String> {
-        let mut struck = false;
+    fn inject_error(&self, state: &mut State) -> Result<(), String> {
+        let mut injected = false;
         state.failing.retain_mut(|good| {
-            struck |= *good == 0;
+            injected |= *good == 0;
             *good = good.saturating_sub(1);
-            !struck
+            !injected
         });
-        self.medium.strike(Ops::Sync).map_err(|e| e.to_string())?;
-        if struck {
+        self.medium.inject_error(Ops::Sync).map_err(|e| e.to_string())?;
+        if injected {
             return Err("Input/output error".into());
         }
         Ok(())
     }
 }
 
-fn weight(batch: &Changes) -> u64 {
+fn batch_bytes(batch: &Changes) -> u64 {
     batch.iter().map(|((_, key), value)| (key.len() + value.as_ref().map_or(0, Vec::len)) as u64).sum()
 }
 
@@ -325,12 +325,12 @@ impl SimKv {
         if state.poisoned {
             return Err(poisoned());
         }
-        if let Err(why) = self.strike(&mut state) {
+        if let Err(why) = self.inject_error(&mut state) {
             state.poisoned = true;
             event!(self.world, self.label, "kv {:?} fails a flush: {why}", self.role);
             return Err(KvError::Io(why));
         }
-        if state.lying {
+        if state.drops_flushes {
             event!(self.world, self.label, "kv lies: {:?} is not flushed", self.role);
             return Ok(());
         }
@@ -338,7 +338,7 @@ impl SimKv {
         let mut bytes = state.bytes;
         for batch in state.pending.drain(..done as usize).collect::<Vec<_>>() {
             let more = apply(&mut state.durable, &batch);
-            bytes = (bytes - weight(&batch)).saturating_add_signed(more);
+            bytes = (bytes - batch_bytes(&batch)).saturating_add_signed(more);
         }
         state.base += done;
         self.resize(&mut state, bytes);
@@ -398,7 +398,7 @@ impl Kv for SimKv {
         if state.poisoned {
             return Err(poisoned());
         }
-        let bytes = state.bytes + weight(&changes);
+        let bytes = state.bytes + batch_bytes(&changes);
         if !self.resize(&mut state, bytes) {
             state.poisoned = true;
             event!(self.world, self.label, "kv {:?} has no room", self.role);

@@ -89,7 +89,7 @@ async fn after_a_failed_flush_a_store_takes_nothing_until_it_is_opened_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lying_store_loses_what_it_said_was_flushed() {
+async fn dropped_flushes_make_nothing_durable() {
     let mut lost = false;
     for seed in 0..20 {
         let stores = SimStores::new(World::new(seed, None), 1);

@@ -23,7 +23,7 @@ pub struct Catalogue {
     committed_ms: BTreeMap<SnapshotId, u64>,
     /// The ordinals reported to each session, with the time of the first report. They stay valid
     /// until the session ends.
-    told: BTreeMap<SessionId, BTreeMap<u64, u64>>,
+    reported: BTreeMap<SessionId, BTreeMap<u64, u64>>,
     /// A session lasts at least this long after it was opened or renewed, unless its client closes
     /// it.
     lease_us: u64,
@@ -33,21 +33,21 @@ impl Catalogue {
     /// Creates the specification for a history.
     pub fn new<'a>(ops: impl Iterator<Item = &'a Op> + Clone, lease: Duration) -> Self {
         let mut committed_ms = BTreeMap::new();
-        let mut told = BTreeMap::<SessionId, BTreeMap<u64, u64>>::new();
+        let mut reported = BTreeMap::<SessionId, BTreeMap<u64, u64>>::new();
         for op in ops.clone() {
-            let mut tell = |session: &SessionId, ordinals: &mut dyn Iterator<Item = u64>| {
+            let mut report = |session: &SessionId, ordinals: &mut dyn Iterator<Item = u64>| {
                 let Some(ended_us) = op.at_us.1 else { return };
                 for ordinal in ordinals {
-                    let since = told.entry(*session).or_default().entry(ordinal).or_insert(ended_us);
+                    let since = reported.entry(*session).or_default().entry(ordinal).or_insert(ended_us);
                     *since = ended_us.min(*since);
                 }
             };
             match (&op.call, &op.answer) {
                 (Call::Lookup { session, .. }, Some(Answer::Ordinals(found))) => {
-                    tell(session, &mut found.iter().flatten().map(|o| o.0));
+                    report(session, &mut found.iter().flatten().map(|o| o.0));
                 }
                 (Call::CommitPacks { session, .. }, Some(Answer::PacksCommitted(done))) => {
-                    tell(session, &mut done.iter().flat_map(|pack| pack.ordinals.iter().map(|o| o.0)));
+                    report(session, &mut done.iter().flat_map(|pack| pack.ordinals.iter().map(|o| o.0)));
                 }
                 (Call::CommitSnapshot { snapshot, .. }, Some(Answer::SnapshotCommitted(at))) => {
                     committed_ms.entry(snapshot.id).or_insert(*at);
@@ -60,7 +60,7 @@ impl Catalogue {
                 _ => {}
             }
         }
-        Catalogue { packs: PackTable::new(ops), committed_ms, told, lease_us: lease.as_micros() as u64 }
+        Catalogue { packs: PackTable::new(ops), committed_ms, reported, lease_us: lease.as_micros() as u64 }
     }
 }
 
@@ -197,7 +197,7 @@ impl Catalogue {
             }
             // The id of an ended session cannot be reopened.
             (Call::OpenSession { session, .. }, Answer::SessionEnded) => {
-                state.sessions.contains_key(session) && state.has_run_out(*session, op, self.lease_us)
+                state.sessions.contains_key(session) && state.has_expired(*session, op, self.lease_us)
             }
             (Call::RenewSession { session }, Answer::Done) => state.renew(*session, op.at_us.0),
             (Call::CloseSession { session }, Answer::Done) => {
@@ -209,11 +209,11 @@ impl Catalogue {
                 | Call::Lookup { session, .. }
                 | Call::CommitPacks { session, .. },
                 Answer::SessionEnded,
-            ) => state.has_run_out(*session, op, self.lease_us),
+            ) => state.has_expired(*session, op, self.lease_us),
             (Call::CommitSnapshot { session, snapshot, .. }, Answer::SessionEnded) => {
                 !state.is_listed(snapshot.repo, snapshot.id)
                     && (state.is_for_another(*session, snapshot.repo)
-                        || state.has_run_out(*session, op, self.lease_us))
+                        || state.has_expired(*session, op, self.lease_us))
             }
             (Call::Lookup { session, repo, ids }, Answer::Ordinals(found)) => {
                 let live = state.repo(*repo).map(Repo::live).unwrap_or_default();
@@ -249,10 +249,12 @@ impl Catalogue {
                 state.repo(*repo).is_none_or(|repo| repo.may_refuse(change))
             }
             (Call::CommitSnapshot { session, snapshot, .. }, Answer::ChunksGone(gone)) => {
-                let told = self.told.get(session);
+                let reported = self.reported.get(session);
                 state.open_session(*session).is_some_and(|open| open.repo == snapshot.repo)
                     && !gone.iter().any(|ordinal| {
-                        told.and_then(|told| told.get(&ordinal.0)).is_some_and(|since| *since <= op.at_us.0)
+                        reported
+                            .and_then(|reported| reported.get(&ordinal.0))
+                            .is_some_and(|since| *since <= op.at_us.0)
                     })
                     && state.lacks(snapshot, gone)
             }
@@ -318,8 +320,8 @@ impl Catalogue {
             Call::CommitSnapshot { session, snapshot, replaces } => {
                 // A replaced snapshot that a replayed commit records again gets a new commit time.
                 let known = state.repo(snapshot.repo).is_some_and(|r| r.snapshots.contains_key(&snapshot.id));
-                let told = self.committed_ms.get(&snapshot.id).copied().filter(|_| !known);
-                state.commit_snapshot(*session, snapshot, *replaces, told)
+                let reported = self.committed_ms.get(&snapshot.id).copied().filter(|_| !known);
+                state.commit_snapshot(*session, snapshot, *replaces, reported)
             }
             Call::Change { repo, change } => state.change(*repo, |repo| repo.change(change, None, false)),
             _ => true,
@@ -419,7 +421,7 @@ impl State {
     }
 
     /// Whether the session may have ended by now. If so, marks it as ended.
-    fn has_run_out(&mut self, id: SessionId, op: &Op, lease_us: u64) -> bool {
+    fn has_expired(&mut self, id: SessionId, op: &Op, lease_us: u64) -> bool {
         let (_, now_us) = op.at_us;
         if self.open_session(id).is_some_and(|s| now_us.is_none_or(|now| now < s.alive_us + lease_us)) {
             return false;

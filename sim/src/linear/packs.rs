@@ -41,7 +41,7 @@ impl PackTable {
     }
 
     fn note(&mut self, op: &Op) {
-        let mut tell = |id: &ChunkId, ordinal: Option<Ordinal>| {
+        let mut report = |id: &ChunkId, ordinal: Option<Ordinal>| {
             if let Some(ordinal) = ordinal {
                 self.owner.entry(ordinal).or_insert(*id);
             }
@@ -49,15 +49,15 @@ impl PackTable {
         match (&op.call, &op.answer) {
             (Call::CommitPacks { packs, .. }, Some(Answer::PacksCommitted(done))) => {
                 for (pack, done) in packs.iter().zip(done) {
-                    let told = pack.chunks.iter().zip(&done.ordinals);
-                    told.for_each(|(span, ordinal)| tell(&span.id, Some(*ordinal)));
+                    let reported = pack.chunks.iter().zip(&done.ordinals);
+                    reported.for_each(|(span, ordinal)| report(&span.id, Some(*ordinal)));
                 }
             }
             (Call::Lookup { ids, .. }, Some(Answer::Ordinals(found))) => {
-                ids.iter().zip(found).for_each(|(id, ordinal)| tell(id, *ordinal));
+                ids.iter().zip(found).for_each(|(id, ordinal)| report(id, *ordinal));
             }
             (Call::Locate { ids, .. }, Some(Answer::Located(found))) => {
-                ids.iter().zip(&found.places).for_each(|(id, place)| tell(id, place.map(|p| p.ordinal)));
+                ids.iter().zip(&found.places).for_each(|(id, place)| report(id, place.map(|p| p.ordinal)));
             }
             _ => {}
         }
@@ -116,13 +116,13 @@ impl Packs {
 
     /// The committed packs that contain a chunk, with its position and ordinal in each. Which of
     /// these ordinals it has depends on what was collected between the commits.
-    fn homes<'a>(
+    fn locations<'a>(
         &'a self,
         table: &'a PackTable,
         id: &ChunkId,
     ) -> impl Iterator<Item = (PackId, usize, Ordinal)> + 'a {
-        let homes = table.chunks.get(id).into_iter().flatten();
-        homes.filter_map(|(pack, at)| {
+        let locations = table.chunks.get(id).into_iter().flatten();
+        locations.filter_map(|(pack, at)| {
             let known = self.by_id.get(pack)?;
             Some((*pack, *at, Ordinal(known.first + *at as u64)))
         })
@@ -132,9 +132,9 @@ impl Packs {
     /// cannot have another.
     pub fn may_be(&self, table: &PackTable, id: &ChunkId, ordinal: Ordinal, live: &[Live]) -> bool {
         let named = |o: Ordinal| live.iter().any(|live| live.contains(o.0));
-        let mut homes = self.homes(table, id).map(|(_, _, number)| number);
-        homes.any(|number| number == ordinal)
-            && (named(ordinal) || !self.homes(table, id).any(|(_, _, number)| named(number)))
+        let mut locations = self.locations(table, id).map(|(_, _, number)| number);
+        locations.any(|number| number == ordinal)
+            && (named(ordinal) || !self.locations(table, id).any(|(_, _, number)| named(number)))
     }
 
     /// Commits packs and checks the response, if there is one. On failure, the caller discards this
@@ -186,7 +186,7 @@ impl Packs {
 
     /// Whether a chunk is safe from collection: a snapshot references it, or its session is open.
     fn is_chunk_needed(&self, table: &PackTable, id: &ChunkId, needed: &Needed<'_>) -> bool {
-        self.homes(table, id).any(|(pack, _, ordinal)| {
+        self.locations(table, id).any(|(pack, _, ordinal)| {
             let own = self.by_id.get(&pack).is_some_and(|pack| (needed.is_open)(pack.session));
             own || needed.live.iter().any(|live| live.contains(ordinal.0))
         })
@@ -197,8 +197,8 @@ impl Packs {
     fn is_pack_needed(&self, table: &PackTable, id: &PackId, needed: &Needed<'_>) -> bool {
         let (Some(pack), Some(sent)) = (self.by_id.get(id), table.packs.get(id)) else { return false };
         let only_here = |chunk: &ChunkId| {
-            self.homes(table, chunk)
-                .all(|(home, ..)| home == *id || self.by_id.get(&home).is_some_and(|p| p.gone))
+            self.locations(table, chunk)
+                .all(|(location, ..)| location == *id || self.by_id.get(&location).is_some_and(|p| p.gone))
         };
         let named = (pack.first..).zip(&sent.chunks).any(|(ordinal, span)| {
             needed.live.iter().any(|live| live.contains(ordinal)) && only_here(&span.id)
@@ -251,13 +251,13 @@ impl Packs {
         let fits = |(id, place): (&ChunkId, &Option<farshore_client::api::ChunkPlace>)| {
             let Some(place) = place else { return !self.is_chunk_needed(table, id, needed) };
             let row = found.packs.get(&place.pack);
-            let lies = |pack: &PackId, at: usize| {
+            let is_in = |pack: &PackId, at: usize| {
                 let span = table.packs.get(pack).and_then(|pack| pack.chunks.get(at));
                 row.is_some_and(|row| row.id == *pack)
                     && span.is_some_and(|span| (span.offset, span.len) == (place.offset, place.len))
             };
             self.may_be(table, id, place.ordinal, needed.live)
-                && self.homes(table, id).any(|(pack, at, _)| lies(&pack, at))
+                && self.locations(table, id).any(|(pack, at, _)| is_in(&pack, at))
         };
         ids.len() == found.places.len()
             && ids.iter().zip(&found.places).all(fits)

@@ -179,7 +179,7 @@ impl History {
     pub fn session_calls(&self, from: usize) -> (Vec<SessionCall>, usize) {
         let log = self.log();
         let ops = log.ops.get(from..).unwrap_or_default();
-        let told = ops.iter().filter_map(|Timed { op, .. }| match (&op.call, op.origin) {
+        let reported = ops.iter().filter_map(|Timed { op, .. }| match (&op.call, op.origin) {
             (Call::OpenSession { session, .. }, Origin::Client) => {
                 Some(SessionCall::Open(*session, op.client))
             }
@@ -188,7 +188,7 @@ impl History {
             }
             _ => None,
         });
-        (told.collect(), log.ops.len())
+        (reported.collect(), log.ops.len())
     }
 
     fn begin(&self, client: Label, call: Call, origin: Origin) -> Pending {

@@ -43,10 +43,7 @@ impl<S: Spec<Op: Clone>, F: Fn(&[Timed<S::Op>]) -> S> Reducer<S, F> {
         let (mut good, mut bad) = (0, ends.len());
         while bad - good > 1 {
             let middle = (good + bad) / 2;
-            match self.impossible(&self.until(history, ends[middle - 1])) {
-                true => bad = middle,
-                false => good = middle,
-            }
+            if self.impossible(&self.until(history, ends[middle - 1])) { bad = middle } else { good = middle }
         }
         let Some(end) = bad.checked_sub(1).and_then(|at| ends.get(at)) else { return history.to_vec() };
         let short = self.until(history, *end);

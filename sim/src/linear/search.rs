@@ -66,7 +66,7 @@ pub fn search<S: Spec>(spec: &S, history: &[Timed<S::Op>], states_max: u64) -> S
 }
 
 /// A frame of the depth-first search.
-struct Point<State> {
+struct Frame<State> {
     state: State,
     /// No-ops that were linearized on entry (see [`Spec::settles`]). Any order that is valid with
     /// one of them later is valid with it here, so they need no backtracking.
@@ -82,16 +82,16 @@ struct Point<State> {
 }
 
 /// The memoisation key: the linearized operations, the resulting state and the idle operations.
-type Place<State> = (Box<[u64]>, State, Vec<usize>);
+type MemoKey<State> = (Box<[u64]>, State, Vec<usize>);
 
 struct Walk<'a, S: Spec> {
     spec: &'a S,
     history: &'a [Timed<S::Op>],
-    line: Line,
+    events: EventList,
     done: Vec<u64>,
     /// The number of answered operations not yet linearized.
-    owed: usize,
-    been: HashSet<Place<S::State>, BuildHasherDefault<DefaultHasher>>,
+    remaining: usize,
+    visited: HashSet<MemoKey<S::State>, BuildHasherDefault<DefaultHasher>>,
     states: u64,
 }
 
@@ -100,10 +100,10 @@ impl<'a, S: Spec> Walk<'a, S> {
         Walk {
             spec,
             history,
-            line: Line::new(history),
+            events: EventList::new(history),
             done: vec![0; history.len().div_ceil(64)],
-            owed: history.iter().filter(|timed| timed.ended.is_some()).count(),
-            been: HashSet::default(),
+            remaining: history.iter().filter(|timed| timed.ended.is_some()).count(),
+            visited: HashSet::default(),
             states: 0,
         }
     }
@@ -112,23 +112,23 @@ impl<'a, S: Spec> Walk<'a, S> {
         let mut path = vec![self.arrive(self.spec.begin(), Vec::new())];
         // The operation that leads from each frame to the next.
         let mut steps = Vec::new();
-        while let Some(point) = path.last_mut() {
-            if self.owed == 0 {
+        while let Some(frame) = path.last_mut() {
+            if self.remaining == 0 {
                 return Verdict::Linearizable;
             }
             if self.states > states_max {
                 return Verdict::Undecided;
             }
-            match self.go_on(point) {
+            match self.next_step(frame) {
                 Some((op, state)) => {
-                    let idle = self.idle_after(&point.idle, op);
+                    let idle = self.idle_after(&frame.idle, op);
                     self.put(op);
                     steps.push(op);
-                    let point = self.arrive(state, idle);
-                    path.push(point);
+                    let frame = self.arrive(state, idle);
+                    path.push(frame);
                 }
                 None => {
-                    let settled = std::mem::take(&mut point.settled);
+                    let settled = std::mem::take(&mut frame.settled);
                     settled.into_iter().rev().for_each(|op| self.take_back(op));
                     path.pop();
                     if let Some(op) = steps.pop() {
@@ -141,7 +141,7 @@ impl<'a, S: Spec> Walk<'a, S> {
     }
 
     /// Creates a frame. It has no candidates if the search has visited this state before.
-    fn arrive(&mut self, state: S::State, mut idle: Vec<usize>) -> Point<S::State> {
+    fn arrive(&mut self, state: S::State, mut idle: Vec<usize>) -> Frame<S::State> {
         self.states += 1;
         let settled = self.settle(&state);
         let mut open = true;
@@ -149,10 +149,10 @@ impl<'a, S: Spec> Walk<'a, S> {
             idle = self.idle_after(&idle, *first);
             open = idle.is_empty();
         }
-        let fresh = open && self.been.insert((self.done.clone().into(), state.clone(), idle.clone()));
-        let mut next = if fresh { self.line.first() } else { Vec::new() };
+        let fresh = open && self.visited.insert((self.done.clone().into(), state.clone(), idle.clone()));
+        let mut next = if fresh { self.events.first() } else { Vec::new() };
         next.sort_by_key(|op| self.history[*op].ended.unwrap_or(u64::MAX));
-        Point { state, settled, next, tried: 0, idle }
+        Frame { state, settled, next, tried: 0, idle }
     }
 
     fn idle_after(&self, idle: &[usize], next: usize) -> Vec<usize> {
@@ -166,13 +166,13 @@ impl<'a, S: Spec> Walk<'a, S> {
         let mut settled = Vec::new();
         loop {
             let history = self.history;
-            let calm = |op: &usize| {
+            let is_no_op = |op: &usize| {
                 let timed = &history[*op];
                 timed.ended.is_some()
                     && self.spec.settles(&timed.op)
                     && self.spec.step(state, &timed.op).as_ref() == Some(state)
             };
-            let found: Vec<usize> = self.line.first().into_iter().filter(calm).collect();
+            let found: Vec<usize> = self.events.first().into_iter().filter(is_no_op).collect();
             if found.is_empty() {
                 return settled;
             }
@@ -181,15 +181,15 @@ impl<'a, S: Spec> Walk<'a, S> {
         }
     }
 
-    fn go_on(&self, point: &mut Point<S::State>) -> Option<(usize, S::State)> {
-        while let Some(op) = point.next.get(point.tried).copied() {
-            point.tried += 1;
+    fn next_step(&self, frame: &mut Frame<S::State>) -> Option<(usize, S::State)> {
+        while let Some(op) = frame.next.get(frame.tried).copied() {
+            frame.tried += 1;
             let timed = &self.history[op];
-            if timed.ended.is_some() && !self.idle_after(&point.idle, op).is_empty() {
+            if timed.ended.is_some() && !self.idle_after(&frame.idle, op).is_empty() {
                 continue;
             }
-            if let Some(state) = self.spec.step(&point.state, &timed.op)
-                && (timed.ended.is_some() || state != point.state)
+            if let Some(state) = self.spec.step(&frame.state, &timed.op)
+                && (timed.ended.is_some() || state != frame.state)
             {
                 return Some((op, state));
             }
@@ -198,30 +198,30 @@ impl<'a, S: Spec> Walk<'a, S> {
     }
 
     fn put(&mut self, op: usize) {
-        self.line.lift(op);
+        self.events.unlink(op);
         self.done[op / 64] |= 1 << (op % 64);
-        self.owed -= usize::from(self.history[op].ended.is_some());
+        self.remaining -= usize::from(self.history[op].ended.is_some());
     }
 
     fn take_back(&mut self, op: usize) {
-        self.line.lower(op);
+        self.events.relink(op);
         self.done[op / 64] &= !(1 << (op % 64));
-        self.owed += usize::from(self.history[op].ended.is_some());
+        self.remaining += usize::from(self.history[op].ended.is_some());
     }
 }
 
 /// Calls and responses in rank order, as a circular doubly linked list. Operations are unlinked and
 /// relinked in LIFO order. Entry 0 is the sentinel.
-struct Line {
+struct EventList {
     next: Vec<usize>,
     previous: Vec<usize>,
     /// The operation of each entry: `Ok` for its call, `Err` for its response.
-    whose: Vec<Result<usize, usize>>,
+    op_of: Vec<Result<usize, usize>>,
     call: Vec<usize>,
     answer: Vec<Option<usize>>,
 }
 
-impl Line {
+impl EventList {
     fn new<T>(history: &[Timed<T>]) -> Self {
         let calls = history.iter().enumerate().map(|(op, timed)| (timed.began, false, op));
         let answers = history.iter().enumerate().filter_map(|(op, timed)| Some((timed.ended?, true, op)));
@@ -229,35 +229,32 @@ impl Line {
         // At equal rank a call sorts before a response, so the two operations overlap.
         entries.sort_unstable();
         let len = entries.len() + 1;
-        let mut line = Line {
+        let mut events = EventList {
             next: (1..=len).map(|at| at % len).collect(),
             previous: (0..len).map(|at| (at + len - 1) % len).collect(),
-            whose: vec![Err(usize::MAX)],
+            op_of: vec![Err(usize::MAX)],
             call: vec![0; history.len()],
             answer: vec![None; history.len()],
         };
         for (at, (_, is_answer, op)) in (1..).zip(entries) {
-            line.whose.push(if is_answer { Err(op) } else { Ok(op) });
-            match is_answer {
-                true => line.answer[op] = Some(at),
-                false => line.call[op] = at,
-            }
+            events.op_of.push(if is_answer { Err(op) } else { Ok(op) });
+            if is_answer { events.answer[op] = Some(at) } else { events.call[op] = at }
         }
-        line
+        events
     }
 
     /// The operations that began before any remaining operation ended.
     fn first(&self) -> Vec<usize> {
         let mut first = Vec::new();
         let mut at = self.next[0];
-        while let Ok(op) = self.whose[at] {
+        while let Ok(op) = self.op_of[at] {
             first.push(op);
             at = self.next[at];
         }
         first
     }
 
-    fn lift(&mut self, op: usize) {
+    fn unlink(&mut self, op: usize) {
         let entries = [Some(self.call[op]), self.answer[op]];
         for at in entries.into_iter().flatten() {
             let (previous, next) = (self.previous[at], self.next[at]);
@@ -266,7 +263,7 @@ impl Line {
         }
     }
 
-    fn lower(&mut self, op: usize) {
+    fn relink(&mut self, op: usize) {
         let entries = [self.answer[op], Some(self.call[op])];
         for at in entries.into_iter().flatten() {
             let (previous, next) = (self.previous[at], self.next[at]);

@@ -70,7 +70,7 @@ fn snapshot(n: u64, needs: impl IntoIterator<Item = u64>) -> Arc<SnapshotRecord>
 
 /// A minimal reference catalogue with one repository.
 #[derive(Clone, Default)]
-struct Honest {
+struct Reference {
     made: bool,
     index: u64,
     open: BTreeMap<SessionId, u64>,
@@ -84,7 +84,7 @@ struct Honest {
     snapshots: BTreeMap<SnapshotId, SnapshotRecord>,
 }
 
-impl Honest {
+impl Reference {
     fn answer(&mut self, call: &Call) -> Answer {
         self.index += 1;
         match call {
@@ -245,24 +245,29 @@ impl Honest {
 }
 
 /// Concurrent clients, each sequential, on one catalogue.
-struct Play {
+struct Workload {
     rng: Rng,
-    honest: Honest,
+    reference: Reference,
     rank: u64,
     history: Vec<Timed<Op>>,
     /// For each client: its call in flight, and the response if it is computed but not delivered.
     calls: Vec<Option<(usize, Option<Answer>)>>,
 }
 
-impl Play {
+impl Workload {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 1);
         let clients = rng.range(1, 4) as usize;
-        let mut play =
-            Play { rng, honest: Honest::default(), rank: 0, history: Vec::new(), calls: vec![None; clients] };
-        play.at_once(Call::CreateRepository { repo: repo() });
-        play.at_once(Call::OpenSession { session: SessionId([1; 16]), repo: REPO, seen: 0 });
-        play
+        let mut workload = Workload {
+            rng,
+            reference: Reference::default(),
+            rank: 0,
+            history: Vec::new(),
+            calls: vec![None; clients],
+        };
+        workload.at_once(Call::CreateRepository { repo: repo() });
+        workload.at_once(Call::OpenSession { session: SessionId([1; 16]), repo: REPO, seen: 0 });
+        workload
     }
 
     fn tick(&mut self) -> u64 {
@@ -287,7 +292,7 @@ impl Play {
     /// Runs a call that overlaps no other.
     fn at_once(&mut self, call: Call) -> Answer {
         let at = self.begin(call.clone());
-        let answer = self.honest.answer(&call);
+        let answer = self.reference.answer(&call);
         self.end(at, answer.clone());
         answer
     }
@@ -298,7 +303,7 @@ impl Play {
 
     fn draw(&mut self) -> Call {
         // The id of an ended session cannot be reused.
-        let ended = self.honest.ended.len() as u64;
+        let ended = self.reference.ended.len() as u64;
         let session = SessionId([self.rng.range(1.max(ended), 2 + ended) as u8; 16]);
         let ids =
             |rng: &mut Rng| vec![SnapshotId([rng.below(30) as u8; 32]), SnapshotId([rng.below(9) as u8; 32])];
@@ -322,12 +327,12 @@ impl Play {
                 let drawn = |rng: &mut Rng| rng.below(12);
                 let packs = (0..self.rng.range(1, 2)).map(|_| drawn(&mut self.rng));
                 // A pack id always has the same chunks, and is never sent in another session.
-                let era = self.honest.ended.len() as u64 * 16;
+                let era = self.reference.ended.len() as u64 * 16;
                 let fixed = |n| pack((n + era) % 250, &[n, n + 1, (n * 5) % 4 + n + 2]);
                 Call::CommitPacks { session, packs: packs.map(fixed).collect() }
             }
             5 | 6 => {
-                let needs = self.rng.below(self.honest.next + 3);
+                let needs = self.rng.below(self.reference.next + 3);
                 Call::CommitSnapshot {
                     session,
                     snapshot: snapshot(needs, [needs / 2, needs]),
@@ -343,10 +348,10 @@ impl Play {
 
     fn step(&mut self) {
         if self.rng.one_in(8) {
-            self.honest.repair(&mut self.rng);
+            self.reference.repair(&mut self.rng);
         }
         if self.rng.one_in(16) {
-            self.honest.collect(&mut self.rng);
+            self.reference.collect(&mut self.rng);
         }
         let client = self.rng.below(self.calls.len() as u64) as usize;
         match self.calls[client].take() {
@@ -358,7 +363,7 @@ impl Play {
             Some((_, _)) if self.rng.one_in(20) => {}
             Some((at, None)) => {
                 let call = self.history[at].op.call.clone();
-                self.calls[client] = Some((at, Some(self.honest.answer(&call))));
+                self.calls[client] = Some((at, Some(self.reference.answer(&call))));
             }
             Some((at, Some(answer))) => self.end(at, answer),
         }
@@ -387,12 +392,12 @@ fn listing() -> Call {
 }
 
 #[test]
-fn honest_answers_have_an_order() {
+fn correct_histories_are_linearizable() {
     let mut states = 0;
     for seed in 0..300 {
-        let mut play = Play::new(seed);
-        (0..150).for_each(|_| play.step());
-        let report = play.check().unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+        let mut workload = Workload::new(seed);
+        (0..150).for_each(|_| workload.step());
+        let report = workload.check().unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         assert_eq!(report.undecided, 0, "seed {seed}");
         states += report.states;
     }
@@ -404,26 +409,30 @@ fn honest_answers_have_an_order() {
 fn one_stale_answer_at_the_end_is_found() {
     let (mut tried, mut found) = (0, 0);
     for seed in 0..150 {
-        let mut play = Play::new(seed);
-        (0..60).for_each(|_| play.step());
-        let mut old = play.honest.clone();
-        (0..60).for_each(|_| play.step());
+        let mut workload = Workload::new(seed);
+        (0..60).for_each(|_| workload.step());
+        let mut old = workload.reference.clone();
+        (0..60).for_each(|_| workload.step());
         // Acknowledged writes must be visible; unacknowledged ones may be.
         let ids: Arc<[ChunkId]> = (0..20).map(chunk).collect();
         let reads =
             [listing(), Call::Locate { repo: REPO, ids }, Call::ListPacks { repo: REPO, from: PackNo(0) }];
         for read in reads {
             let stale = old.answer(&read);
-            if stale == play.honest.answer(&read) {
+            if stale == workload.reference.answer(&read) {
                 continue;
             }
             tried += 1;
-            let mut spoilt = Play { history: play.history.clone(), rng: play.rng.clone(), ..Play::new(seed) };
-            spoilt.rank = play.rank;
-            spoilt.calls.clear();
-            let at = spoilt.begin(read);
-            spoilt.end(at, stale);
-            found += usize::from(spoilt.verdict() == Verdict::Impossible);
+            let mut corrupt = Workload {
+                history: workload.history.clone(),
+                rng: workload.rng.clone(),
+                ..Workload::new(seed)
+            };
+            corrupt.rank = workload.rank;
+            corrupt.calls.clear();
+            let at = corrupt.begin(read);
+            corrupt.end(at, stale);
+            found += usize::from(corrupt.verdict() == Verdict::Impossible);
         }
     }
     // Some of the missing data was never acknowledged, or may have been garbage.
@@ -431,107 +440,134 @@ fn one_stale_answer_at_the_end_is_found() {
 }
 
 /// A repository, an open session, a pack of three chunks and a snapshot of them.
-fn ready() -> Play {
-    let mut play = Play::new(7);
+fn ready() -> Workload {
+    let mut workload = Workload::new(7);
     let session = SessionId([1; 16]);
-    play.at_once(Call::CommitPacks { session, packs: [pack(1, &[1, 2, 3])].into() });
-    play.at_once(Call::CommitSnapshot { session, snapshot: snapshot(1, 0..3), replaces: None });
-    play
+    workload.at_once(Call::CommitPacks { session, packs: [pack(1, &[1, 2, 3])].into() });
+    workload.at_once(Call::CommitSnapshot { session, snapshot: snapshot(1, 0..3), replaces: None });
+    workload
 }
 
-fn refused(play: &Play, call: Call, answer: Answer) -> bool {
-    let mut play = Play { history: play.history.clone(), honest: play.honest.clone(), ..Play::new(7) };
-    play.rank = 1_000;
-    let at = play.begin(call);
-    play.end(at, answer);
-    play.check().is_err()
+fn refused(workload: &Workload, call: Call, answer: Answer) -> bool {
+    let mut workload = Workload {
+        history: workload.history.clone(),
+        reference: workload.reference.clone(),
+        ..Workload::new(7)
+    };
+    workload.rank = 1_000;
+    let at = workload.begin(call);
+    workload.end(at, answer);
+    workload.check().is_err()
 }
 
 #[test]
 fn lost_updates_and_phantoms_are_found() {
-    let mut play = ready();
+    let mut workload = ready();
     let session = SessionId([1; 16]);
-    let Answer::Snapshots(page) = play.at_once(listing()) else { panic!() };
-    assert!(play.check().is_ok());
+    let Answer::Snapshots(page) = workload.at_once(listing()) else { panic!() };
+    assert!(workload.check().is_ok());
     let none = SnapshotPage::default();
-    assert!(refused(&play, listing(), Answer::Snapshots(none)), "lost");
+    assert!(refused(&workload, listing(), Answer::Snapshots(none)), "lost");
     let mut phantom = page.clone();
     phantom.snapshots.push(SnapshotRecord {
         committed_ms: 2_000,
         live: vec![],
         ..(*snapshot(9, [])).clone()
     });
-    assert!(refused(&play, listing(), Answer::Snapshots(phantom)), "phantom");
+    assert!(refused(&workload, listing(), Answer::Snapshots(phantom)), "phantom");
     let mut other = page;
     other.snapshots[0].committed_ms += 1;
-    assert!(refused(&play, listing(), Answer::Snapshots(other)), "changed");
+    assert!(refused(&workload, listing(), Answer::Snapshots(other)), "changed");
     let lookup = Call::Lookup { session, repo: REPO, ids: [chunk(2)].into() };
-    assert!(!refused(&play, lookup.clone(), Answer::Ordinals(vec![Some(Ordinal(1))])));
-    assert!(refused(&play, lookup.clone(), Answer::Ordinals(vec![Some(Ordinal(2))])), "another ordinal");
-    assert!(!refused(&play, lookup, Answer::Ordinals(vec![None])), "a lookup may be as old as its session");
+    assert!(!refused(&workload, lookup.clone(), Answer::Ordinals(vec![Some(Ordinal(1))])));
+    assert!(refused(&workload, lookup.clone(), Answer::Ordinals(vec![Some(Ordinal(2))])), "another ordinal");
+    assert!(
+        !refused(&workload, lookup, Answer::Ordinals(vec![None])),
+        "a lookup may be as old as its session"
+    );
     let locate = Call::Locate { repo: REPO, ids: [chunk(2)].into() };
-    assert!(refused(&play, locate, Answer::Located(Located { places: vec![None], ..Located::default() })));
+    assert!(refused(
+        &workload,
+        locate,
+        Answer::Located(Located { places: vec![None], ..Located::default() })
+    ));
     let unknown = Call::GetRepository { name: "s".parse().unwrap() };
-    assert!(!refused(&play, unknown.clone(), Answer::RepositoryMissing));
-    assert!(refused(&play, unknown, Answer::Repository(repo())));
-    assert!(refused(&play, Call::GetRepository { name: "r".parse().unwrap() }, Answer::RepositoryMissing));
+    assert!(!refused(&workload, unknown.clone(), Answer::RepositoryMissing));
+    assert!(refused(&workload, unknown, Answer::Repository(repo())));
+    assert!(refused(
+        &workload,
+        Call::GetRepository { name: "r".parse().unwrap() },
+        Answer::RepositoryMissing
+    ));
 }
 
 #[test]
 fn commits_are_numbered_once_and_in_order() {
-    let play = ready();
+    let workload = ready();
     let session = SessionId([1; 16]);
     let commit = |n, chunks: &[u64]| Call::CommitPacks { session, packs: [pack(n, chunks)].into() };
     let done = |n, no, ordinals: &[u64]| {
         let ordinals = ordinals.iter().map(|o| Ordinal(*o)).collect();
         Answer::PacksCommitted(vec![PackCommitted { id: PackId([n; 32]), no: PackNo(no), ordinals }])
     };
-    assert!(!refused(&play, commit(2, &[3, 4]), done(2, 9, &[2, 4])), "each place in the table uses up one");
-    assert!(refused(&play, commit(2, &[3, 4]), done(2, 9, &[2, 3])));
-    assert!(refused(&play, commit(2, &[3, 4]), done(2, 9, &[3, 4])), "the chunk is known by another number");
-    assert!(refused(&play, commit(2, &[3, 4]), done(2, 0, &[2, 4])), "the number is taken");
-    assert!(!refused(&play, commit(1, &[1, 2, 3]), done(1, 0, &[0, 1, 2])), "again");
-    assert!(refused(&play, commit(1, &[1, 2, 3]), done(1, 1, &[0, 1, 2])), "a second time is another one");
+    assert!(
+        !refused(&workload, commit(2, &[3, 4]), done(2, 9, &[2, 4])),
+        "each place in the table uses up one"
+    );
+    assert!(refused(&workload, commit(2, &[3, 4]), done(2, 9, &[2, 3])));
+    assert!(
+        refused(&workload, commit(2, &[3, 4]), done(2, 9, &[3, 4])),
+        "the chunk is known by another number"
+    );
+    assert!(refused(&workload, commit(2, &[3, 4]), done(2, 0, &[2, 4])), "the number is taken");
+    assert!(!refused(&workload, commit(1, &[1, 2, 3]), done(1, 0, &[0, 1, 2])), "again");
+    assert!(
+        refused(&workload, commit(1, &[1, 2, 3]), done(1, 1, &[0, 1, 2])),
+        "a second time is another one"
+    );
     let snap = |needs: &[u64]| Call::CommitSnapshot {
         session,
         snapshot: snapshot(3, needs.iter().copied()),
         replaces: None,
     };
-    assert!(!refused(&play, snap(&[2]), Answer::SnapshotCommitted(9_000)));
-    assert!(refused(&play, snap(&[3]), Answer::SnapshotCommitted(9_000)), "what it needs is not there");
-    assert!(!refused(&play, snap(&[2, 3]), Answer::ChunksGone(vec![Ordinal(3)])));
-    assert!(refused(&play, snap(&[2, 3, 4]), Answer::ChunksGone(vec![Ordinal(4)])), "the first comes first");
-    assert!(refused(&play, snap(&[2, 3]), Answer::ChunksGone(vec![Ordinal(2)])), "that one is there");
-    assert!(refused(&play, snap(&[2]), Answer::SnapshotCommitted(1)), "time runs backwards");
+    assert!(!refused(&workload, snap(&[2]), Answer::SnapshotCommitted(9_000)));
+    assert!(refused(&workload, snap(&[3]), Answer::SnapshotCommitted(9_000)), "what it needs is not there");
+    assert!(!refused(&workload, snap(&[2, 3]), Answer::ChunksGone(vec![Ordinal(3)])));
+    assert!(
+        refused(&workload, snap(&[2, 3, 4]), Answer::ChunksGone(vec![Ordinal(4)])),
+        "the first comes first"
+    );
+    assert!(refused(&workload, snap(&[2, 3]), Answer::ChunksGone(vec![Ordinal(2)])), "that one is there");
+    assert!(refused(&workload, snap(&[2]), Answer::SnapshotCommitted(1)), "time runs backwards");
 }
 
 #[test]
 fn sessions_end_when_closed_or_run_out_and_stay_so() {
-    let mut play = ready();
+    let mut workload = ready();
     let session = SessionId([1; 16]);
     let renew = Call::RenewSession { session };
-    assert!(!refused(&play, renew.clone(), Answer::Done));
-    assert!(refused(&play, renew.clone(), Answer::SessionEnded), "it was opened a second ago");
-    let early = check(play.history.clone(), Duration::from_millis(1)).is_ok();
+    assert!(!refused(&workload, renew.clone(), Answer::Done));
+    assert!(refused(&workload, renew.clone(), Answer::SessionEnded), "it was opened a second ago");
+    let early = check(workload.history.clone(), Duration::from_millis(1)).is_ok();
     assert!(early);
-    play.at_once(Call::CloseSession { session });
-    assert!(!refused(&play, renew.clone(), Answer::SessionEnded));
-    assert!(refused(&play, renew, Answer::Done), "closed is closed");
+    workload.at_once(Call::CloseSession { session });
+    assert!(!refused(&workload, renew.clone(), Answer::SessionEnded));
+    assert!(refused(&workload, renew, Answer::Done), "closed is closed");
     let commit = Call::CommitSnapshot { session, snapshot: snapshot(5, [0]), replaces: None };
-    assert!(refused(&play, commit.clone(), Answer::SnapshotCommitted(9_000)), "fenced");
-    assert!(!refused(&play, commit.clone(), Answer::SessionEnded));
+    assert!(refused(&workload, commit.clone(), Answer::SnapshotCommitted(9_000)), "fenced");
+    assert!(!refused(&workload, commit.clone(), Answer::SessionEnded));
     // A late duplicate of the open call must not reopen the session.
-    let at = play.begin(Call::OpenSession { session, repo: REPO, seen: 0 });
-    play.history[at].op.origin = Origin::Replay;
-    assert!(refused(&play, commit, Answer::SnapshotCommitted(9_000)));
+    let at = workload.begin(Call::OpenSession { session, repo: REPO, seen: 0 });
+    workload.history[at].op.origin = Origin::Replay;
+    assert!(refused(&workload, commit, Answer::SnapshotCommitted(9_000)));
     let open = Call::OpenSession { session, repo: REPO, seen: 0 };
-    assert!(refused(&play, open.clone(), Answer::Opened(99)), "ended for good");
-    assert!(!refused(&play, open, Answer::SessionEnded));
+    assert!(refused(&workload, open.clone(), Answer::Opened(99)), "ended for good");
+    assert!(!refused(&workload, open, Answer::SessionEnded));
 }
 
 #[test]
 fn what_is_forgotten_goes_and_what_is_needed_stays() {
-    let mut play = ready();
+    let mut workload = ready();
     let session = SessionId([1; 16]);
     let change = |change| Call::Change { repo: REPO, change: Arc::new(change) };
     let snapshots = || vec![SnapshotId([1; 32])];
@@ -539,54 +575,54 @@ fn what_is_forgotten_goes_and_what_is_needed_stays() {
     let (none, nowhere) =
         (Answer::Packs(PackPage::default()), Located { places: vec![None], ..Located::default() });
     let locate = Call::Locate { repo: REPO, ids: [chunk(2)].into() };
-    play.at_once(Call::CloseSession { session });
-    assert!(refused(&play, packs.clone(), none.clone()), "a snapshot needs it");
+    workload.at_once(Call::CloseSession { session });
+    assert!(refused(&workload, packs.clone(), none.clone()), "a snapshot needs it");
     let undelete = change(RepoChange::Undelete { snapshots: snapshots() });
-    assert!(!refused(&play, undelete.clone(), Answer::Changed(0)), "it is where it belongs");
-    assert!(refused(&play, undelete.clone(), Answer::Refused));
+    assert!(!refused(&workload, undelete.clone(), Answer::Changed(0)), "it is where it belongs");
+    assert!(refused(&workload, undelete.clone(), Answer::Refused));
     let forget = change(RepoChange::Forget { snapshots: snapshots(), bypass: false });
-    assert!(refused(&play, forget.clone(), Answer::Refused), "nobody has locked anything");
-    assert!(refused(&play, forget.clone(), Answer::Changed(0)));
-    assert_eq!(play.at_once(forget), Answer::Changed(1));
-    let Answer::Snapshots(listed) = play.honest.answer(&listing()) else { panic!() };
-    assert!(listed.snapshots.is_empty() && play.check().is_ok());
-    assert!(!refused(&play, packs.clone(), none.clone()), "its time in the trash may be over");
-    assert!(!refused(&play, locate.clone(), Answer::Located(nowhere.clone())));
-    assert!(!refused(&play, undelete.clone(), Answer::Refused), "it may have been purged");
-    assert_eq!(play.at_once(undelete), Answer::Changed(1));
-    assert!(refused(&play, packs.clone(), none.clone()), "it is needed again");
-    assert!(refused(&play, locate, Answer::Located(nowhere)));
+    assert!(refused(&workload, forget.clone(), Answer::Refused), "nothing is locked");
+    assert!(refused(&workload, forget.clone(), Answer::Changed(0)));
+    assert_eq!(workload.at_once(forget), Answer::Changed(1));
+    let Answer::Snapshots(listed) = workload.reference.answer(&listing()) else { panic!() };
+    assert!(listed.snapshots.is_empty() && workload.check().is_ok());
+    assert!(!refused(&workload, packs.clone(), none.clone()), "its time in the trash may be over");
+    assert!(!refused(&workload, locate.clone(), Answer::Located(nowhere.clone())));
+    assert!(!refused(&workload, undelete.clone(), Answer::Refused), "it may have been purged");
+    assert_eq!(workload.at_once(undelete), Answer::Changed(1));
+    assert!(refused(&workload, packs.clone(), none.clone()), "it is needed again");
+    assert!(refused(&workload, locate, Answer::Located(nowhere)));
     let purge = change(RepoChange::Purge { snapshots: snapshots(), early: true });
-    assert!(refused(&play, purge, Answer::Changed(1)), "it is not in the trash");
+    assert!(refused(&workload, purge, Answer::Changed(1)), "it is not in the trash");
 }
 
 #[test]
 fn placements_only_move_on() {
-    let mut play = ready();
+    let mut workload = ready();
     let list = Call::ListPacks { repo: REPO, from: PackNo(0) };
-    let old = play.at_once(list.clone());
-    play.honest.packs[0].stripe.generation += 1;
-    play.honest.packs[0].stripe.shards[0].node = None;
-    let new = play.at_once(list.clone());
-    assert!(play.check().is_ok());
-    assert!(!refused(&play, list.clone(), new.clone()));
-    assert!(refused(&play, list.clone(), old), "stale");
+    let old = workload.at_once(list.clone());
+    workload.reference.packs[0].stripe.generation += 1;
+    workload.reference.packs[0].stripe.shards[0].node = None;
+    let new = workload.at_once(list.clone());
+    assert!(workload.check().is_ok());
+    assert!(!refused(&workload, list.clone(), new.clone()));
+    assert!(refused(&workload, list.clone(), old), "stale");
     let Answer::Packs(mut page) = new else { panic!() };
     page.packs[0].stripe.shards[0].node = Some(NodeId(9));
-    assert!(refused(&play, list, Answer::Packs(page)), "one generation is one placement");
+    assert!(refused(&workload, list, Answer::Packs(page)), "one generation is one placement");
 }
 
 #[test]
 fn a_violation_prints_little() {
-    let mut play = ready();
+    let mut workload = ready();
     let session = SessionId([1; 16]);
     for n in 10..20 {
-        play.at_once(Call::CommitPacks { session, packs: [pack(n, &[n])].into() });
-        play.at_once(listing());
+        workload.at_once(Call::CommitPacks { session, packs: [pack(n, &[n])].into() });
+        workload.at_once(listing());
     }
-    let at = play.begin(listing());
-    play.end(at, Answer::Snapshots(SnapshotPage::default()));
-    let said = play.check().unwrap_err();
+    let at = workload.begin(listing());
+    workload.end(at, Answer::Snapshots(SnapshotPage::default()));
+    let said = workload.check().unwrap_err();
     let lines: Vec<_> = said.lines().filter(|line| !line.contains("perhaps")).collect();
     assert!((3..12).contains(&lines.len()), "{said}");
     assert!(lines[lines.len() - 1].ends_with("-> [] more: false"), "{said}");

@@ -12,18 +12,18 @@ pub(super) const RETRANSMIT_US: u64 = 200_000;
 const RETRANSMIT_MAX_US: u64 = 4_000_000;
 
 /// One direction between two processes.
-type Way = (Label, Label);
+type Direction = (Label, Label);
 
 /// All links of a simulation.
 pub(super) struct Links {
-    common: Pace,
-    own: BTreeMap<Way, Own>,
-    traffic: BTreeMap<Way, Traffic>,
+    common: Params,
+    overrides: BTreeMap<Direction, Overrides>,
+    traffic: BTreeMap<Direction, Traffic>,
     bytes: u64,
 }
 
 #[derive(Clone, Copy)]
-struct Pace {
+struct Params {
     latency_us: (u64, u64),
     loss_ppm: u64,
     bytes_per_ms: u64,
@@ -31,7 +31,7 @@ struct Pace {
 
 /// A link's overrides of the common parameters.
 #[derive(Clone, Copy, Default)]
-struct Own {
+struct Overrides {
     latency_us: Option<(u64, u64)>,
     loss_ppm: Option<u64>,
     bytes_per_ms: Option<u64>,
@@ -47,25 +47,25 @@ struct Traffic {
 
 impl Default for Links {
     fn default() -> Self {
-        let common = Pace { latency_us: (2_000, 30_000), loss_ppm: 0, bytes_per_ms: 50_000 };
-        Links { common, own: BTreeMap::new(), traffic: BTreeMap::new(), bytes: 0 }
+        let common = Params { latency_us: (2_000, 30_000), loss_ppm: 0, bytes_per_ms: 50_000 };
+        Links { common, overrides: BTreeMap::new(), traffic: BTreeMap::new(), bytes: 0 }
     }
 }
 
 impl Links {
-    fn pace(&self, way: Way) -> (Pace, u64) {
-        let Pace { latency_us, loss_ppm, bytes_per_ms } = self.common;
-        let own = self.own.get(&way).copied().unwrap_or_default();
-        let pace = Pace {
-            latency_us: own.latency_us.unwrap_or(latency_us),
-            loss_ppm: own.loss_ppm.unwrap_or(loss_ppm),
-            bytes_per_ms: own.bytes_per_ms.unwrap_or(bytes_per_ms),
+    fn params(&self, direction: Direction) -> (Params, u64) {
+        let Params { latency_us, loss_ppm, bytes_per_ms } = self.common;
+        let overrides = self.overrides.get(&direction).copied().unwrap_or_default();
+        let params = Params {
+            latency_us: overrides.latency_us.unwrap_or(latency_us),
+            loss_ppm: overrides.loss_ppm.unwrap_or(loss_ppm),
+            bytes_per_ms: overrides.bytes_per_ms.unwrap_or(bytes_per_ms),
         };
-        (pace, own.stalled_until_us)
+        (params, overrides.stalled_until_us)
     }
     /// Samples the delay of an empty segment, including retransmissions.
-    pub(super) fn latency(&self, rng: &mut Rng, way: Way) -> u64 {
-        let (Pace { latency_us: (low, high), loss_ppm, .. }, _) = self.pace(way);
+    pub(super) fn latency(&self, rng: &mut Rng, direction: Direction) -> u64 {
+        let (Params { latency_us: (low, high), loss_ppm, .. }, _) = self.params(direction);
         let mut delay = rng.range(low, high);
         let mut again = RETRANSMIT_US;
         while loss_ppm > 0 && again < RETRANSMIT_MAX_US && rng.below(1_000_000) < loss_ppm {
@@ -76,18 +76,25 @@ impl Links {
     }
     /// Returns when a segment arrives and when its transmission ends. `free_us` is when the
     /// connection finished transmitting the previous one.
-    pub(super) fn send(&mut self, rng: &mut Rng, way: Way, len: usize, now: u64, free_us: u64) -> (u64, u64) {
-        let (pace, stalled_until) = self.pace(way);
-        let traffic = self.traffic.entry(way).or_default();
+    pub(super) fn send(
+        &mut self,
+        rng: &mut Rng,
+        direction: Direction,
+        len: usize,
+        now: u64,
+        free_us: u64,
+    ) -> (u64, u64) {
+        let (params, stalled_until) = self.params(direction);
+        let traffic = self.traffic.entry(direction).or_default();
         traffic.bytes += len as u64;
         self.bytes += len as u64;
-        let weight = len as u64 * 1_000 * traffic.busy.max(1) / pace.bytes_per_ms.max(1);
-        let sent = now.max(free_us) + weight;
-        (sent.max(stalled_until) + self.latency(rng, way), sent)
+        let transmit_us = len as u64 * 1_000 * traffic.busy.max(1) / params.bytes_per_ms.max(1);
+        let sent = now.max(free_us) + transmit_us;
+        (sent.max(stalled_until) + self.latency(rng, direction), sent)
     }
     /// Records that a connection now has, or no longer has, data in flight.
-    pub(super) fn set_busy(&mut self, way: Way, busy: bool) {
-        let traffic = self.traffic.entry(way).or_default();
+    pub(super) fn set_busy(&mut self, direction: Direction, busy: bool) {
+        let traffic = self.traffic.entry(direction).or_default();
         traffic.busy = traffic.busy.saturating_add_signed(if busy { 1 } else { -1 });
     }
 }
@@ -105,29 +112,29 @@ impl Hub {
     /// Overrides the latency range of one direction, in microseconds. `None` restores the default.
     pub fn set_link(&self, from: Label, to: Label, latency_us: Option<(u64, u64)>) {
         let latency_us = latency_us.map(|(low, high)| (low, high.max(low)));
-        self.lock().links.own.entry((from, to)).or_default().latency_us = latency_us;
+        self.lock().links.overrides.entry((from, to)).or_default().latency_us = latency_us;
         event!(self.world, from, "net takes {latency_us:?} us to p{to}");
     }
     /// Overrides the loss rate of one direction. `None` restores the default.
     pub fn set_link_loss(&self, from: Label, to: Label, ppm: Option<u64>) {
-        self.lock().links.own.entry((from, to)).or_default().loss_ppm = ppm;
+        self.lock().links.overrides.entry((from, to)).or_default().loss_ppm = ppm;
         event!(self.world, from, "net loses {ppm:?} ppm to p{to}");
     }
     /// Overrides the bandwidth of one direction, in bytes per millisecond, shared by its
     /// connections. `None` restores the default.
     pub fn set_link_speed(&self, from: Label, to: Label, bytes_per_ms: Option<u64>) {
-        self.lock().links.own.entry((from, to)).or_default().bytes_per_ms = bytes_per_ms;
+        self.lock().links.overrides.entry((from, to)).or_default().bytes_per_ms = bytes_per_ms;
         event!(self.world, from, "net carries {bytes_per_ms:?} bytes/ms to p{to}");
     }
     /// Holds back everything sent in one direction until `duration` has passed.
     pub fn stall(&self, from: Label, to: Label, duration: Duration) {
         let until = self.world.now_us() + duration.as_micros() as u64;
-        self.lock().links.own.entry((from, to)).or_default().stalled_until_us = until;
+        self.lock().links.overrides.entry((from, to)).or_default().stalled_until_us = until;
         event!(self.world, from, "net stalls for {duration:?} to p{to}");
     }
     /// Removes all per-link overrides: latency, loss, bandwidth and stalls.
     pub fn level(&self) {
-        self.lock().links.own.clear();
+        self.lock().links.overrides.clear();
         event!(self.world, 0, "net is the same everywhere");
     }
     /// Bytes sent so far on all links.
@@ -136,6 +143,6 @@ impl Hub {
     }
     /// Bytes sent so far, by direction.
     pub fn link_bytes(&self) -> BTreeMap<(Label, Label), u64> {
-        self.lock().links.traffic.iter().map(|(way, traffic)| (*way, traffic.bytes)).collect()
+        self.lock().links.traffic.iter().map(|(direction, traffic)| (*direction, traffic.bytes)).collect()
     }
 }

@@ -28,9 +28,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The initial backoff before an unanswered dial is retried. It doubles each time.
-const DIAL_AGAIN: Duration = Duration::from_secs(1);
+const DIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The kernel's connect timeout. Callers have shorter deadlines.
-const DIAL_HANG: Duration = Duration::from_secs(60);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The network of a simulation, with its faults and link parameters.
 #[derive(Clone)]
@@ -44,11 +44,11 @@ struct State {
     links: Links,
     cuts: BTreeSet<(Label, Label)>,
     /// Machines without power. They neither accept nor refuse connections.
-    dark: BTreeSet<Label>,
+    powered_off: BTreeSet<Label>,
     /// Processes whose port is closed. `true` drops dials silently; `false` refuses them.
     closed: BTreeMap<Label, bool>,
     /// The current or last owner of each address.
-    homes: BTreeMap<String, Label>,
+    owners: BTreeMap<String, Label>,
     listeners: BTreeMap<String, (Label, mpsc::UnboundedSender<Arrival>)>,
     /// The two pipes of a connection have the numbers 2n + 1 and 2n + 2.
     pipes: BTreeMap<u64, Arc<Mutex<Pipe>>>,
@@ -60,7 +60,9 @@ type Arrival = (Label, End);
 impl State {
     /// Whether data reaches `to` and its acknowledgement reaches `from`.
     fn carries(&self, from: Label, to: Label) -> bool {
-        !self.dark.contains(&to) && !self.cuts.contains(&(from, to)) && !self.cuts.contains(&(to, from))
+        !self.powered_off.contains(&to)
+            && !self.cuts.contains(&(from, to))
+            && !self.cuts.contains(&(to, from))
     }
 }
 
@@ -71,9 +73,9 @@ impl Hub {
             rng: Rng::new(world.seed(), 0x4e45),
             links: Links::default(),
             cuts: BTreeSet::new(),
-            dark: BTreeSet::new(),
+            powered_off: BTreeSet::new(),
             closed: BTreeMap::new(),
-            homes: BTreeMap::new(),
+            owners: BTreeMap::new(),
             listeners: BTreeMap::new(),
             pipes: BTreeMap::new(),
             next_pipe: 1,
@@ -135,7 +137,7 @@ impl Hub {
             // The even pipe of a pair leads back to the dialler.
             let dialled = if id.is_multiple_of(2) { pipe.from } else { pipe.to };
             if dialled == label {
-                pipe.break_off(now);
+                pipe.reset_now(now);
             }
         }
         drop(state);
@@ -165,7 +167,7 @@ impl Hub {
                 continue;
             }
             if *chosen.entry((id - 1) / 2).or_insert_with(|| rng.one_in(n)) {
-                pipe.break_off(now);
+                pipe.reset_now(now);
             }
         }
         drop(state);
@@ -181,7 +183,7 @@ impl Hub {
         let mut state = self.lock();
         state.listeners.retain(|_, (owner, _)| *owner != label);
         if power {
-            state.dark.insert(label);
+            state.powered_off.insert(label);
         }
         let State { pipes, rng, links, .. } = &mut *state;
         for pipe in pipes.values() {
@@ -204,7 +206,7 @@ impl Hub {
         self.world.calls().open(label);
         let now = self.world.now_us();
         let mut state = self.lock();
-        if !state.dark.remove(&label) {
+        if !state.powered_off.remove(&label) {
             return;
         }
         let State { pipes, rng, links, .. } = &mut *state;
@@ -224,10 +226,10 @@ impl Hub {
     fn reaches(&self, from: Label, addr: &str) -> bool {
         let state = self.lock();
         let answers = |to: &Label| state.carries(from, *to) && state.closed.get(to) != Some(&true);
-        state.homes.get(addr).is_none_or(answers)
+        state.owners.get(addr).is_none_or(answers)
     }
     /// The listener that accepts connections to an address.
-    fn taker(&self, addr: &str) -> Option<(Label, mpsc::UnboundedSender<Arrival>)> {
+    fn listener_at(&self, addr: &str) -> Option<(Label, mpsc::UnboundedSender<Arrival>)> {
         let state = self.lock();
         state.listeners.get(addr).filter(|(owner, _)| !state.closed.contains_key(owner)).cloned()
     }
@@ -254,8 +256,8 @@ pub struct SimNet {
 
 impl SimNet {
     async fn reach(&self, addr: &str) -> io::Result<End> {
-        let give_up = tokio::time::Instant::now() + DIAL_HANG;
-        let mut again = DIAL_AGAIN;
+        let give_up = tokio::time::Instant::now() + DIAL_TIMEOUT;
+        let mut again = DIAL_BACKOFF;
         while !self.hub.reaches(self.label, addr) {
             if tokio::time::Instant::now() + again > give_up {
                 return Err(io::ErrorKind::TimedOut.into());
@@ -265,12 +267,12 @@ impl SimNet {
         }
         let wait = {
             let mut state = self.hub.lock();
-            let State { homes, links, rng, .. } = &mut *state;
-            let to = homes.get(addr).copied().unwrap_or(0);
+            let State { owners, links, rng, .. } = &mut *state;
+            let to = owners.get(addr).copied().unwrap_or(0);
             links.latency(rng, (self.label, to)) + links.latency(rng, (to, self.label))
         };
         tokio::time::sleep(Duration::from_micros(wait)).await;
-        let Some((to, listener)) = self.hub.taker(addr) else {
+        let Some((to, listener)) = self.hub.listener_at(addr) else {
             return Err(io::ErrorKind::ConnectionRefused.into());
         };
         event!(self.hub.world, self.label, "dial p{to}");
@@ -297,7 +299,7 @@ impl Net for SimNet {
             if state.listeners.contains_key(addr) {
                 return Err(io::ErrorKind::AddrInUse.into());
             }
-            state.homes.insert(addr.into(), self.label);
+            state.owners.insert(addr.into(), self.label);
             state.listeners.insert(addr.into(), (self.label, send));
         }
         self.hub.world.leave(self.label, ticket).await;

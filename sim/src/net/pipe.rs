@@ -21,7 +21,7 @@ const SEGMENT_BYTES: usize = 64 << 10;
 /// A real kernel waits twice as long, but soon stops sending without acknowledgements. The
 /// simulator does not model that, so followers keep following a leader that receives nothing until
 /// this timeout.
-pub(super) const LOST_US: u64 = LINE_DEAD_MS * 1_000 / 2;
+pub(super) const ACK_TIMEOUT_US: u64 = LINE_DEAD_MS * 1_000 / 2;
 
 /// One direction of a connection.
 pub(super) struct Pipe {
@@ -60,7 +60,7 @@ pub(super) struct End {
     reads: Arc<Mutex<Pipe>>,
     writes: Arc<Mutex<Pipe>>,
     /// Since when writes have gone unacknowledged.
-    lost_since: Option<u64>,
+    unacked_since: Option<u64>,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -91,7 +91,7 @@ impl Pipe {
         }
     }
     /// Resets the pipe at once and wakes both ends.
-    pub(super) fn break_off(&mut self, now: u64) {
+    pub(super) fn reset_now(&mut self, now: u64) {
         self.reset = true;
         self.last_us = now;
         wake(&mut self.reader);
@@ -146,8 +146,8 @@ impl AsyncRead for End {
             let mut state = this.hub.lock();
             let mut pipe = this.reads.lock().expect("lock poisoned");
             let cut = state.cuts.contains(&(pipe.from, pipe.to));
-            this.lost_since = this.lost_since.filter(|_| !state.carries(pipe.to, pipe.from));
-            let gives_up = this.lost_since.map(|since| since + LOST_US);
+            this.unacked_since = this.unacked_since.filter(|_| !state.carries(pipe.to, pipe.from));
+            let gives_up = this.unacked_since.map(|since| since + ACK_TIMEOUT_US);
             if gives_up.is_some_and(|at| at <= now) {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
@@ -191,8 +191,8 @@ impl AsyncWrite for End {
         if back.reset {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        if this.lost_since.is_none() && !state.carries(back.to, back.from) {
-            this.lost_since = Some(now);
+        if this.unacked_since.is_none() && !state.carries(back.to, back.from) {
+            this.unacked_since = Some(now);
             // Wake the reader, so that it starts its timeout.
             wake(&mut back.reader);
         }
@@ -236,7 +236,7 @@ impl End {
     /// Creates the end that reads from one numbered pipe and writes to the other.
     pub(super) fn new(hub: &Hub, reads: &(u64, Arc<Mutex<Pipe>>), writes: &(u64, Arc<Mutex<Pipe>>)) -> Self {
         let (reads_id, reads) = reads.clone();
-        End { hub: hub.clone(), reads_id, reads, writes: writes.1.clone(), lost_since: None, timer: None }
+        End { hub: hub.clone(), reads_id, reads, writes: writes.1.clone(), unacked_since: None, timer: None }
     }
     fn close(&self) {
         let now = self.hub.world.now_us();
@@ -262,7 +262,7 @@ impl Drop for End {
             state.links.set_busy((pipe.from, pipe.to), false);
         }
         // A machine without power sends no reset.
-        pipe.unread = !state.dark.contains(&pipe.to) && !self.hub.world.calls().is_closed(pipe.to);
+        pipe.unread = !state.powered_off.contains(&pipe.to) && !self.hub.world.calls().is_closed(pipe.to);
         wake(&mut pipe.writer);
         state.pipes.remove(&self.reads_id);
     }

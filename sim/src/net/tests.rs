@@ -1,7 +1,7 @@
 //! Tests the simulated network against the behaviour of TCP.
 
 use super::link::RETRANSMIT_US;
-use super::pipe::{LOST_US, WINDOW_BYTES};
+use super::pipe::{ACK_TIMEOUT_US, WINDOW_BYTES};
 use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
@@ -80,7 +80,7 @@ async fn a_connection_ends_when_nothing_arrives_for_long() {
     mine.write_all(b"delivered, never acknowledged").await.unwrap();
     let start = Instant::now();
     assert_eq!(get(&mut mine).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
-    assert!(start.elapsed() >= Duration::from_micros(LOST_US));
+    assert!(start.elapsed() >= Duration::from_micros(ACK_TIMEOUT_US));
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,7 +145,7 @@ async fn a_reset_takes_both_ends_and_what_was_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn behind_a_closed_port_others_are_dialled_and_nobody_dials() {
+async fn a_closed_port_blocks_inbound_connections_only() {
     let hub = Hub::new(World::new(1, None));
     let (mut at_a, mut at_b) =
         (hub.of(A).listen("a:1").await.unwrap(), hub.of(B).listen("b:1").await.unwrap());
@@ -175,7 +175,7 @@ async fn behind_a_closed_port_others_are_dialled_and_nobody_dials() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn links_have_a_pace_of_their_own() {
+async fn links_can_override_latency_bandwidth_and_loss() {
     let hub = Hub::new(World::new(1, None));
     hub.set_latency(1_000, 1_000);
     let (mut mine, mut theirs) = pair(&hub).await;

@@ -51,7 +51,7 @@ impl Spec for Register {
 }
 
 /// Tries every order of every subset of the unanswered operations.
-fn by_force(history: &[Timed<Op>], done: u32, state: u8) -> bool {
+fn brute_force(history: &[Timed<Op>], done: u32, state: u8) -> bool {
     let left = |at: usize| done & (1 << at) == 0;
     if history.iter().enumerate().all(|(at, timed)| !left(at) || timed.ended.is_none()) {
         return true;
@@ -60,7 +60,9 @@ fn by_force(history: &[Timed<Op>], done: u32, state: u8) -> bool {
         let timed = &history[at];
         let late = |other: usize| left(other) && history[other].ended.is_some_and(|end| end < timed.began);
         !(0..history.len()).any(late)
-            && Register.step(&state, &timed.op).is_some_and(|state| by_force(history, done | 1 << at, state))
+            && Register
+                .step(&state, &timed.op)
+                .is_some_and(|state| brute_force(history, done | 1 << at, state))
     })
 }
 
@@ -75,7 +77,7 @@ fn op() -> impl Strategy<Value = Op> {
 
 fn history() -> impl Strategy<Value = Vec<Timed<Op>>> {
     let timed = (op(), 0..12u64, prop::option::weighted(0.8, 0..6u64)).prop_filter_map(
-        "a read that nobody has seen is none",
+        "an unanswered read is left out",
         |(op, began, took)| match took {
             Some(took) => Some(Timed { began, ended: Some(began + took), op }),
             None => Register.forget(&op).map(|op| Timed { began, ended: None, op }),
@@ -93,7 +95,7 @@ fn it_finds_what_trying_everything_finds() {
     let (yes, no) = (Cell::new(0), Cell::new(0));
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig::with_cases(3_000));
     let ran = runner.run(&history(), |history| {
-        let possible = by_force(&history, 0, Register.begin());
+        let possible = brute_force(&history, 0, Register.begin());
         let count = if possible { &yes } else { &no };
         count.set(count.get() + 1);
         let expected = if possible { Verdict::Linearizable } else { Verdict::Impossible };
@@ -131,7 +133,7 @@ fn timed(began: u64, ended: impl Into<Option<u64>>, op: Op) -> Timed<Op> {
 }
 
 #[test]
-fn a_write_nobody_saw_answered_may_have_happened_at_any_time_or_never() {
+fn an_unanswered_write_may_happen_at_any_time_or_never() {
     let lost = timed(1, None, Op::Write(1));
     let read = |at, value| timed(at, at + 1, Op::Read(value));
     assert_eq!(verdict(&[lost.clone(), read(2, 0), read(4, 0)]), Verdict::Linearizable);
