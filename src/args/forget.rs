@@ -125,14 +125,14 @@ impl From<ForgetFilter> for Filter {
 
 #[cfg(test)]
 mod tests {
-    use crate::args::understood;
+    use crate::args::validate;
     use std::ffi::OsString;
 
     /// A stored policy applies to the whole repository, so ignoring `--host` would remove other
     /// hosts' snapshots.
     #[test]
     fn flags_that_a_stored_policy_cannot_honour_are_refused() {
-        let forget = |flags: &str| understood(format!("forget {flags}").split(' ').map(OsString::from));
+        let forget = |flags: &str| validate(format!("forget {flags}").split(' ').map(OsString::from));
         for good in [
             "--keep-last 3 --set-policy",
             "--keep-last 3 --host web1 --dry-run",

@@ -149,7 +149,7 @@ fn ignore_empty_env(command: clap::Command) -> clap::Command {
 }
 
 /// Checks that the arguments parse. The error is a single line.
-pub fn understood(args: impl IntoIterator<Item = OsString>) -> Result<(), String> {
+pub fn validate(args: impl IntoIterator<Item = OsString>) -> Result<(), String> {
     let why = |e: clap::Error| {
         let text = e.to_string();
         // The text after the first blank line is usage advice.
