@@ -567,5 +567,5 @@ fn tags(dev: &Dev) {
     assert_eq!(list()[1]["tags"], serde_json::json!([]));
     dev.fails(&["-r", "second", "tag", id], 1, "--set");
     let audit = dev.ok(&["cluster", "audit"]);
-    assert!(audit.contains("described anew"), "{audit}");
+    assert!(audit.contains("metadata"), "{audit}");
 }

@@ -24,6 +24,7 @@ mod join;
 mod keys;
 mod kill_nine;
 mod library;
+mod manual;
 mod migrate;
 mod output;
 mod providers;

@@ -4,7 +4,7 @@
 
 use super::due::Plan;
 use crate::args::backup_host;
-use crate::args::{is_dry_run, understood};
+use crate::args::{is_dry_run, validate};
 use crate::context::files;
 use crate::exit::Exit;
 use farshore_core::id::hash_parts;
@@ -227,16 +227,16 @@ impl Job {
         let name = &self.name;
         // The job's flags must not conflict with those that the agent adds.
         for further in [&["--kind", "full"][..], &["--skip-if-unchanged"]] {
-            understood(backup_args(self, further)).map_err(|e| format!("flags of job {name}: {e}"))?;
+            validate(backup_args(self, further)).map_err(|e| format!("flags of job {name}: {e}"))?;
         }
         if is_dry_run(backup_args(self, &[])) {
             return Err(format!("job {name} has --dry-run, so it would never save anything"));
         }
         if !self.keep.is_empty() {
-            understood(forget_args(self)).map_err(|e| format!("keep of job {name}: {e}"))?;
+            validate(forget_args(self)).map_err(|e| format!("keep of job {name}: {e}"))?;
         }
         if let Some(drill) = &self.drill {
-            understood(drill_args(self, &drill.flags)).map_err(|e| format!("drill of job {name}: {e}"))?;
+            validate(drill_args(self, &drill.flags)).map_err(|e| format!("drill of job {name}: {e}"))?;
         }
         Ok(())
     }
