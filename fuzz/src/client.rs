@@ -1,5 +1,6 @@
-//! What a client reads: objects of a repository, which come back from nodes, key slots, what people type and write into files.
-//! What is sealed is sealed here with known keys, so that damage reaches what lies behind the seal.
+//! Fuzz targets for a client's inputs: repository objects from nodes, key slots, arguments and
+//! user-written files. Inputs are encrypted here with known keys, so that mutations reach the
+//! decoders behind the authentication.
 
 use super::runtime::file;
 use super::sample::{Counting, fixtures};
@@ -38,7 +39,7 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
-/// Targets of this file.
+/// The targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "tree-node", run: tree_node, seeds: tree_node_seeds, memory: 0 },
     Target { name: "tree", run: tree, seeds: tree_seeds, memory: 0 },
@@ -53,7 +54,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "slots", run: slots, seeds: slot_seeds, memory: 0 },
     Target { name: "fetch-plan", run: fetch_plan, seeds: fetch_plan_seeds, memory: 0 },
     Target { name: "pattern", run: pattern, seeds: pattern_seeds, memory: 0 },
-    // Its patterns become one regular expression, which that library lets have 10 MiB.
+    // The patterns compile to one regular expression, which the regex crate limits to 10 MiB.
     Target { name: "ignore-file", run: ignore_file, seeds: ignore_file_seeds, memory: 32 << 20 },
     Target { name: "typed", run: typed, seeds: typed_seeds, memory: 0 },
 ];
@@ -99,30 +100,31 @@ fn tree_node_seeds() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Nodes that are found by the first byte of their ids, whatever those are, and how many were read.
-struct Loose(Vec<Bytes>, AtomicUsize);
+/// A chunk source that finds tree nodes by the first byte of their id, and counts reads.
+struct PrefixSource(Vec<Bytes>, AtomicUsize);
 
-/// Nodes that [`tree`] may read: its 600 items lie 25 levels deep at most.
+/// The number of nodes that [`tree`] may read: 600 items, at most 25 levels deep.
 const READS_MAX: usize = 16_000;
 
 #[async_trait]
-impl ChunkSource for Loose {
+impl ChunkSource for PrefixSource {
     async fn chunk(&self, id: &ChunkId) -> farshore_client::Result<Bytes> {
-        assert!(self.1.fetch_add(1, Ordering::Relaxed) < READS_MAX, "nodes are read and no item comes of it");
+        assert!(self.1.fetch_add(1, Ordering::Relaxed) < READS_MAX, "too many tree nodes were read");
         let found = self.0.get(usize::from(id.0[0]) % self.0.len().max(1)).cloned();
         found.ok_or_else(|| farshore_client::Error::Invalid("no nodes at all".into()))
     }
 }
 
-/// A directory and a file made of nodes that whoever has the keys has put together wrongly.
+/// Reads a directory and a file from malformed trees, as a holder of the keys could write them.
 fn tree(bytes: &[u8]) {
-    let source = Arc::new(Loose(pieces(bytes).into_iter().map(Bytes::copy_from_slice).collect(), 0.into()));
+    let source =
+        Arc::new(PrefixSource(pieces(bytes).into_iter().map(Bytes::copy_from_slice).collect(), 0.into()));
     let (root, mut last) = (ChunkId([0; 32]), Vec::new());
     let mut entries = DirIter::new(source.clone(), root);
-    // Nodes may lead to the same nodes again and again, so that there is no end worth waiting for.
+    // Nodes may be shared many times, so the iteration can be practically endless.
     for _ in 0..100 {
         let Some(Ok(Some(entry))) = entries.next().now_or_never() else { break };
-        assert!(entry.name > last && !entry.name.contains(&b'/'), "names ascend and are names");
+        assert!(entry.name > last && !entry.name.contains(&b'/'), "names are sorted and valid");
         last = entry.name;
     }
     let content = Content::List { root };
@@ -153,7 +155,7 @@ fn tree_seeds() -> Vec<Vec<u8>> {
     let [.., chunks] = nodes.as_slice() else { return Vec::new() };
     vec![
         joined(&nodes),
-        // Half a million ways to one empty leaf.
+        // Half a million paths to one empty leaf.
         joined((0..=12).map(|at| {
             let next = encode(&Link { first: Vec::new(), weight: 0, id: ChunkId([at + 1; 32]) });
             [vec![1, 1, 12 - at], next.repeat(if at < 12 { 3 } else { 0 })].concat()
@@ -163,7 +165,7 @@ fn tree_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Flag and body of a chunk, behind a seal that is good.
+/// Opens a chunk with an arbitrary flag and body but valid encryption.
 fn sealed_chunk(bytes: &[u8]) {
     let id = KEYS.chunk_id(PackKind::Data, bytes.get(1..).unwrap_or_default());
     let mut sealed = [&[0; 16], bytes].concat();
@@ -175,7 +177,7 @@ fn sealed_chunk(bytes: &[u8]) {
 }
 
 fn sealed_chunk_seeds() -> Vec<Vec<u8>> {
-    // 3,000 bytes of 7, as zstd packs them.
+    // A zstd frame of 3,000 bytes with the value 7.
     let frame =
         [0x28, 0xb5, 0x2f, 0xfd, 0x60, 0xb8, 0x0a, 0x4d, 0, 0, 0x10, 7, 7, 1, 0, 0xb3, 0x0b, 0x10, 0x07];
     vec![
@@ -198,7 +200,7 @@ const DESCRIPTIONS: &[Recode] = &[
     },
 ];
 
-/// What a snapshot says of itself, and the settings of a repository.
+/// Decodes snapshot metadata and repository settings.
 fn description(bytes: &[u8]) {
     one_of(DESCRIPTIONS, settles, bytes);
 }
@@ -212,15 +214,15 @@ fn description_seeds() -> Vec<Vec<u8>> {
 }
 
 /// A file in memory.
-struct Held(Vec<u8>);
+struct MemoryFile(Vec<u8>);
 
-impl ReadAt for Held {
+impl ReadAt for MemoryFile {
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         Ok(self.0.iter().skip(offset as usize).take(len).copied().collect())
     }
 }
 
-/// Whether this is a list as clients keep one whose key can only add, once the right checksum stands behind it.
+/// Whether these bytes, followed by a valid checksum, are a put-only client's tree cache.
 fn is_list(bytes: &[u8]) -> bool {
     let number = |from_end: usize| {
         let number = bytes.len().checked_sub(from_end).and_then(|at| bytes[at..].first_chunk());
@@ -229,7 +231,7 @@ fn is_list(bytes: &[u8]) -> bool {
     // The table, an id, the description and the lengths of both.
     let tail = number(8) * 44 + 32 + number(4) + 8;
     let sum = checksum(&[&bytes[bytes.len().saturating_sub(tail)..]]);
-    let (len, list) = (bytes.len() + sum.len(), Held([bytes, &sum].concat()));
+    let (len, list) = (bytes.len() + sum.len(), MemoryFile([bytes, &sum].concat()));
     read_tail(&list, len as u64).expect("memory can be read").is_some()
 }
 
@@ -247,7 +249,8 @@ fn own_list_seeds() -> Vec<Vec<u8>> {
     vec![list(0), list(3)]
 }
 
-/// The key slots of a repository. Those that need a passphrase are never opened here: that is dear on purpose.
+/// Opens a repository's key slots. Passphrase slots are skipped, since their key derivation is slow
+/// by design.
 fn slots(bytes: &[u8]) {
     let slots: Vec<Vec<u8>> = pieces(bytes).into_iter().map(<[u8]>::to_vec).collect();
     let note = SlotNote { user: "me".into(), host: "here".into(), created_ms: 0 };
@@ -282,7 +285,7 @@ fn slot_seeds() -> Vec<Vec<u8>> {
     kept.iter().map(|(_, slot)| joined([slot])).chain([all, kept[0].1.clone()]).collect()
 }
 
-/// Where a node says that chunks lie.
+/// Plans a fetch from a node's chunk locations.
 fn fetch_plan(bytes: &[u8]) {
     let Ok(reply) = wire::LocateChunksReply::decode(bytes) else { return };
     let packs = reply.packs.into_iter().filter_map(|pack| PackRecord::try_from(pack).ok());
@@ -300,10 +303,13 @@ fn fetch_plan(bytes: &[u8]) {
     for fetch in &plan.fetches {
         planned += fetch.chunks().count();
         for range in &fetch.ranges {
-            assert!(range.offset + range.len <= plan.packs[&fetch.pack].len, "what is read lies in the pack");
+            assert!(
+                range.offset + range.len <= plan.packs[&fetch.pack].len,
+                "every range is inside its pack"
+            );
         }
     }
-    assert_eq!(planned, ids.len(), "each chunk is read once or missed");
+    assert_eq!(planned, ids.len(), "each chunk is planned once or reported missing");
 }
 
 fn fetch_plan_seeds() -> Vec<Vec<u8>> {
@@ -319,7 +325,7 @@ fn fetch_plan_seeds() -> Vec<Vec<u8>> {
     vec![reply.encode_to_vec()]
 }
 
-/// A pattern, and the names of a path.
+/// Matches a pattern against the components of a path.
 fn pattern(bytes: &[u8]) {
     let all = pieces(bytes);
     let Some((text, path)) = all.split_first() else { return };
@@ -328,7 +334,10 @@ fn pattern(bytes: &[u8]) {
         let Ok(pattern) = Pattern::parse(text, case) else { continue };
         if pattern.matches(path) {
             assert!(pattern.covers(path) && pattern.leads_to(path));
-            assert!((0..path.len()).all(|above| pattern.leads_to(&path[..above])), "what matches is reached");
+            assert!(
+                (0..path.len()).all(|above| pattern.leads_to(&path[..above])),
+                "the walk reaches every match"
+            );
         }
     }
 }
@@ -345,13 +354,13 @@ fn pattern_seeds() -> Vec<Vec<u8>> {
     seeds.into_iter().map(joined).collect()
 }
 
-/// A file in the manner of `.gitignore`, which any user may put into a tree that root backs up.
+/// Parses a `.gitignore`-style file, which any user can put in a tree that root backs up.
 fn ignore_file(bytes: &[u8]) {
     let list = file(bytes);
     let source = SimSource::new([(b"d/list".into(), list.clone())].into());
     let rules = Rules { ignore_files: vec![b"list".into()], ..Rules::default() };
     let inherited = rules.inherit(&source, b"/d", &Default::default()).now_or_never();
-    let Ok(inherited) = inherited.expect("memory does not wait") else { return };
+    let Ok(inherited) = inherited.expect("an in-memory source never blocks") else { return };
     for path in [&b"/d/a/b.log"[..], b"/d/\xff"] {
         rules.leave_out(path, &list.stat, &inherited);
     }
@@ -365,7 +374,7 @@ fn ignore_file_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// What stands in arguments and files.
+/// Parses values from arguments and files.
 fn typed(bytes: &[u8]) {
     let _ = Spec::parse(bytes);
     let Ok(text) = std::str::from_utf8(bytes) else { return };

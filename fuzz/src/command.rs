@@ -1,4 +1,5 @@
-//! What the `farshore` command reads itself: the agent's files, sites to plan for, values of flags, the status of a cluster.
+//! Fuzz targets for the inputs of the `farshore` command: agent files, site descriptions, flag
+//! values and cluster status.
 
 use super::sample::node;
 use super::{Target, joined, pieces};
@@ -15,7 +16,7 @@ use farshore_proto::wire;
 use farshore_sim::clock::EPOCH_MS;
 use prost::Message;
 
-/// Targets of this file.
+/// The targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "schedule", run: schedule, seeds: schedule_seeds, memory: 0 },
     Target { name: "settings", run: settings, seeds: setting_seeds, memory: 0 },
@@ -23,16 +24,16 @@ pub const TARGETS: &[Target] = &[
     Target { name: "health", run: health, seeds: health_seeds, memory: 0 },
 ];
 
-/// A schedule, its jitter, and what the agent has remembered.
+/// Computes the next run from a schedule, its jitter and the agent's saved state.
 fn schedule(bytes: &[u8]) {
     let texts: Vec<_> = pieces(bytes).into_iter().map(String::from_utf8_lossy).collect();
     let [calendar, jitter, memory] = texts.as_slice() else { return };
     let (Ok(calendar), Ok(jitter)) = (calendar.parse(), parse_duration(jitter)) else { return };
     let Memory { mut served_ms, running, .. } = serde_json::from_str(memory).unwrap_or_default();
     let plan = Plan { calendar, jitter_ms: jitter.as_millis() as u64, run_missed: running, seed: [0; 32] };
-    // Clocks are put forward just now.
+    // Daylight saving time starts at this instant.
     if let Due::At(at) = plan.next(&mut served_ms, EPOCH_MS, &|ms| if ms < EPOCH_MS { 60 } else { 120 }) {
-        assert!(at > EPOCH_MS, "what is waited for lies ahead");
+        assert!(at > EPOCH_MS, "the next run is in the future");
     }
 }
 
@@ -77,7 +78,7 @@ fn setting_seeds() -> Vec<Vec<u8>> {
     seeds.map(Vec::from).into()
 }
 
-/// A file that a person has saved.
+/// Decodes a text file in an unknown encoding.
 fn text(bytes: &[u8]) {
     if let Ok(decoded) = decode_string(bytes) {
         assert!(!decoded.contains('\0'), "text has no NUL");
@@ -90,7 +91,8 @@ fn text_seeds() -> Vec<Vec<u8>> {
     vec!["\u{feff}a\r\nb\r".into(), little.collect(), big.collect()]
 }
 
-/// What a node says of the cluster, of repair, and of each node. In pieces, so that a number may grow inside each.
+/// Renders a status reply. The cluster, repair and each node are separate pieces, so that a varint
+/// can grow inside each.
 fn health(bytes: &[u8]) {
     let all = pieces(bytes);
     let [reply, repair, nodes @ ..] = all.as_slice() else { return };
@@ -113,7 +115,8 @@ fn health_seeds() -> Vec<Vec<u8>> {
     NodeState::ALL.map(seed).into()
 }
 
-/// The message with a 1 in each of its numbers: a 0 is not written, and so cannot be changed.
+/// Encodes the message with 1 in every numeric field. Protobuf omits zeros, so they could not be
+/// mutated.
 fn with_numbers<M: Message + Default>(message: &M) -> Vec<u8> {
     let field = |number| {
         let mut field = Vec::new();
@@ -123,7 +126,7 @@ fn with_numbers<M: Message + Default>(message: &M) -> Vec<u8> {
     message.encode_to_vec().into_iter().chain((1..64).flat_map(field)).collect()
 }
 
-/// Makes of a status what `cluster status` and the pages of a node do.
+/// Renders a status as `cluster status` and a node's HTTP pages do.
 pub fn show(status: ClusterStatus) {
     let report = report(status);
     drop((report.text(), report.json(), report.node_table()));

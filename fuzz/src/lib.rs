@@ -1,5 +1,6 @@
-//! Everything that decodes bytes from outside, fed with bytes that are almost right: from a client, a node, a disk, a file
-//! that somebody typed. A target takes any bytes and panics if a decoder breaks a promise; what is refused is well.
+//! Fuzz targets for every decoder of untrusted bytes: from clients, nodes, disks and user-written
+//! files. A target accepts any input and panics if a decoder violates a property. Rejecting an
+//! input is always allowed.
 //!
 //! The same targets serve two runs (docs/development/fuzzing.md): a bounded one in `cargo test`, and one that is guided by
 //! coverage and goes on for as long as it is let, `tests/libfuzzer.rs`.
@@ -31,40 +32,40 @@ pub mod meter;
 #[cfg(test)]
 mod bounded_test;
 
-/// Memory that any target may take whatever it is fed: serde reserves up to 1 MiB for a sequence before it has seen it, at
-/// each depth.
+/// The memory that any target may use for any input. Serde preallocates up to 1 MiB per sequence,
+/// at each nesting level.
 const MEMORY: usize = 4 << 20;
-/// Memory that it may take for each byte it is fed. An element of a list may come in one byte and be a struct of a hundred,
-/// and a list that grows is there twice for a moment.
+/// The additional memory allowed per input byte. One byte may decode to a list element of a hundred
+/// bytes, and a growing list briefly exists twice.
 const MEMORY_PER_BYTE: usize = 512;
 
-/// A decoder, or some that belong together, and what they promise.
+/// A fuzz target: one or more related decoders and their properties.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// How it is called from a shell.
+    /// The name by which `fuzz/run` selects it.
     pub name: &'static str,
-    /// Feeds it.
+    /// Runs the target on one input.
     pub run: fn(&[u8]),
-    /// Real encodings, from which others are made.
+    /// Returns valid encodings to mutate.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Memory that it may take besides, by a limit that is named where it decodes.
+    /// The additional memory that it may use, justified by a named limit in the decoder.
     pub memory: usize,
 }
 
 impl Target {
-    /// Feeds it, and panics also if it takes more memory than it may.
+    /// Runs the target on one input, and panics if it exceeds its memory limit.
     pub fn feed(&self, bytes: &[u8]) {
         let taken = meter::peak(|| (self.run)(bytes));
         let most = MEMORY + self.memory + MEMORY_PER_BYTE * bytes.len();
         assert!(
             taken <= most,
-            "{} bytes made it take {taken} bytes of memory, more than {most}",
+            "an input of {} bytes used {taken} bytes of memory; the limit is {most}",
             bytes.len()
         );
     }
 }
 
-/// All of them, by their files.
+/// All targets, by module.
 pub const TARGETS: &[&[Target]] = &[
     model::TARGETS,
     wire::TARGETS,
@@ -76,7 +77,7 @@ pub const TARGETS: &[&[Target]] = &[
     cluster::TARGETS,
 ];
 
-/// The one of this name among these. Chosen while compiling, it is the only one that is linked.
+/// Finds a target by name. If this is evaluated at compile time, only that target is linked.
 pub const fn named(mut files: &[&[Target]], name: &str) -> Option<Target> {
     while let [file, others @ ..] = files {
         let mut targets = *file;
@@ -91,32 +92,32 @@ pub const fn named(mut files: &[&[Target]], name: &str) -> Option<Target> {
     None
 }
 
-/// Decodes and encodes again; `None` if the bytes are refused.
+/// Decodes and re-encodes; returns `None` if the input is rejected.
 pub type Recode = fn(&[u8]) -> Option<Vec<u8>>;
 
-/// For formats with one form for each value: what is not refused is written again as it was.
+/// Asserts that accepted input re-encodes to the same bytes. Use it for canonical formats.
 pub fn exact(recode: impl Fn(&[u8]) -> Option<Vec<u8>>, bytes: &[u8]) {
     if let Some(again) = recode(bytes) {
-        assert_eq!(again, bytes, "written again it is something else");
+        assert_eq!(again, bytes, "re-encoding changed the bytes");
     }
 }
 
-/// For formats that can say a thing in several ways (numbers of postcard and protobuf): what was written again is read as
-/// the same, so that nothing is lost or changed on the way.
+/// Asserts that a second round trip changes nothing. Use it for formats with several encodings of
+/// one value, such as the varints of postcard and protobuf.
 pub fn settles(recode: impl Fn(&[u8]) -> Option<Vec<u8>>, bytes: &[u8]) {
     if let Some(again) = recode(bytes) {
-        assert_eq!(recode(&again), Some(again), "what was written again is read as something else");
+        assert_eq!(recode(&again), Some(again), "a second round trip changed the bytes");
     }
 }
 
-/// The first byte chooses a codec, the others are fed to it.
+/// Selects a codec by the first byte and checks it on the remaining bytes.
 pub fn one_of(codecs: &[Recode], check: fn(Recode, &[u8]), bytes: &[u8]) {
     if let Some((which, rest)) = bytes.split_first() {
         check(codecs[usize::from(*which) % codecs.len()], rest);
     }
 }
 
-/// Seeds for [`one_of`]: each sample for each codec that takes it.
+/// Builds seeds for [`one_of`]: each sample, for each codec that accepts it.
 pub fn seeds_for(codecs: &[Recode], samples: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let taken = codecs.iter().enumerate().flat_map(|(which, codec)| {
         let taken = samples.iter().filter(|sample| codec(sample).is_some());
@@ -125,7 +126,8 @@ pub fn seeds_for(codecs: &[Recode], samples: &[Vec<u8>]) -> Vec<Vec<u8>> {
     taken.collect()
 }
 
-/// Pieces of at most 65,535 bytes, each behind its length: how targets take several things at once. The last may be cut.
+/// Splits an input into length-prefixed pieces of at most 65,535 bytes, so that a target can take
+/// several values. The last piece may be truncated.
 pub fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut pieces = Vec::new();
     while let Some((len, rest)) = bytes.split_first_chunk() {
@@ -136,7 +138,7 @@ pub fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
     pieces
 }
 
-/// The bytes that [`pieces`] takes apart.
+/// The inverse of [`pieces`].
 pub fn joined(pieces: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for piece in pieces {

@@ -1,4 +1,4 @@
-//! How much memory a call takes at most. Counted for each thread by itself; what C code takes is not seen.
+//! Measures the peak heap usage of a call, per thread. Allocations by C code are not counted.
 #![allow(
     unsafe_code,
     reason = "an allocator is made of unsafe functions; this one only counts and passes on"
@@ -13,19 +13,19 @@ struct Counting;
 static ALLOCATOR: Counting = Counting;
 
 thread_local! {
-    /// Bytes taken and not given back, and the most there were. Below zero if others' memory was freed here.
+    /// The current and peak allocated bytes. Negative if this thread freed another thread's memory.
     static HELD: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
 fn count(bytes: isize) {
-    // A thread that is ending has no counter any more, and nobody who asks.
+    // The counter is unavailable during thread teardown, when it is no longer read.
     let _ = HELD.try_with(|held| {
         let (now, most) = held.get();
         held.set((now + bytes, most.max(now + bytes)));
     });
 }
 
-// SAFETY: every call is passed on to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
@@ -46,7 +46,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// The most bytes of memory that a call had at one time.
+/// Returns the peak number of bytes that `call` had allocated.
 pub fn peak(call: impl FnOnce()) -> usize {
     let before = HELD.with(|held| {
         let (now, _) = held.get();

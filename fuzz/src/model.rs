@@ -1,4 +1,5 @@
-//! Formats of `farshore-core`: shards, packs, audit records, and what people type.
+//! Fuzz targets for the formats of `farshore-core`: shards, packs, audit records and textual
+//! values.
 
 use super::sample::{fixtures, pack_info};
 use super::{Recode, Target, exact, one_of, seeds_for, settles};
@@ -13,7 +14,7 @@ use farshore_core::{catalogue, retention};
 use std::fmt::Display;
 use std::str::FromStr;
 
-/// Targets of this file.
+/// The targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "shard", run: shard, seeds: shard_seeds, memory: 0 },
     Target { name: "pack-table", run: pack_table, seeds: pack_seeds, memory: 0 },
@@ -21,7 +22,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "text", run: text, seeds: text_seeds, memory: 0 },
 ];
 
-/// A header as it comes, and with its checksum put right; or, if it is none, sums of a payload whose length comes first.
+/// Decodes the input as a shard header, both as it is and with a valid checksum. Also decodes it as
+/// a payload length followed by block checksums or by a range.
 fn shard(bytes: &[u8]) {
     let recode = |bytes: &[u8]| Some(ShardHeader::decode(bytes).ok()?.encode().to_vec());
     exact(recode, bytes);
@@ -48,10 +50,11 @@ fn shard_seeds() -> Vec<Vec<u8>> {
     vec![header, sums, range]
 }
 
-/// The end of a pack: the bytes are the table and the trailer without its checksum, which is made right.
+/// Decodes the input as a pack's table and trailer, both as it is and with a valid checksum
+/// appended.
 fn pack_table(bytes: &[u8]) {
     let pack_len = |tail: &[u8]| {
-        // What the table says it is, as far as that can be said before it is read.
+        // The pack length that the table implies, computed without decoding it.
         let rows = tail.len().saturating_sub(TRAILER_BYTES) / ROW_BYTES * ROW_BYTES;
         let lens = tail[tail.len().saturating_sub(rows + TRAILER_BYTES)..].chunks_exact(ROW_BYTES);
         let lens = lens.take(rows / ROW_BYTES).filter_map(|row| row.last_chunk().copied());
@@ -96,13 +99,13 @@ fn audit_seeds() -> Vec<Vec<u8>> {
     rows.filter(|(name, _)| name.starts_with("42 ") && name.ends_with("value")).map(|(_, row)| row).collect()
 }
 
-/// What is read from text and shown as text.
+/// Parses a value and formats it again.
 fn shown<T: FromStr + Display>(bytes: &[u8]) -> Option<Vec<u8>> {
     let value: T = std::str::from_utf8(bytes).ok()?.parse().ok()?;
     Some(value.to_string().into())
 }
 
-/// What is only read.
+/// Parses a value without formatting it again.
 fn read<T>(read: impl Fn(&str) -> Option<T>, bytes: &[u8]) -> Option<Vec<u8>> {
     read(std::str::from_utf8(bytes).ok()?).map(|_| Vec::new())
 }
@@ -126,7 +129,7 @@ const TEXTS: &[Recode] = &[
 ];
 
 fn text(bytes: &[u8]) {
-    // Sizes and durations are only read.
+    // Sizes and durations are only parsed.
     let check = |recode: Recode, bytes: &[u8]| {
         let read_only = recode(bytes).is_some_and(|again| again.is_empty());
         if !read_only {
@@ -157,7 +160,6 @@ fn text_seeds() -> Vec<Vec<u8>> {
     seeds_for(TEXTS, &words)
 }
 
-/// That there is something to begin with is as good as its use.
 #[cfg(test)]
 mod tests {
     use super::*;

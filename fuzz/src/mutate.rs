@@ -1,9 +1,9 @@
-//! Small damage to real encodings, drawn from a seed: what disks, networks and liars do to bytes.
+//! Seeded mutations of valid encodings, like those caused by disks, networks and malicious peers.
 
 use super::{joined, pieces};
 use std::collections::BTreeSet;
 
-/// A stream of numbers that is the same for the same seed (splitmix64).
+/// A seeded random number generator (SplitMix64).
 pub struct Draw(pub u64);
 
 impl Draw {
@@ -25,7 +25,7 @@ impl Draw {
     }
 }
 
-/// Numbers at which decoders go wrong, in the width of the formats here; the last are variable-length.
+/// Boundary values in the widths that the formats use. The last three are varints.
 const EDGES: [&[u8]; 12] = [
     &[0],
     &[0xff],
@@ -41,7 +41,7 @@ const EDGES: [&[u8]; 12] = [
     &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
 ];
 
-/// Bytes made of one of the seeds and perhaps parts of another.
+/// Mutates a random seed, possibly splicing in part of another.
 pub fn damaged(seeds: &[Vec<u8>], draw: &mut Draw) -> Vec<u8> {
     let pick = |draw: &mut Draw| seeds.get(draw.below(seeds.len())).cloned().unwrap_or_default();
     let mut bytes = pick(draw);
@@ -74,7 +74,7 @@ pub fn damaged(seeds: &[Vec<u8>], draw: &mut Draw) -> Vec<u8> {
     bytes
 }
 
-/// Numbers at which arithmetic goes wrong.
+/// Boundary values that provoke arithmetic errors.
 pub const NUMBERS: [u64; 12] = [
     u64::MAX,
     0,
@@ -90,9 +90,11 @@ pub const NUMBERS: [u64; 12] = [
     u64::MAX - 1,
 ];
 
-/// The same bytes with one number replaced, or damaged otherwise, and all around it intact. A large number is longer than a
-/// small one in postcard, protobuf and text: written over it, it only makes what follows undecodable. Of [`pieces`] one is
-/// changed, repeated or left out.
+/// A structure-aware mutation that replaces one number and keeps the rest decodable. In postcard,
+/// protobuf and text, a large number is longer than a small one, so overwriting in place would
+/// corrupt what follows.
+///
+/// If the input consists of [`pieces`], one piece is changed, duplicated or removed.
 pub fn reshaped(bytes: &[u8], draw: &mut Draw) -> Vec<u8> {
     let number = *NUMBERS.get(draw.below(2 * NUMBERS.len())).unwrap_or(&u64::MAX);
     let Some(mut all) = whole_pieces(bytes) else {
@@ -108,7 +110,8 @@ pub fn reshaped(bytes: &[u8], draw: &mut Draw) -> Vec<u8> {
     joined(all.iter().filter(|piece| piece.len() <= u16::MAX.into()))
 }
 
-/// Feeds the seeds with this number in every place, one place at a time. A piece that several have is gone through once.
+/// Calls `feed` with `number` substituted at each position of each seed. A piece that several seeds
+/// share is swept once.
 pub fn sweep(seeds: &[Vec<u8>], number: u64, mut feed: impl FnMut(&[u8])) {
     let mut seen = BTreeSet::new();
     for seed in seeds {
@@ -124,13 +127,13 @@ pub fn sweep(seeds: &[Vec<u8>], number: u64, mut feed: impl FnMut(&[u8])) {
     }
 }
 
-/// `None` unless the bytes are pieces and nothing else.
+/// Splits the input into pieces; `None` unless it consists exactly of complete pieces.
 fn whole_pieces(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let all = pieces(bytes);
     (!all.is_empty() && joined(&all) == bytes).then(|| all.into_iter().map(Vec::from).collect())
 }
 
-/// With `number` for the digits or the variable-length number that begin at `at`.
+/// Replaces the decimal digits or the varint at `at` with `number`.
 fn renumbered(bytes: &[u8], at: usize, number: u64) -> Vec<u8> {
     let (before, rest) = bytes.split_at(at);
     let (old, new) = match rest.iter().take_while(|byte| byte.is_ascii_digit()).count() {

@@ -1,6 +1,8 @@
-//! What a node reads: messages of other nodes, rows, logs, images and exports of the catalogue, its own small files, its
-//! configuration. And the catalogue itself, which must survive every command that decodes: all replicas apply it, and would
-//! all stop.
+//! Fuzz targets for a node's inputs: peer messages, catalogue rows, logs, Raft snapshots, exports,
+//! state files and configuration.
+//!
+//! The catalogue must also survive every command that decodes. All replicas apply a command, so a
+//! fatal one would stop them all.
 
 use super::sample::{fixtures, life};
 use super::{Recode, Target, exact, joined, one_of, pieces, seeds_for, settles};
@@ -28,7 +30,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// Targets of this file.
+/// The targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "node-messages", run: messages, seeds: message_seeds, memory: 0 },
     Target { name: "append", run: append, seeds: append_seeds, memory: 0 },
@@ -41,7 +43,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "config", run: config, seeds: config_seeds, memory: 0 },
 ];
 
-/// A message behind its version byte.
+/// Decodes and re-encodes a versioned message.
 fn message<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(seal_message(MESSAGE_VERSION, &open_message::<T>(MESSAGE_VERSION, bytes).ok()?).to_vec())
 }
@@ -74,7 +76,7 @@ fn message_seeds() -> Vec<Vec<u8>> {
         include_str!("../fixtures/node/frames-v1.txt"),
     ];
     let mut samples: Vec<_> = texts.into_iter().flat_map(fixtures).map(|(_, bytes)| bytes).collect();
-    // Votes and answers with nothing but zeros in them.
+    // Votes and responses that are all zeros.
     samples.extend((1..6).map(|zeros| [vec![MESSAGE_VERSION], vec![0; zeros]].concat()));
     seeds_for(MESSAGES, &samples)
 }
@@ -83,11 +85,11 @@ fn append(bytes: &[u8]) {
     is_append(bytes);
 }
 
-/// The log entries of the fixtures, each behind the one before it.
+/// One append request for each log entry in the fixtures.
 fn append_seeds() -> Vec<Vec<u8>> {
     let frames = fixtures(include_str!("../fixtures/node/frames-v1.txt"));
     let entries = frames.filter(|(name, _)| name.starts_with("log entry"));
-    // Version, vote, the entry before, one entry, nothing committed.
+    // Version, vote, previous log id, one entry, no commit index.
     let append = |(_, entry): (&str, Vec<u8>)| {
         [&[MESSAGE_VERSION, 9, 9, 1, 1, 1, 1, 0xab, 0x02, 1], &entry[1..], &[0]].concat()
     };
@@ -113,7 +115,7 @@ const FILES: &[Recode] = &[
     |bytes| postcard::to_stdvec(&postcard::from_bytes::<IndexEntry>(bytes).ok()?).ok(),
 ];
 
-/// Small files of a data directory, and records of its stores.
+/// Decodes the state files of a data directory and the records of its stores.
 fn files(bytes: &[u8]) {
     one_of(FILES, settles, bytes);
 }
@@ -129,16 +131,17 @@ fn file_seeds() -> Vec<Vec<u8>> {
     seeds_for(FILES, &samples)
 }
 
-/// What is whole stays whole if the rest is cut off, and the sequence goes on.
+/// The valid prefix of a journal stays valid when the tail is cut off, and its batches cannot
+/// follow themselves.
 fn journal(bytes: &[u8]) {
     let scan = |bytes: &[u8], before| whole_batches(bytes, bytes.len() as u64, before);
     let Ok((good, last)) = scan(bytes, None) else { return };
     let whole = &bytes[..good as usize];
     assert_eq!(scan(whole, None).expect("it was read before"), (good, last));
-    assert_eq!(scan(whole, last).expect("it was read before").0, 0, "it goes on from itself");
+    assert_eq!(scan(whole, last).expect("it was read before").0, 0, "a journal cannot follow itself");
 }
 
-/// Batches without entries, and one that empties a table and writes to it.
+/// Empty batches, and one that clears a table and writes to it.
 fn journal_seeds() -> Vec<Vec<u8>> {
     let batch = |sequence: u64, entries: &[&[u8]]| {
         let sum = xxhash_rust::xxh3::xxh3_64(&entries.concat()).to_le_bytes();
@@ -172,7 +175,7 @@ fn new_catalogue() -> Catalogue {
     Catalogue::open(Arc::new(MemoryKv::new())).expect("memory does not fail")
 }
 
-/// Rows of an image that another node sends: table, length of the key, key, value.
+/// Loads the rows of a Raft snapshot. Each piece is table, key length, key and value.
 fn rows(bytes: &[u8]) {
     let catalogue = new_catalogue();
     let mut reader = ImageReader::begin(&catalogue).expect("nothing else is staged");
@@ -197,7 +200,7 @@ fn row_seeds() -> Vec<Vec<u8>> {
     rows.iter().map(|row| joined([row])).chain([joined(&rows[1..])]).collect()
 }
 
-/// A part of an export as it comes, and with its length and checksum put right.
+/// Decodes an export part, both as it is and with a valid length and checksum.
 fn export(bytes: &[u8]) {
     let recode = |bytes: &[u8]| {
         let part = Part::decode(bytes.to_vec().into()).ok()?;
@@ -239,22 +242,22 @@ fn export_seeds() -> Vec<Vec<u8>> {
     vec![part[..part.len() - 16].to_vec(), part]
 }
 
-/// Commands as any node may pass them on, one after another: refused or carried out, and never the end of a replica.
+/// Applies a sequence of commands. Each is applied or refused, and none may stop the replica.
 fn commands(bytes: &[u8]) {
     let catalogue = new_catalogue();
     let mut tx = catalogue.begin();
     for (index, piece) in (1..).zip(pieces(bytes)) {
         let Ok((command, rest)) = postcard::take_from_bytes::<Command>(piece) else { continue };
-        // What is left over is the leader's clock.
+        // The remaining bytes are the leader's clock.
         let time_ms = rest.first_chunk().map_or(index * 1_000, |ms| u64::from_le_bytes(*ms));
         match tx.apply(index, &Proposal { time_ms, actor: Actor::Node(NodeId(1)), command }) {
             Ok(_) => {}
-            // The cluster has gone on without this program, which has to end.
+            // The cluster's feature level exceeds this release's, so the node must stop.
             Err(CatalogueError::Level { .. }) => return,
             Err(stopped) => panic!("every replica would stop: {stopped}"),
         }
     }
-    tx.commit().expect("nobody else writes");
+    tx.commit().expect("there is no other writer");
     let image = ImageWriter::begin(&catalogue).expect("a catalogue in memory can be read");
     let hash = image.state_hash();
     assert_eq!(image.rehash().expect("every row can be read"), hash, "the state hash is that of the rows");
@@ -265,7 +268,7 @@ fn command_seeds() -> Vec<Vec<u8>> {
     let life: Vec<Vec<u8>> = life().iter().map(encode).collect();
     let kept =
         fixtures(include_str!("../fixtures/node/commands-v1.txt")).map(|(_, bytes)| bytes[1..].to_vec());
-    // Each of them in the middle of a life.
+    // Insert each fixture command in the middle of the sample sequence.
     let kept = kept.map(|command| joined(life[..16].iter().chain([&command]).chain(&life[16..])));
     [joined(&life), joined(&life[..15])].into_iter().chain(kept).collect()
 }
@@ -310,9 +313,9 @@ catalogue = "64M"
 mod tests {
     use super::*;
 
-    /// Damage finds more where the seeds lead: every command of the life is carried out.
+    /// Every sample command succeeds. Mutations find more bugs when the seeds reach deep states.
     #[test]
-    fn the_life_is_lived() {
+    fn every_sample_command_succeeds() {
         let catalogue = new_catalogue();
         let mut tx = catalogue.begin();
         for (index, command) in (1..).zip(life()) {

@@ -1,4 +1,4 @@
-//! Where targets run that need more than a call: one thread, virtual time, the simulator's seams.
+//! The runtime for asynchronous targets: one thread, virtual time and simulated hosts.
 
 use bytes::Bytes;
 use farshore_client::files::{FileKind, FileTime, Meta, Stat};
@@ -20,10 +20,11 @@ thread_local! {
     static PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs it to its end.
+/// Runs `work` to completion.
 ///
 /// # Panics
-/// If any task does, of which a runtime tells nobody, or if it still waits after an hour of virtual time.
+/// If any task panics, which Tokio would otherwise swallow, or if `work` is still pending after an
+/// hour of virtual time.
 pub fn block_on(work: impl Future<Output = ()>) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -37,24 +38,24 @@ pub fn block_on(work: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let work = Box::pin(work);
     let bounded = async { tokio::time::timeout(Duration::from_secs(3_600), work).await };
-    runtime.expect("it needs nothing from the system").block_on(bounded).expect("it does not hang");
+    runtime.expect("the runtime starts").block_on(bounded).expect("the target hangs");
     assert!(!PANICKED.get(), "a task has panicked");
 }
 
 /// A simulated machine without faults.
 pub struct Machine {
-    /// Its seams.
+    /// Its host interfaces.
     pub host: Host,
-    /// Its files.
+    /// Its disk.
     pub disk: SimDisk,
-    /// Its tables.
+    /// Its key-value stores.
     pub stores: Arc<SimStores>,
     hub: Hub,
     label: u64,
 }
 
 impl Machine {
-    /// One of a network, with short ways to the others.
+    /// Creates a machine with low-latency links to those with lower labels.
     pub fn new(world: &World, hub: &Hub, label: u64) -> Self {
         for (from, to) in (1..label).flat_map(|other| [(label, other), (other, label)]) {
             hub.set_link(from, to, Some((1_000, 1_000)));
@@ -72,36 +73,36 @@ impl Machine {
         Machine { host, disk, stores, hub: hub.clone(), label }
     }
 
-    /// One by itself.
+    /// Creates a machine in its own world and network.
     pub fn alone() -> Self {
         let world = World::new(1, None);
         Self::new(&world, &Hub::new(world.clone()), 1)
     }
 
-    /// Closes what its process had open.
+    /// Closes the process's listeners, connections and stores.
     pub fn reboot(&self) {
         self.hub.crash(self.label, false);
         self.stores.release();
         self.hub.boot(self.label);
     }
 
-    /// As if shards had a disk of their own, and the other one was replaced.
+    /// Deletes everything but the shards, as if they had their own disk and the other was replaced.
     pub async fn lose_all_but_shards(&self) {
         self.stores.wipe();
         for name in self.disk.names("").iter().filter(|name| !name.starts_with("shards/")) {
-            self.disk.remove(name).await.expect("the disk is well");
+            self.disk.remove(name).await.expect("the disk has no faults");
         }
     }
 }
 
-/// `/d` with two files, the second of which is another in each version.
+/// A directory `/d` with two files. The second differs in each version.
 pub fn tree(version: u8) -> Tree {
     let dir = Entry { stat: Stat { kind: FileKind::Dir, meta: Meta::default() }, bytes: Bytes::new() };
     let changing = file(&vec![version; 100 + usize::from(version)]);
     Tree::from([(b"d".into(), dir), (b"d/a".into(), file(b"contents")), (b"d/b".into(), changing)])
 }
 
-/// A file of a tree, old enough to be believed unchanged.
+/// A file entry that is old enough for a backup to trust its timestamps.
 pub fn file(bytes: &[u8]) -> Entry {
     let time = FileTime::from_ms(1_000);
     let meta = Meta { mode: 0o644, nlink: 1, mtime: time, ctime: time, ..Meta::default() };
@@ -116,7 +117,7 @@ pub async fn save(repository: &Repository, tree: Tree) -> farshore_client::Resul
     save_after(repository, tree, backup::Options::default().parent).await
 }
 
-/// The same with this parent.
+/// Backs up `/d` of a tree with this parent.
 pub async fn save_after(
     repository: &Repository,
     tree: Tree,

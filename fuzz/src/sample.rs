@@ -1,5 +1,5 @@
-//! What seeds are made of: the fixtures of every format, which are real encodings of all releases, and the life of a small
-//! cluster as commands.
+//! Material for seeds: the fixtures of every format, which are real encodings from all releases,
+//! and a sample sequence of catalogue commands.
 
 use farshore_core::catalogue::{
     ChunkSpan, Command, CondemnedPack, Lock, LockMode, PackCommit, PackKind, RepoChange, RepoRecord,
@@ -16,7 +16,7 @@ use farshore_core::shard::PackInfo;
 use farshore_core::topology::{Change, NodeRecord, NodeState};
 use farshore_node::catalogue::LiveSet;
 
-/// Chance that is none, as the fixtures of clients were sealed with.
+/// The deterministic entropy source with which the client fixtures were encrypted.
 pub struct Counting;
 
 impl Entropy for Counting {
@@ -25,7 +25,7 @@ impl Entropy for Counting {
     }
 }
 
-/// The fixtures in a file of `fixtures/`, by name.
+/// Parses a file of `fixtures/` into names and bytes.
 pub fn fixtures(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     let lines = text.lines().filter_map(|line| line.split_once(" = "));
     lines.map(|(name, hex)| {
@@ -34,7 +34,7 @@ pub fn fixtures(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     })
 }
 
-/// What the shards of a small pack say of it.
+/// The shard metadata of a small pack.
 pub fn pack_info() -> PackInfo {
     let scheme = Scheme::new(4, 2, 2).expect("a scheme");
     let (cluster, repo, pack) = (ClusterId([1; 16]), RepoId([2; 16]), PackId([3; 32]));
@@ -87,7 +87,8 @@ fn snapshot(which: u8, live: std::ops::Range<u64>) -> SnapshotRecord {
     }
 }
 
-/// Each command is carried out if those before it were.
+/// A command sequence that covers the life cycle of a small cluster. Applied in order, every
+/// command succeeds.
 pub fn life() -> Vec<Command> {
     let policy = Policy { regions: 1, nodes: 0, providers: 0, floor_nodes: 1 };
     let repo = RepoRecord {

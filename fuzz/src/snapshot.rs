@@ -1,8 +1,8 @@
-//! A snapshot that no backup would make, and every reader of snapshots. Whoever has stolen a put-only key can store one, with
-//! good seals and any contents.
+//! Runs every snapshot reader on a malformed snapshot. An attacker with a put-only (append-only)
+//! key can store one with valid encryption and arbitrary contents.
 //!
-//! An input is [`pieces`]: the description, then tree nodes. Since nobody can guess an id,
-//! [`stand_in`] takes the place of each.
+//! An input consists of [`pieces`]: the snapshot's metadata, then tree nodes. A fuzzer cannot guess
+//! chunk ids, so nodes refer to each other by [`placeholder_id`].
 
 use super::runtime::{Machine, block_on, file, save_after, tree};
 use super::sample::Counting;
@@ -25,14 +25,15 @@ use farshore_core::id::ChunkId;
 use farshore_sim::tree::SimTarget;
 use std::sync::Arc;
 
-/// Targets of this file. A backup has its open packs in memory.
+/// The targets of this module. A backup keeps its open packs in memory.
 pub const TARGETS: &[Target] = &[Target { name: "snapshot", run, seeds, memory: 256 << 20 }];
 
-/// Directories may hold the same directory many times, so that a few nodes are a tree without a visible end: that is no damage.
-const STAND_INS_MAX: usize = 16;
+/// Limits references between nodes. With shared subtrees, a few nodes form a huge but valid tree.
+const PLACEHOLDERS_MAX: usize = 16;
 
-/// Stands for the one chunk of data if `n` is 0, otherwise for the `n`th node. The last node is the root.
-fn stand_in(n: u8) -> ChunkId {
+/// The placeholder for the only data chunk if `n` is 0, else for the `n`th node. The last node is
+/// the root.
+fn placeholder_id(n: u8) -> ChunkId {
     let mut id = [0xee; 32];
     id[31] = n;
     ChunkId(id)
@@ -52,24 +53,24 @@ fn run(bytes: &[u8]) {
         let client = Client::from_parts(Machine::alone().host, planter.cluster.clone(), planter.cluster);
         let repository = client.open_repository("r", "secret").await.expect("it was made just now");
         let Ok(snapshot) = repository.latest().await else { return };
-        look(&repository, &snapshot, empty).await;
+        read_tree(&repository, &snapshot, empty).await;
         dump(&repository, &snapshot).await;
         let _ = browse(&repository.view(view::Options::default())).await;
         compare(&repository, &snapshot).await;
-        judge(&repository, &snapshot).await;
+        check_consistency(&repository, &snapshot).await;
         let next = save_after(&repository, tree(0), Parent::Snapshot(snapshot.id)).await;
-        next.expect("no parent keeps a backup from being made");
+        next.expect("a malformed parent must not fail a backup");
     });
 }
 
-/// Stores the nodes with true ids in them, and gives that of the last.
+/// Stores the nodes with their placeholders resolved. Returns the id of the last one.
 async fn plant(planter: &mut Planter, nodes: &[&[u8]]) -> ChunkId {
-    let (mut ids, mut left) = (vec![planter.chunk(PackKind::Data, b"contents").await], STAND_INS_MAX);
-    for node in nodes.iter().take(STAND_INS_MAX) {
+    let (mut ids, mut left) = (vec![planter.chunk(PackKind::Data, b"contents").await], PLACEHOLDERS_MAX);
+    for node in nodes.iter().take(PLACEHOLDERS_MAX) {
         let mut node = node.to_vec();
         for at in 0..node.len().saturating_sub(31) {
             let (n, place) = (node[at + 31], &mut node[at..at + 32]);
-            if let Some(id) = ids.get(usize::from(n)).filter(|_| left > 0 && *place == stand_in(n).0) {
+            if let Some(id) = ids.get(usize::from(n)).filter(|_| left > 0 && *place == placeholder_id(n).0) {
                 place.copy_from_slice(&id.0);
                 left -= 1;
             }
@@ -79,8 +80,8 @@ async fn plant(planter: &mut Planter, nodes: &[&[u8]]) -> ChunkId {
     ids[ids.len() - 1]
 }
 
-/// What reads the tree and no contents.
-async fn look(repository: &Repository, snapshot: &Snapshot, empty: ChunkId) {
+/// Runs the operations that read only the tree.
+async fn read_tree(repository: &Repository, snapshot: &Snapshot, empty: ChunkId) {
     let _ = repository.ls(snapshot, b"/d", true, &mut drop).await;
     let wanted = find::Wanted { select: Default::default(), since_ms: Some(0), until_ms: None };
     let _ = repository.finder(wanted).look(snapshot, &mut drop).await;
@@ -103,20 +104,20 @@ async fn dump(repository: &Repository, snapshot: &Snapshot) {
     }
 }
 
-/// What compares it with files that are there.
+/// Runs the operations that compare the snapshot with existing files.
 async fn compare(repository: &Repository, snapshot: &Snapshot) {
-    let (standing, options) = (SimTarget::with(tree(0)), restore::Options::default());
+    let (existing, options) = (SimTarget::with(tree(0)), restore::Options::default());
     let dry = restore::Options { dry_run: true, delete: true, ..options.clone() };
-    let _ = repository.restore(snapshot, &dry, &standing, &Silent).await;
-    let _ = repository.verify(snapshot, &options, &standing, &Silent).await;
-    let _ = repository.compare(snapshot, &options, &standing, &Silent).await;
+    let _ = repository.restore(snapshot, &dry, &existing, &Silent).await;
+    let _ = repository.verify(snapshot, &options, &existing, &Silent).await;
+    let _ = repository.compare(snapshot, &options, &existing, &Silent).await;
 }
 
-/// Restore, check and copy agree on what is broken.
-async fn judge(repository: &Repository, snapshot: &Snapshot) {
+/// Asserts that restore, check and copy agree on what is broken.
+async fn check_consistency(repository: &Repository, snapshot: &Snapshot) {
     let checked = repository.check(Default::default(), &Silent).await.expect("damage is in the report");
     let is_whole = restores(repository, snapshot, b"/").await;
-    assert!(!is_whole || checked.broken.is_empty(), "what is broken was restored");
+    assert!(!is_whole || checked.broken.is_empty(), "check reports damage that restore missed");
     let other =
         repository.client().create_repository("other", repository.policy(), "secret", KdfParams::CHEAPEST);
     let other = other.await.expect("the name is free");
@@ -125,7 +126,7 @@ async fn judge(repository: &Repository, snapshot: &Snapshot) {
     if is_all && copied.is_ok_and(|copy| copy.info.stats.unreadable == 0) {
         let mut entries = Vec::new();
         repository.ls(snapshot, b"/", true, &mut |entry| entries.push(entry)).await.expect("it was copied");
-        // As in any backup, a further name of a file is not read: it has the contents of the first.
+        // As in any backup, later hard links are not read: they share the first link's contents.
         for file in
             entries.iter().filter(|entry| matches!(entry.node, Node::File { .. }) && entry.meta.nlink < 2)
         {
@@ -142,7 +143,7 @@ async fn restores(repository: &Repository, snapshot: &Snapshot, path: &[u8]) -> 
     repository.restore(snapshot, &options, &Nowhere, &Silent).await.is_ok_and(|done| done.problems == 0)
 }
 
-/// What `mount` is asked by somebody who looks at everything.
+/// Visits the whole tree through the interface that `mount` uses.
 async fn browse(view: &view::View) -> Result<()> {
     let mut dirs = vec![view::ROOT];
     while let Some(dir) = dirs.pop() {
@@ -158,7 +159,7 @@ async fn browse(view: &view::View) -> Result<()> {
                         assert_eq!(
                             parts.concat().len() as u64,
                             10.min(size - offset),
-                            "only the end is short"
+                            "only a read at the end of the file is short"
                         );
                     }
                 }
@@ -177,10 +178,11 @@ fn seeds() -> Vec<Vec<u8>> {
     let entry = |name: &str, node, meta: &Meta| {
         encode(&Entry { name: name.into(), node, meta: meta.clone(), inconsistent: false })
     };
-    let link = |first: &str, weight, to| encode(&Link { first: first.into(), weight, id: stand_in(to) });
+    let link =
+        |first: &str, weight, to| encode(&Link { first: first.into(), weight, id: placeholder_id(to) });
     let node = |form: u8, level: u8, items: &[Vec<u8>]| [&[1, form, level], &items.concat()[..]].concat();
-    let chunk = ContentChunk { id: stand_in(0), len: 8 };
-    let long = Node::File { size: 16, content: Content::List { root: stand_in(2) } };
+    let chunk = ContentChunk { id: placeholder_id(0), len: 8 };
+    let long = Node::File { size: 16, content: Content::List { root: placeholder_id(2) } };
     let files = [
         entry("a", Node::File { size: 8, content: Content::Inline(vec![chunk]) }, &plain),
         entry("b", long.clone(), &linked),
@@ -196,7 +198,7 @@ fn seeds() -> Vec<Vec<u8>> {
         node(1, 0, &files),
         node(1, 0, &others),
         node(1, 1, &[link("a", 3, 3), link("l", 2, 4)]),
-        node(1, 0, &[entry("d", Node::Dir { root: stand_in(5) }, &plain)]),
+        node(1, 0, &[entry("d", Node::Dir { root: placeholder_id(5) }, &plain)]),
     ];
     let info = encode(&SnapshotInfo {
         time_ms: 9_000,
@@ -205,7 +207,7 @@ fn seeds() -> Vec<Vec<u8>> {
         user: "u".into(),
         paths: vec![b"/d".into()],
         tags: vec!["t".into()],
-        root: stand_in(6),
+        root: placeholder_id(6),
         kind: SnapshotKind::Full,
         parent: None,
         base: None,

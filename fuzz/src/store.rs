@@ -1,6 +1,7 @@
-//! A node's shard store, opened on files that were written over or put there by somebody else.
+//! Opens a node's shard store on a disk with overwritten or foreign files.
 //!
-//! An input is [`pieces`]: a byte that says whether the index is lost too, then for each file its name and its contents.
+//! An input consists of [`pieces`]: one byte that selects whether the index is lost too, then the
+//! name and the contents of each file.
 
 use super::runtime::{Machine, block_on};
 use super::sample::pack_info;
@@ -10,12 +11,12 @@ use farshore_core::host::Disk;
 use farshore_core::shard::{ShardHeader, ShardRange, hash_shard};
 use farshore_node::store::{ShardStore, StoreOptions};
 
-/// Targets of this file.
+/// The targets of this module.
 pub const TARGETS: &[Target] = &[Target { name: "store", run, seeds, memory: 0 }];
 
 const OPTIONS: StoreOptions = StoreOptions { capacity: 1 << 20, reserve: 0 };
 
-/// Whatever lies there, the store gives the bytes that it has taken, or none.
+/// For any disk contents, the store returns either the bytes that it stored or an error.
 fn run(bytes: &[u8]) {
     let all = pieces(bytes);
     let [[index], files @ ..] = all.as_slice() else { return };
@@ -26,7 +27,7 @@ fn run(bytes: &[u8]) {
         }
         for [name, contents] in files.as_chunks().0 {
             let Ok(mut file) = machine.disk.create(&String::from_utf8_lossy(name)).await else { continue };
-            file.append(contents.to_vec().into()).await.expect("the disk is well");
+            file.append(contents.to_vec().into()).await.expect("the disk has no faults");
         }
         let Ok((store, _)) = ShardStore::open(&machine.host, header.cluster, OPTIONS).await else { return };
         let _ = (store.keep_place().await, store.check_disk().await, store.header(header.id).await);
@@ -34,7 +35,7 @@ fn run(bytes: &[u8]) {
         let whole = [ShardRange { offset: 0, len: header.payload_len }];
         match store.get_blocks(header.id, header.hash, &whole).await {
             Ok((_, blocks)) => assert_eq!(blocks, [(0, payload)]),
-            Err(error) => assert!(!verified, "a scrub is content with what cannot be read: {error}"),
+            Err(error) => assert!(!verified, "a scrub accepted an unreadable shard: {error}"),
         }
     });
 }
@@ -54,7 +55,7 @@ async fn with_a_shard() -> (Machine, ShardHeader, Bytes) {
     (machine, header, payload)
 }
 
-/// Each file as the store has written it.
+/// One seed for each file that the store writes, with and without the index.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     block_on(async {

@@ -1,5 +1,5 @@
-//! Conversions of `farshore-proto`: whatever a message says becomes a core value that holds, or is refused; and what else
-//! comes over the wire or tells a process how to use it.
+//! Fuzz targets for `farshore-proto`. Every message must convert to a valid core value or be
+//! rejected. Also covers errors, certificates, profiles, join messages and headers.
 
 use super::sample::{fixtures, life};
 use super::{Recode, Target, one_of, pieces, seeds_for, settles};
@@ -30,7 +30,7 @@ use std::sync::LazyLock;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-/// Targets of this file.
+/// The targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "messages", run: messages, seeds: message_seeds, memory: 0 },
     Target { name: "status", run: status, seeds: status_seeds, memory: 0 },
@@ -41,7 +41,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "headers", run: headers, seeds: header_seeds, memory: 0 },
 ];
 
-/// From the wire to the core and back.
+/// Converts a wire message to its core type and back.
 fn through<W: Message + Default + From<C>, C: TryFrom<W>>(bytes: &[u8]) -> Option<Vec<u8>> {
     let core = C::try_from(W::decode(bytes).ok()?).ok()?;
     Some(W::from(core).encode_to_vec())
@@ -88,7 +88,7 @@ fn messages(bytes: &[u8]) {
     one_of(MESSAGES, settles, bytes);
 }
 
-/// What the commands of a life and of the fixtures hold, as it goes over the wire.
+/// The wire encodings of the values in the sample commands and in the fixtures.
 fn message_seeds() -> Vec<Vec<u8>> {
     let fixtures = fixtures(include_str!("../fixtures/node/commands-v1.txt"));
     let kept = fixtures.filter_map(|(_, bytes)| postcard::from_bytes::<Command>(bytes.get(1..)?).ok());
@@ -140,7 +140,7 @@ fn message_seeds() -> Vec<Vec<u8>> {
     seeds_for(MESSAGES, &samples)
 }
 
-/// A failed call: its code, and the trailer that says more.
+/// Decodes a failed call's status code and error trailer.
 fn status(bytes: &[u8]) {
     let Some((code, trailer)) = bytes.split_first() else { return };
     let mut metadata = MetadataMap::new();
@@ -168,7 +168,8 @@ static PAYLOAD: LazyLock<(Bytes, ShardSums)> = LazyLock::new(|| {
     (payload, sums.finish())
 });
 
-/// A shard of three blocks, the ranges asked of it, and frames as a node might send them: what is given out is right.
+/// Requests ranges of a three-block shard and feeds in arbitrary frames. Any data returned must be
+/// correct.
 fn ranges(bytes: &[u8]) {
     let (payload, sums) = &*PAYLOAD;
     let all = pieces(bytes);
@@ -204,13 +205,16 @@ fn ranges_seeds() -> Vec<Vec<u8>> {
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
-/// The certificate of whoever calls, whose signature is good, also as PEM; or only the name in it that says who that is.
+/// Parses a verified peer certificate as DER or PEM, or only its identity URI.
 fn certificate(bytes: &[u8]) {
     let _ = tls::identify(&CertificateDer::from(bytes), CLUSTER);
     let Ok(uri) = std::str::from_utf8(bytes) else { return };
     let _ = farshore_proto::pki::public_key_of(uri);
     if let Ok(who) = tls::parse_identity(uri, CLUSTER) {
-        assert!(uri.eq_ignore_ascii_case(&tls::identity_uri(CLUSTER, &who)), "one holder has one name");
+        assert!(
+            uri.eq_ignore_ascii_case(&tls::identity_uri(CLUSTER, &who)),
+            "an identity has exactly one URI"
+        );
     }
 }
 
@@ -250,7 +254,7 @@ const JOINING: &[Recode] = &[
     |bytes| join::written(&join::read::<join::Answer>(bytes).ok()?).ok(),
 ];
 
-/// The code that lets a newcomer in, and what both sides say.
+/// Decodes a join code, request or response.
 fn joining(bytes: &[u8]) {
     one_of(JOINING, settles, bytes);
 }
@@ -270,7 +274,7 @@ const HEADERS: &[Recode] = &[
     |bytes| Some(trace::header(&trace::read(std::str::from_utf8(bytes).ok()?)?).into()),
 ];
 
-/// What a call says of the node that it comes from, and of the trace that it belongs to.
+/// Decodes the peer identity header and the trace header.
 fn headers(bytes: &[u8]) {
     one_of(HEADERS, settles, bytes);
 }

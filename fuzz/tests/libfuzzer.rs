@@ -1,8 +1,10 @@
-//! One target under libFuzzer, which takes the arguments; `fuzz/run` calls this. `FARSHORE_FUZZ` names the target when this is
-//! compiled: libFuzzer clears and reads every counter of the program for each input, so code of other targets costs time.
+//! Runs one target under libFuzzer, which parses the arguments. `fuzz/run` calls this.
+//! `FARSHORE_FUZZ` selects the target at compile time: libFuzzer scans all coverage counters for
+//! each input, so linking other targets would slow it down.
 //!
-//! With `FARSHORE_FUZZ_HOME` it is a search: the seeds are written to `corpus/` there, and a panic does not end it, since the
-//! first defect would hide all others. The shortest input for each place of a panic is kept in `findings/`.
+//! With `FARSHORE_FUZZ_HOME` set, the seeds are written to `corpus/` in that directory, and the run
+//! continues after a panic, so that one bug does not hide others. `findings/` keeps the shortest
+//! input for each panic location.
 #![no_main]
 #![expect(clippy::disallowed_methods, reason = "a tool that writes files of its own")]
 
@@ -21,7 +23,7 @@ static HOME: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::var_os("FARSHORE_FUZZ_HOME").map(Into::into));
 
 thread_local! {
-    /// Place and text of the first panic that the present input has caused.
+    /// The location and message of the first panic on the current input.
     static PANIC: RefCell<Option<(String, String)>> = const { RefCell::new(None) };
 }
 
@@ -43,7 +45,7 @@ fn prepare() {
 }
 
 fn feed(bytes: &[u8]) -> Corpus {
-    // Outside of a search libFuzzer's own hook ends the process.
+    // Without `FARSHORE_FUZZ_HOME`, libFuzzer's own hook aborts the process.
     let _ = std::panic::catch_unwind(|| TARGET.feed(bytes));
     let (Some(home), Some((place, text))) = (&*HOME, PANIC.take()) else { return Corpus::Keep };
     let file = home.join(format!("findings/panic-{place}"));
@@ -65,10 +67,12 @@ fuzz_target!(init: prepare(), |bytes: &[u8]| -> Corpus { feed(bytes) });
 
 fuzz_mutator!(|data: &mut [u8], size: usize, max_size: usize, seed: u32| {
     let mut draw = Draw(seed.into());
-    let new = match IS_CLUSTER {
-        true => cluster::retold(&data[..size], &mut draw),
-        false if seed.is_multiple_of(2) => return fuzzer_mutate(data, size, max_size),
-        false => reshaped(&data[..size], &mut draw),
+    let new = if IS_CLUSTER {
+        cluster::retold(&data[..size], &mut draw)
+    } else if seed.is_multiple_of(2) {
+        return fuzzer_mutate(data, size, max_size);
+    } else {
+        reshaped(&data[..size], &mut draw)
     };
     let len = new.len().min(max_size);
     data[..len].copy_from_slice(&new[..len]);

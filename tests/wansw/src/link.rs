@@ -17,7 +17,7 @@ struct Link {
     busy_until: Option<Instant>,
 }
 
-/// All links by source and destination. One that no command has named is perfect.
+/// All links by source and destination. An unconfigured link has no delay or loss.
 #[derive(Default)]
 pub struct Links {
     links: HashMap<(String, String), Link>,

@@ -1,5 +1,6 @@
 //! A userspace switch that emulates a wide-area network where the kernel has no netem. It joins the
-//! veth ends of network namespaces and adds delay, jitter, loss, rate limits and cuts between regions.
+//! veth ends of network namespaces and adds delay, jitter, loss, rate limits and cuts between
+//! regions.
 //!
 //! Usage: `wansw INTERFACE:REGION…`, as root. Commands on standard input, each for both directions:
 //!
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 
 /// Frames read from one port before the next has its turn.
 const BURST: usize = 64;
-/// Room for a 64 KiB segmentation-offload frame with its headers.
+/// Fits a 64 KiB segmentation-offload frame with its headers.
 const FRAME_BYTES_MAX: usize = 70_000;
 
 #[derive(Default)]

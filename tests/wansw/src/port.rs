@@ -7,19 +7,20 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::time::Duration;
 
-/// Each frame keeps its virtio-net header, so that offloaded checksums and segmentation pass through.
+/// Each frame keeps its virtio-net header, so that offloaded checksums and segmentation pass
+/// through.
 pub const VNET_HEADER_BYTES: usize = 10;
 const SOCKET_BUFFER_BYTES: i32 = 32 << 20;
 
 /// An interface and the region behind it.
 pub struct Port {
     socket: File,
-    /// The name by which commands know the region.
+    /// The region's name, as used in commands.
     pub region: String,
 }
 
 impl Port {
-    /// Needs `CAP_NET_RAW`.
+    /// Opens a packet socket on the interface. Needs `CAP_NET_RAW`.
     pub fn open(interface: &str, region: &str) -> io::Result<Self> {
         let kind = libc::SOCK_RAW | libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
         // SAFETY: the call takes no pointer, and nothing else owns the new descriptor.
@@ -44,7 +45,8 @@ impl Port {
     }
 
     fn bind(&self, interface: &CString) -> io::Result<()> {
-        // SAFETY: the name is terminated, zeros are a `sockaddr_ll`, and its length is passed along.
+        // SAFETY: the name is terminated, zeros are a `sockaddr_ll`, and its length is passed
+        // along.
         unsafe {
             let index = libc::if_nametoindex(interface.as_ptr());
             if index == 0 {
@@ -71,13 +73,14 @@ impl Port {
         buffer.get(..len)
     }
 
-    /// A frame that the interface does not take is lost, as on any network.
+    /// Sends a frame. If the interface rejects it, it is dropped, as on any network.
     pub fn send(&self, frame: &[u8]) {
         let _ = (&self.socket).write(frame);
     }
 }
 
-/// Waits until a port has frames or the time is over. Returns the positions of those that have.
+/// Waits until a port is readable or the timeout expires. Returns the indexes of the readable
+/// ports.
 pub fn wait(ports: &[Port], timeout: Duration) -> Vec<usize> {
     let watch = |port: &Port| libc::pollfd { fd: port.socket.as_raw_fd(), events: libc::POLLIN, revents: 0 };
     let mut watched: Vec<libc::pollfd> = ports.iter().map(watch).collect();

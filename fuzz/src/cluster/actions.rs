@@ -1,6 +1,6 @@
-//! What clients and operators do while they are lied to. Any of it may fail.
+//! The client and operator actions that run while messages are tampered with. Any of them may fail.
 
-use super::stage::{CAST, LOG_ENTRIES, OWNER, POLICY, Stage};
+use super::harness::{Harness, IDENTITIES, LOG_ENTRIES, OWNER, POLICY};
 use crate::runtime::{save, tree};
 use farshore_client::check::{self, Subset};
 use farshore_client::list::Filter;
@@ -18,12 +18,12 @@ use farshore_sim::cluster::{is_shard, packs_of};
 use farshore_sim::tree::{SimTarget, differences};
 use std::time::Duration;
 
-/// Whoever is lied to may try again for minutes, which shows nothing new.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// A client may retry a tampered call for minutes, which covers no new code.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A few calls that belong together.
+/// A short sequence of related calls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Act {
+pub enum Action {
     Create,
     Backup,
     Renew,
@@ -49,37 +49,37 @@ pub enum Act {
     Recover,
 }
 
-impl Act {
-    pub async fn run(self, stage: &mut Stage) {
-        stage.acts += 1;
-        let act = async {
+impl Action {
+    pub async fn run(self, harness: &mut Harness) {
+        harness.actions += 1;
+        let action = async {
             match self {
-                Act::Create => stage.create().await,
-                Act::Backup => stage.backup().await,
-                Act::Renew => stage.renew().await,
-                Act::Restore => stage.restore().await,
-                Act::Check => stage.check().await,
-                Act::Retain => stage.retain().await,
-                Act::Configure => stage.configure().await,
-                Act::Prune => stage.repository.prune(false).await.map(drop),
-                Act::Jobs => stage.jobs().await,
-                Act::Access => stage.access().await,
-                Act::Status => stage.status().await,
-                Act::Scrub => stage.scrub().await,
-                Act::Plan => stage.plan().await,
-                Act::Reshape => stage.reshape().await,
-                Act::Export => stage.client.export_catalogue().await.map(drop),
-                Act::Audit => stage.audit().await,
-                Act::Explain => stage.explain().await,
-                Act::Budget => stage.budget().await,
-                Act::Wait => stage.wait().await,
-                Act::Repair => stage.repair().await,
-                Act::CatchUp => stage.catch_up().await,
-                Act::Relearn => stage.relearn().await,
-                Act::Recover => stage.recover().await,
+                Action::Create => harness.create().await,
+                Action::Backup => harness.backup().await,
+                Action::Renew => harness.renew().await,
+                Action::Restore => harness.restore().await,
+                Action::Check => harness.check().await,
+                Action::Retain => harness.retain().await,
+                Action::Configure => harness.configure().await,
+                Action::Prune => harness.repository.prune(false).await.map(drop),
+                Action::Jobs => harness.jobs().await,
+                Action::Access => harness.access().await,
+                Action::Status => harness.status().await,
+                Action::Scrub => harness.scrub().await,
+                Action::Plan => harness.plan().await,
+                Action::Reshape => harness.reshape().await,
+                Action::Export => harness.client.export_catalogue().await.map(drop),
+                Action::Audit => harness.audit().await,
+                Action::Explain => harness.explain().await,
+                Action::Budget => harness.budget().await,
+                Action::Wait => harness.wait().await,
+                Action::Repair => harness.repair().await,
+                Action::CatchUp => harness.catch_up().await,
+                Action::Relearn => harness.relearn().await,
+                Action::Recover => harness.recover().await,
             }
         };
-        let _ = tokio::time::timeout(PATIENCE, Box::pin(act)).await;
+        let _ = tokio::time::timeout(ACTION_TIMEOUT, Box::pin(action)).await;
     }
 }
 
@@ -91,25 +91,25 @@ fn regions() -> [Region; 2] {
     ["a/0", "a/1"].map(|region| region.parse().expect("a region"))
 }
 
-impl Stage {
-    /// The node to which things happen: it neither leads nor is it the client's first.
+impl Harness {
+    /// The node that the actions target. It is neither the leader nor the client's first endpoint.
     fn last(&self) -> NodeId {
         self.members[3].id()
     }
 
     async fn create(&self) -> Result<()> {
-        let name = format!("r{}", self.acts);
+        let name = format!("r{}", self.actions);
         self.client.create_repository(&name, POLICY, OWNER, KdfParams::CHEAPEST).await.map(drop)
     }
 
     async fn backup(&self) -> Result<()> {
-        save(&self.repository, tree(self.acts)).await
+        save(&self.repository, tree(self.actions)).await
     }
 
     async fn renew(&self) -> Result<()> {
         let mut api = None;
         drop(self.client.with_catalogue(|inner| api.insert(inner).clone()));
-        let (api, session) = (api.expect("it was handed over"), SessionId([self.acts; 16]));
+        let (api, session) = (api.expect("the closure was called"), SessionId([self.actions; 16]));
         api.open_session(session, self.repository.id(), 0).await?;
         api.renew_session(session).await
     }
@@ -118,7 +118,7 @@ impl Stage {
         let target = SimTarget::default();
         let done = self.repository.restore(&self.snapshot, &Default::default(), &target, &Silent).await?;
         let wrong = differences(&tree(0), &target.tree());
-        assert!(wrong.is_empty() || done.problems > 0, "a restore has ended well with {wrong:?}");
+        assert!(wrong.is_empty() || done.problems > 0, "a restore reported success despite {wrong:?}");
         Ok(())
     }
 
@@ -143,14 +143,14 @@ impl Stage {
     async fn configure(&self) -> Result<()> {
         let (repository, operator) = (&self.repository, self.client.operator()?);
         repository.set_policy(POLICY).await?;
-        repository.tag(&repository.latest().await?, &TagChange::Set(vec![self.acts.to_string()])).await?;
+        repository.tag(&repository.latest().await?, &TagChange::Set(vec![self.actions.to_string()])).await?;
         repository.lock(Some(RepoLock { mode: LockMode::Governance, for_ms: 1 }), true).await?;
         operator.set_quota(repository.id(), Quota { bytes: Some(1 << 30), ..Quota::default() }).await?;
         operator.repositories().await.map(drop)
     }
 
     async fn jobs(&self) -> Result<()> {
-        let (operator, repo, run) = (self.client.operator()?, self.repository.id(), [self.acts; 16]);
+        let (operator, repo, run) = (self.client.operator()?, self.repository.id(), [self.actions; 16]);
         for report in [
             JobReport::Begin { run, for_ms: 1_000, promised_ms: Some(1) },
             JobReport::Saved { run, snapshot: self.snapshot.id },
@@ -251,15 +251,15 @@ impl Stage {
 
     async fn relearn(&mut self) -> Result<()> {
         self.members[3].kill();
-        note_damage(&self.members[3].machine.disk, "on purpose").await.expect("the disk is well");
+        note_damage(&self.members[3].machine.disk, "on purpose").await.expect("the disk has no faults");
         self.members[3].start();
         self.wait().await
     }
 
-    /// Every replica is lost. There is no cluster afterwards.
+    /// Destroys every catalogue replica and runs a recovery. The cluster is unusable afterwards.
     async fn recover(&mut self) -> Result<()> {
         self.client.export_catalogue().await?;
-        // Packs that the export does not know.
+        // Write packs that are newer than the export.
         self.backup().await?;
         for member in &mut self.members {
             member.kill();
@@ -267,7 +267,7 @@ impl Stage {
             member.rescue();
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let recovery = Recovery::new(self.client.host(), &CAST.profile)?;
+        let recovery = Recovery::new(self.client.host(), &IDENTITIES.profile)?;
         let found: Vec<_> =
             recovery.standing().await.into_iter().filter_map(|(_, found)| found.ok()).collect();
         let Some(first) = found.first() else { return Ok(()) };

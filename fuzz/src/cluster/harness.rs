@@ -1,6 +1,7 @@
-//! Four nodes in two regions and a client that has saved a tree. Each node gives the address of the [`Liar`] as its own.
+//! The test cluster: four nodes in two regions, and a client that has backed up a tree. Each node
+//! advertises the address of its [`Proxy`].
 
-use super::lie::Liar;
+use super::proxy::Proxy;
 use crate::runtime::{Machine, save, tree};
 use farshore_client::{Client, KdfParams, Profile, Repository, Snapshot};
 use farshore_core::host::task::Scope;
@@ -19,17 +20,17 @@ use futures_util::FutureExt;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
-/// Name of the client, of its repository, and the passphrase.
+/// The client's name, the repository's name and the passphrase.
 pub const OWNER: &str = "owner";
-/// Makes stripes of 3 + 1, whose repair takes a sum from the other region.
+/// Gives 3 + 1 stripes, whose repair needs a partial parity sum from the other region.
 pub const POLICY: Policy = Policy { regions: 0, nodes: 1, providers: 0, floor_nodes: 0 };
-/// Entries of the log after which a node that was away needs an image.
+/// The number of log entries after which a lagging node needs a Raft snapshot.
 pub const LOG_ENTRIES: u64 = 24;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
-/// The generator of P-256 times 1 to 4. A node's id follows from its key and the place of every shard from the ids: with keys
-/// drawn anew, a finding would not come again.
+/// The P-256 generator times 1 to 4, as fixed public keys. Keys determine node ids, and ids
+/// determine placement, so random keys would make findings irreproducible.
 const POINTS: [&str; 4] = [
     "6b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c2964fe342e2fe1a7f9b8ee7eb4a7c0f9e162bce33576b315ececbb6406837bf51f5",
     "7cf27b188d034f7e8a52380304b51ac3c08969e277f21b35a60b48fc4766997807775510db8ed040293d9ac69f7430dbba7dade63ce982299e04b79d227873d1",
@@ -37,19 +38,19 @@ const POINTS: [&str; 4] = [
     "e2534a3532d08fbba02dde659ee62bd0031fe2db785596ef509302446b030852e0f1575a4c633cc719dfee5fda862d764efc96c3f30ee0055c42c23f184ed8c6",
 ];
 
-/// Who takes part.
-pub struct Cast {
+/// The credentials of the client and the nodes.
+pub struct Identities {
     pub profile: Profile,
     nodes: Vec<(Seed, Credentials)>,
 }
 
-pub static CAST: LazyLock<Cast> = LazyLock::new(|| {
+pub static IDENTITIES: LazyLock<Identities> = LazyLock::new(|| {
     let validity = Validity::ten_years(EPOCH_MS);
     let authority = Authority::create(CLUSTER, validity).expect("an authority");
     let client = authority.issue_client(&OWNER.parse().expect("a name"), validity).expect("a certificate");
     let profile = Profile {
         cluster: CLUSTER,
-        // The founder leads. The client begins at another node, which passes its calls on.
+        // The bootstrap node leads. The client starts at another node, which forwards its calls.
         endpoints: [1, 2, 3, 0].map(addr).into(),
         ca_cert: authority.ca_cert_pem().into(),
         cert: client.cert_pem,
@@ -66,10 +67,10 @@ pub static CAST: LazyLock<Cast> = LazyLock::new(|| {
             Credentials { cert_pem, key_pem: key.serialize_pem(), ..profile.credentials() },
         )
     };
-    Cast { nodes: (0..POINTS.len()).map(node).collect(), profile }
+    Identities { nodes: (0..POINTS.len()).map(node).collect(), profile }
 });
 
-/// The key whose secret is `at + 1`, by way of PKCS #8 (RFC 5208, RFC 5915).
+/// The key with the private scalar `at + 1`, built as PKCS #8 (RFC 5208, RFC 5915).
 fn node_key(at: usize) -> rcgen::KeyPair {
     let head = "308187020100301306072a8648ce3d020106082a8648ce3d030107046d306b0201010420";
     let der = unhex::<138>(&format!("{head}{:064x}a14403420004{}", at + 1, POINTS[at])).expect("digits");
@@ -81,26 +82,26 @@ fn addr(at: usize) -> String {
 }
 
 /// The cluster and its client.
-pub struct Stage {
-    pub liar: Liar,
+pub struct Harness {
+    pub proxy: Proxy,
     pub members: Vec<Member>,
     pub client: Client,
     pub repository: Repository,
-    /// Of [`tree`] in its version 0.
+    /// The snapshot of version 0 of [`tree`].
     pub snapshot: Snapshot,
-    /// How many acts there were; makes each new thing another.
-    pub acts: u8,
+    /// The number of actions so far, used to make names and ids unique.
+    pub actions: u8,
 }
 
-impl Stage {
-    /// All is well, and nobody has lied yet.
+impl Harness {
+    /// Starts a healthy cluster and makes the first backup.
     pub async fn start() -> Self {
-        let (world, liar) = (World::new(1, None), Liar::default());
+        let (world, proxy) = (World::new(1, None), Proxy::default());
         let hub = Hub::new(world.clone());
         let member = |at| Member {
             at,
             machine: Machine::new(&world, &hub, at as u64 + 1),
-            liar: liar.clone(),
+            proxy: proxy.clone(),
             scope: Scope::default(),
             node: Arc::default(),
         };
@@ -110,18 +111,18 @@ impl Stage {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let host = Machine::new(&world, &hub, 100).host;
-        let client = Client::connect(host, CAST.profile.clone()).await.expect("the cluster answers");
+        let client = Client::connect(host, IDENTITIES.profile.clone()).await.expect("the cluster answers");
         let repository = client.create_repository(OWNER, POLICY, OWNER, KdfParams::CHEAPEST).await;
         let repository = repository.expect("a repository is created");
         save(&repository, tree(0)).await.expect("a tree is saved");
         let snapshot = repository.latest().await.expect("its snapshot is there");
-        Stage { liar, members, client, repository, snapshot, acts: 0 }
+        Harness { proxy, members, client, repository, snapshot, actions: 0 }
     }
 
-    /// Panics if a node has ended that nobody has retired.
+    /// Panics if a node that is not retired has stopped.
     pub fn check_nodes(&self) {
         for node in self.members.iter().filter_map(Member::node).filter(|node| !node.is_retired()) {
-            assert_eq!(node.failed().now_or_never(), None, "a node has ended");
+            assert_eq!(node.failed().now_or_never(), None, "a node has stopped");
         }
     }
 }
@@ -130,42 +131,42 @@ impl Stage {
 pub struct Member {
     at: usize,
     pub machine: Machine,
-    liar: Liar,
+    proxy: Proxy,
     scope: Scope,
     node: Arc<OnceLock<Node>>,
 }
 
 impl Member {
     pub fn id(&self) -> NodeId {
-        CAST.nodes[self.at].0.id
+        IDENTITIES.nodes[self.at].0.id
     }
 
-    /// Its node, once that has started.
+    /// The node, once it has started.
     pub fn node(&self) -> Option<&Node> {
         self.node.get()
     }
 
-    /// Starts its node.
+    /// Starts the node.
     pub fn start(&self) {
         let (host, config, kept) = (self.machine.host.clone(), self.config(), self.node.clone());
-        let credentials = CAST.nodes[self.at].1.clone();
+        let credentials = IDENTITIES.nodes[self.at].1.clone();
         self.serve(async move {
             let node = Node::start(host, config, credentials).await.ok()?;
             Some(rpc::routes(kept.get_or_init(|| node).shared()))
         });
     }
 
-    /// Serves its shards alone, for a recovery.
+    /// Starts the node in recovery mode, serving only its shards.
     pub fn rescue(&self) {
         let (host, config) = (self.machine.host.clone(), self.config());
-        let (credentials, admins) = (CAST.nodes[self.at].1.clone(), config.admins.clone());
+        let (credentials, admins) = (IDENTITIES.nodes[self.at].1.clone(), config.admins.clone());
         self.serve(async move {
             let rescue = Rescue::start(host, config, credentials).await.ok()?;
             Some(rpc::recovery_routes(rescue.ground(), Arc::default(), &admins))
         });
     }
 
-    /// Kills what runs on it.
+    /// Kills the machine's process.
     pub fn kill(&mut self) {
         std::mem::take(&mut self.scope).kill();
         self.node = Arc::default();
@@ -173,12 +174,12 @@ impl Member {
     }
 
     fn serve(&self, routes: impl Future<Output = Option<rpc::Routes>> + Send + 'static) {
-        let (at, host, liar) = (self.at, self.machine.host.clone(), self.liar.clone());
+        let (at, host, proxy) = (self.at, self.machine.host.clone(), self.proxy.clone());
         self.scope.spawn(at as u64, async move {
             let Some(routes) = routes.await else { return };
-            let tls = Tls::new(&CAST.nodes[at].1, host.clock).expect("our own credentials");
+            let tls = Tls::new(&IDENTITIES.nodes[at].1, host.clock).expect("our own credentials");
             let listener = host.net.listen(&addr(at)).await.expect("the address is free");
-            serve(listener, Arc::new(tls), liar.before(routes), std::future::pending()).await;
+            serve(listener, Arc::new(tls), proxy.before(routes), std::future::pending()).await;
         });
     }
 
@@ -201,7 +202,7 @@ impl Member {
             credentials = {{ ca = "ca", cert = "cert", key = "key" }}"#
         );
         let mut config = Config::parse(&text).expect("a configuration");
-        let seeds = CAST.nodes.iter().map(|(seed, _)| seed.clone());
+        let seeds = IDENTITIES.nodes.iter().map(|(seed, _)| seed.clone());
         config.advertise = Some(addr(at));
         config.admins = vec![OWNER.parse().expect("a name")];
         config.peers = seeds.clone().filter(|seed| seed.id != self.id()).collect();

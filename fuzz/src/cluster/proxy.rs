@@ -1,5 +1,6 @@
-//! Stands before the services of a node and changes a message. Fields are found by the descriptors of the `.proto` files, so
-//! that a new one is lied about without a line here. The home of prost-reflect.
+//! A proxy in front of a node's services that tampers with messages. It finds fields through the
+//! protobuf descriptors, so new fields are covered automatically. This is the only user of
+//! prost-reflect.
 
 use crate::mutate::{Draw, NUMBERS, damaged};
 use axum::body::Body;
@@ -13,37 +14,46 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use tonic::service::Routes;
 use tower::ServiceExt;
 
-/// Bytes of an input that make a [`Lie`].
-pub const LIE_BYTES: usize = 5;
+/// The number of input bytes that encode a [`Mutation`].
+pub const MUTATION_BYTES: usize = 5;
 
-/// Which half of a call.
+/// The direction of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum Direction {
     Request,
     Reply,
 }
 
-/// A change of one field.
+/// A change to one field of a message.
 #[derive(Clone, Copy, Debug)]
-pub struct Lie {
+pub struct Mutation {
     route: &'static str,
-    way: Way,
-    /// Calls that pass untouched before it.
+    direction: Direction,
+    /// The number of calls that pass unchanged first.
     after: u8,
-    /// Calls in which it is told.
+    /// The number of calls to change.
     times: u8,
-    /// Draws the field.
+    /// Selects the field.
     field: [u8; 2],
-    /// Draws its value.
+    /// Selects the new value.
     value: u16,
 }
 
-impl Lie {
-    /// About this call, as `Service/Call`. Without a way the bytes choose one.
-    pub fn new(route: &'static str, way: Option<Way>, [when, a, b, c, d]: [u8; LIE_BYTES]) -> Self {
-        Lie {
+impl Mutation {
+    /// Decodes a mutation for `route` (`Service/Call`). If `direction` is `None`, the bytes select
+    /// it.
+    pub fn new(
+        route: &'static str,
+        direction: Option<Direction>,
+        [when, a, b, c, d]: [u8; MUTATION_BYTES],
+    ) -> Self {
+        Mutation {
             route,
-            way: way.unwrap_or(if when & 0x80 == 0 { Way::Request } else { Way::Reply }),
+            direction: direction.unwrap_or(if when & 0x80 == 0 {
+                Direction::Request
+            } else {
+                Direction::Reply
+            }),
             // Most calls are made once.
             after: (when & 0x0f).saturating_sub(11),
             times: if when & 0x10 == 0 { 1 } else { 6 },
@@ -53,23 +63,24 @@ impl Lie {
     }
 
     fn descriptor(&self) -> MessageDescriptor {
-        static POOL: LazyLock<DescriptorPool> =
-            LazyLock::new(|| DescriptorPool::decode(farshore_proto::DESCRIPTORS).expect("our own"));
+        static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+            DescriptorPool::decode(farshore_proto::DESCRIPTORS).expect("the built-in descriptors are valid")
+        });
         let (service, call) = self.route.split_once('/').expect("a route has two parts");
         let service = POOL.services().find(|known| known.name() == service).expect("a service");
         let call = service.methods().find(|known| known.name() == call).expect("a call");
-        if self.way == Way::Request { call.input() } else { call.output() }
+        if self.direction == Direction::Request { call.input() } else { call.output() }
     }
 
-    /// The same gRPC body with this lie in it.
-    async fn tell(self, body: Body) -> Body {
+    /// Applies the mutation to a gRPC body.
+    async fn apply(self, body: Body) -> Body {
         let whole = body.collect().await.unwrap_or_default();
         let trailers = whole.trailers().cloned().map(Ok);
         let (mut frames, mut messages) = (whole.to_bytes(), Vec::new());
         while frames.try_get_u8().is_ok() {
             let len = frames.get_u32() as usize;
             let message = DynamicMessage::decode(self.descriptor(), frames.split_to(len));
-            messages.push(Value::Message(message.expect("its sender is honest")));
+            messages.push(Value::Message(message.expect("the original message is valid")));
         }
         let mut stream = Value::List(messages);
         self.change(&mut stream);
@@ -85,7 +96,8 @@ impl Lie {
     fn change(&self, mut value: &mut Value) {
         let mut all = Vec::new();
         paths(value, Vec::new(), &mut all);
-        // By the least hash, so that most inputs mean the same after a message has got another field.
+        // Select by minimum hash, so that most inputs keep their meaning when a message gains a
+        // field.
         let path = all.into_iter().min_by_key(|path| hash_parts(&[&self.field, path]));
         for step in path.unwrap_or_default() {
             value = match value {
@@ -94,11 +106,11 @@ impl Lie {
                 _ => unreachable!("paths lead through lists and messages"),
             };
         }
-        falsify(value, self.value);
+        mutate_value(value, self.value);
     }
 }
 
-/// The ways to a value and to all that is in it, by numbers of fields and places in lists.
+/// Collects the paths to a value and to everything in it, as field numbers and list indexes.
 fn paths(value: &Value, here: Vec<u8>, all: &mut Vec<Vec<u8>>) {
     let mut enter = |step: u8, inner: &Value| paths(inner, [&here[..], &[step]].concat(), all);
     match value {
@@ -113,7 +125,7 @@ fn paths(value: &Value, here: Vec<u8>, all: &mut Vec<Vec<u8>>) {
     all.push(here);
 }
 
-/// Texts that mean something somewhere.
+/// Strings that are meaningful to some field.
 const WORDS: [&str; 12] = [
     "",
     "0",
@@ -129,8 +141,8 @@ const WORDS: [&str; 12] = [
     "node0:1",
 ];
 
-/// Another value of the same type.
-fn falsify(value: &mut Value, seed: u16) {
+/// Replaces a value with another of the same type.
+fn mutate_value(value: &mut Value, seed: u16) {
     let mut draw = Draw(seed.into());
     let mut number = |was: u64| match NUMBERS.get(usize::from(seed) % (NUMBERS.len() + 6)) {
         _ if seed < 0x4000 => u64::MAX,
@@ -168,10 +180,11 @@ fn falsify(value: &mut Value, seed: u16) {
             3 => items.extend(items.clone()),
             _ => *items = items.iter().take(1).cycle().take(items.len()).cloned().collect(),
         },
-        // All its long numbers at once: most are counts that nobody checks, and each costs a whole act.
+        // Change all 64-bit fields at once. Most are unchecked counters, and each attempt costs a
+        // whole action.
         Value::Message(message) if seed < 0x8000 => {
             for field in message.descriptor().fields().filter(|field| field.kind() == Kind::Uint64) {
-                falsify(message.get_field_mut(&field), seed);
+                mutate_value(message.get_field_mut(&field), seed);
             }
         }
         Value::Message(message) => {
@@ -181,30 +194,30 @@ fn falsify(value: &mut Value, seed: u16) {
                 None => message.clear(),
             }
         }
-        Value::F32(_) | Value::Map(_) => panic!("no lies are known for {value:?}"),
+        Value::F32(_) | Value::Map(_) => panic!("no mutation is defined for {value:?}"),
     }
 }
 
-/// Tells one lie at a time, at whichever node the call arrives. Clones are the same liar.
+/// Applies one mutation at a time, on the node that receives the call. Clones share the state.
 #[derive(Clone, Default)]
-pub struct Liar(Arc<Mutex<Option<Lie>>>);
+pub struct Proxy(Arc<Mutex<Option<Mutation>>>);
 
-impl Liar {
-    /// This is told next.
-    pub fn plan(&self, lie: Lie) {
-        *self.planned() = Some(lie);
+impl Proxy {
+    /// Sets the next mutation.
+    pub fn plan(&self, mutation: Mutation) {
+        *self.planned() = Some(mutation);
     }
 
-    /// Whether the last lie has met all its calls.
+    /// Whether the last mutation was applied to all its calls.
     #[cfg(test)]
-    pub fn has_told(&self) -> bool {
-        self.planned().is_some_and(|lie| lie.times == 0)
+    pub fn is_done(&self) -> bool {
+        self.planned().is_some_and(|mutation| mutation.times == 0)
     }
 
-    /// These services, with the liar before them.
+    /// Puts the proxy in front of these services.
     pub fn before(&self, routes: Routes) -> Routes {
-        let (liar, routes) = (self.clone(), routes.prepare());
-        let pass = tower::service_fn(move |call| liar.clone().pass(routes.clone(), call));
+        let (proxy, routes) = (self.clone(), routes.prepare());
+        let pass = tower::service_fn(move |call| proxy.clone().pass(routes.clone(), call));
         axum::Router::new().fallback_service(pass).into()
     }
 
@@ -213,29 +226,30 @@ impl Liar {
         routes: Routes,
         call: http::Request<Body>,
     ) -> Result<http::Response<Body>, Infallible> {
-        let lie = self.due(call.uri().path());
-        let told = async |way, body| match lie {
-            Some(lie) if lie.way == way => lie.tell(body).await,
+        let mutation = self.due(call.uri().path());
+        let mutated = async |direction, body| match mutation {
+            Some(mutation) if mutation.direction == direction => mutation.apply(body).await,
             _ => body,
         };
         let (head, body) = call.into_parts();
-        let call = http::Request::from_parts(head, told(Way::Request, body).await);
+        let call = http::Request::from_parts(head, mutated(Direction::Request, body).await);
         let (head, body) = routes.oneshot(call).await?.into_parts();
-        Ok(http::Response::from_parts(head, told(Way::Reply, Body::new(body)).await))
+        Ok(http::Response::from_parts(head, mutated(Direction::Reply, Body::new(body)).await))
     }
 
-    fn due(&self, path: &str) -> Option<Lie> {
+    fn due(&self, path: &str) -> Option<Mutation> {
         let mut planned = self.planned();
-        let lie = planned.as_mut().filter(|lie| path.ends_with(lie.route) && lie.times > 0)?;
-        if lie.after > 0 {
-            lie.after -= 1;
+        let mutation =
+            planned.as_mut().filter(|mutation| path.ends_with(mutation.route) && mutation.times > 0)?;
+        if mutation.after > 0 {
+            mutation.after -= 1;
             return None;
         }
-        lie.times -= 1;
-        Some(*lie)
+        mutation.times -= 1;
+        Some(*mutation)
     }
 
-    fn planned(&self) -> MutexGuard<'_, Option<Lie>> {
-        self.0.lock().expect("no holder of this lock panics")
+    fn planned(&self) -> MutexGuard<'_, Option<Mutation>> {
+        self.0.lock().expect("lock poisoned")
     }
 }
