@@ -13,7 +13,7 @@ use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackNo, RepoId, SessionId, SnapshotId, StripeId,
 };
 use farshore_core::level::LEVEL_FIRST;
-use farshore_core::limits::SECOND_WORD_MS;
+use farshore_core::limits::CONFIRMATION_WAIT_MS;
 use farshore_core::policy::Policy;
 use farshore_core::topology::{Name, NodeRecord};
 use std::collections::BTreeMap;
@@ -414,7 +414,7 @@ pub trait CatalogueApi: Send + Sync {
 /// trusted. Returns `None` if no other node can answer: honest nodes can also be unreachable or cut
 /// off from the quorum.
 pub async fn await_confirmation<T>(answer: impl Future<Output = Result<T>>) -> Result<Option<T>> {
-    match tokio::time::timeout(Duration::from_millis(SECOND_WORD_MS), answer).await {
+    match tokio::time::timeout(Duration::from_millis(CONFIRMATION_WAIT_MS), answer).await {
         Err(_) | Ok(Err(Error::Unreachable { .. } | Error::NoQuorum { .. } | Error::Credential(_))) => {
             tracing::warn!("no second node is available to confirm the answer; trusting one node");
             Ok(None)

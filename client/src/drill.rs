@@ -7,7 +7,7 @@ use crate::builders::RestorePlan;
 use crate::client::Repository;
 use crate::error::{Error, Result};
 use crate::files::nowhere::Nowhere;
-use crate::files::{How, RealTarget, RelPath, Target};
+use crate::files::{RealTarget, RelPath, Target, WriteMode};
 use crate::list::Snapshot;
 use crate::progress::{Progress, Silent};
 use crate::restore::{self, Summary, Verified};
@@ -112,13 +112,15 @@ pub async fn run(
 async fn open_target(repository: &Repository, options: &Options) -> Result<Option<RealTarget>> {
     let Some(dir) = &options.dir else { return Ok(None) };
     let (host, failed) = (repository.host(), |e| Error::local(format!("cannot use {}", dir.display()), e));
-    let target = RealTarget::open(host, dir, How::default()).await.map_err(failed)?;
+    let target = RealTarget::open(host, dir, WriteMode::default()).await.map_err(failed)?;
     if let Some(name) = &options.name {
         let own = format!("farshore-drill-{name}");
         let path = RelPath::root().join(own.as_bytes()).map_err(|e| Error::Invalid(e.to_string()))?;
         return match target.remove(&path).await {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
-            _ => Ok(Some(RealTarget::open(host, &dir.join(own), How::default()).await.map_err(failed)?)),
+            _ => {
+                Ok(Some(RealTarget::open(host, &dir.join(own), WriteMode::default()).await.map_err(failed)?))
+            }
         };
     }
     if !target.is_empty().await.map_err(failed)? {

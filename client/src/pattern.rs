@@ -186,7 +186,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_typed_is_a_pattern_or_an_error(text: Vec<u8>, path in proptest::collection::vec("[a-c*?]{1,4}", 0..6)) {
+        fn any_input_is_a_pattern_or_an_error(text: Vec<u8>, path in proptest::collection::vec("[a-c*?]{1,4}", 0..6)) {
             let path: Vec<&[u8]> = path.iter().map(String::as_bytes).collect();
             if let Ok(pattern) = Pattern::parse(&text, Case::Ignored) {
                 prop_assert!(!pattern.covers(&path) || pattern.leads_to(&path));

@@ -125,11 +125,11 @@ impl ForgetPlan {
     }
     /// Describes the policy.
     pub fn describe(&self) -> String {
-        self.policy.words(&|tag| self.tag(tag))
+        self.policy.describe(&|tag| self.tag(tag))
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
-        verdict.reasons.iter().map(|reason| reason.words(&self.policy, &|tag| self.tag(tag))).collect()
+        verdict.reasons.iter().map(|reason| reason.describe(&self.policy, &|tag| self.tag(tag))).collect()
     }
     /// A tag's name if some snapshot or the caller has it, else its hash.
     fn tag(&self, tag: TagHash) -> String {
@@ -199,7 +199,7 @@ pub fn plan(
         for verdict in &mut verdicts {
             verdict.reasons.extend(kept.get(&verdict.id).map(|end| Reason::OwnPolicy { end: *end }));
         }
-        let emptied = !retention::emptied(&verdicts).is_empty();
+        let emptied = !retention::emptied_groups(&verdicts).is_empty();
         // Sort in the order of the verdicts.
         snapshots.sort_by_key(|s| (Reverse(s.committed_ms), s.id));
         groups.push(GroupPlan { key, rows: snapshots.into_iter().zip(verdicts).collect(), emptied });

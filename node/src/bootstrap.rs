@@ -7,7 +7,7 @@
 use crate::config::Seed;
 use crate::maintain::context::NodeContext;
 use crate::raft::ConsensusError;
-use crate::raft::passport::formation_of;
+use crate::raft::peer_identity::bootstrap_id_of;
 use crate::rpc::probe::{BootstrapState, bootstrap_state};
 use farshore_core::catalogue::{Command, Refusal, Reply};
 use farshore_core::host::task::Owned;
@@ -29,7 +29,7 @@ const ROUND: Duration = Duration::from_secs(60);
 pub(crate) fn spawn(ctx: Arc<NodeContext>, initial: Vec<Seed>, others: Vec<Seed>) -> Owned {
     Owned::spawn(async move {
         if let Err(why) = bootstrap(&ctx, &initial, &others).await {
-            ctx.consensus.passport().oust(format!("bootstrap the cluster: {why}"));
+            ctx.consensus.peer_identity().fence(format!("bootstrap the cluster: {why}"));
         }
     })
 }
@@ -41,7 +41,7 @@ async fn bootstrap(ctx: &NodeContext, initial: &[Seed], others: &[Seed]) -> Resu
         tracing::info!("the cluster is formed already");
         return Ok(());
     }
-    let begun = ctx.consensus.has_begun().await.map_err(|e| e.to_string())?;
+    let begun = ctx.consensus.is_initialized().await.map_err(|e| e.to_string())?;
     if !begun {
         init_voters(ctx, initial, others).await?;
     }
@@ -52,7 +52,7 @@ async fn bootstrap(ctx: &NodeContext, initial: &[Seed], others: &[Seed]) -> Resu
 /// Initialises Raft with the initial voters, unless another of them has done so.
 async fn init_voters(ctx: &NodeContext, initial: &[Seed], others: &[Seed]) -> Result<(), String> {
     let ids: BTreeSet<NodeId> = initial.iter().map(|seed| seed.id).collect();
-    let bootstrap_id = formation_of(ctx.cluster, &ids);
+    let bootstrap_id = bootstrap_id_of(ctx.cluster, &ids);
     let mut budget = Budget::new(ROUND);
     let formed = loop {
         let (asked, also) = tokio::join!(probe_all(ctx, initial), probe_all(ctx, others));
@@ -66,7 +66,7 @@ async fn init_voters(ctx: &NodeContext, initial: &[Seed], others: &[Seed]) -> Re
     };
     if !formed {
         let consensus = &ctx.consensus;
-        consensus.passport().join(bootstrap_id).await.map_err(|e| e.to_string())?;
+        consensus.peer_identity().join(bootstrap_id).await.map_err(|e| e.to_string())?;
         let voters: Vec<(NodeId, String)> = initial.iter().map(|seed| (seed.id, seed.addr.clone())).collect();
         tracing::info!(voters = voters.len(), "forming the cluster");
         consensus.bootstrap(&voters).await.map_err(|e| e.to_string())?;
@@ -95,8 +95,11 @@ fn decide(
 }
 
 async fn probe_all(ctx: &NodeContext, seeds: &[Seed]) -> Vec<Option<BootstrapState>> {
-    let own =
-        BootstrapState { node: ctx.own.id, formation: ctx.consensus.passport().formation(), formed: false };
+    let own = BootstrapState {
+        node: ctx.own.id,
+        formation: ctx.consensus.peer_identity().bootstrap_id(),
+        formed: false,
+    };
     let asked = seeds.iter().map(|seed| async move {
         match ctx.peers.channel(seed.id) {
             _ if seed.id == own.node => Some(own),

@@ -3,6 +3,7 @@
 
 use crate::bootstrap;
 use crate::catalogue::{Catalogue, CatalogueError, View};
+use crate::catalogue_rebuild;
 use crate::config::Config;
 use crate::identity::{Identity, IdentityError};
 use crate::listen::{Listening, listen};
@@ -17,11 +18,10 @@ use crate::maintain::repair::rebuild::Builder;
 use crate::maintain::repair::status::Repairs;
 use crate::maintain::repair::throttle::Foreground;
 use crate::maintain::scrub::suspects::Reports;
-use crate::raft::passport::{Passport, RETIRED};
-use crate::raft::reseat;
+use crate::raft::peer_identity::{PeerIdentity, RETIRED};
 use crate::raft::{Consensus, RaftStoreError};
-use crate::recover;
-use crate::restore::{self, RestoreError};
+use crate::raft::{damage, force_new_cluster};
+use crate::replica_reset::{self, ResetError};
 use crate::rpc;
 use crate::store::{ShardStore, StoreError, StoreOptions};
 use crate::worker::{WorkerStatus, Workers};
@@ -103,7 +103,7 @@ pub enum StartError {
     Listen(String, io::Error),
     /// The replica is damaged and cannot be resynced.
     #[error("restore the damaged replica: {0}")]
-    Restore(#[from] RestoreError),
+    Restore(#[from] ResetError),
 }
 
 impl StartError {
@@ -161,8 +161,8 @@ impl Node {
         Box::pin(async move {
             match Self::start_once(host.clone(), config.clone(), credentials.clone(), wrap).await {
                 Err(damaged) if damaged.is_damage() => {
-                    let noted = reseat::note_damage(host.disk.as_ref(), &damaged.to_string()).await;
-                    noted.map_err(RestoreError::Io)?;
+                    let noted = damage::note_damage(host.disk.as_ref(), &damaged.to_string()).await;
+                    noted.map_err(ResetError::Io)?;
                     Self::start_once(host, config, credentials, wrap).await
                 }
                 started => started,
@@ -187,14 +187,14 @@ impl Node {
         let (mut claim, opened) = owner.claim(host.disk.as_ref(), host.entropy.as_ref()).await?;
         tracing::info!(?opened, "data directory claimed");
 
-        if reseat::is_damaged(host.disk.as_ref()).await.map_err(RestoreError::Io)? {
-            claim = restore::restore(&host, &config, &tls, claim).await?;
+        if damage::is_damaged(host.disk.as_ref()).await.map_err(ResetError::Io)? {
+            claim = replica_reset::reset_replica(&host, &config, &tls, claim).await?;
         }
         let state = open_state(&host).await?;
         let catalogue = Catalogue::open_at(state.clone(), config.feature_level_max)?;
         check_cluster(&catalogue, &config)?;
         tracing::info!(applied = catalogue.applied(), "catalogue open");
-        if recover::is_retired(&catalogue.view()?, id)? {
+        if catalogue_rebuild::is_retired(&catalogue.view()?, id)? {
             return Err(StartError::Retired);
         }
 
@@ -214,10 +214,11 @@ impl Node {
 
         let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
         seed_addresses(&peers, &config, &catalogue.view()?, &own)?;
-        let passport = Passport::new(claim, host.disk.clone());
-        passport.learn(&catalogue.view()?)?;
+        let peer_identity = PeerIdentity::new(claim, host.disk.clone());
+        peer_identity.learn(&catalogue.view()?)?;
         let raft = config.raft.clone();
-        let consensus = Consensus::start(&host, id, catalogue, state, peers.clone(), passport, raft).await?;
+        let consensus =
+            Consensus::start(&host, id, catalogue, state, peers.clone(), peer_identity, raft).await?;
         tracing::info!(known = peers.known().len(), "consensus started");
 
         let orders = Arc::new(GrpcShards::new(peers.clone()));
@@ -300,12 +301,12 @@ impl Node {
     pub async fn failed(&self) -> String {
         let why = tokio::select! {
             biased;
-            why = self.shared.consensus.passport().ousted() => why,
+            why = self.shared.consensus.peer_identity().excluded() => why,
             why = self.shared.consensus.stopped() => format!("the catalogue replica stopped: {why}"),
             why = self.shared.store.failed() => why,
         };
         if let Some(damage) = self.shared.consensus.damage()
-            && let Err(error) = reseat::note_damage(self.shared.host.disk.as_ref(), &damage).await
+            && let Err(error) = damage::note_damage(self.shared.host.disk.as_ref(), &damage).await
         {
             tracing::error!(%error, "note that the replica is damaged");
         }
@@ -313,7 +314,7 @@ impl Node {
     }
     /// Whether the cluster has retired this node. That is no error, and it need not be restarted.
     pub fn is_retired(&self) -> bool {
-        self.shared.consensus.passport().is_retired()
+        self.shared.consensus.peer_identity().is_retired()
     }
     /// The consensus handle, for tests and checks.
     pub fn consensus(&self) -> &Consensus {
@@ -398,10 +399,10 @@ async fn refuse_without_replica(
     catalogue: &Catalogue,
     shards: u64,
 ) -> Result<(), StartError> {
-    if !reseat::is_whole(state.clone(), host.disk.as_ref(), catalogue).await? {
+    if !force_new_cluster::may_start(state.clone(), host.disk.as_ref(), catalogue).await? {
         return Err(StartError::HalfRecovered);
     }
-    let marked = reseat::has_mark(host.disk.as_ref()).await.map_err(RaftStoreError::Io)?;
+    let marked = damage::has_mark(host.disk.as_ref()).await.map_err(RaftStoreError::Io)?;
     if marked || catalogue.applied() > 0 || shards == 0 { Ok(()) } else { Err(StartError::NoReplica(shards)) }
 }
 

@@ -6,8 +6,8 @@
 
 use crate::tls::{Caller, TlsError};
 use farshore_core::limits::{
-    CLIENT_WINDOWS_BYTES, CONNECTION_WINDOW_BYTES, CONNECTIONS_MAX, CONNECTIONS_OF_NODES, HANDSHAKES_MAX,
-    STRANGER_HOSTS_MAX, STRANGER_PAUSE_MS, STRANGER_TRIES_MAX,
+    CLIENT_WINDOWS_BYTES, CONNECTION_WINDOW_BYTES, CONNECTIONS_MAX, CONNECTIONS_OF_NODES, HANDSHAKE_BLOCK_MS,
+    HANDSHAKE_FAILURES_MAX, HANDSHAKE_HOSTS_MAX, HANDSHAKES_MAX,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -55,12 +55,12 @@ impl Admission {
     /// Admits a connection to the handshake. Returns `None` if its host is temporarily blocked.
     pub(crate) fn begin_handshake(self: &Arc<Self>, from: &str) -> Option<HandshakeSlot> {
         let mut state = self.state();
-        let pause = Duration::from_millis(STRANGER_PAUSE_MS);
+        let pause = Duration::from_millis(HANDSHAKE_BLOCK_MS);
         state.bad_certificates.retain(|_, (since, _)| since.elapsed() < pause);
         // Legitimate callers may share the host, so block it only under load.
         let crowded = state.handshakes.len() >= HANDSHAKES_MAX / 2;
         let tries = state.bad_certificates.get(host_of(from)).map_or(0, |(_, tries)| *tries);
-        if crowded && tries >= STRANGER_TRIES_MAX {
+        if crowded && tries >= HANDSHAKE_FAILURES_MAX {
             return None;
         }
         if state.handshakes.len() >= HANDSHAKES_MAX {
@@ -113,7 +113,8 @@ impl Admission {
         // host.
         if matches!(why, TlsError::Stranger(_) | TlsError::Identity(_)) {
             let host = host_of(from).to_string();
-            if state.bad_certificates.len() < STRANGER_HOSTS_MAX || state.bad_certificates.contains_key(&host)
+            if state.bad_certificates.len() < HANDSHAKE_HOSTS_MAX
+                || state.bad_certificates.contains_key(&host)
             {
                 state.bad_certificates.entry(host).or_insert_with(|| (Instant::now(), 0)).1 += 1;
             }
@@ -229,7 +230,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_host_with_bad_certificates_is_blocked() {
         let admission = Admission::new(CONNECTIONS_PER_CALLER_MAX);
-        for port in 0..STRANGER_TRIES_MAX {
+        for port in 0..HANDSHAKE_FAILURES_MAX {
             let from = format!("a:{port}");
             assert!(admission.begin_handshake(&from).is_some());
             admission.refuse(&from, &TlsError::Stranger("expired".into()));
@@ -243,7 +244,7 @@ mod tests {
                 && admission.begin_handshake("b:1").is_some()
                 && admission.begin_handshake("c:1").is_some()
         );
-        let long_ago = Instant::now().checked_sub(Duration::from_millis(STRANGER_PAUSE_MS)).unwrap();
+        let long_ago = Instant::now().checked_sub(Duration::from_millis(HANDSHAKE_BLOCK_MS)).unwrap();
         admission.state().bad_certificates.values_mut().for_each(|(since, _)| *since = long_ago);
         assert!(admission.begin_handshake("a:9999").is_some());
     }

@@ -166,7 +166,7 @@ mod tests {
     use crate::testing::World;
     use crate::tls::connect_guest;
     use farshore_core::host::Net;
-    use farshore_core::limits::{HANDSHAKES_MAX, STRANGER_TRIES_MAX};
+    use farshore_core::limits::{HANDSHAKE_FAILURES_MAX, HANDSHAKES_MAX};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Answers every request at `node:80` with an empty body.
@@ -182,7 +182,7 @@ mod tests {
     async fn repeated_bad_certificates_are_blocked_under_load() {
         let (world, foreign) = (World::new(1), World::new(2));
         let _serving = serve_nothing(&world, Authentication::Locked(world.node().1)).await;
-        for _ in 0..STRANGER_TRIES_MAX {
+        for _ in 0..HANDSHAKE_FAILURES_MAX {
             let stream = world.net.dial("node:80").await.unwrap();
             assert!(connect_guest(foreign.authority.ca_cert_pem(), "node.farshore", stream).await.is_err());
         }

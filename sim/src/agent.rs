@@ -10,7 +10,7 @@ use farshore_client::api::ClusterStatus;
 use farshore_client::crypto::KdfParams;
 use farshore_client::list::Filter;
 use farshore_client::progress::{Event, Progress};
-use farshore_client::session::ScrubResult;
+use farshore_client::transport::ScrubResult;
 use farshore_client::{Client, Error, Repository, backup, check, restore};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::task::{Scope, splitmix};

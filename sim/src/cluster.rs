@@ -465,7 +465,7 @@ impl Cluster {
     /// The voters according to the most advanced replica. During a membership change it includes
     /// both old and new voters.
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        let standing = (0..self.machines.len()).filter_map(|at| Some(self.node(at)?.consensus().standing()));
+        let standing = (0..self.machines.len()).filter_map(|at| Some(self.node(at)?.consensus().status()));
         standing.max_by_key(|standing| standing.applied).map_or_else(BTreeSet::new, |s| s.voters)
     }
 

@@ -5,7 +5,7 @@ use crate::entropy::Rng;
 use crate::taint::Taint;
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_client::files::target::{Kept, ReadAt, RelPath, Standing, Target, TargetFile};
+use farshore_client::files::target::{ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile};
 use farshore_client::files::{
     FileKind, FileTime, Fingerprint, Listed, Listing, Meta, Opened, Source, SourceFile, Stat,
 };
@@ -322,7 +322,7 @@ impl SimTarget {
     fn lock(&self) -> MutexGuard<'_, Tree> {
         self.0.lock().expect("lock poisoned")
     }
-    fn put(&self, path: &RelPath, kind: FileKind, meta: &Meta, bytes: Bytes) -> io::Result<Kept> {
+    fn put(&self, path: &RelPath, kind: FileKind, meta: &Meta, bytes: Bytes) -> io::Result<MetaOutcome> {
         let mut tree = self.lock();
         if let Some((dir, _)) = path.split()
             && !dir.as_bytes().is_empty()
@@ -332,7 +332,7 @@ impl SimTarget {
         }
         let stat = Stat { kind, meta: meta.clone() };
         tree.insert(path.as_bytes().to_vec(), Entry { stat, bytes });
-        Ok(Kept::default())
+        Ok(MetaOutcome::default())
     }
 }
 
@@ -350,13 +350,13 @@ impl Target for SimTarget {
     async fn begun_file(&self, _: &RelPath, _: u64) -> io::Result<Option<Box<dyn TargetFile>>> {
         Ok(None)
     }
-    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<Standing>>> {
+    async fn look(&self, paths: &[RelPath]) -> Vec<io::Result<Option<ExistingEntry>>> {
         let tree = self.lock();
         let look = |path: &RelPath| {
             let stat = &tree.get(path.as_bytes())?.stat;
             let file = if let FileKind::File { size } = stat.kind { Some(size) } else { None };
             let is_dir = stat.kind == FileKind::Dir;
-            Some(Standing { file, is_dir, shared: false, mtime: stat.meta.mtime, this_boot: true })
+            Some(ExistingEntry { file, is_dir, shared: false, mtime: stat.meta.mtime, this_boot: true })
         };
         paths.iter().map(|path| Ok(look(path))).collect()
     }
@@ -365,11 +365,11 @@ impl Target for SimTarget {
         let entry = tree.get(path.as_bytes()).ok_or(io::ErrorKind::NotFound)?;
         Ok(Arc::new(ExistingFile(entry.bytes.clone())))
     }
-    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn set_file_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         let mut tree = self.lock();
         let entry = tree.get_mut(path.as_bytes()).ok_or(io::ErrorKind::NotFound)?;
         entry.stat.meta = meta.clone();
-        Ok(Kept::default())
+        Ok(MetaOutcome::default())
     }
     async fn names(&self, dir: &RelPath) -> io::Result<Vec<Vec<u8>>> {
         let tree = self.lock();
@@ -389,20 +389,20 @@ impl Target for SimTarget {
         self.lock().retain(|other, _| other != path.as_bytes() && !other.starts_with(&below));
         Ok(())
     }
-    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<Kept> {
+    async fn symlink(&self, path: &RelPath, to: &[u8], meta: &Meta) -> io::Result<MetaOutcome> {
         self.put(path, FileKind::Symlink { target: to.to_vec() }, meta, Bytes::new())
     }
-    async fn hard_link(&self, first: &RelPath, path: &RelPath, _: &Meta) -> io::Result<Kept> {
+    async fn hard_link(&self, first: &RelPath, path: &RelPath, _: &Meta) -> io::Result<MetaOutcome> {
         let entry = self.lock().get(first.as_bytes()).cloned().ok_or(io::ErrorKind::NotFound)?;
         self.lock().insert(path.as_bytes().to_vec(), entry);
-        Ok(Kept::default())
+        Ok(MetaOutcome::default())
     }
-    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<Kept> {
+    async fn special(&self, path: &RelPath, kind: &FileKind, meta: &Meta) -> io::Result<MetaOutcome> {
         self.put(path, kind.clone(), meta, Bytes::new())
     }
-    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<Kept> {
+    async fn set_dir_meta(&self, path: &RelPath, meta: &Meta) -> io::Result<MetaOutcome> {
         if path.as_bytes().is_empty() {
-            return Ok(Kept::default());
+            return Ok(MetaOutcome::default());
         }
         self.put(path, FileKind::Dir, meta, Bytes::new())
     }
@@ -436,7 +436,7 @@ impl TargetFile for SimWriting {
     fn read_back(&self) -> Option<Arc<dyn ReadAt>> {
         None
     }
-    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<Kept> {
+    async fn finish(self: Box<Self>, meta: &Meta) -> io::Result<MetaOutcome> {
         let kind = FileKind::File { size: self.bytes.len() as u64 };
         self.target.put(&self.path, kind, meta, self.bytes.into())
     }

@@ -111,7 +111,10 @@ async fn probe_node(
             Some(Err(ApiError::Denied(_))) => refused += 1,
             Some(Ok(())) => return Err(format!("granted: a client may {what}")),
             Some(Err(other)) => {
-                return Err(format!("granted: a client that tried to {what} got: {} {other}", other.word()));
+                return Err(format!(
+                    "granted: a client that tried to {what} got: {} {other}",
+                    other.as_str()
+                ));
             }
         }
     }

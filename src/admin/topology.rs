@@ -90,7 +90,7 @@ pub async fn change_now(
     let node = client.topology().await?.name_of(change.node());
     if global.json {
         json::print(&Output::TopologyChange {
-            change: change.word(),
+            change: change.as_str(),
             node: change.node().to_string(),
             name: node,
             epoch,

@@ -56,7 +56,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
             }
             stdout::write(entry_text(&entry, &args.format) + "\n");
         };
-        match finder.look(snapshot, &mut each).await {
+        match finder.search(snapshot, &mut each).await {
             Ok(()) => {}
             // The other snapshots may still have matches.
             Err(error @ (Error::Corrupt { .. } | Error::Unreadable { .. })) => {

@@ -65,7 +65,7 @@ async fn list(repository: &Repository, global: &Global) -> Result<u8, Exit> {
 }
 
 fn kind(slot: &SlotInfo) -> &'static str {
-    slot.kind.map_or("unknown", |kind| kind.word())
+    slot.kind.map_or("unknown", |kind| kind.as_str())
 }
 
 async fn rotate(repository: &Repository, global: &Global) -> Result<u8, Exit> {

@@ -79,7 +79,7 @@ async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     let locks: Vec<_> = marks.filter_map(|(id, marks)| Some((id, own(marks.lock)?))).collect();
     if global.json {
         let repository =
-            settings.lock.map(|lock| RepositoryLock { mode: lock.mode.word(), seconds: lock.for_ms / 1_000 });
+            settings.lock.map(|lock| RepositoryLock { mode: lock.mode.as_str(), seconds: lock.for_ms / 1_000 });
         let snapshots = locks.iter().map(|(id, lock)| SnapshotLock { id: Id::new(id), lock: (*lock).into() });
         json::print(&Locks { repository, snapshots: snapshots.collect() });
         return Ok(exit::OK);
@@ -91,7 +91,7 @@ async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
         None => println!("the repository has no default lock"),
         Some(lock) => println!(
             "every snapshot is locked in {} mode for {} after its commit",
-            lock.mode.word(),
+            lock.mode.as_str(),
             span(lock.for_ms)
         ),
     }
@@ -99,7 +99,7 @@ async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
         println!(
             "snapshot {} is locked in {} mode until {}",
             id.short(),
-            lock.mode.word(),
+            lock.mode.as_str(),
             rfc3339(lock.until_ms)
         );
     }

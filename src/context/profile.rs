@@ -40,7 +40,7 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
     }
     let freshness = if global.stale { Freshness::AsFound } else { Freshness::Confirmed };
     let client = Client::connect_as(real::client_host(), profile, freshness).await?;
-    let mut client = client.telling(Arc::new(progress::Notices(global.clone())));
+    let mut client = client.with_notices(Arc::new(progress::Notices(global.clone())));
     if let Some(home) = &global.near {
         client = client.near(home).await?;
     }

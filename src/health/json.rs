@@ -28,7 +28,7 @@ pub fn severities() -> [&'static str; 3] {
 
 /// The values of a node's state, for its schema.
 pub fn node_states() -> [&'static str; 6] {
-    NodeState::ALL.map(NodeState::word)
+    NodeState::ALL.map(NodeState::as_str)
 }
 
 /// The output of `farshore cluster status --json`. With `--watch`, one object for each refresh.
@@ -196,7 +196,7 @@ impl Node {
             region: n.node.region.to_string(),
             zone: n.node.zone.as_ref().map(ToString::to_string),
             addr: n.node.addr.clone(),
-            state: n.node.state.word(),
+            state: n.node.state.as_str(),
             voter: n.voter,
             heard: n.heard,
             leader: report.status().leader == Some(n.node.id),

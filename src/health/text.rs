@@ -45,7 +45,7 @@ impl Report {
         [
             n.node.name.to_string(),
             n.node.region.to_string(),
-            format!("{}{}", n.node.state.word(), if n.slow { ", slow" } else { "" }),
+            format!("{}{}", n.node.state.as_str(), if n.slow { ", slow" } else { "" }),
             role.into(),
             reported(Bytes(n.used).to_string()),
             reported(n.shards.to_string()),
@@ -61,7 +61,7 @@ impl Report {
                 || self.members().filter(|m| m.node.name == n.node.name).count() > 1
         };
         let line =
-            |n: &NodeStatus| format!("{} ({}) has the id {}\n", n.node.name, n.node.state.word(), n.node.id);
+            |n: &NodeStatus| format!("{} ({}) has the id {}\n", n.node.name, n.node.state.as_str(), n.node.id);
         self.members().filter(needs_id).map(line).collect()
     }
 

@@ -181,7 +181,7 @@ pub struct Grant {
     /// The name in the client's certificate.
     pub client: String,
     /// The granted role.
-    #[schemars(extend("enum" = Role::ALL.map(Role::word)))]
+    #[schemars(extend("enum" = Role::ALL.map(Role::as_str)))]
     pub role: String,
     /// Name of the repository; null for the whole cluster.
     pub repo: Option<String>,

@@ -131,7 +131,7 @@ impl From<&Snapshot> for SnapshotJson {
             username: info.user.clone(),
             tags: info.tags.clone(),
             program_version: info.program.clone(),
-            kind: info.kind.word(),
+            kind: info.kind.as_str(),
             committed: Time::from_ms(snapshot.committed_ms),
             verified: snapshot.marks.verified_ms.map(Time::from_ms),
             lock: snapshot.marks.lock.map(LockJson::from),
@@ -151,7 +151,7 @@ impl From<&Snapshot> for SnapshotJson {
 
 impl From<Lock> for LockJson {
     fn from(lock: Lock) -> Self {
-        LockJson { mode: lock.mode.word(), until: Time::from_ms(lock.until_ms) }
+        LockJson { mode: lock.mode.as_str(), until: Time::from_ms(lock.until_ms) }
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::client::{Client, Repository};
 use crate::crypto::{SlotKind, Unlocked};
 use crate::error::Result;
-use crate::fetch::Met;
+use crate::fetch::ReadStats;
 use crate::find::Finder;
 use crate::keyring::KeyRing;
 use crate::list::{ListedEntry, Snapshot};
@@ -84,7 +84,7 @@ impl Client {
 
 impl Repository {
     #[doc(hidden)]
-    pub fn met(&self) -> Met {
+    pub fn met(&self) -> ReadStats {
         self.read_stats()
     }
 }

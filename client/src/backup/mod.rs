@@ -36,13 +36,13 @@ mod tests;
 
 #[doc(hidden)]
 pub use crate::aliases::pipeline::backup::*;
-use crate::api::{CatalogueApi, SnapshotCommitted, Topology, second_word};
+use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::Source;
 use crate::format::path_list::{summarize, summary_root};
 use crate::format::tree::lookup;
-use crate::format::{ChunkSource, Compression, Entry, Node, RepoConfig, SnapshotInfo, Spare, UnreadablePath};
+use crate::format::{ChunkSource, Compression, Entry, Node, Pool, RepoConfig, SnapshotInfo, UnreadablePath};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
 use checkpoint::Checkpoints;
@@ -449,7 +449,7 @@ impl Run<'_> {
         let compression = self.options.compression.unwrap_or(ctx.config.compression());
         let padded = ctx.config.padded;
         let seal = Seal { host: &ctx.host, keys: keys.clone(), compression, padded, out: sealed_in };
-        let memory = Arc::new(Spare::default());
+        let memory = Arc::new(Pool::default());
         let fill = Fill {
             target: ctx.config.pack_bytes as usize,
             entropy: ctx.host.entropy.as_ref(),
@@ -561,7 +561,7 @@ impl Run<'_> {
         // A single node could acknowledge the commit without replicating it, so confirm it through
         // another node. The commit is idempotent.
         let Some(others) = catalogue.elsewhere() else { return Ok(committed) };
-        match second_word(others.commit_snapshot(self.session, record, replaces)).await {
+        match await_confirmation(others.commit_snapshot(self.session, record, replaces)).await {
             Ok(again) => Ok(again.unwrap_or(committed)),
             Err(denied) => Err(Error::Disputed { snapshot: id, why: denied.to_string() }),
         }

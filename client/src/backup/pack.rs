@@ -7,7 +7,7 @@
 
 use super::seal::SealedChunk;
 use crate::error::Result;
-use crate::format::Spare;
+use crate::format::Pool;
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Entropy, random};
 use farshore_core::pack::PackBuilder;
@@ -32,7 +32,7 @@ pub struct Fill<'a> {
     /// One permit per pack in flight.
     pub slots: Arc<Semaphore>,
     /// Pool of buffers from uploaded packs.
-    pub memory: Arc<Spare<Vec<u8>>>,
+    pub memory: Arc<Pool<Vec<u8>>>,
     /// Receives the full packs.
     pub out: Sender<FullPack>,
 }
@@ -58,7 +58,7 @@ impl Fill<'_> {
                     let full = std::mem::replace(pack, PackBuilder::new(kind, self.target));
                     self.forward(full).await;
                     let memory = self.memory.take().unwrap_or_default();
-                    *pack = PackBuilder::within(kind, self.target, memory);
+                    *pack = PackBuilder::with_buffer(kind, self.target, memory);
                 }
                 pack.add(id, &sealed);
             }

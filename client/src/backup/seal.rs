@@ -5,7 +5,7 @@
 use super::read::BudgetedChunk;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::format::{Compression, Opener, Sealer, Spare};
+use crate::format::{Compression, Opener, Pool, Sealer};
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Host, random};
 use farshore_core::id::ChunkId;
@@ -54,7 +54,7 @@ impl Seal<'_> {
     /// Runs until deduplication ends.
     pub async fn run(self, mut chunks: Receiver<BudgetedChunk>) -> Result<()> {
         let jobs_max = JOBS_MAX.min(self.host.compute.width() + 1);
-        let codecs = Arc::new(Spare::default());
+        let codecs = Arc::new(Pool::default());
         let mut running: FuturesOrdered<Running> = FuturesOrdered::new();
         let mut waiting: Vec<BudgetedChunk> = Vec::with_capacity(JOB_CHUNKS);
         let mut open = true;
@@ -79,7 +79,7 @@ impl Seal<'_> {
     }
 
     /// Submits a job immediately. The returned future only waits for its result.
-    fn start(&self, job: Vec<BudgetedChunk>, codecs: Arc<Spare<Codecs>>) -> Running {
+    fn start(&self, job: Vec<BudgetedChunk>, codecs: Arc<Pool<Codecs>>) -> Running {
         // Generate the salts here, in order, to keep simulated runs deterministic.
         let salts: Vec<[u8; 16]> = job.iter().map(|_| random(&*self.host.entropy)).collect();
         let (keys, compression, padded) = (self.keys.clone(), self.compression, self.padded);

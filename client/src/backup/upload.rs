@@ -6,17 +6,17 @@ use super::Context;
 use super::pack::FullPack;
 use crate::api::Topology;
 use crate::error::{Error, Result};
-use crate::format::Spare;
+use crate::format::Pool;
 use farshore_core::catalogue::PackCommit;
 use farshore_core::erasure::Scheme;
 use farshore_core::host::compute;
 use farshore_core::id::NodeId;
-use farshore_core::limits::{NODE_SLOW_TOLD_MS, RETRY_BUDGET_MS};
+use farshore_core::limits::{NODE_SLOW_REPORTED_MS, RETRY_BUDGET_MS};
 use farshore_core::peer::{ShardError, ShardPut};
 use farshore_core::placement::{Candidate, Level, candidates};
 use farshore_core::policy::{self, Policy};
 use farshore_core::retry::Budget;
-use farshore_core::scatter::{Scattered, floor_holds, narrower, scatter};
+use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scatter};
 use farshore_core::stripe::{Coding, Stripe, encode, shards_of};
 use farshore_core::topology::{NodeRecord, NodeState};
 use futures_util::StreamExt;
@@ -31,7 +31,8 @@ use tokio::time::Instant;
 /// Interval between topology refreshes. A backup can last days, during which nodes recover or start
 /// draining.
 const TOPOLOGY_REFRESH_MS: u64 = 60_000;
-const _: () = assert!(2 * TOPOLOGY_REFRESH_MS < NODE_SLOW_TOLD_MS, "slow-node hints must outlast a refresh");
+const _: () =
+    assert!(2 * TOPOLOGY_REFRESH_MS < NODE_SLOW_REPORTED_MS, "slow-node hints must outlast a refresh");
 
 /// A pack whose shards are durable but not yet committed to the catalogue.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ pub struct Upload<'a> {
     /// The current erasure coding. It is updated when nodes fill up or the policy changes.
     pub coding: &'a Mutex<Coding>,
     /// Pool that takes back the buffers of uploaded packs.
-    pub memory: Arc<Spare<Vec<u8>>>,
+    pub memory: Arc<Pool<Vec<u8>>>,
     /// Receives the uploaded packs.
     pub out: Sender<Uploaded>,
 }
@@ -128,7 +129,7 @@ impl Upload<'_> {
             tokio::time::sleep(Duration::from_millis(TOPOLOGY_REFRESH_MS)).await;
             match self.ctx.catalogue.topology().await {
                 Ok(mut topology) => {
-                    self.ctx.health.told_slow(topology.slow.iter().copied());
+                    self.ctx.health.set_reported_slow(topology.slow.iter().copied());
                     // A suspect or down node may recover long before the next refresh, so keep it
                     // as a candidate. The upload skips it if it does not respond.
                     for node in &mut topology.nodes {
@@ -185,7 +186,7 @@ impl Upload<'_> {
 
     /// Finds a narrower scheme for a pack that full nodes rejected, if there is one.
     fn narrower(&self, nodes: &ClusterView, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
-        let found = narrower(&nodes.policy, &nodes.topology.nodes, &scattered.full, tried)?;
+        let found = narrower_scheme(&nodes.policy, &nodes.topology.nodes, &scattered.full, tried)?;
         // Switch later packs too, so that they are not uploaded twice, unless the scheme has
         // changed meanwhile.
         let mut coding = self.coding.lock().expect("lock poisoned");
@@ -232,7 +233,7 @@ impl Upload<'_> {
         let topology = &nodes.topology;
         let idle = topology.nodes.iter().filter(|node| !node.state.takes_shards());
         let mut missing: BTreeMap<String, String> =
-            idle.map(|node| (node.name.to_string(), node.state.word().into())).collect();
+            idle.map(|node| (node.name.to_string(), node.state.as_str().into())).collect();
         missing.extend(scattered.failed.iter().map(|(node, error)| (topology.name_of(*node), reason(error))));
         let missing: Vec<String> = missing.iter().map(|(name, why)| format!("{name} ({why})")).collect();
         Error::BelowFloor(format!(

@@ -3,7 +3,7 @@
 use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
-use crate::files::{How, RealTarget};
+use crate::files::{RealTarget, WriteMode};
 use crate::list::{Filter, Snapshot};
 use crate::pattern::{Case, Pattern};
 use crate::progress::{Progress, Silent};
@@ -44,7 +44,7 @@ pub struct Restore {
     include: Vec<String>,
     exclude: Vec<String>,
     options: Options,
-    how: How,
+    how: WriteMode,
     progress: Arc<dyn Progress>,
 }
 
@@ -59,7 +59,7 @@ impl Restore {
             include: Vec::new(),
             exclude: Vec::new(),
             options: Options::default(),
-            how: How::default(),
+            how: WriteMode::default(),
             progress: Arc::new(Silent),
         }
     }
@@ -97,7 +97,7 @@ impl Restore {
     }
 
     /// Changes any other option.
-    pub fn options(mut self, change: impl FnOnce(&mut Options, &mut How)) -> Self {
+    pub fn options(mut self, change: impl FnOnce(&mut Options, &mut WriteMode)) -> Self {
         change(&mut self.options, &mut self.how);
         self
     }
@@ -117,7 +117,7 @@ impl Restore {
     /// Plans the restore. Reads the snapshot's tree but no file data, and creates only the empty
     /// target directory.
     pub async fn plan(&self) -> Result<RestorePlan> {
-        let planned = Restore { progress: Arc::new(Silent), how: How::default(), ..self.clone() };
+        let planned = Restore { progress: Arc::new(Silent), how: WriteMode::default(), ..self.clone() };
         let summary = planned.options(|options, _| options.dry_run = true).run().await?;
         RestorePlan::new(self.repository.client(), summary).await
     }

@@ -13,7 +13,7 @@ use crate::progress::{Event, Progress};
 use bytes::{Bytes, BytesMut};
 use farshore_core::catalogue::{ChunkSpan, PackRecord};
 use farshore_core::gather::gather_pack;
-use farshore_core::health::{Doubt, NodeHealth};
+use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::{compute, random};
 use farshore_core::id::{NodeId, PackId, PackNo};
 use farshore_core::limits::{CHECK_PACKS_IN_FLIGHT, LOOKUP_CHUNKS_MAX};
@@ -265,12 +265,12 @@ pub(super) async fn check_shard(
         return Err((None, None));
     };
     let failed = |error: ShardError| {
-        health.note(node, &error);
+        health.record_failure(node, &error);
         (Some(node), Some(error))
     };
     // Skip nodes known to be unreachable, to avoid one timeout per pack. Slow nodes are still
     // checked.
-    if health.doubt(node) == Doubt::Unreachable {
+    if health.read_penalty(node) == ReadPenalty::Unreachable {
         return Err((
             Some(node),
             Some(ShardError::Unreachable(node, "skipped because it did not answer a recent request".into())),

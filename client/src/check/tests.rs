@@ -94,7 +94,7 @@ async fn every_file_with_a_lost_chunk_is_named_once() {
 #[tokio::test]
 async fn a_slow_node_is_asked_for_its_shards() {
     let (p, health) = (planted().await, NodeHealth::new());
-    health.told_slow(p.cluster.node_ids());
+    health.set_reported_slow(p.cluster.node_ids());
     let pack = p.cluster.state().packs.values().next().unwrap().clone();
     for index in 0..pack.stripe.shards.len() as u8 {
         assert!(check_shard(&*p.cluster, &health, &pack, index).await.is_ok());

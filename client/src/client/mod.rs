@@ -15,8 +15,8 @@ pub use repository::Repository;
 use crate::api::{CatalogueApi, ClusterStatus, StatusDetails, Topology};
 use crate::crypto::{KdfParams, MasterKey, Secret, SlotKind, SlotNote};
 use crate::error::{Error, Result};
-use crate::fetch::pace::{Limits, Sending};
-use crate::fetch::{Avoid, Costs, Line};
+use crate::fetch::rate_limit::{Limits, RateLimitedUploads};
+use crate::fetch::{Avoid, Costs, RateLimiter};
 use crate::format::RepoConfig;
 use crate::local;
 use crate::progress::{Progress, Silent};
@@ -68,7 +68,7 @@ struct Parts {
     /// This machine's region, if configured.
     home: Option<Region>,
     /// Download rate limiter.
-    down: Option<Arc<Line>>,
+    down: Option<Arc<RateLimiter>>,
     /// Receives notices from calls that have no progress sink of their own.
     notices: Arc<dyn Progress>,
     /// `None` when the cluster is not reached over gRPC.
@@ -131,12 +131,12 @@ impl Client {
         let client = Self::assemble(host, api, shards, Some(Direct { peers, operator }));
         // Try nodes that the cluster considers down last, to avoid waiting for their timeouts.
         for node in topology.nodes.iter().filter(|node| !node.state.answers()) {
-            client
-                .0
-                .health
-                .note(node.id, &ShardError::Unreachable(node.id, "the cluster reports it as down".into()));
+            client.0.health.record_failure(
+                node.id,
+                &ShardError::Unreachable(node.id, "the cluster reports it as down".into()),
+            );
         }
-        client.0.health.told_slow(topology.slow);
+        client.0.health.set_reported_slow(topology.slow);
         Ok(client)
     }
 
@@ -205,10 +205,11 @@ impl Client {
     /// Returns a client with upload and download rate limits.
     #[must_use]
     pub fn limited(&self, up: Option<Limits>, down: Option<Limits>) -> Client {
-        let limiter = |limits| Arc::new(Line::new(limits, self.0.host.clock.clone(), local::utc_offset_min));
+        let limiter =
+            |limits| Arc::new(RateLimiter::new(limits, self.0.host.clock.clone(), local::utc_offset_min));
         let (inner, down) = (self.0.shards.clone(), down.map(limiter));
         let shards: Arc<dyn ShardIo> = match up.map(limiter) {
-            Some(limiter) => Arc::new(Sending { inner, line: limiter }),
+            Some(limiter) => Arc::new(RateLimitedUploads { inner, line: limiter }),
             None => inner,
         };
         Client(Arc::new(Parts { shards, down, ..self.0.as_ref().clone() }))

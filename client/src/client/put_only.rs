@@ -5,8 +5,8 @@
 //! enforce the list.
 
 use super::Client;
-use crate::backup::own_list::OwnList;
 use crate::backup::rules::Exclude;
+use crate::backup::tree_cache::TreeCache;
 use crate::backup::{self, Parent};
 use crate::crypto::{PutKeys, Unlocked, WrongSecret, reopen};
 use crate::error::{Error, Result};
@@ -74,7 +74,7 @@ impl PutOnly {
         let keys = put.run(repo.id, &*parts.host.entropy);
         let keys = keys.ok_or_else(|| Error::corrupt("the key slot", "its public key is invalid"))?;
         let group = keys.group(&options.host_name, &options.paths);
-        let (list, why) = OwnList::open(parts.host.clone(), &put, repo.id, &group, cache).await;
+        let (list, why) = TreeCache::open(parts.host.clone(), &put, repo.id, &group, cache).await;
         if let (Some(why), false) = (why, options.kind == SnapshotKind::Full) {
             progress.event(Event::Notice { text: &format!("{why}: everything is read once") });
         }
@@ -84,7 +84,7 @@ impl PutOnly {
         options
             .rules
             .exclude
-            .extend(cache.map(|dir| Exclude::exactly(OwnList::dir(dir).as_os_str().as_bytes())));
+            .extend(cache.map(|dir| Exclude::exactly(TreeCache::dir(dir).as_os_str().as_bytes())));
         let context = backup::Context {
             host: parts.host.clone(),
             catalogue: parts.api.clone(),

@@ -5,7 +5,7 @@ use crate::api::{CatalogueApi, GarbageReport};
 use crate::crypto::{RepoKeys, Unlocked};
 use crate::dump::{self, Dump};
 use crate::error::{Error, Result};
-use crate::fetch::{ChunkReader, Met, TreeReader, Watch};
+use crate::fetch::{ChunkReader, ReadStats, TreeReader, Watch};
 use crate::files::{Source, Target};
 use crate::format::RepoConfig;
 use crate::keyring::KeyRing;
@@ -60,8 +60,12 @@ impl Repository {
             keys,
             parts.health.clone(),
         );
-        let reader =
-            Arc::new(reader.at(parts.costs.clone()).through(parts.down.clone()).learning(ring.clone()));
+        let reader = Arc::new(
+            reader
+                .with_costs(parts.costs.clone())
+                .with_rate_limiter(parts.down.clone())
+                .with_key_ring(ring.clone()),
+        );
         let trees = Arc::new(TreeReader::new(reader.clone()));
         let client = client.clone();
         Repository(Arc::new(Opened { client, record, ring, config, watch, reader, trees }))
@@ -114,8 +118,8 @@ impl Repository {
     }
     /// Returns read statistics since the repository was opened: bytes, bad shards and unreachable
     /// nodes.
-    pub fn read_stats(&self) -> Met {
-        self.0.watch.met()
+    pub fn read_stats(&self) -> ReadStats {
+        self.0.watch.stats()
     }
 
     /// Lists the snapshots, oldest first. Unreadable ones are skipped and reported to
@@ -336,7 +340,7 @@ impl Repository {
         progress: &dyn Progress,
     ) -> Result<restore::Compared> {
         let context = restore::Context { reader: self.0.reader.clone(), trees: self.0.trees.clone() };
-        restore::against::run(&context, snapshot, options, target, progress).await
+        restore::compare::run(&context, snapshot, options, target, progress).await
     }
 
     /// Prepares a dump of `path`, which is relative to `root`.

@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::files::RelPath;
 use crate::format::content::ContentIter;
 use crate::format::{ChunkSource, Entry, Node};
-use crate::links::Links;
+use crate::hardlinks::HardLinks;
 use crate::walk::{Step, Walk};
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{DUMP_WINDOW_BYTES, WINDOW_USES_MAX};
@@ -87,7 +87,7 @@ pub struct Planner {
     base: RelPath,
     capabilities: Capabilities,
     limits: WindowLimits,
-    links: Links,
+    links: HardLinks,
     /// The file that the previous window left unfinished.
     unfinished: Option<Unfinished>,
 }
@@ -107,7 +107,7 @@ impl Planner {
         capabilities: Capabilities,
         limits: WindowLimits,
     ) -> Self {
-        let links = Links::default();
+        let links = HardLinks::default();
         Planner { source, walk, base, capabilities, limits, links, unfinished: None }
     }
 

@@ -130,7 +130,7 @@ fn read_tar(bytes: &[u8]) -> BTreeMap<Vec<u8>, Seen> {
 }
 
 #[tokio::test]
-async fn a_tar_holds_everything_in_order_whatever_the_windows() {
+async fn a_tar_holds_everything_in_order_for_any_window_size() {
     let (p, big) = plant().await;
     let repository = p.repository().await;
     let whole = dump(&repository, "latest", b"/", Archive::Tar, WindowLimits::default()).await;

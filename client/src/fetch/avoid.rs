@@ -1,7 +1,7 @@
 //! Simulates lost nodes for a restore drill by never contacting them.
 
 use farshore_core::id::NodeId;
-use farshore_core::peer::{Lookout, ShardError, ShardIo};
+use farshore_core::peer::{ShardError, ShardIo, ShardMiddleware};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub struct Avoid {
     pub nodes: BTreeSet<NodeId>,
 }
 
-impl Lookout for Avoid {
+impl ShardMiddleware for Avoid {
     fn io(&self) -> &dyn ShardIo {
         self.inner.as_ref()
     }

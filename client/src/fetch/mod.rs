@@ -21,16 +21,16 @@ pub use watch::{ReadStats, Watch};
 use crate::api::{CatalogueApi, Located};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::format::{Opener, Spare};
+use crate::format::{Opener, Pool};
 use crate::keyring::KeyRing;
 use bytes::Bytes;
 use farshore_core::catalogue::{PackKind, PackRecord};
 use farshore_core::gather::{GatherError, PackRange, gather_ranges};
-use farshore_core::health::{Doubt, NodeHealth};
+use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Compute, Host, compute};
 use farshore_core::id::{ChunkId, NodeId, PackNo};
-use farshore_core::limits::{FETCHES_IN_FLIGHT, FETCHING_BYTES_MAX, LOCATED_FIRST, LOOKUP_CHUNKS_MAX};
+use farshore_core::limits::{FETCHES_IN_FLIGHT, FETCHING_BYTES_MAX, LOCATE_BATCH_FIRST, LOOKUP_CHUNKS_MAX};
 use farshore_core::peer::ShardIo;
 use futures_util::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ pub struct ChunkReader {
     health: Arc<NodeHealth>,
     costs: Arc<Costs>,
     limiter: Option<Arc<RateLimiter>>,
-    openers: Arc<Spare<Opener>>,
+    openers: Arc<Pool<Opener>>,
 }
 
 impl ChunkReader {
@@ -115,14 +115,14 @@ impl ChunkReader {
         let mut seen = BTreeSet::new();
         distinct.retain(|id| seen.insert(*id));
         let mut located = Located::default();
-        let (mut rest, mut most) = (distinct.as_slice(), LOCATED_FIRST);
+        let (mut rest, mut most) = (distinct.as_slice(), LOCATE_BATCH_FIRST);
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(most.min(rest.len()));
             let asked = Instant::now();
             let mut page = self.api.locate(self.keys.repo(), batch).await?;
             located.places.append(&mut page.places);
             located.packs.append(&mut page.packs);
-            most = if asked.elapsed() < FAST_LOCATE { LOOKUP_CHUNKS_MAX } else { LOCATED_FIRST };
+            most = if asked.elapsed() < FAST_LOCATE { LOOKUP_CHUNKS_MAX } else { LOCATE_BATCH_FIRST };
             rest = later;
         }
         Ok(FetchPlan::new(&distinct, located))
@@ -132,7 +132,7 @@ impl ChunkReader {
     /// currently unreadable.
     pub fn estimate(&self, plan: &FetchPlan, sum: &mut BTreeMap<NodeId, u64>) -> BTreeSet<PackNo> {
         let cost = |node: NodeId| {
-            let gone = self.costs.avoids(node) || self.health.doubt(node) == Doubt::Unreachable;
+            let gone = self.costs.avoids(node) || self.health.read_penalty(node) == ReadPenalty::Unreachable;
             (!gone).then(|| self.costs.of(node))
         };
         estimate::add(plan, cost, sum)

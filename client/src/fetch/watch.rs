@@ -3,7 +3,7 @@
 #[doc(hidden)]
 pub use crate::aliases::pipeline::watch::*;
 use farshore_core::id::{NodeId, ShardId};
-use farshore_core::peer::{Lookout, ShardError, ShardIo};
+use farshore_core::peer::{ShardError, ShardIo, ShardMiddleware};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -49,7 +49,7 @@ impl Watch {
     }
 }
 
-impl Lookout for Watch {
+impl ShardMiddleware for Watch {
     fn io(&self) -> &dyn ShardIo {
         self.inner.as_ref()
     }

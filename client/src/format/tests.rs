@@ -4,7 +4,7 @@
 
 use super::nodes::{Form, Link, Nodes, decode, encode};
 use super::*;
-use crate::backup::chunk::Chunker;
+use crate::backup::chunker::Chunker;
 use crate::crypto::slot::wrap_1;
 use crate::crypto::{
     Epochs, KdfParams, MasterKey, PutKeys, RepoKeys, Secret, SlotNote, describe, open_slots, open_slots_of,

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::files::{FileKind, Meta, RelPath};
 use crate::format::content::ContentIter;
 use crate::format::{ChunkSource, Content, Entry, Node, Placed};
-use crate::links::Links;
+use crate::hardlinks::HardLinks;
 use crate::select::{Select, Selector};
 use crate::walk::{Step, Walk};
 use farshore_core::id::ChunkId;
@@ -131,7 +131,7 @@ pub struct Planner {
     made: usize,
     /// The file that did not fit into the last window.
     unfinished: Option<Unfinished>,
-    links: Links,
+    links: HardLinks,
 }
 
 struct Unfinished {
@@ -150,7 +150,7 @@ struct Filled {
 impl Planner {
     /// Creates a planner for the entries of `walk` that `select` admits.
     pub fn new(source: Arc<dyn ChunkSource>, walk: Walk, select: Select, limits: WindowLimits) -> Self {
-        let (open, links) = (Vec::new(), Links::default());
+        let (open, links) = (Vec::new(), HardLinks::default());
         Planner {
             source,
             walk,

@@ -163,7 +163,7 @@ async fn any_m_nodes_may_be_down_or_corrupt() {
     let (repo, dir) = (p.repository().await, tempfile::tempdir().unwrap());
     assert_eq!(restore(&repo, b"latest", Options::default(), dir.path()).await.problems, 0);
     assert_files(dir.path(), &files);
-    let met = repo.met();
+    let met = repo.read_stats();
     assert!(met.silent.contains(&nodes[4]) && met.bad.iter().all(|(_, node)| *node == nodes[1]));
     assert!(!met.bad.is_empty());
     p.cluster.set_down([nodes[4], nodes[3]]);

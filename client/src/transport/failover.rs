@@ -8,11 +8,11 @@ use crate::error::Error;
 use farshore_core::host::{Entropy, Net};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
-    CATALOGUE_CALL_MS, CONNECT_MS, CONTACT_STEP_MS, FIRST_CONTACT_MS, LOOK_CALL_MS, RETRY_BUDGET_MS,
-    RETRY_LEAST_MS, ROWS_CALL_MS,
+    CATALOGUE_CALL_MS, CONNECT_MS, CONTACT_STEP_MS, FIRST_CONTACT_MS, RETRY_BUDGET_MIN_MS, RETRY_BUDGET_MS,
+    ROWS_CALL_MS, SCAN_CALL_MS,
 };
 use farshore_core::retry::{Budget, Retry};
-use farshore_proto::channel::{Answering, Channel, connect_noting};
+use farshore_proto::channel::{Answering, Channel, connect_tracked};
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::{Expect, Tls, TlsError};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -169,7 +169,7 @@ impl FailoverConnection {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_with_timeout(LOOK_CALL_MS, ask).await
+        self.call_with_timeout(SCAN_CALL_MS, ask).await
     }
 
     /// Like [`Self::call`], with a timeout for looking up hundreds of rows.
@@ -254,7 +254,7 @@ impl FailoverConnection {
             let is_confirmation = matches!(self.expect, Expect::AnyNodeBut(_));
             return Duration::from_millis(if is_confirmation { CONNECT_MS } else { FIRST_CONTACT_MS });
         }
-        let [least, most] = [RETRY_LEAST_MS, RETRY_BUDGET_MS].map(Duration::from_millis);
+        let [least, most] = [RETRY_BUDGET_MIN_MS, RETRY_BUDGET_MS].map(Duration::from_millis);
         self.began.elapsed().clamp(least, most)
     }
 
@@ -265,7 +265,7 @@ impl FailoverConnection {
         let endpoint = &mut ring.endpoints[at];
         let fresh = || {
             let (net, tls, answering) = (self.net.clone(), self.tls.clone(), endpoint.answering.clone());
-            connect_noting(net, tls, endpoint.addr.clone(), self.expect, answering)
+            connect_tracked(net, tls, endpoint.addr.clone(), self.expect, answering)
         };
         (at, endpoint.addr.clone(), endpoint.channel.get_or_insert_with(fresh).clone())
     }
@@ -529,7 +529,7 @@ mod tests {
         let looked = c.call_long(|_| {
             calls.fetch_add(1, Ordering::Relaxed);
             async {
-                tokio::time::sleep(Duration::from_millis(LOOK_CALL_MS - 1)).await;
+                tokio::time::sleep(Duration::from_millis(SCAN_CALL_MS - 1)).await;
                 Ok(Response::new(7))
             }
         });

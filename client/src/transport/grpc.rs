@@ -20,7 +20,7 @@ use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::channel::{admin, catalogue};
 use farshore_proto::convert::{common, list, required};
 use farshore_proto::peers::Peers;
-use farshore_proto::status::{ApiError, as_found};
+use farshore_proto::status::{ApiError, stale_request};
 use farshore_proto::wire;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -54,7 +54,7 @@ impl GrpcCatalogue {
     fn ask<T>(request: T, freshness: Freshness) -> tonic::Request<T> {
         match freshness {
             Freshness::Confirmed => tonic::Request::new(request),
-            Freshness::AsFound => as_found(request),
+            Freshness::AsFound => stale_request(request),
         }
     }
 

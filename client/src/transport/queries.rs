@@ -6,7 +6,7 @@ use super::topology::Operator;
 use crate::error::{Error, Result};
 use farshore_core::catalogue::Upkeep;
 use farshore_core::id::NodeId;
-use farshore_core::limits::ASKED_SILENCE_MS;
+use farshore_core::limits::QUERY_KEEPALIVE_MS;
 use farshore_core::retry::Retry;
 use farshore_proto::channel::admin;
 use farshore_proto::status::ApiError;
@@ -96,7 +96,7 @@ impl Operator {
 
 /// Returns the last message of a stream, calling `each` for every message.
 async fn last<T>(mut answers: Streaming<T>, mut each: impl FnMut(&T)) -> Result<T> {
-    let idle_timeout = Duration::from_millis(ASKED_SILENCE_MS);
+    let idle_timeout = Duration::from_millis(QUERY_KEEPALIVE_MS);
     let mut last = None;
     loop {
         let next = tokio::time::timeout(idle_timeout, answers.message()).await.map_err(|_| cut_short())?;

@@ -4,7 +4,7 @@
 use crate::error::{Error, Result};
 use farshore_core::host::{Host, Net};
 use farshore_core::id::{ClusterId, NodeId};
-use farshore_core::limits::{REBUILD_SILENCE_MS, RECOVERY_CALL_MS};
+use farshore_core::limits::{REBUILD_KEEPALIVE_MS, RECOVERY_CALL_MS};
 use farshore_proto::channel::Channel;
 use farshore_proto::channel::{connect, recovery};
 use farshore_proto::profile::Profile;
@@ -94,7 +94,7 @@ impl Recovery {
             accept_less: order.accept_less,
         };
         let silent = || Error::Protocol("the rebuilding node stopped responding; start again".into());
-        let idle_timeout = Duration::from_millis(REBUILD_SILENCE_MS);
+        let idle_timeout = Duration::from_millis(REBUILD_KEEPALIVE_MS);
         let mut client = self.client(&at.addr, Expect::Node(at.node()));
         let begun =
             tokio::time::timeout(idle_timeout, client.rebuild(request)).await.map_err(|_| silent())?;

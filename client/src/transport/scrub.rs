@@ -2,7 +2,7 @@
 //! results.
 
 use farshore_core::id::{NodeId, ShardId, StripeId};
-use farshore_core::limits::{CATALOGUE_CALL_MS, SCRUB_NAMED_MAX, SCRUB_SILENCE_MS};
+use farshore_core::limits::{CATALOGUE_CALL_MS, SCRUB_KEEPALIVE_MS, SCRUB_NAMED_MAX};
 use farshore_proto::channel::admin;
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
@@ -93,7 +93,7 @@ async fn scrub_one(peers: &Peers, node: NodeId) -> Result<wire::ScrubProgress, S
     let silent = || "the node stopped reporting its scrub".to_string();
     let failed = |status| ApiError::from_status(status).to_string();
     let channel = peers.channel(node).ok_or("the node has no address")?;
-    let idle_timeout = Duration::from_millis(SCRUB_SILENCE_MS);
+    let idle_timeout = Duration::from_millis(SCRUB_KEEPALIVE_MS);
     let mut client = admin(channel);
     let begin = client.scrub(wire::ScrubRequest {});
     let mut reports =

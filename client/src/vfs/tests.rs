@@ -133,7 +133,7 @@ async fn a_listing_can_be_peeked_and_repositioned() {
         assert_eq!(view.peek(&mut listing).await.unwrap().unwrap().name, name.as_bytes());
     }
     let found = view.lookup(many.ino, b"01234").await.unwrap().unwrap();
-    assert!(numbers.contains(&found.ino), "a listing and a look-up say the same number");
+    assert!(numbers.contains(&found.ino), "readdir and lookup report the same inode number");
     assert!(view.lookup(many.ino, b"x").await.unwrap().is_none());
     assert!(view.open_dir(found.ino).await.is_err());
 }

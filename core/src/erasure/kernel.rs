@@ -248,7 +248,7 @@ mod x86 {
         };
     }
 
-    /// One vector at a time; each product is a look-up of the low nibble and one of the high
+    /// One vector at a time; each product is a lookup of the low nibble and one of the high
     /// nibble.
     macro_rules! shuffle_kernel {
         ($name:ident, $features:literal, $bytes:literal, $zero:ident, $load:ident, $store:ident, $xor:ident,

@@ -46,7 +46,7 @@ pub struct Candidate {
     pub label_ms: u64,
     /// Length of all files in it.
     pub bytes: u64,
-    /// Its tags, under whatever hash the policy has them.
+    /// Its tags, hashed in the same way as those of the policy.
     pub tags: Vec<TagHash>,
     /// It is a checkpoint of a run that did not end.
     pub partial: bool,

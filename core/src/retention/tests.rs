@@ -355,7 +355,7 @@ fn a_checkpoint_stays_until_something_newer_and_uses_up_nothing() {
 }
 
 #[test]
-fn the_last_verified_snapshot_stays_whatever_the_policy_says() {
+fn the_last_verified_snapshot_is_kept_under_any_policy() {
     let mut all = at(&["2026-1-1T0:0", "2026-1-2T0:0", "2026-1-3T0:0", "2026-1-4T0:0"]);
     (all[0].verified, all[1].verified) = (true, true);
     assert_eq!(keep("last=1", &all), [3, 1]);

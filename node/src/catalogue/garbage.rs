@@ -11,7 +11,7 @@ use super::view::{Page, View};
 use farshore_core::catalogue::{CondemnedPack, Migration, PackKind, PackRecord, Recoding};
 use farshore_core::id::{ChunkId, PackNo, RepoId};
 use farshore_core::limits::PAGE_ROWS_MAX;
-use farshore_core::policy::{Policy, has_room};
+use farshore_core::policy::{Policy, can_place};
 use farshore_core::topology::{NodeRecord, NodeState};
 
 /// A repository's live chunks and open sessions at one applied index.
@@ -81,7 +81,7 @@ fn treat_lost_as_down(mut nodes: Vec<NodeRecord>, moving: &[Migration]) -> Vec<N
 fn cannot_leave(nodes: &[NodeRecord], pack: &PackRecord) -> bool {
     let leaves = |id| nodes.iter().any(|node| node.id == id && node.state == NodeState::Draining);
     pack.stripe.shards.iter().filter_map(|shard| shard.node).any(leaves)
-        && !has_room(pack.stripe.scheme, nodes)
+        && !can_place(pack.stripe.scheme, nodes)
 }
 
 impl View {
@@ -203,7 +203,7 @@ mod tests {
                 capacity: 1,
                 state,
             });
-            has_room(Scheme::new(k, m, 2).unwrap(), &treat_lost_as_down(nodes.collect(), &moving))
+            can_place(Scheme::new(k, m, 2).unwrap(), &treat_lost_as_down(nodes.collect(), &moving))
         };
         assert!(fits((4, 2), Up) && fits((4, 2), Lost));
         assert!(!fits((4, 2), Retired), "a retired node does not count");

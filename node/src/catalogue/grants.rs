@@ -7,7 +7,7 @@ use super::read::Read;
 use super::tables::*;
 use farshore_core::catalogue::{Actor, Command, Grants, Lock, LockMode, Reach, Refusal, RepoChange, Right};
 use farshore_core::id::{RepoId, SessionId, SnapshotId};
-use farshore_core::level::LEVEL_FOR_GOOD;
+use farshore_core::level::LEVEL_ADMIN_LOCKS;
 use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
 use farshore_core::topology::Name;
 use std::iter::successors;
@@ -27,7 +27,7 @@ pub(super) fn lacks(
     client: &Name,
     (right, reach): (Right, Reach),
 ) -> Result<Option<Refusal>, CatalogueError> {
-    if grants_of(rows, state, client)?.give(right, reach) {
+    if grants_of(rows, state, client)?.allow(right, reach) {
         return Ok(None);
     }
     let repo = match reach {
@@ -55,7 +55,7 @@ pub(super) fn refused(
         return Ok(None);
     }
     if let Command::ReportJob { repo, job, .. } = command
-        && state.level >= LEVEL_FOR_GOOD
+        && state.level >= LEVEL_ADMIN_LOCKS
         && is_owned_by_other(rows, *repo, job, client)?
     {
         return lacks(rows, state, client, (Right::Govern, Reach::Repo(*repo)));
@@ -79,7 +79,7 @@ fn is_owned_by_other(
             return Ok(false);
         }
         let granted = rows.get::<Clients>(&NameKey(name.into()))?;
-        if granted.is_some_and(|granted| granted.give(Right::Add, Reach::Repo(repo))) {
+        if granted.is_some_and(|granted| granted.allow(Right::Add, Reach::Repo(repo))) {
             return Ok(true);
         }
     }
@@ -125,7 +125,7 @@ fn right_to_change(
         // A compliance lock is irreversible, so the right to forget is not enough. Older releases
         // allow it, and replicas must agree, so the check depends on the feature level.
         RepoChange::LockSnapshot { lock: Lock { mode: LockMode::Compliance, .. }, .. }
-            if level >= LEVEL_FOR_GOOD =>
+            if level >= LEVEL_ADMIN_LOCKS =>
         {
             Right::Govern
         }

@@ -13,7 +13,7 @@ use super::tables::*;
 use super::{Catalogue, View, load};
 use crate::kv::record::{self, FrozenRecords};
 use farshore_core::host::kv::Table;
-use farshore_core::limits::{IMAGE_PAGE_BYTES, IMAGE_ROWS_READ};
+use farshore_core::limits::{RAFT_SNAPSHOT_BATCH_ROWS, RAFT_SNAPSHOT_PAGE_BYTES};
 use farshore_core::mutant::{Mutant, mutant};
 
 /// One row of an image.
@@ -72,18 +72,18 @@ impl ImageWriter {
         self.stored().get::<Notes>(&key)
     }
 
-    /// The next page, of about [`IMAGE_PAGE_BYTES`] unless one row is larger; `None` after the
-    /// last.
+    /// The next page, of about [`RAFT_SNAPSHOT_PAGE_BYTES`] unless one row is larger; `None` after
+    /// the last.
     pub fn next_page(&mut self) -> Result<Option<ImagePage>, CatalogueError> {
         let mut page = ImagePage::new();
         let mut bytes = 0;
         while let Some(table) = TABLES.get(self.table) {
-            let budget = IMAGE_PAGE_BYTES.saturating_sub(bytes);
+            let budget = RAFT_SNAPSHOT_PAGE_BYTES.saturating_sub(bytes);
             if budget == 0 {
                 return Ok(Some(self.count(page)));
             }
             // A row can be megabytes long, so each read is also bounded in bytes.
-            let rows = self.stored().raw_scan_some(*table, &self.span, IMAGE_ROWS_READ, budget)?;
+            let rows = self.stored().raw_scan_some(*table, &self.span, RAFT_SNAPSHOT_BATCH_ROWS, budget)?;
             if rows.is_empty() {
                 self.table += 1;
                 self.span = Span::all();
@@ -140,7 +140,7 @@ pub struct ImageReader {
 impl ImageReader {
     /// Starts staging, after deleting the rows of any interrupted image.
     pub fn begin(catalogue: &Catalogue) -> Result<Self, CatalogueError> {
-        while catalogue.drop_old_generation(IMAGE_ROWS_READ)? > 0 {}
+        while catalogue.drop_old_generation(RAFT_SNAPSHOT_BATCH_ROWS)? > 0 {}
         let mut live = catalogue.inner.live();
         if live.staging {
             return Err(CatalogueError::Staging);

@@ -49,7 +49,7 @@ use crate::kv::record::{self, Records};
 use farshore_core::host::Kv;
 use farshore_core::host::kv::{KvRead, Table};
 use farshore_core::level::FEATURE_LEVEL;
-use farshore_core::limits::IMAGE_PAGE_BYTES;
+use farshore_core::limits::RAFT_SNAPSHOT_PAGE_BYTES;
 use read::{Read, Stored};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -187,7 +187,7 @@ impl Catalogue {
                 // last call stopped.
                 let known = live.cleared.get(&(table, *first)).cloned();
                 let (from, to) = (known.unwrap_or_else(|| first.to_be_bytes().to_vec()), end.to_be_bytes());
-                let rows = self.inner.records.scan_some(table, &from, &to, rest, IMAGE_PAGE_BYTES)?;
+                let rows = self.inner.records.scan_some(table, &from, &to, rest, RAFT_SNAPSHOT_PAGE_BYTES)?;
                 let next = rows.last().map_or_else(|| to.to_vec(), |row| [row.key.as_slice(), &[0]].concat());
                 cleared.push(((table, *first), next));
                 batch.extend(rows.into_iter().map(|row| record::delete(table, row.key)));

@@ -4,7 +4,7 @@
 use super::retry::with_retries;
 use async_trait::async_trait;
 use farshore_core::id::{NodeId, PackId, RepoId, ShardHash, ShardId, StripeId};
-use farshore_core::limits::{HEADERS_READ_MAX, LISTED_HELD_MAX, LISTED_SHARDS_MAX};
+use farshore_core::limits::{HEADERS_READ_MAX, LISTED_BUFFERED_MAX, LISTED_SHARDS_MAX};
 use farshore_core::shard::{PackInfo, ShardHeader};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -68,7 +68,7 @@ struct Cursor {
 impl<'a> Walk<'a> {
     /// Starts at the first stripe.
     pub fn new(listing: &'a dyn Listing, nodes: &[NodeId]) -> Self {
-        let limit = (LISTED_HELD_MAX / nodes.len().max(1)).clamp(1, LISTED_SHARDS_MAX);
+        let limit = (LISTED_BUFFERED_MAX / nodes.len().max(1)).clamp(1, LISTED_SHARDS_MAX);
         let cursor = |node: &NodeId| {
             let (rows, after, failed) = Default::default();
             Cursor { node: *node, rows, after, ended: false, failed }

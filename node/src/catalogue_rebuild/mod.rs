@@ -36,7 +36,7 @@ use crate::raft::era::era_of;
 use crate::raft::force_new_cluster::{self, ForceError, NewEra};
 use crate::raft::snapshot::{open_note, seal_note};
 use crate::raft::types::LogId;
-use crate::store::{ShardStore, forget_place};
+use crate::store::{ShardStore, reset_ownership};
 use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
 use farshore_core::host::task::Owned;
@@ -357,7 +357,7 @@ pub fn clear_incarnations(catalogue: &Catalogue) -> Result<(), CatalogueError> {
 /// Resets the high-water mark and the bootstrap id of a node whose replica was discarded. Also
 /// resets its storage ownership marker, since its bucket may have changed meanwhile.
 pub async fn reset_markers(host: &Host) -> Result<(), RecoverError> {
-    forget_place(host.disk.as_ref()).await?;
+    reset_ownership(host.disk.as_ref()).await?;
     clear_bootstrap_id(host.disk.as_ref()).await?;
     Ok(damage::reset_mark(host.disk.clone()).await?)
 }

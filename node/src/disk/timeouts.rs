@@ -5,7 +5,7 @@
 
 use async_trait::async_trait;
 use farshore_core::limits::{
-    BUCKET_PARTS_IN_FLIGHT, BUCKET_REQUEST_MS, BUCKET_UPLOADS_MAX, FRAME_BYTES, PUT_BYTES_PER_MS_THIN,
+    BUCKET_PARTS_IN_FLIGHT, BUCKET_REQUEST_MS, BUCKET_UPLOADS_MAX, FRAME_BYTES, PUT_BYTES_PER_MS_SLOW_LINK,
 };
 use object_store::ClientOptions;
 use object_store::client::{
@@ -44,7 +44,7 @@ impl Link {
     fn time_for(&self, bytes: u64) -> Duration {
         let share =
             self.bytes_per_ms.load(Ordering::Relaxed) / (BUCKET_UPLOADS_MAX * BUCKET_PARTS_IN_FLIGHT) as u64;
-        Duration::from_millis(BUCKET_REQUEST_MS + bytes / share.max(PUT_BYTES_PER_MS_THIN))
+        Duration::from_millis(BUCKET_REQUEST_MS + bytes / share.max(PUT_BYTES_PER_MS_SLOW_LINK))
     }
 
     async fn upload(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {

@@ -7,7 +7,7 @@
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
 use super::{io_error, journal};
 use async_trait::async_trait;
-use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, settle};
+use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, coalesce};
 use farshore_core::limits::KV_KEY_BYTES_MAX;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
 use std::collections::BTreeMap;
@@ -232,7 +232,7 @@ impl KvRead for FjallStore {
 impl Kv for FjallStore {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
         let mut writes = self.db.batch();
-        for ((table, key), value) in settle(batch)? {
+        for ((table, key), value) in coalesce(batch)? {
             let keyspace = self.table_for_write(table)?;
             match value {
                 Some(value) => writes.insert(&keyspace, key, value),

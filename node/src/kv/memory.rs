@@ -2,7 +2,7 @@
 //! `flush` does nothing.
 
 use async_trait::async_trait;
-use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, settle};
+use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, coalesce};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -64,7 +64,7 @@ impl KvRead for MemoryKv {
 #[async_trait]
 impl Kv for MemoryKv {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        let changes = settle(batch)?;
+        let changes = coalesce(batch)?;
         let mut rows = self.rows.lock().expect("lock poisoned");
         // Copies only while a frozen view is alive.
         let rows = Arc::make_mut(&mut rows.0);

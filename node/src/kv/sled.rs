@@ -9,7 +9,7 @@ use super::io_error;
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
 use async_trait::async_trait;
 use farshore_core::host::DiskFull;
-use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, settle};
+use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, coalesce};
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -124,7 +124,7 @@ impl KvRead for SledStore {
 impl Kv for SledStore {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
         let mut writes = sled::Batch::default();
-        for ((table, key), value) in settle(batch)? {
+        for ((table, key), value) in coalesce(batch)? {
             match value {
                 Some(value) => writes.insert(prefixed(table, &key), value),
                 None => writes.remove(prefixed(table, &key)),

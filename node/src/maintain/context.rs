@@ -10,7 +10,7 @@ use farshore_core::catalogue::{Command, Reply};
 use farshore_core::health::NodeHealth;
 use farshore_core::host::Host;
 use farshore_core::id::ClusterId;
-use farshore_core::limits::RECOVERY_REST_MS;
+use farshore_core::limits::RECOVERY_GRACE_MS;
 use farshore_core::peer::ShardIo;
 use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::peers::Peers;
@@ -70,7 +70,7 @@ impl NodeContext {
 
     /// Whether automatic deletion is paused because the catalogue was recovered recently.
     pub fn is_deletion_paused(&self) -> bool {
-        self.consensus.was_recovered_within(RECOVERY_REST_MS)
+        self.consensus.was_recovered_within(RECOVERY_GRACE_MS)
     }
 
     /// The period within which every shard is re-read.

@@ -1,7 +1,7 @@
 //! Rate limits the recording of denied client calls. Each denial goes to the log or the audit chain
 //! until the client reaches a limit, because any client can provoke denials and fill both.
 
-use farshore_core::limits::{CLIENTS_MAX, REFUSALS_MS, REFUSALS_RECORDED_MAX};
+use farshore_core::limits::{CLIENTS_MAX, DENIALS_RECORDED_MAX, DENIALS_WINDOW_MS};
 use farshore_core::topology::Name;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -36,8 +36,8 @@ impl Denials {
         };
         drop(all);
         match count {
-            1..REFUSALS_RECORDED_MAX => tracing::warn!(%client, %why, "call refused"),
-            REFUSALS_RECORDED_MAX => {
+            1..DENIALS_RECORDED_MAX => tracing::warn!(%client, %why, "call refused"),
+            DENIALS_RECORDED_MAX => {
                 tracing::warn!(%client, %why, count, "calls refused; further refusals of this client are not logged for a while");
             }
             _ => {}
@@ -48,13 +48,13 @@ impl Denials {
     pub fn is_rate_limited(&self, client: &Name) -> bool {
         let all = self.0.lock().expect("lock poisoned");
         let now = Instant::now();
-        all.get(client).is_some_and(|window| window.is_recent(now) && window.count >= REFUSALS_RECORDED_MAX)
+        all.get(client).is_some_and(|window| window.is_recent(now) && window.count >= DENIALS_RECORDED_MAX)
     }
 }
 
 impl Window {
     fn is_recent(&self, now: Instant) -> bool {
-        now.duration_since(self.since) < Duration::from_millis(REFUSALS_MS)
+        now.duration_since(self.since) < Duration::from_millis(DENIALS_WINDOW_MS)
     }
 }
 
@@ -65,12 +65,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn repeated_denials_are_rate_limited_for_a_while() {
         let (denials, bad, other) = (Denials::default(), "bad".parse().unwrap(), "other".parse().unwrap());
-        for _ in 0..REFUSALS_RECORDED_MAX {
+        for _ in 0..DENIALS_RECORDED_MAX {
             assert!(!denials.is_rate_limited(&bad));
             denials.note(&bad, &"no");
         }
         assert!(denials.is_rate_limited(&bad) && !denials.is_rate_limited(&other));
-        tokio::time::advance(Duration::from_millis(REFUSALS_MS)).await;
+        tokio::time::advance(Duration::from_millis(DENIALS_WINDOW_MS)).await;
         assert!(!denials.is_rate_limited(&bad));
     }
 }

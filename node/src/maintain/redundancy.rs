@@ -37,7 +37,7 @@ impl RedundancyCache {
     ) -> Result<(Option<Safety>, bool), CatalogueError> {
         let view = ctx.view()?;
         if view.counts().packs <= STATUS_PACKS_AT_ONCE_MAX {
-            let mut scan = SafetyScan::begin(&view)?.knowing(health.observed_nodes(ctx, &view)?);
+            let mut scan = SafetyScan::begin(&view)?.with_nodes(health.observed_nodes(ctx, &view)?);
             loop {
                 if let Some(safety) = scan.step(&view, PAGE_ROWS_MAX)? {
                     return Ok((Some(safety), true));
@@ -99,7 +99,7 @@ impl Worker for RedundancyScanner {
             None => {
                 let nodes = self.health.observed_nodes(&self.ctx, &view)?;
                 let reachable_then = reachable(&nodes);
-                (SafetyScan::begin(&view)?.knowing(nodes), reachable_then)
+                (SafetyScan::begin(&view)?.with_nodes(nodes), reachable_then)
             }
         };
         match scan.step(&view, PAGE_ROWS_MAX)? {

@@ -208,7 +208,7 @@ mod tests {
     use farshore_core::catalogue::{Condemned, PackKind, StripeRecord};
     use farshore_core::erasure::Scheme;
     use farshore_core::id::{Ordinal, PackId, PackNo, RepoId, ShardHash, StripeId};
-    use farshore_core::placement::Why;
+    use farshore_core::placement::ChoiceReason;
 
     /// Two nodes in each of three regions, and a pack with a shard on each.
     fn view(states: [NodeState; 6], holders: [Option<u64>; 6]) -> PlanView {
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(states(&explanation), ["good"; 6]);
         assert!(explanation.at_target && explanation.tasks.is_empty());
         assert_eq!((explanation.priority.spare, explanation.priority.spare_after_region), (2, 0));
-        assert!(explanation.shards.iter().all(|shard| shard.choice.why == Why::Held));
+        assert!(explanation.shards.iter().all(|shard| shard.choice.why == ChoiceReason::Held));
     }
 
     #[test]

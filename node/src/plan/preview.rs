@@ -10,7 +10,7 @@ use farshore_core::catalogue::PackRecord;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, RepoId};
 use farshore_core::placement::{Assignment, Candidate, Level, assign, level_of};
-use farshore_core::policy::{Policy, PolicyError, compile, has_room};
+use farshore_core::policy::{Policy, PolicyError, can_place, compile};
 use farshore_core::reliability::{Grid, Rates, RegionModel};
 use farshore_core::topology::{Change, NodeRecord, NodeState, Region};
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +145,7 @@ impl PreviewScan {
                         // Repair never reduces redundancy, so the shard stays and its node cannot
                         // leave.
                         then[index] = held[index];
-                        if self.stay.is_empty() || has_room(stripe.scheme, &self.stay) {
+                        if self.stay.is_empty() || can_place(stripe.scheme, &self.stay) {
                             *self.preview.stuck.entry(stripe.scheme.to_string()).or_default() += 1;
                         }
                     }

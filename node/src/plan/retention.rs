@@ -3,7 +3,7 @@
 
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{BadPolicy, Candidate, Policy, TagHash, emptied, evaluate};
+use farshore_core::retention::{BadPolicy, Candidate, Policy, TagHash, emptied_groups, evaluate};
 
 /// Builds the retention input for one snapshot.
 pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {
@@ -34,7 +34,7 @@ pub fn plan_retention(
 ) -> Result<Vec<SnapshotId>, BadPolicy> {
     let policy: Policy = policy.parse()?;
     let verdicts = evaluate(&policy, now_ms, candidates);
-    let spared = emptied(&verdicts);
+    let spared = emptied_groups(&verdicts);
     let due = verdicts.iter().filter(|v| !v.kept() && !spared.contains(&v.group));
     Ok(due.map(|v| v.id).collect())
 }

@@ -244,7 +244,7 @@ impl WhatIfScan {
             committed_ms: snapshot.committed_ms,
             id: snapshot.id,
             repository: repository.clone(),
-            kind: snapshot.kind.word(),
+            kind: snapshot.kind.as_str(),
             for_good,
         });
         if self.lost.len() > WHAT_IF_SNAPSHOTS_MAX {

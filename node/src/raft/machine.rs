@@ -257,7 +257,7 @@ mod tests {
     use super::*;
     use crate::kv::memory::MemoryKv;
     use farshore_core::id::NodeId;
-    use farshore_core::limits::{RAFT_IMAGES_MS, RAFT_LOG_HELD_MS};
+    use farshore_core::limits::{RAFT_CATCH_UP_MS, RAFT_SNAPSHOT_TRANSFER_MS};
     use openraft::CommittedLeaderId;
 
     /// Otherwise a slow replica would be sent one snapshot after another.
@@ -292,7 +292,7 @@ mod tests {
             tokio::time::timeout(minute * 300, transfers.wait_for_receivers()).await.is_err(),
             "a transfer may take hours"
         );
-        let most = std::time::Duration::from_millis(RAFT_IMAGES_MS + RAFT_LOG_HELD_MS);
+        let most = std::time::Duration::from_millis(RAFT_SNAPSHOT_TRANSFER_MS + RAFT_CATCH_UP_MS);
         tokio::time::timeout(most + minute, transfers.wait_for_receivers())
             .await
             .expect("the delay is bounded");

@@ -63,7 +63,7 @@ use crate::raft::types::{Entry, Metrics, Replica, ScopedRuntime, Snapshot, Snaps
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv};
 use farshore_core::id::NodeId;
-use farshore_core::limits::{CATALOGUE_CALL_MS, PROPOSALS_IN_FLIGHT_MAX, RAFT_IMAGE_STALL_MS};
+use farshore_core::limits::{CATALOGUE_CALL_MS, PROPOSALS_IN_FLIGHT_MAX, RAFT_SNAPSHOT_STALL_MS};
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -114,7 +114,7 @@ impl RaftTuning {
             heartbeat_interval: self.heartbeat_ms,
             election_timeout_min: self.election_min_ms,
             election_timeout_max: self.election_max_ms,
-            install_snapshot_timeout: RAFT_IMAGE_STALL_MS,
+            install_snapshot_timeout: RAFT_SNAPSHOT_STALL_MS,
             max_payload_entries: APPEND_ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_logs),
             max_in_snapshot_log_to_keep: self.keep_logs,

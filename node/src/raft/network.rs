@@ -16,7 +16,7 @@ use super::snapshot::{CatalogueSnapshot, StreamProgress, Transfers};
 use super::types::{LogId, MESSAGE_VERSION, Snapshot, Types, Vote, open_message, seal_message};
 use farshore_core::host::task::Owned;
 use farshore_core::id::NodeId;
-use farshore_core::limits::{RAFT_APPEND_MS, RAFT_IMAGE_STALL_MS};
+use farshore_core::limits::{RAFT_APPEND_MS, RAFT_SNAPSHOT_STALL_MS};
 use farshore_proto::channel;
 use farshore_proto::channel::Channel;
 use farshore_proto::convert::raft::era_to_wire;
@@ -211,7 +211,7 @@ impl Link {
             answer = client.install_snapshot(parts) => answer,
             () = hold => unreachable!("this future never completes"),
             Ok(error) = failure => return Err(StreamingError::StorageError(error)),
-            () = progress.stalled(Duration::from_millis(RAFT_IMAGE_STALL_MS)) => {
+            () = progress.stalled(Duration::from_millis(RAFT_SNAPSHOT_STALL_MS)) => {
                 Err(Status::deadline_exceeded("snapshot transfer stalled"))
             }
         };

@@ -1,7 +1,7 @@
 //! Tracks which peers can be reached, and in which direction.
 
 use farshore_core::id::NodeId;
-use farshore_core::limits::{MAKE_WAY_REST_MS, ONE_WAY_MS};
+use farshore_core::limits::{ONE_WAY_MS, STEP_DOWN_BACKOFF_MAX_MS};
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -127,7 +127,7 @@ impl Reachability {
     /// leader.
     pub fn mute(&self, span: Duration) {
         let mut state = self.state();
-        let longest = Duration::from_millis(MAKE_WAY_REST_MS);
+        let longest = Duration::from_millis(STEP_DOWN_BACKOFF_MAX_MS);
         let backoff = state.muted.map_or(span, |(_, backoff)| (2 * backoff).min(longest));
         state.muted = Some((Instant::now() + span, backoff));
     }

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use farshore_core::host::kv::Table;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
-    IMAGE_ROWS_READ, RAFT_IMAGE_STALL_MS, RAFT_IMAGES_MS, RAFT_LOG_HELD_MS, RAFT_LOG_LOOK_MS,
+    RAFT_CATCH_UP_MS, RAFT_CATCH_UP_POLL_MS, RAFT_SNAPSHOT_BATCH_ROWS, RAFT_SNAPSHOT_STALL_MS,
+    RAFT_SNAPSHOT_TRANSFER_MS,
 };
 use farshore_proto::convert::exactly;
 use farshore_proto::convert::raft::{era_from_wire, era_to_wire};
@@ -198,22 +199,22 @@ impl Transfers {
         *self.receivers().entry(to).or_default() += 1;
         TransferGuard(self.clone(), to)
     }
-    /// Waits until every receiver has caught up, but at most [`RAFT_LOG_HELD_MS`] after the last
-    /// transfer ended. Transfers count for at most [`RAFT_IMAGES_MS`], so that the log cannot fill
-    /// the disk.
+    /// Waits until every receiver has caught up, but at most [`RAFT_CATCH_UP_MS`] after the last
+    /// transfer ended. Transfers count for at most [`RAFT_SNAPSHOT_TRANSFER_MS`], so that the log
+    /// cannot fill the disk.
     pub async fn wait_for_receivers(&self) {
         let begun = Instant::now();
         let mut progress = begun;
         while self.has_lagging_receiver() {
             let is_moving = self.receivers().values().any(|running| *running > 0);
-            if is_moving && begun.elapsed() < Duration::from_millis(RAFT_IMAGES_MS) {
+            if is_moving && begun.elapsed() < Duration::from_millis(RAFT_SNAPSHOT_TRANSFER_MS) {
                 progress = Instant::now();
             }
-            if progress.elapsed() >= Duration::from_millis(RAFT_LOG_HELD_MS) {
+            if progress.elapsed() >= Duration::from_millis(RAFT_CATCH_UP_MS) {
                 self.receivers().retain(|_, running| *running > 0);
                 return;
             }
-            tokio::time::sleep(Duration::from_millis(RAFT_LOG_LOOK_MS)).await;
+            tokio::time::sleep(Duration::from_millis(RAFT_CATCH_UP_POLL_MS)).await;
         }
     }
     fn has_lagging_receiver(&self) -> bool {
@@ -310,7 +311,7 @@ impl SnapshotStream {
     }
 
     async fn message(&mut self) -> Result<(Option<u32>, Part), ApiError> {
-        let stall = Duration::from_millis(RAFT_IMAGE_STALL_MS);
+        let stall = Duration::from_millis(RAFT_SNAPSHOT_STALL_MS);
         let part = tokio::time::timeout(stall, self.stream.message()).await;
         let part = part.map_err(|_| ApiError::Unreachable("the Raft snapshot transfer stalled".into()))??;
         let early = || ApiError::Invalid("the Raft snapshot is truncated".into());
@@ -322,7 +323,7 @@ impl SnapshotStream {
     pub async fn stage(mut self, catalogue: &Catalogue) -> Result<Received, ApiError> {
         // Deleting the previous generation may outlast the sender's timeout. Its next call resumes
         // the work.
-        while catalogue.drop_old_generation(IMAGE_ROWS_READ).map_err(staging_error)? > 0 {
+        while catalogue.drop_old_generation(RAFT_SNAPSHOT_BATCH_ROWS).map_err(staging_error)? > 0 {
             tokio::task::yield_now().await;
         }
         let mut reader = ImageReader::begin(catalogue).map_err(staging_error)?;

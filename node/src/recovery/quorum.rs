@@ -152,7 +152,7 @@ async fn refuse_if_any_answers(
         let peers = Peers::new(host.net.clone(), tls.clone());
         peers.set(node, &addr);
         let connection = peers.channel(node)?;
-        rpc::admin::answers(connection).await.then_some((node, addr))
+        rpc::probe::is_running(connection).await.then_some((node, addr))
     });
     match futures_util::future::join_all(asked).await.into_iter().flatten().next() {
         Some((node, addr)) => Err(QuorumError::NodeAnswers(node, addr)),

@@ -76,7 +76,7 @@ pub async fn may_rejoin(
     let peer_identity = PeerIdentity::new(claim, host.disk.clone());
     let deadline = Instant::now() + Duration::from_millis(REJOIN_WAIT_MS);
     loop {
-        let asked = connections.iter().map(|connection| rpc::admin::has_vote(connection.clone(), id));
+        let asked = connections.iter().map(|connection| rpc::probe::has_vote(connection.clone(), id));
         let answers = futures_util::future::join_all(asked).await;
         let refusal = match answers.into_iter().flatten().max() {
             Some(false) => return Ok(remains.words),

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use farshore_core::catalogue::access::BadRole;
 use farshore_core::catalogue::{Command, Reach, Refusal, Reply, Right};
 use farshore_core::id::{NodeId, RepoId};
-use farshore_core::limits::{REVOKE_ASK_MS, REVOKE_WAIT_MS};
+use farshore_core::limits::{REVOKE_POLL_MS, REVOKE_WAIT_MS};
 use farshore_core::topology::{Name, NodeState};
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
@@ -65,7 +65,7 @@ impl AccessService {
         let asked = others.map(|node| async move {
             let knows = async {
                 while applied_index(ctx.peers.channel(node.id)?).await.is_none_or(|applied| applied < index) {
-                    tokio::time::sleep(Duration::from_millis(REVOKE_ASK_MS)).await;
+                    tokio::time::sleep(Duration::from_millis(REVOKE_POLL_MS)).await;
                 }
                 Some(())
             };

@@ -22,7 +22,7 @@ use farshore_core::limits::{CATALOGUE_CALL_MS, PAGE_ROWS_MAX, STATUS_CONFIRM_MS}
 use farshore_proto::channel;
 use farshore_proto::channel::Channel;
 use farshore_proto::convert::common;
-use farshore_proto::status::{ApiError, takes_stale};
+use farshore_proto::status::{ApiError, allows_stale};
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::admin_client::AdminClient;
 use farshore_proto::wire::{
@@ -192,7 +192,7 @@ impl AdminService {
         let node = node.ok_or_else(|| ApiError::Invalid(format!("there is no node {id}")))?;
         let levels = view.node_levels().map_err(internal)?;
         let feature_level = levels.get(&id).copied().unwrap_or(LEVEL_FIRST);
-        let (standing, time) = (ctx.consensus.standing(), ctx.consensus.time_ms());
+        let (standing, time) = (ctx.consensus.status(), ctx.consensus.time_ms());
         let status = NodeStatus { feature_level, ..self.sources.node_status(node, &standing.voters, time) };
         Ok(spawn_stream(|sender| async move { explain::describe_node(&ctx, id, status, sender).await }))
     }
@@ -288,7 +288,7 @@ impl admin_server::Admin for AdminService {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
-        let stale = takes_stale(&request);
+        let stale = allows_stale(&request);
         let status = async {
             let mut reply = if stale {
                 self.sources.cluster_status().await?

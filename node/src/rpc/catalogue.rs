@@ -16,7 +16,7 @@ use farshore_core::topology::Name;
 use farshore_proto::channel::{self, Channel};
 use farshore_proto::convert::catalogue::{chunk_ids, opt_snapshot_id, pack_commits};
 use farshore_proto::convert::required;
-use farshore_proto::status::{ApiError, takes_stale};
+use farshore_proto::status::{ApiError, allows_stale};
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::catalogue_client::CatalogueClient;
 use farshore_proto::wire::{self, catalogue_server};
@@ -387,7 +387,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::GetRepositoryRequest>,
     ) -> Result<Response<wire::Repository>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
-        let stale = takes_stale(&request);
+        let stale = allows_stale(&request);
         let name = request.into_inner().name.parse().map_err(ApiError::from)?;
         answer(self.repository(&caller, name, stale).await)
     }
@@ -450,7 +450,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::ListSnapshotsRequest>,
     ) -> Result<Response<wire::ListSnapshotsReply>, Status> {
         self.gate.allow(&request, reach(&request.get_ref().repo)?).await?;
-        let stale = takes_stale(&request);
+        let stale = allows_stale(&request);
         answer(self.list_snapshots(request.into_inner(), stale).await)
     }
 
@@ -459,7 +459,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::LocateChunksRequest>,
     ) -> Result<Response<wire::LocateChunksReply>, Status> {
         self.gate.allow(&request, reach(&request.get_ref().repo)?).await?;
-        let stale = takes_stale(&request);
+        let stale = allows_stale(&request);
         let wire::LocateChunksRequest { repo, ids } = request.into_inner();
         answer(self.locate(repo_id(&repo)?, chunk_ids(ids)?, stale).await)
     }
@@ -477,7 +477,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::GetSettingsRequest>,
     ) -> Result<Response<wire::RepositorySettings>, Status> {
         let caller = self.gate.allow(&request, reach(&request.get_ref().repo)?).await?;
-        let (stale, request) = (takes_stale(&request), request.into_inner());
+        let (stale, request) = (allows_stale(&request), request.into_inner());
         let repo = repo_id(&request.repo)?;
         let ask = |mut leader: CatalogueClient<Channel>| async move { leader.get_settings(request).await };
         if !stale && let Some(settings) = self.ask_leader(&caller, ask).await {
@@ -531,7 +531,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         let repo = &request.get_ref().repo;
         let repo = if repo.is_empty() { None } else { Some(repo_id(repo)?) };
         let caller = self.gate.allow(&request, repo.map_or(Reach::Cluster, Reach::Repo)).await?;
-        let (stale, request) = (takes_stale(&request), request.into_inner());
+        let (stale, request) = (allows_stale(&request), request.into_inner());
         let ask = |mut leader: CatalogueClient<Channel>| async move { leader.list_jobs(request).await };
         if !stale && let Some(jobs) = self.ask_leader(&caller, ask).await {
             return answer(Ok(jobs));
@@ -548,7 +548,7 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::ListPacksRequest>,
     ) -> Result<Response<wire::ListPacksReply>, Status> {
         self.gate.allow(&request, reach(&request.get_ref().repo)?).await?;
-        let stale = takes_stale(&request);
+        let stale = allows_stale(&request);
         let wire::ListPacksRequest { repo, from } = request.into_inner();
         answer(self.list_packs(repo_id(&repo)?, PackNo(from), stale).await)
     }

@@ -7,16 +7,16 @@ use super::what_if::{confirm, spare};
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use crate::maintain::membership::failure_detector::FailureDetector;
-use crate::plan::explain::{NodeScan, ShardState, ShardStory, StripeStory, explain_stripe};
-use crate::plan::{PlanView, Rebuild, Routes, condemned_of, look_at, policies_of};
+use crate::plan::explain::{NodeScan, ShardExplanation, ShardState, StripeExplanation, explain_stripe};
+use crate::plan::{PlanView, Rebuild, Routes, condemned_of, policies_of, view_of_pack};
 use bytes::Bytes;
 use farshore_core::catalogue::{Act, AuditRecord, PackKind, PackRecord};
 use farshore_core::host::compute;
 use farshore_core::id::{NodeId, PackId, PackNo, StripeId};
 use farshore_core::limits::{
-    ASKED_PACKS_AT_ONCE, AUDIT_LOOKED_MAX, CATALOGUE_CALL_MS, PAGE_ROWS_MAX, STRIPES_NAMED_MAX,
+    AUDIT_SCANNED_MAX, CATALOGUE_CALL_MS, PAGE_ROWS_MAX, QUERY_BATCH_PACKS, STRIPES_NAMED_MAX,
 };
-use farshore_core::placement::{Level, Why};
+use farshore_core::placement::{ChoiceReason, Level};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{
@@ -46,7 +46,7 @@ pub(crate) async fn describe_node(
     let routes = Routes::of(&view.migrations().map_err(internal)?);
     let (mut scan, mut looked, mut from) = (NodeScan::begin(id), 0, Some(PackNo(0)));
     while let Some(start) = from {
-        let page = view.packs_held_by(id, start, ASKED_PACKS_AT_ONCE).map_err(internal)?;
+        let page = view.packs_held_by(id, start, QUERY_BATCH_PACKS).map_err(internal)?;
         let mut packs = Vec::with_capacity(page.rows.len());
         for (no, _) in page.rows {
             packs.extend(view.pack(no).map_err(internal)?);
@@ -73,7 +73,7 @@ pub(crate) async fn describe_node(
         leader: ctx.consensus.leader() == Some(id),
         since_ms: change.map_or(0, |(at, _)| at),
         since_from: change
-            .map_or_else(String::new, |(_, from)| from.map_or("unknown", NodeState::word).into()),
+            .map_or_else(String::new, |(_, from)| from.map_or("unknown", NodeState::as_str).into()),
         catalogue_ms: view.time_ms(),
         leaving: view.intent().map_err(internal)?.leaving.contains(&id),
         shards: story.held.count,
@@ -97,7 +97,7 @@ pub(crate) async fn describe_node(
 /// joined.
 async fn last_change(view: &View, id: NodeId) -> Result<Option<(u64, Option<NodeState>)>, ApiError> {
     let head = view.audit_head().map_err(internal)?.seq;
-    let least = head.saturating_sub(AUDIT_LOOKED_MAX) + 1;
+    let least = head.saturating_sub(AUDIT_SCANNED_MAX) + 1;
     let (mut end, mut placed) = (head + 1, None);
     while end > least {
         let from = end.saturating_sub(PAGE_ROWS_MAX as u64).max(least);
@@ -141,7 +141,7 @@ pub(crate) async fn describe_stripe(
         return Ok(ExplainStripeReply { others: others.collect(), found: None });
     }
     let verified = if request.verify { verify(ctx, &view, &pack).await? } else { Vec::new() };
-    let seen = look_at(&view, pack.clone()).map_err(internal)?;
+    let seen = view_of_pack(&view, pack.clone()).map_err(internal)?;
     let story =
         explain_stripe(&seen).ok_or_else(|| internal("the planner returned no explanation for the pack"))?;
     let found = reply_of(health, &view, &seen, &pack, story, &verified, confirmed)?;
@@ -222,7 +222,7 @@ fn reply_of(
     view: &View,
     seen: &PlanView,
     pack: &PackRecord,
-    story: StripeStory,
+    story: StripeExplanation,
     verified: &[String],
     confirmed: bool,
 ) -> Result<StripeExplained, ApiError> {
@@ -266,13 +266,13 @@ fn reply_of(
     })
 }
 
-fn shard_of(health: &FailureDetector, seen: &PlanView, shard: &ShardStory) -> ShardExplained {
+fn shard_of(health: &FailureDetector, seen: &PlanView, shard: &ShardExplanation) -> ShardExplained {
     let record = |id: NodeId| seen.nodes.get(&id);
     let holder = shard.holder.and_then(record);
     let grace =
         |node: &NodeRecord| health.of(node.id, node.state, Instant::now()).grace_left.as_millis() as u64;
     ShardExplained {
-        state: shard.state.word().into(),
+        state: shard.state.as_str().into(),
         draining: holder.is_some_and(|node| node.state == NodeState::Draining),
         wanted: shard.choice.node.and_then(record).cloned().map(Into::into),
         why: why(shard.choice.why).into(),
@@ -292,13 +292,13 @@ fn level(level: Level) -> &'static str {
     }
 }
 
-fn why(why: Why) -> &'static str {
+fn why(why: ChoiceReason) -> &'static str {
     match why {
-        Why::Held => "held",
-        Why::Drawn => "drawn",
-        Why::Lightest => "lightest",
-        Why::MadeRoom => "made-room",
-        Why::Nowhere => "nowhere",
+        ChoiceReason::Held => "held",
+        ChoiceReason::Drawn => "drawn",
+        ChoiceReason::Lightest => "lightest",
+        ChoiceReason::MadeRoom => "made-room",
+        ChoiceReason::Nowhere => "nowhere",
     }
 }
 

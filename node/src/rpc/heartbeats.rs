@@ -36,12 +36,12 @@ impl HeartbeatSink for Heartbeats {
         }
         // A node that accepts no connections can neither replicate nor serve shards. Accept its
         // heartbeat only if it reports a new address, which the catalogue cannot learn otherwise.
-        let is_unreachable = ctx.consensus.came(from);
+        let is_unreachable = ctx.consensus.note_incoming_call(from);
         if is_unreachable && ctx.peers.addr(from).as_ref() == Some(&beat.node.addr) {
             let why = format!("node {from} cannot be called: is its port open, its name right?");
             return Err(ApiError::Unreachable(why));
         }
-        let incarnation = ctx.consensus.passport().known(from).unwrap_or(0);
+        let incarnation = ctx.consensus.peer_identity().known(from).unwrap_or(0);
         let view = ctx.view().map_err(internal)?;
         let feature_level = view.level();
         let known = view.node(from).map_err(internal)?;
@@ -53,7 +53,7 @@ impl HeartbeatSink for Heartbeats {
             let Heartbeat { used, free, shards, bad_found, rtt_us, disk_us, .. } = beat;
             let pace = Latency::from_micros(rtt_us, disk_us);
             let load = Load { used, free, shards, bad_found, pace };
-            ctx.consensus.heard_clock(from, beat.clock_ms);
+            ctx.consensus.note_clock(from, beat.clock_ms);
             self.health.record_heartbeat(beat.node, beat.incarnation, beat.level, load, Instant::now());
         }
         let slow = self.peer_health.slow().into_iter().map(|node| node.0).collect();

@@ -6,7 +6,7 @@ use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use farshore_core::catalogue::{Command, Refusal, Right};
 use farshore_core::id::RepoId;
-use farshore_proto::convert::jobs::asked;
+use farshore_proto::convert::jobs::from_report_request;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire;
@@ -18,7 +18,7 @@ pub async fn report(
     caller: Caller,
     request: wire::ReportJobRequest,
 ) -> Result<wire::ReportJobReply, ApiError> {
-    let (repo, job, report) = asked(request)?;
+    let (repo, job, report) = from_report_request(request)?;
     let command = Command::ReportJob { repo: RepoId::from_slice(&repo)?, job: job.clone(), report };
     let taken_until_ms = match gate.try_submit(ctx, caller, command).await? {
         Ok(_) => 0,

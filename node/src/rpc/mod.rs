@@ -37,10 +37,10 @@ pub mod auth;
 
 pub mod health;
 
+use crate::catalogue_rebuild::RecoveryContext;
 use crate::maintain::Shared;
 use crate::maintain::context::NodeContext;
 use crate::maintain::scrub::suspects::Reports;
-use crate::recover::Ground;
 use crate::store::ShardStore;
 use auth::Gate;
 use farshore_core::id::ClusterId;
@@ -107,7 +107,7 @@ pub(crate) fn admin_service(shared: &Arc<Shared>) -> admin::AdminService {
 
 /// The services of a node in recovery mode: shard reads and recovery. The only known clients are
 /// the configured administrators.
-pub fn recovery_routes(ground: &Arc<Ground>, reports: Arc<Reports>, admins: &[Name]) -> Routes {
+pub fn recovery_routes(ground: &Arc<RecoveryContext>, reports: Arc<Reports>, admins: &[Name]) -> Routes {
     let gate = || Gate::without_catalogue(admins);
     let shards = shard::ShardService::reading_only(ground.cluster, ground.store.clone(), reports, gate());
     let mut routes = Routes::builder();

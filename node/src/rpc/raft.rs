@@ -5,8 +5,8 @@
 
 use super::auth::Gate;
 use crate::raft::era::era_of;
-use crate::raft::image::ImageParts;
-use crate::raft::passport::Purpose;
+use crate::raft::peer_identity::Purpose;
+use crate::raft::snapshot::SnapshotStream;
 use crate::raft::types::{Entry, LogId, MESSAGE_VERSION, Types, Vote, open_message, seal_message};
 use crate::raft::{APPEND_ENTRIES_MAX, Consensus};
 use async_trait::async_trait;
@@ -54,7 +54,7 @@ impl RaftService {
     /// The calling node, after checking its bootstrap id and incarnation.
     async fn node<T>(&self, request: &Request<T>, purpose: Purpose) -> Result<NodeId, ApiError> {
         let node = self.caller(request).await?;
-        self.consensus.passport().check(node, request.metadata(), purpose).await?;
+        self.consensus.peer_identity().check(node, request.metadata(), purpose).await?;
         Ok(node)
     }
 
@@ -70,7 +70,8 @@ impl RaftService {
     /// A sender in a later era has newer information and is not treated as retired.
     async fn is_retired(&self, request: &Request<HeartbeatRequest>) -> Result<bool, ApiError> {
         let era = era_from_wire(request.get_ref().era_plus_one);
-        Ok(self.consensus.passport().has_retired(self.caller(request).await?) && era <= self.consensus.era())
+        Ok(self.consensus.peer_identity().has_retired(self.caller(request).await?)
+            && era <= self.consensus.era())
     }
 
     /// Checks the era of an openraft message, which is always that of its vote.
@@ -145,7 +146,7 @@ impl wire::raft_server::Raft for RaftService {
         if !append.vote.is_committed() {
             return Err(ApiError::Invalid("append of a candidate that was not elected".into()).into());
         }
-        self.consensus.heard(from);
+        self.consensus.note_contact(from);
         Ok(seal(&self.consensus.replica().append_entries(append).await.map_err(stopped)?))
     }
 
@@ -157,7 +158,7 @@ impl wire::raft_server::Raft for RaftService {
         if vote.vote.is_committed() {
             return Err(ApiError::Invalid("request for a vote that was already won".into()).into());
         }
-        self.consensus.heard(from);
+        self.consensus.note_contact(from);
         Ok(seal(&self.consensus.replica().vote(vote).await.map_err(stopped)?))
     }
 
@@ -166,8 +167,8 @@ impl wire::raft_server::Raft for RaftService {
         request: Request<Streaming<SnapshotPart>>,
     ) -> Result<Response<RaftMessage>, Status> {
         let from = self.node(&request, Purpose::Lead).await?;
-        self.consensus.heard(from);
-        let mut parts = ImageParts::new(request.into_inner());
+        self.consensus.note_contact(from);
+        let mut parts = SnapshotStream::new(request.into_inner());
         let (_, vote, meta) = parts.open().await?;
         check_sender(from, vote.leader_id.node_id)?;
         self.check_vote(&vote)?;
@@ -175,7 +176,7 @@ impl wire::raft_server::Raft for RaftService {
             return Err(ApiError::Invalid("snapshot of a candidate that was not elected".into()).into());
         }
         check_not_newer_than_vote(&vote, meta.last_log_id)?;
-        Ok(seal(&self.consensus.receive_image(vote, meta, parts).await?))
+        Ok(seal(&self.consensus.receive_snapshot(vote, meta, parts).await?))
     }
 
     async fn propose(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {

@@ -3,7 +3,7 @@
 
 use super::auth::Gate;
 use super::{answer, internal};
-use crate::recover::{self, Ground, Order, Rebuilt, RecoverError, Replica};
+use crate::catalogue_rebuild::{self, RebuildOptions, Rebuilt, RecoverError, RecoveryContext, Replica};
 use crate::store::Entry;
 use bytes::Bytes;
 use farshore_core::catalogue::{EXPORT_REPO, Reach};
@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status};
 
 /// Implements the Recovery service.
 pub struct RecoveryService {
-    ground: Arc<Ground>,
+    ground: Arc<RecoveryContext>,
     gate: Gate,
 }
 
@@ -40,12 +40,12 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 
 impl RecoveryService {
     /// Creates the service for a node in recovery mode.
-    pub fn new(ground: Arc<Ground>, gate: Gate) -> Self {
+    pub fn new(ground: Arc<RecoveryContext>, gate: Gate) -> Self {
         RecoveryService { ground, gate }
     }
 
     fn standing(&self) -> StandingReply {
-        let Ground { cluster, own, store, remains, .. } = self.ground.as_ref();
+        let RecoveryContext { cluster, own, store, remains, .. } = self.ground.as_ref();
         StandingReply {
             cluster: Bytes::copy_from_slice(cluster.as_bytes()),
             node: own.id.0,
@@ -112,7 +112,7 @@ impl RecoveryService {
         if seeds.iter().any(|(_, addr)| addr.is_empty() || addr.len() > NODE_ADDR_BYTES_MAX) {
             return Err(ApiError::Invalid("a node is named without a usable address".into()));
         }
-        let order = Order { confirm: request.confirm, accept_less: request.accept_less };
+        let order = RebuildOptions { confirm: request.confirm, accept_less: request.accept_less };
         let (send, receive) = mpsc::channel(PROGRESS_QUEUED_MAX);
         let mut running = self.ground.running.lock().expect("lock poisoned");
         // A second rebuild would fail as busy, but must not replace the first one's task here.
@@ -141,7 +141,7 @@ impl RecoveryService {
                         .into(),
                 ));
             }
-            recover::forget(&self.ground.host).await.map_err(to_api)?;
+            catalogue_rebuild::reset_markers(&self.ground.host).await.map_err(to_api)?;
         }
         self.ground.finished.send_replace(true);
         Ok(FinishReply {})
@@ -158,9 +158,9 @@ impl RecoveryService {
 
 /// Runs the rebuild and streams its progress while the caller is connected.
 async fn work(
-    ground: Arc<Ground>,
+    ground: Arc<RecoveryContext>,
     seeds: Vec<(NodeId, String)>,
-    order: Order,
+    order: RebuildOptions,
     send: mpsc::Sender<Result<RebuildProgress, Status>>,
 ) {
     let report = |doing: String| {
@@ -175,7 +175,7 @@ async fn work(
     };
     let result = tokio::select! {
         biased;
-        result = recover::rebuild(&ground, &seeds, order, report) => result,
+        result = catalogue_rebuild::rebuild(&ground, &seeds, order, report) => result,
         () = alive => return,
     };
     if let Err(why) = &result {

@@ -152,7 +152,7 @@ impl ShardService {
         }
         // The shard is stored even if the caller disconnects, so count it in the task. Do not count
         // while the replica is catching up and cannot tell what is committed.
-        let counts = !self.writer()?.ctx.consensus.is_learning();
+        let counts = !self.writer()?.ctx.consensus.is_receiving_snapshot();
         let storing = task::spawn(async move {
             put.finish().await.inspect(|_| {
                 if counts {

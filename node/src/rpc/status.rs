@@ -36,7 +36,7 @@ impl StatusSources {
         let ctx = &self.ctx;
         let confirmed = what_if::confirm(ctx).await;
         let view = ctx.view().map_err(internal)?;
-        let standing = ctx.consensus.standing();
+        let standing = ctx.consensus.status();
         // Claim no failure tolerance before the first scan has finished.
         let (safety, is_current) = self.redundancy.current(ctx, &self.health).await.map_err(internal)?;
         let counts = view.counts();
@@ -69,7 +69,7 @@ impl StatusSources {
             fatal_regions: safety.fatal_regions.iter().map(ToString::to_string).collect(),
             catalogue_ms: view.time_ms(),
             state_hash: Bytes::copy_from_slice(&view.state_hash().0),
-            formation: ctx.consensus.passport().formation(),
+            formation: ctx.consensus.peer_identity().bootstrap_id(),
             topology_epoch: view.intent().map_err(internal)?.epoch,
             unexported_ms: unexported.map_or(0, |since| since.elapsed().as_millis() as u64),
             export_error: exports.failed.or(bases_fail).unwrap_or_default(),
@@ -124,7 +124,11 @@ impl StatusSources {
             return None;
         }
         let judges = ctx.consensus.living_leader().is_none() && voters.contains(&ctx.own.id);
-        if judges && voters.contains(&node) { ctx.consensus.silence(node) } else { Some(Duration::ZERO) }
+        if judges && voters.contains(&node) {
+            ctx.consensus.time_since_contact(node)
+        } else {
+            Some(Duration::ZERO)
+        }
     }
 
     fn repair_status(&self) -> RepairStatus {

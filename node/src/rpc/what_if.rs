@@ -16,7 +16,7 @@ use bytes::Bytes;
 use farshore_core::catalogue::RepoRecord;
 use farshore_core::host::compute;
 use farshore_core::id::{NodeId, PackNo};
-use farshore_core::limits::{ASKED_PACKS_AT_ONCE, NODES_MAX, PAGE_ROWS_MAX, STATUS_CONFIRM_MS};
+use farshore_core::limits::{NODES_MAX, PAGE_ROWS_MAX, QUERY_BATCH_PACKS, STATUS_CONFIRM_MS};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::convert::{common, list};
 use farshore_proto::status::ApiError;
@@ -45,7 +45,7 @@ pub async fn analyse(
         return Err(ApiError::Invalid(format!("there is no node {unknown}")));
     }
     let total = view.counts().packs;
-    let mut scan = WhatIfScan::begin(&nodes, &gone).promising(view.policies().map_err(internal)?);
+    let mut scan = WhatIfScan::begin(&nodes, &gone).with_policies(view.policies().map_err(internal)?);
     let (mut looked, mut after) = (0, None);
     loop {
         let page = view.repos(after, PAGE_ROWS_MAX).map_err(internal)?;
@@ -86,7 +86,7 @@ async fn scan_packs(
 ) -> Result<WhatIfScan, ApiError> {
     let mut from = Some(PackNo(0));
     while let Some(start) = from {
-        let page = view.packs(repo.id, start, ASKED_PACKS_AT_ONCE).map_err(internal)?;
+        let page = view.packs(repo.id, start, QUERY_BATCH_PACKS).map_err(internal)?;
         let mut packs = Vec::with_capacity(page.rows.len());
         for pack in page.rows {
             let ordinals = if scan.is_unreadable(&pack) {
@@ -112,7 +112,7 @@ async fn scan_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan) -
     let with_live = scan.has_holes();
     let (mut after, mut more) = (None, true);
     while more {
-        let page = view.snapshots(repo.id, after, ASKED_PACKS_AT_ONCE, with_live).map_err(internal)?;
+        let page = view.snapshots(repo.id, after, QUERY_BATCH_PACKS, with_live).map_err(internal)?;
         for snapshot in &page.rows {
             let live = with_live.then(|| LiveSet::decode(&snapshot.live)).transpose().map_err(internal)?;
             scan.feed_snapshot(&repo.name, snapshot, live.as_ref());
@@ -139,7 +139,7 @@ fn reply_of(
     found: WhatIf,
     confirmed: bool,
 ) -> WhatIfReply {
-    let voters = ctx.consensus.standing().voters;
+    let voters = ctx.consensus.status().voters;
     let left = |id: &&NodeId| {
         let state = nodes.iter().find(|node| node.id == **id).map_or(NodeState::Up, |node| node.state);
         !gone.contains(id) && state.answers()

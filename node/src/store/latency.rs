@@ -1,6 +1,6 @@
 //! Tracks disk latency. A failing disk often keeps answering, but ever more slowly.
 
-use farshore_core::limits::{DISK_PACE_MS, DISK_PACES_KEPT, DISK_PACES_MIN};
+use farshore_core::limits::{DISK_LATENCY_SAMPLES_KEPT, DISK_LATENCY_SAMPLES_MIN, DISK_LATENCY_WINDOW_MS};
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -16,7 +16,7 @@ impl DiskLatency {
         let now = Instant::now();
         let mib = (bytes >> 20).clamp(1, u64::from(u32::MAX)) as u32;
         let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if samples.len() == DISK_PACES_KEPT {
+        if samples.len() == DISK_LATENCY_SAMPLES_KEPT {
             samples.pop_front();
         }
         samples.push_back((now, now.duration_since(begun) / mib));
@@ -26,10 +26,11 @@ impl DiskLatency {
     /// slow gets tried again.
     pub(super) fn median(&self) -> Option<Duration> {
         let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = samples.iter().filter(|(at, _)| at.elapsed() < Duration::from_millis(DISK_PACE_MS));
+        let fresh =
+            samples.iter().filter(|(at, _)| at.elapsed() < Duration::from_millis(DISK_LATENCY_WINDOW_MS));
         let mut took: Vec<_> = fresh.map(|(_, took)| *took).collect();
         took.sort_unstable();
-        took.get(took.len() / 2).copied().filter(|_| took.len() >= DISK_PACES_MIN)
+        took.get(took.len() / 2).copied().filter(|_| took.len() >= DISK_LATENCY_SAMPLES_MIN)
     }
 }
 
@@ -46,18 +47,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn latency_is_the_median_of_recent_calls() {
         let (latency, ms) = (DiskLatency::default(), |ms| Some(Duration::from_millis(ms)));
-        for _ in 1..DISK_PACES_MIN {
+        for _ in 1..DISK_LATENCY_SAMPLES_MIN {
             call(&latency, 100, 10).await;
         }
         assert_eq!(latency.median(), None, "too few");
         call(&latency, 8 << 20, 80).await;
         assert_eq!(latency.median(), ms(10));
-        for _ in 0..DISK_PACES_KEPT / 2 {
+        for _ in 0..DISK_LATENCY_SAMPLES_KEPT / 2 {
             assert_eq!(latency.median(), ms(10));
             call(&latency, 1, 900).await;
         }
         assert_eq!(latency.median(), ms(900));
-        tokio::time::sleep(Duration::from_millis(DISK_PACE_MS)).await;
+        tokio::time::sleep(Duration::from_millis(DISK_LATENCY_WINDOW_MS)).await;
         assert_eq!(latency.median(), None);
     }
 }

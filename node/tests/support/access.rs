@@ -228,12 +228,15 @@ async fn world() -> (Cluster, Client, World) {
 async fn every_role_may_do_what_is_documented_and_nothing_else() {
     let (cluster, operator, world) = world().await;
     for role in Role::ALL {
-        grant(&operator, role.word(), role, None).await;
+        grant(&operator, role.as_str(), role, None).await;
     }
-    let clients = Role::ALL.map(|role| (role, cluster.client(role.word(), 0)));
+    let clients = Role::ALL.map(|role| (role, cluster.client(role.as_str(), 0)));
     let unauthorised = cluster.client("nobody", 0);
-    let mut table =
-        format!("| call | {} | nodes |\n|---|{}\n", Role::ALL.map(Role::word).join(" | "), "---|".repeat(7));
+    let mut table = format!(
+        "| call | {} | nodes |\n|---|{}\n",
+        Role::ALL.map(Role::as_str).join(" | "),
+        "---|".repeat(7)
+    );
     for call in calls() {
         let route = call.split(':').next().unwrap();
         let (_, who) = RULES.iter().find(|(known, _)| *known == route).unwrap();

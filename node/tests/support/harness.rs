@@ -414,7 +414,7 @@ pub fn pack_bytes(tag: u8, len: usize) -> Bytes {
 /// The state of a node as the status shows it.
 pub fn state_of(status: &StatusReply, node: NodeId) -> NodeState {
     let found = status.nodes.iter().filter_map(|n| n.node.as_ref()).find(|n| n.id == node.0).unwrap();
-    NodeState::ALL.into_iter().find(|s| s.word() == found.state).unwrap()
+    NodeState::ALL.into_iter().find(|s| s.as_str() == found.state).unwrap()
 }
 
 /// Polls `ask` until it returns true. Panics after `seconds`.

@@ -204,7 +204,7 @@ impl From<SnapshotRecord> for wire::Snapshot {
         wire::Snapshot {
             id: bytes(snapshot.id.as_bytes()),
             repo: bytes(snapshot.repo.as_bytes()),
-            kind: snapshot.kind.word().into(),
+            kind: snapshot.kind.as_str().into(),
             parent: snapshot.parent.map(|id| bytes(id.as_bytes())).unwrap_or_default(),
             group: bytes(&snapshot.group),
             committed_ms: snapshot.committed_ms,
@@ -237,7 +237,7 @@ impl TryFrom<wire::Snapshot> for SnapshotRecord {
 fn snapshot_kind(word: &str) -> Result<SnapshotKind, ApiError> {
     [SnapshotKind::Full, SnapshotKind::Incremental, SnapshotKind::Differential]
         .into_iter()
-        .find(|kind| kind.word() == word)
+        .find(|kind| kind.as_str() == word)
         .ok_or_else(|| ApiError::Invalid(format!("unknown snapshot kind {word:?}")))
 }
 

@@ -82,14 +82,14 @@ impl From<NodeRecord> for wire::Node {
             zone: node.zone.map(String::from).unwrap_or_default(),
             addr: node.addr,
             capacity: node.capacity,
-            state: node.state.word().into(),
+            state: node.state.as_str().into(),
         }
     }
 }
 impl TryFrom<wire::Node> for NodeRecord {
     type Error = ApiError;
     fn try_from(node: wire::Node) -> Result<Self, ApiError> {
-        let state = NodeState::ALL.into_iter().find(|state| state.word() == node.state);
+        let state = NodeState::ALL.into_iter().find(|state| state.as_str() == node.state);
         at_most(node.addr.len(), NODE_ADDR_BYTES_MAX, "bytes of an address")?;
         Ok(NodeRecord {
             id: node_id(node.id)?,
@@ -107,7 +107,7 @@ impl TryFrom<wire::Node> for NodeRecord {
 
 impl From<Change> for wire::TopologyChange {
     fn from(change: Change) -> Self {
-        wire::TopologyChange { kind: change.word().into(), node: change.node().0 }
+        wire::TopologyChange { kind: change.as_str().into(), node: change.node().0 }
     }
 }
 impl TryFrom<wire::TopologyChange> for Change {

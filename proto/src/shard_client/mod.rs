@@ -19,8 +19,8 @@ use bytes::Bytes;
 use farshore_core::gather::{BuildOrder, Built};
 use farshore_core::id::{NodeId, ShardHash, ShardId};
 use farshore_core::limits::{
-    BUCKET_BYTES_PER_MS_MIN, FRAME_BYTES, FRAME_MS, PUT_BUFFERED_BYTES, PUT_BYTES_PER_MS_FAIR,
-    PUT_BYTES_PER_MS_THIN, SHARD_RANGES_MAX, SHARD_STALL_MS, SHARD_VERIFY_MS, SUM_PIECE_BYTES,
+    BUCKET_BYTES_PER_MS_MIN, FRAME_BYTES, FRAME_MS, PUT_BUFFERED_BYTES, PUT_BYTES_PER_MS_FAST_LINK,
+    PUT_BYTES_PER_MS_SLOW_LINK, SHARD_RANGES_MAX, SHARD_STALL_MS, SHARD_VERIFY_MS, SUM_PIECE_BYTES,
 };
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef, SumIo, SumPieces, Term};
 use farshore_core::shard::{ShardRange, ShardSums};
@@ -197,7 +197,7 @@ pub enum BuildError {
 /// Timeout for one piece of a partial parity sum. A piece shows no progress until it is complete,
 /// so this allows for the slowest supported link.
 fn piece_ms(shard_len: u64) -> u64 {
-    SHARD_STALL_MS + shard_len.min(SUM_PIECE_BYTES as u64) / PUT_BYTES_PER_MS_THIN
+    SHARD_STALL_MS + shard_len.min(SUM_PIECE_BYTES as u64) / PUT_BYTES_PER_MS_SLOW_LINK
 }
 
 /// The node and shard that an error refers to.
@@ -295,7 +295,7 @@ impl Progress {
         let gone = before.saturating_sub(PUT_BUFFERED_BYTES) as u64;
         // The kernel accepts an initial burst even on a slow link.
         let ms = ((last - self.began).as_millis() as u64).max(SHARD_STALL_MS);
-        let rate = (gone / ms / 4).clamp(PUT_BYTES_PER_MS_THIN, PUT_BYTES_PER_MS_FAIR);
+        let rate = (gone / ms / 4).clamp(PUT_BYTES_PER_MS_SLOW_LINK, PUT_BYTES_PER_MS_FAST_LINK);
         // After the last frame, a node with a bucket has to upload the whole shard.
         let storing =
             if before + FRAME_BYTES >= self.len { self.len as u64 / BUCKET_BYTES_PER_MS_MIN } else { 0 };

@@ -12,7 +12,7 @@ use farshore_core::erasure::Scheme;
 use farshore_core::gather::{BuildOrder, RegionSum};
 use farshore_core::host::{ByteStream, Listener, Net, task};
 use farshore_core::id::{NodeId, Ordinal, PackId, PackNo, RepoId, SessionId};
-use farshore_core::limits::{PUT_BYTES_PER_MS_THIN, SHARD_BLOCK_BYTES, SUM_PIECE_BYTES};
+use farshore_core::limits::{PUT_BYTES_PER_MS_SLOW_LINK, SHARD_BLOCK_BYTES, SUM_PIECE_BYTES};
 use farshore_core::peer::{ShardError, ShardIo, ShardPut, ShardRef, SumIo, Term};
 use farshore_core::shard::{PackInfo, ShardRange, hash_shard};
 use futures_util::StreamExt;
@@ -228,7 +228,7 @@ impl Net for SlowNet {
 async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = vec![0; 4 << 10];
     while let Ok(n @ 1..) = from.read(&mut buffer).await {
-        tokio::time::sleep(Duration::from_millis(n as u64 / PUT_BYTES_PER_MS_THIN)).await;
+        tokio::time::sleep(Duration::from_millis(n as u64 / PUT_BYTES_PER_MS_SLOW_LINK)).await;
         to.write_all(&buffer[..n]).await?;
     }
     Ok(())

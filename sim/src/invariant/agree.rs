@@ -31,13 +31,13 @@ impl Invariant for Agree {
         "agree"
     }
     fn statement(&self) -> &'static str {
-        "same applied index, same catalogue hash; catalogue operations are linearizable"
+        "replicas at the same applied index have the same state hash; catalogue operations are linearizable"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         let mut facts = 0;
         for (at, machine) in scene.cluster.machines.iter().enumerate() {
             let Some(node) = scene.cluster.node(at) else { continue };
-            let leadership = node.consensus().standing().leadership;
+            let leadership = node.consensus().status().leadership;
             let (id, term) = self.terms.entry(machine.label).or_default();
             if *id == machine.id.0 && leadership.term < *term {
                 return Err(format!("p{} is back at term {} after {term}", machine.label, leadership.term));

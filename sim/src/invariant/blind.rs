@@ -21,7 +21,7 @@ impl Invariant for Blind {
         "blind"
     }
     fn statement(&self) -> &'static str {
-        "no plaintext, name or key outside the client"
+        "no plaintext, file name or key leaves the client"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         let taint = scene.cluster.world.taint();

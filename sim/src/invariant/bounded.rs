@@ -11,7 +11,7 @@ impl Invariant for Bounded {
         "bounded"
     }
     fn statement(&self) -> &'static str {
-        "every queue, batch, retry, message and memory use has a named limit"
+        "every queue, batch, retry, message and buffer has a named limit"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         if scene.moment == Moment::Step {

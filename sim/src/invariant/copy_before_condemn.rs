@@ -23,7 +23,7 @@ impl Invariant for CopyBeforeCondemn {
         "copy-before-condemn"
     }
     fn statement(&self) -> &'static str {
-        "no maintenance ever lowers a stripe's count of good shards"
+        "maintenance never lowers a stripe's count of good shards"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         if scene.moment == Moment::Step || scene.view.applied() < self.applied {

@@ -52,7 +52,7 @@ impl DeleteLast {
             if !self.ran.get(&copy.0).is_some_and(|ran| Weak::ptr_eq(ran, &Arc::downgrade(&node))) {
                 continue;
             }
-            let confirmed = node.consensus().standing().confirmed;
+            let confirmed = node.consensus().status().confirmed;
             if confirmed <= *before {
                 return Err(format!(
                     "p{} has deleted {}, condemned after log entry {before}, with a confirmed index of only {confirmed}",
@@ -69,7 +69,7 @@ impl Invariant for DeleteLast {
         "delete-last"
     }
     fn statement(&self) -> &'static str {
-        "a shard goes only when a confirmed index condemns it and no session or snapshot could still name it"
+        "a shard is deleted only after a confirmed read shows that no session or snapshot can need it"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         let facts = self.leases.check(scene)?;

@@ -85,7 +85,7 @@ impl Invariant for Durable {
         "durable"
     }
     fn statement(&self) -> &'static str {
-        "an acknowledged snapshot stays restorable bit for bit while the losses its policy names, and no more, occur"
+        "an acknowledged snapshot restores bit for bit as long as losses stay within its policy"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         if scene.moment == Moment::Step {

@@ -11,7 +11,7 @@ impl Invariant for Granted {
         "granted"
     }
     fn statement(&self) -> &'static str {
-        "no call acts beyond its caller's grants"
+        "no call exceeds its caller's grants"
     }
     fn check(&mut self, _: &mut Scene<'_>) -> Result<u64, String> {
         Ok(0)

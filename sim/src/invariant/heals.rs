@@ -13,7 +13,7 @@ impl Invariant for Heals {
         "heals"
     }
     fn statement(&self) -> &'static str {
-        "when faults stop, every stripe returns to full strength, all queues empty, all garbage is gone"
+        "once faults stop, every stripe regains full redundancy, queues drain and garbage is deleted"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         if scene.moment != Moment::End {

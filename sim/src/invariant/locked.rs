@@ -83,7 +83,7 @@ impl Invariant for Locked {
         "locked"
     }
     fn statement(&self) -> &'static str {
-        "nothing removes or shortens a locked snapshot; catalogue time never runs backwards"
+        "only an administrator's override of a governance lock removes a locked snapshot or shortens its lock; catalogue time never runs backwards"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         let mut facts = 0;

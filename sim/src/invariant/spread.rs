@@ -35,7 +35,7 @@ impl Invariant for Spread {
         "spread"
     }
     fn statement(&self) -> &'static str {
-        "no acknowledged full-strength stripe breaks its policy's spread; losing the providers and regions that it names leaves at least k shards"
+        "a fully redundant stripe keeps k shards after the loss of the providers and regions that its policy names"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         if scene.moment == Moment::Step {

@@ -122,7 +122,7 @@ impl Invariant for Verified {
         "verified"
     }
     fn statement(&self) -> &'static str {
-        "no byte leaves a store or reaches a restored file unchecked; a bad shard counts as missing"
+        "no byte leaves a store or reaches a restored file unverified; a corrupt shard counts as missing"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         let records = self.check_records(scene)?;

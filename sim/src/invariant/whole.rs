@@ -18,7 +18,7 @@ impl Invariant for Whole {
         "whole"
     }
     fn statement(&self) -> &'static str {
-        "shard, restored file, snapshot, catalogue change: whole or absent"
+        "shards, restored files, snapshots and catalogue changes appear atomically"
     }
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         let mut facts = 0;

@@ -14,7 +14,7 @@ use crate::event;
 use crate::medium::{Medium, Ops};
 use crate::world::World;
 use async_trait::async_trait;
-use farshore_core::host::kv::{Changes, KvPair, settle};
+use farshore_core::host::kv::{Changes, KvPair, coalesce};
 use farshore_core::host::{Kv, KvError, KvFactory, KvOp, KvRead, KvRole, Table};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -390,7 +390,7 @@ impl KvRead for SimKv {
 #[async_trait]
 impl Kv for SimKv {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        let changes = settle(batch)?;
+        let changes = coalesce(batch)?;
         // A stopped process never runs again, so the error's content does not matter.
         let stopped = || KvError::Io("the machine has stopped".into());
         let ticket = self.world.try_enter(self.label, Call::KvWrite).ok_or_else(stopped)?;

@@ -3,7 +3,7 @@
 use super::{Hub, Label, State};
 use crate::calls::Call;
 use bytes::{Buf, Bytes};
-use farshore_core::limits::LINE_DEAD_MS;
+use farshore_core::limits::LINK_DEAD_MS;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ const SEGMENT_BYTES: usize = 64 << 10;
 /// A real kernel waits twice as long, but soon stops sending without acknowledgements. The
 /// simulator does not model that, so followers keep following a leader that receives nothing until
 /// this timeout.
-pub(super) const ACK_TIMEOUT_US: u64 = LINE_DEAD_MS * 1_000 / 2;
+pub(super) const ACK_TIMEOUT_US: u64 = LINK_DEAD_MS * 1_000 / 2;
 
 /// One direction of a connection.
 pub(super) struct Pipe {

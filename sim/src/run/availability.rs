@@ -102,7 +102,7 @@ impl Run<'_> {
 
     fn quorum(&self, healthy: &BTreeSet<usize>) -> bool {
         let nodes = healthy.iter().filter_map(|at| self.cluster.node(*at));
-        let newest = nodes.map(|node| node.consensus().standing()).max_by_key(|standing| standing.applied);
+        let newest = nodes.map(|node| node.consensus().status()).max_by_key(|standing| standing.applied);
         let Some(standing) = newest else { return false };
         let voters = standing.voters.iter().filter_map(|id| self.cluster.machine_of(*id));
         voters.filter(|at| healthy.contains(at)).count() * 2 > standing.voters.len()

@@ -508,7 +508,7 @@ impl Run<'_> {
 
     /// The machine of the leader with the highest term.
     pub(super) fn leader(&self) -> Option<usize> {
-        let standing = |at: &usize| Some(self.cluster.node(*at)?.consensus().standing().leadership);
+        let standing = |at: &usize| Some(self.cluster.node(*at)?.consensus().status().leadership);
         let leads = (0..self.cluster.machines.len()).filter_map(|at| Some((standing(&at)?, at)));
         leads.filter(|(leadership, _)| leadership.own).max_by_key(|(l, _)| l.term).map(|(_, at)| at)
     }

@@ -185,7 +185,7 @@ impl Run<'_> {
             let fits = |pack: &&PackRecord| file_len(scheme.shard_len(pack.len)) <= least_free;
             let mut waits = false;
             for pack in packs.iter().filter(|pack| pack.repo == repo.id).filter(fits) {
-                waits |= view.waits_for_code(repo.id, pack.no, 1)?.0;
+                waits |= view.has_pending_recode(repo.id, pack.no, 1)?.0;
             }
             waiting += usize::from(waits);
         }
@@ -256,7 +256,7 @@ impl Run<'_> {
         let place = |node: NodeId| {
             let at = self.cluster.machine_of(node).map_or(0, |at| self.cluster.machines[at].label);
             let known = view.node(node).ok().flatten();
-            known.map_or("none".into(), |n| format!("p{at} {} {}", n.region, n.state.word()))
+            known.map_or("none".into(), |n| format!("p{at} {} {}", n.region, n.state.as_str()))
         };
         let holders = pack.stripe.shards.iter().map(|shard| shard.node.map_or("none".into(), place));
         let nodes = view.nodes().unwrap_or_default();

@@ -80,7 +80,7 @@ impl Outcome<'_> {
             snapshot_id: summary.snapshot.map(Id::new),
             dry_run: self.dry_run,
             sources_missing,
-            kind: info.kind.word(),
+            kind: info.kind.as_str(),
             parent: info.parent.map(Id::new),
             base: info.base.map(Id::new),
             durability: Durability {
@@ -100,7 +100,7 @@ impl Outcome<'_> {
         let s = &summary.info.stats;
         let seconds = self.elapsed.as_secs_f64();
         let rate = Bytes((s.total_bytes as f64 / seconds.max(0.001)) as u64);
-        let kind = summary.info.kind.word();
+        let kind = summary.info.kind.as_str();
         let parent = summary.info.parent.map_or(String::new(), |p| format!(", parent {}", p.short()));
         let skipped = match (summary.info.parent, s.total_bytes.saturating_sub(s.bytes_read)) {
             (Some(parent), bytes @ 1..) => {

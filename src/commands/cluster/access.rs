@@ -63,7 +63,7 @@ pub async fn grant(args: &GrantArgs, global: &Global) -> Result<u8, Exit> {
     let first = client.operator()?.grant(&name, role, repo).await?;
     if global.json {
         let repo = global.repo.clone().filter(|_| repo.is_some());
-        let grant = Grant { client: name.to_string(), role: role.word().into(), repo };
+        let grant = Grant { client: name.to_string(), role: role.as_str().into(), repo };
         json::print(&GrantOutput::Grant { grant, first });
     } else if !global.quiet {
         println!("{name} has the role {role} in {}", scope_text(repo, global));
@@ -105,7 +105,7 @@ pub async fn clients(global: &Global) -> Result<u8, Exit> {
     let mut grants = Vec::new();
     for client in &clients {
         let grant =
-            |role: Role, repo| Grant { client: client.name.to_string(), role: role.word().into(), repo };
+            |role: Role, repo| Grant { client: client.name.to_string(), role: role.as_str().into(), repo };
         grants.extend(client.grants.cluster.map(|role| grant(role, None)));
         grants.extend(
             client.grants.repos.iter().map(|(repo, role)| grant(*role, client.names.get(repo).cloned())),

@@ -177,7 +177,7 @@ impl Redundancy {
 impl Output {
     fn new(plan: &TopologyPlan, topology: &Topology) -> Self {
         let changes = plan.changes.iter().map(|change| StagedChange {
-            change: change.word(),
+            change: change.as_str(),
             node: change.node().to_string(),
             name: topology.name_of(change.node()),
         });
@@ -185,7 +185,7 @@ impl Output {
             id: node.id.to_string(),
             name: node.name.to_string(),
             region: node.region.to_string(),
-            state: node.state.word(),
+            state: node.state.as_str(),
             capacity: node.capacity,
             bytes_before: *before,
             bytes_after: *after,
@@ -226,7 +226,7 @@ fn as_text(plan: &TopologyPlan, topology: &Topology) -> String {
 }
 
 fn changes_text(plan: &TopologyPlan, topology: &Topology) -> String {
-    let line = |change: &Change| format!("  {} {}\n", change.word(), topology.name_of(change.node()));
+    let line = |change: &Change| format!("  {} {}\n", change.as_str(), topology.name_of(change.node()));
     let changes: String = plan.changes.iter().map(line).collect();
     format!("epoch {}\n{}", plan.epoch, if changes.is_empty() { "  nothing is staged\n" } else { &changes })
 }

@@ -63,7 +63,7 @@ pub async fn run(args: &RebuildArgs, global: &Global) -> Result<u8, Exit> {
         )));
     }
     let recovery = Recovery::new(&real::client_host(), &profile)?;
-    let asked = recovery.standing().await;
+    let asked = recovery.probe().await;
     let found: Vec<Found> = asked.iter().filter_map(|(_, answer)| answer.clone().ok()).collect();
     if !global.json {
         print_nodes(&asked);

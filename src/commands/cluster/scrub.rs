@@ -126,7 +126,7 @@ async fn scrub_now(args: &ScrubArgs, global: &Global) -> Result<u8, Exit> {
         if is_waiting { wait_for_repair(&client, &result.named, before).await? } else { (0, false) };
     let unasked = topology.nodes.iter().filter(|n| n.state != NodeState::Retired && !n.state.answers());
     for node in unasked.filter(|node| !node.is_witness()) {
-        terminal::warn(global, &format!("not scrubbed: {} is {}", node.name, node.state.word()));
+        terminal::warn(global, &format!("not scrubbed: {} is {}", node.name, node.state.as_str()));
     }
     for (node, why) in &result.failed {
         terminal::warn(global, &format!("scrub incomplete: {}: {why}", topology.name_of(*node)));
@@ -175,7 +175,7 @@ async fn wait_for_repair(
         tokio::time::sleep(Duration::from_millis(500)).await;
         // A node rechecks a suspect shard before it reports it. Ask the nodes first, so that
         // anything they have already reported shows in the status.
-        let progress = client.scrub_standing(&nodes).await?;
+        let progress = client.scrub_status(&nodes).await?;
         let status = client.status().await?;
         let is_pending = status.stale
             || status.under_target + status.repair.queued + status.repair.running > 0
@@ -195,8 +195,8 @@ async fn scrub_status(global: &Global) -> Result<u8, Exit> {
     let mut nodes = client.topology().await?.nodes;
     nodes.retain(|node| node.state != NodeState::Retired && !node.is_witness());
     let ids: Vec<NodeId> = nodes.iter().filter(|n| n.state.answers()).map(|n| n.id).collect();
-    let mut progress = client.scrub_standing(&ids).await?;
-    let no_answer = |node: &NodeRecord| format!("the node is {}", node.state.word());
+    let mut progress = client.scrub_status(&ids).await?;
+    let no_answer = |node: &NodeRecord| format!("the node is {}", node.state.as_str());
     let row = |node: NodeRecord| {
         let reply = progress.remove(&node.id).unwrap_or_else(|| Err(no_answer(&node)));
         (node, reply)

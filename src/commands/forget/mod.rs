@@ -72,7 +72,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
         json::print(&groups);
     } else if !global.quiet {
         if !remove_all {
-            println!("Applying Policy: {}", plan.words());
+            println!("Applying Policy: {}", plan.describe());
         }
         plan.groups.iter().for_each(|group| table::print_group(&plan, group, &args));
     }
@@ -209,7 +209,7 @@ async fn show_policy(repository: &Repository, global: &Global) -> Result<u8, Exi
     let stored = repository.stored_policy().await?;
     // The stored policy has only hashes of tags. Planning with it resolves their names.
     let keep = Keep { policy: stored.clone().unwrap_or_default(), ..Keep::default() };
-    let words = repository.plan_forget(&keep, &Filter::default()).await?.words();
+    let words = repository.plan_forget(&keep, &Filter::default()).await?.describe();
     if global.json {
         json::print(&StoredPolicy { policy: stored.map(|policy| policy.to_string()), text: words });
     } else if stored.is_some() {

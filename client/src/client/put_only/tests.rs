@@ -3,11 +3,11 @@
 
 use super::*;
 use crate::api::*;
-use crate::backup::base::Trust;
+use crate::backup::parent::Trust;
 use crate::check::{self, Subset};
 use crate::client::{Access, NewKey, Repository};
 use crate::crypto::{KdfParams, Secret, SlotNote};
-use crate::files::{How, RealSource, RealTarget};
+use crate::files::{RealSource, RealTarget, WriteMode};
 use crate::format::SnapshotInfo;
 use crate::format::config::ChunkSizes;
 use crate::list::Filter;
@@ -185,7 +185,7 @@ impl Bench {
     async fn restores(&self, owner: &Repository) {
         let (snapshot, _) = owner.resolve(b"latest", &Filter::default()).await.unwrap();
         let back = tempfile::tempdir().unwrap();
-        let target = RealTarget::open(owner.host(), back.path(), How::default()).await.unwrap();
+        let target = RealTarget::open(owner.host(), back.path(), WriteMode::default()).await.unwrap();
         owner.restore(&snapshot, &restore::Options::default(), &target, &Silent).await.unwrap();
         let found = back.path().join(self.path("src").strip_prefix("/").unwrap());
         assert!(found.join("empty").is_dir());

@@ -261,12 +261,12 @@ async fn an_interrupted_restore_goes_on_within_a_large_file() {
     for events in [40, 80, 120, 100_000] {
         let stop = Arc::new(tokio::sync::Notify::new());
         let progress = StopAfter { left: AtomicU64::new(events), stop: stop.clone() };
-        let before = repo.met().bytes;
+        let before = repo.read_stats().bytes;
         tokio::select! {
             done = repo.restore(&snapshot, &options, &target, &progress) => assert_eq!(done.unwrap().problems, 0),
             () = stop.notified() => {}
         }
-        fetched += repo.met().bytes - before;
+        fetched += repo.read_stats().bytes - before;
     }
     assert_files(dir.path(), &files);
     assert!(fetched < whole * 2, "{fetched} fetched of {whole}");

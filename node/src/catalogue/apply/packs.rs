@@ -158,7 +158,8 @@ fn explain_floor(tx: &Tx, pack: &PackCommit, left: usize, floor_nodes: u8) -> Re
     let held = pack.shards.iter().filter(|shard| shard.node.is_some()).count();
     let nodes = tx.scan::<Nodes>(&Span::all(), NODES_MAX)?;
     let away = nodes.into_iter().filter(|(_, node)| node.state != NodeState::Up);
-    let mut away = away.map(|(_, node)| format!("{} ({})", node.name, node.state.word())).collect::<Vec<_>>();
+    let mut away =
+        away.map(|(_, node)| format!("{} ({})", node.name, node.state.as_str())).collect::<Vec<_>>();
     let more = away.len().saturating_sub(NAMED_NODES_MAX);
     away.truncate(NAMED_NODES_MAX);
     let away = match (away.is_empty(), more) {

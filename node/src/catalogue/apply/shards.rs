@@ -23,7 +23,7 @@ pub(super) fn place(tx: &mut Tx, no: PackNo, generation: u64, index: u8, node: N
         return Err(Refusal::Stale(old.stripe.generation).into());
     }
     if !target.state.counts() {
-        let what = format!("node {node} is {} and takes no shards", target.state.word());
+        let what = format!("node {node} is {} and takes no shards", target.state.as_str());
         return Err(Refusal::Malformed(what).into());
     }
     let shard = ShardId { stripe: old.stripe.id, index };

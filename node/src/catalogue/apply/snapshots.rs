@@ -10,7 +10,7 @@ use super::{Outcome, Stop, garbage, ordinals, quota, retention, upkeep};
 use farshore_core::catalogue::{Refusal, Reply, RepoSettings, SnapshotLabel, SnapshotRecord};
 use farshore_core::id::{RepoId, SessionId, SnapshotId};
 use farshore_core::limits::{
-    PAGE_ROWS_MAX, SNAPSHOT_SEALED_BYTES_MAX, SNAPSHOT_TAGS_MAX, UNDER_TARGET_LOOKS_MAX,
+    DEGRADED_SCAN_ROWS_MAX, PAGE_ROWS_MAX, SNAPSHOT_SEALED_BYTES_MAX, SNAPSHOT_TAGS_MAX,
 };
 use farshore_core::mutant::{Mutant, mutant};
 
@@ -104,7 +104,7 @@ fn committed_reply(
 fn count_degraded(tx: &Tx, repo: RepoId, live: &LiveSet) -> Result<u32, CatalogueError> {
     let (mut count, mut scanned) = (0, 0);
     let mut span = Span::all();
-    while !live.is_empty() && scanned < UNDER_TARGET_LOOKS_MAX && count < PAGE_ROWS_MAX {
+    while !live.is_empty() && scanned < DEGRADED_SCAN_ROWS_MAX && count < PAGE_ROWS_MAX {
         let rows = tx.scan::<UnderTargets>(&span, PAGE_ROWS_MAX)?;
         for (no, row) in rows.iter().filter(|(_, row)| row.repo == repo) {
             let moved = tx.get::<PackOrdinals>(no)?;

@@ -251,7 +251,7 @@ fn retries_and_no_ops_leave_no_record() {
         acting.change(RepoChange::Purge { snapshots: vec![SnapshotId([9; 32])], early: true });
         acting.act(Command::EndSessions { sessions: vec![] });
     }
-    let words: Vec<&str> = acting.new_records().iter().map(|record| record.entry.act.word()).collect();
+    let words: Vec<&str> = acting.new_records().iter().map(|record| record.entry.act.as_str()).collect();
     assert_eq!(words, ["forget", "set-trash", "set-node-state"]);
     acting.act(Command::BeginEra { era: 3, node: NodeId(1) });
     assert_eq!(acting.new_records().len(), 4, "a new era is audited even if it ends no session");

@@ -5,7 +5,7 @@ use crate::catalogue::*;
 use crate::kv::testkit::{Scanned, Watched};
 use farshore_core::catalogue::*;
 use farshore_core::id::*;
-use farshore_core::limits::{IMAGE_PAGE_BYTES, SNAPSHOT_SEALED_BYTES_MAX};
+use farshore_core::limits::{RAFT_SNAPSHOT_PAGE_BYTES, SNAPSHOT_SEALED_BYTES_MAX};
 
 /// A catalogue with the standard test setup, and counters of the reads from its store.
 fn watched() -> (Catalogue, Arc<Scanned>) {
@@ -70,7 +70,7 @@ fn large_rows_are_exported_and_deleted_in_small_batches() {
     apply(&catalogue, commands);
 
     // A page may be exceeded by its last row.
-    let most = IMAGE_PAGE_BYTES + SNAPSHOT_SEALED_BYTES_MAX + 1_024;
+    let most = RAFT_SNAPSHOT_PAGE_BYTES + SNAPSHOT_SEALED_BYTES_MAX + 1_024;
     scanned.take();
     image_of(&catalogue);
     let (rows, largest) = scanned.take();

@@ -6,7 +6,7 @@ use crate::catalogue::*;
 use crate::kv::memory::MemoryKv;
 use farshore_core::catalogue::*;
 use farshore_core::id::*;
-use farshore_core::level::LEVEL_FOR_GOOD;
+use farshore_core::level::LEVEL_ADMIN_LOCKS;
 use farshore_core::topology::{Name, NodeState};
 
 /// A catalogue with a few packs and snapshots.
@@ -95,19 +95,19 @@ fn a_commit_is_repeated_although_its_snapshot_was_tagged_and_forgotten_since() {
 fn a_compliance_lock_needs_an_administrator_from_its_level_on() {
     let catalogue = populated();
     let mut tx = catalogue.begin();
-    tx.state.level = LEVEL_FOR_GOOD - 1;
+    tx.state.level = LEVEL_ADMIN_LOCKS - 1;
     let cleaner: Name = "cleaner".parse().unwrap();
     let grants = Grants { cluster: Some(Role::Backup), ..Grants::default() };
     tx.put::<Clients>(&NameKey(cleaner.to_string()), &grants).unwrap();
     let lock = Lock { mode: LockMode::Compliance, until_ms: 1_000 };
     let change = RepoChange::LockSnapshot { snapshot: SnapshotId([1; 32]), lock, bypass: false };
-    for (level, index) in [LEVEL_FOR_GOOD - 1, LEVEL_FOR_GOOD].into_iter().zip(100..) {
+    for (level, index) in [LEVEL_ADMIN_LOCKS - 1, LEVEL_ADMIN_LOCKS].into_iter().zip(100..) {
         tx.state.level = level;
         let (actor, repo) = (Actor::Client(cleaner.clone()), RepoId([0; 16]));
         let command = Command::ChangeRepository { repo, change: change.clone() };
         let reply = tx.apply(index, &Proposal { time_ms: 99, actor, command }).unwrap();
         let refused = matches!(reply, Reply::Refused(Refusal::NotGranted { .. }));
-        assert_eq!(refused, level == LEVEL_FOR_GOOD, "{reply:?}");
+        assert_eq!(refused, level == LEVEL_ADMIN_LOCKS, "{reply:?}");
     }
 }
 
@@ -117,7 +117,7 @@ fn a_compliance_lock_needs_an_administrator_from_its_level_on() {
 fn a_job_named_after_a_client_is_that_clients() {
     let catalogue = populated();
     let mut tx = catalogue.begin();
-    tx.state.level = LEVEL_FOR_GOOD;
+    tx.state.level = LEVEL_ADMIN_LOCKS;
     let everywhere = |role| Grants { cluster: Some(role), ..Grants::default() };
     let elsewhere = Grants { repos: [(RepoId([1; 16]), Role::Admin)].into(), ..Grants::default() };
     for (client, grants) in [

@@ -4,10 +4,10 @@ use super::audit::records;
 use crate::catalogue::migrate::{check_row, decode, decode_key, encode};
 use crate::catalogue::ordinals::{Bits, Segment};
 use crate::catalogue::*;
-use crate::raft::reseat::{open_entry, seal_entry};
 use crate::raft::types::{
     Entry, EntryPayload, LogId, MESSAGE_VERSION, Payload, PayloadError, open_message, seal_message,
 };
+use crate::raft::types::{open_entry, seal_entry};
 use crate::testkit::{Fixtures, variants};
 use farshore_core::catalogue::command::{COMMAND_VERSION, PackCommitted};
 use farshore_core::catalogue::*;
@@ -341,7 +341,7 @@ fn audit_records() -> Vec<(AuditRecord, String)> {
             Act::Revoke { .. } => ActOutcome::NotGranted,
             _ => outcomes[seq as usize % 4].clone(),
         };
-        let word = act.word().to_string();
+        let word = act.as_str().to_string();
         let actor = if seq % 2 == 0 { client() } else { Actor::Node(NODE) };
         let entry = AuditEntry { seq, time_ms: 1_000 + seq, index: seq * 100, actor, act, outcome };
         let record = AuditRecord::behind(previous, entry);

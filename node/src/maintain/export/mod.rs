@@ -8,7 +8,7 @@ use crate::catalogue::part::export_tag;
 use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
 use crate::maintain::context::NodeContext;
 use crate::plan::export::{Export, export_layout};
-use crate::raft::reseat::seal_entry;
+use crate::raft::types::seal_entry;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, EXPORT_REPO, ExportPart, ExportRecord};
 use farshore_core::erasure::Scheme;
@@ -192,7 +192,7 @@ impl<'a> Upload<'a> {
             shards_of(coding, pack, part).map(|puts| (pack, puts))
         });
         let (pack, puts) = coded.await?;
-        // One shard per node, so that any third of the nodes is enough, whatever their regions.
+        // One shard per node, so that any third of the nodes is enough, in any regions.
         let (shards, per_node) = (self.ctx.shards.as_ref(), 1);
         let sent = scatter(shards, self.peer_health, per_node, &self.candidates, &puts).await;
         if !floor_holds(&sent.shards, scheme, self.floor) {

@@ -11,7 +11,7 @@ use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::{Command, ExportRecord};
 use farshore_core::host::task::Owned;
-use farshore_core::limits::EXPORT_BASE_REST_MS;
+use farshore_core::limits::EXPORT_BASE_BACKOFF_MS;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -170,7 +170,7 @@ impl Exporter {
             Some(newest) => self.has_changes(newest.to, view.applied())?,
             None => true,
         };
-        let backoff = Duration::from_millis(EXPORT_BASE_REST_MS);
+        let backoff = Duration::from_millis(EXPORT_BASE_BACKOFF_MS);
         let may_base = self.base.is_none() && self.base_failed.is_none_or(|at| at.elapsed() >= backoff);
         let urgent = {
             let mut state = self.exports.state();

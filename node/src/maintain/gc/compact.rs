@@ -15,7 +15,7 @@ use bytes::Bytes;
 use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::gather::{PackRange, gather_ranges};
-use farshore_core::health::{Doubt, NodeHealth};
+use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::{compute, random};
 use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId};
 use farshore_core::limits::{COMPACTIONS_PER_ROUND, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACK_CHUNKS_MAX};
@@ -24,7 +24,7 @@ use farshore_core::pack::{PackBuilder, ROW_BYTES, TRAILER_BYTES};
 use farshore_core::peer::ShardError;
 use farshore_core::placement::{Candidate, Level, assign, candidates};
 use farshore_core::policy::{self, Policy};
-use farshore_core::scatter::{floor_holds, narrower, scatter};
+use farshore_core::scatter::{floor_holds, narrower_scheme, scatter};
 use farshore_core::shard::file_len;
 use farshore_core::stripe::{Coding, encode};
 use farshore_core::topology::NodeRecord;
@@ -72,7 +72,7 @@ impl Compactor<'_> {
             let view = self.ctx.view()?;
             let Some(repo) = view.repo(of.repo)? else { break };
             if lacks_unreachable_nodes(&repo.policy, &view.nodes()?, |id| {
-                self.peer_health.doubt(id) == Doubt::Unreachable
+                self.peer_health.read_penalty(id) == ReadPenalty::Unreachable
             }) {
                 tracing::debug!(repo = %repo.id, "compaction postponed until unreachable nodes return");
                 break;
@@ -135,7 +135,7 @@ impl Compactor<'_> {
         }
         // Randomise the pack id. It must differ from that of an old pack that is copied whole, and
         // from that of an earlier attempt whose shards may be about to be deleted.
-        new.set_times(u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())));
+        new.set_salt(u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())));
         let scheme = scheme_for(&repo.policy, &nodes, &free, scheme, new.len() as u64);
         let coding = Coding { cluster: self.ctx.cluster, repo: repo.id, session: None, scheme };
         let stripe = compute(self.ctx.host.compute.as_ref(), move || encode(coding, new)).await?;
@@ -157,7 +157,7 @@ impl Compactor<'_> {
             let holds = scattered.shards.iter().any(|shard| shard.node == Some(id));
             let mut failed = scattered.failed.iter();
             !holds
-                && (self.peer_health.doubt(id) == Doubt::Unreachable
+                && (self.peer_health.read_penalty(id) == ReadPenalty::Unreachable
                     || failed.any(|(node, why)| *node == id && matches!(why, ShardError::Unreachable(..))))
         };
         if scattered.level > Level::Full && lacks_unreachable_nodes(&repo.policy, &nodes, became_unreachable)
@@ -245,7 +245,7 @@ fn lacks_unreachable_nodes(
 /// The scheme for a new pack of `len` bytes: narrower than `scheme` if nodes are too full for it.
 fn scheme_for(policy: &Policy, nodes: &[NodeRecord], free: &FreeSpace, scheme: Scheme, len: u64) -> Scheme {
     let full = free.iter().filter(|(_, free)| **free < len).map(|(node, _)| *node).collect();
-    narrower(policy, nodes, &full, scheme).unwrap_or(scheme)
+    narrower_scheme(policy, nodes, &full, scheme).unwrap_or(scheme)
 }
 
 /// Whether the nodes have the space to store a new pack of `len` bytes above the write floor.

@@ -8,7 +8,7 @@ use crate::plan::{candidate, plan_retention};
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
-use farshore_core::limits::{PAGE_ROWS_MAX, RETAIN_AGAIN_MS, SNAPSHOTS_PER_COMMAND_MAX};
+use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
 use farshore_core::retention::Candidate;
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ impl RetentionEnforcer {
             return Ok(());
         };
         let is_due = self.evaluated.get(&repo).is_none_or(|(before, at_ms)| {
-            *before != settings || now_ms >= at_ms.saturating_add(RETAIN_AGAIN_MS)
+            *before != settings || now_ms >= at_ms.saturating_add(RETENTION_RECHECK_MS)
         });
         if !is_due {
             return Ok(());

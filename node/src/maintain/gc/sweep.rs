@@ -84,7 +84,7 @@ impl Worker for Sweeper {
         // If a clone of this machine uses the same bucket, each would treat the other's shards as
         // garbage.
         if self.marker_renewed.is_none_or(|at| at.elapsed() >= MARKER_RENEW_EVERY) {
-            ctx.store.keep_place().await?;
+            ctx.store.renew_ownership().await?;
             self.marker_renewed = Some(Instant::now());
         }
         // A recovered catalogue may condemn the only copy of a shard that moved after the export.

@@ -9,7 +9,7 @@ use crate::maintain::membership::slow_nodes::{Latency, find_slow_nodes};
 use farshore_core::catalogue::Command;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{
-    DISK_RESERVE_BYTES, ERROR_TEXT_BYTES_MAX, FLAP_HOLD_MAX_MS, FLAP_WINDOW_MS, FLAPS_FREE, FLAPS_KEPT,
+    DISK_RESERVE_BYTES, ERROR_TEXT_BYTES_MAX, FLAP_HOLD_MAX_MS, FLAP_WINDOW_MS, FLAPS_KEPT, FLAPS_TOLERATED,
     NODES_MAX,
 };
 use farshore_core::topology::{NodeRecord, NodeState};
@@ -217,7 +217,7 @@ impl FailureDetector {
     /// the node's shards count as available, but no operation waits for the node.
     fn held(&self, table: &Table, node: NodeId, now: Instant) -> Duration {
         let Some(heard) = table.nodes.get(&node) else { return Duration::ZERO };
-        let Some(over) = heard.flaps(now).checked_sub(FLAPS_FREE).filter(|over| *over > 0) else {
+        let Some(over) = heard.flaps(now).checked_sub(FLAPS_TOLERATED).filter(|over| *over > 0) else {
             return Duration::ZERO;
         };
         let most = Duration::from_millis(FLAP_HOLD_MAX_MS).min(self.timing.grace / 2);

@@ -106,7 +106,7 @@ impl HeartbeatWorker {
         let ask = || -> BoxFuture<'static, Result<u64, WorkFailed>> {
             let ctx = self.ctx.clone();
             Box::pin(async move {
-                ctx.store.check_place().await?;
+                ctx.store.check_present().await?;
                 Ok(ctx.host.disk.room().await?)
             })
         };
@@ -129,7 +129,7 @@ impl HeartbeatWorker {
         } else {
             leader.and_then(|leader| self.round_trips.quickest(leader))
         };
-        let pace = Latency { rtt, disk: self.ctx.store.disk_pace() };
+        let pace = Latency { rtt, disk: self.ctx.store.disk_latency() };
         Ok(Load { used: stats.used, free, shards: stats.shards, bad_found, pace })
     }
 
@@ -149,7 +149,7 @@ impl HeartbeatWorker {
             return Ok(());
         }
         if let Some(load) = load {
-            let incarnation = self.ctx.consensus.passport().incarnation();
+            let incarnation = self.ctx.consensus.peer_identity().incarnation();
             let level = self.ctx.level;
             self.health.record_heartbeat(self.ctx.own.clone(), incarnation, level, load, now);
         } else {
@@ -160,16 +160,16 @@ impl HeartbeatWorker {
         let long = self.ctx.timing.down_after.max(Duration::from_millis(ONE_WAY_MS));
         let calls = |node| {
             let silent = self.health.of(node, NodeState::Up, now).silent;
-            silent < long || self.ctx.consensus.calls(node, long)
+            silent < long || self.ctx.consensus.has_called(node, long)
         };
-        if self.ctx.consensus.makes_way(long, calls).await {
+        if self.ctx.consensus.yield_if_unreachable(long, calls).await {
             return Ok(());
         }
         let intent = view.intent()?;
         let (nodes, incarnations) = (view.nodes()?, view.incarnations()?);
         let levels = view.node_levels()?;
         let known = Known { nodes, incarnations, levels, leaving: intent.leaving.clone() };
-        self.peer_health.told_slow(self.health.slow(&known.nodes));
+        self.peer_health.set_reported_slow(self.health.slow(&known.nodes));
         for command in self.health.decide(&known, now) {
             tracing::info!(?command, "proposing a membership change");
             // A refused command must not block the following ones.
@@ -195,7 +195,7 @@ impl HeartbeatWorker {
         let leader = self.ctx.consensus.living_leader();
         // Without a load the heartbeat has no incarnation, and a new node would be admitted without
         // one.
-        let may_call = load.is_some() || self.ctx.consensus.passport().known(own).is_some();
+        let may_call = load.is_some() || self.ctx.consensus.peer_identity().known(own).is_some();
         if leader == Some(own) || !may_call {
             return Ok(());
         }
@@ -222,9 +222,9 @@ impl HeartbeatWorker {
         let channel = self.ctx.peers.channel(to);
         let channel =
             channel.ok_or_else(|| ApiError::Unreachable(format!("no address is known for node {to}")))?;
-        let passport = self.ctx.consensus.passport();
+        let identity = self.ctx.consensus.peer_identity();
         // A heartbeat without an incarnation gets a reply but does not keep the node up.
-        let incarnation = load.map_or(0, |_| passport.incarnation());
+        let incarnation = load.map_or(0, |_| identity.incarnation());
         let Load { used, free, shards, bad_found, pace } = load.unwrap_or_default();
         let (rtt_us, disk_us) = pace.to_micros();
         let era = self.ctx.consensus.era();
@@ -248,10 +248,10 @@ impl HeartbeatWorker {
         // Time out early enough to retry once before the leader suspects this node.
         let own = self.ctx.timing.suspect_after;
         let noticed = if self.leader_timeout.is_zero() { own } else { own.min(self.leader_timeout) };
-        match tokio::time::timeout(noticed / 2, client.heartbeat(passport.stamp(to, beat))).await {
+        match tokio::time::timeout(noticed / 2, client.heartbeat(identity.stamp(to, beat))).await {
             Ok(answer) => {
                 let answer = answer.map_err(ApiError::from_status);
-                let answer = answer.inspect_err(|error| self.ctx.consensus.heard_of_era(error));
+                let answer = answer.inspect_err(|error| self.ctx.consensus.note_era_error(error));
                 let answer = answer?.into_inner();
                 if let Some(leader) = answer.leader {
                     // A joining node may not know the leader's address: its configuration can be
@@ -262,14 +262,14 @@ impl HeartbeatWorker {
                 }
                 self.round_trips.note(to, begun.elapsed());
                 self.leader_timeout = Duration::from_millis(answer.suspect_after_ms);
-                self.peer_health.told_slow(answer.slow.iter().take(NODES_MAX).copied().map(NodeId));
-                passport.told(answer.incarnation);
+                self.peer_health.set_reported_slow(answer.slow.iter().take(NODES_MAX).copied().map(NodeId));
+                identity.check_own_incarnation(answer.incarnation);
                 let (cluster, own) = (answer.feature_level, self.ctx.level);
                 if cluster > own {
-                    passport.oust(CatalogueError::Level { cluster, own }.to_string());
+                    identity.fence(CatalogueError::Level { cluster, own }.to_string());
                 }
                 if answer.retired {
-                    passport.retire();
+                    identity.retire();
                 }
                 Ok(())
             }
@@ -293,7 +293,7 @@ fn update_addresses(ctx: &NodeContext, view: &View, doubted: &Doubted) -> Result
         let seed = ctx.seeds.iter().find(|seed| is_doubted && seed.id == node.id);
         ctx.peers.set(node.id, seed.map_or(&node.addr, |seed| &seed.addr));
     }
-    ctx.consensus.passport().leave_if_retired();
+    ctx.consensus.peer_identity().leave_if_retired();
     Ok(())
 }
 
@@ -304,7 +304,7 @@ impl Worker for HeartbeatWorker {
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        self.ctx.consensus.cut_log_beyond(RAFT_LOG_BYTES_MAX).await;
+        self.ctx.consensus.compact_log_beyond(RAFT_LOG_BYTES_MAX).await;
         let view = self.ctx.view()?;
         let led = self.ctx.consensus.leader().is_some();
         self.leaderless = if led { 0 } else { self.leaderless.saturating_add(1) };

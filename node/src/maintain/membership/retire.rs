@@ -16,7 +16,7 @@ pub(crate) async fn retire_drained(
     view: &View,
     intent: &Intent,
 ) -> Result<(), WorkFailed> {
-    let voters = ctx.consensus.standing().voters;
+    let voters = ctx.consensus.status().voters;
     for node in intent.leaving.iter().filter(|node| !voters.contains(node)) {
         if !is_empty(view, *node)? {
             continue;

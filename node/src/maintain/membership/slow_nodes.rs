@@ -6,7 +6,7 @@
 //! latency.
 
 use farshore_core::id::NodeId;
-use farshore_core::limits::{DISK_SLOW_MS, RTT_SLOW_MS, RTTS_KEPT, SLOW_ALWAYS_MS, SLOW_TIMES};
+use farshore_core::limits::{DISK_SLOW_MS, RTT_SLOW_MS, RTTS_KEPT, SLOW_ALWAYS_MS, SLOW_FACTOR};
 use farshore_core::topology::Region;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -88,7 +88,7 @@ fn find_outliers(
             known.iter().filter(|(other, _)| other != id).map(|(_, took)| *took).collect();
         others.sort_unstable();
         // With an even count, use the upper median, which favours the node.
-        let is_outlier = others.get(others.len() / 2).is_some_and(|usual| *own >= *usual * SLOW_TIMES);
+        let is_outlier = others.get(others.len() / 2).is_some_and(|usual| *own >= *usual * SLOW_FACTOR);
         let ms = own.as_millis() as u64;
         if ms >= SLOW_ALWAYS_MS || (ms >= least_ms && is_outlier) {
             slow.insert(*id);

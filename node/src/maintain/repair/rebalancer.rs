@@ -40,7 +40,7 @@ impl Rebalancer<'_> {
         let mut fills = self.usage(&nodes, now);
         let mut tasks = Vec::new();
         // The largest imbalance may allow no move, if its stripes have shards on both nodes.
-        for imbalance in fills.slopes(&nodes) {
+        for imbalance in fills.imbalances(&nodes) {
             let mut from = Some(PackNo(0));
             while let Some(start) = from.filter(|_| tasks.len() < MOVES_MAX) {
                 if leaving_nodes(self.ctx)? != self.leaving {

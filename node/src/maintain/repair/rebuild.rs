@@ -15,7 +15,7 @@ use farshore_core::health::NodeHealth;
 use farshore_core::host::{Compute, compute};
 use farshore_core::id::{ClusterId, NodeId, ShardHash};
 use farshore_core::limits::{BUILDS_IN_FLIGHT_MAX, FRAME_BYTES, SUM_PIECE_BYTES, SUM_PIECES_AHEAD};
-use farshore_core::peer::{Lookout, ShardError, ShardIo, SumIo, SumPieces, Term};
+use farshore_core::peer::{ShardError, ShardIo, ShardMiddleware, SumIo, SumPieces, Term};
 use farshore_core::shard::{PackInfo, ShardHeader, ShardRange, ShardSums, SumBuilder};
 use farshore_core::topology::Region;
 use futures_util::future::try_join_all;
@@ -127,7 +127,7 @@ impl Builder {
             kept: false,
         };
         // A lost node that has returned may still have the shard.
-        if let Some(hash) = self.store.vouch(&header).await? {
+        if let Some(hash) = self.store.verify_existing(&header).await? {
             return Ok(Built { kept: true, ..built(hash, Vec::new(), false) });
         }
         if order.sums.is_empty() {
@@ -222,7 +222,7 @@ impl Builder {
 
     fn source_failed(&self, error: ShardError) -> Failed {
         if let ShardError::Unreachable(node, _) = &error {
-            self.health.note(*node, &error);
+            self.health.record_failure(*node, &error);
         }
         Failed::Source(error)
     }
@@ -348,7 +348,7 @@ impl Meter {
     }
 }
 
-impl Lookout for Meter {
+impl ShardMiddleware for Meter {
     fn io(&self) -> &dyn ShardIo {
         self.io.as_ref()
     }

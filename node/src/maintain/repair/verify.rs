@@ -9,7 +9,9 @@ use async_trait::async_trait;
 use farshore_core::catalogue::{Command, PackRecord, StripeRead, Subject};
 use farshore_core::id::PackNo;
 use farshore_core::level::LEVEL_MIGRATE;
-use farshore_core::limits::{PAGE_ROWS_MAX, READ_AGAIN_MS, REBUILDS_IN_FLIGHT_MAX, VERIFIED_STRIPES_MAX};
+use farshore_core::limits::{
+    MOVED_SHARD_VERIFY_MS, PAGE_ROWS_MAX, REBUILDS_IN_FLIGHT_MAX, VERIFIED_STRIPES_MAX,
+};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::NodeState;
 use futures_util::future::join_all;
@@ -95,7 +97,7 @@ impl MoveVerifier {
                 Subject::Repository(repo) => {
                     let (mut waits, mut from) = (false, Some(PackNo(0)));
                     while let Some(start) = from.filter(|_| !waits) {
-                        (waits, from) = view.waits_for_code(repo, start, PAGE_ROWS_MAX)?;
+                        (waits, from) = view.has_pending_recode(repo, start, PAGE_ROWS_MAX)?;
                         tokio::task::yield_now().await;
                     }
                     !waits
@@ -131,7 +133,7 @@ pub(crate) async fn verify_shards(
         if let Some(wanted) = pack.stripe.shard(pack.repo, index).filter(|_| answers) {
             checks.push(async move {
                 let check = ctx.shards.verify(node, wanted);
-                match tokio::time::timeout(Duration::from_millis(READ_AGAIN_MS), check).await {
+                match tokio::time::timeout(Duration::from_millis(MOVED_SHARD_VERIFY_MS), check).await {
                     Ok(Ok(())) => 1 << index,
                     Ok(Err(error)) => {
                         tracing::warn!(pack = pack.no.0, index, %node, %error, "shard verification failed");

@@ -3,7 +3,7 @@
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::plan::Routes;
-use crate::plan::preview::{Coded, Outlook, Preview, PreviewScan, Strength, nodes_after, outlook};
+use crate::plan::preview::{Coded, Outlook, Preview, PreviewScan, Redundancy, nodes_after, outlook};
 use crate::raft::voters::can_spare;
 use crate::rpc::internal;
 use crate::rpc::link_bytes;
@@ -51,7 +51,7 @@ pub(super) async fn assess(
             known.1.extend(view.repo(*repo).map_err(internal)?.map(|repo| repo.name.to_string()));
         }
     }
-    let scan = PreviewScan::begin(&nodes, &after, routes).promising(promised);
+    let scan = PreviewScan::begin(&nodes, &after, routes).with_policies(promised);
     let recode = recode || moved.is_some();
     let mut scan = if recode { scan.recoding() } else { scan };
     let mut from = Some(PackNo(0));
@@ -84,7 +84,7 @@ pub(super) async fn assess(
     }
     refused.extend(policy_refusals(&outlooks, &names));
     refused.extend(moved.into_iter().flat_map(|moved| migration_refusals(&nodes, &preview, moved)));
-    let voters = ctx.consensus.standing().voters;
+    let voters = ctx.consensus.status().voters;
     for change in changes.iter().filter(|change| !matches!(change, Change::Keep(_))) {
         // A node that leaves in the same change cannot take the vote.
         if !can_spare(&after, &voters, change.node()) {
@@ -167,7 +167,7 @@ fn code(coded: Result<Coded, PolicyError>) -> PolicyCode {
     }
 }
 
-fn strength(strength: Strength) -> PackStrength {
-    let Strength { at_target, spare, spare_after_region } = strength;
+fn strength(strength: Redundancy) -> PackStrength {
+    let Redundancy { at_target, spare, spare_after_region } = strength;
     PackStrength { at_target, spare, spare_after_region }
 }

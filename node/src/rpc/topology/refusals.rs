@@ -27,7 +27,7 @@ pub(super) fn change_refusals(
             }
             (Change::Drain(_), Some(NodeState::Retired)) => refused.push(format!("node {name} is retired")),
             (Change::Keep(_), Some(state)) if !matches!(state, NodeState::Draining | NodeState::Lost) => {
-                refused.push(format!("node {name} is {}: it is not being drained", state.word()));
+                refused.push(format!("node {name} is {}: it is not being drained", state.as_str()));
             }
             (Change::Remove(_), Some(NodeState::Suspect | NodeState::Down)) if holds => {
                 refused.push(format!(
@@ -36,7 +36,7 @@ pub(super) fn change_refusals(
                 ));
             }
             (Change::Remove(_), Some(state)) if state.counts() && holds => {
-                refused.push(format!("node {name} is {} and holds shards; drain it instead", state.word()));
+                refused.push(format!("node {name} is {} and holds shards; drain it instead", state.as_str()));
             }
             _ => {}
         }

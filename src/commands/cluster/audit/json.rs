@@ -58,7 +58,7 @@ impl Output {
             time: rfc3339(entry.time_ms),
             log_index: entry.index,
             actor,
-            act: entry.act.word(),
+            act: entry.act.as_str(),
             details: Details::new(&entry.act),
             outcome: Outcome::new(&entry.outcome),
             previous: record.previous.to_string(),
@@ -115,10 +115,10 @@ impl Outcome {
             ActOutcome::Changed { count } => Outcome::Changed { count: *count },
             ActOutcome::Locked { snapshot, mode, until_ms } => Outcome::Locked {
                 snapshot: snapshot.to_string(),
-                mode: mode.word(),
+                mode: mode.as_str(),
                 until: rfc3339(*until_ms),
             },
-            ActOutcome::LockKept { mode } => Outcome::LockKept { mode: mode.word() },
+            ActOutcome::LockKept { mode } => Outcome::LockKept { mode: mode.as_str() },
             ActOutcome::NotGranted => Outcome::NotGranted,
         }
     }
@@ -247,7 +247,7 @@ impl Details {
                 capacity: *capacity,
             },
             Act::SetNodeState { node, from, to } => {
-                Details::SetNodeState { node: node.to_string(), from: from.word(), to: to.word() }
+                Details::SetNodeState { node: node.to_string(), from: from.as_str(), to: to.as_str() }
             }
             Act::StageTopology { epoch, changes } | Act::ChangeTopology { epoch, changes } => {
                 Details::Topology { epoch: *epoch, changes: changes.iter().map(NodeChange::new).collect() }
@@ -266,7 +266,7 @@ impl Details {
             }
             &Act::SetUpkeep { scrub_paused, links } => Details::SetMaintenance { scrub_paused, links },
             Act::Grant { client, repo, role } => {
-                Details::Grant { client: client.to_string(), repo: optional(repo), role: role.word() }
+                Details::Grant { client: client.to_string(), repo: optional(repo), role: role.as_str() }
             }
             Act::Revoke { client, repo } => {
                 Details::Revoke { client: client.to_string(), repo: optional(repo) }
@@ -286,7 +286,7 @@ struct NodeChange {
 
 impl NodeChange {
     fn new(change: &Change) -> Self {
-        NodeChange { change: change.word(), node: change.node().to_string() }
+        NodeChange { change: change.as_str(), node: change.node().to_string() }
     }
 }
 
@@ -396,12 +396,12 @@ impl RepositoryChange {
             }
             RepoAct::LockSnapshot { snapshot, lock, bypass } => Self::LockSnapshot {
                 snapshot: snapshot.to_string(),
-                mode: lock.mode.word(),
+                mode: lock.mode.as_str(),
                 until: rfc3339(lock.until_ms),
                 bypass: *bypass,
             },
             RepoAct::Lock { lock, bypass } => Self::Lock {
-                mode: lock.map(|lock| lock.mode.word()),
+                mode: lock.map(|lock| lock.mode.as_str()),
                 seconds: lock.map(|lock| lock.for_ms / 1_000),
                 bypass: *bypass,
             },

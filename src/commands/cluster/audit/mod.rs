@@ -129,14 +129,14 @@ fn row(record: &AuditRecord, topology: &Topology) -> [String; 4] {
         client @ Actor::Client(_) => client.to_string(),
     };
     let action =
-        format!("{} {}{}", entry.act.word(), describe(&entry.act, topology), outcome_text(&entry.outcome));
+        format!("{} {}{}", entry.act.as_str(), describe(&entry.act, topology), outcome_text(&entry.outcome));
     [entry.seq.to_string(), zone::time(entry.time_ms), actor, action]
 }
 
 fn describe(act: &Act, topology: &Topology) -> String {
     let name = |node: &NodeId| topology.name_of(*node);
     let changes = |epoch: &u64, changes: &[Change]| {
-        let each: Vec<String> = changes.iter().map(|c| format!("{} {}", c.word(), name(&c.node()))).collect();
+        let each: Vec<String> = changes.iter().map(|c| format!("{} {}", c.as_str(), name(&c.node()))).collect();
         format!("at epoch {epoch}: {}", if each.is_empty() { "nothing".into() } else { each.join(", ") })
     };
     match act {
@@ -147,7 +147,7 @@ fn describe(act: &Act, topology: &Topology) -> String {
             format!("{name} in {region}{zone}, {}", Bytes(*capacity))
         }
         Act::SetNodeState { node, from, to } => {
-            format!("{} from {} to {}", name(node), from.word(), to.word())
+            format!("{} from {} to {}", name(node), from.as_str(), to.as_str())
         }
         Act::StageTopology { epoch, changes: list } | Act::ChangeTopology { epoch, changes: list } => {
             changes(epoch, list)
@@ -190,11 +190,11 @@ fn describe_repo_change(act: &RepoAct) -> String {
             )
         }
         RepoAct::LockSnapshot { snapshot, lock, bypass } => {
-            let (mode, until) = (lock.mode.word(), rfc3339(lock.until_ms));
+            let (mode, until) = (lock.mode.as_str(), rfc3339(lock.until_ms));
             format!("{} in {mode} mode until {until}{}", snapshot.short(), bypassing(bypass))
         }
         RepoAct::Lock { lock: Some(lock), bypass } => {
-            let (mode, time) = (lock.mode.word(), clock(lock.for_ms / 1_000));
+            let (mode, time) = (lock.mode.as_str(), clock(lock.for_ms / 1_000));
             format!("all snapshots in {mode} mode for {time} from their commit on{}", bypassing(bypass))
         }
         RepoAct::Lock { lock: None, bypass } => format!("lifted{}", bypassing(bypass)),
@@ -230,9 +230,9 @@ fn outcome_text(outcome: &ActOutcome) -> String {
         ActOutcome::Changed { count } => format!(" [{count} changed]"),
         ActOutcome::Locked { snapshot, mode, until_ms } => {
             let until = rfc3339(*until_ms);
-            format!("\nREFUSED: {} is locked in {} mode until {until}", snapshot.short(), mode.word())
+            format!("\nREFUSED: {} is locked in {} mode until {until}", snapshot.short(), mode.as_str())
         }
-        ActOutcome::LockKept { mode } => format!("\nREFUSED: the {} lock cannot be shortened", mode.word()),
+        ActOutcome::LockKept { mode } => format!("\nREFUSED: the {} lock cannot be shortened", mode.as_str()),
         ActOutcome::NotGranted => "\nREFUSED: the client lacks the role".into(),
     }
 }

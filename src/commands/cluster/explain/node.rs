@@ -109,7 +109,7 @@ impl Explanation {
     pub fn new(reply: NodeExplained) -> Self {
         let status = reply.status.clone().unwrap_or_default();
         let node = status.node.clone().unwrap_or_default();
-        let state = NodeState::ALL.into_iter().find(|state| state.word() == node.state);
+        let state = NodeState::ALL.into_iter().find(|state| state.as_str() == node.state);
         Explanation { reply, status, node, state }
     }
 
