@@ -8,15 +8,15 @@ use super::{Recode, Target, joined, one_of, pieces, seeds_for, settles};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_client::api::{ChunkPlace, Located};
-use farshore_client::backup::own_list::read_tail;
 use farshore_client::backup::rules::{Exclude, Rules};
+use farshore_client::backup::tree_cache::read_tail;
 use farshore_client::check::Subset;
 use farshore_client::crypto::{
     Epochs, MasterKey, PutKeys, RepoKeys, Secret, SlotNote, checksum, describe, open_blob, open_slots,
     open_slots_of, reopen, rewrap, seal_blob, seal_chunk, slot_id,
 };
 use farshore_client::fetch::FetchPlan;
-use farshore_client::fetch::pace::Limits;
+use farshore_client::fetch::rate_limit::Limits;
 use farshore_client::files::ReadAt;
 use farshore_client::format::nodes::{Form, Link, Nodes, decode, encode};
 use farshore_client::format::{

@@ -7,7 +7,7 @@ use farshore::readers::{
     AgentConfig, Due, Memory, Plan, Site, detailed_report, link_of, parse_node, parse_time, report,
 };
 use farshore_client::api::ClusterStatus;
-use farshore_client::session::grpc::detailed_status_of;
+use farshore_client::transport::grpc::detailed_status_of;
 use farshore_core::retention::Span;
 use farshore_core::text::decode_string;
 use farshore_core::topology::{NodeRecord, NodeState};

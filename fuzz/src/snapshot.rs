@@ -84,7 +84,7 @@ async fn plant(planter: &mut Planter, nodes: &[&[u8]]) -> ChunkId {
 async fn read_tree(repository: &Repository, snapshot: &Snapshot, empty: ChunkId) {
     let _ = repository.ls(snapshot, b"/d", true, &mut drop).await;
     let wanted = find::Wanted { select: Default::default(), since_ms: Some(0), until_ms: None };
-    let _ = repository.finder(wanted).look(snapshot, &mut drop).await;
+    let _ = repository.finder(wanted).search(snapshot, &mut drop).await;
     let before = Snapshot { info: SnapshotInfo { root: empty, ..snapshot.info.clone() }, ..snapshot.clone() };
     let side = |snapshot| diff::Side { snapshot, path: None };
     let _ = repository.diff((side(&before), side(snapshot)), true, &mut drop).await;

@@ -30,7 +30,7 @@ fn run(bytes: &[u8]) {
             file.append(contents.to_vec().into()).await.expect("the disk has no faults");
         }
         let Ok((store, _)) = ShardStore::open(&machine.host, header.cluster, OPTIONS).await else { return };
-        let _ = (store.keep_place().await, store.check_disk().await, store.header(header.id).await);
+        let _ = (store.renew_ownership().await, store.check_disk().await, store.header(header.id).await);
         let verified = store.verify(header.id, header.hash).await.is_ok();
         let whole = [ShardRange { offset: 0, len: header.payload_len }];
         match store.get_blocks(header.id, header.hash, &whole).await {

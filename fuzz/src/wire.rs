@@ -16,7 +16,7 @@ use farshore_core::peer::{ShardRef, Term};
 use farshore_core::policy::Policy;
 use farshore_core::shard::{ShardRange, ShardSums, SumBuilder};
 use farshore_core::topology::{Change, NodeRecord};
-use farshore_node::raft::passport::Said;
+use farshore_node::raft::peer_identity::IdentityHeader;
 use farshore_proto::convert::{raft, shard};
 use farshore_proto::join::{self, JoinCode};
 use farshore_proto::profile::Profile;
@@ -148,7 +148,7 @@ fn status(bytes: &[u8]) {
     let text = String::from_utf8_lossy(trailer);
     let error = ApiError::from_status(Status::with_metadata(Code::from(i32::from(*code)), text, metadata));
     let again = ApiError::from_status(Status::from(error.clone()));
-    assert_eq!(again.word(), error.word());
+    assert_eq!(again.as_str(), error.as_str());
 }
 
 fn status_seeds() -> Vec<Vec<u8>> {
@@ -270,7 +270,7 @@ fn joining_seeds() -> Vec<Vec<u8>> {
 }
 
 const HEADERS: &[Recode] = &[
-    |bytes| Some(Said::parse(std::str::from_utf8(bytes).ok()?)?.header().to_str().ok()?.into()),
+    |bytes| Some(IdentityHeader::parse(std::str::from_utf8(bytes).ok()?)?.header().to_str().ok()?.into()),
     |bytes| Some(trace::header(&trace::read(std::str::from_utf8(bytes).ok()?)?).into()),
 ];
 

@@ -6,13 +6,13 @@ use farshore_client::check::{self, Subset};
 use farshore_client::list::Filter;
 use farshore_client::progress::Silent;
 use farshore_client::retention::Keep;
-use farshore_client::session::recovery::{Order, Recovery};
 use farshore_client::tag::TagChange;
+use farshore_client::transport::recovery::{Order, Recovery};
 use farshore_client::{KdfParams, Lock, LockMode, Region, RepoLock, Result};
 use farshore_core::catalogue::{JobReport, LinkBudget, Quota, Role, Upkeep};
 use farshore_core::id::{NodeId, SessionId};
 use farshore_core::topology::{Change, Name, NodeRecord};
-use farshore_node::raft::reseat::note_damage;
+use farshore_node::raft::damage::note_damage;
 use farshore_sim::clock::EPOCH_MS;
 use farshore_sim::cluster::{is_shard, packs_of};
 use farshore_sim::tree::{SimTarget, differences};
@@ -175,7 +175,7 @@ impl Harness {
 
     async fn scrub(&self) -> Result<()> {
         self.client.scrub().await?;
-        self.client.scrub_standing(&[self.last()]).await.map(drop)
+        self.client.scrub_status(&[self.last()]).await.map(drop)
     }
 
     async fn plan(&self) -> Result<()> {
@@ -268,8 +268,7 @@ impl Harness {
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
         let recovery = Recovery::new(self.client.host(), &IDENTITIES.profile)?;
-        let found: Vec<_> =
-            recovery.standing().await.into_iter().filter_map(|(_, found)| found.ok()).collect();
+        let found: Vec<_> = recovery.probe().await.into_iter().filter_map(|(_, found)| found.ok()).collect();
         let Some(first) = found.first() else { return Ok(()) };
         recovery.rebuild(first, &found, Order { confirm: true, accept_less: true }, |_| ()).await?;
         recovery.finish(first).await

@@ -8,7 +8,7 @@ use farshore_core::host::task::Scope;
 use farshore_core::id::{ClusterId, NodeId, unhex};
 use farshore_core::policy::Policy;
 use farshore_node::config::{Config, Seed};
-use farshore_node::rescue::Rescue;
+use farshore_node::recovery::RecoveryNode;
 use farshore_node::{Node, rpc};
 use farshore_proto::pki::{Authority, Validity};
 use farshore_proto::serve::serve;
@@ -161,8 +161,8 @@ impl Member {
         let (host, config) = (self.machine.host.clone(), self.config());
         let (credentials, admins) = (IDENTITIES.nodes[self.at].1.clone(), config.admins.clone());
         self.serve(async move {
-            let rescue = Rescue::start(host, config, credentials).await.ok()?;
-            Some(rpc::recovery_routes(rescue.ground(), Arc::default(), &admins))
+            let node = RecoveryNode::start(host, config, credentials).await.ok()?;
+            Some(rpc::recovery_routes(node.context(), Arc::default(), &admins))
         });
     }
 
