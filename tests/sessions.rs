@@ -3,9 +3,9 @@
 
 use crate::harness::Dev;
 use farshore_client::api::CatalogueApi;
-use farshore_client::session::GrpcCatalogue;
-use farshore_client::session::conversation::Conversation;
-use farshore_client::session::grpc::Freshness;
+use farshore_client::transport::GrpcCatalogue;
+use farshore_client::transport::failover::FailoverConnection;
+use farshore_client::transport::grpc::Freshness;
 use farshore_core::host::{random, real};
 use farshore_core::id::{ChunkId, RepoId, SessionId};
 use farshore_core::limits::SESSIONS_OPEN_MAX;
@@ -32,14 +32,15 @@ fn four_thousand_sessions_are_open_at_once() {
 
 async fn all_at_once(profile: &Path) {
     let ((here, peers), host) = (connect(profile), real::client_host());
-    let ask = |by: &Arc<Conversation>, freshness| GrpcCatalogue::new(by.clone(), peers.clone(), freshness);
+    let ask =
+        |by: &Arc<FailoverConnection>, freshness| GrpcCatalogue::new(by.clone(), peers.clone(), freshness);
     let api = ask(&here, Freshness::Confirmed);
     let seen = api.topology().await.unwrap().applied;
     let repo = api.get_repository(&"dev".parse().unwrap()).await.unwrap().id;
     let there = here.elsewhere().expect("other nodes are known");
     // A confirmed status always comes from the leader, so this reads the local replica's.
     let answering =
-        async |by: &Arc<Conversation>| ask(by, Freshness::AsFound).status().await.unwrap().answering;
+        async |by: &Arc<FailoverConnection>| ask(by, Freshness::AsFound).status().await.unwrap().answering;
     assert_ne!(answering(&here).await, answering(&there).await, "two different nodes answer");
     let ids: Vec<_> = (0..SESSIONS_OPEN_MAX).map(|_| SessionId(random(host.entropy.as_ref()))).collect();
 
@@ -74,12 +75,13 @@ async fn nothing_is_there(api: &GrpcCatalogue, repo: RepoId, id: SessionId) -> f
     Ok(())
 }
 
-fn connect(profile: &Path) -> (Arc<Conversation>, Arc<Peers>) {
+fn connect(profile: &Path) -> (Arc<FailoverConnection>, Arc<Peers>) {
     let profile = Profile::parse(&std::fs::read_to_string(profile).unwrap()).unwrap();
     let host = real::client_host();
     let tls = Arc::new(Tls::new(&profile.credentials(), host.clock.clone()).unwrap());
     let conversation =
-        Conversation::new(host.net.clone(), tls.clone(), host.entropy.clone(), &profile.endpoints).unwrap();
+        FailoverConnection::new(host.net.clone(), tls.clone(), host.entropy.clone(), &profile.endpoints)
+            .unwrap();
     (Arc::new(conversation), Arc::new(Peers::new(host.net.clone(), tls)))
 }
 

@@ -176,7 +176,8 @@ fn foreign_crates_stay_at_home() {
     report(faults);
 }
 
-/// `lib.rs` lists modules top-down; `crate::x` in module y is allowed only if x is y itself or below it.
+/// `lib.rs` lists modules top-down; `crate::x` in module y is allowed only if x is y itself or
+/// below it.
 #[test]
 fn modules_use_only_those_below() {
     let mut faults = Vec::new();

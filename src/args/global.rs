@@ -1,7 +1,7 @@
 //! Flags that every command takes.
 
 use clap::{Arg, ArgAction, Args, Command};
-use farshore_client::fetch::pace::Limits;
+use farshore_client::fetch::rate_limit::Limits;
 use std::path::PathBuf;
 
 /// Flags that every command takes. The first paragraph of each is shown in every command's help.

@@ -8,7 +8,7 @@ use crate::http::json::Drill;
 use crate::output::json;
 use crate::output::table::{Table, left};
 use crate::output::text::ago;
-use farshore_client::session::jobs::KnownJob;
+use farshore_client::transport::jobs::KnownJob;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::{clock, rfc3339};

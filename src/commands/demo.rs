@@ -9,7 +9,7 @@ use crate::sandbox::dataset;
 use crate::sandbox::scratch::Scratch;
 use farshore_client::api::ClusterStatus;
 use farshore_client::crypto::KdfParams;
-use farshore_client::files::{How, RealSource, RealTarget};
+use farshore_client::files::{RealSource, RealTarget, WriteMode};
 use farshore_client::progress::Silent;
 use farshore_client::{Client, Repository, backup, check, restore};
 use farshore_core::catalogue::SnapshotKind;
@@ -206,7 +206,8 @@ async fn restore_and_compare(
     let snapshot = repository.resolve(id.to_string().as_bytes(), &Default::default()).await?.0;
     let options =
         restore::Options { root: Some(tree.as_os_str().as_bytes().to_vec()), ..restore::Options::default() };
-    let target = RealTarget::open(repository.host(), &into, How::default()).await.map_err(Exit::failure)?;
+    let target =
+        RealTarget::open(repository.host(), &into, WriteMode::default()).await.map_err(Exit::failure)?;
     let summary = repository.restore(&snapshot, &options, &target, &Silent).await?;
     steps.step(what, format!("{} files, {}", summary.files, Bytes(summary.bytes)), summary.problems == 0);
     let differences = dataset::differences(tree, &into, 5)?;

@@ -7,7 +7,7 @@ use super::survival::Survival;
 use crate::output::text::count;
 use farshore_client::api::{ClusterStatus, LateJob, NodeStatus, StatusDetails};
 use farshore_core::id::NodeId;
-use farshore_core::limits::{FLAP_WINDOW_MS, FLAPS_FREE};
+use farshore_core::limits::{FLAP_WINDOW_MS, FLAPS_TOLERATED};
 use farshore_core::topology::NodeState;
 use farshore_core::units::{clock, total};
 
@@ -153,7 +153,7 @@ fn check_latency(node: &NodeStatus) -> Option<Finding> {
 }
 
 fn check_flapping(node: &NodeStatus) -> Option<Finding> {
-    if node.flaps as usize <= FLAPS_FREE || node.node.state == NodeState::Retired {
+    if node.flaps as usize <= FLAPS_TOLERATED || node.node.state == NodeState::Retired {
         return None;
     }
     let window = clock(FLAP_WINDOW_MS / 1_000);

@@ -7,14 +7,14 @@ use crate::health::json::{Nodes, Status};
 use crate::health::report::{Report, detailed_report};
 use crate::output::json::to_value;
 use axum::http::StatusCode;
-use farshore_client::session::grpc::detailed_status_of;
+use farshore_client::transport::grpc::detailed_status_of;
 use farshore_core::id::{NodeId, hex};
 use farshore_core::limits::CATALOGUE_CALL_MS;
 use farshore_core::units::rfc3339;
 use farshore_node::rpc::health::unready;
-use farshore_proto::status::{ApiError, as_found};
+use farshore_proto::status::{ApiError, stale_request};
 use farshore_proto::tls::{Caller, Tls};
-use farshore_proto::web::Inside;
+use farshore_proto::web::InProcess;
 use farshore_proto::wire::access_client::AccessClient;
 use farshore_proto::wire::admin_client::AdminClient;
 use farshore_proto::wire::catalogue_client::CatalogueClient;
@@ -38,14 +38,14 @@ pub struct Api {
 
 /// The state of one request: in-process gRPC services that act as its caller.
 pub struct Handler {
-    services: Inside,
+    services: InProcess,
     node: NodeId,
     tls: Option<Arc<Tls>>,
 }
 
 impl Api {
     pub fn handler_for(self, caller: Caller) -> Handler {
-        Handler { services: Inside { routes: self.routes, caller }, node: self.node, tls: self.tls }
+        Handler { services: InProcess { routes: self.routes, caller }, node: self.node, tls: self.tls }
     }
 }
 
@@ -150,11 +150,11 @@ fn json(body: impl Serialize) -> Outcome {
 }
 
 impl Handler {
-    fn admin(&self) -> AdminClient<Inside> {
+    fn admin(&self) -> AdminClient<InProcess> {
         AdminClient::new(self.services.clone())
     }
 
-    fn catalogue(&self) -> CatalogueClient<Inside> {
+    fn catalogue(&self) -> CatalogueClient<InProcess> {
         CatalogueClient::new(self.services.clone())
     }
 
@@ -177,8 +177,8 @@ impl Handler {
 
     /// Reads the local replica, so that scraping every node does not query the leader each time.
     async fn metrics(self) -> Outcome {
-        let jobs = self.catalogue().list_jobs(as_found(wire::ListJobsRequest::default())).await?;
-        let reply = self.admin().status(as_found(StatusRequest {})).await?.into_inner();
+        let jobs = self.catalogue().list_jobs(stale_request(wire::ListJobsRequest::default())).await?;
+        let reply = self.admin().status(stale_request(StatusRequest {})).await?.into_inner();
         let report = detailed_report(detailed_status_of(reply)?);
         let text = metrics::text(&report, self.node, &jobs.into_inner().jobs);
         let certificate = self.tls.map(|tls| metrics::certificate(tls.days_left()));

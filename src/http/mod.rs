@@ -20,7 +20,7 @@ use axum::routing::{MethodFilter, on};
 use farshore_core::host::task::Owned;
 use farshore_node::{Node, rpc};
 use farshore_proto::tls::Caller;
-use farshore_proto::web::{Door, start};
+use farshore_proto::web::{Authentication, start};
 use json::{Accepted, ErrorBody};
 use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};
@@ -30,9 +30,9 @@ use std::net::{IpAddr, SocketAddr};
 pub async fn listen(node: &Node, addr: &str) -> Result<Owned, Exit> {
     let shared = node.shared();
     let door = if is_loopback(addr) {
-        Door::Loopback(Caller::Node(node.id()))
+        Authentication::Loopback(Caller::Node(node.id()))
     } else {
-        Door::Locked(node.tls().clone())
+        Authentication::Locked(node.tls().clone())
     };
     let listener = shared.host.net.listen(addr).await;
     let listener = listener.map_err(|e| Exit::failure(format!("cannot listen on {addr} for HTTP: {e}")))?;

@@ -1,9 +1,9 @@
 //! Slows the elections of a candidate that cannot reach a quorum.
 //!
-//! openraft has no pre-vote, so such a candidate raises its term at every election timeout. A former
-//! voter with a stale log can be in that state while the leader reaches it as a learner. Its higher
-//! term then deposes each leader, and it catches up only once a leader's term is the higher one.
-//! The backoff makes sure that the terms of the real voters rise faster.
+//! openraft has no pre-vote, so such a candidate raises its term at every election timeout. A
+//! former voter with a stale log can be in that state while the leader reaches it as a learner. Its
+//! higher term then deposes each leader, and it catches up only once a leader's term is the higher
+//! one. The backoff makes sure that the terms of the real voters rise faster.
 
 use crate::raft::reachability::LastContact;
 use crate::raft::types::{Metrics, Replica};
@@ -41,7 +41,8 @@ pub(super) async fn run(replica: Replica, last_contact: LastContact, election_ti
     }
 }
 
-/// Whether this node is a candidate that had no contact with a majority of its voters within `span`.
+/// Whether this node is a candidate that had no contact with a majority of its voters within
+/// `span`.
 fn is_isolated(metrics: &Metrics, last_contact: &LastContact, span: Duration) -> bool {
     let voters: Vec<u64> = metrics.membership_config.membership().voter_ids().collect();
     let reached = voters.iter().filter(|id| **id == metrics.id || last_contact.within(NodeId(**id), span));

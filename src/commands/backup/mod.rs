@@ -12,7 +12,7 @@ use crate::health::status::until_full;
 use crate::output::progress::{Meter, Work};
 use crate::output::{json, terminal, zone};
 use farshore_client::Error;
-use farshore_client::backup::base::Trust;
+use farshore_client::backup::parent::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
 use farshore_client::backup::{self, Gaps, Parent};
 use farshore_client::client::Access;

@@ -8,7 +8,7 @@ use crate::output::progress::Meter;
 use crate::output::text::count;
 use crate::output::{terminal, zone};
 use farshore_client::Repository;
-use farshore_client::files::{How, RealTarget};
+use farshore_client::files::{RealTarget, WriteMode};
 use farshore_client::list::{Filter, Snapshot};
 use farshore_client::restore::{Compared, Options};
 use farshore_core::units::Bytes;
@@ -53,7 +53,8 @@ impl Comparison {
         // A directory is compared by its contents, and any other entry through its parent
         // directory.
         let around = if is_dir { here } else { here.parent().unwrap_or(here) };
-        let target = RealTarget::open(repository.host(), around, How::default()).await.map_err(unusable)?;
+        let target =
+            RealTarget::open(repository.host(), around, WriteMode::default()).await.map_err(unusable)?;
         let options = Options { root: Some(path.clone()), ..Options::default() };
         let found = run_with_progress(meter, repository.compare(&snapshot, &options, &target, meter)).await?;
         Ok(Comparison { path, snapshot, found })

@@ -10,7 +10,7 @@ use crate::output::json;
 use crate::output::terminal;
 use crate::output::text::money;
 use farshore_client::Client;
-use farshore_client::session::TopologyPlan;
+use farshore_client::transport::TopologyPlan;
 use farshore_core::topology::{NodeState, Region};
 use farshore_core::units::{Bytes, parse_duration};
 use schemars::JsonSchema;

@@ -5,7 +5,7 @@ use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use crate::output::json;
 use crate::output::table::{Table, left, right};
-use farshore_client::session::quota::KnownRepository;
+use farshore_client::transport::quota::KnownRepository;
 use farshore_core::catalogue::Quota;
 use farshore_core::units::Bytes;
 use schemars::JsonSchema;

@@ -3,7 +3,7 @@
 use crate::args::RecoverQuorumArgs;
 use crate::exit::{self, Exit};
 use crate::provision::local_node::{Prepared, prepare};
-use farshore_node::rescue;
+use farshore_node::recovery;
 
 /// `farshore node recover-quorum`.
 pub async fn run(args: RecoverQuorumArgs) -> Result<u8, Exit> {
@@ -11,7 +11,7 @@ pub async fn run(args: RecoverQuorumArgs) -> Result<u8, Exit> {
     let name = config.name.clone();
     let confirmed = args.i_have_lost_the_other_voters.as_deref();
     let (found, era) =
-        rescue::recover_quorum(host, config, credentials, confirmed).await.map_err(Exit::failure)?;
+        recovery::recover_quorum(host, config, credentials, confirmed).await.map_err(Exit::failure)?;
     println!(
         "{name} is now the only voter, from log entry {} of term {}, in era {era}.\n\
          Start it as usual. On every other surviving node, run `farshore node rejoin`, then start it.",

@@ -4,8 +4,8 @@ use crate::args::RejoinArgs;
 use crate::exit::{self, Exit};
 use crate::provision::local_node::{Prepared, prepare};
 use farshore_core::host::{WallClock, real};
-use farshore_node::recover;
-use farshore_node::rescue;
+use farshore_node::catalogue_rebuild;
+use farshore_node::recovery;
 use std::path::{Path, PathBuf};
 
 /// `farshore node rejoin`.
@@ -13,13 +13,15 @@ pub async fn run(args: RejoinArgs) -> Result<u8, Exit> {
     let Prepared { host, config, credentials, .. } = prepare(&args.config).await?;
     let dir = config.data_dir.clone();
     let confirmed = args.i_give_up_this_replica.as_deref();
-    let given_up = rescue::may_rejoin(host.clone(), config, credentials, confirmed);
+    let given_up = recovery::may_rejoin(host.clone(), config, credentials, confirmed);
     let given_up = given_up.await.map_err(Exit::failure)?;
     let mut kept = Vec::new();
     for name in ["catalogue", "raft"] {
         kept.extend(move_away(&dir, name)?);
     }
-    recover::forget(&host).await.map_err(|e| Exit::failure(format!("{}: {e}", dir.display())))?;
+    catalogue_rebuild::reset_markers(&host)
+        .await
+        .map_err(|e| Exit::failure(format!("{}: {e}", dir.display())))?;
     println!("Discarded: {given_up}.");
     for path in kept {
         println!("Kept as {}; delete it once the node is up to date.", path.display());

@@ -11,7 +11,7 @@ use crate::output::entry::size;
 use crate::output::json;
 use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
-use farshore_client::files::{How, RealTarget, TargetOptions};
+use farshore_client::files::{RealTarget, TargetOptions, WriteMode};
 use farshore_client::list::{ListedEntry, Snapshot};
 use farshore_client::pattern::Pattern;
 use farshore_client::restore::{Options, Overwrite, Select, Verified};
@@ -49,7 +49,8 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let dry_run = args.dry_run;
     let delete = args.delete;
     let options = Options { root, select, overwrite, delete, dry_run, ..Options::default() };
-    let how = How { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
+    let how =
+        WriteMode { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
     if let Err(refused) = files::own_dir(&args.target) {
         // Restoring a subtree gives the target to the subtree's owner. Restoring it there again is
         // allowed.
