@@ -78,8 +78,9 @@ async fn show(repository: &Repository, global: &Global) -> Result<u8, Exit> {
     let own = |lock: Option<Lock>| lock.filter(|lock| lock.holds(now_ms));
     let locks: Vec<_> = marks.filter_map(|(id, marks)| Some((id, own(marks.lock)?))).collect();
     if global.json {
-        let repository =
-            settings.lock.map(|lock| RepositoryLock { mode: lock.mode.as_str(), seconds: lock.for_ms / 1_000 });
+        let repository = settings
+            .lock
+            .map(|lock| RepositoryLock { mode: lock.mode.as_str(), seconds: lock.for_ms / 1_000 });
         let snapshots = locks.iter().map(|(id, lock)| SnapshotLock { id: Id::new(id), lock: (*lock).into() });
         json::print(&Locks { repository, snapshots: snapshots.collect() });
         return Ok(exit::OK);

@@ -60,8 +60,9 @@ impl Report {
             n.node.state == NodeState::Lost
                 || self.members().filter(|m| m.node.name == n.node.name).count() > 1
         };
-        let line =
-            |n: &NodeStatus| format!("{} ({}) has the id {}\n", n.node.name, n.node.state.as_str(), n.node.id);
+        let line = |n: &NodeStatus| {
+            format!("{} ({}) has the id {}\n", n.node.name, n.node.state.as_str(), n.node.id)
+        };
         self.members().filter(needs_id).map(line).collect()
     }
 

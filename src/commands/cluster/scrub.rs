@@ -6,7 +6,7 @@ use crate::exit::{self, Exit};
 use crate::output::json;
 use crate::output::table::{Table, left, right};
 use crate::output::{terminal, text};
-use farshore_client::session::NamedShard;
+use farshore_client::transport::NamedShard;
 use farshore_core::id::NodeId;
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::{Bytes, parse_duration, total};

@@ -136,7 +136,8 @@ fn row(record: &AuditRecord, topology: &Topology) -> [String; 4] {
 fn describe(act: &Act, topology: &Topology) -> String {
     let name = |node: &NodeId| topology.name_of(*node);
     let changes = |epoch: &u64, changes: &[Change]| {
-        let each: Vec<String> = changes.iter().map(|c| format!("{} {}", c.as_str(), name(&c.node()))).collect();
+        let each: Vec<String> =
+            changes.iter().map(|c| format!("{} {}", c.as_str(), name(&c.node()))).collect();
         format!("at epoch {epoch}: {}", if each.is_empty() { "nothing".into() } else { each.join(", ") })
     };
     match act {
