@@ -55,7 +55,6 @@ pub fn eprint(value: &impl Serialize) {
 /// Generates a self-contained schema of what `T` serializes to.
 ///
 /// Every field is required unless it has `skip_serializing_if`, and every object is closed.
-#[cfg_attr(not(test), allow(dead_code))]
 pub fn schema<T: JsonSchema>() -> Value {
     let settings = schemars::generate::SchemaSettings::draft2020_12()
         .for_serialize()
