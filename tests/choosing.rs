@@ -445,7 +445,7 @@ fn counting(dev: &Dev, work: &Path) {
     }
     assert!(sum >= packs(), "{sum} in three runs");
     dev.fails(&["check", "--read-data-subset", "1/3", "--cursor", cursor], 1, "--cursor");
-    dev.fails(&["check", "--read-data-subset", "much"], 1, "no part of a repository");
+    dev.fails(&["check", "--read-data-subset", "much"], 1, "is not a valid subset");
 }
 
 /// `--against` detects a changed byte in a file whose size and time are unchanged.

@@ -56,7 +56,7 @@ fn a_drill_says_what_would_come_back() {
     assert_eq!(drill["catalogue_has_quorum"], false);
     let page = fs::read_to_string(report).unwrap();
     assert!(page.contains("Paths that were not restored</h2>\n<table>\n<tr><th>/<td>pack "), "{page}");
-    dev.fails(&["drill", "--lose", "region=mars"], 1, "there is no region mars");
+    dev.fails(&["drill", "--lose", "region=mars"], 1, "unknown region mars");
     dev.fails(&["drill", "--lose", one.split_once('=').unwrap().1], 1, "write region=NAME");
     dev.stop();
 }

@@ -1,13 +1,7 @@
 //! Time templates for the names of snapshot directories.
 
-use jiff::SignedDuration;
-use jiff::civil::{DateTime, datetime};
-use jiff::fmt::strtime::BrokenDownTime;
-use jiff::tz::Offset;
+use farshore_core::units::civil;
 use std::str::FromStr;
-
-const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
-const SPECIFIERS: [&str; 9] = ["%Y", "%m", "%d", "%H", "%M", "%S", "%z", "%:z", "%%"];
 
 /// Fields of restic's (Go's) time layout and their `strftime` equivalents, longest first.
 const RESTIC: [(&str, &str); 8] = [
@@ -64,28 +58,36 @@ impl FromStr for TimeTemplate {
 
 impl TimeTemplate {
     /// Formats a time in Unix milliseconds at the given UTC offset. Returns `None` if the template
-    /// has an unsupported specifier, or if the time or offset is out of range.
+    /// has an unsupported specifier. jiff's `strftime` would fail for years after 9999.
     pub fn name(&self, unix_ms: u64, utc_offset_min: Option<i16>) -> Option<String> {
-        let offset = Offset::from_seconds(i32::from(utc_offset_min.unwrap_or(0)) * 60).ok()?;
-        let secs = (unix_ms / 1_000) as i64 + i64::from(offset.seconds());
-        let local = EPOCH.checked_add(SignedDuration::from_secs(secs)).ok()?;
-        let mut time = BrokenDownTime::from(local);
-        time.set_offset(Some(offset));
-        time.to_string(self.strftime_format(offset)?).ok()
-    }
-
-    /// Returns the format string for jiff, which prints `%:z` as `+00:00` where we need `Z`.
-    /// `None` if the template has an unsupported specifier.
-    fn strftime_format(&self, offset: Offset) -> Option<String> {
-        let (mut format, mut rest) = (String::new(), self.0.as_str());
-        while let Some(at) = rest.find('%') {
-            let (text, tail) = rest.split_at(at);
-            let specifier = SPECIFIERS.into_iter().find(|specifier| tail.starts_with(specifier))?;
-            format += text;
-            format += if specifier == "%:z" && offset == Offset::UTC { "Z" } else { specifier };
-            rest = &tail[specifier.len()..];
+        let offset = i64::from(utc_offset_min.unwrap_or(0));
+        let secs = (unix_ms / 1_000) as i64 + offset * 60;
+        let (year, month, day) = civil(secs.div_euclid(86_400));
+        let second = secs.rem_euclid(86_400);
+        let (sign, ahead) = (if offset < 0 { '-' } else { '+' }, offset.abs());
+        let mut name = String::new();
+        let mut rest = self.0.chars();
+        while let Some(letter) = rest.next() {
+            if letter != '%' {
+                name.push(letter);
+                continue;
+            }
+            name += &match rest.next()? {
+                'Y' => format!("{year:04}"),
+                'm' => format!("{month:02}"),
+                'd' => format!("{day:02}"),
+                'H' => format!("{:02}", second / 3_600),
+                'M' => format!("{:02}", second / 60 % 60),
+                'S' => format!("{:02}", second % 60),
+                'z' => format!("{sign}{:02}{:02}", ahead / 60, ahead % 60),
+                ':' if rest.next()? != 'z' => return None,
+                ':' if offset == 0 => "Z".into(),
+                ':' => format!("{sign}{:02}:{:02}", ahead / 60, ahead % 60),
+                '%' => "%".into(),
+                _ => return None,
+            };
         }
-        Some(format + rest)
+        Some(name)
     }
 }
 
