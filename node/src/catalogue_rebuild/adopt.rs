@@ -47,7 +47,7 @@ pub async fn adopt(
     catalogue: &Catalogue,
     nodes: &[NodeId],
 ) -> Result<Adopted, CatalogueError> {
-    let listing = Remote { context, exports: false };
+    let listing = Remote { ground: context, exports: false };
     let mut differences = compare_shards(catalogue, context.own.id, &listing, nodes).await?;
     let headers = listing::headers(&listing, &differences.unknown).await;
     differences.note_skipped(

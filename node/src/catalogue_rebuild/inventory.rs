@@ -70,7 +70,7 @@ pub fn join_headers(
 /// Lists the shards of nodes in recovery mode over the network.
 pub struct Remote<'a> {
     /// Provides the connections to the nodes.
-    pub context: &'a RecoveryContext,
+    pub ground: &'a RecoveryContext,
     /// Whether to list the shards of exports instead of all others.
     pub exports: bool,
 }
@@ -88,7 +88,7 @@ impl Listing for Remote<'_> {
             exports: self.exports,
             limit: limit as u32,
         };
-        let mut client = channel::recovery(self.context.peers.channel(node).ok_or("no address")?);
+        let mut client = channel::recovery(self.ground.peers.channel(node).ok_or("no address")?);
         let page = tokio::time::timeout(PAGE_LIMIT, client.list_shards(request)).await;
         let page = page.map_err(|_| "no answer in time")?;
         let page = page.map_err(|status| ApiError::from_status(status).to_string())?.into_inner();
@@ -99,7 +99,7 @@ impl Listing for Remote<'_> {
 
     async fn headers(&self, node: NodeId, shards: &[ShardId]) -> Result<Vec<ShardHeader>, String> {
         let ids = shards.iter().map(|shard| (*shard).into()).collect();
-        let mut client = channel::recovery(self.context.peers.channel(node).ok_or("no address")?);
+        let mut client = channel::recovery(self.ground.peers.channel(node).ok_or("no address")?);
         let request = wire::ReadHeadersRequest { ids };
         let read = tokio::time::timeout(PAGE_LIMIT, client.read_headers(request)).await;
         let read = read.map_err(|_| "no answer in time")?;
@@ -124,14 +124,14 @@ fn listed_from_wire(row: wire::ListedShard) -> Result<Listed, ApiError> {
 /// The export stripes found on the nodes.
 pub struct Inventory {
     /// The stripes whose header could be read.
-    pub stripes: FoundStripes,
+    pub sightings: FoundStripes,
     /// Reasons why a more recent export may have been missed.
     pub doubts: Vec<String>,
 }
 
 /// Finds the export stripes on `nodes`.
 pub async fn exports(context: &RecoveryContext, nodes: &[NodeId]) -> Inventory {
-    let listing = Remote { context, exports: true };
+    let listing = Remote { ground: context, exports: true };
     let mut walk = Walk::new(&listing, nodes);
     let (mut listed_stripes, mut too_many) = (ListedStripes::new(), 0u64);
     while let Some((stripe, listed)) = walk.next().await {
@@ -153,7 +153,7 @@ pub async fn exports(context: &RecoveryContext, nodes: &[NodeId]) -> Inventory {
             .then(|| format!("{too_many} parts of exports were skipped because there are too many")),
     );
     doubts.extend((unknown > 0).then(|| format!("{unknown} parts of exports have no readable shard header")));
-    Inventory { stripes, doubts }
+    Inventory { sightings: stripes, doubts }
 }
 
 /// The exports that were found, and counts of unreadable parts.

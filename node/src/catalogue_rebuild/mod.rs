@@ -234,7 +234,7 @@ pub async fn rebuild(
     let (answering, eras): (Vec<NodeId>, Vec<u32>) = found.map(|(node, found)| (node, found.era)).unzip();
 
     report(format!("reading what {} nodes hold of the catalogue's exports", answering.len()));
-    let Inventory { stripes, mut doubts } = inventory::exports(context, &answering).await;
+    let Inventory { sightings: stripes, mut doubts } = inventory::exports(context, &answering).await;
     // These nodes answered the operator's command just before this call.
     let named = nodes.iter().filter_map(|(node, _)| silent.get(node));
     doubts.extend(named.map(|why| format!("{why}, although it answered a moment ago")));
