@@ -78,6 +78,10 @@ pub mod readers {
     pub use crate::up::state::State as UpState;
 }
 
+/// For tests that choose ports beside `farshore dev`.
+#[doc(hidden)]
+pub use sandbox::directory::free_port;
+
 use args::Command;
 use clap::error::ErrorKind;
 use context::signals;

@@ -5,7 +5,6 @@ use crate::harness::{Dev, farshore, get, wait_for};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
-use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -28,7 +27,7 @@ fn invite(dev: &Dev, dir: &Path, args: &[&str]) -> (String, Child) {
 }
 
 fn free_addr() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    crate::harness::free_port().local_addr().unwrap().to_string()
 }
 
 fn with(profile: &Path, dev: &Dev, args: &[&str]) -> std::process::Output {

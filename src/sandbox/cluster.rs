@@ -11,6 +11,7 @@ use farshore_core::host::real;
 use farshore_core::topology::{Name, NodeState};
 use farshore_proto::profile::Profile;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -53,6 +54,10 @@ impl DevCluster {
         }
         let nodes: Vec<NodeFile> = serde_json::from_str(&read(&known)?)
             .map_err(|e| Exit::failure(format!("{}: {e}", known.display())))?;
+        for addr in nodes.iter().flat_map(|node| std::iter::once(&node.addr).chain(&node.http)) {
+            // The ports of a new cluster are reserved already.
+            _ = addr.parse().map(|addr: SocketAddr| directory::reserve_port(addr.port()));
+        }
         let children = nodes.iter().map(|n| Child::new(n.name.as_str(), &node_dir(&dir, &n.name))).collect();
         let mut cluster = DevCluster { dir, children, nodes, _lock: lock };
         for child in &mut cluster.children {

@@ -11,6 +11,8 @@ use farshore_core::topology::{Name, NodeState};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -69,8 +71,16 @@ const PORTS_TRIED: usize = 200;
 /// Binds a free port on loopback.
 pub fn free_port() -> Result<TcpListener, Exit> {
     let random_port = || PORTS.start + u16::from_le_bytes(random(&OsEntropy)) % (PORTS.end - PORTS.start);
-    let free = (0..PORTS_TRIED).find_map(|_| TcpListener::bind(("127.0.0.1", random_port())).ok());
+    let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok().filter(|_| reserve_port(port));
+    let free = (0..PORTS_TRIED).find_map(|_| bind(random_port()));
     free.map_or_else(|| TcpListener::bind("127.0.0.1:0").map_err(Exit::failure), Ok)
+}
+
+/// Keeps other clusters on this machine from choosing a port while its node is stopped. The
+/// reservation is an abstract socket, which ends with this process. Returns false if it is taken.
+pub fn reserve_port(port: u16) -> bool {
+    let name = SocketAddr::from_abstract_name(format!("farshore-port-{port}"));
+    name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget).is_ok()
 }
 
 /// Quotes a path for a shell.

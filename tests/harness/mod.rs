@@ -16,8 +16,6 @@ pub mod up;
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
-use farshore_core::host::Entropy;
-use farshore_core::host::real::OsEntropy;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -72,11 +70,10 @@ pub fn bad_machine(work: &Path) -> String {
     library.to_str().unwrap().into()
 }
 
-/// Binds a port below the ephemeral range, where an outgoing connection cannot take it while its
-/// node is stopped.
+/// Binds a port that neither an outgoing connection nor another test takes while its node is
+/// stopped.
 pub fn free_port() -> TcpListener {
-    let random_port = || 12_000 + OsEntropy.below(20_000) as u16;
-    (0..200).find_map(|_| TcpListener::bind(("127.0.0.1", random_port())).ok()).unwrap()
+    farshore::free_port().unwrap()
 }
 
 /// The last JSON line of this type.
