@@ -37,13 +37,27 @@ pub struct Finder {
     source: Arc<dyn ChunkSource>,
     wanted: Wanted,
     selector: Selector,
+    /// The directory that is searched.
+    top: RelPath,
     no_match: BTreeSet<(RelPath, ChunkId)>,
 }
 
 impl Finder {
     /// Creates a finder.
     pub fn new(source: Arc<dyn ChunkSource>, wanted: Wanted) -> Self {
-        Finder { source, selector: wanted.select.compile(), wanted, no_match: BTreeSet::new() }
+        Finder {
+            source,
+            selector: wanted.select.compile(),
+            wanted,
+            top: RelPath::root(),
+            no_match: BTreeSet::new(),
+        }
+    }
+
+    /// Searches only below this directory. A snapshot that lacks it has no matches.
+    pub fn below(self, dir: &[u8]) -> Result<Self> {
+        let top = RelPath::from_path(dir).map_err(|e| Error::Invalid(e.to_string()))?;
+        Ok(Finder { top, no_match: BTreeSet::new(), ..self })
     }
 
     /// Calls `each` for every matching entry, in path order. An unreadable directory does not stop
@@ -60,10 +74,12 @@ impl Finder {
         while let Some(step) = walk.next().await {
             match step {
                 Step::Entry(path, entry) => {
-                    let admitted = self.wanted.admits_time(&entry) && self.selector.admits(&path);
+                    let is_on_way = path.parts().zip(self.top.parts()).all(|(own, top)| own == top);
+                    let is_below = is_on_way && path.as_bytes().len() > self.top.as_bytes().len();
+                    let admitted = is_below && self.wanted.admits_time(&entry) && self.selector.admits(&path);
                     if let Node::Dir { root } = entry.node {
                         let no_match = self.no_match.contains(&(path.clone(), root));
-                        if no_match || !self.selector.may_contain(&path) {
+                        if no_match || !is_on_way || !self.selector.may_contain(&path) {
                             walk.skip();
                         } else {
                             inside.push((path.clone(), root, false));

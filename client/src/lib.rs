@@ -28,6 +28,7 @@
 //! | save files | [`Backup`] |
 //! | restore files, or estimate the traffic and cost | [`Restore`], [`RestorePlan`] |
 //! | list, compare, search, check, forget and lock snapshots | [`Repository`] |
+//! | find the versions of a file | [`Repository::versions`] |
 //! | keep directories in a local cache | [`Client::with_cache`], [`cache`] |
 //! | follow progress | [`Backup::watched`], [`Restore::watched`], [`events`] |
 //! | get an event per file | [`Progress`](progress::Progress) |
@@ -113,6 +114,10 @@ pub mod retention;
 pub mod diff;
 
 pub mod find;
+
+pub mod versions;
+
+pub mod browse;
 
 pub mod list;
 

@@ -16,15 +16,16 @@ use crate::list::{self, Filter, ListedEntry, Listing, Snapshot, Spec};
 use crate::progress::{Event, Progress};
 use crate::retention::{self, ForgetPlan, Keep};
 use crate::vfs::{self, View};
-use crate::{backup, check, diff, find, restore};
+use crate::{backup, browse, check, diff, find, restore, versions};
 use farshore_core::catalogue::{Lock, RepoChange, RepoLock, RepoRecord, RepoSettings};
 use farshore_core::erasure::Scheme;
 use farshore_core::host::Host;
-use farshore_core::id::{RepoId, SnapshotId};
+use farshore_core::id::{NodeId, RepoId, SnapshotId};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::policy::Policy;
 use farshore_core::topology::Name;
 use futures_util::FutureExt as _;
+use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
@@ -55,15 +56,18 @@ impl Repository {
         keys: RepoKeys,
         config: RepoConfig,
     ) -> Repository {
+        let ring = KeyRing::new(client.0.api.clone(), record.name.clone(), keys, unlocked);
+        Self::with_ring(client, record, Arc::new(ring), config)
+    }
+
+    fn with_ring(client: &Client, record: RepoRecord, ring: Arc<KeyRing>, config: RepoConfig) -> Repository {
         let parts = &client.0;
         let watch = Arc::new(Watch::new(parts.shards.clone()));
-        let ring = KeyRing::new(parts.api.clone(), record.name.clone(), keys.clone(), unlocked);
-        let ring = Arc::new(ring);
         let reader = ChunkReader::new(
             parts.host.clone(),
             parts.api.clone(),
             watch.clone(),
-            keys,
+            ring.keys().clone(),
             parts.health.clone(),
         );
         let reader = Arc::new(
@@ -86,6 +90,13 @@ impl Repository {
     pub fn uncached(&self) -> Repository {
         let trees = Arc::new(TreeReader::new(self.reader()));
         Repository(Arc::new(Opened { trees, ..self.0.as_ref().clone() }))
+    }
+
+    /// Returns a handle that sends no shard requests to these nodes, as if they were lost.
+    #[must_use]
+    pub fn avoiding_nodes(&self, avoided: BTreeSet<NodeId>) -> Repository {
+        let Opened { client, record, ring, config, .. } = &*self.0;
+        Self::with_ring(&client.avoiding_nodes(avoided), record.clone(), ring.clone(), *config)
     }
 
     /// Returns the repository's id.
@@ -174,6 +185,27 @@ impl Repository {
         each: &mut (dyn FnMut(ListedEntry) + Send),
     ) -> Result<()> {
         list::ls(self.0.trees.clone(), snapshot, path, recursive, each).await
+    }
+
+    /// Returns the entry at a path of a snapshot, or `None` for the root, which has no entry.
+    pub async fn entry(&self, snapshot: &Snapshot, path: &[u8]) -> Result<Option<ListedEntry>> {
+        browse::entry(self.0.trees.as_ref(), snapshot, path).await
+    }
+
+    /// Returns up to `limit` entries of a directory after the first `skip`, which are not read.
+    pub async fn page(
+        &self,
+        snapshot: &Snapshot,
+        path: &[u8],
+        skip: u64,
+        limit: usize,
+    ) -> Result<browse::Page> {
+        browse::page(self.0.trees.clone(), snapshot, path, skip, limit).await
+    }
+
+    /// Finds the distinct contents of an absolute path in the snapshots that match the filter.
+    pub async fn versions(&self, path: &[u8], filter: &Filter) -> Result<versions::Versions> {
+        versions::versions(self.0.trees.as_ref(), &self.snapshots(filter).await?, path).await
     }
 
     /// Compares two directories of snapshots, calling `each` for every difference; see

@@ -10,6 +10,7 @@ use crate::files::target::flaw;
 use crate::files::{FileKind, Meta};
 use farshore_core::id::ChunkId;
 use farshore_core::limits::CHUNK_BYTES_MAX;
+use farshore_core::units;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::vec::IntoIter;
@@ -130,6 +131,34 @@ impl DirIter {
     pub fn new(source: Arc<dyn ChunkSource>, root: ChunkId) -> Self {
         let leaf = Vec::new().into_iter();
         DirIter { source, root: Some(root), links: Vec::new(), leaf, last: Vec::new() }
+    }
+    /// Starts after the first `skip` entries, reading one node per level. Also returns the number of
+    /// entries in the directory.
+    pub async fn at(source: Arc<dyn ChunkSource>, root: ChunkId, mut skip: u64) -> Result<(Self, u64)> {
+        let mut iter = DirIter::new(source, root);
+        let (mut below, mut total) = (iter.root.take().map(|root| (root, None)), None);
+        while let Some((id, level)) = below.take() {
+            match read_node(&*iter.source, &id, level).await? {
+                (_, Nodes::Leaf(mut entries)) => {
+                    total.get_or_insert(entries.len() as u64);
+                    entries.drain(..skip.min(entries.len() as u64) as usize);
+                    iter.leaf = entries.into_iter();
+                }
+                (level, Nodes::Links(links)) => {
+                    total.get_or_insert(units::total(links.iter().map(|link| link.weight)));
+                    let mut links = links.into_iter();
+                    for link in links.by_ref() {
+                        if skip < link.weight {
+                            below = Some((link.id, Some(level - 1)));
+                            break;
+                        }
+                        skip -= link.weight;
+                    }
+                    iter.links.push((level, links));
+                }
+            }
+        }
+        Ok((iter, total.unwrap_or(0)))
     }
     /// The next entry, `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Entry>> {
