@@ -34,6 +34,8 @@ macro_rules! print {
 // Top-down: a module uses only those below it.
 mod commands;
 
+mod ui;
+
 mod admin;
 mod agent;
 mod http;
@@ -75,6 +77,7 @@ pub mod readers {
     pub use crate::health::report::{detailed_report, report};
     pub use crate::output::zone::parse_time;
     pub use crate::provision::addresses::parse_node;
+    pub use crate::ui::query::Query;
     pub use crate::up::state::State as UpState;
 }
 

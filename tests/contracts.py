@@ -226,6 +226,7 @@ def use(run, home):
     run("snapshots", "--group-by", "host,tags")
     run("ls", one)
     run("find", "big", "link", "--newest", "2100-01-01 12:00")
+    run("versions", tree)
     run("diff", one, two, "--metadata")
     for mode in ["restore-size", "files-by-contents", "blobs-per-file", "raw-data"]:
         run("stats", "--mode", mode)
@@ -310,6 +311,9 @@ def use(run, home):
     run("plan")
     run("doctor")
     run("agent status")
+    with subprocess.Popen([run.program, "ui", "--json"], env=run.env, stdout=subprocess.PIPE) as console:
+        run.contract.check("ui", json.loads(console.stdout.readline()), "ui")
+        console.terminate()
     # No server can listen on port 0.
     run("notify test", "http://127.0.0.1:0/hook", code=1)
     run("cluster grant", "laptop", "append-only")

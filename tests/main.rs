@@ -12,6 +12,7 @@ mod cache;
 mod choosing;
 mod clouds;
 mod compat;
+mod console;
 mod costs;
 mod damage;
 mod deploy;

@@ -20,7 +20,7 @@ const DEPENDENCIES: [(&str, &[&str]); 8] = [
 ];
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
-const HOMES: [(&str, &[&str]); 33] = [
+const HOMES: [(&str, &[&str]); 34] = [
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
@@ -57,7 +57,8 @@ const HOMES: [(&str, &[&str]); 33] = [
     ("zip", &["client/src/dump/as_zip.rs"]),
     ("fuser", &["src/commands/mount/"]),
     ("hyper", &["proto/src/"]),
-    ("axum", &["src/http/", "fuzz/src/cluster/proxy.rs"]),
+    ("maud", &["src/ui/"]),
+    ("axum", &["src/http/", "src/ui/", "fuzz/src/cluster/proxy.rs"]),
     ("prost_reflect", &["fuzz/src/cluster/proxy.rs"]),
     ("x509_parser", &["proto/src/"]),
     ("notify", &["src/agent/"]),

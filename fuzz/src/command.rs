@@ -4,7 +4,7 @@
 use super::sample::node;
 use super::{Target, joined, pieces};
 use farshore::readers::{
-    AgentConfig, Due, Memory, Plan, Site, UpState, detailed_report, link_of, open_blob, parse_index,
+    AgentConfig, Due, Memory, Plan, Query, Site, UpState, detailed_report, link_of, open_blob, parse_index,
     parse_key, parse_node, parse_snapshots, parse_store, parse_time, parse_tree, parse_variables, report,
 };
 use farshore_client::api::ClusterStatus;
@@ -26,7 +26,21 @@ pub const TARGETS: &[Target] = &[
     Target { name: "health", run: health, seeds: health_seeds, memory: 0 },
     Target { name: "listing", run: listing, seeds: listing_seeds, memory: 0 },
     Target { name: "restic", run: restic, seeds: restic_seeds, memory: 0 },
+    Target { name: "console", run: console, seeds: console_seeds, memory: 0 },
 ];
+
+/// Parses the parameters of a request to the web console. Its own encoding of them is harmless in a
+/// header and means the same.
+fn console(bytes: &[u8]) {
+    let query = Query::parse(bytes);
+    let encoded = query.to_string();
+    assert!(encoded.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"%&=/.-_".contains(&byte)));
+    assert_eq!(Query::parse(encoded.as_bytes()), query);
+}
+
+fn console_seeds() -> Vec<Vec<u8>> {
+    ["snapshot=4f1c&path=/a+b/%FF%0A&page=2", "with=path%3D%2525%26with%3Dx&=&text"].map(Vec::from).into()
+}
 
 /// Parses a bucket's listing, and maps each key to a path and back.
 fn listing(bytes: &[u8]) {

@@ -38,8 +38,10 @@ mod restore;
 mod snapshots;
 mod stats;
 mod tag;
+mod ui;
 mod undelete;
 mod up;
+mod versions;
 
 #[cfg(test)]
 mod tests;
@@ -79,8 +81,10 @@ pub use restore::*;
 pub use snapshots::*;
 pub use stats::*;
 pub use tag::*;
+pub use ui::*;
 pub use undelete::*;
 pub use up::*;
+pub use versions::*;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -292,6 +296,14 @@ pub enum Command {
   farshore find \"*.pdf\"
   farshore find --ignore-case --snapshot latest \"report*\"")]
     Find(FindArgs),
+    /// List the versions of a file or directory across snapshots
+    ///
+    /// Snapshots in which the path has equal contents share one line. The version that was backed
+    /// up last comes first.
+    #[command(after_help = "Examples:
+  farshore versions /etc/fstab
+  farshore versions --host laptop notes.txt")]
+    Versions(VersionsArgs),
     /// Show the differences between two snapshots
     ///
     /// Each path is marked: + added, - removed, M contents changed, T type changed, U metadata
@@ -316,6 +328,16 @@ pub enum Command {
     #[command(after_help = "Examples:
   farshore mount /mnt/backups")]
     Mount(MountArgs),
+    /// Serve a web console on this machine
+    ///
+    /// Prints the console's URL and runs until Ctrl-C. The URL contains a secret token. The console
+    /// shows the cluster's health, browses and restores snapshots, and runs drills. It cannot
+    /// forget, prune or change keys. Without a passphrase it shows the overview, and asks for one
+    /// on the other pages.
+    #[command(after_help = "Examples:
+  farshore ui
+  farshore ui --listen 127.0.0.1:8400")]
+    Ui(UiArgs),
     /// Restore a snapshot, or part of one
     ///
     /// With SNAPSHOT:PATH, the contents of PATH are restored directly into the target.

@@ -4,14 +4,14 @@ use crate::admin::grants::scope;
 use crate::args::{AgentCommand, Global};
 use crate::context::profile::{connect, repo_name};
 use crate::exit::{self, Exit};
+use crate::health::jobs::row;
 use crate::http::json::Drill;
 use crate::output::json;
 use crate::output::table::{Table, left};
-use crate::output::text::ago;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
-use farshore_core::units::{clock, rfc3339};
+use farshore_core::units::rfc3339;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -54,25 +54,6 @@ async fn status(global: &Global) -> Result<u8, Exit> {
         println!("{table}");
     }
     Ok(exit::OK)
-}
-
-fn row(known: &KnownJob, now: u64) -> [String; 6] {
-    let job = &known.job;
-    let state = match (job.run, job.failed) {
-        (Some(run), _) if run.until_ms > now => "running",
-        _ if known.late_ms > 0 => "LATE",
-        (_, Some(_)) => "failed",
-        _ if job.saved.is_none() => "waiting",
-        _ => "ok",
-    };
-    let since = |at: u64| ago(now.saturating_sub(at));
-    let saved = job.saved.map_or_else(|| "never".into(), |saved| since(saved.at_ms));
-    let promised = job.promised_ms.map_or_else(|| "-".into(), |ms| clock(ms / 1_000));
-    let drill = job.drill.map_or_else(
-        || "never".into(),
-        |drill| format!("{} {}", if drill.passed { "passed" } else { "FAILED" }, since(drill.at_ms)),
-    );
-    [job.name.to_string(), known.repo_name.clone(), state.into(), saved, promised, drill]
 }
 
 /// The output of `farshore agent status --json`: all reported jobs, by repository and name.

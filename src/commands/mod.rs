@@ -34,9 +34,11 @@ mod sim;
 mod snapshots;
 mod stats;
 mod tag;
+mod ui;
 mod undelete;
 mod up;
 mod version;
+mod versions;
 
 use crate::args::{Cli, ClusterCommand, Command};
 use crate::context::{profile, signals};
@@ -56,7 +58,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     if (global.stale || is_offline) && !is_read_only(&cli.command) {
         let flag = if is_offline { "--store" } else { "--stale" };
         return Err(Exit::failure(format!(
-            "{flag} can only be used with read-only commands: snapshots, ls, find, diff, cat, dump, mount, stats, restore, check"
+            "{flag} can only be used with read-only commands: snapshots, ls, find, versions, diff, cat, dump, mount, ui, stats, restore, check"
         )));
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
@@ -71,6 +73,8 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Snapshots(args) => snapshots::run(args, &global).await,
         Command::Ls(args) => ls::run(args, &global).await,
         Command::Find(args) => find::run(args, &global).await,
+        Command::Versions(args) => versions::run(args, &global).await,
+        Command::Ui(args) => ui::run(args, &global).await,
         Command::Diff(args) => diff::run(args, &global).await,
         Command::Cat(args) => cat::run(args, &global).await,
         Command::Dump(args) => dump::run(args, &global).await,
@@ -114,13 +118,15 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
 }
 
 fn is_read_only(command: &Command) -> bool {
-    use Command::{Cat, Check, Diff, Dump, Find, Ls, Mount, Restore, Snapshots, Stats};
+    use Command::{Cat, Check, Diff, Dump, Find, Ls, Mount, Restore, Snapshots, Stats, Ui, Versions};
     matches!(
         command,
         Snapshots(_)
             | Stats(_)
             | Ls(_)
             | Find(_)
+            | Versions(_)
+            | Ui(_)
             | Diff(_)
             | Cat(_)
             | Dump(_)

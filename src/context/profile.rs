@@ -180,7 +180,17 @@ async fn unlock<T, F>(global: &Global, attempt: impl Fn(Secret) -> F) -> Result<
 where
     F: Future<Output = farshore_client::Result<T>>,
 {
-    let (first, others) = secret::candidates(global)?;
+    unlock_with(secret::candidates(global)?, attempt).await
+}
+
+/// Like [`unlock`], with secrets that were already read.
+pub async fn unlock_with<T, F>(
+    (first, others): (Secret, Vec<Secret>),
+    attempt: impl Fn(Secret) -> F,
+) -> Result<T, Exit>
+where
+    F: Future<Output = farshore_client::Result<T>>,
+{
     let mut opened = attempt(first).await;
     for secret in others {
         if matches!(opened, Err(Error::WrongPassword(_))) {

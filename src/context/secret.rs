@@ -36,6 +36,12 @@ pub fn candidates(global: &Global) -> Result<(Secret, Vec<Secret>), Exit> {
     Ok((Secret::passphrase(first), others.into_iter().map(Secret::passphrase).collect()))
 }
 
+/// Whether the flags or the environment name a secret, so that [`candidates`] does not prompt.
+pub fn is_given(global: &Global) -> bool {
+    let files = [&global.recovery_key_file, &global.key_file, &global.password_file];
+    files.iter().any(|file| file.is_some()) || global.password_command.is_some() || global.password.is_some()
+}
+
 /// Loads the recovery key or key file that the flags name. A recovery key takes precedence, because
 /// it is given only deliberately.
 fn key(global: &Global) -> Result<Option<Secret>, Exit> {

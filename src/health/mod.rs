@@ -4,6 +4,7 @@
 pub mod checks;
 pub mod codes;
 mod figures;
+pub mod jobs;
 pub mod json;
 pub mod migration;
 pub mod repair;
@@ -13,3 +14,4 @@ pub mod survival;
 #[cfg(test)]
 mod testing;
 mod text;
+pub mod verdict;

@@ -78,7 +78,7 @@ impl Report {
     }
 
     /// All findings, the most severe first.
-    pub(super) fn findings(&self) -> &[Finding] {
+    pub(crate) fn findings(&self) -> &[Finding] {
         &self.findings
     }
 
@@ -87,12 +87,12 @@ impl Report {
     }
 
     /// The nodes that are not retired.
-    pub(super) fn members(&self) -> impl Iterator<Item = &NodeStatus> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &NodeStatus> {
         self.status.nodes.iter().filter(|n| n.node.state != NodeState::Retired)
     }
 
     /// The members of each region.
-    pub(super) fn regions(&self) -> BTreeMap<&str, Vec<&NodeStatus>> {
+    pub(crate) fn regions(&self) -> BTreeMap<&str, Vec<&NodeStatus>> {
         let mut regions = BTreeMap::<&str, Vec<&NodeStatus>>::new();
         for node in self.members() {
             regions.entry(node.node.region.as_str()).or_default().push(node);

@@ -16,7 +16,8 @@ pub fn file_name(path: &[u8]) -> &[u8] {
     path.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
 }
 
-fn kind(node: &Node) -> (char, &'static str) {
+/// The letter that `ls -l` shows for an entry's type, and the type's name.
+pub fn kind(node: &Node) -> (char, &'static str) {
     match node {
         Node::File { .. } => ('-', "file"),
         Node::Dir { .. } => ('d', "dir"),

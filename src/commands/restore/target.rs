@@ -1,17 +1,14 @@
 //! Opens the directory or the bucket that a restore writes.
 
 use crate::args::RestoreArgs;
-use crate::context::{files, paths};
+use crate::context::files;
 use crate::exit::Exit;
 use farshore_client::bucket::{BucketTarget, Environment, ObjectUrl};
 use farshore_client::files::{RealTarget, TargetOptions, WriteMode};
-use farshore_client::list::{ListedEntry, Snapshot};
+use farshore_client::list::Snapshot;
 use farshore_client::progress::Progress;
 use farshore_client::restore::{Options, Summary, Verified};
 use farshore_client::{Error, Repository};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::time::Duration;
 
 /// How long an interrupted restore tries to abort its upload.
@@ -44,7 +41,8 @@ impl Target {
             // Restoring a subtree gives the target to the subtree's owner. Restoring it there again is
             // allowed.
             let part = options.root.as_deref().ok_or(refused)?;
-            files::own_or_given_dir(&args.target, owner_of(repository, snapshot, part).await?)?;
+            let owner = repository.entry(snapshot, part).await?.map(|entry| entry.meta.uid);
+            files::own_or_given_dir(&args.target, owner)?;
         }
         let how = WriteMode {
             sparse: args.sparse,
@@ -90,18 +88,4 @@ impl Target {
             let _ = tokio::time::timeout(CLEAN_UP_WAIT, target.abort_upload()).await;
         }
     }
-}
-
-/// The owner of a path in a snapshot. The root has no recorded owner.
-async fn owner_of(repository: &Repository, snapshot: &Snapshot, part: &[u8]) -> Result<Option<u32>, Exit> {
-    let path = paths::absolute(OsStr::from_bytes(&[b"/", part].concat()))?;
-    let Some(outer) = Path::new(OsStr::from_bytes(&path)).parent() else { return Ok(None) };
-    let mut owner = None;
-    let mut each = |entry: ListedEntry| {
-        if entry.path == path {
-            owner = Some(entry.meta.uid);
-        }
-    };
-    repository.ls(snapshot, outer.as_os_str().as_bytes(), false, &mut each).await?;
-    Ok(owner)
 }

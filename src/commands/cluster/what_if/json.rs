@@ -1,6 +1,6 @@
 //! The JSON form of a prediction.
 
-use super::prediction::{Estimate, Prediction};
+use crate::admin::what_if::prediction::{Estimate, Prediction};
 use crate::health::json::{Margin, node_states};
 use farshore_core::id::{NodeId, hex};
 use farshore_core::units::rfc3339;

@@ -1,16 +1,15 @@
 //! `farshore cluster what-if`: predicts the effect of losing nodes, temporarily or permanently.
 
 mod json;
-mod prediction;
-mod text;
 
 use crate::admin::outage::{asked, resolve};
+use crate::admin::what_if::prediction::Prediction;
+use crate::admin::what_if::text;
 use crate::args::{Global, WhatIfArgs};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use crate::output::{self, progress};
 use farshore_core::units::Bytes;
-use prediction::Prediction;
 
 pub async fn run(args: &WhatIfArgs, global: &Global) -> Result<u8, Exit> {
     let link_rate = args.line.parse::<Bytes>().map_err(|e| Exit::failure(format!("--line: {e}")))?.0;

@@ -16,28 +16,40 @@ pub fn render(p: &Prediction) -> String {
     if p.reply.stale {
         out += "  no leader confirmed this: it may be out of date, and free space is unknown\n";
     }
-    let temporary = [
+    sections(p).iter().fold(out, |out, (heading, rows)| out + &section(heading, rows))
+}
+
+/// A label and its lines.
+pub type Row = (&'static str, Vec<String>);
+
+/// The parts of a prediction, each a heading and its rows.
+pub fn sections(p: &Prediction) -> [(&'static str, Vec<Row>); 3] {
+    let temporary = vec![
         ("reads", reads(p)),
         ("snapshots", snapshots(p)),
         ("margin", margins(p)),
         ("quorum", vec![quorum(p)]),
         ("backups", backups(p, |write| backups_during_outage(p, write))),
     ];
-    let permanent = [
+    let permanent = vec![
         ("data", vec![data_loss(p)]),
         ("repair", repair(p)),
         ("space", space(p)),
         ("backups", backups(p, backups_after_loss)),
     ];
-    let restore =
-        [("size", vec![Bytes(p.readable_bytes()).to_string()]), ("time", vec![duration(&p.restore_time())])];
-    out += &section("while the nodes are down", &temporary);
-    out += &section("if they never return", &permanent);
-    out + &section("restoring all readable data", &restore)
+    let restore = vec![
+        ("size", vec![Bytes(p.readable_bytes()).to_string()]),
+        ("time", vec![duration(&p.restore_time())]),
+    ];
+    [
+        ("while the nodes are down", temporary),
+        ("if they never return", permanent),
+        ("restoring all readable data", restore),
+    ]
 }
 
 /// A heading, then each label beside its lines. A label without lines is omitted.
-fn section(heading: &str, rows: &[(&str, Vec<String>)]) -> String {
+fn section(heading: &str, rows: &[Row]) -> String {
     let mut table = Table::new([left(""), wrapped("")]);
     for (label, lines) in rows {
         for (index, line) in lines.iter().enumerate() {

@@ -1,0 +1,46 @@
+//! `farshore ui`: serves the web console until it is stopped.
+
+use crate::args::{Global, UiArgs};
+use crate::context::signals;
+use crate::exit::{self, Exit};
+use crate::output::json;
+use crate::ui::Server;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// Runs `farshore ui`.
+pub async fn run(args: UiArgs, global: &Global) -> Result<u8, Exit> {
+    let server = Server::bind(&args.listen, global).await?;
+    if global.json {
+        json::print(&Listening { url: server.url() });
+    } else {
+        println!("{}", server.url());
+        if !global.quiet {
+            eprintln!("Open this URL in a browser. It gives access to your backups, so keep it private.");
+            eprintln!("Ctrl-C stops the console.");
+        }
+    }
+    tokio::select! {
+        biased;
+        stopped = signals::stop_signal() => stopped.map(|()| exit::OK),
+        failed = server.run() => failed.map(|()| exit::OK),
+    }
+}
+
+/// The console accepts connections.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "listening")]
+struct Listening {
+    /// The console's URL, with its secret token.
+    url: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::output::json::testing::{assert_lines, tagged};
+
+    #[test]
+    fn schema_is_current() {
+        assert_lines("ui", "One line, when the console has started.", &[tagged::<super::Listening>()]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Answers in one sentence whether the data is safe.
+
+use super::checks::names;
+use super::codes::Severity;
+use super::report::Report;
+use super::status::HEARTBEAT_OVERDUE_MS;
+use crate::output::text::count;
+use farshore_core::topology::NodeState;
+
+impl Report {
+    /// The sentence and its severity. The worst fact decides.
+    pub fn verdict(&self) -> (Severity, String) {
+        let status = self.status();
+        let overdue = names(status, |n| n.node.state == NodeState::Up && n.silent_ms > HEARTBEAT_OVERDUE_MS);
+        let (severity, sentence) = if status.unreadable > 0 {
+            let packs = count(status.packs, "pack");
+            (Severity::Error, format!("Some of your data cannot be read: {} of {packs}.", status.unreadable))
+        } else if status.stale {
+            (
+                Severity::Error,
+                "The cluster has no quorum, so it cannot confirm that your data is safe.".into(),
+            )
+        } else if status.packs == 0 {
+            (Severity::Warn, "Nothing is backed up yet.".into())
+        } else if status.endangered > 0 {
+            (
+                Severity::Warn,
+                "Your data is readable but at risk: one more failure could lose some of it.".into(),
+            )
+        } else if status.under_target > 0 {
+            (Severity::Warn, "Your data is readable, but has less redundancy than it should.".into())
+        } else if let Some(names) = overdue {
+            (Severity::Warn, format!("Your data may be at risk: there is no heartbeat from {names}."))
+        } else if !status.late_jobs.is_empty() || !self.failed_jobs().is_empty() {
+            (
+                Severity::Warn,
+                "Stored data is safe, but recent changes are not: a backup is late or failed.".into(),
+            )
+        } else if self.survival().data() == Some(true) {
+            (Severity::Ok, "Your data is safe: it survives the loss of any one provider.".into())
+        } else if status.survives_region {
+            (Severity::Ok, "Your data is safe: it survives the loss of any one region.".into())
+        } else {
+            let fatal = status.fatal_regions.join(" or ");
+            (Severity::Warn, format!("Your data is readable, but would not survive the loss of {fatal}."))
+        };
+        (severity.max(self.severity()), sentence)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::health::report::{report, sample};
+    use farshore_client::api::ClusterStatus;
+
+    #[test]
+    fn the_data_is_called_safe_only_if_nothing_speaks_against_it() {
+        let mut good = ClusterStatus { packs: 9, survives_region: true, stale: false, ..sample() };
+        (good.unreadable, good.endangered, good.under_target) = (0, 0, 0);
+        good.nodes.iter_mut().for_each(|node| node.silent_ms = 0);
+        good.late_jobs.clear();
+        let says = |change: fn(&mut ClusterStatus)| {
+            let mut status = good.clone();
+            change(&mut status);
+            report(status).verdict().1
+        };
+        assert!(says(|_| {}).starts_with("Your data is safe"));
+        assert!(says(|s| s.unreadable = 1).contains("cannot be read"));
+        assert!(says(|s| s.stale = true).contains("no quorum"));
+        assert!(says(|s| s.packs = 0).starts_with("Nothing"));
+        assert!(says(|s| s.endangered = 1).contains("at risk"));
+        assert!(says(|s| s.under_target = 1).contains("less redundancy"));
+        assert!(says(|s| s.nodes[0].silent_ms = 9_000).contains("no heartbeat"));
+        assert!(says(|s| s.survives_region = false).contains("would not survive"));
+    }
+}

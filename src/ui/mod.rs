@@ -1,0 +1,84 @@
+//! The web console: an HTTP server on loopback that renders its pages with the client's keys.
+//!
+//! A request passes the `guard`, and `routes` sends it to one of the `pages`. Pages are rendered
+//! here, by templates that escape all text. The one script only refreshes parts of them.
+
+mod routes;
+
+mod pages;
+
+mod console;
+mod guard;
+mod layout;
+mod tasks;
+mod widgets;
+
+mod failure;
+pub mod query;
+
+use crate::args::Global;
+use crate::exit::Exit;
+use crate::http::is_loopback;
+use crate::output::terminal;
+use axum::Router;
+use axum::extract::Request;
+use axum::serve::ListenerExt;
+use console::Console;
+use guard::Guard;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+/// A console that is bound to its port.
+pub struct Server {
+    listener: TcpListener,
+    addr: SocketAddr,
+    guard: Guard,
+    console: Arc<Console>,
+}
+
+impl Server {
+    /// Checks the flags and binds the port. The cluster is not contacted yet, because the console
+    /// must also start while it is down.
+    pub async fn bind(listen: &str, global: &Global) -> Result<Self, Exit> {
+        if !is_loopback(listen) {
+            return Err(Exit::failure(format!(
+                "--listen {listen}: give a loopback address, such as 127.0.0.1:8400; from another machine, use ssh -L"
+            )));
+        }
+        let console = Arc::new(Console::new(global)?);
+        let failed = |e| Exit::failure(format!("cannot listen on {listen}: {e}"));
+        let listener = TcpListener::bind(listen).await.map_err(failed)?;
+        Ok(Server { addr: listener.local_addr().map_err(failed)?, listener, guard: Guard::new(), console })
+    }
+
+    /// The address of the overview, with the token.
+    pub fn url(&self) -> String {
+        format!("http://{}/{}/", self.addr, self.guard.token())
+    }
+
+    /// Serves requests until the future is dropped.
+    pub async fn run(self) -> Result<(), Exit> {
+        let Server { listener, guard, console, .. } = self;
+        tokio::spawn(open_early(console.clone()));
+        let answer = move |request: Request| async move {
+            let response = match guard.admit(&request) {
+                Ok(route) => routes::answer(&console, &route, request).await,
+                Err(refusal) => refusal.into(),
+            };
+            guard::with_policies(response)
+        };
+        let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
+        let served = axum::serve(listener, Router::new().fallback(answer)).await;
+        served.map_err(|e| Exit::failure(format!("the console has stopped: {e}")))
+    }
+}
+
+/// Opens the repository before the first page needs it, and warns if the given secret fails.
+async fn open_early(console: Arc<Console>) {
+    if let Err(failure) = console.repository().await
+        && !failure.message.is_empty()
+    {
+        terminal::warn(&console.global, &format!("only the overview is available: {}", failure.message));
+    }
+}

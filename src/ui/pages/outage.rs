@@ -1,0 +1,75 @@
+//! What the loss of a provider or region would do.
+
+use crate::admin::outage::{asked, resolve};
+use crate::admin::what_if::prediction::Prediction;
+use crate::admin::what_if::text::sections;
+use crate::args::Gone;
+use crate::health::report::Report;
+use crate::ui::console::Console;
+use crate::ui::failure::Result;
+use crate::ui::query::Query;
+use crate::ui::widgets::{counted, deferred, sentence, size};
+use maud::{Markup, html};
+
+/// The link speed that estimates assume, in bytes per second. `cluster what-if` has the same default.
+const LINK_RATE: u64 = 100 << 20;
+
+/// The failure domains that a query names.
+pub fn selection(query: &Query) -> Gone {
+    let named = |kind| Vec::from_iter(query.has(kind).then(|| query.text(kind)));
+    Gone { region: named("region"), provider: named("provider"), node: Vec::new() }
+}
+
+/// The card of the overview. A prediction scans all packs, so it is loaded again only when the
+/// number of working nodes changes.
+pub fn placeholder(report: &Report, query: &Query) -> Markup {
+    let outage = asked(&selection(query));
+    let working = report.members().filter(|n| n.node.state.answers()).count();
+    html! {
+        @if !outage.is_empty() {
+            section.card {
+                div.heading { h2 { "If " (outage) " were lost" } a #clear-outage href="./" { "Close" } }
+                (deferred(&query.link("outage").with("working", working.to_string()), "Checking every pack…"))
+            }
+        }
+    }
+}
+
+pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
+    let (client, gone) = (console.client().await?, selection(query));
+    let nodes = resolve(&client.topology().await?, &gone)?;
+    let prediction =
+        Prediction::new(asked(&gone), client.operator()?.what_if(&nodes, |_, _| {}).await?, LINK_RATE);
+    let (tone, summary) = summary(&prediction);
+    Ok(html! {
+        p class={ "notice " (tone) } { (summary) }
+        @if prediction.reply.stale { p.dim { "No leader confirmed this, so it may be out of date." } }
+        div.columns.broad {
+            @for (heading, rows) in sections(&prediction) {
+                div {
+                    h3 { (sentence(heading)) }
+                    dl {
+                        @for (label, lines) in rows.iter().filter(|(_, lines)| !lines.is_empty()) {
+                            dt { (sentence(label)) }
+                            dd { @for line in lines { div { (line.replace("; see --line", "")) } } }
+                        }
+                    }
+                }
+            }
+        }
+    })
+}
+
+fn summary(prediction: &Prediction) -> (&'static str, String) {
+    let (packs, reply) = (&prediction.packs, &prediction.reply);
+    if packs.unreadable > 0 {
+        let (bytes, snapshots) = (size(packs.unreadable_bytes), counted(reply.incomplete, "snapshot"));
+        ("error", format!("{bytes} could not be read, which leaves {snapshots} incomplete."))
+    } else if !prediction.has_quorum() {
+        ("warn", "Everything could be restored with --stale, but backups would stop.".into())
+    } else if reply.writes.iter().any(|write| !write.away_why.is_empty()) {
+        ("warn", "Everything could be restored, but backups would stop.".into())
+    } else {
+        ("ok", "Everything could be restored, and backups would continue.".into())
+    }
+}

@@ -1,0 +1,211 @@
+//! The overview: whether the data is safe, and what needs attention. It needs no passphrase.
+
+use super::{outage, topology};
+use crate::health::codes::Severity;
+use crate::health::report::{Report, load_report};
+use crate::health::{jobs, repair};
+use crate::output::text::{ago, span};
+use crate::ui::console::Console;
+use crate::ui::failure::{Failure, Result};
+use crate::ui::layout::Page;
+use crate::ui::query::{Link, Query};
+use crate::ui::tasks::{Kind, Outcome};
+use crate::ui::widgets::{banner, bar, counted, name, number, sentence, size};
+use axum::http::StatusCode;
+use farshore_client::transport::jobs::KnownJob;
+use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::topology::NodeState;
+use farshore_core::units::total;
+use maud::{Markup, html};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+const REFRESH_MS: u32 = 2_000;
+/// After this time the cluster is shown as not answering.
+const STATUS_WAIT: Duration = Duration::from_secs(15);
+/// Jobs that are listed, the most urgent first.
+const JOBS_SHOWN_MAX: usize = 20;
+
+pub async fn page(console: &Console, query: &Query) -> Page {
+    let parts = match within_wait(async { Ok(load_report(console.client().await?).await?) }).await {
+        Ok(report) => parts(console, query, &report).await,
+        Err(failure) => {
+            let title = "The cluster does not answer, so the state of your data is unknown.";
+            let mut parts: [Markup; 5] = Default::default();
+            parts[0] = banner(
+                Severity::Error,
+                title,
+                html! { (sentence(&failure.message)) ". " code { "farshore doctor" } " tests the way to each node." },
+            );
+            parts
+        }
+    };
+    let body = html! {
+        @for (id, part) in ["verdict", "topology", "outage", "findings", "activity"].into_iter().zip(parts) {
+            div id=(id) data-live aria-live=[(id == "verdict").then_some("polite")] { (part) }
+        }
+    };
+    Page::new("", "Overview", body).refreshed(Some(REFRESH_MS))
+}
+
+async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| {
+        Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("no answer within {} s", STATUS_WAIT.as_secs()))
+    };
+    tokio::time::timeout(STATUS_WAIT, call).await.map_err(late)?
+}
+
+async fn parts(console: &Console, query: &Query, report: &Report) -> [Markup; 5] {
+    let jobs = if report.status().stale {
+        Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "jobs cannot be listed without a quorum"))
+    } else {
+        within_wait(async { Ok(console.client().await?.operator()?.jobs(None).await?) }).await
+    };
+    // Catalogue time stands still while nothing is written.
+    let now = report.status().catalogue_ms.max(SystemClock.now_ms());
+    let activity = html! {
+        div.columns { (repair_card(report)) (drill_card(console, jobs.as_deref().unwrap_or_default(), now)) }
+        (jobs_card(jobs, now))
+    };
+    [
+        verdict(report),
+        topology::render(report, query),
+        outage::placeholder(report, query),
+        findings(report),
+        activity,
+    ]
+}
+
+fn verdict(report: &Report) -> Markup {
+    let (severity, title) = report.verdict();
+    let up = report.members().filter(|n| n.node.state == NodeState::Up).count();
+    let detail = html! {
+        (up) " of " (counted(report.members().count() as u64, "node")) " up in "
+        (counted(report.regions().len() as u64, "region"))
+        @if report.status().stale { ", when it last had one" } @else { " · " (size(total(report.members().map(|n| n.used)))) " of shards" }
+    };
+    banner(severity, &title, detail)
+}
+
+fn findings(report: &Report) -> Markup {
+    html! {
+        @if !report.findings().is_empty() {
+            section.card {
+                h2 { "Needs attention" }
+                ul.findings {
+                    @for finding in report.findings() {
+                        @let about = finding.code.about();
+                        li {
+                            span { span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) } }
+                            div { p { (name(&finding.text)) } p.dim { "Next: " (name(&finding.next)) } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn repair_card(report: &Report) -> Markup {
+    let status = report.status();
+    if status.stale {
+        return html! { section.card { h2 { "Redundancy and repair" } p.dim { "Nothing is repaired without a quorum." } } };
+    }
+    // Shards on a node that is down count until the node is declared lost.
+    let is_waiting = report.members().any(|n| matches!(n.node.state, NodeState::Suspect | NodeState::Down));
+    let (queue, whole) =
+        (&status.repair, status.packs.saturating_sub(status.under_target.max(status.endangered)));
+    html! {
+        section.card {
+            h2 { "Redundancy and repair" }
+            p.figure { (number(whole)) " of " (counted(status.packs, "pack")) small { " fully redundant" @if is_waiting && whole > 0 { " once all nodes are back" } } }
+            div class=(if is_waiting || whole < status.packs { "warn" } else { "ok" }) { (bar(whole, status.packs)) }
+            p.dim {
+                @if queue.pending() > 0 {
+                    "Rebuilding " (counted(queue.pending(), "shard")) ", " (size(queue.queued_bytes))
+                    @if let Some(rate) = repair::rate(queue) { " at " (size(rate)) "/s" }
+                    @if let Some(seconds) = repair::eta(queue) { ", at least " (span(seconds.saturating_mul(1_000))) " to go" }
+                    "."
+                } @else if is_waiting {
+                    "Repair waits for the grace period of the nodes that are down."
+                } @else {
+                    "No repair is running."
+                }
+                @if queue.rebuilt > 0 { " " (counted(queue.rebuilt, "shard")) " rebuilt so far." }
+                @if !queue.held.is_empty() { " Throttled: " (queue.held) }
+            }
+        }
+    }
+}
+
+/// The newest drill that an agent has reported or this console has run.
+fn drill_card(console: &Console, jobs: &[KnownJob], now: u64) -> Markup {
+    let of_jobs = jobs.iter().filter_map(|known| {
+        let drill = known.job.drill?;
+        Some((
+            drill.at_ms,
+            drill.passed,
+            html! { "Job " (name(known.job.name.as_str())) ", in " (span(drill.took_ms)) "." },
+        ))
+    });
+    let own = console.tasks.of_kind(Kind::Drill).into_iter().filter_map(|task| {
+        let Outcome::Drilled(drill) = task.outcome()? else { return None };
+        let report = Link::to("task").with("id", task.id.to_string());
+        Some((drill.began_ms, drill.report.passed(), html! { a href=(report) { "Read the report" } "." }))
+    });
+    html! {
+        section.card {
+            h2 { "Last drill" }
+            @if let Some((at_ms, passed, source)) = of_jobs.chain(own).max_by_key(|(at_ms, ..)| *at_ms) {
+                p.figure {
+                    @if passed { span.tinted.ok { "Passed" } } @else { span.tinted.error { "Failed" } }
+                    small { " " (ago(now.saturating_sub(at_ms))) }
+                }
+                p.dim { (source) " " a #run-drill href="./drills" { "Run another" } "." }
+            } @else {
+                p.figure { "None recorded" }
+                p.dim { "A drill proves that a restore works without a region. " a #run-drill href="./drills" { "Run one" } "." }
+            }
+        }
+    }
+}
+
+fn jobs_card(jobs: Result<Vec<KnownJob>>, now: u64) -> Markup {
+    html! {
+        section.card {
+            h2 { "Scheduled backups" }
+            @match jobs {
+                Err(failure) => p.dim { (sentence(&failure.message)) "." },
+                Ok(jobs) if jobs.is_empty() => p.dim {
+                    "No agent has reported a job. " code { "farshore agent run" } " backs up on a schedule."
+                },
+                Ok(jobs) => (jobs_table(jobs, now)),
+            }
+        }
+    }
+}
+
+fn jobs_table(mut known: Vec<KnownJob>, now: u64) -> Markup {
+    known.sort_by_key(|known| Reverse((known.late_ms, known.job.failed.is_some())));
+    html! {
+        table {
+            thead { tr { th { "Job" } th { "State" } th { "Last good backup" } th.wide { "Promised" } th.wide { "Last drill" } } }
+            tbody {
+                @for job in known.iter().take(JOBS_SHOWN_MAX) {
+                    @let [title, repository, state, saved, _, drill] = jobs::row(job, now);
+                    @let tone = if job.late_ms > 0 || job.job.failed.is_some() { "warn" } else { "ok" };
+                    tr {
+                        td { (name(title)) " " span.dim { "in " (name(repository)) } }
+                        td { span class={ "pill " (tone) } { (state.to_lowercase()) } }
+                        td { (saved) }
+                        td.wide { (job.job.promised_ms.map_or("nothing".into(), |ms| format!("every {}", span(ms)))) }
+                        td.wide { (drill) }
+                    }
+                }
+            }
+        }
+        @if known.len() > JOBS_SHOWN_MAX {
+            p.dim { code { "farshore agent status" } " lists all " (number(known.len() as u64)) " jobs." }
+        }
+    }
+}

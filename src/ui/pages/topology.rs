@@ -1,0 +1,79 @@
+//! The picture of providers, regions and nodes.
+
+use crate::health::report::Report;
+use crate::health::status::{HEARTBEAT_OVERDUE_MS, is_away, is_full};
+use crate::ui::query::{Link, Query};
+use crate::ui::widgets::{bar, name, size};
+use farshore_client::api::NodeStatus;
+use farshore_core::topology::NodeState;
+use maud::{Markup, html};
+use std::collections::BTreeMap;
+
+pub fn render(report: &Report, query: &Query) -> Markup {
+    let mut providers = BTreeMap::<&str, Vec<(&str, Vec<&NodeStatus>)>>::new();
+    for (region, mut nodes) in report.regions() {
+        nodes.sort_by_key(|n| &n.node.name);
+        providers.entry(nodes[0].node.region.provider()).or_default().push((region, nodes));
+    }
+    html! {
+        section.card {
+            div.heading { h2 { "Where your data is" } span.dim { "Select a provider or region to see what its loss would do." } }
+            div.providers {
+                @for (provider, regions) in providers {
+                    div.provider.chosen[query.text("provider") == provider] {
+                        (choice(query, "provider", provider, provider))
+                        @for (region, nodes) in regions {
+                            div.region.chosen[query.text("region") == region] {
+                                (choice(query, "region", region, region.split_once('/').map_or(region, |(_, own)| own)))
+                                @for node in nodes { (tile(report, node)) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A link that selects a failure domain, or clears the selection if it is this one.
+fn choice(query: &Query, kind: &str, value: &str, label: &str) -> Markup {
+    let is_chosen = query.text(kind) == value;
+    let href = if is_chosen { "./".into() } else { format!("{}#outage", Link::to("").with(kind, value)) };
+    html! {
+        a.domain id={ (kind) "-" (value) } href=(href) aria-label={ "What if " (kind) " " (value) " is lost?" } {
+            (name(label)) small { @if is_chosen { "assumed lost" } @else { (kind) } }
+        }
+    }
+}
+
+fn tile(report: &Report, n: &NodeStatus) -> Markup {
+    let status = report.status();
+    let (tone, state) = match n.node.state {
+        _ if report.store_error(n).is_some() => ("error", "store down"),
+        NodeState::Suspect => ("warn", "suspect"),
+        state if is_away(state, n.silent_ms) => ("error", state.as_str()),
+        _ if status.stale && status.answering != n.node.id => ("", "unknown"),
+        _ if n.silent_ms > HEARTBEAT_OVERDUE_MS => ("warn", "no heartbeat"),
+        _ if is_full(n) => ("warn", "full"),
+        _ if n.slow => ("warn", "slow"),
+        NodeState::Up => ("ok", "up"),
+        state => ("warn", state.as_str()),
+    };
+    // The disk may be smaller than the capacity that the node offers.
+    let capacity = n.node.capacity.min(n.used.saturating_add(n.free));
+    html! {
+        div class={ "node " (tone) } {
+            div.row {
+                strong { (name(n.node.name.as_str())) }
+                @if status.leader == Some(n.node.id) && !status.stale { span.pill { "leader" } } @else if n.voter { span.pill { "voter" } }
+                span.state { (state) }
+            }
+            (bar(n.used, capacity))
+            small.dim {
+                @if n.node.capacity == 0 { "stores no shards" }
+                @else if n.heard { (size(n.used)) " of " (size(capacity)) }
+                @else { "usage unknown" }
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The web console's guards and downloads over plain HTTP, and `farshore versions`. The tests in a
+//! browser are in `tests/console/`.
+
+use crate::harness::{Dev, farshore};
+use serde_json::Value;
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+
+struct Console {
+    process: Child,
+    addr: String,
+    token: String,
+}
+
+impl Console {
+    fn start(dev: &Dev) -> Self {
+        let mut process =
+            farshore().envs(dev.env()).args(["ui", "-q"]).stdout(Stdio::piped()).spawn().unwrap();
+        let mut url = String::new();
+        BufReader::new(process.stdout.take().unwrap()).read_line(&mut url).unwrap();
+        let (addr, token) = url.strip_prefix("http://").unwrap().trim_end().split_once('/').unwrap();
+        Console { addr: addr.into(), token: token.trim_end_matches('/').into(), process }
+    }
+
+    /// Returns the head and the body of the response. `TOKEN` and `ADDR` are replaced.
+    fn ask(&self, request: &str, headers: &str) -> (String, Vec<u8>) {
+        let request = format!("{request} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+        let mut stream = TcpStream::connect(&self.addr).unwrap();
+        stream
+            .write_all(request.replace("TOKEN", &self.token).replace("ADDR", &self.addr).as_bytes())
+            .unwrap();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        let end = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap();
+        (String::from_utf8(response[..end].into()).unwrap(), response[end + 4..].into())
+    }
+}
+
+impl Drop for Console {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn the_console_serves_only_its_own_pages_and_versions_are_folded() {
+    let work = tempfile::tempdir().unwrap();
+    let dev = Dev::start_with(&work.path().join("dev"), &["--nodes-per-region", "1"]);
+    dev.init();
+    let file = work.path().join("a\"\r\nX-Injected: <b>");
+    let path = file.to_str().unwrap();
+    for text in ["one", "one", "<script>"] {
+        fs::write(&file, text).unwrap();
+        dev.ok(&["backup", path]);
+    }
+    let versions: Vec<Value> = serde_json::from_str(&dev.ok(&["versions", "--json", path])).unwrap();
+    let sizes = versions
+        .iter()
+        .map(|v| (v["entry"]["size"].as_u64().unwrap(), v["snapshots"].as_array().unwrap().len()));
+    assert_eq!(sizes.collect::<Vec<_>>(), [(8, 1), (3, 2)]);
+    assert!(dev.ok(&["versions", path]).ends_with("2 versions in 3 snapshots\n"));
+    dev.fails(&["versions", "--host", "other", path], 1, "no snapshot contains");
+
+    dev.fails(&["ui", "--listen", "0.0.0.0:0"], 1, "loopback");
+    let console = Console::start(&dev);
+    for (request, headers, status) in [
+        ("GET /TOKEN/", "Host: ADDR", 200),
+        ("GET /TOKEN/", "Host: localhost:1\r\nOrigin: http://localhost:1", 200),
+        ("GET /TOKEN", "Host: ADDR", 303),
+        ("GET /", "Host: ADDR", 403),
+        ("GET /console.css", "Host: ADDR", 403),
+        ("GET /TOKEN0/", "Host: ADDR", 403),
+        ("GET /TOKEN/", "Host: example.org", 403),
+        ("GET /TOKEN/", "Host: ADDR\r\nOrigin: http://example.org", 403),
+        ("POST /TOKEN/drills", "Host: ADDR\r\nOrigin: null", 403),
+        ("POST /TOKEN/drills", "Host: ADDR\r\nOrigin: http://127.0.0.1:1", 403),
+        ("POST /TOKEN/forget", "Host: ADDR", 404),
+        ("DELETE /TOKEN/snapshots", "Host: ADDR", 405),
+        ("GET /TOKEN/files?path=/../etc", "Host: ADDR", 400),
+        ("GET /TOKEN/files?snapshot=ffffffff", "Host: ADDR", 404),
+        ("GET /TOKEN/files?path=/&page=18446744073709551615", "Host: ADDR", 200),
+    ] {
+        let (head, _) = console.ask(request, headers);
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{request} {headers}: {head}");
+        assert!(head.contains("content-security-policy: default-src 'none'"), "{head}");
+    }
+
+    let encoded = percent_encoding::utf8_percent_encode(path, percent_encoding::NON_ALPHANUMERIC);
+    let (head, body) = console.ask(&format!("GET /TOKEN/download?path={encoded}"), "Host: ADDR");
+    assert_eq!(body, b"<script>");
+    assert!(head.contains("content-disposition: attachment;") && head.contains("nosniff"), "{head}");
+    assert!(!head.to_lowercase().contains("\nx-injected"), "{head}");
+    let (_, page) = console.ask(&format!("GET /TOKEN/files?path={encoded}"), "Host: ADDR");
+    let page = String::from_utf8(page).unwrap();
+    assert!(page.contains("&lt;b&gt;") && !page.contains("<b>") && !page.contains(&console.token));
+}
