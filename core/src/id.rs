@@ -126,6 +126,9 @@ byte_id!(
 byte_id!(
     /// An export of the catalogue.
     ExportId, 16, "export id");
+byte_id!(
+    /// A part of a live set: the hash of its bytes.
+    LivePartId, 32, "live part id");
 
 /// A node: the first eight bytes of the BLAKE3 hash of its public key, so that a new key is a new
 /// node.

@@ -27,10 +27,13 @@ pub const LEVEL_ACCESS: u32 = 6;
 pub const LEVEL_ADMIN_LOCKS: u32 = 7;
 /// A scheme can limit the shards with one provider.
 pub const LEVEL_PROVIDERS: u32 = 8;
+/// Live sets can be stored in parts, and a repository's sealed settings can be replaced.
+pub const LEVEL_LIVE_PARTS: u32 = 9;
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL: u32 = LEVEL_PROVIDERS;
+pub const FEATURE_LEVEL: u32 = LEVEL_LIVE_PARTS;
 
 const _: () = assert!(LEVEL_FIRST < LEVEL_AUDIT && LEVEL_AUDIT < LEVEL_RECODE);
 const _: () = assert!(LEVEL_RECODE < LEVEL_MIGRATE && LEVEL_MIGRATE < LEVEL_KEYS);
 const _: () = assert!(LEVEL_KEYS < LEVEL_ACCESS && LEVEL_ACCESS < LEVEL_ADMIN_LOCKS);
-const _: () = assert!(LEVEL_ADMIN_LOCKS < LEVEL_PROVIDERS && LEVEL_PROVIDERS <= FEATURE_LEVEL);
+const _: () = assert!(LEVEL_ADMIN_LOCKS < LEVEL_PROVIDERS && LEVEL_PROVIDERS < LEVEL_LIVE_PARTS);
+const _: () = assert!(LEVEL_LIVE_PARTS <= FEATURE_LEVEL);

@@ -158,6 +158,8 @@ mutants! {
         "A full node refuses the shard that would replace its corrupt copy.";
     IgnoreProviders, "ignore-providers", "spread",
         "Placement and repair keep a scheme's limit per region and ignore its limit per provider.";
+    PartsNotLive, "parts-not-live", "durable",
+        "Garbage collection ignores the live sets that are stored in parts.";
 }
 
 impl fmt::Display for Mutant {

@@ -7,6 +7,7 @@
 use super::sample::{fixtures, life};
 use super::{Recode, Target, exact, joined, one_of, pieces, seeds_for, settles};
 use farshore_core::catalogue::command::COMMAND_VERSION;
+use farshore_core::catalogue::live_parts;
 use farshore_core::catalogue::{Actor, Asked, Command, Proposal, Reply};
 use farshore_core::id::{ClusterId, ExportId, NodeId, hash_parts};
 use farshore_node::catalogue::part::{PART_HEADER_BYTES, PartHeader};
@@ -154,6 +155,10 @@ fn journal_seeds() -> Vec<Vec<u8>> {
 }
 
 fn live_set(bytes: &[u8]) {
+    if let Some(parts) = live_parts::decode_manifest(bytes) {
+        assert_eq!(live_parts::encode_manifest(parts), bytes);
+        assert!(LiveSet::decode(bytes).is_err(), "a manifest is never a bitmap");
+    }
     let Ok(set) = LiveSet::decode(bytes) else { return };
     assert_eq!(set.encode(), bytes);
     assert!(set.from_on(farshore_core::id::Ordinal(0), 10).len() as u64 <= set.len());
@@ -167,6 +172,7 @@ fn live_set_seeds() -> Vec<Vec<u8>> {
         set(&mut std::iter::empty()),
         set(&mut [1, 2, 3, 70_000, 1 << 40].into_iter()),
         set(&mut (0..30_000)),
+        live_parts::encode_manifest([b"a", b"b"].map(|part| live_parts::part_id(part))),
         set(&mut (0..20_000).map(|n| n * 3)),
     ]
 }

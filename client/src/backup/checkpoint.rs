@@ -21,7 +21,7 @@ use std::time::Duration;
 const POLL_MS: u64 = 250;
 /// A checkpoint is due early once 1/`NEW_SHARE` of the stored bytes is new.
 const NEW_SHARE: u64 = 20;
-/// Backoff after a failed checkpoint, in milliseconds. Each attempt sends the whole live set.
+/// Backoff after a failed checkpoint, in milliseconds. Each attempt encodes the whole live set.
 const BACKOFF_MS: u64 = 10_000;
 
 /// The checkpoints of one backup.
@@ -79,7 +79,7 @@ impl<'a> Checkpoints<'a> {
     /// Commits one checkpoint.
     pub(super) async fn make(&self, tracker: &ChunkTracker) -> Result<()> {
         let ctx = self.ctx;
-        let live = tracker.live_so_far().encode()?;
+        let live = tracker.live_so_far().encode_for(ctx.catalogue.feature_level())?;
         let id = SnapshotId(random(&*ctx.host.entropy));
         let before = self.last();
         // Record the id first: the commit may succeed even if this future is dropped.

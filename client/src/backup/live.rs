@@ -5,6 +5,7 @@
 pub use crate::aliases::pipeline::live::*;
 use crate::error::{Error, Result};
 use farshore_core::id::Ordinal;
+use farshore_core::level::{LEVEL_FIRST, LEVEL_LIVE_PARTS};
 use farshore_core::limits::SNAPSHOT_BITMAP_BYTES_MAX;
 use roaring::RoaringTreemap;
 
@@ -25,16 +26,21 @@ impl LiveSet {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-    /// Serializes the set for the snapshot record. Fails if it exceeds the record's size limit.
+    /// Serializes the set for one snapshot record. Fails if it exceeds the record's size limit.
     pub fn encode(&mut self) -> Result<Vec<u8>> {
+        self.encode_for(LEVEL_FIRST)
+    }
+    /// Serializes the set for a cluster at this feature level. There is no size limit if the cluster
+    /// takes live sets in parts.
+    pub fn encode_for(&mut self, level: u32) -> Result<Vec<u8>> {
         self.0.optimize();
+        if level < LEVEL_LIVE_PARTS && self.0.serialized_size() > SNAPSHOT_BITMAP_BYTES_MAX {
+            return Err(Error::Invalid(format!(
+                "the snapshot needs chunks too scattered for one record; update all nodes to feature level {LEVEL_LIVE_PARTS}, or back up fewer paths at once"
+            )));
+        }
         let mut bytes = Vec::with_capacity(self.0.serialized_size());
         self.0.serialize_into(&mut bytes).expect("writing to memory does not fail");
-        if bytes.len() > SNAPSHOT_BITMAP_BYTES_MAX {
-            return Err(Error::Invalid(
-                "the snapshot needs chunks too scattered for one record; back up fewer paths at once".into(),
-            ));
-        }
         Ok(bytes)
     }
 }

@@ -6,6 +6,7 @@ use crate::api::{CatalogueApi, Topology};
 use crate::error::{Error, Result};
 use crate::local;
 use crate::transport::failover::FailoverConnection;
+use crate::transport::live_parts::PartSizes;
 use crate::transport::{GrpcCatalogue, Operator};
 use farshore_core::host::{Host, real, task};
 use farshore_core::limits::{CATALOGUE_CALL_MS, WARM_CONNECTIONS_MAX};
@@ -33,7 +34,18 @@ impl Client {
 
     /// Like [`Client::connect`], with a choice of read consistency.
     pub async fn connect_as(host: Host, profile: Profile, freshness: Freshness) -> Result<Client> {
-        let client = Self::unconnected(host, &profile, freshness)?;
+        Self::connect_with_part_sizes(host, profile, freshness, PartSizes::default()).await
+    }
+
+    /// Like [`Client::connect_as`], for tests of live sets in parts.
+    #[doc(hidden)]
+    pub async fn connect_with_part_sizes(
+        host: Host,
+        profile: Profile,
+        freshness: Freshness,
+        part_sizes: PartSizes,
+    ) -> Result<Client> {
+        let client = Self::unconnected(host, &profile, freshness, part_sizes)?;
         client.adopt(&profile, client.topology().await?)?;
         Ok(client)
     }
@@ -45,7 +57,8 @@ impl Client {
         freshness: Freshness,
         name: &str,
     ) -> Result<(Client, SealedRepository)> {
-        let (client, name) = (Self::unconnected(host, &profile, freshness)?, parse_name(name)?);
+        let (client, name) =
+            (Self::unconnected(host, &profile, freshness, PartSizes::default())?, parse_name(name)?);
         let connected = async { client.adopt(&profile, client.topology().await?) };
         let found = async { Ok(client.0.api.get_repository(&name).await) };
         let record = match tokio::try_join!(connected, found)?.1 {
@@ -72,7 +85,12 @@ impl Client {
         }
     }
 
-    fn unconnected(host: Host, profile: &Profile, freshness: Freshness) -> Result<Client> {
+    fn unconnected(
+        host: Host,
+        profile: &Profile,
+        freshness: Freshness,
+        part_sizes: PartSizes,
+    ) -> Result<Client> {
         let tls = Tls::new(&profile.credentials(), host.clock.clone());
         let tls = Arc::new(tls.map_err(|e| Error::Credential(e.to_string()))?);
         let peers = Arc::new(Peers::new(host.net.clone(), tls.clone()));
@@ -80,8 +98,9 @@ impl Client {
             FailoverConnection::new(host.net.clone(), tls, host.entropy.clone(), &profile.endpoints)?;
         let connection = Arc::new(connection);
         let operator = Arc::new(Operator::new(connection.clone(), host.entropy.clone()));
-        let api: Arc<dyn CatalogueApi> =
-            Arc::new(GrpcCatalogue::new(connection.clone(), peers.clone(), freshness));
+        let api: Arc<dyn CatalogueApi> = Arc::new(
+            GrpcCatalogue::new(connection.clone(), peers.clone(), freshness).with_part_sizes(part_sizes),
+        );
         let shards = Arc::new(GrpcShards::new(peers.clone()));
         Ok(Self::assemble(host, api, shards, Some(Direct { peers, connection, operator })))
     }

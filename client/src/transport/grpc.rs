@@ -2,17 +2,20 @@
 //! match its request is a protocol error instead of a later panic.
 
 use super::failover::{FailoverConnection, Failure};
+use super::live_parts::{PartSizes, split};
 use crate::api::*;
 use crate::error::{Error, Result};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::catalogue::command::PackCommitted;
+use farshore_core::catalogue::live_parts::{encode_manifest, part_id};
 use farshore_core::catalogue::{
     Migration, PackCommit, PackRecord, RepoChange, RepoRecord, RepoSettings, SnapshotRecord,
 };
 use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackNo, RepoId, SessionId, SnapshotId, StripeId,
 };
+use farshore_core::level::LEVEL_LIVE_PARTS;
 use farshore_core::limits::{
     COMMIT_PACKS_MAX, LOOKUP_CHUNKS_MAX, MIGRATIONS_MAX, NODES_LISTED_MAX, PAGE_ROWS_MAX,
 };
@@ -22,8 +25,15 @@ use farshore_proto::convert::{common, list, required};
 use farshore_proto::peers::Peers;
 use farshore_proto::status::{ApiError, stale_request};
 use farshore_proto::wire;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+/// Parts of a live set that are sent at the same time.
+const PARTS_IN_FLIGHT: usize = 4;
+/// Attempts to commit a live set in parts. The first learns which are missing. A further one is
+/// needed only if a snapshot that shares a part is removed meanwhile.
+const PART_ROUNDS: usize = 5;
 
 /// A cluster's catalogue, reached through any node that answers.
 pub struct GrpcCatalogue {
@@ -31,6 +41,7 @@ pub struct GrpcCatalogue {
     peers: Arc<Peers>,
     freshness: Freshness,
     feature_level: Arc<AtomicU32>,
+    part_sizes: PartSizes,
 }
 
 /// The read consistency of catalogue calls.
@@ -47,7 +58,17 @@ pub enum Freshness {
 impl GrpcCatalogue {
     /// Creates the client. Every topology that it fetches updates the addresses in `peers`.
     pub fn new(connection: Arc<FailoverConnection>, peers: Arc<Peers>, freshness: Freshness) -> Self {
-        GrpcCatalogue { connection, peers, freshness, feature_level: Arc::default() }
+        GrpcCatalogue {
+            connection,
+            peers,
+            freshness,
+            feature_level: Arc::default(),
+            part_sizes: PartSizes::default(),
+        }
+    }
+
+    pub(crate) fn with_part_sizes(self, part_sizes: PartSizes) -> Self {
+        GrpcCatalogue { part_sizes, ..self }
     }
 
     /// Wraps a request with its read consistency.
@@ -116,6 +137,27 @@ fn in_session(session: SessionId) -> impl Fn(Failure) -> Error {
 }
 
 impl GrpcCatalogue {
+    /// Sends the parts of a live set that are at these positions.
+    async fn send_parts(
+        &self,
+        session: SessionId,
+        repo: RepoId,
+        parts: &[Bytes],
+        positions: Vec<u32>,
+    ) -> Result<()> {
+        let send = |position: u32| async move {
+            let unknown = || Error::Protocol("an unknown part of the live set was requested".into());
+            let part = parts.get(position as usize).ok_or_else(unknown)?.clone();
+            let request = wire::CommitLivePartRequest {
+                session: bytes(session.as_bytes()),
+                repo: bytes(repo.as_bytes()),
+                part,
+            };
+            ask!(self, catalogue.commit_live_part, request).await.map(drop).map_err(in_session(session))
+        };
+        stream::iter(positions).map(send).buffered(PARTS_IN_FLIGHT).try_collect().await
+    }
+
     async fn snapshot_page(
         &self,
         repo: RepoId,
@@ -138,7 +180,7 @@ impl GrpcCatalogue {
 impl CatalogueApi for GrpcCatalogue {
     async fn topology(&self) -> Result<Topology> {
         let reply = ask!(self, catalogue.get_topology, wire::GetTopologyRequest {}).await?;
-        self.feature_level.store(reply.feature_level, Ordering::Relaxed);
+        self.feature_level.fetch_max(reply.feature_level, Ordering::Relaxed);
         let topology = topology_of(reply).map_err(protocol_error)?;
         self.learn(&topology);
         Ok(topology)
@@ -220,15 +262,37 @@ impl CatalogueApi for GrpcCatalogue {
     async fn commit_snapshot(
         &self,
         session: SessionId,
-        snapshot: SnapshotRecord,
+        mut snapshot: SnapshotRecord,
         replaces: Option<SnapshotId>,
     ) -> Result<SnapshotCommitted> {
-        let session_id = bytes(session.as_bytes());
+        let (repo, mut parts) = (snapshot.repo, Vec::new());
+        if snapshot.live.len() > self.part_sizes.whole_bytes_max && self.feature_level() >= LEVEL_LIVE_PARTS {
+            parts = split(&snapshot.live, self.part_sizes.ordinals)?;
+            snapshot.live = encode_manifest(parts.iter().map(|part| part_id(part)));
+        }
         let replaces = replaces.map(|id| bytes(id.as_bytes())).unwrap_or_default();
-        let snapshot = Some(snapshot.into());
-        let request = wire::CommitSnapshotRequest { session: session_id, snapshot, replaces };
-        let reply = ask!(self, catalogue.commit_snapshot, request).await.map_err(in_session(session))?;
-        Ok(SnapshotCommitted { committed_ms: reply.committed_ms, under_target: reply.under_target })
+        let request = wire::CommitSnapshotRequest {
+            session: bytes(session.as_bytes()),
+            snapshot: Some(snapshot.into()),
+            replaces,
+        };
+        for _ in 0..PART_ROUNDS {
+            let reply =
+                ask!(self, catalogue.commit_snapshot, request.clone()).await.map_err(in_session(session))?;
+            if reply.missing_parts.is_empty() {
+                return Ok(SnapshotCommitted {
+                    committed_ms: reply.committed_ms,
+                    under_target: reply.under_target,
+                });
+            }
+            match self.send_parts(session, repo, &parts, reply.missing_parts).await {
+                // A delayed copy of the request may have committed the snapshot before the session
+                // ended. The next attempt tells.
+                Ok(()) | Err(Error::SessionEnded(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(Error::Protocol("the cluster keeps asking for parts of the live set".into()))
     }
 
     async fn list_snapshots(
@@ -316,8 +380,10 @@ impl CatalogueApi for GrpcCatalogue {
         if self.freshness == Freshness::AsFound {
             return None;
         }
-        let others = self.connection.elsewhere()?;
-        Some(Arc::new(GrpcCatalogue::new(others, self.peers.clone(), self.freshness)))
+        // It shares the feature level, so that a confirmation splits a live set as the commit did.
+        let (connection, peers, feature_level) =
+            (self.connection.elsewhere()?, self.peers.clone(), self.feature_level.clone());
+        Some(Arc::new(GrpcCatalogue { connection, peers, feature_level, ..*self }))
     }
 }
 

@@ -7,6 +7,7 @@ pub mod export;
 pub mod failover;
 pub mod grpc;
 pub mod jobs;
+pub mod live_parts;
 pub mod queries;
 pub mod quota;
 pub mod recovery;

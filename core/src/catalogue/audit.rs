@@ -119,6 +119,8 @@ pub enum RepoAct {
     Describe { snapshot: SnapshotId, before: AuditHash, after: AuditHash },
     /// The quota was set.
     SetQuota { quota: Quota },
+    /// The sealed settings were replaced. Holds their hashes before and after.
+    SetConfig { before: AuditHash, after: AuditHash },
 }
 
 impl RepoAct {
@@ -136,6 +138,7 @@ impl RepoAct {
             RepoAct::SetKeySlots { .. } => "set-key-slots",
             RepoAct::Describe { .. } => "describe",
             RepoAct::SetQuota { .. } => "set-quota",
+            RepoAct::SetConfig { .. } => "set-config",
         }
     }
 }

@@ -5,6 +5,7 @@ use super::access::{Right, Role};
 use super::audit::Actor;
 use super::export::ExportRecord;
 use super::job::JobReport;
+use super::live_parts::decode_manifest;
 use super::quota::{OverQuota, Quota};
 use super::record::{
     Condemned, CondemnedPack, Lock, LockMode, Orphan, PackCommit, RepoLock, RepoRecord, SnapshotRecord,
@@ -12,7 +13,9 @@ use super::record::{
 use super::upkeep::{StripeRead, Subject, Upkeep};
 use crate::erasure::Scheme;
 use crate::id::{ChunkId, ClusterId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId};
-use crate::level::{LEVEL_ACCESS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MIGRATE, LEVEL_PROVIDERS, LEVEL_RECODE};
+use crate::level::{
+    LEVEL_ACCESS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_LIVE_PARTS, LEVEL_MIGRATE, LEVEL_PROVIDERS, LEVEL_RECODE,
+};
 use crate::policy::Policy;
 use crate::topology::{Change, Name, NodeRecord, NodeState, Region};
 use crate::units::rfc3339;
@@ -67,6 +70,7 @@ pub enum Command {
     CommitPacks { session: SessionId, packs: Vec<PackCommit> },
     /// Records a snapshot whose ordinals are all present or condemned, and revives the condemned
     /// packs that it needs. Atomically removes the checkpoint that it `replaces`. Idempotent.
+    /// If its live set is a manifest, changes nothing until all parts are stored.
     CommitSnapshot { session: SessionId, snapshot: SnapshotRecord, replaces: Option<SnapshotId> },
     /// Repair has made shard `index` durable on `node`: compare-and-set on the stripe's generation.
     /// The former holder's copy, if any, becomes condemned.
@@ -133,6 +137,9 @@ pub enum Command {
     Revoke { client: Name, repo: Option<RepoId> },
     /// Records an agent's report on a job.
     ReportJob { repo: RepoId, job: Name, report: JobReport },
+    /// Stores a part of a live set, after the same checks as for a snapshot's. Its chunks are live
+    /// from now on, until the session has ended and no snapshot lists the part. Idempotent.
+    CommitLivePart { session: SessionId, repo: RepoId, part: Vec<u8> },
 }
 
 impl Command {
@@ -144,7 +151,12 @@ impl Command {
                 LEVEL_PROVIDERS
             }
             Command::CompactPacks { pack, .. } if limits_providers(pack.scheme) => LEVEL_PROVIDERS,
+            Command::CommitSnapshot { snapshot, .. } if decode_manifest(&snapshot.live).is_some() => {
+                LEVEL_LIVE_PARTS
+            }
+            Command::CommitLivePart { .. } => LEVEL_LIVE_PARTS,
             Command::ChangeRepository { change, .. } => match change {
+                RepoChange::SetConfig { .. } => LEVEL_LIVE_PARTS,
                 RepoChange::SetPolicy { scheme, .. } if limits_providers(*scheme) => LEVEL_PROVIDERS,
                 RepoChange::SetPolicy { .. } => LEVEL_RECODE,
                 RepoChange::SetKeySlots { .. } | RepoChange::Describe { .. } => LEVEL_KEYS,
@@ -225,6 +237,8 @@ pub enum RepoChange {
     /// Sets the repository's quota. The first quota counts the existing packs, and later ones reuse
     /// that count.
     SetQuota { quota: Quota },
+    /// Replaces the sealed settings for chunking and packing. Idempotent.
+    SetConfig { sealed_config: Vec<u8> },
 }
 
 /// Ordinals of one committed pack's chunks, in table order. A chunk that was already known keeps
@@ -256,6 +270,8 @@ pub enum Reply {
     Refused(Refusal),
     /// This many items changed, and the others were skipped.
     Changed { count: u32 },
+    /// The snapshot is not recorded yet: the parts at these positions of its manifest are missing.
+    PartsMissing { parts: Vec<u32> },
 }
 
 /// Why a command changed nothing.

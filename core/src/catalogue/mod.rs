@@ -5,6 +5,7 @@ pub mod audit;
 pub mod command;
 pub mod export;
 pub mod job;
+pub mod live_parts;
 pub mod quota;
 pub mod record;
 pub mod upkeep;

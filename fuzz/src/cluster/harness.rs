@@ -3,6 +3,8 @@
 
 use super::proxy::Proxy;
 use crate::runtime::{Machine, save, tree};
+use farshore_client::client::Freshness;
+use farshore_client::transport::live_parts::PartSizes;
 use farshore_client::{Client, KdfParams, Profile, Repository, Snapshot};
 use farshore_core::host::task::Scope;
 use farshore_core::id::{ClusterId, NodeId, unhex};
@@ -111,7 +113,9 @@ impl Harness {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let host = Machine::new(&world, &hub, 100).host;
-        let client = Client::connect(host, IDENTITIES.profile.clone()).await.expect("the cluster answers");
+        let (profile, parts) = (IDENTITIES.profile.clone(), PartSizes { whole_bytes_max: 0, ordinals: 64 });
+        let client = Client::connect_with_part_sizes(host, profile, Freshness::Confirmed, parts).await;
+        let client = client.expect("the cluster answers");
         let repository = client.create_repository(OWNER, POLICY, OWNER, KdfParams::CHEAPEST).await;
         let repository = repository.expect("a repository is created");
         save(&repository, tree(0)).await.expect("a tree is saved");

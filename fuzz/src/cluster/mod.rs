@@ -76,6 +76,7 @@ const OF_CLIENTS: Calls = &[
     ("Admin/ExplainStripe", Action::Explain),
     ("Admin/GetUpkeep", Action::Budget),
     ("Admin/SetUpkeep", Action::Budget),
+    ("Catalogue/CommitLivePart", Action::Backup),
 ];
 
 const OF_NODES: Calls = &[

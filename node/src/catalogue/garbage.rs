@@ -6,9 +6,10 @@ use super::error::CatalogueError;
 use super::live::LiveSet;
 use super::ordinals::Ordinals;
 use super::read::Read;
+use super::stored_live;
 use super::tables::*;
 use super::view::{Page, View};
-use farshore_core::catalogue::{CondemnedPack, Migration, PackKind, PackRecord, Recoding};
+use farshore_core::catalogue::{CondemnedPack, Migration, PackKind, PackRecord, Recoding, SnapshotRecord};
 use farshore_core::id::{ChunkId, PackNo, RepoId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::{Policy, can_place};
@@ -88,14 +89,7 @@ impl View {
     /// Computes a repository's usage. The union of its live sets takes at most about one bit of
     /// memory per chunk.
     pub fn repo_use(&self, repo: RepoId) -> Result<RepoUse, CatalogueError> {
-        let mut live = LiveSet::default();
-        let mut span = Span::within(&repo);
-        while let Some((key, bytes)) = self.scan::<LiveSets>(&span, 1)?.pop() {
-            let set = LiveSet::decode(&bytes)
-                .map_err(|_| CatalogueError::Torn("a stored live set does not decode"))?;
-            live.add(&set);
-            span = Span::within(&repo).beyond(&key);
-        }
+        let live = stored_live::of_repository(self, repo)?;
         let (mut open, mut after) = (Vec::new(), None);
         loop {
             let page = self.sessions(after, PAGE_ROWS_MAX)?;
@@ -121,6 +115,11 @@ impl View {
             oldest_session: open.iter().map(|session| session.opened).min(),
             sessions: open.len() as u64,
         })
+    }
+
+    /// The ordinals that a snapshot needs. The record must have been read with its live set.
+    pub fn live_set(&self, snapshot: &SnapshotRecord) -> Result<LiveSet, CatalogueError> {
+        stored_live::of_snapshot(self, snapshot.repo, &snapshot.live)
     }
 
     /// Checks up to `limit` packs of a repository, starting at `from`. Returns whether any awaits

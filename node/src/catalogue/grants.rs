@@ -96,7 +96,9 @@ fn required_right(rows: &impl Read, level: u32, command: &Command) -> Result<(Ri
         Command::OpenSession { repo, .. } => (Right::Add, Reach::Repo(*repo)),
         Command::CommitPacks { session, .. } => (Right::Add, reach_of(rows, session)?),
         Command::CommitSnapshot { snapshot, .. } => (Right::Add, Reach::Repo(snapshot.repo)),
-        Command::ReportJob { repo, .. } => (Right::Add, Reach::Repo(*repo)),
+        Command::CommitLivePart { repo, .. } | Command::ReportJob { repo, .. } => {
+            (Right::Add, Reach::Repo(*repo))
+        }
         // Only an operator sets quotas, so that a tenant cannot raise its own.
         Command::ChangeRepository { change: RepoChange::SetQuota { .. }, .. } => {
             (Right::Operate, Reach::Cluster)
@@ -149,6 +151,7 @@ fn right_to_change(
         | RepoChange::SetRetention { .. }
         | RepoChange::SetPolicy { .. }
         | RepoChange::SetQuota { .. }
+        | RepoChange::SetConfig { .. }
         | RepoChange::SetKeySlots { .. } => Right::Govern,
     })
 }

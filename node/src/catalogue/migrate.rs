@@ -84,6 +84,9 @@ pub(crate) fn check_row(table: Table, key: &[u8], version: u8, payload: &[u8]) -
         52 => check::<Clients>(key, version, payload),
         53 => check::<Jobs>(key, version, payload),
         54 => check::<Quotas>(key, version, payload),
+        55 => check::<LiveParts>(key, version, payload),
+        56 => check::<LivePartRefs>(key, version, payload),
+        57 => check::<SessionParts>(key, version, payload),
         _ => Err(CatalogueError::BadRow { table, what: "no such table" }),
     }
 }

@@ -22,6 +22,8 @@ mod garbage;
 
 mod grants;
 
+mod stored_live;
+
 mod live;
 
 mod read;

@@ -12,10 +12,12 @@ use farshore_core::catalogue::{
 };
 use farshore_core::host::kv::Table;
 use farshore_core::id::{
-    ChunkId, ClusterId, ExportId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, ShardId, SnapshotId,
-    StripeId, sum_parts,
+    ChunkId, ClusterId, ExportId, LivePartId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, ShardId,
+    SnapshotId, StripeId, sum_parts,
 };
-use farshore_core::level::{LEVEL_ACCESS, LEVEL_AUDIT, LEVEL_FIRST, LEVEL_MIGRATE, LEVEL_RECODE};
+use farshore_core::level::{
+    LEVEL_ACCESS, LEVEL_AUDIT, LEVEL_FIRST, LEVEL_LIVE_PARTS, LEVEL_MIGRATE, LEVEL_RECODE,
+};
 use farshore_core::topology::{Intent, NodeRecord};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -93,7 +95,7 @@ tables! {
     /// Copies that their node should delete.
     Condemneds = 15, (NodeId, ShardId) => ();
     /// Live sets of snapshots, including those in the trash. Stored separately so that listings do
-    /// not load them.
+    /// not load them. A large one is a manifest of [`LiveParts`].
     LiveSets = 32, (RepoId, SnapshotId) => Vec<u8>;
     /// Chunks of a pack in table order, including those now stored in another pack.
     PackChunks = 33, PackNo => Vec<ChunkId>;
@@ -139,12 +141,18 @@ tables! {
     Jobs = 53, JobKey => JobRecord, since LEVEL_ACCESS;
     /// Quotas and usage by repository. No row: unlimited, and usage is not tracked.
     Quotas = 54, RepoId => QuotaUse, since LEVEL_ACCESS;
+    /// Parts of live sets. Snapshots share equal ones.
+    LiveParts = 55, (RepoId, LivePartId) => Vec<u8>, since LEVEL_LIVE_PARTS;
+    /// How often manifests and sessions refer to each part. A part goes with its last reference.
+    LivePartRefs = 56, (RepoId, LivePartId) => u64, since LEVEL_LIVE_PARTS;
+    /// Parts that an open session has sent, and that none of its snapshots has adopted yet.
+    SessionParts = 57, (SessionId, LivePartId) => RepoId, since LEVEL_LIVE_PARTS;
 }
 
 /// Every table of the catalogue, ascending. Tables 16 to 31 belong to the Raft log.
-pub(crate) const TABLES: [Table; 38] = [
+pub(crate) const TABLES: [Table; 41] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44,
-    45, 46, 47, 48, 49, 50, 51, 52, 53, 54,
+    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57,
 ];
 
 /// The state hash and the log index it applies to.
@@ -279,7 +287,7 @@ macro_rules! byte_keys {
         )*
     };
 }
-byte_keys!(ExportId, ChunkId, PackId, StripeId, RepoId, SessionId, SnapshotId);
+byte_keys!(ExportId, LivePartId, ChunkId, PackId, StripeId, RepoId, SessionId, SnapshotId);
 
 macro_rules! number_keys {
     ($($id:ident),*) => {

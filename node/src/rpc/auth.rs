@@ -50,6 +50,7 @@ pub const RULES: &[(&str, Who)] = &[
     ("Catalogue/LookupChunks", Clients(Add)),
     ("Catalogue/CommitPacks", Asked),
     ("Catalogue/CommitSnapshot", Asked),
+    ("Catalogue/CommitLivePart", Asked),
     ("Catalogue/ListSnapshots", Both(List)),
     ("Catalogue/LocateChunks", Clients(Read)),
     ("Catalogue/ListPacks", Clients(List)),

@@ -53,7 +53,7 @@ impl CatalogueService {
     async fn change(&self, caller: Caller, command: Command) -> Result<Reply, ApiError> {
         let waits = self.waits_for_export && is_awaited(&command);
         let reply = self.gate.submit(&self.ctx, caller, command).await?;
-        if waits {
+        if waits && !matches!(reply, Reply::PartsMissing { .. }) {
             let committed_ms = match reply {
                 Reply::SnapshotCommitted { committed_ms, .. } => Some(committed_ms),
                 _ => None,
@@ -266,7 +266,10 @@ impl CatalogueService {
         let replaces = opt_snapshot_id(&request.replaces)?;
         match self.change(caller, Command::CommitSnapshot { session, snapshot, replaces }).await? {
             Reply::SnapshotCommitted { committed_ms, under_target } => {
-                Ok(wire::CommitSnapshotReply { committed_ms, under_target })
+                Ok(wire::CommitSnapshotReply { committed_ms, under_target, missing_parts: Vec::new() })
+            }
+            Reply::PartsMissing { parts } => {
+                Ok(wire::CommitSnapshotReply { missing_parts: parts, ..Default::default() })
             }
             reply => Err(unexpected(&reply)),
         }
@@ -473,6 +476,20 @@ impl catalogue_server::Catalogue for CatalogueService {
     ) -> Result<Response<wire::CommitSnapshotReply>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         answer(self.commit_snapshot(caller, request.into_inner()).await)
+    }
+
+    async fn commit_live_part(
+        &self,
+        request: Request<wire::CommitLivePartRequest>,
+    ) -> Result<Response<wire::CommitLivePartReply>, Status> {
+        let caller = self.gate.allow(&request, Reach::Anywhere).await?;
+        let wire::CommitLivePartRequest { session, repo, part } = request.into_inner();
+        let command = Command::CommitLivePart {
+            session: session_id(&session)?,
+            repo: repo_id(&repo)?,
+            part: part.into(),
+        };
+        answer(self.change(caller, command).await.map(|_| wire::CommitLivePartReply {}))
     }
 
     async fn list_snapshots(

@@ -4,7 +4,7 @@
 
 use super::internal;
 use super::progress::ProgressSender;
-use crate::catalogue::{LiveSet, View};
+use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
 use crate::maintain::membership::failure_detector::FailureDetector;
 use crate::maintain::repair::status::Repairs;
@@ -114,7 +114,7 @@ async fn scan_snapshots(view: &View, repo: &RepoRecord, scan: &mut WhatIfScan) -
     while more {
         let page = view.snapshots(repo.id, after, QUERY_BATCH_PACKS, with_live).map_err(internal)?;
         for snapshot in &page.rows {
-            let live = with_live.then(|| LiveSet::decode(&snapshot.live)).transpose().map_err(internal)?;
+            let live = with_live.then(|| view.live_set(snapshot)).transpose().map_err(internal)?;
             scan.feed_snapshot(&repo.name, snapshot, live.as_ref());
         }
         (more, after) = (page.next.is_some(), page.next);

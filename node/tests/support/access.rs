@@ -65,6 +65,7 @@ fn changes() -> Vec<(&'static str, RepoChange)> {
         ("set quota", RepoChange::SetQuota { quota: Quota::default() }),
         ("lock all snapshots", RepoChange::Lock { lock: None, bypass: false }),
         ("set key slots", RepoChange::SetKeySlots { expected: [0; 32], slots: vec![vec![1]] }),
+        ("set configuration", RepoChange::SetConfig { sealed_config: vec![1] }),
         ("forget a checkpoint", RepoChange::Forget { snapshots: vec![SnapshotId([99; 32])], bypass: false }),
         ("purge early", RepoChange::Purge { snapshots, early: true }),
     ]
@@ -115,6 +116,10 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             refused(catalogue.commit_packs(wire::CommitPacksRequest { session, packs: vec![] }).await)
         }
         "Catalogue/CommitSnapshot" => refused(catalogue.commit_snapshot(snapshot(world.repo, &[])).await),
+        "Catalogue/CommitLivePart" => {
+            let request = wire::CommitLivePartRequest { session, repo, part: vec![0; 8].into() };
+            refused(catalogue.commit_live_part(request).await)
+        }
         "Catalogue/ListSnapshots" => {
             let request = wire::ListSnapshotsRequest { repo, ..Default::default() };
             refused(catalogue.list_snapshots(request).await)

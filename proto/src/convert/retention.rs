@@ -10,7 +10,8 @@ use farshore_core::catalogue::{
 };
 use farshore_core::id::SnapshotId;
 use farshore_core::limits::{
-    RETENTION_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX, SNAPSHOT_TAGS_MAX, SNAPSHOTS_PER_COMMAND_MAX,
+    REPO_CONFIG_BYTES_MAX, RETENTION_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX, SNAPSHOT_TAGS_MAX,
+    SNAPSHOTS_PER_COMMAND_MAX,
 };
 use wire::change_repository_request::Change;
 
@@ -177,6 +178,7 @@ impl From<RepoChange> for Change {
                 tags: tags.into_iter().map(u64::from_le_bytes).collect(),
             }),
             RepoChange::SetQuota { quota } => Change::SetQuota(quota.into()),
+            RepoChange::SetConfig { sealed_config } => Change::SetConfig(sealed_config.into()),
         }
     }
 }
@@ -224,6 +226,10 @@ impl TryFrom<Change> for RepoChange {
                 tags: list(tags, SNAPSHOT_TAGS_MAX, "tags", |tag| Ok(tag.to_le_bytes()))?,
             },
             Change::SetQuota(quota) => RepoChange::SetQuota { quota: quota.into() },
+            Change::SetConfig(sealed) => {
+                at_most(sealed.len(), REPO_CONFIG_BYTES_MAX, "bytes of a configuration")?;
+                RepoChange::SetConfig { sealed_config: sealed.into() }
+            }
         })
     }
 }

@@ -563,6 +563,7 @@ impl Repo {
             RepoChange::SetTrash { .. }
             | RepoChange::SetRetention { .. }
             | RepoChange::SetQuota { .. }
+            | RepoChange::SetConfig { .. }
             | RepoChange::SetPolicy { .. }
             | RepoChange::SetKeySlots { .. }
             | RepoChange::Describe { .. }
@@ -601,6 +602,7 @@ impl Repo {
             | RepoChange::SetTrash { .. }
             | RepoChange::SetRetention { .. }
             | RepoChange::SetQuota { .. }
+            | RepoChange::SetConfig { .. }
             | RepoChange::SetPolicy { .. } => false,
         }
     }

@@ -61,6 +61,7 @@ pub(super) fn act_of(tx: &Tx, command: &Command) -> Result<Option<Act>, Catalogu
         | Command::EndSessions { .. }
         | Command::CommitPacks { .. }
         | Command::CommitSnapshot { .. }
+        | Command::CommitLivePart { .. }
         | Command::PlaceShard { .. }
         | Command::ShardBad { .. }
         | Command::Recheck { .. }
@@ -121,6 +122,10 @@ fn repo_act(change: &RepoChange, known: &RepoRecord) -> Option<RepoAct> {
             now: slots.len() as u32,
             before: AuditHash(known.slots_hash()),
             after: AuditHash(slots_hash(slots)),
+        },
+        RepoChange::SetConfig { sealed_config } => RepoAct::SetConfig {
+            before: AuditHash(sealed_hash(&known.sealed_config)),
+            after: AuditHash(sealed_hash(sealed_config)),
         },
         RepoChange::MarkVerified { .. } => return None,
     })

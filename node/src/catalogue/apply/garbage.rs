@@ -7,6 +7,8 @@
 //!   pack stays while such a session is open.
 //! - A snapshot committed after the condemnation revives the packs it references.
 //! - A snapshot committed before it is seen by the second scan, which runs after the condemnation.
+//!
+//! A part of a live set counts as a snapshot here, from its own commit on.
 
 use super::super::error::CatalogueError;
 use super::super::live::LiveSet;

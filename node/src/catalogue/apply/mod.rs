@@ -18,6 +18,8 @@ mod exports;
 
 mod retention;
 
+mod live_parts;
+
 mod shards;
 
 mod ordinals;
@@ -113,6 +115,7 @@ fn dispatch(tx: &mut Tx, index: u64, actor: &Actor, command: &Command) -> Outcom
         Command::CommitSnapshot { session, snapshot, replaces } => {
             snapshots::commit(tx, *session, snapshot, *replaces)
         }
+        Command::CommitLivePart { session, repo, part } => snapshots::commit_part(tx, *session, *repo, part),
         Command::PlaceShard { pack, generation, index, node } => {
             shards::place(tx, *pack, *generation, *index, *node)
         }

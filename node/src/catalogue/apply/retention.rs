@@ -4,7 +4,7 @@
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, Stop, quota};
+use super::{Outcome, Stop, live_parts, quota};
 use farshore_core::catalogue::{
     Lock, LockMode, Recoding, Refusal, Reply, RepoChange, RepoLock, RepoRecord, RepoSettings, SnapshotMarks,
     SnapshotRecord,
@@ -12,8 +12,8 @@ use farshore_core::catalogue::{
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{
-    KEY_SLOT_BYTES_MAX, KEY_SLOTS_MAX, RETENTION_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX, SNAPSHOT_TAGS_MAX,
-    SNAPSHOTS_PER_COMMAND_MAX,
+    KEY_SLOT_BYTES_MAX, KEY_SLOTS_MAX, REPO_CONFIG_BYTES_MAX, RETENTION_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX,
+    SNAPSHOT_TAGS_MAX, SNAPSHOTS_PER_COMMAND_MAX,
 };
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::policy::Policy;
@@ -36,7 +36,18 @@ pub(super) fn change(tx: &mut Tx, repo: RepoId, change: &RepoChange) -> Outcome 
             describe(tx, (repo, *snapshot), expected, sealed, tags)
         }
         RepoChange::SetQuota { quota } => quota::set(tx, repo, *quota),
+        RepoChange::SetConfig { sealed_config } => set_config(tx, repo, sealed_config),
     }
+}
+
+fn set_config(tx: &mut Tx, repo: RepoId, sealed: &[u8]) -> Outcome {
+    let known = tx.get::<Repos>(&repo)?.ok_or(Refusal::NoRepo)?;
+    if !(1..=REPO_CONFIG_BYTES_MAX).contains(&sealed.len()) {
+        let what = format!("a repository's configuration has 1 to {REPO_CONFIG_BYTES_MAX} bytes");
+        return Err(Refusal::Malformed(what).into());
+    }
+    tx.put::<Repos>(&repo, &RepoRecord { sealed_config: sealed.into(), ..known })?;
+    Ok(Reply::Done)
 }
 
 /// Replaces the opaque key slots by compare-and-set, so that concurrent administrators cannot
@@ -177,7 +188,7 @@ fn purge(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], early: bool) -> Outcom
         let since = tx.get::<Marks>(&key)?.and_then(|marks| marks.forgotten_ms).unwrap_or_default();
         if early || tx.state.time_ms >= since.saturating_add(trash_ms) {
             tx.remove::<Trash>(&key)?;
-            tx.remove::<LiveSets>(&key)?;
+            live_parts::remove_live_set(tx, &key)?;
             tx.remove::<Marks>(&key)?;
             count += 1;
         }
@@ -195,7 +206,7 @@ pub(super) fn replace(tx: &mut Tx, repo: RepoId, id: SnapshotId) -> Result<(), S
     }
     tx.remove::<Snapshots>(&key)?;
     tx.remove::<Trash>(&key)?;
-    tx.remove::<LiveSets>(&key)?;
+    live_parts::remove_live_set(tx, &key)?;
     Ok(tx.remove::<Marks>(&key)?)
 }
 

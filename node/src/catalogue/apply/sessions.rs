@@ -5,7 +5,7 @@ use super::super::error::CatalogueError;
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, quota, upkeep};
+use super::{Outcome, live_parts, quota, upkeep};
 use farshore_core::catalogue::{Refusal, Reply, SessionRecord};
 use farshore_core::id::{RepoId, SessionId};
 use farshore_core::limits::{SESSIONS_ENDED_MAX, SESSIONS_OPEN_MAX};
@@ -41,6 +41,7 @@ pub(super) fn end(tx: &mut Tx, index: u64, sessions: &[SessionId]) -> Outcome {
     for id in sessions {
         // Record unknown ids too: a request to open that session may still be in flight.
         tx.remove::<Sessions>(id)?;
+        live_parts::end_session(tx, *id)?;
         if !tx.has::<Ended>(id)? {
             tx.put::<Ended>(id, &index)?;
         }

@@ -1,18 +1,28 @@
-//! `CommitSnapshot`: records a snapshot only if every chunk it references exists.
+//! `CommitSnapshot` and `CommitLivePart`: record a snapshot, or a part of its live set, only if every
+//! chunk that it references exists.
 
 use super::super::error::CatalogueError;
 use super::super::live::LiveSet;
 use super::super::ordinals::{Ordinals, SEGMENT};
 use super::super::read::Read;
+use super::super::stored_live;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, Stop, garbage, ordinals, quota, retention, upkeep};
+use super::{Outcome, Stop, garbage, live_parts, ordinals, quota, retention, upkeep};
+use farshore_core::catalogue::live_parts::decode_manifest;
 use farshore_core::catalogue::{Refusal, Reply, RepoSettings, SnapshotLabel, SnapshotRecord};
-use farshore_core::id::{RepoId, SessionId, SnapshotId};
+use farshore_core::id::{LivePartId, RepoId, SessionId, SnapshotId};
 use farshore_core::limits::{
-    DEGRADED_SCAN_ROWS_MAX, PAGE_ROWS_MAX, SNAPSHOT_SEALED_BYTES_MAX, SNAPSHOT_TAGS_MAX,
+    DEGRADED_SCAN_ROWS_MAX, PAGE_ROWS_MAX, SNAPSHOT_BITMAP_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX,
+    SNAPSHOT_TAGS_MAX,
 };
 use farshore_core::mutant::{Mutant, mutant};
+
+/// The live set of a snapshot that is being committed.
+enum Offered {
+    Whole(LiveSet),
+    Parts(Vec<LivePartId>),
+}
 
 pub(super) fn commit(
     tx: &mut Tx,
@@ -24,27 +34,34 @@ pub(super) fn commit(
     if snapshot.sealed.len() > SNAPSHOT_SEALED_BYTES_MAX || snapshot.label.tags.len() > SNAPSHOT_TAGS_MAX {
         return Err(Refusal::Malformed("description of the snapshot is too large".into()).into());
     }
-    let live = LiveSet::decode(&snapshot.live).map_err(|bad| Refusal::Malformed(bad.to_string()))?;
+    let live = match decode_manifest(&snapshot.live) {
+        Some(parts) if snapshot.live.len() <= SNAPSHOT_BITMAP_BYTES_MAX => Offered::Parts(parts),
+        _ => Offered::Whole(decode(&snapshot.live)?),
+    };
     // Detect a retry before checking the session. Since the lost reply, the session may have
     // expired and the snapshot may have been forgotten.
     let known = tx.get::<Snapshots>(&key)?.map_or_else(|| tx.get::<Trash>(&key), |known| Ok(Some(known)))?;
     if let Some(known) = known {
         let bytes = tx.get::<LiveSets>(&key)?.ok_or(CatalogueError::Torn("a snapshot lacks its live set"))?;
-        if !is_retry(&known, snapshot) || bytes != snapshot.live {
+        // The client splits a set that it first sent whole if the feature level has risen since.
+        let is_split_since = matches!(live, Offered::Parts(_)) && decode_manifest(&bytes).is_none();
+        if !is_retry(&known, snapshot) || (bytes != snapshot.live && !is_split_since) {
             return Err(Refusal::SnapshotExists(snapshot.id).into());
         }
-        return Ok(committed_reply(tx, known.committed_ms, snapshot.repo, &live)?);
+        return Ok(committed_reply(tx, known.committed_ms, snapshot.repo, &bytes)?);
     }
-    let open = tx.get::<Sessions>(&session)?.filter(|open| open.repo == snapshot.repo);
-    if !mutant(Mutant::IgnoreExpiry) {
-        open.ok_or(Refusal::NoSession(session))?;
+    check_session(tx, session, snapshot.repo)?;
+    match &live {
+        Offered::Whole(live) => claim_chunks(tx, snapshot.repo, live)?,
+        Offered::Parts(parts) => {
+            let missing = live_parts::missing(tx, snapshot.repo, parts)?;
+            if !missing.is_empty() {
+                return Ok(Reply::PartsMissing { parts: missing });
+            }
+            // Before the checkpoint goes, which may hold the only reference to some of them.
+            live_parts::adopt(tx, session, snapshot.repo, parts)?;
+        }
     }
-    upkeep::check_not_frozen(tx)?;
-    // Revived packs count against the quota again, although they are not uploaded again.
-    let repo = tx.get::<Repos>(&snapshot.repo)?.ok_or(Refusal::NoRepo)?;
-    let before = quota::usage(tx, repo.id)?;
-    require_chunks(tx, repo.id, &live)?;
-    quota::check_revived(tx, &repo, before)?;
     if let Some(checkpoint) = replaces {
         retention::replace(tx, snapshot.repo, checkpoint)?;
     }
@@ -56,7 +73,37 @@ pub(super) fn commit(
     let row = SnapshotRecord { committed_ms, live: Vec::new(), ..snapshot.clone() };
     tx.put::<Snapshots>(&key, &row)?;
     tx.put::<LiveSets>(&key, &snapshot.live)?;
-    Ok(committed_reply(tx, row.committed_ms, snapshot.repo, &live)?)
+    Ok(committed_reply(tx, row.committed_ms, snapshot.repo, &snapshot.live)?)
+}
+
+pub(super) fn commit_part(tx: &mut Tx, session: SessionId, repo: RepoId, part: &Vec<u8>) -> Outcome {
+    let live = decode(part)?;
+    check_session(tx, session, repo)?;
+    claim_chunks(tx, repo, &live)?;
+    live_parts::store(tx, session, repo, part)?;
+    Ok(Reply::Done)
+}
+
+fn decode(bytes: &[u8]) -> Result<LiveSet, Refusal> {
+    LiveSet::decode(bytes).map_err(|bad| Refusal::Malformed(bad.to_string()))
+}
+
+/// Checks that the session may write to the repository now.
+fn check_session(tx: &Tx, session: SessionId, repo: RepoId) -> Result<(), Stop> {
+    let open = tx.get::<Sessions>(&session)?.filter(|open| open.repo == repo);
+    if !mutant(Mutant::IgnoreExpiry) {
+        open.ok_or(Refusal::NoSession(session))?;
+    }
+    upkeep::check_not_frozen(tx)
+}
+
+/// Requires the chunks within the quota. Revived packs count against it again, although they are
+/// not uploaded again.
+fn claim_chunks(tx: &mut Tx, repo: RepoId, live: &LiveSet) -> Result<(), Stop> {
+    let repo = tx.get::<Repos>(&repo)?.ok_or(Refusal::NoRepo)?;
+    let before = quota::usage(tx, repo.id)?;
+    require_chunks(tx, repo.id, live)?;
+    quota::check_revived(tx, &repo, before)
 }
 
 /// Checks that every chunk exists, and revives the condemned packs that hold any of them.
@@ -94,9 +141,14 @@ fn committed_reply(
     tx: &Tx,
     committed_ms: u64,
     repo: RepoId,
-    live: &LiveSet,
+    recorded: &[u8],
 ) -> Result<Reply, CatalogueError> {
-    Ok(Reply::SnapshotCommitted { committed_ms, under_target: count_degraded(tx, repo, live)? })
+    // Reading a large live set is slow, and needless while no pack is degraded.
+    let under_target = match tx.state.rows_of(UnderTargets::TABLE) {
+        0 => 0,
+        _ => count_degraded(tx, repo, &stored_live::of_snapshot(tx, repo, recorded)?)?,
+    };
+    Ok(Reply::SnapshotCommitted { committed_ms, under_target })
 }
 
 /// Counts the snapshot's degraded packs. The scan is bounded, so the result is a lower bound when

@@ -255,6 +255,12 @@ fn every_table_has_a_fixture_of_its_rows() {
     book.row::<Jobs>("job", &JobKey { repo: REPO, name: job.name.to_string() }, &job);
     let of = QuotaUse { quota: quota(), bytes: 300, day: 20_000, day_bytes: 200 };
     book.row::<Quotas>("quota", &REPO, &of);
+    let part = LivePartId([0x88; 32]);
+    book.row::<LiveParts>("live part", &(REPO, part), &vec![1, 2, 3]);
+    book.row::<LivePartRefs>("live part references", &(REPO, part), &300);
+    book.row::<SessionParts>("part of a session", &(SESSION, part), &REPO);
+    let manifest = live_parts::encode_manifest([part, live_parts::part_id(&[1, 2, 3])]);
+    book.row::<LiveSets>("manifest", &(REPO, SNAPSHOT), &manifest);
     book.row::<Ended>("ended session", &SESSION, &301);
     book.row::<Exports>("export", &ExportKey { to: 7, id: ExportId([0x99; 16]) }, &export());
     for (record, what) in audit_records() {
@@ -289,13 +295,18 @@ fn audit_records() -> Vec<(AuditRecord, String)> {
         RepoAct::SetRetention { policy: Some("last=3".into()) },
         RepoAct::SetPolicy { policy: repo().policy, scheme: scheme() },
     ];
-    let (of_repo, all_repo) = variants!(RepoAct: Forget, Undelete, Purge, LockSnapshot, Lock, SetTrash, SetRetention, SetPolicy, SetKeySlots, Describe, SetQuota);
+    let (of_repo, all_repo) = variants!(RepoAct: Forget, Undelete, Purge, LockSnapshot, Lock, SetTrash, SetRetention, SetPolicy, SetKeySlots, Describe, SetQuota, SetConfig);
     let (before, after) = (AuditHash([7; 32]), AuditHash([8; 32]));
     let set_slots = RepoAct::SetKeySlots { was: 300, now: 2, before, after };
     let describe = RepoAct::Describe { snapshot: SNAPSHOT, before, after };
+    let set_config = RepoAct::SetConfig { before, after };
     let set_quota = RepoAct::SetQuota { quota: quota() };
     assert_eq!(
-        repo_acts.iter().chain([&set_slots, &describe, &set_quota]).map(of_repo).collect::<Vec<_>>(),
+        repo_acts
+            .iter()
+            .chain([&set_slots, &describe, &set_quota, &set_config])
+            .map(of_repo)
+            .collect::<Vec<_>>(),
         all_repo
     );
     let NodeRecord { name: node_name, region, zone, capacity, .. } = node();
@@ -319,6 +330,7 @@ fn audit_records() -> Vec<(AuditRecord, String)> {
         Act::ChangeRepository { repo: REPO, name: name(), act: describe },
         Act::Grant { client: laptop(), repo: Some(name()), role: Role::AppendOnly },
         Act::Revoke { client: laptop(), repo: None },
+        Act::ChangeRepository { repo: REPO, name: name(), act: set_config },
     ]);
     let (of_act, all_acts) = variants!(
         Act: RaiseLevel, CreateRepository, PlaceNode, SetNodeState, StageTopology, ChangeTopology, ChangeRepository,
@@ -377,7 +389,7 @@ fn every_command_has_a_fixture() {
         Command: FormCluster, PutNode, SetNodeState, CreateRepository, OpenSession, EndSessions, CommitPacks,
         CommitSnapshot, PlaceShard, ShardBad, Recheck, Swept, CondemnPacks, RevivePacks, DropPacks, CondemnOrphans,
         ChangeRepository, CompactPacks, AdmitNode, StageTopology, ChangeTopology, RecordExport, BeginEra, RaiseLevel,
-        Migrate, EndMigration, RecordVerified, SetUpkeep, Grant, Revoke, ReportJob
+        Migrate, EndMigration, RecordVerified, SetUpkeep, Grant, Revoke, ReportJob, CommitLivePart
     );
     let shard = ShardId { stripe: STRIPE, index: 3 };
     let (packs, request) = (vec![PackNo(300)], [7; 16]);
@@ -425,6 +437,7 @@ fn every_command_has_a_fixture() {
             job: laptop(),
             report: JobReport::Begin { run: [5; 16], for_ms: 300, promised_ms: Some(86_400_000) },
         },
+        Command::CommitLivePart { session: SESSION, repo: REPO, part: vec![1, 2, 3] },
     ];
     every("commands-v1", COMMAND_VERSION, variants, samples);
 }
@@ -433,7 +446,7 @@ fn every_command_has_a_fixture() {
 fn every_change_of_a_repository_has_a_fixture() {
     let variants = variants!(
         RepoChange: Forget, Undelete, Purge, LockSnapshot, Lock, SetTrash, SetRetention, MarkVerified, SetPolicy,
-        SetKeySlots, Describe, SetQuota
+        SetKeySlots, Describe, SetQuota, SetConfig
     );
     let snapshots = vec![SNAPSHOT];
     let samples = vec![
@@ -454,13 +467,14 @@ fn every_change_of_a_repository_has_a_fixture() {
             tags: vec![[5; 8]],
         },
         RepoChange::SetQuota { quota: quota() },
+        RepoChange::SetConfig { sealed_config: vec![1, 2] },
     ];
     every("changes-v1", COMMAND_VERSION, variants, samples);
 }
 
 #[test]
 fn every_reply_and_refusal_has_a_fixture() {
-    let replies = variants!(Reply: Done, SessionOpen, PacksCommitted, SnapshotCommitted, Refused, Changed);
+    let replies = variants!(Reply: Done, SessionOpen, PacksCommitted, SnapshotCommitted, Refused, Changed, PartsMissing);
     let committed = PackCommitted { id: PACK, no: PackNo(300), ordinals: vec![Ordinal(1), Ordinal(300)] };
     let samples = vec![
         Reply::Done,
@@ -469,6 +483,7 @@ fn every_reply_and_refusal_has_a_fixture() {
         Reply::SnapshotCommitted { committed_ms: 300, under_target: 2 },
         Reply::Refused(Refusal::NoRepo),
         Reply::Changed { count: 300 },
+        Reply::PartsMissing { parts: vec![0, 300] },
     ];
     every("replies-v1", MESSAGE_VERSION, replies, samples);
     let refusals = variants!(

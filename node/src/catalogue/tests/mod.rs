@@ -6,4 +6,5 @@ mod commands;
 mod compare;
 mod example;
 mod fixture;
+mod live_parts;
 mod model;

@@ -373,6 +373,13 @@ enum RepositoryChange {
         /// Hash of the key slots after.
         after: String,
     },
+    /// The repository's encrypted settings changed.
+    SetConfig {
+        /// Hash of the settings before.
+        before: String,
+        /// Hash of the settings after.
+        after: String,
+    },
     /// A snapshot's metadata, such as its tags, changed.
     Describe {
         /// Snapshot id, in hexadecimal.
@@ -424,6 +431,9 @@ impl RepositoryChange {
                 before: before.to_string(),
                 after: after.to_string(),
             },
+            RepoAct::SetConfig { before, after } => {
+                Self::SetConfig { before: before.to_string(), after: after.to_string() }
+            }
             RepoAct::Describe { snapshot, before, after } => Self::Describe {
                 snapshot: snapshot.to_string(),
                 before: before.to_string(),

@@ -212,6 +212,7 @@ impl Model {
             Command::CommitSnapshot { session, snapshot, replaces } => {
                 self.commit_snapshot(session, snapshot, replaces)
             }
+            Command::CommitLivePart { .. } => unreachable!("`live_parts.rs` and the simulator test it"),
             Command::PlaceShard { pack, generation, index, node } => {
                 self.place(pack, generation, index, node)
             }
@@ -619,6 +620,7 @@ impl Model {
                 return Reply::Done;
             }
             RepoChange::SetRetention { policy } => settings.retention = policy,
+            RepoChange::SetConfig { .. } => unreachable!("`live_parts.rs` tests it"),
             RepoChange::SetKeySlots { expected, slots } => {
                 let known = self.repos.get_mut(&repo).expect("looked up above");
                 if slots.is_empty()
