@@ -36,6 +36,11 @@ pub const LOOKUP_CHUNKS_MAX: usize = 4_096;
 pub const LOCATE_BATCH_FIRST: usize = 512;
 /// Most packs in one commit call.
 pub const COMMIT_PACKS_MAX: usize = 64;
+/// Chunks at which writers close a pack or a commit, and chunks of heavy commands that the leader
+/// has in flight. Applying this many blocks other commands for about 70 ms.
+pub const COMMIT_CHUNKS: usize = 4_096;
+/// A command with more chunks than this is heavy, and waits for its repository's turn.
+pub const LIGHT_COMMAND_CHUNKS_MAX: usize = 512;
 
 /// Largest gRPC message either side decodes.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -109,6 +114,10 @@ pub const GARBAGE_CHUNKS_MAX: usize = 2_048;
 /// Compacted packs that one garbage collection round writes. A round whose scan was slow may write
 /// more.
 pub const COMPACTIONS_PER_ROUND: usize = 4;
+/// The leader writes one compacted pack at a time per this many storage nodes.
+pub const NODES_PER_COMPACTION: usize = 8;
+/// Most compacted packs that the leader writes at a time. Each is in memory with its shards.
+pub const COMPACTIONS_IN_FLIGHT_MAX: usize = 4;
 /// A pack is worth compacting when less than this percentage of its chunks is live.
 pub const SPARSE_PERCENT_DEFAULT: u64 = 60;
 /// Largest configuration, key or passphrase file, in bytes.
@@ -470,8 +479,8 @@ pub const AUDIT_SCANNED_MAX: u64 = 20_000;
 pub const REPORTS_QUEUED_MAX: usize = 4_096;
 /// Concurrent shard rebuilds that the leader runs in a small cluster.
 pub const REBUILDS_IN_FLIGHT_MAX: usize = 4;
-/// A larger cluster runs one rebuild per this many storage nodes, up to [`BUILDS_IN_FLIGHT_MAX`].
-/// With that cap no rebuild queues on a node, where it could be mistaken for stuck.
+/// A larger cluster runs one rebuild per this many storage nodes. No node takes part in more than
+/// [`BUILDS_IN_FLIGHT_MAX`], so no rebuild queues on a node, where it could be mistaken for stuck.
 pub const NODES_PER_REBUILD: usize = 4;
 /// Rebuild tasks that the leader queues. Finding more takes another scan of all packs.
 pub const REBUILDS_QUEUED_MAX: usize = 8_192;
@@ -545,6 +554,14 @@ pub const RAFT_APPEND_MS: u64 = 30_000;
 /// The Raft log is compacted at this size regardless of entry count. Thousands of the largest
 /// entries would fill a disk.
 pub const RAFT_LOG_BYTES_MAX: u64 = 1 << 30;
+/// How long the Raft log of a large catalogue keeps an entry: an hour for a node to be away, and
+/// half an hour for it to catch up.
+pub const RAFT_LOG_KEEP_MS: u64 = 90 * 60_000;
+/// A catalogue of this size is large. A smaller one is cheap to resync and to export whole.
+pub const CATALOGUE_LARGE_BYTES: u64 = 64 << 20;
+/// A replica with more committed entries than this left to apply delays further appends. Those
+/// entries wait in memory.
+pub const RAFT_UNAPPLIED_ENTRIES_MAX: u64 = 512;
 /// Interval for checking whether a replica that received a Raft snapshot has caught up.
 pub const RAFT_CATCH_UP_POLL_MS: u64 = 1_000;
 /// Longest time that Raft snapshot transfers postpone log compaction. An 80 GB snapshot takes
@@ -576,9 +593,17 @@ pub const EXPORTS_MAX: u64 = 1_024;
 pub const EXPORT_ROWS_MAX: usize = EXPORTS_MAX as usize + EXPORT_BASES_KEPT + 1;
 /// Full exports that are kept. Deleting one also deletes the increments that only it needs.
 pub const EXPORT_BASES_KEPT: usize = 2;
-/// After this many increments the catalogue is exported whole.
+/// After this many increments a small catalogue is exported whole.
 pub const EXPORT_INCREMENTS_MAX: usize = 200;
-/// A catalogue is exported whole at least this often, whether it changed or not.
+/// After this many recorded increments a large catalogue is exported whole.
+pub const EXPORT_LARGE_INCREMENTS_MAX: usize = 400;
+/// A large catalogue records one increment per this period on average. It must be well below the
+/// time for which unrecorded exports are kept, which is twice [`EXPORT_MAKE_MS`].
+pub const EXPORT_RECORD_MS: u64 = 30 * 60_000;
+/// Increments that a large catalogue may record ahead of that average.
+pub const EXPORT_RECORD_BURST: u64 = 64;
+/// A small catalogue is exported whole at least this often, whether it changed or not. The shards
+/// of a large catalogue's exports are verified instead.
 pub const EXPORT_BASE_AGE_MS: u64 = 24 * 3_600 * 1_000;
 /// Increments may grow to this size, however small the catalogue, before it is exported whole.
 pub const EXPORT_INCREMENT_BYTES_MIN: u64 = 16 << 20;
@@ -614,7 +639,7 @@ pub const RECOVERY_CALL_MS: u64 = 5_000;
 pub const RECOVERY_GRACE_MS: u64 = 24 * 3_600 * 1_000;
 /// A catalogue rebuild sends a keepalive at least this often.
 pub const REBUILD_KEEPALIVE_MS: u64 = 60_000;
-/// Concurrent Raft proposals per node. Further ones queue.
+/// Concurrent Raft proposals per node, of light and of heavy commands each. Further ones queue.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 
 const _: () = assert!(STRIPE_WIDTH_DEFAULT <= STRIPE_SHARDS_MAX);
@@ -655,5 +680,8 @@ const _: () = assert!(RAFT_SNAPSHOT_PAGE_BYTES + SNAPSHOT_BITMAP_BYTES_MAX < MES
 const _: () = assert!(EXPORT_LARGE_PART_BYTES + ROW_BYTES_MAX + (1 << 20) <= PACK_BYTES_MAX);
 const _: () = assert!(EXPORT_PARTS_MAX * STRIPE_SHARDS_MAX * 48 < COMMAND_BYTES_MAX);
 const _: () = assert!(EXPORTS_MAX as usize > 3 * EXPORT_INCREMENTS_MAX);
+const _: () = assert!(EXPORTS_MAX as usize > 2 * EXPORT_LARGE_INCREMENTS_MAX + EXPORT_INCREMENTS_MAX);
+const _: () = assert!(EXPORT_RECORD_MS <= EXPORT_MAKE_MS && 2 * EXPORT_RECORD_MS < RAFT_LOG_KEEP_MS);
+const _: () = assert!(LIGHT_COMMAND_CHUNKS_MAX < COMMIT_CHUNKS && COMMIT_CHUNKS <= PACK_CHUNKS_MAX);
 const _: () = assert!(SESSION_RENEW_MS * 3 < SESSION_LEASE_MS);
 const _: () = assert!(WORKER_PAUSE_MIN_MS < WORKER_PAUSE_MAX_MS);

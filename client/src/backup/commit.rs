@@ -9,15 +9,12 @@ use crate::error::{Error, Result};
 use farshore_core::catalogue::PackCommit;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::id::SessionId;
-use farshore_core::limits::COMMAND_BYTES_MAX;
+use farshore_core::limits::COMMIT_CHUNKS;
 use tokio::sync::mpsc::Receiver;
 
 /// Maximum packs per commit.
 const PACKS_AT_ONCE: usize = 16;
-/// Maximum chunks per commit. Their rows take at most half of a catalogue command.
-const CHUNKS_AT_ONCE: usize = COMMAND_BYTES_MAX / 2 / 48;
 
-const _: () = assert!(farshore_core::limits::PACK_CHUNKS_MAX <= CHUNKS_AT_ONCE);
 const _: () = assert!(PACKS_AT_ONCE <= farshore_core::limits::COMMIT_PACKS_MAX);
 
 /// The commit stage.
@@ -35,17 +32,12 @@ pub struct Commit<'a> {
 impl Commit<'_> {
     /// Runs until the last upload is done.
     pub async fn run(self, mut uploads: Receiver<Uploaded>) -> Result<()> {
-        let mut waiting = Vec::with_capacity(PACKS_AT_ONCE);
+        let mut waiting: Vec<Uploaded> = Vec::with_capacity(PACKS_AT_ONCE);
         loop {
             if waiting.is_empty() && uploads.recv_many(&mut waiting, PACKS_AT_ONCE).await == 0 {
                 return Ok(());
             }
-            let mut chunks = 0;
-            let fits = waiting.iter().take_while(|upload: &&Uploaded| {
-                chunks += upload.pack.chunks.len();
-                chunks <= CHUNKS_AT_ONCE
-            });
-            let count = fits.count();
+            let count = batch_len(waiting.iter().map(|upload| upload.pack.chunks.len()));
             self.commit(waiting.drain(..count).collect()).await?;
         }
     }
@@ -78,5 +70,27 @@ impl Commit<'_> {
             self.ledger.present(span.id, *ordinal);
         }
         Ok(())
+    }
+}
+
+/// How many packs from the front go into one commit, given their numbers of chunks. At least one.
+fn batch_len(packs: impl IntoIterator<Item = usize>) -> usize {
+    let mut total = 0;
+    let fitting = packs.into_iter().take_while(|chunks| {
+        total += chunks;
+        total <= COMMIT_CHUNKS
+    });
+    fitting.count().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_is_short_and_never_empty() {
+        assert_eq!(batch_len([32; PACKS_AT_ONCE]), PACKS_AT_ONCE);
+        assert_eq!(batch_len([COMMIT_CHUNKS - 1, 1, 1]), 2);
+        assert_eq!(batch_len([COMMIT_CHUNKS + 1, 1]), 1);
     }
 }

@@ -10,6 +10,7 @@ use crate::error::Result;
 use crate::format::Pool;
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::{Entropy, random};
+use farshore_core::limits::COMMIT_CHUNKS;
 use farshore_core::pack::PackBuilder;
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -21,6 +22,26 @@ pub struct FullPack {
     pub pack: PackBuilder,
     /// Bounds the packs in flight. It is released when the shards are durable.
     pub slot: OwnedSemaphorePermit,
+}
+
+/// A pack that is being filled. It takes at most [`COMMIT_CHUNKS`], so that its commit is short.
+struct OpenPack {
+    pack: PackBuilder,
+    chunks: usize,
+}
+
+impl OpenPack {
+    fn new(kind: PackKind, target: usize) -> Self {
+        OpenPack { pack: PackBuilder::new(kind, target), chunks: 0 }
+    }
+
+    fn fits(&self, sealed: usize) -> bool {
+        self.chunks < COMMIT_CHUNKS && self.pack.fits(sealed)
+    }
+
+    fn fits_all(&self, other: &OpenPack) -> bool {
+        self.chunks + other.chunks <= COMMIT_CHUNKS && self.pack.fits_all(&other.pack)
+    }
 }
 
 /// The packing stage.
@@ -40,8 +61,8 @@ pub struct Fill<'a> {
 impl Fill<'_> {
     /// Runs until sealing ends, then forwards the partly filled packs.
     pub async fn run(self, mut sealed: Receiver<Vec<SealedChunk>>) -> Result<()> {
-        let [mut one, mut other] = [(); 2].map(|()| PackBuilder::new(PackKind::Data, self.target));
-        let mut tree = PackBuilder::new(PackKind::Tree, self.target);
+        let [mut one, mut other] = [(); 2].map(|()| OpenPack::new(PackKind::Data, self.target));
+        let mut tree = OpenPack::new(PackKind::Tree, self.target);
         while let Some(job) = sealed.recv().await {
             let mut coins = 0u64;
             for (at, SealedChunk { id, kind, sealed }) in job.into_iter().enumerate() {
@@ -49,28 +70,29 @@ impl Fill<'_> {
                     coins = u64::from_le_bytes(random(self.entropy));
                 }
                 let heads = coins >> (at % 64) & 1 == 1;
-                let pack = match kind {
+                let open = match kind {
                     PackKind::Data if heads => &mut one,
                     PackKind::Data => &mut other,
                     PackKind::Tree => &mut tree,
                 };
-                if !pack.fits(sealed.len()) {
-                    let full = std::mem::replace(pack, PackBuilder::new(kind, self.target));
-                    self.forward(full).await;
+                if !open.fits(sealed.len()) {
+                    let full = std::mem::replace(open, OpenPack::new(kind, self.target));
+                    self.forward(full.pack).await;
                     // The next pack needs a buffer, so it starts once a slot is free again.
                     drop(self.slots.acquire().await);
                     let memory = self.memory.take().unwrap_or_default();
-                    *pack = PackBuilder::with_buffer(kind, self.target, memory);
+                    open.pack = PackBuilder::with_buffer(kind, self.target, memory);
                 }
-                pack.add(id, &sealed);
+                open.pack.add(id, &sealed);
+                open.chunks += 1;
             }
         }
         // Merge the data packs if they fit into one, so that a small backup writes a single one.
         if one.fits_all(&other) {
-            one.add_all(&other);
-            other = PackBuilder::new(PackKind::Data, self.target);
+            one.pack.add_all(&other.pack);
+            other = OpenPack::new(PackKind::Data, self.target);
         }
-        for pack in [one, other, tree].into_iter().filter(|pack| !pack.is_empty()) {
+        for pack in [one.pack, other.pack, tree.pack].into_iter().filter(|pack| !pack.is_empty()) {
             self.forward(pack).await;
         }
         Ok(())
@@ -146,5 +168,15 @@ mod tests {
         assert_eq!(one.iter().map(Vec::len).collect::<Vec<_>>(), [1_000]);
         let trees = packs(PackKind::Tree, 14_040, 1_000).await.concat();
         assert!(trees.into_iter().eq(0..1_000));
+    }
+
+    #[tokio::test]
+    async fn a_pack_of_small_chunks_is_closed_at_the_size_of_a_commit() {
+        let lengths = async |kind, count: usize| -> Vec<usize> {
+            packs(kind, 32 << 20, count as u32).await.iter().map(Vec::len).collect()
+        };
+        assert_eq!(lengths(PackKind::Tree, 2 * COMMIT_CHUNKS + 1).await, [COMMIT_CHUNKS, COMMIT_CHUNKS, 1]);
+        assert_eq!(lengths(PackKind::Data, COMMIT_CHUNKS).await, [COMMIT_CHUNKS]);
+        assert_eq!(lengths(PackKind::Data, COMMIT_CHUNKS + 1).await.len(), 2, "too many to merge");
     }
 }

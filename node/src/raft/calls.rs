@@ -2,6 +2,7 @@
 //! and retried until its deadline.
 
 use super::Consensus;
+use super::admission::Load;
 use super::network::within;
 use super::types::{MESSAGE_VERSION, Payload, PayloadError, open_message, seal_message};
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use std::future::Future;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 use tonic::Status;
 use tracing::Instrument;
@@ -75,11 +77,13 @@ impl Consensus {
         let body = seal_message(COMMAND_VERSION, &asked);
         check_size(body.len())?;
         let deadline = self.deadline();
-        let slot = tokio::time::timeout_at(deadline, self.inner.proposals.acquire()).await;
-        let _slot = slot.map_err(|_| ConsensusError::NoQuorum("too many commands are waiting".into()))?;
+        let load = Load::of(&asked.command, self.catalogue());
+        let _slot = self.wait_for_slot(load, deadline).await?;
         self.retry_until(deadline, || async {
             match self.leader() {
-                Some(node) if node == self.inner.own => self.propose_locally(asked.clone(), deadline).await,
+                Some(node) if node == self.inner.own => {
+                    self.propose_locally(asked.clone(), load, deadline).await
+                }
                 Some(node) => self.forward_proposal(node, body.clone(), deadline).await,
                 None => Err(Attempt::Retry("no leader is known".into())),
             }
@@ -155,12 +159,33 @@ impl Consensus {
         let deadline = self.deadline();
         let term = || self.inner.leadership.borrow().term;
         let before = term();
-        let slot = tokio::time::timeout_at(deadline, self.inner.proposals.acquire()).await;
-        let _slot = slot.map_err(|_| ConsensusError::NoQuorum("too many commands are waiting".into()))?;
+        let load = Load::of(&asked.command, self.catalogue());
+        let _slot = self.wait_for_slot(load, deadline).await?;
         if term() != before {
             return Err(ConsensusError::NoQuorum("the term has changed".into()));
         }
-        self.propose_locally(asked, deadline).await.map_err(Attempt::into_error)
+        self.propose_locally(asked, load, deadline).await.map_err(Attempt::into_error)
+    }
+
+    async fn wait_for_slot(
+        &self,
+        load: Option<Load>,
+        deadline: Instant,
+    ) -> Result<SemaphorePermit<'_>, ConsensusError> {
+        let slot = tokio::time::timeout_at(deadline, self.inner.admission.slot(load)).await;
+        slot.map_err(|_| ConsensusError::NoQuorum("too many commands are waiting".into()))
+    }
+
+    /// Waits for a heavy command's turn. The last quarter of the call's time is left for the
+    /// commit, or an overloaded leader would apply only commands whose callers have given up.
+    async fn wait_for_turn(&self, load: Load, deadline: Instant) -> Result<SemaphorePermit<'_>, Attempt> {
+        let term = || self.inner.leadership.borrow().term;
+        let (before, reserve) = (term(), Duration::from_millis(self.inner.tuning.call_ms / 4));
+        let wait = time_left(deadline).saturating_sub(reserve);
+        let turn = tokio::time::timeout(wait, self.inner.admission.turn(load)).await;
+        let busy = || ConsensusError::NoQuorum("too many large commands are waiting".into());
+        let turn = turn.map_err(|_| Attempt::Fail(busy()))?;
+        if term() == before { Ok(turn) } else { Err(Attempt::Retry("the term has changed".into())) }
     }
 
     /// Makes one attempt to confirm that this node is the leader. Returns the read index.
@@ -213,7 +238,16 @@ impl Consensus {
         }
     }
 
-    async fn propose_locally(&self, asked: Asked, deadline: Instant) -> Result<Reply, Attempt> {
+    async fn propose_locally(
+        &self,
+        asked: Asked,
+        load: Option<Load>,
+        deadline: Instant,
+    ) -> Result<Reply, Attempt> {
+        let _turn = match load {
+            Some(load) => Some(self.wait_for_turn(load, deadline).await?),
+            None => None,
+        };
         let Asked { actor, command } = asked;
         // A new command must not enter the log before every node can decode it, or older nodes
         // would stop.

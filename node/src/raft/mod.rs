@@ -14,6 +14,8 @@ pub mod voters;
 
 pub mod calls;
 
+mod admission;
+
 pub mod network;
 
 mod election_backoff;
@@ -51,6 +53,7 @@ pub use log::RaftStoreError;
 pub use crate::aliases::consensus::raft::*;
 
 use crate::catalogue::Catalogue;
+use crate::raft::admission::Admission;
 use crate::raft::clock::{StampInputs, TimeKeeper};
 use crate::raft::era::{Superseded, era_of};
 use crate::raft::log::{LogReader, LogStore};
@@ -63,7 +66,7 @@ use crate::raft::types::{Entry, Metrics, Replica, ScopedRuntime, Snapshot, Snaps
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv};
 use farshore_core::id::NodeId;
-use farshore_core::limits::{CATALOGUE_CALL_MS, PROPOSALS_IN_FLIGHT_MAX, RAFT_SNAPSHOT_STALL_MS};
+use farshore_core::limits::{CATALOGUE_CALL_MS, RAFT_SNAPSHOT_STALL_MS};
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -177,8 +180,8 @@ struct Inner {
     log: LogReader,
     tuning: RaftTuning,
     leadership: watch::Receiver<Leadership>,
-    /// Backpressure: limits the number of proposals in flight on this node.
-    proposals: Semaphore,
+    /// Backpressure: limits the proposals in flight on this node.
+    admission: Admission,
     confirmed: AtomicU64,
     /// When the last read-confirming entry was proposed, and the applied index after it.
     confirming: Mutex<Option<(Instant, u64)>>,
@@ -260,7 +263,7 @@ impl Consensus {
             log: reader,
             tuning,
             leadership,
-            proposals: Semaphore::new(PROPOSALS_IN_FLIGHT_MAX),
+            admission: Admission::new(),
             confirmed: AtomicU64::new(0),
             confirming: Mutex::default(),
             receiving: Semaphore::new(1),

@@ -18,7 +18,9 @@ use farshore_core::gather::{PackRange, gather_ranges};
 use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::{compute, random};
 use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId};
-use farshore_core::limits::{COMPACTIONS_PER_ROUND, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACK_CHUNKS_MAX};
+use farshore_core::limits::{
+    COMMIT_CHUNKS, COMPACTIONS_PER_ROUND, GARBAGE_PACKS_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX,
+};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::pack::{PackBuilder, ROW_BYTES, TRAILER_BYTES};
 use farshore_core::peer::ShardError;
@@ -204,7 +206,8 @@ fn may_continue(done: usize, has_waiting: bool, extended_until: Instant, until: 
     (done < COMPACTIONS_PER_ROUND && now < until) || (!has_waiting && now < extended_until)
 }
 
-/// Groups packs of the same kind whose live chunks are estimated to fill one new pack.
+/// Groups packs of the same kind whose live chunks are estimated to fill one new pack, or one short
+/// commit. A pack with more live chunks than that is a group of its own.
 fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
     let mut groups = Vec::new();
     for tree in [false, true] {
@@ -212,8 +215,9 @@ fn groups(sparse: &[PackUse]) -> Vec<Vec<PackNo>> {
         let of_kind = sparse.iter().filter(|p| tree == (p.kind == farshore_core::catalogue::PackKind::Tree));
         for pack in of_kind {
             let needed = pack.len * pack.live / pack.chunks.max(1);
-            let full =
-                bytes + needed > PACK_BYTES_DEFAULT as u64 || chunks + pack.live > PACK_CHUNKS_MAX as u64;
+            let full = bytes + needed > PACK_BYTES_DEFAULT as u64
+                || chunks + pack.live > COMMIT_CHUNKS as u64
+                || group.len() >= GARBAGE_PACKS_MAX;
             if full && !group.is_empty() {
                 groups.push(std::mem::take(&mut group));
                 (bytes, chunks) = (0, 0);
@@ -395,5 +399,25 @@ mod tests {
         let expected = [vec![1, 3], vec![4], vec![5], vec![2]];
         assert_eq!(groups(&sparse), expected.map(|group| group.into_iter().map(PackNo).collect::<Vec<_>>()));
         assert!(groups(&[]).is_empty());
+    }
+
+    #[test]
+    fn a_group_is_one_short_command() {
+        let sizes = |live: &[u64]| -> Vec<usize> {
+            let pack = |(live, no): (&u64, u64)| PackUse {
+                no: PackNo(no),
+                kind: PackKind::Data,
+                len: 1_000,
+                chunks: 30_000,
+                live: *live,
+                condemned: None,
+                weak: false,
+                other_code: false,
+            };
+            groups(&live.iter().zip(0..).map(pack).collect::<Vec<_>>()).iter().map(Vec::len).collect()
+        };
+        let half = COMMIT_CHUNKS as u64 / 2;
+        assert_eq!(sizes(&[half, half, 1, 4 * half, 1]), [2, 1, 1, 1]);
+        assert_eq!(sizes(&[1; GARBAGE_PACKS_MAX + 1]), [GARBAGE_PACKS_MAX, 1]);
     }
 }

@@ -749,3 +749,43 @@ async fn oversized_commands_never_reach_the_log() {
     assert!(matches!(node.raft.propose_for(NodeId(1), &[1, 200]).await, Err(ConsensusError::Invalid(_))));
     assert_eq!(node.raft.status().last_log, before);
 }
+
+/// A cluster of one node.
+async fn single(machines: &[TestMachine]) -> Node {
+    let node = machines[0].start(machines, tuning()).await;
+    node.raft.bootstrap(&[(machines[0].id, machines[0].addr.clone())]).await.unwrap();
+    node.raft.propose(Command::FormCluster { cluster: ClusterId([7; 16]) }).await.unwrap();
+    node
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn light_commands_and_reads_pass_a_heavy_command_that_waits_for_its_turn() {
+    use crate::raft::admission::Load;
+    use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind};
+    use farshore_core::id::{ChunkId, PackId};
+    use farshore_core::limits::{COMMIT_CHUNKS, LIGHT_COMMAND_CHUNKS_MAX};
+    let commit = |chunks| {
+        let pack = PackCommit {
+            id: PackId([1; 32]),
+            kind: PackKind::Data,
+            len: 1,
+            scheme: farshore_core::erasure::Scheme::new(1, 1, 2).unwrap(),
+            shard_len: 64,
+            shards: Vec::new(),
+            chunks: vec![ChunkSpan { id: ChunkId([1; 32]), offset: 0, len: 1 }; chunks],
+        };
+        Command::CommitPacks { session: SessionId([3; 16]), packs: vec![pack] }
+    };
+    let node = single(&machines(1, Arc::new(TcpNet)).await).await;
+    let raft = &node.raft;
+    let load = Load::of(&commit(COMMIT_CHUNKS), raft.catalogue()).unwrap();
+    let turn = raft.inner.admission.turn(load).await;
+    let before = raft.read_index().await.unwrap();
+    let mut heavy = std::pin::pin!(raft.propose(commit(LIGHT_COMMAND_CHUNKS_MAX + 1)));
+    assert!(futures_util::FutureExt::now_or_never(&mut heavy).is_none());
+    raft.propose(commit(LIGHT_COMMAND_CHUNKS_MAX)).await.unwrap();
+    assert_eq!(raft.read_index().await.unwrap(), before + 1);
+    drop(turn);
+    heavy.await.unwrap();
+    assert_eq!(raft.read_index().await.unwrap(), before + 2);
+}
