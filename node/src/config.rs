@@ -390,6 +390,7 @@ struct RawRaft {
     /// Default: `5000`.
     snapshot_logs: Option<u64>,
     /// Entries kept after log compaction, so that a slightly lagging node needs no Raft snapshot.
+    /// A catalogue of 64 MiB or more also keeps the last 90 minutes, up to half its size or 1 GiB.
     /// Default: `1000`.
     keep_logs: Option<u64>,
 }

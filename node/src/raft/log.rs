@@ -122,6 +122,10 @@ pub struct LogReader {
     voted: Arc<AtomicU64>,
     /// Bytes appended since [`LogReader::has_grown`] last returned true.
     grown: Arc<AtomicU64>,
+    /// Size of the log when it was opened, plus the bytes appended since.
+    written: Arc<AtomicU64>,
+    /// The last commit index that was stored since the log was opened.
+    committed: Arc<AtomicU64>,
 }
 
 /// This replica's log. openraft's core task owns it and awaits each write, so acknowledgements stay
@@ -150,7 +154,7 @@ impl LogStore {
             records.flush().await?;
         }
         sweep_purged(&records, purged)?;
-        let bounds = verify_log(&records, purged)?;
+        let (bounds, bytes) = verify_log(&records, purged)?;
         let found = Promise { log: bounds.last, vote };
         let mark = match Mark::open(disk.clone()).await? {
             Some(mark) => mark,
@@ -158,8 +162,14 @@ impl LogStore {
             None => return Err(RaftStoreError::MarkLost),
         };
         let voted = Arc::new(AtomicU64::new(vote.map_or(0, |vote| vote.leader_id.term)));
-        let reader =
-            LogReader { records, bounds: Arc::new(Mutex::new(bounds)), voted, grown: Arc::default() };
+        let reader = LogReader {
+            records,
+            bounds: Arc::new(Mutex::new(bounds)),
+            voted,
+            grown: Arc::default(),
+            written: Arc::new(AtomicU64::new(bytes)),
+            committed: Arc::default(),
+        };
         if !reader.covers(mark.promise(), vote)? {
             return Err(RaftStoreError::LogLost { mark: Box::new(mark.promise()), found: Box::new(found) });
         }
@@ -269,6 +279,7 @@ impl LogStore {
         });
         self.reader.records.write(rows.collect())?;
         self.reader.grown.fetch_add(bytes, Ordering::Relaxed);
+        self.reader.written.fetch_add(bytes, Ordering::Relaxed);
         self.reader.set_bounds(Bounds {
             first: if bounds.last.is_some() { bounds.first } else { first },
             last: Some(last),
@@ -359,6 +370,16 @@ impl LogReader {
             self.grown.store(0, Ordering::Relaxed);
         }
         has_grown
+    }
+
+    /// Counts the log's size when it was opened, plus the bytes appended since.
+    pub(super) fn written(&self) -> &Arc<AtomicU64> {
+        &self.written
+    }
+
+    /// The last commit index that was stored since the log was opened, or 0.
+    pub(super) fn committed(&self) -> u64 {
+        self.committed.load(Ordering::Relaxed)
     }
 
     /// Index of the first entry that was not purged.
@@ -474,19 +495,21 @@ fn sweep_purged(records: &Records, purged: Option<LogId>) -> Result<(), RaftStor
     }
 }
 
-/// Reads the whole log and returns its bounds, so that corruption is found before this replica
-/// votes.
-fn verify_log(records: &Records, purged: Option<LogId>) -> Result<Bounds, RaftStoreError> {
+/// Reads the whole log and returns its bounds and size, so that corruption is found before this
+/// replica votes.
+fn verify_log(records: &Records, purged: Option<LogId>) -> Result<(Bounds, u64), RaftStoreError> {
     let first = purged.map_or(0, |purged| purged.index + 1);
     let mut bounds = Bounds { purged, first, last: purged };
+    let mut bytes = 0;
     loop {
         let next = bounds.last.map_or(first, |last| last.index + 1);
         let rows = records.scan_some(LOG, &key(next), &[0xff; 9], PAGE, READ_BYTES_MAX)?;
         if rows.is_empty() {
-            return Ok(bounds);
+            return Ok((bounds, bytes));
         }
         for (row, index) in rows.iter().zip(next..) {
             bounds.last = Some(entry(row, index)?.log_id);
+            bytes += row.payload.len() as u64;
         }
     }
 }
@@ -555,6 +578,7 @@ impl RaftLogStorage<Types> for LogStore {
     /// Not flushed: it only saves work after a restart, and the state it refers to is in the same
     /// journal.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        self.reader.committed.store(committed.map_or(0, |id| id.index), Ordering::Relaxed);
         self.put_meta(COMMITTED, &committed).map_err(|e| write_error(e.into()))
     }
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {

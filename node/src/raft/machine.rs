@@ -6,6 +6,7 @@
 //! diverge.
 
 use super::peer_identity::PeerIdentity;
+use super::retention::{Hold, Retention};
 use super::snapshot::{CatalogueSnapshot, Frozen, Transfers, open_note, seal_note};
 use super::types::{
     Entry, LogId, Payload, PayloadError, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types,
@@ -35,6 +36,7 @@ pub struct Machine {
     has_snapshot: bool,
     /// Snapshots that are being sent to other replicas.
     transfers: Transfers,
+    retention: Retention,
     sweeping: Option<Owned>,
 }
 
@@ -60,6 +62,7 @@ impl Machine {
             identity: None,
             has_snapshot: false,
             transfers: Transfers::default(),
+            retention: Retention::default(),
             sweeping: None,
         }
     }
@@ -67,6 +70,10 @@ impl Machine {
     #[must_use]
     pub fn with_transfers(self, transfers: Transfers) -> Self {
         Machine { transfers, ..self }
+    }
+    /// Delays log compaction so that recent entries stay.
+    pub(super) fn with_retention(self, retention: Retention) -> Self {
+        Machine { retention, ..self }
     }
     /// Keeps `identity` up to date. It sees a node change before the command's reply is sent.
     #[must_use]
@@ -211,7 +218,9 @@ impl RaftStateMachine<Types> for Machine {
     /// concurrently.
     async fn get_snapshot_builder(&mut self) -> Builder {
         self.has_snapshot = true;
-        Builder(self.freeze().map(|snapshot| snapshot.meta), self.transfers.clone())
+        let read = Frozen::of(&self.catalogue).and_then(|frozen| Ok((frozen.meta()?, frozen.counts()?)));
+        let hold = read.as_ref().ok().and_then(|(_, counts)| self.retention.hold(counts));
+        Builder { meta: read.map(|(meta, _)| meta), hold, transfers: self.transfers.clone() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<CatalogueSnapshot>, StorageError> {
@@ -240,12 +249,19 @@ impl RaftStateMachine<Types> for Machine {
 }
 
 /// Builds a snapshot without data. openraft needs only the metadata to purge the log.
-pub struct Builder(Result<SnapshotMeta, CatalogueError>, Transfers);
+pub struct Builder {
+    meta: Result<SnapshotMeta, CatalogueError>,
+    hold: Option<Hold>,
+    transfers: Transfers,
+}
 
 impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        self.1.wait_for_receivers().await;
-        match &self.0 {
+        if let Some(hold) = &self.hold {
+            hold.wait().await;
+        }
+        self.transfers.wait_for_receivers().await;
+        match &self.meta {
             Ok(meta) => Ok(Snapshot { meta: meta.clone(), snapshot: Box::new(CatalogueSnapshot::Empty) }),
             Err(e) => Err(StorageIOError::write_snapshot(None, e).into()),
         }

@@ -26,6 +26,8 @@ pub mod peer_identity;
 
 pub mod machine;
 
+mod retention;
+
 pub mod snapshot;
 
 pub mod log;
@@ -52,7 +54,7 @@ pub use log::RaftStoreError;
 #[doc(hidden)]
 pub use crate::aliases::consensus::raft::*;
 
-use crate::catalogue::Catalogue;
+use crate::catalogue::{Catalogue, Counts};
 use crate::raft::admission::Admission;
 use crate::raft::clock::{StampInputs, TimeKeeper};
 use crate::raft::era::{Superseded, era_of};
@@ -61,12 +63,13 @@ use crate::raft::machine::Machine;
 use crate::raft::network::Network;
 use crate::raft::peer_identity::PeerIdentity;
 use crate::raft::reachability::{LastContact, Reachability};
+use crate::raft::retention::Retention;
 use crate::raft::snapshot::{CatalogueSnapshot, SnapshotStream, Transfers, staging_error};
 use crate::raft::types::{Entry, Metrics, Replica, ScopedRuntime, Snapshot, SnapshotMeta, Vote};
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv};
 use farshore_core::id::NodeId;
-use farshore_core::limits::{CATALOGUE_CALL_MS, RAFT_SNAPSHOT_STALL_MS};
+use farshore_core::limits::{CATALOGUE_CALL_MS, RAFT_SNAPSHOT_STALL_MS, RAFT_UNAPPLIED_ENTRIES_MAX};
 use farshore_proto::peers::Peers;
 use farshore_proto::status::ApiError;
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -90,7 +93,7 @@ pub struct RaftTuning {
     /// Number of entries after which a snapshot is taken, so that the log before it can be purged.
     pub snapshot_logs: u64,
     /// Number of entries kept behind a snapshot, so that a slightly lagging replica can catch up
-    /// from the log.
+    /// from the log. A large catalogue also keeps its recent entries.
     pub keep_logs: u64,
     /// Timeout of a command or a linearizable read, including leader discovery, in milliseconds.
     pub call_ms: u64,
@@ -178,6 +181,7 @@ struct Inner {
     reachability: Reachability,
     time: TimeKeeper,
     log: LogReader,
+    retention: Retention,
     tuning: RaftTuning,
     leadership: watch::Receiver<Leadership>,
     /// Backpressure: limits the proposals in flight on this node.
@@ -222,8 +226,10 @@ impl Consensus {
             pause,
         };
         let reader = log.reader();
+        let retention = Retention::default();
         let machine = Machine::new(catalogue.clone())
             .with_peer_identity(identity.clone())
+            .with_retention(retention.clone())
             .with_transfers(transfers.clone());
         let replica = Replica::new(own.0, Arc::new(tuning.config()?), network, log, machine).await;
         // openraft reduces our errors to text, so ask the stores whether they found corruption.
@@ -232,6 +238,7 @@ impl Consensus {
             None => RaftStoreError::Start(why),
         };
         let replica = replica.map_err(|e| failed(e.to_string()))?;
+        retention.start(reader.written());
         let (metrics, keep_logs) = (replica.metrics(), tuning.keep_logs);
         transfers.set_caught_up_check(move |node| has_caught_up(&metrics.borrow(), node, keep_logs));
         // openraft publishes its metrics only after its first write. Until then they show term 0.
@@ -261,6 +268,7 @@ impl Consensus {
             reachability,
             time: TimeKeeper::default(),
             log: reader,
+            retention,
             tuning,
             leadership,
             admission: Admission::new(),
@@ -436,6 +444,26 @@ impl Consensus {
         if self.inner.log.has_grown(bytes) {
             // This fails only if the replica has stopped, which `stopped` reports.
             let _ = self.inner.replica.trigger().snapshot().await;
+        }
+    }
+    /// The bytes of recent entries that the log keeps for a catalogue with these rows. 0 if the
+    /// catalogue is small.
+    pub(crate) fn log_budget(&self, counts: &Counts) -> u64 {
+        self.inner.retention.budget(counts)
+    }
+    /// Treats the catalogue as large, with this [`Consensus::log_budget`].
+    #[cfg(test)]
+    pub(crate) fn raise_log_budget(&self, bytes: u64) {
+        self.inner.retention.raise_budget(bytes);
+    }
+    /// Backpressure for appends: waits while many committed entries are not applied, because
+    /// openraft queues them in memory. The wait is too short to cause an election.
+    pub(crate) async fn wait_for_apply(&self) {
+        let wanted = self.inner.log.committed().saturating_sub(RAFT_UNAPPLIED_ENTRIES_MAX);
+        if self.inner.catalogue.applied() < wanted {
+            let deadline = Instant::now() + Duration::from_millis(self.inner.tuning.election_min_ms / 2);
+            // The append proceeds either way, and reports a replica that has stopped.
+            let _ = self.applied_at_least(wanted, deadline).await;
         }
     }
     /// openraft's handle, for the Raft RPC service.

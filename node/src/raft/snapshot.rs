@@ -5,7 +5,7 @@ use super::types::{
     LogId, MESSAGE_VERSION, SnapshotMeta, StorageError, StoredMembership, Vote, open_message, seal_message,
 };
 use crate::catalogue::{
-    Catalogue, CatalogueError, ImagePage, ImageReader, ImageRow, ImageWriter, NoteKey, StateHash,
+    Catalogue, CatalogueError, Counts, ImagePage, ImageReader, ImageRow, ImageWriter, NoteKey, StateHash,
 };
 use bytes::Bytes;
 use farshore_core::host::kv::Table;
@@ -85,6 +85,11 @@ impl Frozen {
     pub fn meta(&self) -> Result<SnapshotMeta, CatalogueError> {
         let applied: Option<LogId> = open_note(self.writer.note(NoteKey::Applied)?)?;
         Ok(describe(applied, open_note(self.writer.note(NoteKey::Membership)?)?))
+    }
+
+    /// The snapshot's row counts.
+    pub(super) fn counts(&self) -> Result<Counts, CatalogueError> {
+        Ok(self.writer.view()?.counts())
     }
 
     /// Copies the snapshot into the staging area of a catalogue in this process.

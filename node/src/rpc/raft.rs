@@ -147,6 +147,9 @@ impl wire::raft_server::Raft for RaftService {
             return Err(ApiError::Invalid("append of a candidate that was not elected".into()).into());
         }
         self.consensus.note_contact(from);
+        if !append.entries.is_empty() {
+            self.consensus.wait_for_apply().await;
+        }
         Ok(seal(&self.consensus.replica().append_entries(append).await.map_err(stopped)?))
     }
 

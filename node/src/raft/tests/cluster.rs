@@ -789,3 +789,23 @@ async fn light_commands_and_reads_pass_a_heavy_command_that_waits_for_its_turn()
     heavy.await.unwrap();
     assert_eq!(raft.read_index().await.unwrap(), before + 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_of_a_large_catalogue_catches_up_from_the_log_within_its_budget() {
+    let machines = machines(2, Arc::new(TcpNet)).await;
+    let leader = single(&machines).await;
+    leader.raft.raise_log_budget(200_000);
+    let learner = machines[1].start(&machines, tuning()).await;
+    leader.raft.admit(machines[1].id, &machines[1].addr).await.unwrap();
+    eventually("it joins", || learner.state() == leader.state()).await;
+    learner.kill().await;
+    for n in 0..10 * tuning().snapshot_logs as usize {
+        leader.put(&machines[0], n).await.unwrap();
+    }
+    let learner = machines[1].start(&machines, RaftTuning { snapshot_logs: 1_000, ..tuning() }).await;
+    eventually("it catches up", || learner.state() == leader.state()).await;
+    assert!(learner.raft.entries(1).unwrap().is_some(), "a snapshot would have replaced its log");
+    let sessions = vec![SessionId([3; 16]); 200_000 / 16];
+    leader.raft.propose(Command::EndSessions { sessions }).await.unwrap();
+    eventually("the log is cut", || leader.raft.entries(1).unwrap().is_none()).await;
+}
