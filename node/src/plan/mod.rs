@@ -13,6 +13,8 @@ pub mod repair;
 
 pub mod rebalance;
 
+pub(crate) mod concurrency;
+
 pub mod export;
 
 pub mod garbage;

@@ -2,14 +2,15 @@
 //! keep their ordinals, so no keys are needed. The old packs then become ordinary garbage, whose
 //! collection waits for readers and sessions.
 //!
-//! The leader writes one new pack at a time, usually a few per round: compaction is never urgent,
-//! and repair needs the bandwidth more. It waits for unreachable nodes if a new pack would be
-//! placed worse without them.
+//! The leader writes up to four new packs at a time, depending on the cluster's size: compaction is
+//! never urgent, and repair needs the bandwidth more. It waits for unreachable nodes if a new pack
+//! would be placed worse without them.
 
 use crate::catalogue::{PackUse, RepoUse, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
+use crate::plan::concurrency::compactions_at_once;
 use crate::worker::WorkFailed;
 use bytes::Bytes;
 use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord};
@@ -30,6 +31,7 @@ use farshore_core::scatter::{floor_holds, narrower_scheme, scatter};
 use farshore_core::shard::file_len;
 use farshore_core::stripe::{Coding, encode};
 use farshore_core::topology::NodeRecord;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -58,14 +60,21 @@ impl Compactor<'_> {
         extended_until: Instant,
         until: Instant,
     ) -> Result<u64, WorkFailed> {
-        let (mut emptied, mut done, mut failed) = (0, 0, 0);
         let mut groups = groups(sparse);
         // Start at a random group, so that groups that always fail do not starve the others.
         let first = u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())) as usize % groups.len().max(1);
         groups.rotate_left(first);
+        let (mut tally, mut running, mut at_once) = (Tally::default(), FuturesUnordered::new(), 1);
         for group in groups {
+            while running.len() >= at_once
+                && let Some(copied) = running.next().await
+            {
+                tally.note(copied);
+            }
             let has_waiting = self.requests.has_waiting();
-            let is_over = self.ctx.leading().is_none() || failed >= COMPACTIONS_PER_ROUND;
+            let is_over = self.ctx.leading().is_none() || tally.failed >= COMPACTIONS_PER_ROUND;
+            // A round's quota grows with the concurrency.
+            let done = (tally.written + running.len()) / at_once;
             if is_over || !may_continue(done, has_waiting, extended_until, until) {
                 break;
             }
@@ -73,24 +82,23 @@ impl Compactor<'_> {
             // become live since the scan stay in their old pack.
             let view = self.ctx.view()?;
             let Some(repo) = view.repo(of.repo)? else { break };
-            if lacks_unreachable_nodes(&repo.policy, &view.nodes()?, |id| {
+            let nodes = view.nodes()?;
+            if lacks_unreachable_nodes(&repo.policy, &nodes, |id| {
                 self.peer_health.read_penalty(id) == ReadPenalty::Unreachable
             }) {
                 tracing::debug!(repo = %repo.id, "compaction postponed until unreachable nodes return");
                 break;
             }
-            match self.copy_group(&view, of, &repo, &group).await {
-                // No pack of the group can be copied now.
-                Ok(0) => continue,
-                Ok(packs) => (emptied, done) = (emptied + packs, done + 1),
-                // Repair comes first. The next round plans these packs again.
-                Err(error) => {
-                    tracing::warn!(packs = ?group, %error, "packs not compacted");
-                    failed += 1;
-                }
-            }
+            at_once = compactions_at_once(nodes.iter().filter(|node| node.takes_shards()).count());
+            running.push(async move {
+                let copied = self.copy_group(&view, of, &repo, &group).await;
+                copied.inspect_err(|error| tracing::warn!(packs = ?group, %error, "packs not compacted"))
+            });
         }
-        Ok(emptied)
+        while let Some(copied) = running.next().await {
+            tally.note(copied);
+        }
+        Ok(tally.emptied)
     }
 
     /// Copies the live chunks of as many of these packs as fit into one new pack, and commits it.
@@ -197,6 +205,28 @@ impl Compactor<'_> {
         )
         .await?;
         Ok(gathered.bytes)
+    }
+}
+
+/// The results of a round's compactions so far.
+#[derive(Default)]
+struct Tally {
+    /// Old packs whose live chunks were copied.
+    emptied: u64,
+    /// New packs.
+    written: usize,
+    failed: usize,
+}
+
+impl Tally {
+    fn note(&mut self, copied: Result<u64, WorkFailed>) {
+        match copied {
+            // No pack of the group can be copied now.
+            Ok(0) => {}
+            Ok(packs) => (self.emptied, self.written) = (self.emptied + packs, self.written + 1),
+            // Repair comes first. The next round plans these packs again.
+            Err(_) => self.failed += 1,
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! The leader's repair scheduler. It scans the catalogue page by page, queues the tasks that the
-//! pure planner returns, and keeps a few of them running. Its state is disposable: the next leader
+//! pure planner returns, and keeps some of them running. Its state is disposable: the next leader
 //! plans again from the catalogue.
 
 use crate::maintain::context::{NodeContext, PeerHealth};
@@ -10,14 +10,13 @@ use crate::maintain::repair::budget::{BudgetExceeded, Traffic};
 use crate::maintain::repair::executor::{Moved, execute, expected_traffic};
 use crate::maintain::repair::rebalancer::{Rebalancer, leaving_nodes};
 use crate::maintain::repair::status::{Repairs, Workload};
+use crate::plan::concurrency::{RebuildLoad, rebuilds_at_once};
 use crate::plan::{Rebuild, RepairScan, Task, plan_repair, take_turns};
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::Command;
 use farshore_core::id::{NodeId, PackNo};
-use farshore_core::limits::{
-    BUILDS_IN_FLIGHT_MAX, NODES_PER_REBUILD, REBUILDS_IN_FLIGHT_MAX, REBUILDS_QUEUED_MAX, REPAIR_REPLAN_MS,
-};
+use farshore_core::limits::{REBUILDS_QUEUED_MAX, REPAIR_REPLAN_MS};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::Region;
 use farshore_proto::shard_client::GrpcShards;
@@ -290,17 +289,19 @@ impl RepairScheduler {
         Ok(())
     }
 
-    /// Starts queued tasks in order, up to the concurrency limit and as far as the budgets allow.
+    /// Starts queued tasks in order, as far as the concurrency limits and the budgets allow.
     fn start_tasks(&mut self) -> Result<(), WorkFailed> {
         let view = self.ctx.view()?;
         self.gate.set_limits(view.upkeep()?);
         let targets = view.nodes()?.iter().filter(|node| node.takes_shards()).count();
-        let concurrency = (targets / NODES_PER_REBUILD).clamp(REBUILDS_IN_FLIGHT_MAX, BUILDS_IN_FLIGHT_MAX);
+        let concurrency = rebuilds_at_once(targets, view.level());
+        let mut load = RebuildLoad::of(self.busy.values().map(|(task, _)| task));
         self.gate.begin_round();
         while self.running.len() < concurrency {
-            let is_busy = |task: &Rebuild| self.busy.contains_key(&task.pack);
+            let is_busy = |task: &Rebuild| self.busy.contains_key(&task.pack) || !load.admits(task);
             let estimate = |task: &Rebuild| expected_traffic(&self.ctx, &self.peer_health, task);
             let Some((task, traffic)) = self.gate.admit(&mut self.queue, is_busy, estimate)? else { break };
+            load.add(&task);
             self.start(task, traffic);
         }
         Ok(())
