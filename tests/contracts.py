@@ -260,6 +260,7 @@ def use(run, home):
     run("prune")
     run("cache")
     run("policy")
+    run("config", "--enable-bundles")
     for arguments in [["--recovery"], ["--new-key-file", home / "key"]]:
         added = of_type(run("key add", *arguments), "key_added")
     run("key list")

@@ -8,6 +8,7 @@ mod asking;
 mod browse;
 mod bucket;
 mod bucket_servers;
+mod bundles;
 mod cache;
 mod choosing;
 mod clouds;

@@ -10,7 +10,6 @@ use crate::error::{Error, Result};
 use crate::fetch::ChunkReader;
 use crate::files::source::{Listed, Listing, Opened, Source, SourceFile, join};
 use crate::files::{FileKind, FileTime, Fingerprint, Meta, RelPath, Stat, is_zero};
-use crate::format::content::check_chunk_len;
 use crate::format::tree::lookup;
 use crate::format::{ChunkSource, ContentIter, DirIter, Entry, Node, Placed, SnapshotInfo};
 use crate::list::{Filter, Snapshot, Spot, find};
@@ -255,7 +254,7 @@ impl Source for SnapshotSource {
             begun.push(self.begin(path, want).await);
         }
         let places = begun.iter().flatten().flat_map(|(_, places)| places);
-        let ids: Vec<ChunkId> = places.map(|place| place.id).collect();
+        let ids: Vec<ChunkId> = places.map(|place| place.stored().id).collect();
         let read = match self.abort.check(self.reader.read(PackKind::Data, &ids).await).await {
             Ok(read) => read,
             Err(error) => {
@@ -333,10 +332,11 @@ impl SnapshotFile {
 
     async fn take(&mut self, places: &[Placed], read: &Read) -> io::Result<()> {
         for place in places {
-            let came =
-                read.get(&place.id).ok_or_else(|| io::Error::other("one of its chunks was not fetched"))?;
+            let came = read
+                .get(&place.stored().id)
+                .ok_or_else(|| io::Error::other("one of its chunks was not fetched"))?;
             let bytes = self.abort.check(came.clone()).await?;
-            check_chunk_len(place.len, bytes.len()).map_err(io::Error::other)?;
+            let bytes = place.extract(&bytes).map_err(io::Error::other)?;
             if is_zero(&bytes) {
                 self.zero_chunk = Some(place.id);
             }
@@ -363,7 +363,7 @@ impl SourceFile for SnapshotFile {
             if places.is_empty() {
                 break;
             }
-            let ids: Vec<ChunkId> = places.iter().map(|place| place.id).collect();
+            let ids: Vec<ChunkId> = places.iter().map(|place| place.stored().id).collect();
             let read = self.abort.check(self.reader.read(PackKind::Data, &ids).await).await?;
             self.take(&places, &read.into_iter().collect()).await?;
         }

@@ -254,12 +254,14 @@ impl Comparison<'_> {
         match (&old.node, &new.node) {
             // The children are compared separately.
             (Node::Dir { .. }, Node::Dir { .. }) => {}
-            (Node::File { size: before, .. }, Node::File { size: after, .. }) if old.node != new.node => {
+            (Node::File { size: before, .. }, Node::File { size: after, .. })
+                if old.node.unbundled() != new.node.unbundled() =>
+            {
                 self.totals.changed_files += 1;
                 let rotten = same_meta && before == after;
                 return Some(if rotten { Change::Rotten } else { Change::Modified });
             }
-            (a, b) if a != b => return Some(Change::Modified),
+            (a, b) if a.unbundled() != b.unbundled() => return Some(Change::Modified),
             _ => {}
         }
         (self.attributes && !same_meta).then_some(Change::Attributes)

@@ -33,7 +33,7 @@ impl HardLinks {
             return None;
         }
         let attributes = encode(&(meta.mode, meta.uid, meta.gid, meta.mtime));
-        let inode = (meta.dev, meta.ino, checksum(&[&encode(node), &attributes]));
+        let inode = (meta.dev, meta.ino, checksum(&[&encode(&node.unbundled()), &attributes]));
         let Some(first) = self.by_inode.get_mut(&inode) else {
             self.by_inode.insert(inode, FirstName { path: path.clone(), left: meta.nlink - 1 });
             return None;

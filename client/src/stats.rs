@@ -98,7 +98,7 @@ impl Repository {
                     Step::Entry(_, Entry { node: Node::File { content, .. }, .. }) => {
                         let mut chunks = ContentIter::new(trees.clone(), &content);
                         while let Some(placed) = chunks.next().await? {
-                            trees.record(placed.id);
+                            trees.record(placed.stored().id);
                         }
                     }
                     Step::Entry(..) | Step::Leave(_) => {}
@@ -203,13 +203,13 @@ impl Count<'_> {
                 }
             }
             Mode::FilesByContents => {
-                if self.seen.insert(checksum(&[&encode(content)])) {
+                if self.seen.insert(checksum(&[&encode(&content.unbundled())])) {
                     self.stats.files += 1;
                     self.stats.bytes = self.stats.bytes.saturating_add(*size);
                 }
             }
             Mode::BlobsPerFile => {
-                if self.seen.insert(checksum(&[&encode(content)])) {
+                if self.seen.insert(checksum(&[&encode(&content.unbundled())])) {
                     self.stats.files += 1;
                     self.blobs(content).await?;
                 }

@@ -316,6 +316,11 @@ impl CatalogueApi for MemoryCluster {
                 known.key_slots = slots;
                 return Ok(0);
             }
+            RepoChange::SetConfig { sealed_config } => {
+                let known = state.repos.values_mut().find(|known| known.id == repo);
+                known.ok_or_else(|| Error::RepositoryMissing("?".into()))?.sealed_config = sealed_config;
+                return Ok(0);
+            }
             _ => return Err(Error::Protocol("a cluster in memory has neither trash nor locks".into())),
         };
         let gone = snapshots.into_iter().filter(|id| state.snapshots.remove(&(repo, *id)).is_some());

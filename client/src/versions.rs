@@ -42,8 +42,8 @@ pub struct Versions {
 type Found = std::result::Result<Option<Entry>, Arc<Error>>;
 
 /// Looks `path` up in each snapshot, and folds equal contents into one version. Two directories are
-/// equal if all entries below them are, attributes included. `snapshots` must be sorted oldest
-/// first.
+/// equal if all entries below them are, attributes and bundles included. `snapshots` must be sorted
+/// oldest first.
 pub async fn versions(source: &dyn ChunkSource, snapshots: &[Snapshot], path: &[u8]) -> Result<Versions> {
     let path = RelPath::from_path(path).map_err(|e| Error::Invalid(e.to_string()))?;
     let Some((parent, name)) = path.split() else {
@@ -63,7 +63,7 @@ pub async fn versions(source: &dyn ChunkSource, snapshots: &[Snapshot], path: &[
     let found = look_up_all(source, &dirs, name).await?;
     let mut by_content = BTreeMap::<Vec<u8>, usize>::new();
     for (snapshot, entry) in entries(&dirs, &found, &mut result) {
-        let at = *by_content.entry(encode(&entry.node)).or_insert(result.versions.len());
+        let at = *by_content.entry(encode(&entry.node.unbundled())).or_insert(result.versions.len());
         if let Some(version) = result.versions.get_mut(at) {
             version.oldest.clone_from(snapshot);
             version.snapshots.push(snapshot.id);

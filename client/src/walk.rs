@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 /// One step of a walk.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most steps are entries")]
 pub enum Step {
     /// An entry. If it is a directory its contents follow, then [`Step::Leave`], unless the walk is
     /// told to skip it.

@@ -69,7 +69,8 @@ fn root() -> MasterKey {
 }
 
 fn objects() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
-    fixtures(include_str!("../fixtures/client/objects-v1.txt"))
+    let bundles = fixtures(include_str!("../fixtures/client/bundles-v1.txt"));
+    fixtures(include_str!("../fixtures/client/objects-v1.txt")).chain(bundles)
 }
 
 fn node<T: Serialize + DeserializeOwned>(form: Form, bytes: &[u8]) -> Option<Vec<u8>> {

@@ -12,7 +12,7 @@ use farshore_client::dump::Archive;
 use farshore_client::files::nowhere::Nowhere;
 use farshore_client::files::{FileKind, Meta};
 use farshore_client::format::nodes::{Link, encode};
-use farshore_client::format::{Content, ContentChunk, Entry, Node};
+use farshore_client::format::{Content, ContentChunk, Entry, InBundle, Node, Slice};
 use farshore_client::progress::Silent;
 use farshore_client::retention::Keep;
 use farshore_client::stats::Mode;
@@ -183,10 +183,13 @@ fn seeds() -> Vec<Vec<u8>> {
     let node = |form: u8, level: u8, items: &[Vec<u8>]| [&[1, form, level], &items.concat()[..]].concat();
     let chunk = ContentChunk { id: placeholder_id(0), len: 8 };
     let long = Node::File { size: 16, content: Content::List { root: placeholder_id(2) } };
+    let bundle = InBundle { id: chunk.id, len: chunk.len, offset: 2 };
+    let slice = Slice { chunk: ContentChunk { id: ChunkId([1; 32]), len: 5 }, bundle };
     let files = [
         entry("a", Node::File { size: 8, content: Content::Inline(vec![chunk]) }, &plain),
         entry("b", long.clone(), &linked),
         entry("c", long, &linked),
+        entry("e", Node::File { size: 5, content: Content::Slice(slice) }, &plain),
     ];
     let others = [
         entry("l", Node::Symlink { target: b"a".into() }, &plain),
@@ -197,7 +200,7 @@ fn seeds() -> Vec<Vec<u8>> {
         node(2, 1, &[link("", 8, 1), link("", 8, 1)]),
         node(1, 0, &files),
         node(1, 0, &others),
-        node(1, 1, &[link("a", 3, 3), link("l", 2, 4)]),
+        node(1, 1, &[link("a", 4, 3), link("l", 2, 4)]),
         node(1, 0, &[entry("d", Node::Dir { root: placeholder_id(5) }, &plain)]),
     ];
     let info = encode(&SnapshotInfo {

@@ -10,6 +10,7 @@ mod cat;
 mod check;
 mod cluster;
 mod completion;
+mod config;
 mod copy;
 mod demo;
 mod dev;
@@ -55,6 +56,7 @@ pub use cat::*;
 pub use check::*;
 pub use cluster::*;
 pub use completion::*;
+pub use config::*;
 pub use copy::*;
 pub use demo::*;
 pub use dev::*;
@@ -264,7 +266,8 @@ pub enum Command {
     /// first key. The data cannot be recovered without a key.
     #[command(after_help = "Examples:
   farshore init -r laptop
-  farshore init -r servers --survive \"1 region + 1 node\"")]
+  farshore init -r servers --survive \"1 region + 1 node\"
+  farshore init -r archive --preset large")]
     Init(InitArgs),
     /// Back up files and directories
     ///
@@ -398,6 +401,14 @@ pub enum Command {
   farshore policy
   farshore policy --survive \"2 regions\" --wait 1h")]
     Policy(PolicyArgs),
+    /// Show the chunk, pack and bundle sizes, or turn bundles on
+    ///
+    /// A bundle stores many small files in one chunk, which keeps the catalogue small. Files that are
+    /// already stored stay as they are.
+    #[command(after_help = "Examples:
+  farshore config
+  farshore config --enable-bundles")]
+    Config(ConfigArgs),
     /// Protect snapshots from removal for a time, or list the locks
     ///
     /// The cluster enforces the locks. Without --for, --until or --lift, the command only lists

@@ -1,5 +1,6 @@
 //! Flags of `farshore plan`.
 
+use super::init::LayoutArgs;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -18,4 +19,6 @@ pub struct SitePlanArgs {
     /// Size of the files in one full backup
     #[arg(long, value_name = "SIZE")]
     pub size: Option<String>,
+    #[command(flatten)]
+    pub layout: LayoutArgs,
 }

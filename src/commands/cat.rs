@@ -23,6 +23,7 @@ pub async fn run(args: CatArgs, global: &Global) -> Result<u8, Exit> {
                 name: repository.name().to_string(),
                 policy: repository.policy().to_string(),
                 pack_bytes: config.pack_bytes,
+                bundle_bytes: config.bundle_bytes,
                 zstd_level: config.zstd_level,
                 chunks: ChunkSizes { min: chunks.min, mean: chunks.mean, max: chunks.max },
             })
@@ -54,6 +55,8 @@ struct Config {
     policy: String,
     /// Size of a full pack in bytes.
     pack_bytes: u32,
+    /// Files up to this many bytes are stored in bundles; 0 if none are.
+    bundle_bytes: u32,
     /// The zstd compression level.
     zstd_level: u8,
     /// The chunk sizes.

@@ -1,14 +1,13 @@
 //! `farshore init`: creates a repository and reports its durability and storage overhead.
 
 use crate::args::{Global, InitArgs};
-use crate::context::{profile, secret};
+use crate::context::{layout, profile, secret};
 use crate::exit::{self, Exit};
 use crate::health::survival::can_keep_quorum;
 use crate::output::json::{self, Id};
 use farshore_client::client::NewKey;
 use farshore_client::crypto::KdfParams;
-use farshore_client::format::RepoConfig;
-use farshore_core::level::LEVEL_KEYS;
+use farshore_core::level::{FEATURE_LEVEL, LEVEL_KEYS, LEVEL_LIVE_PARTS};
 use farshore_core::policy::{self, Policy};
 use farshore_core::topology::NodeRecord;
 use schemars::JsonSchema;
@@ -19,6 +18,7 @@ use std::collections::BTreeSet;
 pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     let requested = args.survive.as_deref().map(str::parse::<Policy>).transpose();
     let requested = requested.map_err(|e| Exit::failure(format!("--survive: {e}")))?;
+    let mut config = layout::config(&args.layout)?;
     let name = profile::repo_name(global)?.to_owned();
     let client = profile::connect(global).await?;
     if client.find_repository(&name).await.is_ok() {
@@ -26,12 +26,16 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     }
     let (secret, note) = (secret::for_new_repository(global)?, secret::note(None, None));
     let key = NewKey { secret, kdf: KdfParams::default(), note };
-    // If the nodes are not upgraded yet, clients may not be either, so the key uses the older
-    // format.
-    let old = client.status().await.is_ok_and(|status| status.feature_level < LEVEL_KEYS);
+    // If the nodes are not upgraded yet, clients may not be either, so the repository uses the
+    // formats of their time.
+    let level = client.status().await.map_or(FEATURE_LEVEL, |status| status.feature_level);
+    let old = level < LEVEL_KEYS;
+    if level < LEVEL_LIVE_PARTS {
+        config.bundle_bytes = 0;
+    }
     let topology = client.topology().await?;
     let policy = requested.unwrap_or_else(|| default_policy(&topology.nodes));
-    let repository = client.create_repository_with(&name, policy, &key, RepoConfig::default(), old).await?;
+    let repository = client.create_repository_with(&name, policy, &key, config, old).await?;
     let scheme = client.scheme_for(&policy).await?;
     if global.json {
         json::print(&Initialized {
@@ -47,6 +51,7 @@ pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
             println!("{}", describe_default(&policy));
         }
         println!("{}", policy::explain(scheme, &policy, &topology.nodes));
+        println!("{}", layout::describe(repository.config()));
         if let Some(warning) = quorum_warning(&policy, &topology.nodes) {
             println!("{warning}");
         }

@@ -9,6 +9,7 @@ mod cat;
 mod check;
 pub mod cluster;
 mod completion;
+mod config;
 mod copy;
 mod demo;
 mod dev;
@@ -88,6 +89,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Undelete(args) => undelete::run(args, &global).await,
         Command::Prune(args) => prune::run(args, &global).await,
         Command::Policy(args) => policy::run(args, &global).await,
+        Command::Config(args) => config::run(args, &global).await,
         Command::Lock(args) => lock::run(args, &global).await,
         Command::Key(command) => key::run(command, &global).await,
         Command::Check(args) => check::run(args, &global).await,

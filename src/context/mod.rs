@@ -3,6 +3,7 @@
 pub mod cache;
 pub mod files;
 pub mod filter;
+pub mod layout;
 pub mod offline;
 pub mod passphrase;
 pub mod paths;

@@ -17,6 +17,8 @@ pub struct HardLinks {
     chunks: usize,
     /// For each device seen, whether its inode numbers identify files.
     unique_inodes: BTreeMap<u64, bool>,
+    /// Files up to this size are not cached, because they are not stored as their own chunks.
+    bundle_bytes: u32,
 }
 
 enum CachedFile {
@@ -35,6 +37,16 @@ fn key(meta: &Meta) -> Option<(u64, u64)> {
 }
 
 impl HardLinks {
+    /// Creates a cache that leaves small files to the bundle stage, which stores equal ones once.
+    pub(super) fn above(bundle_bytes: u32) -> Self {
+        HardLinks { bundle_bytes, ..Self::default() }
+    }
+
+    /// Whether a file is small enough for a bundle.
+    pub(super) fn is_bundled(&self, stat: &Stat) -> bool {
+        stat.fingerprint().is_some_and(|seen| (1..=u64::from(self.bundle_bytes)).contains(&seen.size))
+    }
+
     /// Whether a file has several hard links and its inode number reliably identifies it.
     pub(super) async fn is_hard_link(&mut self, source: &dyn Source, path: &[u8], meta: &Meta) -> bool {
         if meta.nlink > 1 && !self.unique_inodes.contains_key(&meta.dev) {
@@ -61,6 +73,9 @@ impl HardLinks {
         let Some(key) = key(meta) else { return };
         self.forget(key);
         let Some((seen, chunks)) = read else { return };
+        if matches!(chunks[..], [only] if only.len <= self.bundle_bytes) {
+            return;
+        }
         if self.files.len() < FILES_MAX && self.chunks + chunks.len() <= CHUNKS_MAX {
             self.chunks += chunks.len();
             self.files.insert(key, CachedFile::Read { seen, chunks, names_left: meta.nlink - 1 });

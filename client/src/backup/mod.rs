@@ -1,5 +1,5 @@
-//! The backup pipeline: parent → scan → unchanged → read → tree → dedup → seal → pack → upload →
-//! commit. Start reading at `Run::flow`.
+//! The backup pipeline: parent → scan → unchanged → read → bundle → tree → dedup → seal → pack →
+//! upload → commit. Start reading at `Run::flow`.
 //!
 //! Each stage is one file and one future. Bounded channels connect the stages and provide
 //! backpressure, and the first error cancels them all. A stage waits only for a later stage or for
@@ -9,6 +9,7 @@
 //! three data packs and a tree pack. A link with a high bandwidth-delay product gets more packs.
 
 mod blocks;
+mod bundle;
 pub mod checkpoint;
 pub mod chunker;
 pub mod commit;
@@ -40,12 +41,13 @@ pub use crate::aliases::pipeline::backup::*;
 use crate::api::{CatalogueApi, SnapshotCommitted, Topology, await_confirmation};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
-use crate::files::Source;
+use crate::files::{Meta, Source};
 use crate::format::path_list::{summarize, summary_root};
-use crate::format::tree::lookup;
+use crate::format::tree::{are_equal, lookup};
 use crate::format::{ChunkSource, Compression, Entry, Node, Pool, RepoConfig, SnapshotInfo, UnreadablePath};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
+use bundle::{Bundle, SparseBundles};
 use checkpoint::Checkpoints;
 use chunker::Chunker;
 use commit::Commit;
@@ -64,7 +66,7 @@ use lease::Lease;
 use pack::Fill;
 use parent::{ParentChoice, ParentSnapshot, Trust};
 use prefetch::Opener;
-use read::Read;
+use read::{Piece, Read};
 pub use report::Gaps;
 use report::Report;
 use rules::Rules;
@@ -408,6 +410,7 @@ impl Run<'_> {
         let tree_budget = Arc::new(Semaphore::new(TREE_BUDGET_BYTES));
         let slots = Arc::new(Semaphore::new(PACKS_IN_FLIGHT));
         let (scanned_in, scanned) = mpsc::channel(STEPS_WAITING);
+        let (sifted_in, sifted) = mpsc::channel(STEPS_WAITING);
         let (kept_in, kept) = mpsc::channel(STEPS_WAITING);
         let (pieces_in, pieces) = mpsc::channel(STEPS_WAITING);
         let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
@@ -444,7 +447,7 @@ impl Run<'_> {
             room: room.clone(),
             report,
             out: pieces_in,
-            twins: HardLinks::default(),
+            twins: HardLinks::above(ctx.config.bundle_bytes),
             chunks: None,
         };
         let tree = Tree { keys: keys.clone(), room: tree_budget, report, list, out: chunks_in };
@@ -479,11 +482,12 @@ impl Run<'_> {
             let offer = offer_trees(sealed, &*ctx.chunks, offered_in);
             tokio::try_join!(offer, fill.run(offered), upload.run(full), commit.run(uploaded)).map(drop)
         };
-        let (_, _, _, root, ..) = tokio::try_join!(
+        let (_, _, _, _, root, ..) = tokio::try_join!(
             scan.run(self.targets),
-            keep.run(scanned, kept_in),
+            SparseBundles::new().run(scanned, sifted_in),
+            keep.run(sifted, kept_in),
             read.run(kept),
-            tree.run(pieces),
+            self.build_tree(tree, pieces, tracker),
             dedup.run(chunks),
             seal.run(new),
             store,
@@ -492,6 +496,29 @@ impl Run<'_> {
         let pending = if self.options.dry_run { 0 } else { tracker.pending() };
         assert_eq!(pending, 0, "every chunk that was claimed is present or was committed");
         Ok(root)
+    }
+
+    /// Runs the tree stage, after the bundle stage if the repository has bundles.
+    async fn build_tree(
+        &self,
+        tree: Tree<'_>,
+        pieces: mpsc::Receiver<Piece>,
+        tracker: &ChunkTracker,
+    ) -> Result<ChunkId> {
+        let Context { catalogue, keys, config, .. } = self.ctx;
+        if config.bundle_bytes == 0 {
+            return tree.run(pieces).await;
+        }
+        let (items_in, items) = mpsc::channel(STEPS_WAITING);
+        let bundle = Bundle {
+            catalogue: &**catalogue,
+            session: self.session,
+            tracker,
+            keys: keys.clone(),
+            config: *config,
+            chunks: tree.out.clone(),
+        };
+        Ok(tokio::try_join!(bundle.run(pieces, items_in), tree.build(items))?.1)
     }
 
     /// Whether every requested path is unchanged since the parent. Ancestor directories are
@@ -509,11 +536,11 @@ impl Run<'_> {
             let path = summary_root(path).unwrap_or(path);
             let was = entry_at(self.ctx.chunks.clone(), base.info.root, path).await;
             let now = entry_at(trees.clone(), root, path).await;
-            match (was, now) {
-                // Only the contents of an image count: a device's mtime is the time of the backup.
-                (Ok(Some(was)), Ok(Some(now)))
-                    if was == now || (self.options.image && was.node == now.node) => {}
-                _ => return false,
+            let (Ok(Some(was)), Ok(Some(now))) = (was, now) else { return false };
+            // Only the contents of an image count: a device's mtime is the time of the backup.
+            let is_same_image = self.options.image && was.node.unbundled() == now.node.unbundled();
+            if !is_same_image && !are_equal((&self.ctx.chunks, was), (&trees, now)).await.unwrap_or(false) {
+                return false;
             }
         }
         true
@@ -567,7 +594,7 @@ impl Run<'_> {
                 partial: false,
             },
             sealed: info.seal(&self.ctx.keys, &id, &*self.ctx.host.entropy)?,
-            live: tracker.take_live().encode()?,
+            live: tracker.take_live().encode_for(self.ctx.catalogue.feature_level())?,
         };
         let catalogue = &self.ctx.catalogue;
         let committed = catalogue.commit_snapshot(self.session, record.clone(), replaces).await?;
@@ -589,7 +616,7 @@ fn data_budget(ctx: &Context) -> usize {
     (DATA_BUDGET_BYTES_MIN + sealing).saturating_add(waiting).min(DATA_BUDGET_BYTES_MAX)
 }
 
-/// Looks up the entry at a path below a directory. Returns `None` for the directory itself.
+/// Looks up the entry at a path below a directory. The directory itself gets one without attributes.
 async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) -> Result<Option<Entry>> {
     let parts: Vec<Vec<u8>> =
         path.split(|byte| *byte == b'/').filter(|part| !part.is_empty()).map(<[u8]>::to_vec).collect();
@@ -601,7 +628,7 @@ async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) 
             _ => return Ok(None),
         }
     }
-    Ok(None)
+    Ok(Some(Entry { name: Vec::new(), node: Node::Dir { root }, meta: Meta::default(), inconsistent: false }))
 }
 
 /// Passes sealed chunks on, and offers the tree chunks among them to the local cache.

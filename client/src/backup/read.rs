@@ -132,7 +132,10 @@ impl Read<'_> {
             match step {
                 Some(Step::Read { path, reread }) => {
                     let (source, meta) = (&*self.opener.source, &reread.stat.meta);
-                    if self.twins.is_hard_link(source, &path, meta).await && self.twins.expect(meta) {
+                    if !self.twins.is_bundled(&reread.stat)
+                        && self.twins.is_hard_link(source, &path, meta).await
+                        && self.twins.expect(meta)
+                    {
                         queue.push(Queued::Twin(path, reread))
                     } else {
                         queue.push_file(path, reread)
@@ -353,7 +356,7 @@ fn read_ahead(mut reader: Blocks) -> Prefetch<(Blocks, io::Result<Block>)> {
 pub fn change(was: Option<&Entry>, now: &Entry) -> Change {
     match was {
         None => Change::New,
-        Some(was) if was.node == now.node => Change::Unmodified,
+        Some(was) if was.node.unbundled() == now.node.unbundled() => Change::Unmodified,
         Some(_) => Change::Changed,
     }
 }

@@ -22,6 +22,7 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
+mod bundles;
 mod upload;
 
 /// An in-memory source that records which files are opened.
@@ -243,7 +244,7 @@ fn bench_of(per_region: usize) -> Bench {
         health: Arc::new(NodeHealth::new()),
         repo,
         keys,
-        config: RepoConfig { chunks: SIZES, pack_bytes: 128 << 10, zstd_level: 0, padded: true },
+        config: RepoConfig { chunks: SIZES, pack_bytes: 128 << 10, bundle_bytes: 0, ..RepoConfig::default() },
         chunks: chunks.clone(),
         own_list: None,
         source: tree.clone(),
@@ -283,8 +284,9 @@ impl Bench {
                         let mut chunks = ContentIter::new(self.chunks.clone(), content);
                         while let Some(placed) = chunks.next().await.unwrap() {
                             assert_eq!(placed.offset, bytes.len() as u64);
-                            let chunk = self.chunks.open(PackKind::Data, &placed.id).unwrap();
-                            assert_eq!(chunk.len(), placed.len as usize);
+                            let stored = self.chunks.open(PackKind::Data, &placed.stored().id).unwrap();
+                            let chunk = placed.extract(&stored).unwrap();
+                            assert_eq!(self.ctx.keys.chunk_id(PackKind::Data, &chunk), placed.id);
                             bytes.extend_from_slice(&chunk);
                         }
                         assert_eq!(*size, bytes.len() as u64);

@@ -2,6 +2,7 @@
 //! arrive in tree order. Data chunks pass through to deduplication, and the new tree chunks join
 //! them.
 
+use super::bundle::Item;
 use super::read::{BudgetedChunk, Piece, change};
 use super::report::Report;
 use super::scan::Reread;
@@ -9,7 +10,7 @@ use super::tree_cache::TreeCacheWriter;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::files::Meta;
-use crate::format::{Content, ContentBuilder, ContentChunk, DirBuilder, Entry, NewChunk, Node};
+use crate::format::{Content, ContentBuilder, ContentChunk, DirBuilder, Entry, NewChunk, Node, Slice};
 use crate::progress::{Change, Event};
 use farshore_core::id::ChunkId;
 use std::sync::Arc;
@@ -40,11 +41,23 @@ struct Dir {
 
 impl Tree<'_> {
     /// Runs until the root directory ends, and returns its top tree node.
-    pub async fn run(mut self, mut pieces: Receiver<Piece>) -> Result<ChunkId> {
+    pub async fn run(self, pieces: Receiver<Piece>) -> Result<ChunkId> {
+        self.build(pieces).await
+    }
+
+    /// Like [`Self::run`], but also takes the output of the bundle stage.
+    pub(super) async fn build(mut self, mut items: Receiver<impl Into<Item<Slice>>>) -> Result<ChunkId> {
         let mut dirs: Vec<Dir> = Vec::new();
         let mut content = ContentBuilder::new(self.keys.clone());
         let mut new = Vec::new();
-        while let Some(piece) = pieces.recv().await {
+        while let Some(item) = items.recv().await {
+            let piece = match item.into() {
+                Item::Piece(piece) => piece,
+                Item::Small { path, file, inconsistent, contents } => {
+                    let size = u64::from(contents.chunk.len);
+                    Piece::Done(None, self.file(&path, file, size, contents.into_content(), inconsistent))
+                }
+            };
             match piece {
                 Piece::Enter { name, meta, was } => {
                     dirs.push(Dir { name, meta, was, entries: DirBuilder::new(self.keys.clone()) });
@@ -58,7 +71,7 @@ impl Tree<'_> {
                 Piece::Known(chunks) => chunks.into_iter().for_each(|chunk| content.push(chunk, &mut new)),
                 Piece::End { path, file, inconsistent } => {
                     let done = std::mem::replace(&mut content, ContentBuilder::new(self.keys.clone()));
-                    let entry = self.file(&path, file, done, inconsistent, &mut new);
+                    let entry = self.file(&path, file, done.size(), done.finish(&mut new), inconsistent);
                     add(&mut dirs, &entry, &mut new)?;
                 }
                 Piece::Done(path, entry) => {
@@ -94,15 +107,7 @@ impl Tree<'_> {
         }
     }
 
-    fn file(
-        &self,
-        path: &[u8],
-        file: Box<Reread>,
-        content: ContentBuilder,
-        inconsistent: bool,
-        new: &mut Vec<NewChunk>,
-    ) -> Entry {
-        let (size, content) = (content.size(), content.finish(new));
+    fn file(&self, path: &[u8], file: Box<Reread>, size: u64, content: Content, inconsistent: bool) -> Entry {
         let node = Node::File { size, content };
         let entry = Entry { name: file.name, node, meta: file.stat.meta, inconsistent };
         self.report.count(|stats| stats.inconsistent += u64::from(inconsistent));

@@ -47,6 +47,7 @@ impl KeepUnchanged<'_> {
             Node::File { content: Content::Inline(own), .. } => {
                 !own.iter().any(|chunk| chunks.contains(&chunk.id))
             }
+            Node::File { content: Content::Slice(slice), .. } => !chunks.contains(&slice.bundle.id),
             Node::File { content: Content::List { root }, .. } => !lists.contains(root),
             _ => false,
         };
@@ -58,16 +59,19 @@ impl KeepUnchanged<'_> {
         Ok(batch.into_iter().map(decide).collect())
     }
 
-    /// Looks up the chunks of all inline lists together. Returns the missing ones.
+    /// Looks up all bundles and chunks of inline lists together. Returns the missing ones.
     async fn missing_chunks(&self, batch: &[Step]) -> Result<BTreeSet<ChunkId>> {
         let mut ids = Vec::new();
         for content in batch.iter().filter_map(unchanged_content) {
-            if let Content::Inline(chunks) = content {
-                ids.extend(chunks.iter().map(|chunk| chunk.id).filter(|id| !self.ledger.is_covered(id)));
+            match content {
+                Content::Inline(chunks) => ids.extend(chunks.iter().map(|chunk| chunk.id)),
+                Content::Slice(slice) => ids.push(slice.bundle.id),
+                Content::List { .. } => {}
             }
         }
         ids.sort_unstable();
         ids.dedup();
+        ids.retain(|id| !self.ledger.is_covered(id));
         let mut missing = BTreeSet::new();
         for page in ids.chunks(LOOKUP_CHUNKS_MAX) {
             let found = lookup(self.catalogue, self.session, self.repo, self.ledger, page).await?;

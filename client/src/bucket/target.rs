@@ -11,7 +11,6 @@ use crate::dump::plan::{Piece, Planner, Window};
 use crate::dump::{Capabilities, ReorderBuffer, WindowLimits};
 use crate::error::{Error, Result};
 use crate::files::RelPath;
-use crate::format::content::check_chunk_len;
 use crate::format::{Entry, Node};
 use crate::list::{Snapshot, Spot, absolute, find};
 use crate::progress::{Event, Progress};
@@ -295,12 +294,10 @@ impl<'a> Run<'a> {
                     }
                     uploader.begin(head.path, key, size_of(&head.entry), headers).await;
                 }
-                Piece::Chunk { id, len } => {
-                    let bytes = chunks.take(&id).await;
-                    let bytes =
-                        bytes.and_then(|bytes| Ok(check_chunk_len(len, bytes.len()).map(|()| bytes)?));
+                Piece::Chunk(placed) => {
+                    let bytes = chunks.take(&placed).await;
                     uploader.write(bytes.map_err(io::Error::other)).await;
-                    self.progress.event(Event::Bytes { bytes: len.into() });
+                    self.progress.event(Event::Bytes { bytes: placed.len.into() });
                 }
                 Piece::End => uploader.end().await,
                 Piece::Skipped { .. } => {}

@@ -39,6 +39,7 @@ pub(super) struct PackFacts {
 impl PackFacts {
     /// Returns why a restore could not use this chunk, if a reason is known.
     pub(super) fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Option<String> {
+        let used = used.stored();
         let Some(place) = place else { return Some(unknown(&used.id).to_string()) };
         if let Some(pack) = self.lost.get(&place.pack) {
             return Some(format!("it is stored in pack {}, which cannot be read", pack.short()));

@@ -149,7 +149,7 @@ impl<'a> SnapshotWalk<'a> {
     async fn look_up(&mut self) -> Result<()> {
         let pending = std::mem::take(&mut self.pending);
         for batch in pending.chunks(LOOKUP_CHUNKS_MAX) {
-            let ids: Vec<_> = batch.iter().map(|(used, _)| used.id).collect();
+            let ids: Vec<_> = batch.iter().map(|(used, _)| used.stored().id).collect();
             let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
             for ((used, path), place) in batch.iter().zip(&located.places) {
                 if let Some(why) = self.facts.problem(used, *place) {

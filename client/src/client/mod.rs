@@ -9,6 +9,9 @@ mod keys;
 mod put_only;
 mod repository;
 
+#[cfg(test)]
+mod bundle_test;
+
 pub use keys::{Access, Key, NewKey};
 pub use put_only::PutOnly;
 pub use repository::Repository;
@@ -306,8 +309,8 @@ impl Client {
         self.create_repository_with(name, policy, &key, config, false).await
     }
 
-    /// Creates a repository with any kind of key. With `for_old`, a passphrase uses the slot format
-    /// that clients before feature level 5 can read.
+    /// Creates a repository with any kind of key. With `for_old`, it uses only formats that clients
+    /// before feature level 5 can read: their slot for a passphrase, no padding and no bundles.
     pub async fn create_repository_with(
         &self,
         name: &str,
@@ -317,6 +320,9 @@ impl Client {
         for_old: bool,
     ) -> Result<Repository> {
         let name = parse_name(name)?;
+        if !config.is_sound() {
+            return Err(Error::Invalid(format!("the repository's settings are out of range: {config:?}")));
+        }
         match self.0.api.get_repository(&name).await {
             Err(Error::RepositoryMissing(_)) => {}
             Ok(_) => return Err(Error::RepositoryExists(name.to_string())),
@@ -330,7 +336,7 @@ impl Client {
             SlotKind::Passphrase if for_old => self.old_slot(id, &master, key).await?,
             _ => self.new_slot(id, &master, &master, key).await?,
         };
-        let config = RepoConfig { padded: config.padded && !for_old, ..config };
+        let config = if for_old { RepoConfig { padded: false, bundle_bytes: 0, ..config } } else { config };
         let sealed_config = config.seal(&keys, entropy.as_ref());
         let record = RepoRecord { id, name, policy, sealed_config, key_slots: vec![slot] };
         let record = self.0.api.create_repository(record).await?;

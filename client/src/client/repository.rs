@@ -119,9 +119,13 @@ impl Repository {
     pub fn host(&self) -> &Host {
         self.0.client.host()
     }
-    /// Returns the chunking, packing and compression settings.
+    /// Returns the chunking, packing and compression settings as of when the repository was opened.
     pub fn config(&self) -> &RepoConfig {
         &self.0.config
+    }
+    /// Opens the settings in a reloaded record, which may be newer than [`Self::config`].
+    pub(super) fn config_in(&self, record: &RepoRecord) -> Result<RepoConfig> {
+        RepoConfig::open(self.keys_of(), &record.sealed_config)
     }
     pub(crate) fn trees(&self) -> Arc<TreeReader> {
         self.0.trees.clone()
@@ -302,6 +306,19 @@ impl Repository {
         self.0.client.set_policy(self.id(), policy).await
     }
 
+    /// Makes later backups store small files in bundles, and returns the new settings. The call is
+    /// idempotent and cannot be undone: programs without bundles no longer open the repository.
+    /// Put-only keys carry their own copy of the settings, which [`Self::rotate_keys`] renews.
+    pub async fn enable_bundles(&self) -> Result<RepoConfig> {
+        let mut config = self.config_in(&self.0.ring.reload().await?.0)?;
+        if config.bundle_bytes == 0 {
+            config.bundle_bytes = RepoConfig::default().bundle_bytes;
+            let sealed_config = config.seal(self.keys_of(), self.host().entropy.as_ref());
+            self.change(RepoChange::SetConfig { sealed_config }).await?;
+        }
+        Ok(config)
+    }
+
     /// Records that all data of a snapshot has just been read and verified.
     pub async fn mark_verified(&self, snapshot: SnapshotId) -> Result<()> {
         self.change(RepoChange::MarkVerified { snapshot }).await.map(drop)
@@ -344,9 +361,9 @@ impl Repository {
             catalogue: parts.api.clone(),
             shards: self.0.watch.clone(),
             health: parts.health.clone(),
+            config: self.config_in(&repo)?,
             repo,
             keys: self.keys_of().clone(),
-            config: self.0.config,
             chunks: self.0.trees.clone(),
             own_list: None,
             source,

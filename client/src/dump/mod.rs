@@ -17,8 +17,7 @@ pub use plan::WindowLimits;
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, Reading, unknown};
 use crate::files::RelPath;
-use crate::format::content::check_chunk_len;
-use crate::format::{ChunkSource, Entry, Node};
+use crate::format::{ChunkSource, Entry, Node, Placed};
 use crate::list::{Snapshot, Spot, absolute, find};
 use crate::progress::{Event, Progress};
 use crate::walk::Walk;
@@ -225,10 +224,9 @@ impl Writer<'_> {
                     path = head.path.clone();
                     self.step(move |format, output| format.begin(&head, output)).await?;
                 }
-                Piece::Chunk { id, len } => {
-                    let bytes = chunks.take(&id).await.map_err(|e| Error::at(&path, e))?;
-                    check_chunk_len(len, bytes.len()).map_err(|e| Error::at(&path, Arc::new(e)))?;
-                    self.progress.event(Event::Bytes { bytes: len.into() });
+                Piece::Chunk(placed) => {
+                    let bytes = chunks.take(&placed).await.map_err(|e| Error::at(&path, e))?;
+                    self.progress.event(Event::Bytes { bytes: placed.len.into() });
                     self.step(move |format, output| format.data(bytes, output)).await?;
                 }
                 Piece::End => self.step(|format, output| format.end(output)).await?,
@@ -290,7 +288,12 @@ impl ReorderBuffer {
         ReorderBuffer { reading, early: BTreeMap::new(), uses }
     }
 
-    pub async fn take(&mut self, id: &ChunkId) -> std::result::Result<Bytes, Arc<Error>> {
+    /// Waits for the bytes of the next use.
+    pub async fn take(&mut self, placed: &Placed) -> std::result::Result<Bytes, Arc<Error>> {
+        Ok(placed.extract(&self.take_stored(&placed.stored().id).await?)?)
+    }
+
+    async fn take_stored(&mut self, id: &ChunkId) -> std::result::Result<Bytes, Arc<Error>> {
         while !self.early.contains_key(id) {
             match self.reading.next().await {
                 Some(fetched) => self.early.extend(fetched),

@@ -5,13 +5,14 @@ use super::Capabilities;
 use crate::error::{Error, Result};
 use crate::files::RelPath;
 use crate::format::content::ContentIter;
-use crate::format::{ChunkSource, Entry, Node};
+use crate::format::{ChunkSource, Entry, Node, Placed};
 use crate::hardlinks::HardLinks;
 use crate::walk::Step;
 use farshore_core::id::ChunkId;
 use farshore_core::limits::{DUMP_WINDOW_BYTES, WINDOW_USES_MAX};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Size limits of a window. Tests use tiny ones.
@@ -47,12 +48,7 @@ pub enum Piece {
     /// An entry begins.
     Begin(Box<Head>),
     /// The next chunk of the current file.
-    Chunk {
-        /// The chunk's id.
-        id: ChunkId,
-        /// Its plaintext length in bytes.
-        len: u32,
-    },
+    Chunk(Placed),
     /// The entry is complete.
     End,
     /// An entry that the archive format cannot represent.
@@ -72,12 +68,23 @@ pub struct Window {
     /// The steps, in output order.
     pub pieces: Vec<Piece>,
     bytes: u64,
+    bundles: BTreeSet<ChunkId>,
 }
 
 impl Window {
+    /// Adds a chunk. A bundle is buffered whole, so it counts once with its full length.
+    fn add(&mut self, placed: Placed) {
+        let stored = placed.stored();
+        if placed.bundle.is_none() || self.bundles.insert(stored.id) {
+            self.bytes += u64::from(stored.len);
+        }
+        self.pieces.push(Piece::Chunk(placed));
+    }
+
     /// The chunks that the window needs, in order of use and with repetitions.
     pub fn chunks(&self) -> Vec<ChunkId> {
-        let chunk = |piece: &Piece| if let Piece::Chunk { id, .. } = piece { Some(*id) } else { None };
+        let chunk =
+            |piece: &Piece| if let Piece::Chunk(placed) = piece { Some(placed.stored().id) } else { None };
         self.pieces.iter().filter_map(chunk).collect()
     }
 }
@@ -186,10 +193,7 @@ impl<'a> Planner<'a> {
                 return Ok(());
             }
             match file.chunks.next_within(file.size).await.map_err(|e| Error::at(&file.path, e.into()))? {
-                Some(placed) => {
-                    window.bytes += u64::from(placed.len);
-                    window.pieces.push(Piece::Chunk { id: placed.id, len: placed.len });
-                }
+                Some(placed) => window.add(placed),
                 None => {
                     window.pieces.push(Piece::End);
                     return Ok(());

@@ -1,17 +1,21 @@
-//! A repository's sealed settings for chunking, packing and compression, fixed at creation. They
-//! are stored rather than compiled in because different chunk boundaries would defeat
-//! deduplication.
+//! A repository's sealed settings for chunking, packing and compression. They are stored rather than
+//! compiled in because different chunk boundaries would defeat deduplication. Only bundling can be
+//! turned on after creation.
 
+use super::nodes::encode;
 use super::sealed::Compression;
 use crate::crypto::{RepoKeys, open_owners_blob, seal_blob};
 use crate::error::{Error, Result};
 use farshore_core::host::Entropy;
 use farshore_core::limits::{CHUNK_BYTES_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX};
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 
-/// Same fields as the current version, but chunks are not padded.
+/// Same fields as version 2, but chunks are not padded.
 const UNPADDED_VERSION: u8 = 1;
-const CONFIG_VERSION: u8 = 2;
+const PADDED_VERSION: u8 = 2;
+/// Appends `padded` and `bundle_bytes`. Programs that cannot read bundles refuse this version.
+const BUNDLED_VERSION: u8 = 3;
 const PURPOSE: &[u8] = b"config";
 
 /// Chunk sizes in bytes.
@@ -25,6 +29,16 @@ pub struct ChunkSizes {
     pub max: u32,
 }
 
+impl ChunkSizes {
+    /// Largest target size that [`Self::around`] accepts.
+    pub const MEAN_MAX: u32 = (CHUNK_BYTES_MAX / 4) as u32;
+
+    /// Returns sizes from a quarter of `mean` to four times it, within the limit on a chunk.
+    pub fn around(mean: u32) -> Self {
+        ChunkSizes { min: mean / 4, mean, max: mean.saturating_mul(4).min(2 * Self::MEAN_MAX) }
+    }
+}
+
 /// Settings of a repository.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RepoConfig {
@@ -34,10 +48,13 @@ pub struct RepoConfig {
     pub pack_bytes: u32,
     /// Compression level, 0 for `auto`.
     pub zstd_level: u8,
-    /// Whether sealed chunks are padded, so that their lengths reveal less to nodes. Stored as the
-    /// version byte.
+    /// Whether sealed chunks are padded, so that their lengths reveal less to nodes. Versions 1
+    /// and 2 store it as the version byte.
     #[serde(skip)]
     pub padded: bool,
+    /// Files that are one chunk of up to this many bytes are stored in bundles. 0 turns that off.
+    #[serde(skip)]
+    pub bundle_bytes: u32,
 }
 
 impl Default for RepoConfig {
@@ -47,11 +64,23 @@ impl Default for RepoConfig {
             pack_bytes: PACK_BYTES_DEFAULT as u32,
             zstd_level: 0,
             padded: true,
+            bundle_bytes: 16 << 10,
         }
     }
 }
 
 impl RepoConfig {
+    /// Largest value of [`Self::bundle_bytes`].
+    pub const BUNDLE_BYTES_MAX: u32 = ChunkSizes::MEAN_MAX;
+    /// The valid values of [`Self::pack_bytes`]. A full pack has room for one more chunk.
+    pub const PACK_BYTES: RangeInclusive<u32> = 64 << 10..=(PACK_BYTES_MAX - CHUNK_BYTES_MAX) as u32;
+
+    /// Returns the settings for a very large repository: the largest chunks and packs, which about
+    /// halve the catalogue.
+    pub fn large() -> Self {
+        let chunks = ChunkSizes::around(ChunkSizes::MEAN_MAX);
+        RepoConfig { chunks, pack_bytes: *Self::PACK_BYTES.end(), ..Self::default() }
+    }
     /// Returns the default compression.
     pub fn compression(&self) -> Compression {
         match self.zstd_level {
@@ -59,30 +88,38 @@ impl RepoConfig {
             level => Compression::Level(level),
         }
     }
-    fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         let ChunkSizes { min, mean, max } = self.chunks;
         64 <= min
             && min < mean
             && mean < max
             && mean.is_power_of_two()
             && max as usize <= CHUNK_BYTES_MAX / 2
-            && (64 << 10..=PACK_BYTES_MAX - CHUNK_BYTES_MAX).contains(&(self.pack_bytes as usize))
+            && Self::PACK_BYTES.contains(&self.pack_bytes)
+            && self.bundle_bytes <= Self::BUNDLE_BYTES_MAX
             && self.zstd_level <= 19
     }
     /// Encodes the settings.
     pub fn plain(&self) -> Vec<u8> {
-        let mut plain = vec![if self.padded { CONFIG_VERSION } else { UNPADDED_VERSION }];
-        plain.extend(postcard::to_stdvec(self).expect("plain data always encodes"));
-        plain
+        match (self.bundle_bytes, self.padded) {
+            (0, false) => encode(&(UNPADDED_VERSION, self)),
+            (0, true) => encode(&(PADDED_VERSION, self)),
+            _ => encode(&(BUNDLED_VERSION, self, self.padded, self.bundle_bytes)),
+        }
     }
     /// Decodes and validates the settings.
     pub fn read(plain: &[u8]) -> Result<Self> {
         let corrupt = |why: &str| Error::corrupt("configuration of the repository", why);
-        let Some((&version @ (UNPADDED_VERSION | CONFIG_VERSION), rest)) = plain.split_first() else {
-            return Err(corrupt("its version is unknown; a newer program wrote it"));
+        let decoded = match plain.split_first() {
+            Some((&version @ (UNPADDED_VERSION | PADDED_VERSION), rest)) => {
+                postcard::from_bytes(rest).map(|config| (config, version == PADDED_VERSION, 0))
+            }
+            Some((&BUNDLED_VERSION, rest)) => postcard::from_bytes(rest),
+            _ => return Err(corrupt("its version is unknown; a newer program wrote it")),
         };
-        let config: Self = postcard::from_bytes(rest).map_err(|_| corrupt("it does not decode"))?;
-        let config = RepoConfig { padded: version == CONFIG_VERSION, ..config };
+        let (config, padded, bundle_bytes): (Self, _, _) =
+            decoded.map_err(|_| corrupt("it does not decode"))?;
+        let config = RepoConfig { padded, bundle_bytes, ..config };
         if config.is_sound() { Ok(config) } else { Err(corrupt("its sizes are invalid")) }
     }
     /// Seals the settings for the repository's record.
@@ -116,5 +153,18 @@ mod tests {
         }
         let senseless = RepoConfig { chunks: ChunkSizes { min: 2, mean: 1, max: 0 }, ..config };
         assert!(RepoConfig::open(&keys, &senseless.seal(&keys, &OsEntropy)).is_err());
+    }
+
+    #[test]
+    fn only_bundles_need_version_3() {
+        for (padded, bundle_bytes, version) in [(false, 0, 1), (true, 0, 2), (false, 1, 3), (true, 9_000, 3)]
+        {
+            let config = RepoConfig { padded, bundle_bytes, ..RepoConfig::large() };
+            assert_eq!((config.plain()[0], RepoConfig::read(&config.plain()).unwrap()), (version, config));
+        }
+        assert!(RepoConfig::read(&[4]).unwrap_err().to_string().contains("newer program"));
+        let huge = RepoConfig { bundle_bytes: RepoConfig::BUNDLE_BYTES_MAX + 1, ..RepoConfig::default() };
+        assert!(RepoConfig::read(&huge.plain()).is_err());
+        assert_eq!(ChunkSizes::around(1 << 20), RepoConfig::default().chunks);
     }
 }

@@ -1,11 +1,14 @@
 //! A file's content: its chunks in order, with plaintext lengths, so that offsets are known without
-//! opening a chunk. Short lists are stored inline in the entry and long ones as chunked trees.
+//! opening a chunk. Short lists are stored inline in the entry and long ones as chunked trees. A
+//! small file may be a slice of a bundle: a data chunk that holds several files.
 
 use super::nodes::{ChunkSource, Form, Link, NewChunk, NodeBuilder, Nodes, decode, encode, next_node};
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
+use bytes::Bytes;
 use farshore_core::id::ChunkId;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
@@ -31,6 +34,62 @@ pub enum Content {
         /// Top node of the tree.
         root: ChunkId,
     },
+    /// One chunk, stored inside a bundle.
+    Slice(Slice),
+}
+
+impl Content {
+    /// Returns the content as it would be without bundles. Equal files have equal results.
+    pub fn unbundled(&self) -> Cow<'_, Content> {
+        match self {
+            Content::Slice(slice) => Cow::Owned(Content::Inline(vec![slice.chunk])),
+            other => Cow::Borrowed(other),
+        }
+    }
+}
+
+/// A small file inside a bundle.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Slice {
+    /// The id and length that the file would have as a chunk of its own.
+    pub chunk: ContentChunk,
+    /// Where its bytes are.
+    pub bundle: InBundle,
+}
+
+/// A position in a bundle.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct InBundle {
+    /// The bundle's chunk id.
+    pub id: ChunkId,
+    /// The bundle's plaintext length in bytes.
+    pub len: u32,
+    /// The file's first byte in the bundle.
+    pub offset: u32,
+}
+
+impl Slice {
+    /// Returns the slice of a file of one chunk. A chunk of its own counts as a bundle of one file.
+    pub(crate) fn of(content: &Content) -> Option<Slice> {
+        match content {
+            Content::Slice(slice) => Some(*slice),
+            Content::Inline(chunks) => match chunks[..] {
+                [chunk] => {
+                    Some(Slice { chunk, bundle: InBundle { id: chunk.id, len: chunk.len, offset: 0 } })
+                }
+                _ => None,
+            },
+            Content::List { .. } => None,
+        }
+    }
+    /// The inverse of [`Self::of`].
+    pub(crate) fn into_content(self) -> Content {
+        if self.bundle.id == self.chunk.id { Content::Inline(vec![self.chunk]) } else { Content::Slice(self) }
+    }
+    /// Whether the slice lies within its bundle.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.bundle.offset.checked_add(self.chunk.len).is_some_and(|end| end <= self.bundle.len)
+    }
 }
 
 /// Collects the chunks of one file.
@@ -81,10 +140,28 @@ fn push_list(list: &mut NodeBuilder, chunk: &ContentChunk, out: &mut Vec<NewChun
 pub struct Placed {
     /// First byte in the file.
     pub offset: u64,
-    /// Chunk id.
+    /// The keyed hash of its bytes. To fetch them, use [`Self::stored`].
     pub id: ChunkId,
     /// Its plaintext length in bytes.
     pub len: u32,
+    /// The bundle that holds it, if any.
+    pub bundle: Option<InBundle>,
+}
+
+impl Placed {
+    /// Returns the chunk in the repository that holds these bytes.
+    pub fn stored(&self) -> ContentChunk {
+        let (id, len) = self.bundle.map_or((self.id, self.len), |bundle| (bundle.id, bundle.len));
+        ContentChunk { id, len }
+    }
+    /// Takes the bytes out of the plaintext of [`Self::stored`]. A slice is copied, so that it does
+    /// not keep its whole bundle in memory.
+    pub fn extract(&self, stored: &Bytes) -> Result<Bytes> {
+        check_chunk_len(self.stored().len, stored.len())?;
+        let Some(bundle) = self.bundle else { return Ok(stored.clone()) };
+        let slice = stored.get(bundle.offset as usize..).and_then(|rest| rest.get(..self.len as usize));
+        slice.map(Bytes::copy_from_slice).ok_or_else(outside_bundle)
+    }
 }
 
 /// Checks a chunk's plaintext length against what its file's entry records. Everything that reads
@@ -103,6 +180,8 @@ pub struct ContentIter {
     root: Option<ChunkId>,
     links: Vec<(u8, IntoIter<Link>)>,
     leaf: IntoIter<ContentChunk>,
+    /// The bundle of the only chunk.
+    bundle: Option<InBundle>,
     offset: u64,
     visited: Vec<ChunkId>,
 }
@@ -110,12 +189,13 @@ pub struct ContentIter {
 impl ContentIter {
     /// Starts at the first chunk.
     pub fn new(source: Arc<dyn ChunkSource>, content: &Content) -> Self {
-        let (root, leaf) = match content {
-            Content::Inline(chunks) => (None, chunks.clone()),
-            Content::List { root } => (Some(*root), Vec::new()),
+        let (root, leaf, bundle) = match content {
+            Content::Inline(chunks) => (None, chunks.clone(), None),
+            Content::List { root } => (Some(*root), Vec::new(), None),
+            Content::Slice(slice) => (None, vec![slice.chunk], Some(slice.bundle)),
         };
         let (leaf, visited) = (leaf.into_iter(), Vec::new());
-        ContentIter { source, root, links: Vec::new(), leaf, offset: 0, visited }
+        ContentIter { source, root, links: Vec::new(), leaf, bundle, offset: 0, visited }
     }
     /// Starts at the chunk that contains `offset`, reading one list node per level. At the end of
     /// the file the iterator is empty.
@@ -144,8 +224,11 @@ impl ContentIter {
     /// The next chunk, `None` at the end of the file.
     pub async fn next(&mut self) -> Result<Option<Placed>> {
         loop {
-            if let Some(ContentChunk { id, len }) = self.leaf.next() {
-                let placed = Placed { offset: self.offset, id, len };
+            if let Some(chunk @ ContentChunk { id, len }) = self.leaf.next() {
+                if self.bundle.is_some_and(|bundle| !Slice { chunk, bundle }.is_sound()) {
+                    return Err(outside_bundle());
+                }
+                let placed = Placed { offset: self.offset, id, len, bundle: self.bundle };
                 self.offset = self.offset.checked_add(u64::from(len)).ok_or_else(too_long)?;
                 return Ok(Some(placed));
             }
@@ -206,6 +289,10 @@ impl ContentIter {
         }
         Ok(())
     }
+}
+
+fn outside_bundle() -> Error {
+    Error::corrupt("file", "it reaches beyond the end of its bundle")
 }
 
 fn too_long() -> Error {

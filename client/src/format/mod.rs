@@ -23,7 +23,7 @@ pub mod pool;
 mod tests;
 
 pub use config::RepoConfig;
-pub use content::{Content, ContentBuilder, ContentChunk, ContentIter, Placed};
+pub use content::{Content, ContentBuilder, ContentChunk, ContentIter, InBundle, Placed, Slice};
 pub use nodes::{ChunkSource, NewChunk};
 pub use pool::Pool;
 pub use sealed::{Compression, Opener, Sealer, unseal};

@@ -49,7 +49,7 @@ fn keys() -> RepoKeys {
 }
 
 fn unpadded() -> RepoConfig {
-    RepoConfig { padded: false, ..RepoConfig::default() }
+    RepoConfig { padded: false, bundle_bytes: 0, ..RepoConfig::default() }
 }
 
 fn meta() -> Meta {
@@ -150,7 +150,7 @@ fn objects_of_version_1_are_read_and_written_as_ever() {
     );
     assert!(open_slots(REPO, &[slot], &Secret::passphrase("passphrase")).unwrap().root == master());
 
-    let config = RepoConfig { zstd_level: 7, padded: false, ..RepoConfig::default() };
+    let config = RepoConfig { zstd_level: 7, ..unpadded() };
     for sealed in both(&mut fixtures, "configuration", &config.seal(&keys, &Counting)) {
         assert_eq!(RepoConfig::open(&keys, &sealed).unwrap(), config);
     }
@@ -178,6 +178,24 @@ fn objects_of_version_1_are_read_and_written_as_ever() {
     let above = fixtures.kept("link node of a directory", &above);
     assert_eq!(decode::<Entry>(&above, Form::Dir, Some(1)).unwrap(), (1, Nodes::Links(vec![link])));
 
+    fixtures.end();
+}
+
+#[test]
+fn bundles_are_read_and_written_as_ever() {
+    let (keys, mut fixtures) = (keys(), Fixtures::of("bundles-v1"));
+    let config = RepoConfig { bundle_bytes: 65_536, ..unpadded() };
+    let sealed = fixtures.kept("configuration with bundles", &config.seal(&keys, &Counting));
+    assert_eq!(RepoConfig::open(&keys, &sealed).unwrap(), config);
+
+    let bundle = InBundle { id: ChunkId([0x44; 32]), len: 70_000, offset: 129 };
+    let content = Content::Slice(Slice { chunk: ContentChunk { id: ROOT, len: 300 }, bundle });
+    let entry = Entry { node: Node::File { size: 300, content }, ..nodes().remove(0) };
+    let (mut dir, mut chunks) = (DirBuilder::new(keys.clone()), Vec::new());
+    dir.push(&entry, &mut chunks).unwrap();
+    dir.finish(&mut chunks);
+    let leaf = fixtures.kept("leaf of a directory with a slice", &chunks[0].plain);
+    assert_eq!(decode(&leaf, Form::Dir, Some(0)).unwrap(), (0, Nodes::Leaf(vec![entry])));
     fixtures.end();
 }
 

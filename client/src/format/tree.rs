@@ -9,9 +9,10 @@ use crate::error::{Error, Result};
 use crate::files::target::flaw;
 use crate::files::{FileKind, Meta};
 use farshore_core::id::ChunkId;
-use farshore_core::limits::CHUNK_BYTES_MAX;
+use farshore_core::limits::{CHUNK_BYTES_MAX, TREE_DEPTH_MAX};
 use farshore_core::units;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
@@ -65,6 +66,16 @@ pub enum Node {
 }
 
 impl Node {
+    /// Returns the node as it would be without bundles. Compare these, because equal files may be in
+    /// different bundles.
+    pub fn unbundled(&self) -> Cow<'_, Node> {
+        match self {
+            Node::File { size, content: content @ Content::Slice(_) } => {
+                Cow::Owned(Node::File { size: *size, content: content.unbundled().into_owned() })
+            }
+            other => Cow::Borrowed(other),
+        }
+    }
     /// Returns the corresponding file system type.
     pub fn kind(&self) -> FileKind {
         match self {
@@ -207,6 +218,37 @@ pub async fn lookup(source: &dyn ChunkSource, root: ChunkId, name: &[u8]) -> Res
                 (id, expected) = (link.id, Some(level - 1));
             }
         }
+    }
+}
+
+/// Whether two entries and everything below them are equal, whichever bundles hold their files.
+/// Each comes with the source of its tree. Subdirectories with equal ids are not read.
+pub(crate) async fn are_equal(
+    (one_source, one): (&Arc<dyn ChunkSource>, Entry),
+    (other_source, other): (&Arc<dyn ChunkSource>, Entry),
+) -> Result<bool> {
+    let (mut pair, mut open) = ((Some(one), Some(other)), Vec::new());
+    loop {
+        match pair {
+            (None, None) => drop(open.pop()),
+            (Some(a), Some(b))
+                if (&a.name, &a.meta, a.inconsistent) == (&b.name, &b.meta, b.inconsistent) =>
+            {
+                match (&a.node, &b.node) {
+                    (a, b) if a.unbundled() == b.unbundled() => {}
+                    (Node::Dir { root: a }, Node::Dir { root: b }) if open.len() < TREE_DEPTH_MAX => {
+                        open.push((
+                            DirIter::new(one_source.clone(), *a),
+                            DirIter::new(other_source.clone(), *b),
+                        ));
+                    }
+                    _ => return Ok(false),
+                }
+            }
+            _ => return Ok(false),
+        }
+        let Some((a, b)) = open.last_mut() else { return Ok(true) };
+        pair = (a.next().await?, b.next().await?);
     }
 }
 

@@ -154,7 +154,8 @@ pub async fn run(
             writer.before(std::mem::take(&mut plan.before), options.overwrite).await;
         }
         let files = writer.prepare(files, &reuse).await;
-        let wanted: Vec<ChunkId> = files.iter().flat_map(|p| &p.file.uses).map(|used| used.id).collect();
+        let wanted: Vec<ChunkId> =
+            files.iter().flat_map(|p| &p.file.uses).map(|used| used.stored().id).collect();
         let reused = wanted.len() < uses;
         let (fetch, started) = ahead.resolve(&context.reader, &wanted).await?;
         count(&mut writer.summary, &mut packs, &fetch);

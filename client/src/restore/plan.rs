@@ -111,7 +111,7 @@ pub struct Window {
 impl Window {
     /// The chunks that the window needs, in order of use and with repetitions.
     pub fn chunks(&self) -> Vec<ChunkId> {
-        self.files.iter().flat_map(|file| &file.uses).map(|used| used.id).collect()
+        self.files.iter().flat_map(|file| &file.uses).map(|used| used.stored().id).collect()
     }
     fn uses(&self) -> usize {
         self.before.len() + self.after.len() + self.files.iter().map(|f| 1 + f.uses.len()).sum::<usize>()

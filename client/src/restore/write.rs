@@ -7,7 +7,7 @@ use super::reuse::{Overwrite, Prepared, Ready, Reuse};
 use crate::fetch::Reading;
 use crate::files::target::{MetaOutcome, WholeFile};
 use crate::files::{ExistingEntry, FileTime, RelPath, Target, TargetFile};
-use crate::format::content::check_chunk_len;
+use crate::format::Placed;
 use crate::progress::{Event, Progress};
 use bytes::Bytes;
 use farshore_core::host::DiskFull;
@@ -70,8 +70,7 @@ enum State {
 #[derive(Clone, Copy)]
 struct Use {
     slot: usize,
-    offset: u64,
-    len: u32,
+    placed: Placed,
 }
 
 impl<'a> Writer<'a> {
@@ -188,7 +187,7 @@ impl<'a> Writer<'a> {
         }
         let missing: BTreeSet<&ChunkId> = missing.iter().collect();
         for Prepared { file, .. } in files {
-            let lacks = file.uses.iter().any(|used| missing.contains(&used.id));
+            let lacks = file.uses.iter().any(|used| missing.contains(&used.stored().id));
             if lacks {
                 self.problem(&file.path, UNKNOWN);
             }
@@ -294,8 +293,8 @@ impl<'a> Writer<'a> {
             for (id, result) in fetched {
                 for place in uses.remove(&id).unwrap_or_default() {
                     match &result {
-                        Ok(bytes) => match check_chunk_len(place.len, bytes.len()) {
-                            Ok(()) => take(&mut slots[place.slot], place, bytes.clone(), &mut large),
+                        Ok(bytes) => match place.placed.extract(bytes) {
+                            Ok(bytes) => take(&mut slots[place.slot], place, bytes, &mut large),
                             Err(error) => self.fail(&mut slots[place.slot], &error.to_string()),
                         },
                         Err(error) => self.fail(&mut slots[place.slot], &error.to_string()),
@@ -499,7 +498,7 @@ fn index(slots: &[Slot]) -> BTreeMap<ChunkId, Vec<Use>> {
     let mut uses = BTreeMap::<ChunkId, Vec<Use>>::new();
     for (slot, Slot { file, .. }) in slots.iter().enumerate() {
         for placed in &file.uses {
-            uses.entry(placed.id).or_default().push(Use { slot, offset: placed.offset, len: placed.len });
+            uses.entry(placed.stored().id).or_default().push(Use { slot, placed: *placed });
         }
     }
     uses
@@ -509,10 +508,10 @@ fn index(slots: &[Slot]) -> BTreeMap<ChunkId, Vec<Use>> {
 fn take(slot: &mut Slot, place: Use, bytes: Bytes, large: &mut BTreeMap<usize, Vec<(u64, Bytes)>>) {
     match &mut slot.state {
         State::Small(pieces) => {
-            pieces.push((place.offset, bytes));
+            pieces.push((place.placed.offset, bytes));
             slot.missing -= 1;
         }
-        State::Large(_) => large.entry(place.slot).or_default().push((place.offset, bytes)),
+        State::Large(_) => large.entry(place.slot).or_default().push((place.placed.offset, bytes)),
         State::Over => {}
     }
 }

@@ -5,7 +5,6 @@
 use crate::error::{Error, Result};
 use crate::fetch::{ChunkReader, unknown};
 use crate::format::content::ContentIter;
-use crate::format::content::check_chunk_len;
 use crate::format::{ChunkSource, Content, Placed};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -68,7 +67,7 @@ impl ChunkCache {
             if placed.offset < range.end {
                 wanted.push(placed);
             } else if ahead.len() < AHEAD_MAX {
-                ahead.push(placed.id);
+                ahead.push(placed.stored().id);
             } else {
                 break;
             }
@@ -76,8 +75,9 @@ impl ChunkCache {
         let pending = self.request(&wanted, &ahead);
         let mut pieces = Vec::new();
         for (placed, pending) in wanted.iter().zip(pending) {
-            let bytes = wait_for(pending, &placed.id).await.map_err(|e| Error::at(&"contents", e))?;
-            check_chunk_len(placed.len, bytes.len())?;
+            let bytes =
+                wait_for(pending, &placed.stored().id).await.map_err(|e| Error::at(&"contents", e))?;
+            let bytes = placed.extract(&bytes)?;
             let from = range.start.saturating_sub(placed.offset) as usize;
             let to = (range.end - placed.offset).min(u64::from(placed.len)) as usize;
             pieces.push(bytes.slice(from.min(to)..to));
@@ -90,7 +90,7 @@ impl ChunkCache {
     fn request(&self, wanted: &[Placed], ahead: &[ChunkId]) -> Vec<Pending> {
         let mut fetch = Fetch { state: self.state.clone(), order: Vec::new(), senders: BTreeMap::new() };
         let mut state = self.state();
-        let all = wanted.iter().map(|placed| state.subscribe(&placed.id, &mut fetch)).collect();
+        let all = wanted.iter().map(|placed| state.subscribe(&placed.stored().id, &mut fetch)).collect();
         let lacking: Vec<&ChunkId> = ahead.iter().filter(|id| !state.has(id)).collect();
         if lacking.len() * 2 >= ahead.len() {
             lacking.into_iter().for_each(|id| drop(state.subscribe(id, &mut fetch)));

@@ -1,9 +1,11 @@
 //! The detailed figures of the recommended scheme, each with its model and its inputs.
 
+use super::catalogue::Rows;
 use super::profile::Profile;
 use super::site::Site;
-use crate::cost::traffic::{CHUNK_BYTES, ROW_BYTES};
+use crate::context::layout::describe;
 use crate::output::text::span;
+use farshore_client::format::RepoConfig;
 use farshore_core::reliability::economy::{self, YEAR_DAYS};
 use farshore_core::reliability::{BadModel, independent, nines};
 use farshore_core::units::Bytes;
@@ -85,12 +87,13 @@ pub struct Figure {
 }
 
 /// Every figure of a profile. `rpo` is the recovery point, in seconds.
-pub fn all(site: &Site, p: &Profile, rpo: f64) -> Result<Vec<Figure>, BadModel> {
+pub fn all(site: &Site, config: &RepoConfig, p: &Profile, rpo: f64) -> Result<Vec<Figure>, BadModel> {
     let mut figures = Vec::from(layout(p));
     figures.extend(durability(site, p)?);
     figures.extend(repair(site, p));
     figures.extend(cost(site, p));
     figures.extend(recovery(site, p, rpo));
+    figures.push(catalogue(site, config, p));
     Ok(figures)
 }
 
@@ -156,21 +159,30 @@ fn cost(site: &Site, p: &Profile) -> [Figure; 2] {
     [ANNUAL_COST.money(cost.total(), parts), REGION_COST.money(region, "egress of all data, once")]
 }
 
-fn recovery(site: &Site, p: &Profile, rpo: f64) -> [Figure; 3] {
+fn recovery(site: &Site, p: &Profile, rpo: f64) -> [Figure; 2] {
     let restore = format!(
         "{} with a region down; assumes link {}/s and disk {}/s",
         time(p.restore_s.1),
         bytes(site.machine.line),
         bytes(site.machine.disk)
     );
-    let catalogue = economy::index_bytes(site.kept(), CHUNK_BYTES, ROW_BYTES);
-    let stored =
-        format!("{} stored, {} with parity", bytes(site.kept()), bytes(site.kept() * p.grid.overhead()));
     [
         RESTORE_TIME.time(p.restore_s.0, restore),
         RECOVERY_POINT.time(rpo, format!("assumes a backup every {}", time(site.backup.every))),
-        CATALOGUE_SIZE.figure(catalogue, bytes(catalogue).to_string(), stored),
     ]
+}
+
+fn catalogue(site: &Site, config: &RepoConfig, p: &Profile) -> Figure {
+    let rows = Rows::of(site, config);
+    let inputs = format!(
+        "{} stored, {} with parity; {:.1e} chunks and {:.1e} packs; assumes {}",
+        bytes(site.kept()),
+        bytes(site.kept() * p.grid.overhead()),
+        rows.chunks,
+        rows.packs,
+        describe(config)
+    );
+    CATALOGUE_SIZE.figure(rows.bytes(), bytes(rows.bytes()).to_string(), inputs)
 }
 
 pub fn bytes(n: f64) -> Bytes {

@@ -1,6 +1,7 @@
 //! `farshore plan`: compares the cost and durability of coding schemes, for a cluster or a site
 //! file. The results are model estimates; the formulas are in `core/src/reliability`.
 
+mod catalogue;
 mod figures;
 mod json;
 mod monthly;
@@ -9,11 +10,12 @@ mod profile;
 pub mod site;
 
 use crate::args::{Global, SitePlanArgs};
-use crate::context::files;
 use crate::context::profile::connect;
+use crate::context::{files, layout};
 use crate::exit::{self, Exit};
 use crate::output::json::to_value;
 use crate::output::table::{Table, left, right, wrapped};
+use farshore_client::format::RepoConfig;
 use farshore_core::policy::{Policy, compile};
 use figures::{Figure, bytes, time, tolerance};
 use json::{Candidate, Monthly, Output, Schedule};
@@ -34,10 +36,11 @@ pub async fn run(args: SitePlanArgs, global: &Global) -> Result<u8, Exit> {
         print!("{}", site::EXAMPLE);
         return Ok(exit::OK);
     }
+    let config = layout::config(&args.layout)?;
     let site = site(&args, global).await?;
     let asked: Policy = args.survive.parse().map_err(|e| Exit::failure(format!("--survive: {e}")))?;
     let profiles = profiles(&site, asked)?;
-    let plan = Plan { best: best(&profiles, asked), site, asked, profiles };
+    let plan = Plan { best: best(&profiles, asked), site, config, asked, profiles };
     let text = if global.json {
         format!("{}\n", to_value(&plan.json()?))
     } else {
@@ -131,6 +134,7 @@ fn best(profiles: &[(Option<Policy>, Profile)], asked: Policy) -> usize {
 
 struct Plan {
     site: Site,
+    config: RepoConfig,
     asked: Policy,
     profiles: Vec<(Option<Policy>, Profile)>,
     best: usize,
@@ -142,7 +146,7 @@ impl Plan {
     }
 
     fn figures(&self) -> Result<Vec<Figure>, Exit> {
-        figures::all(&self.site, self.chosen(), self.rpo()).map_err(Exit::failure)
+        figures::all(&self.site, &self.config, self.chosen(), self.rpo()).map_err(Exit::failure)
     }
 
     /// The traffic and the backup window of each kind of schedule.
@@ -330,7 +334,7 @@ mod tests {
     fn plan(site: &str, asked: &str) -> Plan {
         let (site, asked) = (Site::parse(site).unwrap(), asked.parse().unwrap());
         let profiles = profiles(&site, asked).unwrap();
-        Plan { best: best(&profiles, asked), site, asked, profiles }
+        Plan { best: best(&profiles, asked), site, config: RepoConfig::default(), asked, profiles }
     }
 
     #[test]

@@ -118,10 +118,14 @@ fn key(secret: Secret) -> NewKey {
 /// A repository with a put-only key, and a tree with small files, a long one, and an empty
 /// directory.
 async fn bench() -> Bench {
+    bench_bundling(RepoConfig::default().bundle_bytes).await
+}
+
+async fn bench_bundling(bundle_bytes: u32) -> Bench {
     let cluster = MemoryCluster::new(3, 2);
     let client = Client::from_parts(host(), cluster.clone(), cluster.clone());
     let sizes = ChunkSizes { min: 1 << 10, mean: 4 << 10, max: 16 << 10 };
-    let config = RepoConfig { chunks: sizes, pack_bytes: 128 << 10, zstd_level: 0, padded: true };
+    let config = RepoConfig { chunks: sizes, pack_bytes: 128 << 10, bundle_bytes, ..RepoConfig::default() };
     let policy = Policy { regions: 1, nodes: 0, providers: 0, floor_nodes: 1 };
     let owner =
         client.create_repository_as("r", policy, "secret", KdfParams::CHEAPEST, config).await.unwrap();
@@ -340,4 +344,18 @@ async fn what_one_node_alone_calls_saved_is_not_and_its_old_keys_are_not_used() 
         let opened = SnapshotInfo::open(&thief.repo_keys(), &snapshot.id, &snapshot.sealed);
         assert!(matches!(opened, Err(Error::LaterKeys { epoch: 1, .. })), "{opened:?}");
     }
+}
+
+#[tokio::test]
+async fn a_put_only_key_writes_bundles_after_a_rotation() {
+    let bench = bench_bundling(0).await;
+    bench.owner.enable_bundles().await.unwrap();
+    let chunks_for_new_files = async |round: u8| {
+        (0..100).for_each(|n| bench.write(&format!("src/{round}-{n}"), &[round, n]));
+        bench.run(&bench.options()).await.0.unwrap().info.stats.data_blobs
+    };
+    chunks_for_new_files(0).await;
+    assert_eq!(chunks_for_new_files(1).await, 100);
+    bench.owner.rotate_keys(&key(bench.secret.clone()).note).await.unwrap();
+    assert!(chunks_for_new_files(2).await < 30);
 }

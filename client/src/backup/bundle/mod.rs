@@ -1,0 +1,162 @@
+//! The bundle stage, between read and tree: select → reuse → join. It stores small files together in
+//! ordinary data chunks, so that they share a row in the catalogue.
+//!
+//! Data chunks go straight to deduplication. The pieces that wait for a bundle's id therefore hold
+//! no memory budget, except for the open bundle itself.
+
+mod join;
+mod recent;
+mod sparse;
+
+pub use sparse::SparseBundles;
+
+use super::lookups::Batching;
+use super::read::{BudgetedChunk, Piece};
+use super::scan::Reread;
+use super::tracker::{ChunkTracker, lookup};
+use crate::api::CatalogueApi;
+use crate::crypto::RepoKeys;
+use crate::error::Result;
+use crate::format::{ContentChunk, Node, RepoConfig, Slice};
+use farshore_core::id::{ChunkId, SessionId};
+use farshore_core::limits::{CHUNK_BYTES_MAX, LOOKUP_CHUNKS_MAX};
+use futures_util::FutureExt as _;
+use join::Join;
+use std::collections::BTreeSet;
+use tokio::sync::mpsc::{self, Receiver, Sender};
+
+const BATCHING: Batching = Batching { items_max: 512, in_flight: 8 };
+/// Capacity of the channels inside the stage.
+const ITEMS_WAITING: usize = 256;
+
+const _: () = assert!(BATCHING.items_max <= LOOKUP_CHUNKS_MAX);
+// A new bundle must not look sparse because its files are too far apart.
+const _: () = assert!(join::HELD_MAX < sparse::WINDOW_STEPS);
+// The open bundle and a file's first chunk keep their budget while the read stage waits for its own.
+const _: () = assert!(
+    join::BUNDLE_BYTES_FULL + RepoConfig::BUNDLE_BYTES_MAX as usize + CHUNK_BYTES_MAX / 2 <= CHUNK_BYTES_MAX
+);
+
+/// A piece, or a whole small file whose contents are a `T`. Items are in tree order.
+#[expect(clippy::large_enum_variant, reason = "bounded channels hold them")]
+pub enum Item<T> {
+    Piece(Piece),
+    Small { path: Vec<u8>, file: Box<Reread>, inconsistent: bool, contents: T },
+}
+
+impl<T> Item<T> {
+    fn map<U>(self, change: impl FnOnce(T) -> U) -> Item<U> {
+        match self {
+            Item::Piece(piece) => Item::Piece(piece),
+            Item::Small { path, file, inconsistent, contents } => {
+                Item::Small { path, file, inconsistent, contents: change(contents) }
+            }
+        }
+    }
+}
+
+impl<T> From<Piece> for Item<T> {
+    fn from(piece: Piece) -> Self {
+        Item::Piece(piece)
+    }
+}
+
+/// The contents of a small file that was read.
+enum SmallFile {
+    Read(BudgetedChunk),
+    /// They equal those in the parent snapshot, which still exist.
+    Stored(Slice),
+}
+
+/// The bundle stage.
+pub struct Bundle<'a> {
+    pub catalogue: &'a dyn CatalogueApi,
+    /// The session that protects chunks found present from garbage collection.
+    pub session: SessionId,
+    pub tracker: &'a ChunkTracker,
+    pub keys: RepoKeys,
+    pub config: RepoConfig,
+    /// Receives the bundles, and the chunks of larger files.
+    pub chunks: Sender<BudgetedChunk>,
+}
+
+impl Bundle<'_> {
+    /// Runs until reading ends.
+    pub async fn run(self, pieces: Receiver<Piece>, out: Sender<Item<Slice>>) -> Result<()> {
+        let (selected_in, selected) = mpsc::channel(ITEMS_WAITING);
+        let (checked_in, checked) = mpsc::channel(ITEMS_WAITING);
+        let join = Join::new(self.keys.clone(), self.config.chunks.max as usize, self.chunks.clone(), out);
+        let reuse = async {
+            let checked_in = checked_in;
+            BATCHING.run(selected, |_| false, |batch| self.reuse(batch), &checked_in).await
+        };
+        tokio::try_join!(self.select(pieces, selected_in).map(Ok), reuse, join.run(checked).map(Ok)).map(drop)
+    }
+
+    /// Turns each file that is one small chunk into one item.
+    async fn select(&self, mut pieces: Receiver<Piece>, out: Sender<Item<SmallFile>>) {
+        // A closed channel means that a later stage failed. Its error ends this stage too.
+        let send = async |item| drop(out.send(item).await);
+        let (mut is_first, mut only) = (false, None);
+        while let Some(piece) = pieces.recv().await {
+            let follows_begin = std::mem::replace(&mut is_first, matches!(piece, Piece::Begin));
+            match (only.take(), piece) {
+                (_, piece @ (Piece::Begin | Piece::Gone)) => send(piece.into()).await,
+                (_, Piece::Chunk(held)) if follows_begin && self.is_small(&held) => only = Some(held),
+                (Some(held), Piece::End { path, file, inconsistent }) => {
+                    send(Item::Small { path, file, inconsistent, contents: SmallFile::Read(held) }).await;
+                }
+                (first, piece) => {
+                    for piece in first.map(Piece::Chunk).into_iter().chain([piece]) {
+                        send(self.divert(piece).await.into()).await;
+                    }
+                }
+            }
+        }
+    }
+
+    fn is_small(&self, held: &BudgetedChunk) -> bool {
+        held.chunk.plain.len() <= self.config.bundle_bytes as usize
+    }
+
+    /// Sends a chunk to deduplication, and leaves a reference in its place.
+    async fn divert(&self, piece: Piece) -> Piece {
+        let Piece::Chunk(held) = piece else { return piece };
+        let known = Piece::Known(vec![content_chunk(&held)]);
+        let _ = self.chunks.send(held).await;
+        known
+    }
+
+    /// Lets the files that equal their parent's keep its slice, if that still exists.
+    async fn reuse(&self, mut batch: Vec<Item<SmallFile>>) -> Result<Vec<Item<SmallFile>>> {
+        let wanted = batch.iter().filter_map(parent_slice).map(|slice| slice.bundle.id);
+        let missing = self.missing(wanted.collect()).await?;
+        for item in &mut batch {
+            let present = parent_slice(item).filter(|slice| !missing.contains(&slice.bundle.id));
+            if let (Item::Small { contents, .. }, Some(slice)) = (item, present) {
+                *contents = SmallFile::Stored(slice);
+            }
+        }
+        Ok(batch)
+    }
+
+    async fn missing(&self, ids: BTreeSet<ChunkId>) -> Result<BTreeSet<ChunkId>> {
+        let ids: Vec<ChunkId> = ids.into_iter().filter(|id| !self.tracker.is_covered(id)).collect();
+        if ids.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let found = lookup(self.catalogue, self.session, self.keys.repo(), self.tracker, &ids).await?;
+        Ok(ids.into_iter().zip(found).filter(|(_, found)| found.is_none()).map(|(id, _)| id).collect())
+    }
+}
+
+/// Where the parent snapshot stores a small file, if it has the same contents there.
+fn parent_slice(item: &Item<SmallFile>) -> Option<Slice> {
+    let Item::Small { file, contents: SmallFile::Read(held), .. } = item else { return None };
+    let Node::File { content, .. } = &file.was.as_ref()?.node else { return None };
+    Slice::of(content).filter(|slice| slice.chunk == content_chunk(held) && slice.is_sound())
+}
+
+fn content_chunk(held: &BudgetedChunk) -> ContentChunk {
+    ContentChunk { id: held.chunk.id, len: held.chunk.plain.len() as u32 }
+}

@@ -1,0 +1,51 @@
+//! `farshore config`: shows how the repository divides its data, and turns bundles on.
+
+use crate::args::{ConfigArgs, Global};
+use crate::context::{layout, profile};
+use crate::exit::{self, Exit};
+use crate::output::json;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// Runs `farshore config`.
+pub async fn run(args: ConfigArgs, global: &Global) -> Result<u8, Exit> {
+    let repository = profile::open(global).await?;
+    let before = *repository.config();
+    let config = if args.enable_bundles { repository.enable_bundles().await? } else { before };
+    if global.json {
+        json::print(&ConfigJson {
+            chunk_bytes: config.chunks.mean,
+            pack_bytes: config.pack_bytes,
+            bundle_bytes: config.bundle_bytes,
+        });
+    } else if !global.quiet {
+        println!("{}", layout::describe(&config));
+        if config != before {
+            println!("Existing put-only keys write no bundles until you run: farshore key rotate");
+        }
+    }
+    Ok(exit::OK)
+}
+
+/// How the repository divides its data.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "message_type", rename = "config")]
+struct ConfigJson {
+    /// Mean size of a chunk in bytes.
+    chunk_bytes: u32,
+    /// Size of a full pack in bytes.
+    pack_bytes: u32,
+    /// Files up to this many bytes are stored in bundles; 0 if none are.
+    bundle_bytes: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::json::testing::{assert_lines, tagged};
+
+    #[test]
+    fn schema_is_current() {
+        assert_lines("config", "One line with the repository's sizes.", &[tagged::<ConfigJson>()]);
+    }
+}
