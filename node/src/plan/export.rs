@@ -3,14 +3,19 @@
 //! A base is a full export; an increment holds the log entries since the previous export.
 //! Increments are frequent, because changes not yet exported are lost if every replica is lost. A
 //! new base is due when increments pile up, when too few nodes hold the chain, or when the last
-//! base failed. One is also made daily, to replace shards lost to bit rot.
+//! base failed. A small catalogue also gets one daily, to replace shards lost to bit rot. The
+//! shards of a large one are verified instead.
+//!
+//! Only a base frees export rows in the catalogue. A large catalogue that keeps changing therefore
+//! writes most increments as *interim* ones, which get no row. A recorded increment repeats their
+//! entries before they are collected as orphans.
 
 use farshore_core::catalogue::ExportRecord;
 use farshore_core::erasure::Scheme;
-use farshore_core::id::NodeId;
+use farshore_core::id::{NodeId, ShardId};
 use farshore_core::limits::{
-    EXPORT_BASE_AGE_MS, EXPORT_INCREMENT_BYTES_MIN, EXPORT_INCREMENTS_MAX, EXPORT_WEAK_AGE_MS,
-    STRIPE_SHARDS_MAX,
+    EXPORT_BASE_AGE_MS, EXPORT_INCREMENT_BYTES_MIN, EXPORT_INCREMENTS_MAX, EXPORT_LARGE_INCREMENTS_MAX,
+    EXPORT_RECORD_BURST, EXPORT_RECORD_MS, EXPORT_WEAK_AGE_MS, STRIPE_SHARDS_MAX,
 };
 use farshore_core::placement::Candidate;
 use farshore_core::policy::Policy;
@@ -53,8 +58,8 @@ pub enum Export {
 /// Minimum age, in export intervals, at which a base that has lost holders is replaced.
 const WEAK_INTERVALS: u64 = 6;
 
-/// Average bandwidth allowed for bases, in bytes per millisecond.
-const BASE_BYTES_PER_MS: u64 = 300;
+/// The pause between increments grows by a millisecond for this many bytes of the base.
+const BASE_BYTES_PER_PAUSE_MS: u64 = 60_000;
 /// Half the entries that the log keeps behind a Raft snapshot (`RaftTuning::keep_logs`). Waiting
 /// longer risks that the log is truncated, which forces a base.
 const ENTRIES_MAX: u64 = 500;
@@ -64,6 +69,11 @@ const PAUSE_INTERVALS: u64 = 10;
 
 /// Returns the export that is due, if any.
 pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
+    plan_within(view, EXPORT_BASE_AGE_MS, EXPORT_INCREMENTS_MAX)
+}
+
+/// Like [`plan_export`], for a chain of at most this age and length.
+fn plan_within(view: &ExportView<'_>, age_max_ms: u64, increments_max: usize) -> Option<Export> {
     let Some(at) = view.exports.iter().rposition(|export| export.base) else {
         return view.may_base.then_some(Export::Base);
     };
@@ -71,26 +81,106 @@ pub fn plan_export(view: &ExportView<'_>) -> Option<Export> {
     // Use the absolute difference, so that a clock set backwards does not delay exports.
     let age = |export: &ExportRecord| view.now_ms.abs_diff(export.made_ms);
     let grown: u64 = chain.iter().map(|increment| increment.bytes).sum();
-    let long = chain.len() >= EXPORT_INCREMENTS_MAX || grown > base.bytes.max(EXPORT_INCREMENT_BYTES_MIN);
+    let long = chain.len() >= increments_max || grown > base.bytes.max(EXPORT_INCREMENT_BYTES_MIN);
     // A node that did not accept the base is down or full, and is unlikely to accept the next one.
     let weak_age =
         if was_weak(base, view.nodes) { EXPORT_WEAK_AGE_MS } else { view.every_ms * WEAK_INTERVALS };
     let weak = || view.exports[at..].iter().any(|export| is_weak(export, view.nodes));
     let due = view.base_failed
-        || age(base) >= EXPORT_BASE_AGE_MS
+        || age(base) >= age_max_ms
         || (long && view.news)
         || (age(base) >= weak_age && weak());
     if due && view.may_base {
         return Some(Export::Base);
     }
     let newest = chain.last().unwrap_or(base);
-    // A fixed number of increments triggers the next base, so space them out as the base grows.
+    (view.news && age(newest) >= pause_ms(view, base)).then_some(Export::Increment { from: newest.to })
+}
+
+/// The time between two increments. A fixed number of them triggers the next base, so they are
+/// spaced out as the base grows.
+fn pause_ms(view: &ExportView<'_>, base: &ExportRecord) -> u64 {
     let pause_ms = match view.entries {
         ENTRIES_MAX.. => 0,
-        _ => base.bytes / BASE_BYTES_PER_MS / EXPORT_INCREMENTS_MAX as u64,
+        _ => base.bytes / BASE_BYTES_PER_PAUSE_MS,
     };
-    let every_ms = view.every_ms.max(pause_ms.min(PAUSE_INTERVALS * view.every_ms));
-    (view.news && age(newest) >= every_ms).then_some(Export::Increment { from: newest.to })
+    view.every_ms.max(pause_ms.min(PAUSE_INTERVALS * view.every_ms))
+}
+
+/// The interim increments since the newest recorded export.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Interim {
+    /// The last log entry in them.
+    pub to: u64,
+    /// When the last one started.
+    pub made_ms: u64,
+    /// Their total size.
+    pub bytes: u64,
+}
+
+/// The planner's further input for a large catalogue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LargeView {
+    /// Bytes of recent entries that the Raft log keeps.
+    pub log_budget: u64,
+    pub interim: Option<Interim>,
+    /// The log has changes that no interim increment holds either.
+    pub news: bool,
+}
+
+/// An export, and whether the catalogue records it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    Recorded(Export),
+    /// An unrecorded increment of the log after this entry.
+    Interim {
+        from: u64,
+    },
+}
+
+/// Like [`plan_export`], for a catalogue whose log keeps its recent entries. A zero `every_ms` asks
+/// for a recorded export.
+pub(crate) fn plan_large_export(view: &ExportView<'_>, large: &LargeView) -> Option<Step> {
+    let view = &ExportView { entries: 0, ..*view };
+    let due = plan_within(view, u64::MAX, EXPORT_LARGE_INCREMENTS_MAX)?;
+    let (Export::Increment { from }, [base, chain @ ..]) = (due, newest_chain(view.exports)) else {
+        return Some(Step::Recorded(due));
+    };
+    let age = |made_ms| view.now_ms.abs_diff(made_ms);
+    let newest_ms = chain.last().unwrap_or(base).made_ms;
+    let interim = large.interim.unwrap_or(Interim { to: from, made_ms: newest_ms, bytes: 0 });
+    let has_row = (chain.len() as u64) < EXPORT_RECORD_BURST + age(base.made_ms) / EXPORT_RECORD_MS;
+    // Interim increments expire, and so do the log entries that must replace them.
+    let expires = age(newest_ms) >= EXPORT_RECORD_MS || interim.bytes >= large.log_budget / 2;
+    if view.every_ms == 0 || has_row || expires {
+        return Some(Step::Recorded(due));
+    }
+    (large.news && age(interim.made_ms) >= pause_ms(view, base)).then_some(Step::Interim { from: interim.to })
+}
+
+/// The newest base and the increments after it. Empty if there is no base.
+pub(crate) fn newest_chain(exports: &[ExportRecord]) -> &[ExportRecord] {
+    &exports[exports.iter().rposition(|export| export.base).unwrap_or(exports.len())..]
+}
+
+/// Whether the shards of the newest chain are due for verification. `verified_ms` is when this
+/// leader last began one.
+pub(crate) fn is_verification_due(exports: &[ExportRecord], verified_ms: Option<u64>, now_ms: u64) -> bool {
+    let is_old = |ms| now_ms.abs_diff(ms) >= EXPORT_BASE_AGE_MS;
+    newest_chain(exports).first().is_some_and(|base| is_old(base.made_ms)) && verified_ms.is_none_or(is_old)
+}
+
+/// Clears the holders of `lost` shards, so that the planner replaces a chain that they weaken.
+pub(crate) fn discount_lost(exports: &mut [ExportRecord], lost: &BTreeSet<ShardId>) {
+    if lost.is_empty() {
+        return;
+    }
+    for part in exports.iter_mut().flat_map(|export| &mut export.parts) {
+        let stripe = part.stripe();
+        for (shard, index) in part.shards.iter_mut().zip(0..) {
+            shard.node = shard.node.filter(|_| !lost.contains(&ShardId { stripe, index }));
+        }
+    }
 }
 
 /// Whether a part is held by fewer than three quarters of the eligible nodes, or would not survive
@@ -333,6 +423,69 @@ mod tests {
         }
         assert!(is_chain_durable(&chain(6, 6), &six));
         assert!(!is_chain_durable(&chain(6, 4), &six));
+    }
+
+    const DAY_MS: u64 = EXPORT_BASE_AGE_MS;
+    const LARGE: LargeView = LargeView { log_budget: 1 << 30, interim: None, news: true };
+
+    fn large_base() -> ExportRecord {
+        ExportRecord { bytes: 100 << 30, ..export(true, 5, 0, 6) }
+    }
+
+    #[test]
+    fn an_old_base_of_a_large_catalogue_is_verified_and_replaced_only_if_weak() {
+        let (nodes, mut exports) = (nodes(6), [large_base()]);
+        assert!(
+            !is_verification_due(&exports, None, DAY_MS - 1) && is_verification_due(&exports, None, DAY_MS)
+        );
+        assert!(!is_verification_due(&exports, Some(DAY_MS), 2 * DAY_MS - 1));
+        assert!(is_verification_due(&exports, Some(DAY_MS), 2 * DAY_MS));
+        let stripe = exports[0].parts[0].stripe();
+        let mut without = |lost| {
+            discount_lost(&mut exports, &(0..lost).map(|index| ShardId { stripe, index }).collect());
+            plan_large_export(&ExportView { news: false, ..view(&exports, &nodes, 365 * DAY_MS) }, &LARGE)
+        };
+        assert_eq!([without(0), without(1), without(2)], [None, None, Some(Step::Recorded(Export::Base))]);
+    }
+
+    #[test]
+    fn a_large_catalogue_that_never_rests_is_exported_whole_weekly() {
+        let (nodes, mut exports, mut large) = (nodes(6), vec![large_base()], LARGE);
+        let mut now_ms = 0;
+        loop {
+            now_ms += PAUSE_INTERVALS * 10_000;
+            let newest = exports.last().unwrap();
+            assert!(now_ms - newest.made_ms <= EXPORT_RECORD_MS, "interim increments would expire");
+            match plan_large_export(&ExportView { entries: 9_999, ..view(&exports, &nodes, now_ms) }, &large)
+            {
+                Some(Step::Recorded(Export::Base)) => break,
+                Some(Step::Recorded(Export::Increment { from })) => {
+                    assert_eq!(from, newest.to);
+                    exports.push(export(false, now_ms, now_ms, 6));
+                    large.interim = None;
+                }
+                Some(Step::Interim { from }) => {
+                    assert_eq!(from, large.interim.map_or(newest.to, |interim| interim.to));
+                    large.interim = Some(Interim { to: now_ms, made_ms: now_ms, bytes: 10 });
+                }
+                None => panic!("changes wait longer than the pause"),
+            }
+        }
+        assert_eq!((now_ms + DAY_MS / 2) / DAY_MS, 7);
+    }
+
+    #[test]
+    fn an_increment_is_recorded_if_it_is_awaited_or_the_log_may_lose_its_entries() {
+        let (nodes, mut exports) = (nodes(6), vec![large_base()]);
+        exports.resize(1 + EXPORT_RECORD_BURST as usize, export(false, 9, 0, 6));
+        let view = view(&exports, &nodes, 300_000);
+        let after = |made_ms, bytes| LargeView { interim: Some(Interim { to: 12, made_ms, bytes }), ..LARGE };
+        assert_eq!(plan_large_export(&view, &after(200_000, 1)), Some(Step::Interim { from: 12 }));
+        assert_eq!(plan_large_export(&view, &after(200_001, 1)), None);
+        assert_eq!(plan_large_export(&view, &LargeView { news: false, ..after(200_000, 1) }), None);
+        let recorded = Some(Step::Recorded(Export::Increment { from: 9 }));
+        assert_eq!(plan_large_export(&view, &after(200_001, 1 << 29)), recorded);
+        assert_eq!(plan_large_export(&ExportView { every_ms: 0, ..view }, &after(200_001, 1)), recorded);
     }
 
     #[test]

@@ -4,6 +4,10 @@
 
 pub(crate) mod awaited;
 pub mod schedule;
+mod verify;
+
+#[cfg(test)]
+mod large_tests;
 
 use crate::catalogue::part::export_tag;
 use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
@@ -36,6 +40,18 @@ pub(crate) async fn write_export(
     peer_health: &NodeHealth,
     what: Export,
 ) -> Result<ExportRecord, WorkFailed> {
+    let export = write_unrecorded(ctx, peer_health, what).await?;
+    ctx.propose_leading(Command::RecordExport { export: export.clone() }).await?;
+    tracing::info!(base = export.base, to = export.to, bytes = export.bytes, "catalogue exported");
+    Ok(export)
+}
+
+/// Writes an export. Unless it is recorded, its parts are eventually collected as orphans.
+async fn write_unrecorded(
+    ctx: &NodeContext,
+    peer_health: &NodeHealth,
+    what: Export,
+) -> Result<ExportRecord, WorkFailed> {
     let made = async {
         match what {
             Export::Base => base(ctx, peer_health).await,
@@ -45,10 +61,7 @@ pub(crate) async fn write_export(
     // After this timeout, `gc/orphans.rs` may treat the parts as orphans.
     let packs = if what == Export::Base { ctx.view()?.counts().packs } else { 0 };
     let made = tokio::time::timeout(export_timeout(packs), made).await;
-    let export = made.map_err(|_| WorkFailed("the export timed out".into()))??;
-    ctx.propose_leading(Command::RecordExport { export: export.clone() }).await?;
-    tracing::info!(base = export.base, to = export.to, bytes = export.bytes, "catalogue exported");
-    Ok(export)
+    made.map_err(|_| WorkFailed("the export timed out".into()))?
 }
 
 async fn base(ctx: &NodeContext, peer_health: &NodeHealth) -> Result<ExportRecord, WorkFailed> {

@@ -6,8 +6,12 @@
 use crate::catalogue::View;
 use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::awaited::last_awaited;
-use crate::maintain::export::write_export;
-use crate::plan::export::{Export, ExportView, is_chain_durable, plan_export};
+use crate::maintain::export::verify::ExportVerifier;
+use crate::maintain::export::{write_export, write_unrecorded};
+use crate::plan::export::{
+    Export, ExportView, Interim, LargeView, Step, discount_lost, is_chain_durable, plan_export,
+    plan_large_export,
+};
 use crate::raft::types::{Entry, EntryPayload};
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
@@ -136,9 +140,13 @@ pub struct Exporter {
     ctx: Arc<NodeContext>,
     peer_health: PeerHealth,
     exports: Exports,
-    /// The entries after `since`, up to this index, hold no change worth exporting.
-    unchanged_to: u64,
-    since: u64,
+    /// Searches the log after the newest recorded export.
+    unrecorded: ChangeCursor,
+    /// Searches the log after the newest export, interim or recorded.
+    unexported: ChangeCursor,
+    /// The interim increments, and the end of the recorded export that they follow.
+    interim: Option<(u64, Interim)>,
+    verifier: ExportVerifier,
     base: Option<FullExport>,
     /// When the last full export failed. Only increments run for a while afterwards.
     base_failed: Option<Instant>,
@@ -156,8 +164,10 @@ impl Exporter {
             ctx,
             peer_health,
             exports,
-            unchanged_to: 0,
-            since: 0,
+            unrecorded: ChangeCursor::default(),
+            unexported: ChangeCursor::default(),
+            interim: None,
+            verifier: ExportVerifier::default(),
             base: None,
             base_failed: None,
             searched_to: 0,
@@ -192,70 +202,89 @@ impl Exporter {
         Ok(std::mem::replace(&mut self.forced_for, occasion.clone()) != occasion)
     }
 
-    /// Whether the log has changes after entry `from`. The record of an export is not a change, or
-    /// each export would trigger the next.
-    fn has_changes(&mut self, from: u64, to: u64) -> Result<bool, WorkFailed> {
-        if from != self.since || self.unchanged_to < from {
-            (self.since, self.unchanged_to) = (from, from);
-        }
-        while self.unchanged_to < to {
-            // Purged entries cannot be inspected, so assume that they held changes.
-            let Some(entries) = self.ctx.consensus.entries(self.unchanged_to + 1)? else { return Ok(true) };
-            for entry in &entries {
-                if entry.log_id.index > to {
-                    return Ok(false);
-                }
-                if is_change(entry) {
-                    return Ok(true);
-                }
-                self.unchanged_to = entry.log_id.index;
-            }
-            if entries.is_empty() {
-                return Ok(false);
-            }
-        }
-        Ok(false)
+    /// The interim increments that follow the recorded export that ends at `recorded`.
+    fn interim_after(&self, recorded: u64) -> Option<Interim> {
+        self.interim.filter(|(after, _)| *after == recorded).map(|(_, interim)| interim)
     }
 
-    fn plan(&mut self) -> Result<Option<Export>, WorkFailed> {
-        let view = self.ctx.view()?;
-        if view.cluster().is_none() {
+    /// The planner's further input, if the catalogue is large. `recorded` is the last entry in a
+    /// recorded export.
+    fn large_view(&mut self, view: &View, recorded: u64) -> Result<Option<LargeView>, WorkFailed> {
+        let log_budget = self.ctx.consensus.log_budget(&view.counts());
+        if log_budget == 0 {
             return Ok(None);
         }
-        let exports = view.exports()?;
-        if self.exports.clients_wait && self.serve_clients(&view, &exports)? {
-            return Ok(Some(Export::Base));
+        let interim = self.interim_after(recorded);
+        let from = interim.map_or(recorded, |interim| interim.to);
+        let news = self.unexported.has_changes(&self.ctx, from, view.applied(), is_interim_change)?;
+        Ok(Some(LargeView { log_budget, interim, news }))
+    }
+
+    fn plan(&mut self) -> Result<Option<Step>, WorkFailed> {
+        const BASE: Step = Step::Recorded(Export::Base);
+        let view = self.ctx.view()?;
+        // A base would fail before the first node is admitted, and then back off for minutes.
+        if view.cluster().is_none() || view.counts().nodes == 0 {
+            return Ok(None);
         }
-        let changed = match exports.last() {
-            Some(newest) => self.has_changes(newest.to, view.applied())?,
+        let mut exports = view.exports()?;
+        let recorded = exports.last().map(|newest| newest.to);
+        let large = self.large_view(&view, recorded.unwrap_or(0))?;
+        if large.is_some() {
+            let lost = self.verifier.poll(&self.ctx, &exports);
+            discount_lost(&mut exports, lost);
+        }
+        if self.exports.clients_wait && self.serve_clients(&view, &exports)? {
+            return Ok(Some(BASE));
+        }
+        let changed = match recorded {
+            Some(to) => self.unrecorded.has_changes(&self.ctx, to, view.applied(), is_change)?,
             None => true,
         };
         let backoff = Duration::from_millis(EXPORT_BASE_BACKOFF_MS);
         let may_base = self.base.is_none() && self.base_failed.is_none_or(|at| at.elapsed() >= backoff);
-        let urgent = {
-            let mut state = self.exports.state();
-            state.status.poll(changed, Instant::now());
-            if self.base.is_none() && !state.base.is_empty() {
-                return Ok(Some(Export::Base));
-            }
-            exports.last().is_some_and(|newest| newest.to < state.up_to)
-        };
-        let planned = plan_export(&ExportView {
+        let urgent = recorded.is_some_and(|to| to < self.exports.state().up_to);
+        let input = ExportView {
             exports: &exports,
             nodes: &view.nodes()?,
             news: changed || urgent,
-            entries: exports.last().map_or(0, |newest| view.applied().saturating_sub(newest.to)),
+            entries: recorded.map_or(0, |to| view.applied().saturating_sub(to)),
             may_base,
             base_failed: self.base_failed.is_some(),
             now_ms: self.ctx.host.clock.now_ms(),
             every_ms: if urgent { 0 } else { self.ctx.timing.export_every.as_millis() as u64 },
-        });
+        };
+        let planned = match &large {
+            Some(large) => plan_large_export(&input, large),
+            None => plan_export(&input).map(Step::Recorded),
+        };
+        {
+            // Changes in interim increments count as exported until their record is due.
+            let is_covered = large.is_some_and(|large| !large.news) && planned.is_none();
+            let mut state = self.exports.state();
+            state.status.poll(changed && !is_covered, Instant::now());
+            if self.base.is_none() && !state.base.is_empty() {
+                return Ok(Some(BASE));
+            }
+        }
         match planned {
-            Some(Export::Increment { from }) if self.ctx.consensus.entries(from + 1)?.is_none() => {
-                Ok(may_base.then_some(Export::Base))
+            Some(Step::Recorded(Export::Increment { from }) | Step::Interim { from })
+                if self.ctx.consensus.entries(from + 1)?.is_none() =>
+            {
+                Ok(may_base.then_some(BASE))
             }
             planned => Ok(planned),
         }
+    }
+
+    async fn write_interim(&mut self, from: u64) -> Result<(), WorkFailed> {
+        let made = write_unrecorded(&self.ctx, &self.peer_health, Export::Increment { from }).await;
+        self.note(&made);
+        let ExportRecord { to, made_ms, bytes, .. } = made?;
+        let after = self.unrecorded.since;
+        let before = self.interim_after(after).map_or(0, |interim| interim.bytes);
+        self.interim = Some((after, Interim { to, made_ms, bytes: before + bytes }));
+        Ok(())
     }
 
     fn begin_base(&mut self) {
@@ -295,6 +324,56 @@ impl Exporter {
     }
 }
 
+/// Searches the log for changes, and reads no entry without one twice.
+#[derive(Default)]
+struct ChangeCursor {
+    since: u64,
+    /// The entries after `since`, up to this index, hold no change.
+    unchanged_to: u64,
+}
+
+impl ChangeCursor {
+    /// Whether the log has a change after entry `from`, up to `to`.
+    fn has_changes(
+        &mut self,
+        ctx: &NodeContext,
+        from: u64,
+        to: u64,
+        is_change: fn(&Entry) -> bool,
+    ) -> Result<bool, WorkFailed> {
+        if from != self.since || self.unchanged_to < from {
+            (self.since, self.unchanged_to) = (from, from);
+        }
+        while self.unchanged_to < to {
+            // Purged entries cannot be inspected, so assume that they held changes.
+            let Some(entries) = ctx.consensus.entries(self.unchanged_to + 1)? else { return Ok(true) };
+            for entry in &entries {
+                if entry.log_id.index > to {
+                    return Ok(false);
+                }
+                if is_change(entry) {
+                    return Ok(true);
+                }
+                self.unchanged_to = entry.log_id.index;
+            }
+            if entries.is_empty() {
+                return Ok(false);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Whether an entry is worth an interim increment. Deleting orphans is not, or each interim
+/// increment would trigger another when it expires.
+fn is_interim_change(entry: &Entry) -> bool {
+    let EntryPayload::Normal(payload) = &entry.payload else { return false };
+    let command = payload.open().map(|proposed| proposed.command);
+    !matches!(command, Ok(Command::CondemnOrphans { .. } | Command::Swept { .. })) && is_change(entry)
+}
+
+/// Whether an entry is worth exporting. The record of an export is not, or each export would
+/// trigger the next.
 fn is_change(entry: &Entry) -> bool {
     let EntryPayload::Normal(payload) = &entry.payload else { return false };
     match payload.open().map(|proposed| proposed.command) {
@@ -316,6 +395,7 @@ impl Worker for Exporter {
         if ctx.leading().is_none() {
             // Pending requests are for the next leader to handle.
             (self.base, self.base_failed) = (None, None);
+            (self.interim, self.verifier) = (None, ExportVerifier::default());
             (self.searched_to, self.awaited, self.forced_for) = (0, 0, None);
             *self.exports.state() = State::default();
             return Ok(Pace::Idle);
@@ -326,8 +406,9 @@ impl Worker for Exporter {
         }
         match self.plan()? {
             None => {}
-            Some(Export::Base) => self.begin_base(),
-            Some(increment) => {
+            Some(Step::Recorded(Export::Base)) => self.begin_base(),
+            Some(Step::Interim { from }) => self.write_interim(from).await?,
+            Some(Step::Recorded(increment)) => {
                 let made = write_export(&ctx, &self.peer_health, increment).await;
                 self.note(&made);
                 made?;
@@ -343,7 +424,7 @@ impl Worker for Exporter {
 
     async fn wait(&mut self) {
         let poll = self.ctx.timing.export_every.clamp(POLL_PERIOD_MIN, POLL_PERIOD_MAX) / 4;
-        let is_behind = self.base.is_some() && self.since < self.awaited;
+        let is_behind = self.base.is_some() && self.unrecorded.since < self.awaited;
         let poll = if is_behind { WAIT_POLL } else { poll };
         let news = async {
             tokio::time::sleep(WAIT_POLL).await;
@@ -383,6 +464,17 @@ mod tests {
             Entry { log_id: LogId::default(), payload: EntryPayload::Normal(payload) }
         };
         assert!(is_change(&entry(vec![PackNo(1)])) && !is_change(&entry(vec![])));
+    }
+
+    #[test]
+    fn deleting_an_interim_increment_is_no_reason_for_another() {
+        let entry = |command| {
+            let payload = Payload::seal(&Proposal { time_ms: 0, actor: Actor::Node(NodeId(1)), command });
+            Entry { log_id: LogId::default(), payload: EntryPayload::Normal(payload.unwrap()) }
+        };
+        let swept = entry(Command::Swept { copies: vec![] });
+        assert!(is_change(&swept) && !is_interim_change(&swept));
+        assert!(is_interim_change(&entry(Command::Recheck { packs: vec![PackNo(1)] })));
     }
 
     /// Under constant writes every poll finds changes, however soon after an export it runs.

@@ -65,8 +65,8 @@ pub(crate) async fn scrub_all(
             progress.checked += 1;
             progress.bytes += entry.file_len;
             let intact = verify_shard(ctx, reports, *shard, entry.hash).await?;
-            // Shards of exports are never rebuilt: exports are highly redundant and rewritten
-            // daily. Condemned copies do not matter either.
+            // Shards of exports are never rebuilt: the leader replaces an export that has lost too
+            // many. Condemned copies do not matter either.
             let copy = Condemned { node: ctx.own.id, shard: *shard };
             if !intact && entry.repo != EXPORT_REPO && !ctx.view()?.is_condemned(copy)? {
                 progress.bad += 1;

@@ -1,0 +1,112 @@
+//! The exports of a real node whose catalogue is treated as large.
+
+use crate::Node;
+use crate::config::{Config, Seed};
+use crate::disk::RealDisk;
+use crate::kv::RealKv;
+use crate::offline::{self, NodeDir};
+use farshore_core::catalogue::{Command, ExportRecord};
+use farshore_core::host::real::{OsEntropy, Processors, SystemClock, TcpNet};
+use farshore_core::host::{Host, Net, WallClock};
+use farshore_core::id::{ClusterId, SessionId, ShardId};
+use farshore_core::limits::{EXPORT_BASE_AGE_MS, EXPORT_RECORD_BURST, EXPORT_RECORD_MS};
+use farshore_proto::pki::{Authority, Validity};
+use farshore_proto::tls::Credentials;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// A clock that is ahead by this many milliseconds.
+#[derive(Default)]
+struct Ahead(AtomicU64);
+
+impl WallClock for Ahead {
+    fn now_ms(&self) -> u64 {
+        SystemClock.now_ms() + self.0.load(Ordering::Relaxed)
+    }
+}
+
+async fn start(dir: &Path, clock: Arc<Ahead>) -> Node {
+    let (cluster, validity) = (ClusterId([7; 16]), Validity::days(SystemClock.now_ms(), 9));
+    let authority = Authority::create(cluster, validity).unwrap();
+    let issued = authority.issue_node(validity).unwrap();
+    let addr = TcpNet.listen("127.0.0.1:0").await.unwrap().local_addr();
+    let text = format!(
+        "cluster = '{cluster}'\nname = 'n'\nregion = 'p/r'\nlisten = '{addr}'\ndata_dir = '.'\n\
+         capacity = '1G'\n[credentials]\nca = ''\ncert = ''\nkey = ''\n[timing]\nexport_every = '10ms'"
+    );
+    let bootstrap = Some(vec![Seed { id: issued.id, addr }]);
+    let config = Config { bootstrap, ..Config::parse(&text).unwrap() };
+    let ca_pem = authority.ca_cert_pem().into();
+    let credentials = Credentials { cluster, ca_pem, cert_pem: issued.cert_pem, key_pem: issued.key_pem };
+    let host = Host {
+        disk: Arc::new(RealDisk::new(dir)),
+        kv: Arc::new(RealKv::new(dir)),
+        net: Arc::new(TcpNet),
+        clock,
+        entropy: Arc::new(OsEntropy),
+        compute: Arc::new(Processors::new()),
+    };
+    let node = Node::start(host, config, credentials).await.unwrap();
+    node.consensus().raise_log_budget(1 << 30);
+    node.formed().await;
+    node
+}
+
+async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
+    for _ in 0..1_200 {
+        if holds().await {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    panic!("never came true: {what}");
+}
+
+/// Commits a change and returns an index that covers it.
+async fn change(node: &Node) -> u64 {
+    node.consensus().propose(Command::EndSessions { sessions: vec![SessionId([3; 16])] }).await.unwrap();
+    node.view().unwrap().applied()
+}
+
+/// The last entry that a recovery from the node's shards would have.
+async fn recoverable(dir: &Path) -> u64 {
+    let shards = NodeDir { store: "n".into(), disk: Arc::new(RealDisk::new(dir)), prefix: String::new() };
+    offline::open(vec![shards]).await.unwrap().view.applied()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interim_increments_are_recoverable_and_a_lost_base_is_replaced() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(Ahead::default()));
+    let node = start(dir.path(), clock.clone()).await;
+    let exports = || node.view().unwrap().exports().unwrap();
+    let (shared, ctx) = (node.shared(), node.shared().context());
+    let failure = || shared.exports.status().failed;
+    eventually("a base is tried", async || !exports().is_empty() || failure().is_some()).await;
+    assert_eq!(failure(), None);
+    while exports().len() as u64 <= EXPORT_RECORD_BURST {
+        shared.exports.wait_for_index(&ctx, change(&node).await).await.unwrap();
+    }
+    let (recorded, mut index) = (exports(), 0);
+    for _ in 0..3 {
+        index = change(&node).await;
+        eventually("it is exported", async || recoverable(dir.path()).await >= index).await;
+    }
+    assert_eq!(exports(), recorded);
+    eventually("nothing is behind", async || shared.exports.status().behind_since.is_none()).await;
+
+    clock.0.store(EXPORT_RECORD_MS, Ordering::Relaxed);
+    eventually("it is recorded", async || exports().last().unwrap().to >= index).await;
+    assert_eq!(exports()[recorded.len()].from, recorded.last().unwrap().to);
+
+    let newest_base = || -> ExportRecord { exports().into_iter().rfind(|export| export.base).unwrap() };
+    let base = newest_base();
+    let held = base.parts[0].shards.iter().zip(0..).filter(|(shard, _)| shard.node.is_some());
+    let shards: Vec<_> = held.map(|(_, index)| ShardId { stripe: base.parts[0].stripe(), index }).collect();
+    node.store().remove(node.store().hold(shards).await).await.failed.unwrap();
+    clock.0.store(EXPORT_BASE_AGE_MS, Ordering::Relaxed);
+    eventually("the base is replaced", async || newest_base() != base).await;
+    assert!(recoverable(dir.path()).await >= index);
+    node.stop().await;
+}
