@@ -1,7 +1,7 @@
 //! A simulated client process. It backs up, restores, checks and polls the cluster's status, each
 //! in its own task with a timeout in virtual time.
 
-use crate::cluster::{Cluster, Violation, connect};
+use crate::cluster::{Cluster, Violation, connect_with};
 use crate::event;
 use crate::net::{Hub, Label};
 use crate::tree::{self, SimSource, SimTarget, Tree};
@@ -168,9 +168,10 @@ impl Agent {
         let endpoints = profile.endpoints.len();
         let (scope, label, seed, host) = cluster.client_host();
         let (world, host_name) = (cluster.world.clone(), host_name.to_string());
-        let history = cluster.history.clone();
+        let (history, part_sizes) = (cluster.history.clone(), cluster.part_sizes);
         let opening = scope.spawn(seed, async move {
-            let client = connect(host, profile).await?.with_catalogue(|api| history.wrap(api, label));
+            let client =
+                connect_with(host, profile, part_sizes).await?.with_catalogue(|api| history.wrap(api, label));
             let repositories = open(client.clone()).await?;
             Ok::<_, Violation>((client, repositories))
         });

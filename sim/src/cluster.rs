@@ -13,6 +13,9 @@ use crate::relay::Relays;
 pub use crate::world::Violation;
 use crate::world::World;
 use farshore_client::Client;
+use farshore_client::client::Freshness;
+use farshore_client::format::RepoConfig;
+use farshore_client::transport::live_parts::PartSizes;
 use farshore_core::catalogue::{AuditCheck, PackRecord};
 use farshore_core::host::real::NoStorage;
 use farshore_core::host::task::{Scope, splitmix};
@@ -182,6 +185,10 @@ pub struct Cluster {
     pub history: History,
     /// Controls which relay nodes send corrupt partial parity.
     pub relays: Relays,
+    /// How clients split live sets.
+    pub(crate) part_sizes: PartSizes,
+    /// The repositories bundle files up to this size.
+    pub(crate) bundle_bytes: u32,
     authority: Authority,
     settings: Settings,
     layout: Layout,
@@ -236,6 +243,8 @@ impl Cluster {
             machines,
             history,
             relays: Relays::default(),
+            part_sizes: PartSizes::default(),
+            bundle_bytes: RepoConfig::default().bundle_bytes,
             authority,
             settings,
             layout: layout.clone(),
@@ -707,7 +716,16 @@ pub fn file_of(name: &str) -> &str {
 
 /// Connects a client. Call it inside the client's scope.
 pub async fn connect(host: Host, profile: Profile) -> Result<Client, Violation> {
-    Client::connect(host, profile).await.map_err(|e| format!("client cannot connect: {e}"))
+    connect_with(host, profile, PartSizes::default()).await
+}
+
+pub(crate) async fn connect_with(
+    host: Host,
+    profile: Profile,
+    part_sizes: PartSizes,
+) -> Result<Client, Violation> {
+    let connected = Client::connect_with_part_sizes(host, profile, Freshness::Confirmed, part_sizes).await;
+    connected.map_err(|e| format!("client cannot connect: {e}"))
 }
 
 fn addr(label: Label) -> String {

@@ -114,7 +114,7 @@ impl Leases {
         let offered = self.offered.values().find(|(_, snapshot)| snapshot.id.to_string() == promise.id);
         let Some((_, snapshot)) = offered else { return Ok(()) };
         let live = LiveSet::decode(&snapshot.live).map_err(|e| e.to_string())?;
-        let least = count_distinct_contents(&promise.tree) + 1;
+        let least = count_distinct_contents(&promise.tree, scene.cluster.bundle_bytes as usize) + 1;
         if live.len() < least {
             let named = live.len();
             return Err(format!("snapshot {} names {named} chunks and needs {least} or more", promise.id));
@@ -123,11 +123,14 @@ impl Leases {
     }
 }
 
-/// Counts the distinct file contents that are one chunk each.
-fn count_distinct_contents(tree: &Tree) -> u64 {
+/// Counts the distinct file contents that are one chunk each. Bundled files may all share one.
+fn count_distinct_contents(tree: &Tree, bundle_bytes: usize) -> u64 {
     let files = tree.values().filter(|entry| matches!(entry.stat.kind, FileKind::File { .. }));
     let small = files.filter(|entry| !entry.bytes.is_empty() && entry.bytes.len() < ONE_CHUNK_BYTES);
-    small.map(|entry| &entry.bytes).collect::<BTreeSet<_>>().len() as u64
+    small
+        .map(|entry| Some(&entry.bytes).filter(|bytes| bytes.len() > bundle_bytes))
+        .collect::<BTreeSet<_>>()
+        .len() as u64
 }
 
 /// All snapshots in a catalogue.

@@ -178,7 +178,7 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
     if matches!(profile, Profile::Storm | Profile::Swarm) && clouds.one_in(2) {
         layout.providers = uneven_providers(&mut clouds, layout.regions.len());
     }
-    let knobs = knobs(&mut rng, profile, &layout);
+    let knobs = knobs(&mut rng, &mut Rng::new(seed, 0x535a ^ (profile as u64) << 16), profile, &layout);
     let length = rng.range(FAULTS_MS.0, FAULTS_MS.1);
     let mut steps = work(&mut rng, &knobs, length);
     let mut independent = Rng::new(seed, 0x4150 ^ (profile as u64) << 16);
@@ -344,7 +344,8 @@ fn lose_providers(rng: &mut Rng, layout: &Layout, length: u64, steps: &mut Vec<S
     }
 }
 
-fn knobs(rng: &mut Rng, profile: Profile, layout: &Layout) -> Knobs {
+/// `sizes` is a separate random stream, so that they do not change the rest of a seed's plan.
+fn knobs(rng: &mut Rng, sizes: &mut Rng, profile: Profile, layout: &Layout) -> Knobs {
     let far_most = if profile == Profile::Wan { 60_000 } else { 15_000 };
     let repositories = 1 + usize::from(rng.one_in(2));
     Knobs {
@@ -362,6 +363,9 @@ fn knobs(rng: &mut Rng, profile: Profile, layout: &Layout) -> Knobs {
         compact: rng.one_in(4),
         recode: profile != Profile::Calm && rng.one_in(4),
         capacity_kib: rng.one_in(2).then(|| rng.range(4, 10) * 1_024),
+        part_ordinals: sizes.one_in(2).then(|| 4 << sizes.below(5)),
+        bundle_bytes: if sizes.one_in(2) { (1 << 10) << sizes.below(7) } else { 0 },
+        chunk_halvings: sizes.below(3) as u32,
     }
 }
 

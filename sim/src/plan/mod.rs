@@ -144,6 +144,16 @@ pub struct Knobs {
     /// region.
     #[serde(default)]
     pub capacity_kib: Option<u64>,
+    /// Splits every live set into parts of this many ordinals. Otherwise all are small enough to
+    /// stay whole.
+    #[serde(default)]
+    pub part_ordinals: Option<u64>,
+    /// Files up to this size are bundled. 0 disables bundles.
+    #[serde(default)]
+    pub bundle_bytes: u32,
+    /// The default chunk sizes are halved this many times.
+    #[serde(default)]
+    pub chunk_halvings: u32,
 }
 
 /// A timed operation or fault.

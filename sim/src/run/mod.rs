@@ -35,6 +35,8 @@ use crate::plan::{Plan, What, Work, repository_name};
 use crate::tree::{self, Tree};
 use crate::world::World;
 use farshore_client::crypto::KdfParams;
+use farshore_client::format::RepoConfig;
+use farshore_client::transport::live_parts::PartSizes;
 use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, SnapshotId};
 use farshore_core::policy::Policy;
@@ -160,6 +162,10 @@ impl<'a> Run<'a> {
         cluster.hub.set_latency(knobs.far_us, knobs.far_us * 2);
         cluster.hub.set_loss(knobs.loss_ppm);
         cluster.history.set_repeat(knobs.duplicate_one_in);
+        cluster.bundle_bytes = knobs.bundle_bytes;
+        if let Some(ordinals) = knobs.part_ordinals {
+            cluster.part_sizes = PartSizes { whole_bytes_max: 0, ordinals };
+        }
         (0..cluster.machines.len()).for_each(|at| cluster.start(at));
         let mut rng = Rng::new(plan.seed, 0x5255);
         world.taint().keep("a passphrase", crate::agent::PASSPHRASE.as_bytes());
@@ -228,10 +234,7 @@ impl<'a> Run<'a> {
             for (number, policy) in knobs.policies.iter().enumerate() {
                 let policy: Policy = policy.parse().map_err(|e| format!("plan: {e}"))?;
                 let name = repository_name(number);
-                let config = farshore_client::format::RepoConfig {
-                    pack_bytes: knobs.pack_bytes[number],
-                    ..farshore_client::format::RepoConfig::default()
-                };
+                let config = repository_config(&knobs, number);
                 let pass = crate::agent::PASSPHRASE;
                 let made =
                     client.create_repository_as(&name, policy, pass, KdfParams::CHEAPEST, config).await;
@@ -390,4 +393,13 @@ impl<'a> Run<'a> {
         }
         doing
     }
+}
+
+fn repository_config(knobs: &crate::plan::Knobs, number: usize) -> RepoConfig {
+    let mut config = RepoConfig { pack_bytes: knobs.pack_bytes[number], ..RepoConfig::default() };
+    config.bundle_bytes = knobs.bundle_bytes;
+    for size in [&mut config.chunks.min, &mut config.chunks.mean, &mut config.chunks.max] {
+        *size >>= knobs.chunk_halvings.min(2);
+    }
+    config
 }
