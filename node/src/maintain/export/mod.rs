@@ -7,7 +7,7 @@ pub mod schedule;
 mod verify;
 
 #[cfg(test)]
-mod large_tests;
+mod large_test;
 
 use crate::catalogue::part::export_tag;
 use crate::catalogue::{ImagePage, ImageWriter, PartBuilder, PartHeader, StateHash, View};
