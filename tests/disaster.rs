@@ -215,10 +215,10 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     assert_eq!(result["done"], true, "{result}");
     let in_time = result["snapshots"] == 5;
     assert!(in_time || result["snapshots"] == 4, "{result}");
-    // Even if the last snapshot is lost, its two packs survive. They are either adopted from their
+    // Even if the last snapshot is lost, its two packs survive. Each is either adopted from its
     // own headers or already in an export.
     let count = |what: &str| result[what].as_u64().unwrap();
-    assert!(in_time || count("adopted_packs") >= 2 || count("packs") >= 10, "{result}");
+    assert!(in_time || count("adopted_packs") + count("packs") >= 10, "{result}");
     assert!(result["increments"].as_u64().unwrap() >= 1, "{result}");
     assert_eq!(result["silent"].as_array().unwrap().len(), 1, "c2 was not there: {result}");
     recovering.end();
