@@ -5,7 +5,7 @@ from pathlib import Path
 
 from wan import run
 
-from . import aged, data, distant, isolation, link, local, options
+from . import aged, data, distant, isolation, link, local, options, small
 from .options import Options
 
 SECTIONS = {
@@ -14,6 +14,8 @@ SECTIONS = {
     "aged": aged.report,
     "distant": distant.report,
     "link": link.report,
+    "growth": small.growth,
+    "neighbour": small.neighbour,
 }
 
 

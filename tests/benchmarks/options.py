@@ -8,6 +8,8 @@ from pathlib import Path
 RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", *NETWORK_SECTIONS]
+# These need 30 GB of disk, and run only when named.
+LARGE_SECTIONS = ["growth", "neighbour"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg"]
 CURRENT, BASELINE = "Farshore", "baseline"
@@ -48,7 +50,7 @@ def parse(description: str) -> Options:
     add_programs(parser)
     add_scope(parser)
     options = parser.parse_args(namespace=Options())
-    options.sections = [name for name in SECTIONS if name in options.sections]
+    options.sections = [name for name in SECTIONS + LARGE_SECTIONS if name in options.sections]
     if problem := find_problem(options):
         parser.error(problem)
     return options
@@ -68,7 +70,7 @@ def add_programs(parser: argparse.ArgumentParser) -> None:
 
 def add_scope(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--only", dest="sections", nargs="+", choices=SECTIONS, default=SECTIONS[1:])
+    add("--only", dest="sections", nargs="+", choices=SECTIONS + LARGE_SECTIONS, default=SECTIONS[1:])
     add("--sets", nargs="+", choices=SETS, default=SETS, help="data sets of the local section")
     add("--part", type=float, default=1.0, metavar="FRACTION", help="scale the data")
     add("--runs", type=int, default=1, metavar="N", help="report the median of N runs")
