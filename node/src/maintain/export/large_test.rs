@@ -5,9 +5,10 @@ use crate::config::{Config, Seed};
 use crate::disk::RealDisk;
 use crate::kv::RealKv;
 use crate::offline::{self, NodeDir};
+use crate::test_ports::reserve_port;
 use farshore_core::catalogue::{Command, ExportRecord};
 use farshore_core::host::real::{OsEntropy, Processors, SystemClock, TcpNet};
-use farshore_core::host::{Host, Net, WallClock};
+use farshore_core::host::{Host, WallClock};
 use farshore_core::id::{ClusterId, SessionId, ShardId};
 use farshore_core::limits::{EXPORT_BASE_AGE_MS, EXPORT_RECORD_BURST, EXPORT_RECORD_MS};
 use farshore_proto::pki::{Authority, Validity};
@@ -31,7 +32,7 @@ async fn start(dir: &Path, clock: Arc<Ahead>) -> Node {
     let (cluster, validity) = (ClusterId([7; 16]), Validity::days(SystemClock.now_ms(), 9));
     let authority = Authority::create(cluster, validity).unwrap();
     let issued = authority.issue_node(validity).unwrap();
-    let addr = TcpNet.listen("127.0.0.1:0").await.unwrap().local_addr();
+    let (addr, _port) = reserve_port();
     let text = format!(
         "cluster = '{cluster}'\nname = 'n'\nregion = 'p/r'\nlisten = '{addr}'\ndata_dir = '.'\n\
          capacity = '1G'\n[credentials]\nca = ''\ncert = ''\nkey = ''\n[timing]\nexport_every = '10ms'"

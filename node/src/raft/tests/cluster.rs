@@ -16,6 +16,7 @@ use crate::raft::testkit::SlotDisk;
 use crate::raft::types::{LogId, MESSAGE_VERSION, Types, Vote, seal_message};
 use crate::raft::{Consensus, ConsensusError, RaftStoreError, RaftTuning};
 use crate::rpc::raft::{HeartbeatSink, RaftService};
+use crate::test_ports::{ReservedPort, reserve_port};
 use async_trait::async_trait;
 use farshore_core::catalogue::{Command, Reply, RepoRecord, SnapshotKind, SnapshotRecord};
 use farshore_core::host::real::{NoStorage, OsEntropy, Processors, SystemClock, TcpNet};
@@ -39,6 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tonic::service::Routes;
 use tonic::{Code, Status};
 
@@ -69,6 +71,7 @@ struct TestMachine {
     id: NodeId,
     tls: Arc<Tls>,
     addr: String,
+    _port: ReservedPort,
     kv: Arc<dyn Kv>,
     disk: SlotDisk,
     net: Arc<dyn Net>,
@@ -77,7 +80,8 @@ struct TestMachine {
 /// A running node.
 struct Node {
     raft: Consensus,
-    stop: Option<oneshot::Sender<()>>,
+    stop: oneshot::Sender<()>,
+    serving: JoinHandle<()>,
 }
 
 async fn machines(n: usize, net: Arc<dyn Net>) -> Vec<TestMachine> {
@@ -93,11 +97,9 @@ async fn machines(n: usize, net: Arc<dyn Net>) -> Vec<TestMachine> {
             key_pem: issued.key_pem,
         };
         let tls = Arc::new(Tls::new(&credentials, Arc::new(SystemClock)).unwrap());
-        // The port is released here and bound again later. Another process is unlikely to take it
-        // meanwhile.
-        let addr = TcpNet.listen("127.0.0.1:0").await.unwrap().local_addr();
+        let (addr, _port) = reserve_port();
         let (kv, disk) = (Arc::new(MemoryKv::new()), SlotDisk::default());
-        machines.push(TestMachine { id: issued.id, tls, addr, kv, disk, net: net.clone() });
+        machines.push(TestMachine { id: issued.id, tls, addr, _port, kv, disk, net: net.clone() });
     }
     machines
 }
@@ -131,8 +133,7 @@ impl TestMachine {
         let serving = serve::serve(listener, self.tls.clone(), Routes::new(serve::raft(service)), async {
             let _ = stopped.await;
         });
-        tokio::spawn(serving);
-        Node { raft, stop: Some(stop) }
+        Node { raft, stop, serving: tokio::spawn(serving) }
     }
     fn record(&self, n: usize) -> NodeRecord {
         NodeRecord {
@@ -148,9 +149,11 @@ impl TestMachine {
 }
 
 impl Node {
-    async fn kill(mut self) {
-        drop(self.stop.take());
+    /// Returns once the listener is closed, so that the machine can start again at once.
+    async fn kill(self) {
+        drop(self.stop);
         self.raft.shutdown().await;
+        self.serving.await.unwrap();
     }
     async fn put(&self, machine: &TestMachine, n: usize) -> Result<Reply, ConsensusError> {
         self.raft.propose(Command::PutNode { node: machine.record(n) }).await
