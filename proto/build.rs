@@ -1,5 +1,18 @@
 //! Generates the wire code with a protobuf compiler written in Rust, so that no `protoc` is needed.
 #![expect(clippy::disallowed_methods, reason = "a build script writes what is built from it")]
+
+/// Generates tonic's clients and servers. The methods of `Catalogue` default to "unimplemented", so
+/// that an implementation of an earlier release's trait still compiles. Default methods would change
+/// the traits of services that stream.
+struct Services;
+
+impl prost_build::ServiceGenerator for Services {
+    fn generate(&mut self, service: prost_build::Service, code: &mut String) {
+        let tonic = tonic_prost_build::configure().generate_default_stubs(service.name == "Catalogue");
+        tonic.service_generator().generate(service, code);
+    }
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=farshore");
     let files = [
@@ -21,9 +34,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("routes.rs"), list)?;
     std::fs::write(out.join("farshore.binpb"), prost::Message::encode_to_vec(&descriptors))?;
-    tonic_prost_build::configure()
+    prost_build::Config::new()
         // Shard bytes and opaque blobs stay `Bytes`: no copy between the socket and the disk.
-        .bytes(".farshore.v1")
+        .bytes([".farshore.v1"])
+        .service_generator(Box::new(Services))
         .compile_fds(descriptors)?;
     Ok(())
 }
