@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 pub const EPOCH_MS: u64 = 1_796_083_200_000;
 
 /// Longer than a leader relies on a node's reported wall-clock time.
-const SKEW_MEMORY_US: u64 = 30_000_000;
+pub(crate) const SKEW_MEMORY_US: u64 = 30_000_000;
 
 /// The wall clock of one process.
 pub struct SimClock {

@@ -1,7 +1,7 @@
 //! The simulated cluster: its machines, the state that survives a crash (disk, stores, keys), and
 //! the means to start, crash and inspect nodes.
 
-use crate::clock::{EPOCH_MS, SimClock};
+use crate::clock::{EPOCH_MS, SKEW_MEMORY_US, SimClock};
 use crate::disk::SimDisk;
 use crate::entropy::{Inline, Rng, SimEntropy};
 use crate::event;
@@ -196,6 +196,8 @@ pub struct Cluster {
     exits: Exits,
     /// Enough clocks were wrong at once that catalogue time may be wrong.
     time_unreliable: bool,
+    /// Replaced nodes whose clock was wrong, and until when a leader may remember its reading.
+    remembered_skews: Vec<(NodeId, u64)>,
 }
 
 /// Interval between garbage collection passes. It is short, so that a short run includes many.
@@ -251,6 +253,7 @@ impl Cluster {
             clients,
             exits,
             time_unreliable: false,
+            remembered_skews: Vec::new(),
         };
         for region in layout.region_of() {
             cluster.add(region)?;
@@ -305,6 +308,9 @@ impl Cluster {
         let machine = &mut self.machines[at];
         assert!(machine.process.is_none(), "a machine must be off before its disks are replaced");
         event!(self.world, machine.label, "disks are lost; {} becomes {id}", machine.id);
+        if machine.clock.is_doubtful() {
+            self.remembered_skews.push((machine.id, self.world.now_us() + SKEW_MEMORY_US));
+        }
         machine.disk.wipe();
         machine.stores.wipe();
         (machine.id, machine.credentials, machine.config.bootstrap) = (id, credentials, None);
@@ -454,7 +460,9 @@ impl Cluster {
         let wrong = |at: &usize| self.machines[*at].clock.is_doubtful() || also == Some(*at);
         let votes = |at: &usize| voters.contains(&self.machines[*at].id);
         let wrong = (0..self.machines.len()).filter(votes).filter(wrong).count();
-        wrong > voters.len().saturating_sub(1) / 2
+        let remembered =
+            |(id, until_us): &&(NodeId, u64)| voters.contains(id) && self.world.now_us() < *until_us;
+        wrong + self.remembered_skews.iter().filter(remembered).count() > voters.len().saturating_sub(1) / 2
     }
 
     /// Whether catalogue time must be correct, because a majority of voters has always had correct

@@ -5,9 +5,10 @@
 use super::{BadPlan, Plan};
 
 /// The name and JSON text of each pinned plan.
-pub const PINNED: [(&str, &str); 18] = [
+pub const PINNED: [(&str, &str); 19] = [
     ("backup-fills-last-node", include_str!("../../scenarios/backup-fills-last-node.json")),
     ("corrupt-copy-on-full-node", include_str!("../../scenarios/corrupt-copy-on-full-node.json")),
+    ("destroyed-voter-clock", include_str!("../../scenarios/destroyed-voter-clock.json")),
     ("failed-image", include_str!("../../scenarios/failed-image.json")),
     ("failed-index", include_str!("../../scenarios/failed-index.json")),
     ("give-up-at-once", include_str!("../../scenarios/give-up-at-once.json")),
