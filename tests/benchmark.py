@@ -11,6 +11,7 @@ Sections:
   link     how much of a long, rate-limited link is used (needs root)
   growth   space and processor time of 400,000 and 4 million small files (only when named)
   neighbour  another repository's commands during a backup of a million files (only when named)
+  catalogue  100 million synthetic chunks: lookups, garbage, export, rebuild (only when named)
   data     only generate the source trees, for --keep-data
 
 Use release builds and an idle machine. Tables go to standard output, progress to standard error.

@@ -7,27 +7,44 @@
 //! catalogue lookups DIR cache=64
 //! catalogue image   DIR cache=64
 //! catalogue garbage DIR cache=64
+//! catalogue adopt   DIR
 //! ```
 //!
 //! `replaced` is the share of chunks that each snapshot replaces, in thousandths. `file` is the
 //! number of adjacent chunks that are replaced together. `cache` is in MiB. Each mode continues
 //! from the state that the previous one left.
+//!
+//! `sorted=N`, given to every mode, adds the first N chunks in the order of their ids, which is
+//! about twice as fast.
+//!
+//! `DIR` may be the data directory of a stopped one-node cluster. After `adopt`, that node starts
+//! with the synthetic catalogue, and takes the synthetic nodes to be down.
 #![expect(clippy::disallowed_methods, reason = "this program measures the machine it runs on")]
 
 mod support;
 
-use farshore_core::catalogue::{Command, CondemnedPack, Reply, RepoChange};
-use farshore_core::host::kv::{KvFactory, KvRole};
-use farshore_core::id::{NodeId, PackNo};
+use farshore_core::catalogue::live_parts::{encode_manifest, part_id};
+use farshore_core::catalogue::{Command, CondemnedPack, Reply, RepoChange, SnapshotRecord};
+use farshore_core::host::WallClock;
+use farshore_core::host::kv::{Kv, KvFactory, KvRole};
+use farshore_core::host::real::SystemClock;
+use farshore_core::id::{ChunkId, NodeId, PackNo};
 use farshore_core::limits::{
     COMMIT_PACKS_MAX, GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX, SNAPSHOTS_PER_COMMAND_MAX,
     SPARSE_PERCENT_DEFAULT, SWEEP_COPIES_MAX,
 };
-use farshore_node::catalogue::{Catalogue, ImagePage, ImageReader, ImageWriter, PackUse};
+use farshore_core::topology::NodeState;
+use farshore_node::catalogue::{Catalogue, ImagePage, ImageReader, ImageWriter, NoteKey, PackUse};
+use farshore_node::disk::RealDisk;
 use farshore_node::kv::{KvCache, RealKv};
 use farshore_node::plan::{GarbagePlan, Totals, plan_garbage};
+use farshore_node::raft::era::era_of;
+use farshore_node::raft::force_new_cluster::{NewEra, begin_era_after_rebuild};
+use farshore_node::raft::snapshot::{open_note, seal_note};
+use farshore_node::raft::types::LogId;
 use roaring::RoaringTreemap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
@@ -40,12 +57,14 @@ const FLUSH_EVERY: u64 = 64;
 async fn main() {
     let (fixed, args) = Args::read();
     let [mode, dir] = fixed.as_slice() else { panic!("usage: catalogue MODE DIR [name=value]") };
-    let setup = Setup { dir: dir.into(), cache_mib: args.number("cache", 64) };
+    let setup =
+        Setup { dir: dir.into(), cache_mib: args.number("cache", 64), sorted: args.number("sorted", 0) };
     match mode.as_str() {
         "build" => build(&setup, &args).await,
         "lookups" => lookups(&setup).await,
         "image" => image(&setup).await,
         "garbage" => garbage(&setup).await,
+        "adopt" => adopt(&setup).await,
         other => panic!("no mode {other}"),
     }
 }
@@ -53,9 +72,14 @@ async fn main() {
 struct Setup {
     dir: PathBuf,
     cache_mib: u64,
+    sorted: u64,
 }
 
 impl Setup {
+    fn chunk(&self, number: u64) -> ChunkId {
+        chunk_sorted_below(self.sorted, number)
+    }
+
     async fn open(&self) -> Replica {
         let meter = Meter::start();
         let replica = Replica::open(&self.dir, self.cache_mib).await;
@@ -66,17 +90,20 @@ impl Setup {
 
 /// A catalogue and its last applied log index.
 struct Replica {
+    kv: Arc<dyn Kv>,
     catalogue: Catalogue,
     index: u64,
     commits: Latencies,
+    parts: Latencies,
 }
 
 impl Replica {
     async fn open(dir: &Path, cache_mib: u64) -> Self {
         let cache = KvCache { catalogue: cache_mib << 20, ..KvCache::default() };
         let kv = RealKv::with_cache(dir, cache).open(KvRole::Catalogue).await.expect("open the store");
-        let catalogue = Catalogue::open(kv).expect("open the catalogue");
-        Replica { index: catalogue.applied(), catalogue, commits: Latencies::default() }
+        let catalogue = Catalogue::open(kv.clone()).expect("open the catalogue");
+        let (commits, parts) = Default::default();
+        Replica { index: catalogue.applied(), kv, catalogue, commits, parts }
     }
 
     fn apply(&mut self, command: Command) -> Reply {
@@ -95,6 +122,22 @@ impl Replica {
         if let Reply::Changed { count } = reply { u64::from(count) } else { 0 }
     }
 
+    /// Commits a snapshot with its live set in parts. Returns the size of each part.
+    fn commit_snapshot(&mut self, number: u64, live: &RoaringTreemap) -> Vec<usize> {
+        let (session, parts) = (session_id(number), live_parts(live));
+        let sizes = parts.iter().map(Vec::len).collect();
+        let live = encode_manifest(parts.iter().map(|part| part_id(part)));
+        for part in parts {
+            let began = Instant::now();
+            self.apply(Command::CommitLivePart { session, repo: REPO, part });
+            self.parts.push(began);
+        }
+        let snapshot = SnapshotRecord { live, ..snapshot(number, &RoaringTreemap::new()) };
+        let reply = self.apply(Command::CommitSnapshot { session, snapshot, replaces: None });
+        assert!(matches!(reply, Reply::SnapshotCommitted { .. }), "{reply:?}");
+        sizes
+    }
+
     /// The number of chunk ordinals assigned so far.
     fn chunks_given(&self) -> u64 {
         self.catalogue.view().expect("view").next_ordinal(REPO).expect("next ordinal").0
@@ -109,7 +152,8 @@ async fn build(setup: &Setup, args: &Args) {
     let first = (chunks * 1_000 / (1_000 + replaced * steps)).max(1);
     let step = (chunks - first).checked_div(steps).unwrap_or(0);
     let mut replica = setup.open().await;
-    prologue().into_iter().for_each(|command| drop(replica.apply(command)));
+    let is_formed = replica.index > 0;
+    prologue().into_iter().skip(is_formed.into()).for_each(|command| drop(replica.apply(command)));
     let (mut live, mut rng) = (RoaringTreemap::new(), Rng(1));
     let (mut given, mut packs_made) = (0, 0);
     let meter = Meter::start();
@@ -126,7 +170,7 @@ async fn build(setup: &Setup, args: &Args) {
             }
             let filled = batch.iter().map(|start| {
                 packs_made += 1;
-                pack(packs_made, *start..(start + per_pack).min(given))
+                pack(packs_made, (*start..(start + per_pack).min(given)).map(|number| setup.chunk(number)))
             });
             let packs = filled.collect();
             let began = Instant::now();
@@ -138,14 +182,15 @@ async fn build(setup: &Setup, args: &Args) {
         }
         replace(&mut live, step, args.number("file", 8), &mut rng);
         live.insert_range(from..given);
-        replica.apply(Command::CommitSnapshot { session, snapshot: snapshot(number, &live), replaces: None });
+        let sizes = replica.commit_snapshot(number, &live);
         replica.apply(Command::EndSessions { sessions: vec![session] });
         if number == 0 || (number + 1) % snapshots.div_ceil(10) == 0 || number + 1 == snapshots {
             replica.catalogue.flush().await.expect("flush");
-            let (disk, bytes) = (disk_mib(&setup.dir), snapshot(number, &live).live.len());
+            let (disk, bytes) = (disk_mib(&setup.dir), sizes.iter().sum::<usize>());
             println!(
-                "{:4} snapshots: disk {disk:8.1} MiB  live set {bytes} bytes  {}",
+                "{:4} snapshots: disk {disk:8.1} MiB  live set {bytes} bytes in {} parts  {}",
                 number + 1,
+                sizes.len(),
                 meter.read()
             );
         }
@@ -154,7 +199,32 @@ async fn build(setup: &Setup, args: &Args) {
     let counts = replica.catalogue.view().expect("view").counts();
     println!("{counts:?}");
     replica.commits.print("commit of up to 64 packs in one proposal");
+    replica.parts.print("commit of one part of a live set");
     println!("disk {:.1} MiB", disk_mib(&setup.dir));
+}
+
+/// Continues the Raft log of the node that owns the directory from the catalogue, as a rebuild does.
+async fn adopt(setup: &Setup) {
+    use NodeState::{Down, Suspect, Up};
+    let mut replica = setup.open().await;
+    let nodes = replica.catalogue.view().expect("view").nodes().expect("nodes");
+    let (synthetic, real): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.id.0 <= NODES);
+    let [own] = real.as_slice() else { panic!("the directory is not that of a one-node cluster") };
+    for node in synthetic.iter().filter(|node| node.state == Up) {
+        replica.apply(Command::SetNodeState { node: node.id, from: Up, to: Suspect });
+        replica.apply(Command::SetNodeState { node: node.id, from: Suspect, to: Down });
+    }
+    let noted: Option<LogId> =
+        open_note(replica.catalogue.note(NoteKey::Applied).expect("read")).expect("a log id");
+    let leader = noted.expect("the node has run").leader_id;
+    let mut tx = replica.catalogue.begin();
+    tx.note(NoteKey::Applied, seal_note(&Some(LogId::new(leader, replica.index)))).expect("note");
+    tx.commit().expect("commit");
+    replica.catalogue.flush().await.expect("flush");
+    let members = [(own.id, own.addr.clone())].into();
+    let era = NewEra::after(era_of(leader.term), SystemClock.now_ms(), &replica.catalogue, own.id, members);
+    let disk = Arc::new(RealDisk::new(&setup.dir));
+    begin_era_after_rebuild(replica.kv, disk, &replica.catalogue, &era).await.expect("begin an era");
 }
 
 /// Removes about `count` ordinals from a live set, in whole files.
@@ -176,7 +246,9 @@ async fn lookups(setup: &Setup) {
         let mut rng = Rng(given);
         for (count, batch) in [(20_000, 1), (300, 1_000)] {
             let mut latencies = Latencies::default();
-            (0..count).for_each(|_| timed_lookup(&replica.catalogue, given, batch, &mut rng, &mut latencies));
+            (0..count).for_each(|_| {
+                timed_lookup(setup, &replica.catalogue, given, batch, &mut rng, &mut latencies)
+            });
             latencies.print(&format!("lookup of {batch}, a tenth of them unknown"));
         }
         println!("  {}", meter.read());
@@ -184,12 +256,19 @@ async fn lookups(setup: &Setup) {
 }
 
 /// Times one deduplication lookup, done as the server does it.
-fn timed_lookup(catalogue: &Catalogue, given: u64, batch: usize, rng: &mut Rng, latencies: &mut Latencies) {
+fn timed_lookup(
+    setup: &Setup,
+    catalogue: &Catalogue,
+    given: u64,
+    batch: usize,
+    rng: &mut Rng,
+    latencies: &mut Latencies,
+) {
     let known = |rng: &mut Rng| if rng.below(10) == 0 { 0 } else { given };
     let ids: Vec<_> = (0..batch)
         .map(|_| match known(rng) {
             0 => chunk(given + rng.below(given)),
-            known => chunk(rng.below(known)),
+            known => setup.chunk(rng.below(known)),
         })
         .collect();
     let began = Instant::now();
@@ -218,8 +297,8 @@ async fn image(setup: &Setup) {
             streaming.store(false, Ordering::Relaxed);
         });
         while streaming.load(Ordering::Relaxed) {
-            (0..50).for_each(|_| timed_lookup(&replica.catalogue, given, 1, &mut rng, &mut ones));
-            timed_lookup(&replica.catalogue, given, 1_000, &mut rng, &mut thousands);
+            (0..50).for_each(|_| timed_lookup(setup, &replica.catalogue, given, 1, &mut rng, &mut ones));
+            timed_lookup(setup, &replica.catalogue, given, 1_000, &mut rng, &mut thousands);
         }
         staged.join().expect("staging went well");
         sent.join().expect("streaming went well")

@@ -115,7 +115,8 @@ impl Node {
     async fn back_up(&mut self, cycle: u64) {
         let session = session_id(cycle);
         let numbers = cycle * COMMIT_PACKS_MAX as u64..(cycle + 1) * COMMIT_PACKS_MAX as u64;
-        let packs = numbers.map(|no| pack(no, no * PACK_CHUNKS..(no + 1) * PACK_CHUNKS)).collect();
+        let packs =
+            numbers.map(|no| pack(no, (no * PACK_CHUNKS..(no + 1) * PACK_CHUNKS).map(chunk))).collect();
         let open = Command::OpenSession { session, repo: REPO, seen: self.next - 1 };
         let replies = self.commit(vec![open, Command::CommitPacks { session, packs }]).await;
         let Some(Reply::PacksCommitted { packs }) = replies.last() else { panic!("{replies:?}") };

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from wan import run
 
-from . import aged, data, distant, isolation, link, local, options, small
+from . import aged, catalogue, data, distant, isolation, link, local, options, small
 from .options import Options
 
 SECTIONS = {
@@ -16,6 +16,7 @@ SECTIONS = {
     "link": link.report,
     "growth": small.growth,
     "neighbour": small.neighbour,
+    "catalogue": catalogue.report,
 }
 
 

@@ -26,7 +26,7 @@ EXPORT_S = 15
 BUSY_PROCESSES = 4
 
 
-def generate(root: Path, files: int) -> Path:
+def generate(root: Path, files: int) -> None:
     def write() -> None:
         dice = random.Random(8)
         for number in range(files):
@@ -37,13 +37,15 @@ def generate(root: Path, files: int) -> Path:
 
     say(f"generating {files:,} files")
     apart(write)
-    return root
 
 
 @contextlib.contextmanager
 def cluster_and_source(options: Options, files: int) -> Iterator[tuple[Farshore, Path]]:
     home = options.work / "small"
-    source = generate(home / "source", files)
+    source = options.data / f"small-{files}"
+    if not source.exists():
+        generate(source, files)
+    home.mkdir()
     run("sync")
     with contextlib.closing(Farshore(options.farshore, home)) as tool:
         yield tool, source
@@ -76,7 +78,7 @@ def neighbour(options: Options) -> None:
     files = int(NEIGHBOUR_FILES * options.part)
     with cluster_and_source(options, files) as (tool, source):
         tool.run("init", "-r", "other")
-        note = source.with_name("note")
+        note = options.work / "note"
         with subprocess.Popen([tool.binary, "backup", "-q", source], env=tool.env) as large:
             loaded = []
             while large.poll() is None:

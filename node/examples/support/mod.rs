@@ -12,6 +12,7 @@ use farshore_core::host::real::client_host;
 use farshore_core::id::{
     ChunkId, ClusterId, NodeId, PackId, RepoId, SessionId, ShardHash, SnapshotId, hash_parts,
 };
+use farshore_core::level::FEATURE_LEVEL;
 use farshore_core::policy::Policy;
 use farshore_core::shard::{PackInfo, ShardHeader, ShardSums, hash_shard};
 use farshore_core::topology::{NodeRecord, NodeState};
@@ -31,6 +32,8 @@ pub const REPO: RepoId = RepoId([7; 16]);
 pub const NODES: u64 = 6;
 /// Approximate length of every pack, divided evenly among its chunks.
 const PACK_BYTES: u32 = 32_000_000;
+/// Ordinals in the range of one part of a live set.
+const PART_ORDINALS: u64 = 1 << 22;
 
 /// Numbers after the fixed arguments, as `name=value`.
 pub struct Args(BTreeMap<String, u64>);
@@ -69,6 +72,16 @@ pub fn chunk(number: u64) -> ChunkId {
     ChunkId(id(b"chunk", number))
 }
 
+/// Like [`chunk`], but the ids of the first `sorted` numbers ascend evenly over all ids. They are
+/// stored as fast as a resync stores them, and end up in the same layout.
+pub fn chunk_sorted_below(sorted: u64, number: u64) -> ChunkId {
+    let mut id = chunk(number);
+    if number < sorted {
+        id.0[..8].copy_from_slice(&(number * (u64::MAX / sorted)).to_be_bytes());
+    }
+    id
+}
+
 pub fn snapshot_id(number: u64) -> SnapshotId {
     SnapshotId(id(b"snapshot", number))
 }
@@ -80,12 +93,12 @@ pub fn session_id(number: u64) -> SessionId {
 }
 
 /// A pack of these chunks, coded 4+2 over all nodes.
-pub fn pack(number: u64, chunks: impl Iterator<Item = u64>) -> PackCommit {
+pub fn pack(number: u64, chunks: impl Iterator<Item = ChunkId>) -> PackCommit {
     let scheme = Scheme::new(4, 2, 2).expect("4+2 is a code");
-    let numbers: Vec<u64> = chunks.collect();
-    let chunk_len = PACK_BYTES / numbers.len() as u32;
-    let span = |(at, number)| ChunkSpan { id: chunk(number), offset: at * chunk_len, len: chunk_len };
-    let chunks: Vec<ChunkSpan> = (0..).zip(numbers).map(span).collect();
+    let ids: Vec<ChunkId> = chunks.collect();
+    let chunk_len = PACK_BYTES / ids.len() as u32;
+    let span = |(at, id)| ChunkSpan { id, offset: at * chunk_len, len: chunk_len };
+    let chunks: Vec<ChunkSpan> = (0..).zip(ids).map(span).collect();
     let len = chunks.len() as u64 * u64::from(chunk_len);
     let shard = |index: u64| ShardRecord {
         node: Some(NodeId(index + 1)),
@@ -104,10 +117,6 @@ pub fn pack(number: u64, chunks: impl Iterator<Item = u64>) -> PackCommit {
 
 /// A snapshot that references these ordinals.
 pub fn snapshot(number: u64, live: &RoaringTreemap) -> SnapshotRecord {
-    let mut live = live.clone();
-    live.optimize();
-    let mut bytes = Vec::with_capacity(live.serialized_size());
-    live.serialize_into(&mut bytes).expect("writing to memory cannot fail");
     SnapshotRecord {
         id: snapshot_id(number),
         repo: REPO,
@@ -117,8 +126,26 @@ pub fn snapshot(number: u64, live: &RoaringTreemap) -> SnapshotRecord {
         committed_ms: 0,
         label: SnapshotLabel::default(),
         sealed: vec![5; 400],
-        live: bytes,
+        live: encode_live(live.clone()),
     }
+}
+
+/// Splits a live set as a client does.
+pub fn live_parts(live: &RoaringTreemap) -> Vec<Vec<u8>> {
+    let part = |first: u64| {
+        let mut range = RoaringTreemap::new();
+        range.insert_range(first..first + PART_ORDINALS);
+        range & live
+    };
+    let parts = (0..=live.max().unwrap_or(0)).step_by(PART_ORDINALS as usize).map(part);
+    parts.filter(|part| !part.is_empty()).map(encode_live).collect()
+}
+
+fn encode_live(mut live: RoaringTreemap) -> Vec<u8> {
+    live.optimize();
+    let mut bytes = Vec::with_capacity(live.serialized_size());
+    live.serialize_into(&mut bytes).expect("writing to memory cannot fail");
+    bytes
 }
 
 /// The commands that create a cluster, its nodes and the repository.
@@ -128,7 +155,8 @@ pub fn prologue() -> Vec<Command> {
         name: format!("n{number}").parse().expect("a name"),
         region: format!("test/r{}", number % 3).parse().expect("a region"),
         zone: None,
-        addr: format!("host{number}:7000"),
+        // Nothing can listen on port 0, so a real node that inherits these peers reaches nobody.
+        addr: "127.0.0.1:0".into(),
         capacity: 1 << 44,
         state: NodeState::Up,
     };
@@ -140,7 +168,9 @@ pub fn prologue() -> Vec<Command> {
         key_slots: vec![vec![2; 200]],
     };
     let mut commands = vec![Command::FormCluster { cluster: ClusterId([9; 16]) }];
-    commands.extend((1..=NODES).map(|number| Command::PutNode { node: node(number) }));
+    let admit = |number| Command::AdmitNode { node: node(number), incarnation: 1, level: FEATURE_LEVEL };
+    commands.extend((1..=NODES).map(admit));
+    commands.push(Command::RaiseLevel { to: FEATURE_LEVEL });
     commands.push(Command::CreateRepository { repo });
     commands
 }
