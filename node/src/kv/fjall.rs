@@ -9,6 +9,7 @@ use super::{io_error, journal};
 use async_trait::async_trait;
 use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, coalesce};
 use farshore_core::limits::KV_KEY_BYTES_MAX;
+use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -171,7 +172,14 @@ fn recover_and_open(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u
 }
 
 fn table_options() -> KeyspaceCreateOptions {
-    KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES)
+    // Only the first level keeps its filters in memory. Below it, a whole filter takes megabytes,
+    // does not stay in the cache, and would be read again for each lookup. A table keeps the options
+    // that it was created with.
+    let below_first_level = || PartitioningPolicy::new([false, true]);
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(MEMTABLE_BYTES)
+        .filter_block_partitioning_policy(below_first_level())
+        .index_block_partitioning_policy(below_first_level())
 }
 
 fn table_name(table: Table) -> String {
