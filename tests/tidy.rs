@@ -20,9 +20,10 @@ const DEPENDENCIES: [(&str, &[&str]); 8] = [
 ];
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
-const HOMES: [(&str, &[&str]); 34] = [
+const HOMES: [(&str, &[&str]); 35] = [
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
+    ("lsm_tree", &["node/src/kv/"]),
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
     ("object_store", &["bucket/", "node/src/disk/"]),

@@ -374,6 +374,9 @@ pub const KV_CACHE_BYTES_MIN: u64 = 1 << 20;
 /// Cache of the engine that holds Raft log and catalogue, unless the node's configuration says
 /// otherwise.
 pub const KV_CATALOGUE_CACHE_BYTES: u64 = 64 << 20;
+/// Bytes of later writes that a frozen view of the catalogue's store may keep in memory. They take
+/// several times as much there.
+pub const KV_VIEW_LAG_BYTES_MAX: u64 = 16 << 20;
 /// Torn journal ends of that engine that are kept for the operator.
 pub const KV_JOURNAL_TAILS_KEPT: usize = 4;
 /// Cache of the engine that holds the shard index, unless the node's configuration says otherwise.

@@ -4,6 +4,10 @@
 //! order. The simulator uses its own store instead.
 #![expect(clippy::disallowed_methods, reason = "this file wraps the engine and its files")]
 
+mod views;
+
+mod pinned;
+
 use super::sync::{GroupSync, LOCK_PAUSE, LOCK_TRIES};
 use super::{io_error, journal};
 use async_trait::async_trait;
@@ -17,7 +21,7 @@ use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 /// Size limit for journals whose contents are not yet in tables. This is the engine's minimum.
 const JOURNALS_BYTES: u64 = 64 << 20;
@@ -42,6 +46,7 @@ pub struct FjallStore {
     commit: RwLock<()>,
     /// Number of journals after the last batch.
     journals: AtomicUsize,
+    views: Mutex<views::Views>,
 }
 
 impl FjallStore {
@@ -72,6 +77,7 @@ impl FjallStore {
             sync: GroupSync::default(),
             commit: RwLock::default(),
             journals: AtomicUsize::new(0),
+            views: Mutex::default(),
         };
         store.check_tables_not_ahead(last)?;
         store.sync_names()?;
@@ -104,6 +110,10 @@ impl FjallStore {
     fn snapshot(&self) -> Snapshot {
         let _between_batches = self.commit.read().unwrap_or_else(PoisonError::into_inner);
         self.db.snapshot()
+    }
+
+    fn views(&self) -> MutexGuard<'_, views::Views> {
+        self.views.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn commit(&self, batch: fjall::OwnedWriteBatch) -> Result<(), KvError> {
@@ -172,14 +182,13 @@ fn recover_and_open(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u
 }
 
 fn table_options() -> KeyspaceCreateOptions {
-    // Only the first level keeps its filters in memory. Below it, a whole filter takes megabytes,
-    // does not stay in the cache, and would be read again for each lookup. A table keeps the options
-    // that it was created with.
-    let below_first_level = || PartitioningPolicy::new([false, true]);
+    // A file's whole filter and index do not stay in the cache, and would be read again for each
+    // lookup. That includes the first level: after sorted writes, as in a resync, its files move down
+    // without being rewritten. A table keeps the options that it was created with.
     KeyspaceCreateOptions::default()
         .max_memtable_size(MEMTABLE_BYTES)
-        .filter_block_partitioning_policy(below_first_level())
-        .index_block_partitioning_policy(below_first_level())
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }
 
 fn table_name(table: Table) -> String {
@@ -239,15 +248,17 @@ impl KvRead for FjallStore {
 #[async_trait]
 impl Kv for FjallStore {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        let mut writes = self.db.batch();
+        let (mut writes, mut bytes) = (self.db.batch(), 0);
         for ((table, key), value) in coalesce(batch)? {
             let keyspace = self.table_for_write(table)?;
+            bytes += key.len() + value.as_ref().map_or(0, Vec::len);
             match value {
                 Some(value) => writes.insert(&keyspace, key, value),
                 None => writes.remove(&keyspace, key),
             }
         }
         self.commit(writes)?;
+        self.views().count_write(bytes as u64);
         self.release_journals()
     }
     async fn flush(&self) -> Result<(), KvError> {
@@ -258,14 +269,15 @@ impl Kv for FjallStore {
     fn freeze(&self) -> Result<Arc<dyn KvRead>, KvError> {
         // Tables first: one created in between is empty in the snapshot, and absent here.
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
-        Ok(Arc::new(Frozen { snapshot: self.snapshot(), tables, _db: self.db.clone() }))
+        let frozen = Frozen { snapshot: self.snapshot(), tables, db: self.db.clone() };
+        Ok(self.views().open(frozen))
     }
 }
 
 struct Frozen {
     snapshot: Snapshot,
     tables: BTreeMap<Table, Keyspace>,
-    _db: Database,
+    db: Database,
 }
 
 impl KvRead for Frozen {
@@ -306,21 +318,25 @@ fn scan(
     limit: usize,
     bytes_max: usize,
 ) -> Result<Vec<KvPair>, KvError> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
-    if from >= to || limit == 0 || bytes_max == 0 {
-        return Ok(found);
+    if from >= to {
+        return Ok(Vec::new());
     }
-    guarded(|| {
-        for guard in at.range(table, from..to).take(limit) {
-            let (key, value) = pair(guard)?;
-            bytes += key.len() + value.len();
-            found.push((key, value));
-            if bytes >= bytes_max {
-                break;
-            }
-        }
-        Ok(found)
-    })
+    guarded(|| take_rows(at.range(table, from..to).map(pair), limit, bytes_max))
+}
+
+/// Takes up to `limit` rows, and none after the one that reaches `bytes_max`.
+fn take_rows(
+    mut rows: impl Iterator<Item = Result<KvPair, KvError>>,
+    limit: usize,
+    bytes_max: usize,
+) -> Result<Vec<KvPair>, KvError> {
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    while found.len() < limit && bytes < bytes_max {
+        let Some((key, value)) = rows.next().transpose()? else { break };
+        bytes += key.len() + value.len();
+        found.push((key, value));
+    }
+    Ok(found)
 }
 
 fn last(at: &Snapshot, table: &Keyspace, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError> {

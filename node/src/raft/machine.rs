@@ -31,8 +31,7 @@ pub struct Machine {
     /// joining node.
     identity: Option<PeerIdentity>,
     /// Whether a snapshot was built or installed since startup. None is kept, because a frozen view
-    /// pins all later writes in memory and on disk. A receiver gets the current state, which is
-    /// never older.
+    /// keeps replaced files on disk. A receiver gets the current state, which is never older.
     has_snapshot: bool,
     /// Snapshots that are being sent to other replicas.
     transfers: Transfers,

@@ -112,6 +112,7 @@ impl AdminService {
             // A dry run reports all unreferenced data, even where compaction would not pay off.
             dry_run(&view, repo, 100).await
         } else {
+            drop(view);
             request_collection(ctx, &self.gc_requests, repo).await
         };
         let unswept = ctx.view().map_err(internal)?.counts().condemned;

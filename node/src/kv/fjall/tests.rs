@@ -247,3 +247,48 @@ fn journals_are_removed_although_a_table_was_emptied() {
     assert!(store.db.journal_count() <= JOURNALS_MAX, "{} journals", store.db.journal_count());
     assert_eq!(store.scan(1, &[], &[0xff; KV_KEY_BYTES_MAX + 1], 9).unwrap(), []);
 }
+
+#[test]
+fn an_old_view_reads_the_same_and_keeps_no_later_writes_in_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = FjallStore::open_own(&dir.path().join("db"), 1 << 20).unwrap();
+    let write = |key: &[u8], value| store.write(vec![KvOp::Put(1, key.into(), value)]).unwrap();
+    let keys: [&[u8]; 7] = [&[], &[1], &[1, 0], &[2], &[3], &[4], &[5]];
+    keys[2..5].iter().for_each(|key| write(key, vec![0]));
+    let table = store.table(1).unwrap();
+    table.rotate_memtable_and_wait().unwrap();
+    store.write(vec![KvOp::Delete(1, vec![2]), KvOp::Put(1, vec![4], vec![4])]).unwrap();
+    let view = store.freeze().unwrap();
+    let read = |table, from, to| {
+        let scans = [(0, 9), (2, 9), (9, 1), (9, 99)]
+            .map(|(rows, bytes)| view.scan_some(table, from, to, rows, bytes).unwrap());
+        (view.get(table, from).unwrap(), view.last(table, from, to).unwrap(), scans)
+    };
+    let read_all = || [1, 2].map(|table| keys.map(|from| keys.map(|to| read(table, from, to))));
+    let before = read_all();
+    for key in keys[1..].iter().cycle().take(12) {
+        write(key, vec![7; 2 << 20]);
+        table.rotate_memtable_and_wait().unwrap();
+        table.major_compact().unwrap();
+    }
+    let kept = table.tree.get_version_history_lock().memtable_size_sum();
+    assert!(kept < farshore_core::limits::KV_VIEW_LAG_BYTES_MAX, "{kept} bytes of memtables");
+    assert!(read_all() == before);
+}
+
+/// The engine may move a flushed file to the last level as it is, where it pins no filter or index.
+#[test]
+fn flushed_and_compacted_files_have_partitioned_filters_and_indexes() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = FjallStore::open_own(&dir.path().join("db"), 1 << 20).unwrap();
+    store.write((0..10_000u32).map(|key| put(1, key.to_be_bytes(), 1, &[])).collect()).unwrap();
+    let table = store.table(1).unwrap();
+    let partitioned = || -> Vec<_> {
+        let version = table.tree.current_version();
+        version.iter_tables().map(|file| file.regions.filter_tli.and(file.regions.index).is_some()).collect()
+    };
+    table.rotate_memtable_and_wait().unwrap();
+    assert_eq!(partitioned(), [true]);
+    table.major_compact().unwrap();
+    assert_eq!(partitioned(), [true]);
+}
