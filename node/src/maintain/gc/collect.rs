@@ -8,7 +8,7 @@ use crate::maintain::context::{NodeContext, PeerHealth};
 use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::compact::{Compactor, drop_at_once};
 use crate::maintain::gc::report::GcReport;
-use crate::maintain::gc::requests::GcRequests;
+use crate::maintain::gc::requests::{GcRequests, work_time};
 use crate::maintain::membership::failure_detector::FailureDetector;
 
 use crate::maintain::gc::retention::forget;
@@ -64,7 +64,7 @@ pub(crate) struct Collector {
 impl Collector {
     /// Runs one round over one repository, planned from a single consistent view.
     ///
-    /// Work that has not started within a call's time after the scan is left to the next round, so
+    /// Work that has not started within [`work_time`] after the scan is left to the next round, so
     /// that requests do not wait long. Only compaction may continue, for its `allowance` and while
     /// no request is queued. `waiting` is since when drops have waited for an export. `on_progress`
     /// receives interim reports.
@@ -85,7 +85,7 @@ impl Collector {
         let (plan, totals) = plan(&view, &of, ctx.timing.compact_below.into()).await?;
         drop(view);
         let looking = began.elapsed();
-        let until = Instant::now() + Duration::from_millis(COLLECT_CALL_MS);
+        let until = Instant::now() + work_time(looking).max(Duration::from_millis(COLLECT_CALL_MS));
         // Live chunks were copied out of these packs before the packs were condemned.
         let may_drop = match plan.drop.iter().filter_map(|pack| pack.condemned).max() {
             Some(condemned) => self.export_before_drop(condemned, waiting).await,

@@ -25,7 +25,8 @@ pub(super) type Progress = Option<Result<GcReport, WorkFailed>>;
 type Request = (RepoId, watch::Sender<Progress>);
 
 impl GcRequests {
-    /// Queues a request and waits up to `within` for it to start, and again for it to finish.
+    /// Queues a request and waits up to `within` for it to start. After its scan, waits that long
+    /// again, plus its [`work_time`].
     pub(super) async fn submit(&self, repo: RepoId, within: Duration) -> Progress {
         let (sender, receiver) = watch::channel(None);
         self.queue().push_back((repo, sender));
@@ -78,6 +79,12 @@ pub(super) struct RoundRobin {
     pass_is_next: bool,
 }
 
+/// How long a round may act on a scan that took this long, if that exceeds a call's time. With a
+/// fixed time, a large repository would be scanned again after every few thousand packs.
+pub(super) fn work_time(scan: Duration) -> Duration {
+    scan * 3
+}
+
 /// Waits for the final result, or returns the progress so far on timeout. Returns `None` if the
 /// request has not started in time.
 async fn await_result(mut receiver: watch::Receiver<Progress>, within: Duration) -> Progress {
@@ -86,7 +93,8 @@ async fn await_result(mut receiver: watch::Receiver<Progress>, within: Duration)
     }
     // The request has started, but its first scan may take minutes.
     let _ = receiver.wait_for(Option::is_some).await;
-    let is_over = timeout(within, wait_closed(&mut receiver)).await.is_ok();
+    let scan = receiver.borrow().iter().flatten().map(|report| report.looking).sum();
+    let is_over = timeout(within + work_time(scan), wait_closed(&mut receiver)).await.is_ok();
     let done = receiver.borrow().clone();
     done.or_else(|| is_over.then(|| Err(WorkFailed("this node no longer leads".into()))))
 }
@@ -99,6 +107,19 @@ async fn wait_closed(receiver: &mut watch::Receiver<Progress>) {
 mod tests {
     use super::*;
     use tokio::time::Instant;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_work_after_a_long_scan_is_awaited_and_counted() {
+        let scanned = GcReport { looking: Duration::from_secs(20), busy: true, ..GcReport::default() };
+        let (sender, receiver) = watch::channel(None);
+        let round = async move {
+            sender.send_replace(Some(Ok(scanned)));
+            tokio::time::sleep(Duration::from_secs(61)).await;
+            sender.send_replace(Some(Ok(GcReport { dropped: 7, ..scanned })));
+        };
+        let (report, ()) = tokio::join!(await_result(receiver, Duration::from_secs(3)), round);
+        assert_eq!(report.unwrap().unwrap().dropped, 7);
+    }
 
     /// Compaction can outlast a call's timeout. The operator must get a report, not a timeout, and
     /// the compaction must continue.
