@@ -557,8 +557,8 @@ pub const RAFT_APPEND_MS: u64 = 30_000;
 /// The Raft log is compacted at this size regardless of entry count. Thousands of the largest
 /// entries would fill a disk.
 pub const RAFT_LOG_BYTES_MAX: u64 = 1 << 30;
-/// How long the Raft log of a large catalogue keeps an entry: an hour for a node to be away, and
-/// half an hour for it to catch up.
+/// How long the Raft log of a large catalogue keeps an entry at least: an hour for a node to be
+/// away, and half an hour for it to catch up.
 pub const RAFT_LOG_KEEP_MS: u64 = 90 * 60_000;
 /// A catalogue of this size is large. A smaller one is cheap to resync and to export whole.
 pub const CATALOGUE_LARGE_BYTES: u64 = 64 << 20;
@@ -600,9 +600,13 @@ pub const EXPORT_BASES_KEPT: usize = 2;
 pub const EXPORT_INCREMENTS_MAX: usize = 200;
 /// After this many recorded increments a large catalogue is exported whole.
 pub const EXPORT_LARGE_INCREMENTS_MAX: usize = 400;
-/// A large catalogue records one increment per this period on average. It must be well below the
-/// time for which unrecorded exports are kept, which is twice [`EXPORT_MAKE_MS`].
+/// A large catalogue records one increment per period on average, and this is the shortest period.
+/// Unrecorded exports are kept for at least two periods.
 pub const EXPORT_RECORD_MS: u64 = 30 * 60_000;
+/// The period is [`EXPORT_RECORD_MS`] for each this many bytes of the catalogue.
+pub const EXPORT_RECORD_STEP_BYTES: u64 = 1 << 30;
+/// The longest period. It bounds the number of unrecorded increments that a recovery reads.
+pub const EXPORT_RECORD_MAX_MS: u64 = 12 * 3_600 * 1_000;
 /// Increments that a large catalogue may record ahead of that average.
 pub const EXPORT_RECORD_BURST: u64 = 64;
 /// A small catalogue is exported whole at least this often, whether it changed or not. The shards

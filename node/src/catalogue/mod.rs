@@ -12,6 +12,8 @@ pub mod image;
 
 pub mod safety;
 
+mod size;
+
 pub mod view;
 
 mod apply;

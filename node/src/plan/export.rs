@@ -15,7 +15,7 @@ use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, ShardId};
 use farshore_core::limits::{
     EXPORT_BASE_AGE_MS, EXPORT_INCREMENT_BYTES_MIN, EXPORT_INCREMENTS_MAX, EXPORT_LARGE_INCREMENTS_MAX,
-    EXPORT_RECORD_BURST, EXPORT_RECORD_MS, EXPORT_WEAK_AGE_MS, STRIPE_SHARDS_MAX,
+    EXPORT_RECORD_BURST, EXPORT_WEAK_AGE_MS, STRIPE_SHARDS_MAX,
 };
 use farshore_core::placement::Candidate;
 use farshore_core::policy::Policy;
@@ -123,6 +123,10 @@ pub(crate) struct Interim {
 pub(crate) struct LargeView {
     /// Bytes of recent entries that the Raft log keeps.
     pub log_budget: u64,
+    /// The mean time between recorded increments.
+    pub record_period_ms: u64,
+    /// A client waits for a recorded export.
+    pub awaited: bool,
     pub interim: Option<Interim>,
     /// The log has changes that no interim increment holds either.
     pub news: bool,
@@ -138,8 +142,7 @@ pub(crate) enum Step {
     },
 }
 
-/// Like [`plan_export`], for a catalogue whose log keeps its recent entries. A zero `every_ms` asks
-/// for a recorded export.
+/// Like [`plan_export`], for a catalogue whose log keeps its recent entries.
 pub(crate) fn plan_large_export(view: &ExportView<'_>, large: &LargeView) -> Option<Step> {
     let view = &ExportView { entries: 0, ..*view };
     let due = plan_within(view, u64::MAX, EXPORT_LARGE_INCREMENTS_MAX)?;
@@ -149,10 +152,10 @@ pub(crate) fn plan_large_export(view: &ExportView<'_>, large: &LargeView) -> Opt
     let age = |made_ms| view.now_ms.abs_diff(made_ms);
     let newest_ms = chain.last().unwrap_or(base).made_ms;
     let interim = large.interim.unwrap_or(Interim { to: from, made_ms: newest_ms, bytes: 0 });
-    let has_row = (chain.len() as u64) < EXPORT_RECORD_BURST + age(base.made_ms) / EXPORT_RECORD_MS;
+    let has_row = (chain.len() as u64) < EXPORT_RECORD_BURST + age(base.made_ms) / large.record_period_ms;
     // Interim increments expire, and so do the log entries that must replace them.
-    let expires = age(newest_ms) >= EXPORT_RECORD_MS || interim.bytes >= large.log_budget / 2;
-    if view.every_ms == 0 || has_row || expires {
+    let expires = age(newest_ms) >= large.record_period_ms || interim.bytes >= large.log_budget / 2;
+    if large.awaited || has_row || expires {
         return Some(Step::Recorded(due));
     }
     (large.news && age(interim.made_ms) >= pause_ms(view, base)).then_some(Step::Interim { from: interim.to })
@@ -426,7 +429,13 @@ mod tests {
     }
 
     const DAY_MS: u64 = EXPORT_BASE_AGE_MS;
-    const LARGE: LargeView = LargeView { log_budget: 1 << 30, interim: None, news: true };
+    const LARGE: LargeView = LargeView {
+        log_budget: 1 << 30,
+        record_period_ms: 1_800_000,
+        awaited: false,
+        interim: None,
+        news: true,
+    };
 
     fn large_base() -> ExportRecord {
         ExportRecord { bytes: 100 << 30, ..export(true, 5, 0, 6) }
@@ -449,13 +458,20 @@ mod tests {
     }
 
     #[test]
-    fn a_large_catalogue_that_never_rests_is_exported_whole_weekly() {
-        let (nodes, mut exports, mut large) = (nodes(6), vec![large_base()], LARGE);
+    fn a_larger_catalogue_that_never_rests_is_exported_whole_less_often() {
+        assert_eq!([1_000_000, 100_000_000, 810_000_000].map(days_between_bases), [7, 78, 168]);
+    }
+
+    fn days_between_bases(chunks: u64) -> u64 {
+        let counts = crate::catalogue::Counts { chunks, packs: chunks / 32, ..Default::default() };
+        let mut large = LargeView { record_period_ms: counts.record_period_ms(), ..LARGE };
+        let (nodes, mut exports) = (nodes(6), vec![large_base()]);
+        let step_ms = large.record_period_ms.div_ceil(4);
         let mut now_ms = 0;
         loop {
-            now_ms += PAUSE_INTERVALS * 10_000;
+            now_ms += step_ms;
             let newest = exports.last().unwrap();
-            assert!(now_ms - newest.made_ms <= EXPORT_RECORD_MS, "interim increments would expire");
+            assert!(now_ms - newest.made_ms <= 4 * step_ms, "interim increments would expire");
             match plan_large_export(&ExportView { entries: 9_999, ..view(&exports, &nodes, now_ms) }, &large)
             {
                 Some(Step::Recorded(Export::Base)) => break,
@@ -471,7 +487,7 @@ mod tests {
                 None => panic!("changes wait longer than the pause"),
             }
         }
-        assert_eq!((now_ms + DAY_MS / 2) / DAY_MS, 7);
+        (now_ms + DAY_MS / 2) / DAY_MS
     }
 
     #[test]
@@ -485,7 +501,9 @@ mod tests {
         assert_eq!(plan_large_export(&view, &LargeView { news: false, ..after(200_000, 1) }), None);
         let recorded = Some(Step::Recorded(Export::Increment { from: 9 }));
         assert_eq!(plan_large_export(&view, &after(200_001, 1 << 29)), recorded);
-        assert_eq!(plan_large_export(&ExportView { every_ms: 0, ..view }, &after(200_001, 1)), recorded);
+        let urgent = ExportView { every_ms: 0, ..view };
+        assert_eq!(plan_large_export(&urgent, &after(200_001, 1)), Some(Step::Interim { from: 12 }));
+        assert_eq!(plan_large_export(&urgent, &LargeView { awaited: true, ..after(200_001, 1) }), recorded);
     }
 
     #[test]

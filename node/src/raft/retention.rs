@@ -1,7 +1,7 @@
 //! Keeps the log of a large catalogue long enough for an absent node to catch up without a snapshot.
 //!
 //! openraft purges the log up to a snapshot once that is built. Delaying the end of the build keeps
-//! every entry for [`RAFT_LOG_KEEP_MS`], unless the log grows by its byte budget first.
+//! every entry for at least [`RAFT_LOG_KEEP_MS`], unless the log grows by its byte budget first.
 
 use crate::catalogue::Counts;
 use farshore_core::limits::{
@@ -12,10 +12,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Approximate size of the catalogue's rows for one chunk.
-const CHUNK_ROWS_BYTES: u64 = 94;
-/// Approximate size of the catalogue's rows for one pack.
-const PACK_ROWS_BYTES: u64 = 800;
 /// A log that is this large after a restart is compacted without delay. Otherwise a node that keeps
 /// restarting would never compact it.
 const RESTARTED_LOG_BYTES_MAX: u64 = 3 * RAFT_LOG_BYTES_MAX;
@@ -23,7 +19,7 @@ const RESTARTED_LOG_BYTES_MAX: u64 = 3 * RAFT_LOG_BYTES_MAX;
 /// The bytes of recent entries that the log keeps. Replaying more than half of the catalogue's size
 /// takes longer than a resync.
 fn budget_for(counts: &Counts) -> u64 {
-    match counts.chunks * CHUNK_ROWS_BYTES + counts.packs * PACK_ROWS_BYTES {
+    match counts.estimated_bytes() {
         ..CATALOGUE_LARGE_BYTES => 0,
         bytes => RAFT_LOG_BYTES_MAX.min(bytes / 2),
     }
@@ -64,7 +60,9 @@ impl Retention {
         let (bytes, budget) = (written.upgrade()?.load(Ordering::Relaxed), self.budget(counts));
         let is_first = !self.0.has_compacted.swap(true, Ordering::Relaxed);
         let is_overdue = is_first && bytes > RESTARTED_LOG_BYTES_MAX;
-        let until = Instant::now() + Duration::from_millis(RAFT_LOG_KEEP_MS);
+        // The next recorded export reads the entries of a whole period.
+        let keep_ms = RAFT_LOG_KEEP_MS.max(2 * counts.record_period_ms());
+        let until = Instant::now() + Duration::from_millis(keep_ms);
         (budget > 0 && !is_overdue).then_some(Hold { written, until_bytes: bytes + budget, until })
     }
 }
@@ -115,6 +113,8 @@ mod tests {
         };
         let idle = hold();
         assert!(!ends(&idle, 89).await && ends(&idle, 2).await);
+        let huge = retention.hold(&counts(20_000_000)).unwrap();
+        assert!(!ends(&huge, 132).await && ends(&huge, 2).await, "two periods of its exports");
         let busy = hold();
         written.fetch_add(59_499_999, Ordering::Relaxed);
         assert!(!ends(&busy, 1).await);

@@ -94,7 +94,11 @@ async fn interim_increments_are_recoverable_and_a_lost_base_is_replaced() {
         index = change(&node).await;
         eventually("it is exported", async || recoverable(dir.path()).await >= index).await;
     }
-    assert_eq!(exports(), recorded);
+    // Garbage collection waits like this in every round, and must not use up the rows.
+    let condemned = change(&node).await;
+    shared.exports.wait_for_index(&ctx, condemned).await.unwrap();
+    assert!(recoverable(dir.path()).await >= condemned);
+    assert!(exports() == recorded);
     eventually("nothing is behind", async || shared.exports.status().behind_since.is_none()).await;
 
     clock.0.store(EXPORT_RECORD_MS, Ordering::Relaxed);

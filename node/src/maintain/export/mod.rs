@@ -29,9 +29,15 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::aliases::maintain::export::*;
 
-/// The timeout of a full export of a catalogue with this many packs.
+/// The least timeout of a full export of a catalogue with this many packs.
 pub fn export_timeout(packs: u64) -> Duration {
     Duration::from_millis(EXPORT_MAKE_MS) + Duration::from_micros(packs * EXPORT_MAKE_PACK_US)
+}
+
+/// The time within which the parts of an export are recorded or, if it is an interim increment,
+/// replaced. It grows with the chunks too, because small files make a large catalogue of few packs.
+pub(crate) fn recorded_within(view: &View) -> Duration {
+    export_timeout(view.counts().packs).max(Duration::from_millis(view.record_period_ms()))
 }
 
 /// Writes an export and records it in the catalogue.
@@ -59,8 +65,8 @@ async fn write_unrecorded(
         }
     };
     // After this timeout, `gc/orphans.rs` may treat the parts as orphans.
-    let packs = if what == Export::Base { ctx.view()?.counts().packs } else { 0 };
-    let made = tokio::time::timeout(export_timeout(packs), made).await;
+    let limit = if what == Export::Base { recorded_within(&ctx.view()?) } else { export_timeout(0) };
+    let made = tokio::time::timeout(limit, made).await;
     made.map_err(|_| WorkFailed("the export timed out".into()))?
 }
 
@@ -73,6 +79,7 @@ async fn base(ctx: &NodeContext, peer_health: &NodeHealth) -> Result<ExportRecor
             upload.flush_if_full().await?;
             upload.builder.push_row(row);
         }
+        tokio::task::yield_now().await;
     }
     upload.end().await
 }

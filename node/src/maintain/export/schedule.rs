@@ -37,6 +37,8 @@ pub struct Exports {
 struct State {
     /// Export at least up to this log index, regardless of the schedule.
     up_to: u64,
+    /// The last entry of this leader's newest interim increment.
+    interim_to: u64,
     /// Callers that wait for a full export.
     base: Vec<oneshot::Sender<Result<ExportRecord, WorkFailed>>>,
     status: ExportStatus,
@@ -102,13 +104,18 @@ impl Exports {
         made.await.map_err(|_| WorkFailed("this node no longer leads".into()))?
     }
 
-    /// Waits until an export covers the log entry `index`, unless exports are disabled.
-    /// Cancel-safe.
+    /// Waits until an export, recorded or interim, covers the log entry `index`, unless exports are
+    /// disabled. Cancel-safe.
     pub(crate) async fn wait_for_index(&self, ctx: &NodeContext, index: u64) -> Result<(), WorkFailed> {
         if ctx.timing.export_every.is_zero() {
             return Ok(());
         }
-        while ctx.view()?.exports()?.last().is_none_or(|export| export.to < index) {
+        while ctx
+            .view()?
+            .exports()?
+            .last()
+            .is_none_or(|export| export.to.max(self.state().interim_to) < index)
+        {
             {
                 let mut state = self.state();
                 state.up_to = state.up_to.max(index);
@@ -216,8 +223,18 @@ impl Exporter {
         }
         let interim = self.interim_after(recorded);
         let from = interim.map_or(recorded, |interim| interim.to);
-        let news = self.unexported.has_changes(&self.ctx, from, view.applied(), is_interim_change)?;
-        Ok(Some(LargeView { log_budget, interim, news }))
+        let is_requested = from < self.exports.state().up_to;
+        let news = is_requested
+            || self.unexported.has_changes(&self.ctx, from, view.applied(), is_interim_change)?;
+        let (record_period_ms, awaited) = (view.record_period_ms(), recorded < self.awaited);
+        Ok(Some(LargeView { log_budget, record_period_ms, awaited, interim, news }))
+    }
+
+    /// Whether somebody waits for an export beyond the one recorded up to this entry. Clients may
+    /// wait on any node, where they see only recorded exports.
+    fn is_urgent(&self, recorded: u64) -> bool {
+        let state = self.exports.state();
+        recorded < self.awaited || recorded.max(state.interim_to) < state.up_to
     }
 
     fn plan(&mut self) -> Result<Option<Step>, WorkFailed> {
@@ -229,21 +246,21 @@ impl Exporter {
         }
         let mut exports = view.exports()?;
         let recorded = exports.last().map(|newest| newest.to);
-        let large = self.large_view(&view, recorded.unwrap_or(0))?;
-        if large.is_some() {
+        if self.ctx.consensus.log_budget(&view.counts()) > 0 {
             let lost = self.verifier.poll(&self.ctx, &exports);
             discount_lost(&mut exports, lost);
         }
         if self.exports.clients_wait && self.serve_clients(&view, &exports)? {
             return Ok(Some(BASE));
         }
+        let large = self.large_view(&view, recorded.unwrap_or(0))?;
         let changed = match recorded {
             Some(to) => self.unrecorded.has_changes(&self.ctx, to, view.applied(), is_change)?,
             None => true,
         };
         let backoff = Duration::from_millis(EXPORT_BASE_BACKOFF_MS);
         let may_base = self.base.is_none() && self.base_failed.is_none_or(|at| at.elapsed() >= backoff);
-        let urgent = recorded.is_some_and(|to| to < self.exports.state().up_to);
+        let urgent = recorded.is_some_and(|to| self.is_urgent(to));
         let input = ExportView {
             exports: &exports,
             nodes: &view.nodes()?,
@@ -284,6 +301,7 @@ impl Exporter {
         let after = self.unrecorded.since;
         let before = self.interim_after(after).map_or(0, |interim| interim.bytes);
         self.interim = Some((after, Interim { to, made_ms, bytes: before + bytes }));
+        self.exports.state().interim_to = to;
         Ok(())
     }
 

@@ -7,7 +7,7 @@
 
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
-use crate::maintain::export::export_timeout;
+use crate::maintain::export::recorded_within;
 use crate::maintain::gc::compact::STORE_TIMEOUT_PASSES;
 use crate::store::Entry;
 use crate::worker::{Pace, WorkFailed, Worker};
@@ -78,7 +78,7 @@ impl OrphanScanner {
         }
         // Without a session, only the writer's timeout bounds when the shard may still be recorded.
         let made_within = match entry.repo {
-            EXPORT_REPO => export_timeout(view.counts().packs) * 2,
+            EXPORT_REPO => recorded_within(view) * 2,
             _ => self.ctx.timing.collect_every * ABANDONED_PASSES,
         };
         if entry.session.is_none() && !self.is_abandoned(shard, made_within) {
