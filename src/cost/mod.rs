@@ -199,6 +199,17 @@ mod tests {
     }
 
     #[test]
+    fn reading_back_the_export_of_a_large_catalogue_costs_egress() {
+        let added = |stored| {
+            let usage = Usage { stored, ..Usage::default() };
+            let egress = |timing| estimate(&three(), timing, usage).unwrap().stores[0].egress;
+            egress("") - egress("[timing]\nexport_every = \"0s\"")
+        };
+        // 120 MiB a day at $0.09 per GiB.
+        assert!(added(1 << 38) < 0.01 && (added(1 << 40) - 0.32).abs() < 0.02, "{}", added(1 << 40));
+    }
+
+    #[test]
     fn one_store_is_estimated_and_borrowed_prices_are_named() {
         let stores = [store("b2/eu", Some("s3://b"), Some("https://s3.example"))];
         let text = estimate(&stores, REMOTE_TIMING, Usage::default()).unwrap().to_string();

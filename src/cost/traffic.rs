@@ -2,8 +2,8 @@
 //! compares the prediction with the counts at a real server.
 
 use farshore_core::limits::{
-    BUCKET_PART_BYTES, BUCKET_READ_BYTES, EXPORT_BASE_AGE_MS, EXPORT_BASES_KEPT, EXPORT_PART_BYTES,
-    PACK_BYTES_DEFAULT,
+    BUCKET_PART_BYTES, BUCKET_READ_BYTES, CATALOGUE_LARGE_BYTES, EXPORT_BASE_AGE_MS, EXPORT_BASES_KEPT,
+    EXPORT_LARGE_INCREMENTS_MAX, EXPORT_PART_BYTES, PACK_BYTES_DEFAULT,
 };
 use farshore_core::reliability::economy::{YEAR_DAYS, index_bytes};
 use farshore_node::config::{MARKER_RENEW_EVERY, Options, Timing};
@@ -150,12 +150,23 @@ impl Model {
 
     fn month(&self) -> Traffic {
         let per_month = |every: Duration| MONTH_S / every.as_secs_f64();
-        let daily_export =
-            self.export(self.usage.stored as f64) + self.export_deletion(self.usage.stored as f64);
         self.idle_hour() * (MONTH_S / HOUR_S)
             + (self.backup() + self.collection()) * per_month(self.usage.every)
             + self.scrub() * per_month(self.scrub_interval())
-            + daily_export * per_month(Duration::from_millis(EXPORT_BASE_AGE_MS))
+            + self.daily_exports() * per_month(Duration::from_millis(EXPORT_BASE_AGE_MS))
+    }
+
+    /// A small catalogue is exported whole daily. The export of a large one is read back daily, and
+    /// replaced after a number of increments.
+    fn daily_exports(&self) -> Traffic {
+        let stored = self.usage.stored as f64;
+        let replacement = self.export(stored) + self.export_deletion(stored);
+        if index_bytes(stored, CHUNK_BYTES, ROW_BYTES) < CATALOGUE_LARGE_BYTES as f64 {
+            return replacement;
+        }
+        let backups = Duration::from_millis(EXPORT_BASE_AGE_MS).div_duration_f64(self.usage.every);
+        let replacements = backups * self.exports_per_backup() / EXPORT_LARGE_INCREMENTS_MAX as f64;
+        self.each_export_shard(stored, download) + replacement * replacements
     }
 
     fn idle_hour(&self) -> Traffic {
