@@ -7,6 +7,7 @@
 //! catalogue lookups DIR cache=64
 //! catalogue image   DIR cache=64
 //! catalogue garbage DIR cache=64
+//! catalogue purge   DIR
 //! catalogue adopt   DIR
 //! ```
 //!
@@ -15,7 +16,7 @@
 //! from the state that the previous one left.
 //!
 //! `sorted=N`, given to every mode, adds the first N chunks in the order of their ids, which is
-//! about twice as fast.
+//! faster. Their commits are not timed.
 //!
 //! `DIR` may be the data directory of a stopped one-node cluster. After `adopt`, that node starts
 //! with the synthetic catalogue, and takes the synthetic nodes to be down.
@@ -64,6 +65,7 @@ async fn main() {
         "lookups" => lookups(&setup).await,
         "image" => image(&setup).await,
         "garbage" => garbage(&setup).await,
+        "purge" => purge_older_half(&mut setup.open().await).await,
         "adopt" => adopt(&setup).await,
         other => panic!("no mode {other}"),
     }
@@ -175,7 +177,9 @@ async fn build(setup: &Setup, args: &Args) {
             let packs = filled.collect();
             let began = Instant::now();
             replica.apply(Command::CommitPacks { session, packs });
-            replica.commits.push(began);
+            if batch[0] >= setup.sorted {
+                replica.commits.push(began);
+            }
             if replica.index.is_multiple_of(FLUSH_EVERY) {
                 replica.catalogue.flush().await.expect("flush");
             }
@@ -244,7 +248,7 @@ async fn lookups(setup: &Setup) {
         println!("{round}:");
         let meter = Meter::start();
         let mut rng = Rng(given);
-        for (count, batch) in [(20_000, 1), (300, 1_000)] {
+        for (count, batch) in [(20_000, 1), (100, 1_000)] {
             let mut latencies = Latencies::default();
             (0..count).for_each(|_| {
                 timed_lookup(setup, &replica.catalogue, given, batch, &mut rng, &mut latencies)
@@ -343,15 +347,10 @@ fn stage(mut reader: ImageReader, from: Receiver<Page>) {
     }
 }
 
-/// Forgets the older half of the snapshots and collects what that frees, as the leader does.
-async fn garbage(setup: &Setup) {
-    let mut replica = setup.open().await;
-    let before = replica.catalogue.view().expect("view").counts();
-    println!("{before:?}\ndisk {:.1} MiB", disk_mib(&setup.dir));
-    let whole = Meter::start();
-
+async fn purge_older_half(replica: &mut Replica) {
+    let snapshots = replica.catalogue.view().expect("view").counts().snapshots;
     let meter = Meter::start();
-    let old: Vec<_> = (0..before.snapshots / 2).map(snapshot_id).collect();
+    let old: Vec<_> = (0..snapshots / 2).map(snapshot_id).collect();
     for snapshots in old.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
         let change = RepoChange::Forget { snapshots: snapshots.to_vec(), bypass: false };
         replica.propose(Command::ChangeRepository { repo: REPO, change }).await;
@@ -364,6 +363,16 @@ async fn garbage(setup: &Setup) {
         replica.propose(Command::ChangeRepository { repo: REPO, change }).await;
     }
     println!("purge: {}", meter.read());
+}
+
+/// Forgets the older half of the snapshots and collects what that frees, as the leader does.
+async fn garbage(setup: &Setup) {
+    let mut replica = setup.open().await;
+    let before = replica.catalogue.view().expect("view").counts();
+    println!("{before:?}\ndisk {:.1} MiB", disk_mib(&setup.dir));
+    let whole = Meter::start();
+
+    purge_older_half(&mut replica).await;
 
     let meter = Meter::start();
     let (plan, totals, _) = plan_collection(&replica.catalogue);

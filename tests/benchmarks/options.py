@@ -8,7 +8,7 @@ from pathlib import Path
 RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", *NETWORK_SECTIONS]
-# These need up to 40 GB of disk, and run only when named.
+# These need up to 60 GB of disk, and run only when named.
 LARGE_SECTIONS = ["growth", "neighbour", "catalogue"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg"]

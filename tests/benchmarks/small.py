@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import random
 import shutil
 import subprocess
@@ -22,8 +23,8 @@ FILE_BYTES, FILES_PER_DIRECTORY = 2_000, 100
 GROWTH_FILES, NEIGHBOUR_FILES = 400_000, 1_000_000
 # The leader exports the catalogue within this time, and exports take space too.
 EXPORT_S = 15
-# The load that stands in for a backup keeps both a client's and the nodes' share of two cores busy.
-BUSY_PROCESSES = 4
+# A backup and its nodes can use no more processor time than one busy loop per core.
+BUSY_PROCESSES = len(os.sched_getaffinity(0))
 
 
 def generate(root: Path, files: int) -> None:
