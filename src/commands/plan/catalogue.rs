@@ -4,7 +4,7 @@ use super::site::Site;
 use farshore_client::format::RepoConfig;
 
 /// Disk bytes for a chunk's rows. With its share of a pack's rows, a chunk of the default size takes
-/// the 118 bytes measured in docs/explanation/performance.md.
+/// the 118 bytes measured in docs/explanation/scale.md.
 const CHUNK_ROW_BYTES: f64 = 94.0;
 /// Disk bytes for a pack's rows.
 const PACK_ROW_BYTES: f64 = 768.0;
