@@ -28,7 +28,7 @@ pub async fn follow_moves(
             let is_alike = store.is_directory() == member.store.is_directory();
             let moved = member.store.updated(store.clone());
             if is_alike && matches!(has_markers(dir, member, &moved).await, Ok(Some(true))) {
-                check_complete(member, &moved).await?;
+                check_complete(member, &moved, global).await?;
                 warn(global, &format!("store {label} has moved from {} to {moved}", member.store));
                 member.store = moved;
                 // Each start links the shards to the saved location, if there is no link.
@@ -43,9 +43,18 @@ pub async fn follow_moves(
 }
 
 /// Refuses an old or unfinished copy, if the original is still there to compare it with.
-async fn check_complete(member: &Member, moved: &Store) -> Result<(), Exit> {
-    let (old, new) =
-        (shards_in(member, &member.store).await.unwrap_or_default(), shards_in(member, moved).await?);
+async fn check_complete(member: &Member, moved: &Store, global: &Global) -> Result<(), Exit> {
+    let uncompared = |why: &Exit| {
+        warn(
+            global,
+            &format!(
+                "cannot compare {moved} with the original: {}; run `farshore check` before you delete that",
+                why.message
+            ),
+        )
+    };
+    let old = shards_in(member, &member.store).await.inspect_err(uncompared).unwrap_or_default();
+    let new = shards_in(member, moved).await?;
     match old.difference(&new).count() {
         0 => Ok(()),
         missing => Err(Exit::failure(format!(
@@ -56,14 +65,15 @@ async fn check_complete(member: &Member, moved: &Store) -> Result<(), Exit> {
     }
 }
 
-async fn shards_in(member: &Member, store: &Store) -> Result<BTreeSet<String>, Exit> {
+/// The names and lengths of the shard files.
+async fn shards_in(member: &Member, store: &Store) -> Result<BTreeSet<(String, Option<u64>)>, Exit> {
     let (disk, mut shards) = (store.open().await?, BTreeSet::new());
     for top in member.nodes.iter().map(|node| format!("{}{SHARDS_DIR}", node.prefix)) {
         for dir in
             disk.list(&top).await.map_err(Exit::failure)?.iter().filter_map(|name| name.strip_suffix('/'))
         {
-            let names = disk.list(&format!("{top}/{dir}")).await.map_err(Exit::failure)?;
-            shards.extend(names.into_iter().filter(|name| name.ends_with(".shard")));
+            let names = disk.list_sized(&format!("{top}/{dir}")).await.map_err(Exit::failure)?;
+            shards.extend(names.into_iter().filter(|(name, _)| name.ends_with(".shard")));
         }
     }
     Ok(shards)

@@ -485,7 +485,7 @@ impl Worker for Exporter {
         Ok(Pace::Idle)
     }
 
-    /// A client may be waiting, and retries for only half a minute.
+    /// A client may be waiting, and retries for only a minute.
     fn pause_max(&self) -> Duration {
         if self.exports.clients_wait { AWAITED_PAUSE_MAX } else { Duration::from_millis(WORKER_PAUSE_MAX_MS) }
     }
