@@ -106,6 +106,19 @@ pub async fn diff(
     each: &mut (dyn FnMut(Difference) + Send),
 ) -> Result<Totals> {
     let (old, new) = (root_of(source.as_ref(), one).await?, root_of(source.as_ref(), other).await?);
+    compare_trees(source, (old, new), attributes, &mut |difference, _| each(difference)).await
+}
+
+/// Receives a difference, and the first side's entry.
+type Each<'a> = &'a mut (dyn FnMut(Difference, Option<&Entry>) + Send);
+
+/// Like [`diff`], for the top nodes of two directories.
+pub(crate) async fn compare_trees(
+    source: Arc<dyn ChunkSource>,
+    (old, new): (ChunkId, ChunkId),
+    attributes: bool,
+    each: Each<'_>,
+) -> Result<Totals> {
     let mut walk =
         Comparison { source, attributes, each, totals: Totals::default(), open: Vec::new(), broken: None };
     if old != new {
@@ -168,7 +181,7 @@ impl Level {
 struct Comparison<'a> {
     source: Arc<dyn ChunkSource>,
     attributes: bool,
-    each: &'a mut (dyn FnMut(Difference) + Send),
+    each: Each<'a>,
     totals: Totals,
     open: Vec<Level>,
     broken: Option<Error>,
@@ -224,7 +237,7 @@ impl Comparison<'_> {
             if old_root.or(new_root).is_some() {
                 shown.push(b'/');
             }
-            (self.each)(Difference { path: shown, change });
+            (self.each)(Difference { path: shown, change }, old.as_ref());
         }
         if old_root != new_root {
             self.enter(path, old_root, new_root);

@@ -97,7 +97,9 @@ impl Filter {
             && (self.tags.is_empty()
                 || self.tags.iter().any(|all| {
                     // As in restic, the empty tag matches untagged snapshots.
-                    all.iter().all(|tag| info.tags.contains(tag) || (tag.is_empty() && info.tags.is_empty()))
+                    all.iter().all(|tag| {
+                        info.tags.contains(tag) || (tag.is_empty() && info.group_tags().is_empty())
+                    })
                 }))
             && self
                 .paths

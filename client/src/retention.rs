@@ -73,7 +73,7 @@ impl GroupKey {
         GroupKey {
             host: by.host.then(|| info.host.clone()),
             paths: by.paths.then(|| sorted(&info.paths)),
-            tags: by.tags.then(|| sorted(&info.tags)),
+            tags: by.tags.then(|| sorted(&info.group_tags())),
         }
     }
 }
@@ -129,7 +129,11 @@ impl ForgetPlan {
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
-        verdict.reasons.iter().map(|reason| reason.describe(&self.policy, &|tag| self.tag(tag))).collect()
+        let describe = |reason: &Reason| match reason {
+            Reason::Suspect { .. } if verdict.suspicion.is_none() => "around a suspected encryption".into(),
+            reason => reason.describe(&self.policy, &|tag| self.tag(tag)),
+        };
+        verdict.reasons.iter().map(describe).collect()
     }
     /// A tag's name if some snapshot or the caller has it, else its hash.
     fn tag(&self, tag: TagHash) -> String {

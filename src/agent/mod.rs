@@ -14,7 +14,7 @@ use crate::args::{AgentRunArgs, Global};
 use crate::context::paths::cache_dir;
 use crate::context::signals::stop_signal;
 use crate::exit::{self, Exit};
-use crate::notify::{Cluster, Jobs, Notifier, job_subject};
+use crate::notify::{Cluster, Jobs, Notifier};
 use crate::output::terminal::warn;
 use crate::output::text::count;
 use crate::up::local::OwnFiles;
@@ -161,7 +161,7 @@ impl Agent {
     async fn notify(&self) {
         let jobs = &self.runner.config.jobs;
         self.notifier.end_job_problems(|problem| {
-            let job = jobs.iter().find(|job| self.subject(job) == problem.subject);
+            let job = jobs.iter().find(|job| self.runner.subject(job) == problem.subject);
             job.is_none_or(|job| problem.is_drill() && job.drill.is_none())
         });
         let mut own = BTreeMap::<String, BTreeSet<String>>::new();
@@ -177,10 +177,6 @@ impl Agent {
         self.runner.global(job).repo.unwrap_or_default()
     }
 
-    fn subject(&self, job: &Job) -> String {
-        job_subject(job.name.as_str(), &self.repository(job))
-    }
-
     /// Passes an outcome to the notifier. A run that the agent's stop interrupted has not failed.
     fn record(&self, job: &Job, outcome: Outcome, ended: fn(&Notifier, &str, Option<u8>)) {
         let failure = match outcome {
@@ -188,7 +184,7 @@ impl Agent {
             Outcome::Failed(code) if !*self.runner.stop.borrow() => Some(code),
             Outcome::Failed(_) | Outcome::Elsewhere => return,
         };
-        ended(&self.notifier, &self.subject(job), failure);
+        ended(&self.notifier, &self.runner.subject(job), failure);
     }
 
     /// The files that every backup writes itself. They must not trigger another backup.
@@ -251,7 +247,7 @@ impl Agent {
         if changed && !full {
             flags.push("--skip-if-unchanged");
         }
-        let outcome = self.runner.back_up(job, &flags, &self.store).await;
+        let outcome = self.runner.back_up(job, &flags, &self.store, &self.notifier).await;
         self.record(job, outcome, Notifier::backup_ended);
         let after = match outcome {
             Outcome::Saved => {

@@ -7,6 +7,7 @@ use super::state::Store;
 use crate::args::Global;
 use crate::context::profile::{connect, repo_name};
 use crate::exit::{self, Exit};
+use crate::notify::{Notifier, job_subject};
 use farshore_client::Client;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::random;
@@ -72,6 +73,11 @@ impl Runner {
         job_global(&self.config, &self.global, job)
     }
 
+    /// The job, as notifications name it.
+    pub fn subject(&self, job: &Job) -> String {
+        job_subject(job.name.as_str(), &self.global(job).repo.unwrap_or_default())
+    }
+
     async fn cluster(&self, job: &Job) -> Result<Cluster, Exit> {
         let global = self.global(job);
         let client = connect(&global).await?;
@@ -131,7 +137,7 @@ impl Runner {
 
     /// Runs a backup under the job's lease. The `failed` and `finally` hooks run even if the agent
     /// is asked to stop meanwhile.
-    pub async fn back_up(&self, job: &Job, further: &[&str], store: &Store) -> Outcome {
+    pub async fn back_up(&self, job: &Job, further: &[&str], store: &Store, notifier: &Notifier) -> Outcome {
         let name = &job.name;
         let cluster = match self.cluster(job).await {
             Ok(cluster) => cluster,
@@ -152,7 +158,7 @@ impl Runner {
             Err(error) => tracing::warn!(job = %name, %error, "cannot acquire the job's lease"),
         }
         tracing::info!(job = %name, "backup started");
-        let work = self.with_hooks(job, further, store);
+        let work = self.with_hooks(job, further, store, notifier);
         let renewed = async {
             loop {
                 tokio::time::sleep(RENEW_INTERVAL).await;
@@ -187,10 +193,16 @@ impl Runner {
         }
     }
 
-    async fn with_hooks(&self, job: &Job, further: &[&str], store: &Store) -> Result<Option<SnapshotId>, u8> {
+    async fn with_hooks(
+        &self,
+        job: &Job,
+        further: &[&str],
+        store: &Store,
+        notifier: &Notifier,
+    ) -> Result<Option<SnapshotId>, u8> {
         let hooks = &job.hooks;
         let mut result = match self.hook(job, "before", &hooks.before, &[]).await {
-            Ok(()) => self.backup(job, further, store).await,
+            Ok(()) => self.backup(job, further, store, notifier).await,
             Err(code) => Err(code),
         };
         let code = [("FARSHORE_EXIT_CODE", result.err().unwrap_or(0).to_string())];
@@ -212,7 +224,13 @@ impl Runner {
         result
     }
 
-    async fn backup(&self, job: &Job, further: &[&str], store: &Store) -> Result<Option<SnapshotId>, u8> {
+    async fn backup(
+        &self,
+        job: &Job,
+        further: &[&str],
+        store: &Store,
+        notifier: &Notifier,
+    ) -> Result<Option<SnapshotId>, u8> {
         let command = self.command(job, backup_args(job, further));
         let (code, output) = self.run(job, command).await?;
         // With these codes a snapshot was saved, even if files were unreadable or packs are
@@ -221,6 +239,9 @@ impl Runner {
             return Err(code);
         }
         let summary: BackupSummary = last_json_line(&output).ok_or(exit::FAILURE)?;
+        if let Some(snapshot) = summary.snapshot().filter(|_| summary.looks_encrypted) {
+            notifier.source_encrypted(&self.subject(job), snapshot);
+        }
         if let Err(why) = sources::check(job, &summary, store).await {
             tracing::error!(job = %job.name, "not a good backup: {why}");
             return Err(exit::SOURCE_UNREADABLE);

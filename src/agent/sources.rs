@@ -25,6 +25,7 @@ pub struct BackupSummary {
     total_files_processed: u64,
     total_bytes_processed: u64,
     files_unreadable: u64,
+    pub looks_encrypted: bool,
 }
 
 impl BackupSummary {

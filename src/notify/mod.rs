@@ -19,6 +19,7 @@ pub use target::{Target, parse_toml};
 
 use crate::context::files;
 use farshore_core::host::{WallClock, real::SystemClock};
+use farshore_core::id::SnapshotId;
 use futures_util::future::{join, join_all};
 use state::{Next, State};
 use std::path::{Path, PathBuf};
@@ -74,6 +75,11 @@ impl Notifier {
                 state.count_good_backup();
             }
         });
+    }
+
+    /// Records that a backup found much of its source encrypted.
+    pub fn source_encrypted(&self, job: &str, snapshot: SnapshotId) {
+        self.update(|state, now| state.observe([Problem::source_encrypted(job, snapshot)], |_| false, now));
     }
 
     /// Records the result of a drill: the exit code if it failed or could not run.

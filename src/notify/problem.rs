@@ -4,10 +4,12 @@ use crate::exit;
 use crate::health::checks::Finding;
 use crate::health::codes::{Code, Severity};
 use crate::output::text::span;
+use farshore_core::id::SnapshotId;
 use serde::{Deserialize, Serialize};
 
 /// The codes that exist only in notifications. All others are health codes.
 const DRILL_FAILED: &str = "DRILL_FAILED";
+const SOURCE_ENCRYPTED: &str = "SOURCE_ENCRYPTED";
 const CLUSTER_UNREACHABLE: &str = "CLUSTER_UNREACHABLE";
 
 /// Something that is wrong. Its code and subject identify it; the message may change over time.
@@ -48,6 +50,14 @@ impl Problem {
         Problem::new(DRILL_FAILED, Severity::Warn, job, message)
     }
 
+    pub(super) fn source_encrypted(job: &str, snapshot: SnapshotId) -> Self {
+        let message = format!(
+            "much of the source of {job} looks encrypted since snapshot {}; check it for ransomware",
+            snapshot.short()
+        );
+        Problem::new(SOURCE_ENCRYPTED, Severity::Error, job, message)
+    }
+
     pub(super) fn late(job: &str, late_ms: u64) -> Self {
         Problem::of_code(Code::RpoMissed, job, format!("{job} is overdue by {}", span(late_ms)))
     }
@@ -70,6 +80,10 @@ impl Problem {
         self.code == DRILL_FAILED
     }
 
+    pub(super) fn is_encryption(&self) -> bool {
+        self.code == SOURCE_ENCRYPTED
+    }
+
     pub(super) fn is_late(&self) -> bool {
         self.code == Code::RpoMissed.about().name
     }
@@ -80,7 +94,7 @@ impl Problem {
 
     /// Whether this is the result of a backup or drill, and not a condition that may pass by itself.
     pub(super) fn is_failed_run(&self) -> bool {
-        self.is_drill() || self.code == Code::JobFailed.about().name
+        self.is_drill() || self.is_encryption() || self.code == Code::JobFailed.about().name
     }
 
     pub(super) fn is_of_job(&self) -> bool {

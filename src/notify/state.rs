@@ -14,6 +14,8 @@ use std::time::Duration;
 const FLAP_WINDOW_MS: u64 = 3_600_000;
 /// A flapping problem ends only when it has been gone for this long.
 const FLAP_HOLD_MS: u64 = 1_800_000;
+/// Later backups cannot tell that a source is still encrypted, so that problem stays open this long.
+const ENCRYPTION_HOLD_MS: u64 = 3 * 86_400_000;
 
 /// The rate limit of a format: a burst of messages, and the interval between further ones.
 fn rate_limit(format: Format) -> (u64, u64) {
@@ -77,6 +79,7 @@ impl Tracked {
 
     fn is_over(&self, hold_ms: u64, now: u64) -> bool {
         let hold_ms = if self.problem.is_of_job() { 0 } else { hold_ms };
+        let hold_ms = if self.problem.is_encryption() { ENCRYPTION_HOLD_MS } else { hold_ms };
         let hold_ms = if self.is_flapping { hold_ms.max(FLAP_HOLD_MS) } else { hold_ms };
         // The distance is absolute because the clock may have stepped back.
         self.gone_ms.is_some_and(|gone| now.abs_diff(gone) >= hold_ms)

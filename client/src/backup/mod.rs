@@ -16,6 +16,7 @@ pub mod commit;
 mod confirm;
 mod cutter;
 pub mod dedup;
+mod encryption;
 pub mod hardlinks;
 pub mod lease;
 pub mod live;
@@ -61,6 +62,7 @@ use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::limits::SNAPSHOT_TAGS_MAX;
 use farshore_core::peer::ShardIo;
 use farshore_core::policy::compile_at;
+use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
 use hardlinks::HardLinks;
 use lease::Lease;
@@ -370,7 +372,10 @@ impl Run<'_> {
             });
         }
         let id = SnapshotId(random(&*self.ctx.host.entropy));
-        let (info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
+        let (mut info, degraded_packs) = self.describe(root, base.as_ref(), scan_start_ms);
+        if self.looks_encrypted(group, base, root).await {
+            info.tags.push(ENCRYPTED_TAG.into());
+        }
         let committed = self.commit(id, &info, group, &tracker, checkpoints.last()).await?;
         checkpoints.clear(&earlier).await;
         if let Some(list) = list {

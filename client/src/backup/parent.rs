@@ -108,7 +108,7 @@ fn belongs(info: &SnapshotInfo, options: &Options, by: GroupBy) -> bool {
     }
     (!by.host || info.host == options.host_name)
         && (!by.paths || same(&info.paths, &options.paths))
-        && (!by.tags || same(&info.tags, &options.tags))
+        && (!by.tags || same(&info.group_tags(), &options.tags))
 }
 
 /// Which metadata, besides size and mtime, must match for a file to count as unchanged.

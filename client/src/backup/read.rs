@@ -210,7 +210,10 @@ impl Read<'_> {
             self.opener.source.complete_stat(&path, &mut file.stat);
             self.chunks = (file.stat.meta.nlink > 1).then(Vec::new);
             let after = match first {
-                Ok(first) => self.contents(first).await,
+                Ok(first) => {
+                    self.report.encryption.file_opened(&path, &first.opened.head);
+                    self.contents(first).await
+                }
                 Err(error) => Err(error),
             };
             let inconsistent = match after {

@@ -2,6 +2,7 @@
 //! as progress events.
 
 use super::Options;
+use super::encryption::Observer;
 use crate::files::Stat;
 use crate::files::source::join;
 use crate::format::{SnapshotInfo, SnapshotStats, UnreadablePath};
@@ -16,6 +17,7 @@ pub struct Report {
     /// The requested paths.
     requested: BTreeSet<Vec<u8>>,
     inner: Mutex<Inner>,
+    pub(super) encryption: Observer,
 }
 
 #[derive(Default)]
@@ -50,7 +52,12 @@ impl Report {
         }
         // The requested paths share the description's size limit, and take priority.
         inner.used_bytes += options.paths.iter().map(|path| path.len() + 8).sum::<usize>();
-        Report { progress, requested: options.paths.iter().cloned().collect(), inner: Mutex::new(inner) }
+        Report {
+            progress,
+            requested: options.paths.iter().cloned().collect(),
+            inner: Mutex::new(inner),
+            encryption: Observer::default(),
+        }
     }
     /// Sets the scanned paths, which the snapshot may record only as a summary. A copy never
     /// encounters the gaps of its original, so each of its errors counts as a new loss.
@@ -113,6 +120,7 @@ impl Report {
                 Change::Unmodified => stats.files_unmodified += 1,
             }
         });
+        self.encryption.file_done(path, bytes, change);
         self.progress.event(Event::FileDone { path, bytes, change });
     }
     /// Records an entry that the scan found.

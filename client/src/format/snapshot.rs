@@ -7,6 +7,7 @@ use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::Entropy;
 use farshore_core::id::{ChunkId, SnapshotId};
 use farshore_core::limits::SNAPSHOT_SEALED_BYTES_MAX;
+use farshore_core::retention::ENCRYPTED_TAG;
 use serde::{Deserialize, Serialize};
 
 const SNAPSHOT_VERSION: u8 = 1;
@@ -111,6 +112,16 @@ impl SnapshotInfo {
             *room += bytes;
             list.push(UnreadablePath { path: path.to_vec(), why });
         }
+    }
+
+    /// Whether its backup found that much of the source looked newly encrypted.
+    pub fn looks_encrypted(&self) -> bool {
+        self.tags.iter().any(|tag| tag == ENCRYPTED_TAG)
+    }
+
+    /// The tags by which it is grouped. A snapshot that looks encrypted stays in its group.
+    pub(crate) fn group_tags(&self) -> Vec<String> {
+        self.tags.iter().filter(|tag| *tag != ENCRYPTED_TAG).cloned().collect()
     }
 
     /// Whether some paths that could not be read are not listed.

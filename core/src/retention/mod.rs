@@ -20,7 +20,7 @@ mod tests;
 pub use crate::aliases::retention::*;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
-pub use suspect::Suspicion;
+pub use suspect::{ENCRYPTED_TAG, ENCRYPTED_TAG_HASH, Suspicion};
 
 use crate::id::SnapshotId;
 use crate::limits::SUSPECT_BASELINE_MS;
@@ -109,8 +109,10 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
     // Checkpoints are not complete backups, so the rules ignore them.
     let (partials, complete): (Vec<&Candidate>, Vec<&Candidate>) = group.iter().partition(|c| c.partial);
     let suspicions = suspect::judge(&complete);
-    let mut reasons = by_rules(policy, now_ms, &complete, &suspicions);
-    keep_verified(&complete, &suspicions, &mut reasons);
+    let trusted = suspect::trusted(&complete, &suspicions);
+    let mut reasons = by_rules(policy, now_ms, &complete, &trusted);
+    keep_verified(&complete, &trusted, &mut reasons);
+    keep_around_encryption(now_ms, &complete, &mut reasons);
     keep_first_suspects(now_ms, &complete, &suspicions, &mut reasons);
     let judged = complete.into_iter().zip(suspicions).zip(reasons).map(|((c, s), r)| (c, s, r));
     let newest = group.first().map(|c| c.id);
@@ -134,17 +136,12 @@ fn evaluate_group(policy: &Policy, now_ms: u64, mut group: Vec<&Candidate>) -> V
 /// Applies the policy's rules twice. The first pass sees only trusted snapshots, so suspects
 /// neither use up counts nor move the start of spans. The second sees all, so suspicion never
 /// removes a snapshot.
-fn by_rules(
-    policy: &Policy,
-    now_ms: u64,
-    complete: &[&Candidate],
-    suspicions: &[Option<Suspicion>],
-) -> Vec<Vec<Reason>> {
+fn by_rules(policy: &Policy, now_ms: u64, complete: &[&Candidate], trusted: &[bool]) -> Vec<Vec<Reason>> {
     let mut all = rules::apply(policy, now_ms, complete);
-    if suspicions.iter().all(Option::is_none) {
+    if !trusted.contains(&false) {
         return all;
     }
-    let trusted: Vec<usize> = (0..complete.len()).filter(|at| suspicions[*at].is_none()).collect();
+    let trusted: Vec<usize> = (0..complete.len()).filter(|at| trusted[*at]).collect();
     let list: Vec<&Candidate> = trusted.iter().map(|at| complete[*at]).collect();
     for (at, mut reasons) in trusted.into_iter().zip(rules::apply(policy, now_ms, &list)) {
         let more = std::mem::take(&mut all[at]);
@@ -158,11 +155,21 @@ fn by_rules(
 
 /// Keeps the last verified snapshot. An empty tree verifies too, so the last verified trusted one
 /// is also kept.
-fn keep_verified(complete: &[&Candidate], suspicions: &[Option<Suspicion>], reasons: &mut [Vec<Reason>]) {
+fn keep_verified(complete: &[&Candidate], trusted: &[bool], reasons: &mut [Vec<Reason>]) {
     let last = complete.iter().position(|c| c.verified);
-    let trusted = complete.iter().zip(suspicions).position(|(c, s)| c.verified && s.is_none());
+    let trusted = complete.iter().zip(trusted).position(|(c, trusted)| c.verified && *trusted);
     for at in BTreeSet::from_iter([last, trusted].into_iter().flatten()) {
         reasons[at].push(Reason::LastVerified);
+    }
+}
+
+/// Keeps a snapshot that looks encrypted, since only it has the tag, and the one before it, even if an
+/// earlier false alarm has made that one suspect.
+fn keep_around_encryption(now_ms: u64, complete: &[&Candidate], reasons: &mut [Vec<Reason>]) {
+    for (at, reasons) in reasons.iter_mut().enumerate() {
+        let tagged = complete[at.saturating_sub(1)..=at].iter().find(|c| c.looks_encrypted());
+        let until_ms = tagged.map_or(0, |tagged| tagged.committed_ms.saturating_add(SUSPECT_BASELINE_MS));
+        reasons.extend((until_ms > now_ms).then_some(Reason::Suspect { until_ms }));
     }
 }
 

@@ -21,7 +21,8 @@ pub enum Reason {
     LastVerified,
     /// A retention lock holds it.
     Locked { until_ms: u64 },
-    /// It is the first of a run of suspects, and shows when the problem began.
+    /// It is the first of a run of suspects, and shows when the problem began. The last snapshot before
+    /// one that looks encrypted has this reason too.
     Suspect { until_ms: u64 },
     /// It is the checkpoint from which an interrupted backup resumes.
     Checkpoint,

@@ -15,7 +15,11 @@ impl Candidate {
         Moment { ms: self.committed_ms, offset_min: self.utc_offset_min }
     }
     fn has_tags(&self, list: &[TagHash]) -> bool {
-        if list.is_empty() { self.tags.is_empty() } else { list.iter().all(|tag| self.tags.contains(tag)) }
+        if list.is_empty() {
+            self.tags.len() == usize::from(self.looks_encrypted())
+        } else {
+            list.iter().all(|tag| self.tags.contains(tag))
+        }
     }
 }
 

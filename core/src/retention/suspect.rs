@@ -8,7 +8,7 @@
 //! Suspicion also expires, or a tree that was shrunk on purpose would keep its old history forever.
 //! A size that has lasted for [`SUSPECT_BASELINE_MS`] becomes the new baseline.
 
-use super::Candidate;
+use super::{Candidate, TagHash};
 use crate::limits::{
     SUSPECT_AHEAD_MS, SUSPECT_BASELINE_MS, SUSPECT_BASELINE_SNAPSHOTS, SUSPECT_BEHIND_MS, SUSPECT_BYTES_MIN,
     SUSPECT_GROWN, SUSPECT_SHRUNK,
@@ -16,6 +16,11 @@ use crate::limits::{
 use crate::units::Bytes;
 use std::collections::VecDeque;
 use std::fmt;
+
+/// The tag that a backup gives its snapshot if much of the source looks newly encrypted.
+pub const ENCRYPTED_TAG: &str = "farshore:looks-encrypted";
+/// Stands for [`ENCRYPTED_TAG`] in every repository, so that nodes know it without a key.
+pub const ENCRYPTED_TAG_HASH: TagHash = TagHash([0; 8]);
 
 /// Why a snapshot is suspect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +71,25 @@ pub(super) fn judge(newest_first: &[&Candidate]) -> Vec<Option<Suspicion>> {
     }
     judged.reverse();
     judged
+}
+
+impl Candidate {
+    pub(super) fn looks_encrypted(&self) -> bool {
+        self.tags.contains(&ENCRYPTED_TAG_HASH)
+    }
+}
+
+/// Which snapshots are trusted, given the result of [`judge`]. Encrypted files do not change again,
+/// so the snapshots that follow a tagged one are suspect too.
+pub(super) fn trusted(newest_first: &[&Candidate], suspicions: &[Option<Suspicion>]) -> Vec<bool> {
+    let (mut trusted, mut until_ms) = (vec![false; suspicions.len()], 0);
+    for (at, candidate) in newest_first.iter().enumerate().rev() {
+        if candidate.looks_encrypted() {
+            until_ms = candidate.committed_ms.saturating_add(SUSPECT_BASELINE_MS);
+        }
+        trusted[at] = suspicions[at].is_none() && candidate.committed_ms >= until_ms;
+    }
+    trusted
 }
 
 fn clock(candidate: &Candidate) -> Option<Suspicion> {

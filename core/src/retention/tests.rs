@@ -713,3 +713,31 @@ fn spans_use_the_common_duration_syntax() {
     }
     assert!("90min".parse::<Span>().is_err() && "1.5mo".parse::<Span>().is_err());
 }
+
+#[test]
+fn each_encryption_keeps_the_snapshot_before_it_for_thirty_days() {
+    let kept = |today: u8| {
+        let daily = |day: u8| Candidate {
+            id: SnapshotId([day; 32]),
+            group: [0; 16],
+            committed_ms: u64::from(day) * DAY,
+            utc_offset_min: None,
+            label_ms: u64::from(day) * DAY,
+            bytes: GIB,
+            tags: Vec::from_iter([10, 20].contains(&day).then_some(ENCRYPTED_TAG_HASH)),
+            partial: false,
+            verified: false,
+            locked_until_ms: None,
+        };
+        let all: Vec<Candidate> = (1..=today).map(daily).collect();
+        let verdicts = evaluate(&"last=2".parse().unwrap(), u64::from(today) * DAY, &all);
+        verdicts
+            .iter()
+            .rev()
+            .filter(|verdict| verdict.kept())
+            .map(|verdict| verdict.id.0[0])
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(kept(39), [8, 9, 10, 19, 20, 38, 39]);
+    assert_eq!(kept(51), [50, 51]);
+}

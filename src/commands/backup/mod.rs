@@ -156,6 +156,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     } else if !global.quiet {
         print!("{}", outcome.text());
     }
+    outcome.encryption_warning().iter().for_each(|warning| terminal::warn(global, warning));
     if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target) {
         let next = now.as_ref().map_or_else(|| "repair will add the missing shards".into(), until_full);
         let text = format!(

@@ -6,6 +6,7 @@ use crate::output::snapshot::BackupStatsJson;
 use farshore_client::api::ClusterStatus;
 use farshore_client::backup;
 use farshore_core::policy::Policy;
+use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::units::{Bytes, clock};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -40,6 +41,8 @@ pub struct Summary {
     /// Number of requested paths that are missing or unreadable. An empty input stream counts as
     /// one.
     sources_missing: u64,
+    /// Whether much of the source was replaced by files that look encrypted.
+    looks_encrypted: bool,
     /// The kind of backup.
     #[schemars(extend("enum" = ["full", "incremental", "differential"]))]
     kind: &'static str,
@@ -80,6 +83,7 @@ impl Outcome<'_> {
             snapshot_id: summary.snapshot.map(Id::new),
             dry_run: self.dry_run,
             sources_missing,
+            looks_encrypted: info.looks_encrypted(),
             kind: info.kind.as_str(),
             parent: info.parent.map(Id::new),
             base: info.base.map(Id::new),
@@ -92,6 +96,16 @@ impl Outcome<'_> {
                 survives: self.survives.clone(),
             },
         }
+    }
+
+    /// The warning for a snapshot that looks encrypted.
+    pub fn encryption_warning(&self) -> Option<String> {
+        let id = self.summary.snapshot.filter(|_| self.summary.info.looks_encrypted())?.short();
+        Some(format!(
+            "a large share of this source has changed and no longer compresses; ransomware may have encrypted \
+             it. Retention keeps the snapshot before {id} for 30 days. See docs/runbooks/after-ransomware.md, \
+             or if the change is yours: farshore tag --remove {ENCRYPTED_TAG} {id}"
+        ))
     }
 
     /// The summary as text.

@@ -104,9 +104,16 @@ impl KeepReason {
             ends: end.ends,
             by_newer: end.by_newer,
             not_before: end.not_before_ms.map(Time::from_ms),
-            suspicion: verdict.suspicion.map(|suspicion| suspicion.to_string()),
+            suspicion: suspicion(snapshot, verdict),
         }
     }
+}
+
+/// Why a snapshot is suspect, if it is.
+pub(super) fn suspicion(snapshot: &Snapshot, verdict: &Verdict) -> Option<String> {
+    let encrypted =
+        snapshot.info.looks_encrypted().then(|| "much of its source looks newly encrypted".into());
+    encrypted.or(verdict.suspicion.map(|suspicion| suspicion.to_string()))
 }
 
 impl Suspect {
@@ -114,7 +121,7 @@ impl Suspect {
         Some(Suspect {
             id: Id::new(snapshot.id),
             short_id: snapshot.id.short(),
-            why: verdict.suspicion?.to_string(),
+            why: suspicion(snapshot, verdict)?,
         })
     }
 }

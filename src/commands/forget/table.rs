@@ -25,7 +25,7 @@ pub fn print_group(plan: &ForgetPlan, group: &GroupPlan, args: &ForgetArgs) {
         }
     }
     for (snapshot, verdict) in &group.rows {
-        if let Some(why) = verdict.suspicion {
+        if let Some(why) = super::report::suspicion(snapshot, verdict) {
             println!("suspect: snapshot {}: {why}; it does not count towards the rules", snapshot.id.short());
         }
     }

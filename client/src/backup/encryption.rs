@@ -1,0 +1,182 @@
+//! Notices that much of a source was replaced by encrypted files, as ransomware does.
+//!
+//! A file is *scrambled* if its start does not compress and has no known format. That sets it apart
+//! from a photo or an archive. The alarm needs both a gain of scrambled files and a loss of others,
+//! so that renamed files count, and additions alone do not.
+
+use super::parent::{self, ParentSnapshot};
+use super::{Context, Options, Run};
+use crate::diff::compare_trees;
+use crate::fetch::ChunkReader;
+use crate::format::{Content, ContentIter, Node, SnapshotStats};
+use crate::progress::Change;
+use farshore_core::catalogue::{PackKind, SnapshotKind};
+use farshore_core::id::{ChunkId, sum_parts};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The share of the previous snapshot, in files or in bytes, that raises the alarm.
+const ALARM_SHARE: f64 = 0.2;
+/// Fewer files, or bytes, never do.
+const ALARM_MIN: Amount = [5.0, (4 << 20) as f64];
+/// How much of a file's start is examined. A shorter file than the minimum says too little.
+const HEAD_BYTES: std::ops::RangeInclusive<usize> = 32..=4_096;
+/// Random bytes have an index of coincidence of 1, Base64 of 4, and text of about 16.
+const COINCIDENCE_MAX: f64 = 2.5;
+/// Replaced files whose old start is downloaded, for each of the two measures.
+const SAMPLED_FILES: usize = 12;
+/// The time for that, after which the backup decides without them.
+const SAMPLE_WAIT: Duration = Duration::from_secs(120);
+
+/// Files and bytes. Either measure can raise the alarm.
+type Amount = [f64; 2];
+
+fn add(amount: &mut Amount, bytes: u64) {
+    *amount = [amount[0] + 1.0, amount[1] + bytes as f64];
+}
+
+/// Counts the files of a running backup.
+#[derive(Default)]
+pub(super) struct Observer(Mutex<Observed>);
+
+#[derive(Default)]
+struct Observed {
+    /// The scrambled files between the read stage and the tree stage.
+    pending: BTreeSet<Vec<u8>>,
+    /// New and changed files that are scrambled.
+    scrambled: Amount,
+    unmodified: Amount,
+}
+
+impl Observer {
+    pub fn file_opened(&self, path: &[u8], head: &[u8]) {
+        if is_scrambled(head) {
+            self.0.lock().expect("lock poisoned").pending.insert(path.into());
+        }
+    }
+
+    pub fn file_done(&self, path: &[u8], bytes: u64, change: Change) {
+        let mut observed = self.0.lock().expect("lock poisoned");
+        match (observed.pending.remove(path), change) {
+            (_, Change::Unmodified) => add(&mut observed.unmodified, bytes),
+            (true, _) => add(&mut observed.scrambled, bytes),
+            (false, _) => {}
+        }
+    }
+}
+
+fn is_scrambled(start: &[u8]) -> bool {
+    let head = &start[..start.len().min(*HEAD_BYTES.end())];
+    // Git's loose objects are bare zlib streams.
+    let is_zlib = matches!(head, [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..]);
+    HEAD_BYTES.contains(&head.len())
+        && coincidence(head) < COINCIDENCE_MAX
+        && !is_zlib
+        && infer::get(head).is_none()
+}
+
+/// How much more often two of the bytes are equal than two random ones.
+fn coincidence(bytes: &[u8]) -> f64 {
+    let mut counts = [0u32; 256];
+    bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+    let pairs = |count: u32| f64::from(count * count.saturating_sub(1));
+    256.0 * counts.into_iter().map(pairs).sum::<f64>() / pairs(bytes.len() as u32)
+}
+
+/// The files of the previous snapshot that are changed or gone.
+struct Replaced {
+    amount: Amount,
+    /// The share of them that was scrambled already, as encrypted dumps are.
+    scrambled_share: Amount,
+}
+
+impl Replaced {
+    fn is_alarming(&self, scrambled: Amount, total: Amount) -> bool {
+        [0, 1].into_iter().any(|by| {
+            let before = self.amount[by] * self.scrambled_share[by];
+            self.amount[by].min(scrambled[by]) - before >= ALARM_MIN[by].max(total[by] * ALARM_SHARE)
+        })
+    }
+}
+
+impl Run<'_> {
+    /// Compares the new tree at `root` with the newest snapshot. An ordinary backup needs no request.
+    pub(super) async fn looks_encrypted(
+        &self,
+        group: [u8; 16],
+        base: Option<ParentSnapshot>,
+        root: ChunkId,
+    ) -> bool {
+        let Observed { scrambled, unmodified, .. } = *self.report.encryption.0.lock().expect("lock poisoned");
+        if self.ctx.source.is_snapshot() || (scrambled[0] < ALARM_MIN[0] && scrambled[1] < ALARM_MIN[1]) {
+            return false;
+        }
+        let Some(ParentSnapshot { info, .. }) = self.newest(group, base).await else { return false };
+        let total = [info.stats.total_files, info.stats.total_bytes].map(|total| total as f64);
+        let at_worst =
+            Replaced { amount: [0, 1].map(|by| total[by] - unmodified[by]), scrambled_share: [0.0; 2] };
+        if !at_worst.is_alarming(scrambled, total) {
+            return false;
+        }
+        match tokio::time::timeout(SAMPLE_WAIT, sample_replaced(self.ctx, info.root, root)).await {
+            Ok(Some(replaced)) => replaced.is_alarming(scrambled, total),
+            _ => self.options.kind != SnapshotKind::Full && !added_as_much(&info.stats, scrambled[1]),
+        }
+    }
+
+    /// The parent that an incremental backup would have.
+    async fn newest(&self, group: [u8; 16], base: Option<ParentSnapshot>) -> Option<ParentSnapshot> {
+        if self.options.kind == SnapshotKind::Incremental {
+            return base;
+        }
+        let options = Options { kind: SnapshotKind::Incremental, ..self.options.clone() };
+        parent::choose(self.ctx, &options, group).await.ok()?.base
+    }
+}
+
+/// Whether the previous backup also added about this many bytes that did not compress.
+fn added_as_much(previous: &SnapshotStats, bytes: f64) -> bool {
+    previous.bytes_packed >= previous.data_added && previous.data_added as f64 * 2.0 >= bytes
+}
+
+/// The files with the lowest ranks, each with its weight.
+type Sample = BTreeMap<(u64, [u8; 8]), (f64, Content)>;
+
+/// Reads some replaced files at random, and the largest. `None` if that fails, as with a put-only key.
+async fn sample_replaced(ctx: &Context, old: ChunkId, new: ChunkId) -> Option<Replaced> {
+    if ctx.own_list.is_some() {
+        return None;
+    }
+    let (mut amount, mut samples) = ([0.0; 2], [Sample::new(), Sample::new()]);
+    let compared = compare_trees(ctx.chunks.clone(), (old, new), false, &mut |difference, was| {
+        let Some(Node::File { size, content }) = was.map(|was| &was.node) else { return };
+        add(&mut amount, *size);
+        for (sample, weight) in samples.iter_mut().zip([1, *size]) {
+            sample.insert(
+                (u64::MAX - weight, sum_parts(&[&difference.path])),
+                (weight as f64, content.clone()),
+            );
+            if sample.len() > SAMPLED_FILES {
+                sample.pop_last();
+            }
+        }
+    })
+    .await;
+    compared.ok()?;
+    let shares = tokio::join!(scrambled_share(ctx, &samples[0]), scrambled_share(ctx, &samples[1]));
+    Some(Replaced { amount, scrambled_share: [shares.0?, shares.1?] })
+}
+
+async fn scrambled_share(ctx: &Context, sample: &Sample) -> Option<f64> {
+    let Context { host, catalogue, shards, keys, health, .. } = ctx.clone();
+    let reader = Arc::new(ChunkReader::new(host, catalogue, shards, keys, health));
+    let (mut scrambled, mut all) = (0.0, 0.0);
+    for (weight, content) in sample.values() {
+        all += weight;
+        let Some(first) = ContentIter::new(ctx.chunks.clone(), content).next().await.ok()? else { continue };
+        let (_, stored) = reader.read(PackKind::Data, &[first.stored().id]).await.ok()?.pop()?;
+        scrambled += if is_scrambled(&first.extract(&stored.ok()?).ok()?) { *weight } else { 0.0 };
+    }
+    Some(scrambled / f64::max(all, 1.0))
+}
