@@ -32,6 +32,8 @@ START_S = 60
 UNSEEN = ["cluster-rebuild-catalogue summary", "cluster-history history", "stderr error 3", "http "]
 # They take restic; tests/restic_import.py checks them.
 UNSEEN += ["import-restic status", "import-restic imported", "import-restic summary"]
+# It takes a versioned bucket; tests/ransomware/ runs it.
+UNSEEN += ["timeline "]
 
 
 def install():

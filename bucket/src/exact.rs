@@ -7,14 +7,11 @@ use crate::azure_order::AzureOrder;
 use crate::failure::{permanent, transient};
 use crate::headers::Dialect;
 use crate::provider::Provider;
-use crate::transport::{AsStored, ESCAPED, Transport};
+use crate::transport::{AsStored, ESCAPED, Transport, add_md5};
 use crate::{hex, listing};
 use async_trait::async_trait;
-use base64::prelude::{BASE64_STANDARD, Engine};
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method};
-use http_body_util::BodyExt;
-use md5::{Digest, Md5};
 use object_store::ClientOptions;
 use object_store::azure::{AzureAuthorizer, AzureCredentialProvider};
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
@@ -115,21 +112,6 @@ fn set_headers_aside(response: &mut HttpResponse) {
     response.extensions_mut().insert(headers);
     let refused = response.headers_mut().values_mut().filter(|value| value.to_str().is_err());
     refused.for_each(|value| *value = HeaderValue::from_static(""));
-}
-
-/// A bucket with a default retention takes no upload without a checksum.
-async fn add_md5(request: &mut HttpRequest) -> Result<(), HttpError> {
-    if request.headers().keys().any(|name| name.as_str().starts_with("x-amz-checksum-")) {
-        return Ok(());
-    }
-    let (mut body, mut md5) = (request.body().clone(), Md5::new());
-    while let Some(frame) = body.frame().await {
-        frame?.data_ref().into_iter().for_each(|bytes| md5.update(bytes));
-    }
-    request
-        .headers_mut()
-        .insert("content-md5", BASE64_STANDARD.encode(md5.finalize()).parse().map_err(permanent)?);
-    Ok(())
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;

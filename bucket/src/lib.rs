@@ -3,7 +3,11 @@
 //!
 //! The modules are listed top-down, and each uses only those below it.
 
+pub mod versioned;
+
 pub mod remote;
+
+pub mod lock_period;
 
 pub mod rclone;
 

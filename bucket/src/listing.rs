@@ -30,10 +30,10 @@ pub struct Page {
 }
 
 /// The text of the elements inside one entry, or outside all entries, by name.
-type Fields = BTreeMap<String, String>;
+pub(crate) type Fields = BTreeMap<String, String>;
 
-/// The elements that stand for an object or an upload.
-const ENTRIES: [&str; 3] = ["Contents", "Blob", "Upload"];
+/// The elements that stand for an object, an upload or a version. Each is a field of its own entry.
+const ENTRIES: [&str; 5] = ["Contents", "Blob", "Upload", "Version", "DeleteMarker"];
 
 /// Parses the XML that S3, Google or Azure returns. Fails if it is incomplete.
 pub fn parse(xml: &[u8]) -> Result<Page, String> {
@@ -72,15 +72,18 @@ pub fn next_marker(xml: &[u8]) -> Result<Option<String>, String> {
     let last = last.max(page.get("Prefix").filter(|_| page.contains_key("CommonPrefixes")));
     let marker = page.get("NextMarker").filter(|marker| !marker.is_empty()).or(last);
     let marker = marker.ok_or("a listing is truncated and has no continuation token")?;
-    Ok(Some(match page.get("EncodingType") {
-        Some(kind) if kind == "url" => {
-            percent_decode_str(&marker.replace('+', " ")).decode_utf8_lossy().into()
-        }
-        _ => marker.clone(),
-    }))
+    Ok(Some(decoded(&page, marker)))
 }
 
-fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn std::error::Error>> {
+/// Undoes the encoding that a page declares for its keys.
+pub(crate) fn decoded(page: &Fields, key: &str) -> String {
+    match page.get("EncodingType") {
+        Some(kind) if kind == "url" => percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into(),
+        _ => key.into(),
+    }
+}
+
+pub(crate) fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn std::error::Error>> {
     let mut reader = quick_xml::Reader::from_str(std::str::from_utf8(xml)?);
     let (mut page, mut entries, mut entry) = (Fields::new(), Vec::new(), None::<Fields>);
     let (mut depth, mut text) = (0usize, String::new());
@@ -94,13 +97,15 @@ fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn std::error::
                         "ListBucketV2Result",
                         "EnumerationResults",
                         "ListMultipartUploadsResult",
+                        "ListVersionsResult",
+                        "ListObjectVersionsResult",
                     ]
                     .contains(&name)
                 {
                     return Err(format!("it starts with <{name}>").into());
                 }
                 if ENTRIES.contains(&name) {
-                    entry = Some(Fields::new());
+                    entry = Some(Fields::from([(name.into(), String::new())]));
                 }
                 // Azure marks each name that XML cannot hold.
                 if let (Some(entry), Some(flag)) = (&mut entry, start.try_get_attribute("Encoded")?) {

@@ -1,5 +1,6 @@
 //! A store that is not a local directory.
 
+use crate::lock_period::LockPeriod;
 use crate::provider::{BucketOptions, Provider};
 use std::fmt;
 
@@ -7,10 +8,20 @@ use std::fmt;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Remote {
-    /// A bucket, and the storage class of its data shards as [`storage_class`] returns it.
-    Bucket(BucketOptions, Option<String>),
+    /// A bucket.
+    Bucket(BucketOptions, ShardOptions),
     /// What rclone calls `REMOTE:PATH`.
     Rclone(String),
+}
+
+/// How shards are stored in a bucket.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct ShardOptions {
+    /// The storage class of data shards, as [`storage_class`] returns it.
+    pub class: Option<String>,
+    /// The period of Object Lock.
+    pub lock: Option<LockPeriod>,
 }
 
 impl fmt::Display for Remote {

@@ -308,6 +308,14 @@ pub struct NodeFacts {
     pub unconfirmed_ms: u64,
     /// Whether the newest catalogue export is spread over too few failure domains.
     pub export_weak: bool,
+    /// The period of Object Lock in its bucket in milliseconds, or 0.
+    pub lock_period_ms: u64,
+    /// All its shards are locked until this time, in Unix milliseconds; `None` if that is not confirmed.
+    pub locked_until_ms: Option<u64>,
+    /// Why its locks are not extended in time.
+    pub lock_problem: Option<String>,
+    /// Packs and export parts that the locked stores alone cannot restore. Only one node counts them.
+    pub unprotected_stripes: Option<u64>,
 }
 
 /// What the nodes found when they looked for the shards of a snapshot.

@@ -210,6 +210,22 @@ groups:
         annotations:
           summary: "EXPORT_WEAK in the Farshore cluster"
           description: "The newest catalogue export would not survive the loss of one provider, region or node, although the cluster allows that. After such a loss, the stores alone might not restore the latest snapshots. Run `farshore cluster export`, which spreads a full export over the nodes that are up. Run: farshore cluster export"
+      - alert: FarshoreLockExpiring
+        expr: "max by (job) (farshore_health{code=\"LOCK_EXPIRING\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "LOCK_EXPIRING in the Farshore cluster"
+          description: "A node cannot extend the Object Lock of its shards. The code appears while the locks still have almost their whole period to run. Once they end, anyone with the bucket's keys can delete the shards. The status shows the server's error. Run: farshore cluster status"
+      - alert: FarshoreLockTooFew
+        expr: "max by (job) (farshore_health{code=\"LOCK_TOO_FEW\"}) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "LOCK_TOO_FEW in the Farshore cluster"
+          description: "Some stores use Object Lock, but those that answer hold too few shards of some packs or exports. An attacker who empties the other stores would destroy backups. Bring back any locked store that is down, and wait for repair. Run: farshore cluster status"
       - alert: FarshoreRoomEnds
         expr: "max by (job, node) ((farshore_node_used_bytes > 0.9 * farshore_node_capacity_bytes or farshore_node_free_bytes < 0.1 * farshore_node_capacity_bytes) and farshore_node_capacity_bytes > 0 and farshore_node_up == 1)"
         for: 1h

@@ -47,6 +47,7 @@ fn console_seeds() -> Vec<Vec<u8>> {
 fn listing(bytes: &[u8]) {
     assert_eq!(original_header("expires", &saved_header("expires", bytes.into())), bytes);
     let _ = farshore_bucket::listing::next_marker(bytes);
+    let _ = farshore_bucket::versioned::parse_listing(bytes);
     let _ = names::key_of(&String::from_utf8_lossy(bytes));
     for object in farshore_bucket::listing::parse(bytes).unwrap_or_default().objects {
         let _ = ObjectUrl::parse(&object.key);
@@ -58,6 +59,8 @@ fn listing_seeds() -> Vec<Vec<u8>> {
     let seeds = [
         "<ListBucketResult><Contents><Key>s3://a//../%25%25&amp;</Key><Size>1</Size><ETag>e</ETag>\
          <LastModified>2020-01-01T00:00:00Z</LastModified></Contents><EncodingType>url</EncodingType></ListBucketResult>",
+        "<ListVersionsResult><Version><Key>a</Key><VersionId>670ab855b299504b27fae5301f670f4d</VersionId><Size>1</Size>\
+         <LastModified>2027-01-01T00:00:00Z</LastModified></Version><IsTruncated>true</IsTruncated></ListVersionsResult>",
         "=?UTF-8?Q?=C3=A9?= =?UTF-8?B?w6k=?=",
         "<EnumerationResults><Blob><Name Encoded='true'>%00/</Name><Content-Length>1</Content-Length>\
          <Last-Modified>Thu, 01 Jan 1970 00:00:07 GMT</Last-Modified></Blob><NextMarker>m</NextMarker></EnumerationResults>",

@@ -6,7 +6,8 @@ use crate::disk::provider::{BucketOptions, BucketUrl};
 use crate::kv::KvCache;
 use crate::raft::RaftTuning;
 use farshore_bucket::address::{Address, split_options};
-use farshore_bucket::remote::{Remote, storage_class};
+use farshore_bucket::lock_period::LockPeriod;
+use farshore_bucket::remote::{Remote, ShardOptions, storage_class};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::level::{FEATURE_LEVEL, LEVEL_FIRST};
 use farshore_core::limits::{
@@ -305,6 +306,10 @@ struct RawStore {
     /// The storage class of data shards, such as `STANDARD_IA`.
     /// Default: the bucket's.
     class: Option<String>,
+    /// Locks the shards with S3 Object Lock for this period after they were last needed, such as `30d`.
+    /// `off` ends that, and deletes what was locked in time. See [Ransomware](../how-to/ransomware.md).
+    /// Default: none.
+    lock: Option<String>,
     /// Allows an endpoint without TLS.
     /// Default: `false`.
     #[serde(default)]
@@ -587,8 +592,9 @@ impl RawStore {
         let text = self.url.clone();
         let (place, options) = split_options(text.trim());
         options.into_iter().try_for_each(|(key, text)| self.set(key, text))?;
-        let has_options =
-            [&self.endpoint, &self.region, &self.account, &self.class].iter().any(|set| set.is_some());
+        let has_options = [&self.endpoint, &self.region, &self.account, &self.class, &self.lock]
+            .iter()
+            .any(|set| set.is_some());
         match Address::parse(place).map_err(|why| value("store.url", why))? {
             Address::Bucket(url, endpoint) => {
                 endpoint.iter().try_for_each(|endpoint| self.set("endpoint", endpoint))?;
@@ -609,10 +615,11 @@ impl RawStore {
             "region" => &mut self.region,
             "account" => &mut self.account,
             "class" => &mut self.class,
+            "lock" => &mut self.lock,
             _ => {
                 return Err(value(
                     "store.url",
-                    format!("has no option {key:?}; it has endpoint, region, account and class"),
+                    format!("has no option {key:?}; it has endpoint, region, account, class and lock"),
                 ));
             }
         };
@@ -637,10 +644,14 @@ impl RawStore {
                 _ => return Err(value("store.endpoint", "must have the form https://host:port")),
             }
         }
-        let RawStore { endpoint, region, account, allow_http, class, .. } = self;
+        let RawStore { endpoint, region, account, allow_http, class, lock, .. } = self;
         let class =
             class.map(|class| storage_class(url.provider, &class).map_err(|why| value("store.class", why)));
-        Ok(Remote::Bucket(BucketOptions { url, endpoint, region, account, allow_http }, class.transpose()?))
+        let lock =
+            lock.map(|lock| LockPeriod::parse(url.provider, &lock).map_err(|why| value("store.lock", why)));
+        let mut shards = ShardOptions::default();
+        (shards.class, shards.lock) = (class.transpose()?, lock.transpose()?);
+        Ok(Remote::Bucket(BucketOptions { url, endpoint, region, account, allow_http }, shards))
     }
 }
 

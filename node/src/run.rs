@@ -14,6 +14,7 @@ use crate::maintain::export::schedule::Exports;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::leases::Leases;
 use crate::maintain::membership::failure_detector::FailureDetector;
+use crate::maintain::object_lock::LockWorker;
 use crate::maintain::redundancy::RedundancyCache;
 use crate::maintain::repair::local_io::LocalShardIo;
 use crate::maintain::repair::rebuild::Builder;
@@ -27,6 +28,7 @@ use crate::replica_reset::{self, ResetError};
 use crate::rpc;
 use crate::store::{ReconcileReport, ShardStore, StoreError, StoreOptions, is_ahead};
 use crate::worker::{WorkerStatus, Workers};
+use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv, KvError, KvRole, WallClock};
@@ -281,6 +283,13 @@ impl Node {
         workers.start(HistoryChecker::new(shared.context()));
         tracing::info!("workers started");
         Ok(Node { shared, addr, workers, listening, tls, _bootstrap: bootstrap })
+    }
+
+    /// Starts to maintain the locks in the node's bucket, if it has the `lock` option.
+    pub fn maintain_locks(&mut self, bucket: Arc<VersionedBucket>) {
+        if let Some(worker) = LockWorker::new(self.shared.context(), self.shared.reports.clone(), bucket) {
+            self.workers.start(worker);
+        }
     }
 
     /// Has the catalogue exported, in case the whole cluster stops. Then stops the workers, the

@@ -37,6 +37,12 @@ pub struct Global {
     /// stores hold more than one.
     #[arg(long, global = true, value_name = "ID")]
     pub history: Option<String>,
+    /// Read the stores as they were at this time
+    ///
+    /// For --store and `up --recover`, on S3 buckets with versions. The time is local unless it has a
+    /// zone, as in '2026-12-01 03:00' or 2026-12-01T02:00:00Z. `farshore timeline` helps to choose it.
+    #[arg(long, global = true, value_name = "TIME")]
+    pub as_of: Option<String>,
     /// Read the passphrase from a file
     ///
     /// The passphrase is the file's first line. It can also be set in FARSHORE_PASSWORD.

@@ -385,6 +385,13 @@ pub enum Command {
   farshore undelete
   farshore undelete 4f1c9a2e")]
     Undelete(UndeleteArgs),
+    /// List when snapshots disappeared from versioned buckets
+    ///
+    /// Also lists when shards were overwritten or deleted, and when another catalogue was written. Each
+    /// time can be given to --as-of. It needs neither a cluster nor a passphrase.
+    #[command(after_help = "Examples:
+  farshore timeline --store s3://one/farshore --store s3://two/farshore")]
+    Timeline,
     /// Delete unreferenced data now
     ///
     /// The cluster collects garbage in the background, so this command is optional. Data of

@@ -12,7 +12,7 @@ pub struct UpArgs {
     /// A store, as PROVIDER/REGION=URL or PROVIDER/REGION=DIRECTORY
     ///
     /// A URL starts with s3://, az:// or gs://, or is rclone:REMOTE:PATH. Options follow as
-    /// ?KEY=VALUE&KEY=VALUE: endpoint, region, account, capacity, class, prices such as
+    /// ?KEY=VALUE&KEY=VALUE: endpoint, region, account, capacity, class, lock, prices such as
     /// egress_price, and credentials, which names a file of the provider's environment variables.
     /// Without that file, the variables that are set now are saved in DIR.
     #[arg(value_name = "STORE")]
@@ -23,7 +23,8 @@ pub struct UpArgs {
     /// Found a cluster with new keys on the stores of a lost one, and fence that one off
     ///
     /// If DIR holds a cluster, its saved stores and settings are used too. That cluster is resumed
-    /// instead if it starts and the stores have nothing newer.
+    /// instead if it starts and the stores have nothing newer. With --as-of, the stores are first rolled
+    /// back to that time.
     #[arg(long, conflicts_with = "remove")]
     pub recover: bool,
     /// Recover even if some data or a later catalogue may be in stores that are not given

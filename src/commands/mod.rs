@@ -35,6 +35,7 @@ mod sim;
 mod snapshots;
 mod stats;
 mod tag;
+mod timeline;
 mod ui;
 mod undelete;
 mod up;
@@ -42,6 +43,7 @@ mod version;
 mod versions;
 
 use crate::args::{Cli, ClusterCommand, Command};
+use crate::context::offline::as_of;
 use crate::context::{profile, signals};
 use crate::exit::{self, Exit};
 
@@ -56,7 +58,10 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     // `cluster init` has a `--store` of its own.
     let is_offline =
         !global.stores.is_empty() && !matches!(cli.command, Command::Cluster(ClusterCommand::Init(_)));
-    if (global.stale || is_offline) && !is_read_only(&cli.command) {
+    if (global.stale || is_offline)
+        && !is_read_only(&cli.command)
+        && !matches!(cli.command, Command::Timeline)
+    {
         let flag = if is_offline { "--store" } else { "--stale" };
         return Err(Exit::failure(format!(
             "{flag} can only be used with read-only commands: snapshots, ls, find, versions, diff, cat, dump, mount, ui, stats, restore, check"
@@ -71,6 +76,9 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         return Err(Exit::failure(
             "--history needs --store, `copy --from-store`, `up --recover` or `cluster rebuild-catalogue`",
         ));
+    }
+    if as_of::time(&global)?.is_some() && (!reads_stores || matches!(cli.command, Command::Cluster(_))) {
+        return Err(Exit::failure("--as-of needs --store, `copy --from-store` or `up --recover`"));
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
     let result = match cli.command {
@@ -97,6 +105,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Import(command) => import::run(command, &global).await,
         Command::Forget(args) => forget::run(args, &global).await,
         Command::Undelete(args) => undelete::run(args, &global).await,
+        Command::Timeline => timeline::run(&global).await,
         Command::Prune(args) => prune::run(args, &global).await,
         Command::Policy(args) => policy::run(args, &global).await,
         Command::Config(args) => config::run(args, &global).await,

@@ -1,6 +1,7 @@
 //! `farshore up`: sets up a cluster on this machine over the given stores, and keeps it running.
 
 use crate::args::{Global, UpArgs};
+use crate::context::offline::as_of;
 use crate::context::paths::refuse_address;
 use crate::context::signals::stop_signal;
 use crate::context::store::Store;
@@ -61,6 +62,8 @@ pub async fn run(args: UpArgs, global: &Global) -> Result<u8, Exit> {
     if let Ended::NeedsRecovery(why) = &ended
         && args.recover
         && !recovers
+        // A second rollback would hide the backups since the first.
+        && global.as_of.is_none()
     {
         print_info(global, &format!("Recovering from the stores, because {why}."));
         let state = recover::plan(&args, State::load(&dir)?, global).await?;
@@ -80,6 +83,10 @@ pub async fn run(args: UpArgs, global: &Global) -> Result<u8, Exit> {
 /// repeated, without new keys each time.
 fn may_resume(args: &UpArgs, saved: Option<&State>, global: &Global) -> Result<bool, Exit> {
     let Some(saved) = saved else { return Ok(false) };
+    if let Some(at_ms) = as_of::time(global)? {
+        return Ok(saved.recovered_as_of == Some(at_ms)
+            && saved.recovery.as_ref().is_none_or(|unfinished| unfinished.as_of.is_none()));
+    }
     let is_saved = |store: &Store| saved.stores.iter().any(|member| member.store.location == store.location);
     let has_keys = saved.nodes().all(|(_, node)| node_dir(&args.dir, &node.name).exists());
     let is_whole = has_keys && layout::CLUSTER_FILES.iter().all(|name| args.dir.join(name).exists());
@@ -168,7 +175,7 @@ async fn cannot_start(state: &State, supervisor: &Supervisor, is_trial: bool) ->
     "the cluster in this directory does not start".into()
 }
 
-/// Works out the new state and tests the new stores. Also returns whether there are any.
+/// Works out the new state and tests the new stores. Also returns whether there are any, or new locks.
 async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Result<(State, bool), Exit> {
     let (given, is_new) = (change::given_stores(args)?, saved.is_none());
     let mut state = saved.unwrap_or_else(State::new);
@@ -178,6 +185,7 @@ async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Result<(S
     let added = state.merge(given, &args.remove)?;
     update::confirm(&args.dir, &before, &mut state, global).await?;
     let found = probe::inspect(&added).await?;
+    as_of::suggest(added.iter().map(|(_, store)| store), global).await;
     if let Some((_, (_, store))) = found.iter().zip(&added).find(|(nodes, _)| !nodes.is_empty()) {
         let advice = if is_new {
             "If that cluster is lost, take its stores over with --recover"
@@ -195,7 +203,8 @@ async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Result<(S
     state.add_witness_if_needed()?;
     layout::check(&args.dir, &state)?;
     probe::try_writing(&added).await?;
-    Ok((state, !added.is_empty()))
+    let has_new_lock = before.iter().zip(&state.stores).any(|(old, new)| old.store.lock != new.store.lock);
+    Ok((state, has_new_lock || !added.is_empty()))
 }
 
 /// Refuses a directory whose CA a new cluster would overwrite.
@@ -239,7 +248,10 @@ fn describe(state: &State, global: &Global) -> Result<(), Exit> {
     if state.staying().any(|member| member.store.url().is_some() || !member.store.prices.is_empty()) {
         let prices: Vec<_> = state.staying().map(|member| member.store.prices()).collect();
         match cost::estimate_at(&stores, &prices, &layout::settings(state, true)?, cost::Usage::default()) {
-            Ok(estimate) => print_info(global, &format!("{estimate}\n")),
+            Ok(estimate) => {
+                let locks = state.staying().map(|member| member.store.lock);
+                print_info(global, &format!("{}\n", estimate.with_locks(locks)))
+            }
             Err(exit) => warn(global, &exit.message),
         }
     }

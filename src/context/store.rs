@@ -6,12 +6,14 @@ use crate::cost::prices::{self, Prices};
 use crate::exit::Exit;
 use farshore_bucket::address::{Access, Address, absolute, split_options};
 use farshore_bucket::environment::Environment;
+use farshore_bucket::lock_period::LockPeriod;
 use farshore_bucket::rclone;
-use farshore_bucket::remote::{Remote, storage_class};
+use farshore_bucket::remote::{Remote, ShardOptions, storage_class};
+use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::host::Disk;
 use farshore_core::units::Bytes;
 use farshore_node::disk::bucket::BucketDisk;
-use farshore_node::disk::provider::{BucketOptions, BucketUrl};
+use farshore_node::disk::provider::{BucketOptions, BucketUrl, Provider};
 use farshore_node::disk::{RealDisk, SHARDS_DIR};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,6 +43,8 @@ pub struct Store {
     pub credentials: Option<PathBuf>,
     /// The storage class of data shards.
     pub(crate) class: Option<String>,
+    /// The period of Object Lock.
+    pub(crate) lock: Option<LockPeriod>,
     /// The prices that it states, by option.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) prices: BTreeMap<String, f64>,
@@ -98,6 +102,8 @@ impl Store {
         match (key, self.url()) {
             ("capacity", _) => self.capacity = Some(parse_capacity(value)?),
             ("class", Some(url)) => self.class = Some(storage_class(url.provider, value)?),
+            ("lock", Some(url)) => self.lock = Some(LockPeriod::parse(url.provider, value)?),
+            ("lock", None) => return Err("lock needs an S3 bucket with Object Lock".into()),
             ("credentials", None) if !self.is_directory() => self.credentials = Some(absolute(value)?),
             (_, Some(_)) if is_access => {
                 let mut access = self.access();
@@ -121,8 +127,9 @@ impl Store {
                 self.prices.insert(key.into(), price.ok_or(format!("{key} must be a number such as 0.02"))?);
             }
             _ => {
-                let known =
-                    [&Access::OPTIONS[..], &["capacity", "class"], &prices::OPTIONS].concat().join(", ");
+                let known = [&Access::OPTIONS[..], &["capacity", "class", "lock"], &prices::OPTIONS]
+                    .concat()
+                    .join(", ");
                 return Err(format!("there is no option {key:?}; the options are {known}"));
             }
         }
@@ -184,7 +191,9 @@ impl Store {
 
     /// How a node reaches the store, or `None` for a directory.
     pub(crate) fn remote(&self, env: &Environment) -> Option<Remote> {
-        let bucket = self.bucket(env).map(|options| Remote::Bucket(options, self.class.clone()));
+        let mut shards = ShardOptions::default();
+        (shards.class, shards.lock) = (self.class.clone(), self.lock);
+        let bucket = self.bucket(env).map(|options| Remote::Bucket(options, shards));
         bucket.or_else(|| Some(Remote::Rclone(self.rclone()?.into())))
     }
 
@@ -204,6 +213,13 @@ impl Store {
             Some(remote) => Ok(Arc::new(BucketDisk::connect(&remote, &env).await.map_err(Exit::failure)?)),
             None => Ok(Arc::new(RealDisk::new(&self.location))),
         }
+    }
+
+    /// Opens its versions and locks, if it is an S3 bucket.
+    pub(crate) async fn versioned(&self) -> Result<Option<Arc<VersionedBucket>>, Exit> {
+        let (env, is_s3) = (self.environment()?, self.url().is_some_and(|url| url.provider == Provider::S3));
+        let Some(remote) = self.remote(&env).filter(|_| is_s3) else { return Ok(None) };
+        Ok(BucketDisk::connect(&remote, &env).await.map_err(Exit::failure)?.versioned())
     }
 
     /// The endpoint and the account of a bucket, also if its variables give them.
@@ -254,6 +270,7 @@ impl Store {
             account: new.account.or(old.account),
             capacity: new.capacity.or(old.capacity),
             class: new.class.or(old.class),
+            lock: new.lock.or(old.lock),
             ..old
         }
     }
@@ -340,6 +357,11 @@ mod tests {
             ("s3://b?class=DEEP_ARCHIVE", "no instant-access"),
             ("s3://b?egress_price=NaN", "must be a number"),
             ("rclone:a:b?class=Cool", "has no class"),
+            ("/x?lock=30d", "needs an S3 bucket"),
+            ("az://c?lock=30d", "Azure's immutability"),
+            ("gs://b?lock=30d", "Google's object retention"),
+            ("s3://b?lock=30y", "from 5s to 1y"),
+            ("s3://b?lock=30", "such as 30d"),
             ("/x?capacity=0", "at least 1M"),
             ("s3://key:hunter2@b/x", "may have letters"),
         ] {

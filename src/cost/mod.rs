@@ -8,6 +8,7 @@ pub use traffic::{Counts, Traffic, Usage};
 use crate::exit::Exit;
 use crate::output::table::{Table, left, right, wrapped};
 use crate::output::text::span;
+use farshore_bucket::lock_period::LockPeriod;
 use farshore_core::erasure::Scheme;
 use farshore_core::id::NodeId;
 use farshore_core::policy::{Policy, compile};
@@ -58,6 +59,11 @@ pub struct StoreCost {
     pub requests: f64,
     /// For the downloads of scrub and compaction, with retrieval fees.
     pub egress: f64,
+    /// What Object Lock adds: garbage that stays until its lock ends, and requests.
+    pub locking: f64,
+    /// The monthly traffic behind that.
+    pub lock_traffic: Traffic,
+    nodes: usize,
     prices: Prices,
 }
 
@@ -127,24 +133,48 @@ impl StoreCost {
             storage: prices.storage(&counts),
             requests: prices.requests(counts.month),
             egress: prices.egress(&counts),
+            locking: 0.0,
+            lock_traffic: Traffic::default(),
+            nodes: store.nodes,
             counts,
             prices,
         }
     }
 
-    /// Storage, requests, egress and their sum.
-    fn amounts(&self) -> [f64; 4] {
-        [self.storage, self.requests, self.egress, self.storage + self.requests + self.egress]
+    fn add_locks(&mut self, period: LockPeriod, model: &Model) {
+        let ((garbage, traffic), StoreCost { prices, counts, .. }) =
+            (model.locking(self.nodes, period), &*self);
+        let locked = Counts { stored: counts.stored + garbage, month: counts.month + traffic, ..*counts };
+        let bill =
+            |counts: &Counts| prices.storage(counts) + prices.requests(counts.month) + prices.egress(counts);
+        (self.locking, self.lock_traffic) = ((bill(&locked) - bill(counts)).max(0.0), traffic);
+    }
+
+    /// Storage, requests, egress, locking and their sum.
+    fn amounts(&self) -> [f64; 5] {
+        let StoreCost { storage, requests, egress, locking, .. } = *self;
+        [storage, requests, egress, locking, storage + requests + egress + locking]
     }
 }
 
 impl Estimate {
-    /// The monthly bill of all stores, in US dollars.
-    pub fn total(&self) -> f64 {
-        self.sums()[3]
+    /// Adds the cost of each store's `lock` option.
+    #[must_use]
+    pub fn with_locks(mut self, locks: impl IntoIterator<Item = Option<LockPeriod>>) -> Self {
+        for (store, lock) in self.stores.iter_mut().zip(locks) {
+            if let Some(period) = lock.filter(|period| !period.is_off()) {
+                store.add_locks(period, &self.model);
+            }
+        }
+        self
     }
 
-    fn sums(&self) -> [f64; 4] {
+    /// The monthly bill of all stores, in US dollars.
+    pub fn total(&self) -> f64 {
+        self.sums()[4]
+    }
+
+    fn sums(&self) -> [f64; 5] {
         std::array::from_fn(|column| self.stores.iter().map(|store| store.amounts()[column]).sum())
     }
 
@@ -167,11 +197,18 @@ impl Estimate {
 
 impl fmt::Display for Estimate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let amounts = ["STORAGE", "REQUESTS", "EGRESS", "PER MONTH"].map(right);
-        let mut table = Table::new([left("STORE"), left("PRICES")].into_iter().chain(amounts));
-        let mut row = |label: String, prices: &str, amounts: [f64; 4]| {
-            table
-                .row([label, prices.into()].into_iter().chain(amounts.map(|amount| format!("${amount:.2}"))));
+        let has_locks = self.stores.iter().any(|store| store.lock_traffic.writes > 0.0);
+        let headings = ["STORAGE", "REQUESTS", "EGRESS", "LOCKING", "PER MONTH"];
+        let shown = || (0..headings.len()).filter(|column| has_locks || *column != 3);
+        let mut table = Table::new(
+            [left("STORE"), left("PRICES")].into_iter().chain(shown().map(|column| right(headings[column]))),
+        );
+        let mut row = |label: String, prices: &str, amounts: [f64; 5]| {
+            table.row(
+                [label, prices.into()]
+                    .into_iter()
+                    .chain(shown().map(|column| format!("${:.2}", amounts[column]))),
+            );
         };
         self.stores.iter().for_each(|store| row(store.label.to_string(), store.prices.name, store.amounts()));
         row("total".into(), "", self.sums());
@@ -210,10 +247,19 @@ mod tests {
         let [aws, _, nas] = &cheap.stores[..] else { panic!("{cheap}") };
         // Half a TiB at $0.023 per GiB.
         assert!((aws.storage - 11.78).abs() < 0.02 && aws.requests < 0.25 && aws.egress < 5.0, "{cheap}");
-        assert_eq!(nas.amounts(), [0.0; 4]);
+        assert_eq!(nas.amounts(), [0.0; 5]);
         assert!(cheap.to_string().lines().all(|line| line.len() <= 80), "{cheap}");
         let usual = estimate(&three(), "", Usage::default()).unwrap();
         assert!(usual.total() > 10.0 * cheap.total(), "{usual}");
+    }
+
+    #[test]
+    fn locks_add_garbage_and_three_rounds_of_requests_a_month() {
+        let plain = estimate(&three(), REMOTE_TIMING, Usage::default()).unwrap();
+        let locked = plain.clone().with_locks(["30d".to_owned().try_into().ok()]);
+        // 1.5 GiB a day for 36 days at $0.023, and 65,536 shards three times at $0.005 a thousand.
+        assert!((locked.total() - plain.total() - 1.24 - 0.98).abs() < 0.15, "{locked}");
+        assert!(locked.to_string().contains("LOCKING") && !plain.to_string().contains("LOCKING"));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Predicts the requests and bytes that nodes exchange with their buckets. `tests/costs.rs`
 //! compares the prediction with the counts at a real server.
 
+use farshore_bucket::lock_period::LockPeriod;
 use farshore_core::limits::{
     BUCKET_PART_BYTES, BUCKET_READ_BYTES, CATALOGUE_LARGE_BYTES, EXPORT_BASE_AGE_MS, EXPORT_BASES_KEPT,
     EXPORT_LARGE_INCREMENTS_MAX, EXPORT_PART_BYTES, PACK_BYTES_DEFAULT, PAGE_ROWS_MAX, PROBE_SAMPLE_SHARDS,
@@ -147,6 +148,32 @@ impl Model {
             scrub: self.scrub() * share,
             month: self.month() * share,
         }
+    }
+
+    /// The bytes and the monthly traffic that Object Lock adds for `nodes` of the cluster's nodes.
+    pub fn locking(&self, nodes: usize, period: LockPeriod) -> (f64, Traffic) {
+        let (month, share) = (self.counts(nodes).month, nodes as f64 / self.layout.nodes as f64);
+        let months = |ms: u64| ms as f64 / 1_000.0 / MONTH_S;
+        // As much is deleted as is uploaded, and it stays for this long on average.
+        let kept = months(period.as_ms() + period.pass_ms() + period.step_ms() / 2);
+        let live = self.live_shards() * share;
+        // Each deleted shard is a version and a marker.
+        let listed = live + 2.0 * month.deletes * kept;
+        let pages = ((listed / nodes as f64 / LISTED_PER_REQUEST).floor() + 1.0) * nodes as f64;
+        let pass = Traffic { writes: pages, downloaded: listed * LISTED_BYTES, ..NONE };
+        let traffic = pass * months(period.pass_ms()).recip()
+            + Traffic { writes: live / months(period.step_ms()), ..NONE }
+            + Traffic { reads: 1.0, deletes: 2.0, ..NONE } * month.deletes;
+        (month.uploaded * kept, traffic)
+    }
+
+    /// The shards of the data packs, a tree pack, and the kept exports with their increments.
+    fn live_shards(&self) -> f64 {
+        let (stored, day) = (self.usage.stored as f64, Duration::from_millis(EXPORT_BASE_AGE_MS));
+        let increments = self.exports_per_backup() * day.div_duration_f64(self.usage.every);
+        let exports = self.export_deletion(stored) + self.export_deletion(0.0) * increments;
+        (self.each_shard(stored, |_| DELETION) + exports * EXPORT_BASES_KEPT as f64).deletes
+            + self.layout.n as f64
     }
 
     /// The interval between two reads of a shard. It is due after half of the scrub period.

@@ -1,6 +1,7 @@
 //! The health checks: one function for each problem, from a cluster's status to findings.
 
 use super::codes::Code;
+use super::protection::{Protection, date};
 use super::status::{HEARTBEAT_OVERDUE_MS, describe_latency, is_away, is_full, name_of, until_full};
 use super::survival::Survival;
 use super::{facts, repair};
@@ -55,7 +56,7 @@ fn finding(code: Code, text: impl Into<String>, next: impl Into<String>) -> Find
 pub fn run(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(check_quorum(status));
-    findings.extend(check_unreadable(status));
+    findings.extend(check_unreadable(status, details));
     findings.extend(check_fork(details));
     findings.extend(check_margin(status));
     for node in &status.nodes {
@@ -64,6 +65,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
             check_observed(status, details, node),
             check_missing(details, node),
             check_listing(details, node),
+            check_locks(details, node),
             check_latency(node),
             check_flapping(node),
             check_clock(status, node),
@@ -80,6 +82,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
     findings.extend(check_voter_placement(status, details));
     findings.extend(check_export(status));
     findings.extend(check_export_spread(status, details));
+    findings.extend(check_lock_coverage(details));
     findings.extend(check_clock_jump(status, details));
     findings.extend(check_frozen_writes(status));
     findings.extend(check_scrub(status));
@@ -106,9 +109,11 @@ fn check_quorum(status: &ClusterStatus) -> Option<Finding> {
     })
 }
 
-fn check_unreadable(status: &ClusterStatus) -> Option<Finding> {
+fn check_unreadable(status: &ClusterStatus, details: &StatusDetails) -> Option<Finding> {
     let next = if status.stale || status.nodes.iter().any(|n| is_away(n.node.state, n.silent_ms)) {
         "bring the missing nodes back: their disks hold the needed shards"
+    } else if details.facts.values().any(|facts| facts.lock_period_ms > 0) {
+        "no node is missing, but the locked buckets may have older versions: see docs/runbooks/after-ransomware.md"
     } else {
         "no node is missing: run a new backup, which uploads what the sources still have; farshore \
          check lists the affected files, and farshore forget removes snapshots that stay damaged"
@@ -196,6 +201,27 @@ fn check_listing(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> 
     let age = details.facts.get(&node.node.id).filter(|facts| facts.listing_overdue)?.listed_ago_ms?;
     let text = format!("{} has not listed its store for {}", label(node), span(age));
     Some(finding(Code::ListingLate, text, "check its log, and list the stores now: farshore check"))
+}
+
+fn check_locks(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
+    let facts = details.facts.get(&node.node.id)?;
+    let end = facts.locked_until_ms.map(|ms| format!(", which end {}", date(ms))).unwrap_or_default();
+    let text = format!("{} cannot extend its locks{end}: {}", label(node), facts.lock_problem.as_ref()?);
+    Some(finding(
+        Code::LockExpiring,
+        text,
+        "check that the bucket's keys may list versions and set retention",
+    ))
+}
+
+fn check_lock_coverage(details: &StatusDetails) -> Option<Finding> {
+    let short = Protection::of(details).unprotected.filter(|short| *short > 0)?;
+    let text = format!("the locked stores that answer hold too few shards of {}", count(short, "pack"));
+    Some(finding(
+        Code::LockTooFew,
+        text,
+        "bring back any locked store that is down, or add lock=30d to more stores",
+    ))
 }
 
 fn check_clock_jump(status: &ClusterStatus, details: &StatusDetails) -> Option<Finding> {

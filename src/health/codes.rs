@@ -31,6 +31,8 @@ pub enum Code {
     ListingLate,
     ClockUnconfirmed,
     ExportWeak,
+    LockExpiring,
+    LockTooFew,
 }
 
 /// The fixed description of a code.
@@ -72,8 +74,8 @@ impl Severity {
 
 impl Code {
     /// Every code, in the order of the documentation.
-    pub const ALL: [Code; 26] = {
-        let (mut all, mut index) = ([Code::NoQuorum; 26], 0);
+    pub const ALL: [Code; 28] = {
+        let (mut all, mut index) = ([Code::NoQuorum; 28], 0);
         while index < all.len() {
             all[index] = TABLE[index].code;
             assert!(all[index] as usize == index, "TABLE must be in the order of the variants");
@@ -104,7 +106,7 @@ struct Entry {
     advice: &'static str,
 }
 
-const TABLE: [Entry; 26] = [
+const TABLE: [Entry; 28] = [
     Entry {
         code: Code::NoQuorum,
         about: About {
@@ -466,6 +468,33 @@ const TABLE: [Entry; 26] = [
         },
         advice: "Run `farshore cluster export`, which spreads a full export over the nodes that \
             are up.",
+    },
+    Entry {
+        code: Code::LockExpiring,
+        about: About {
+            name: "LOCK_EXPIRING",
+            severity: Severity::Warn,
+            meaning: "A node cannot extend the Object Lock of its shards. The code appears while the \
+                locks still have almost their whole period to run. Once they end, anyone with the \
+                bucket's keys can delete the shards.",
+            metrics: &["object_lock.expiring_nodes", "object_lock.protected_until"],
+            command: "farshore cluster status",
+        },
+        advice: "The status shows the server's error. Check that the keys may list versions and set \
+            retention. The node tries again within an hour, and at each start.",
+    },
+    Entry {
+        code: Code::LockTooFew,
+        about: About {
+            name: "LOCK_TOO_FEW",
+            severity: Severity::Warn,
+            meaning: "Some stores use Object Lock, but those that answer hold too few shards of some \
+                packs or exports. An attacker who empties the other stores would destroy backups.",
+            metrics: &["object_lock.unprotected", "object_lock.locking_nodes"],
+            command: "farshore cluster status",
+        },
+        advice: "Bring back any locked store that is down, and wait for repair. Otherwise lock more \
+            stores; see docs/how-to/ransomware.md.",
     },
 ];
 

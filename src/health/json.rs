@@ -1,6 +1,7 @@
 //! The JSON form of a report, and the parts of it that other commands print too.
 
 use super::codes::Severity;
+use super::protection::Protection;
 use super::report::Report;
 use super::status::{latency_ms, name_of};
 use super::{migration, repair};
@@ -62,6 +63,8 @@ pub struct Status {
     regions: Vec<Region>,
     /// Redundancy, and the losses that the cluster would survive.
     safety: Safety,
+    /// The protection by S3 Object Lock.
+    object_lock: Protection,
     /// The state of repair.
     repair: Repair,
     /// The state of catalogue exports.
@@ -91,6 +94,7 @@ impl Status {
             nodes: Nodes::new(report).0,
             regions: report.regions().iter().map(|(name, nodes)| Region::new(name, nodes, status)).collect(),
             safety: Safety::new(report),
+            object_lock: report.protection(),
             repair: Repair::new(status),
             export: Export {
                 unexported_ms: status.unexported_ms,

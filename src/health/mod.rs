@@ -8,6 +8,7 @@ mod figures;
 pub mod jobs;
 pub mod json;
 pub mod migration;
+pub(crate) mod protection;
 pub mod repair;
 pub mod report;
 pub mod status;

@@ -3,6 +3,7 @@
 use super::checks::{self, Finding};
 use super::codes::{Code, Severity};
 use super::facts;
+use super::protection::Protection;
 use super::status::is_away;
 use super::survival::Survival;
 use crate::exit::Exit;
@@ -87,6 +88,10 @@ impl Report {
             && !self.has(Code::ExportWeak)
             && status.repair.pending() == 0
             && !status.nodes.iter().any(is_awaited)
+    }
+
+    pub(crate) fn protection(&self) -> Protection {
+        Protection::of(&self.details)
     }
 
     pub(crate) fn survival(&self) -> Survival<'_> {

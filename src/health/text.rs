@@ -4,7 +4,7 @@ use super::checks::names;
 use super::codes::{Code, Severity};
 use super::report::Report;
 use super::status::{HEARTBEAT_OVERDUE_MS, break_before_command, is_away};
-use super::{facts, migration, repair};
+use super::{facts, migration, protection, repair};
 use crate::output::table::{Table, left, right, wrapped};
 use crate::output::text::count;
 use farshore_client::api::NodeStatus;
@@ -19,6 +19,7 @@ impl Report {
             self.regions_section(),
             self.stores_section(),
             self.safety_section(),
+            self.lock_section(),
             self.repair_section(),
             self.drains_section(),
             self.migrations_section(),
@@ -121,8 +122,10 @@ impl Report {
             if !stores.is_empty() {
                 table.row([format!("  {region}"), facts::describe_ages(&stores)]);
             }
-            if let Some(unexplained) = facts::describe_unexplained(&stores) {
-                table.row([String::new(), unexplained]);
+            for line in
+                protection::describe_locks(&stores).into_iter().chain(facts::describe_unexplained(&stores))
+            {
+                table.row([String::new(), line]);
             }
         }
         format!("stores\n{}", lines(&table))
@@ -147,6 +150,11 @@ impl Report {
             status.packs.saturating_sub(status.under_target),
             status.packs
         )
+    }
+
+    fn lock_section(&self) -> String {
+        let section = |[verdict, enough]: [String; 2]| format!("object lock\n  {verdict}\n  {enough}\n");
+        self.protection().describe().map(section).unwrap_or_default()
     }
 
     fn repair_section(&self) -> String {

@@ -5,6 +5,7 @@ use crate::exit::Exit;
 use crate::provision::setup::{BOOTSTRAP, InitialVoter};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
+use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::host::{Host, WallClock, real};
 use farshore_node::config::{Config, Options, Seed, parse_store};
 use farshore_node::disk::RealDisk;
@@ -29,6 +30,8 @@ pub struct Prepared {
     pub credentials: Credentials,
     /// Path of `bootstrap.json`, which exists only on the node that bootstraps the cluster.
     pub bootstrap_file: PathBuf,
+    /// The versions and locks of the node's bucket, if that is in S3.
+    pub versioned: Option<Arc<VersionedBucket>>,
 }
 
 /// Loads the node's configuration and credentials, and opens its storage.
@@ -40,14 +43,15 @@ pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
         config.bootstrap = Some(read_initial_voters(&bootstrap_file)?);
     }
     let credentials = credentials(path, &config)?;
-    let mut host = host(&config)?;
+    let (mut host, mut versioned) = (host(&config)?, None);
     if let Some(bucket) = open_store(path).await? {
         let owner = farshore_node::run::owner(&config, &credentials, host.clock.clone());
         let bucket = bucket.claimed_by(owner.map_err(Exit::failure)?.to_string());
         let bucket = Arc::new(bucket.await.map_err(Exit::failure)?);
+        versioned = bucket.versioned();
         host.disk = Arc::new(Mount::new(host.disk, bucket, SHARDS_DIR, TEMP_DIR));
     }
-    Ok(Prepared { host, config, credentials, bootstrap_file })
+    Ok(Prepared { host, config, credentials, bootstrap_file, versioned })
 }
 
 /// Reads and parses a `node.toml`.

@@ -3,4 +3,5 @@
 pub mod addresses;
 pub mod enrol;
 pub mod local_node;
+pub(crate) mod object_lock;
 pub mod setup;

@@ -233,10 +233,16 @@ fn storage_settings(storage: &Storage) -> String {
     let Storage::Shards { capacity, bucket } = storage else { return "role = \"witness\"\n".into() };
     let mut text = format!("capacity = {}\n", quoted(capacity));
     text.extend(bucket.as_ref().map(|remote| format!("\n[store]\nurl = {}\n", quoted(&remote.to_string()))));
-    if let Some(Remote::Bucket(BucketOptions { endpoint, region, account, allow_http, .. }, class)) = bucket {
-        for (key, value) in
-            [("endpoint", endpoint), ("region", region), ("account", account), ("class", class)]
-        {
+    if let Some(Remote::Bucket(BucketOptions { endpoint, region, account, allow_http, .. }, shards)) = bucket
+    {
+        let lock = shards.lock.map(String::from);
+        for (key, value) in [
+            ("endpoint", endpoint),
+            ("region", region),
+            ("account", account),
+            ("class", &shards.class),
+            ("lock", &lock),
+        ] {
             text.extend(value.as_ref().map(|value| format!("{key} = {}\n", quoted(value))));
         }
         text.extend(allow_http.then_some("allow_http = true\n"));

@@ -12,4 +12,5 @@ pub mod layout;
 pub mod probe;
 pub mod unit;
 
+mod rollback;
 pub mod state;

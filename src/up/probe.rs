@@ -3,6 +3,7 @@
 use crate::context::offline::nodes_of;
 use crate::context::store::Store;
 use crate::exit::Exit;
+use crate::provision::object_lock;
 use farshore_core::host::real::OsEntropy;
 use farshore_core::host::{Disk, random};
 use farshore_core::topology::Region;
@@ -32,7 +33,8 @@ pub async fn try_writing(stores: &[(Region, Store)]) -> Result<(), Exit> {
     all_or_every_failure(stores, join_all(tried).await).map(drop)
 }
 
-/// Writes, reads and deletes a small object in a remote store. It must not appear in the `others`.
+/// Writes, reads and deletes a small object in a remote store. It must not appear in the `others`. Also
+/// tests its locks, if it is to have any.
 pub async fn write_to(store: &Store, others: &[(Region, Store)]) -> Result<(), Exit> {
     let env = store.environment()?;
     let Some(remote) = store.remote(&env) else { return Ok(()) };
@@ -45,12 +47,18 @@ pub async fn write_to(store: &Store, others: &[(Region, Store)]) -> Result<(), E
     if read.map_err(Exit::failure)? != name {
         return Err(Exit::failure("it returns other bytes than were written"));
     }
-    match others.iter().zip(seen).find(|(_, is_seen)| *is_seen) {
-        Some(((other, _), _)) => {
-            Err(Exit::failure(format!("{store} overlaps the store of {other}; give each a place of its own")))
-        }
-        None => Ok(()),
+    if let Some(((other, _), _)) = others.iter().zip(seen).find(|(_, is_seen)| *is_seen) {
+        return Err(Exit::failure(format!(
+            "{store} overlaps the store of {other}; give each a place of its own"
+        )));
     }
+    if let Some(bucket) = disk.versioned() {
+        object_lock::prove(&bucket)
+            .await?
+            .iter()
+            .for_each(|warning| eprintln!("farshore: {store}: {warning}"));
+    }
+    Ok(())
 }
 
 /// Whether `other` has a file that was written to `store`.

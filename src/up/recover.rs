@@ -3,9 +3,9 @@
 
 use super::state::{self, Member, State};
 use super::supervisor::start_node;
-use super::{change, layout, probe};
+use super::{change, layout, probe, rollback};
 use crate::args::{Global, UpArgs};
-use crate::context::offline::{StoredCluster, nodes_of};
+use crate::context::offline::{StoredCluster, as_of, nodes_of};
 use crate::context::store::Store;
 use crate::exit::{self, Exit};
 use crate::output::terminal::{print_info, warn};
@@ -26,6 +26,7 @@ use std::path::Path;
 /// `saved` state that hold shards. A refusal leaves the original cluster untouched.
 pub async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Result<State, Exit> {
     let mut saved = saved.unwrap_or_else(State::new);
+    let at_ms = as_of::time(global)?;
     let mut given = change::given_stores(args)?;
     let is_saved =
         |(_, store): &mut (Region, Store)| saved.stores.iter().any(|m| m.store.location == store.location);
@@ -36,7 +37,7 @@ pub async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Resul
     let mut unusable = Vec::new();
     for Member { label, store, .. } in saved.stores.iter().cloned() {
         let is_given = again.iter().any(|(_, other)| other.location == store.location);
-        if is_given || nodes_of(&store).await.is_ok_and(|nodes| !nodes.is_empty()) {
+        if is_given || has_shards(&store, at_ms).await {
             given.push((label, store));
         } else {
             unusable.push((label, store));
@@ -44,10 +45,19 @@ pub async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Resul
     }
     unusable.retain(|(label, _)| given.iter().all(|(other, _)| other != label));
 
-    let found = probe::inspect(&given).await?;
     let mut state = saved.settings_only();
     state.configure(args)?;
-    state.recovery = Some(assess(&given, &found, &unusable, args.accept_less, global).await?);
+    let assessed = async {
+        let (stored, found) = load(&given, at_ms, global).await?;
+        let recovery = assess(&stored, &given, &found, &unusable, args.accept_less, global)?;
+        Ok::<_, Exit>((recovery, found, stored.offline.view.counts().snapshots))
+    };
+    let assessed = assessed.await;
+    if !matches!(assessed, Ok((_, _, 1..))) {
+        as_of::suggest(given.iter().map(|(_, store)| store), global).await;
+    }
+    let (recovery, found, _) = assessed?;
+    (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
     let added = state.merge(given, &[])?;
     for ((label, store), nodes) in added.iter().cloned().zip(found) {
         state.add(label, store, nodes.into_iter().map(|node| node.prefix).collect(), added.len() == 1)?;
@@ -55,7 +65,49 @@ pub async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Resul
     state.add_witness_if_needed()?;
     layout::check(&args.dir, &state)?;
     probe::try_writing(&added).await?;
+    warn_of_unlocked(&added, global).await;
     Ok(state)
+}
+
+async fn has_shards(store: &Store, at_ms: Option<u64>) -> bool {
+    match at_ms {
+        Some(_) => as_of::open(store, at_ms).await.is_ok_and(|past| !past.nodes.is_empty()),
+        None => nodes_of(store).await.is_ok_and(|nodes| !nodes.is_empty()),
+    }
+}
+
+/// The cluster in the stores, and the node directories of each.
+async fn load(
+    given: &[(Region, Store)],
+    at_ms: Option<u64>,
+    global: &Global,
+) -> Result<(StoredCluster, Vec<Vec<NodeDir>>), Exit> {
+    if let Some(at_ms) = at_ms {
+        probe::inspect(&Vec::from_iter(given.iter().filter(|(_, store)| store.is_directory()).cloned()))
+            .await?;
+        return rollback::inspect(given.iter().map(|(_, store)| store), at_ms, global).await;
+    }
+    let found = probe::inspect(given).await?;
+    if found.iter().all(Vec::is_empty) {
+        return Err(Exit::failure("none of these stores holds shards, so there is nothing to recover"));
+    }
+    Ok((StoredCluster::open(found.concat(), global).await?, found))
+}
+
+/// The option `lock` is lost with the cluster's directory.
+async fn warn_of_unlocked(stores: &[(Region, Store)], global: &Global) {
+    for (label, store) in stores.iter().filter(|(_, store)| store.lock.is_none()) {
+        if let Ok(Some(bucket)) = store.versioned().await
+            && bucket.offers_locks().await
+        {
+            warn(
+                global,
+                &format!(
+                    "store {label} has Object Lock, but no lock is set or extended; give it again with lock=30d"
+                ),
+            );
+        }
+    }
 }
 
 /// Whether a recovery has given the stores to nodes that `state` does not know.
@@ -109,19 +161,15 @@ fn name_absent_stores(
 }
 
 /// Checks that the stores hold enough to recover from, and only one history. It only reads.
-async fn assess(
+fn assess(
+    stored: &StoredCluster,
     given: &[(Region, Store)],
     found: &[Vec<NodeDir>],
     unusable: &[(Region, Store)],
     accept_less: bool,
     global: &Global,
 ) -> Result<state::Recovery, Exit> {
-    let nodes = found.concat();
-    if nodes.is_empty() {
-        return Err(Exit::failure("none of these stores holds shards, so there is nothing to recover"));
-    }
-    let stored = StoredCluster::open(nodes, global).await?;
-    name_absent_stores(&stored, given, found, if accept_less { &[] } else { unusable }, global)?;
+    name_absent_stores(stored, given, found, if accept_less { &[] } else { unusable }, global)?;
     if !stored.forks.described.is_empty() {
         stored.forks.described.iter().for_each(|line| warn(global, line));
         return Err(Exit::failure(
@@ -138,12 +186,18 @@ async fn assess(
     }
     let (cluster, repositories) = (stored.offline.cluster, stored.repositories().join(", "));
     print_info(global, &format!("Found cluster {cluster}, with these repositories: {repositories}"));
-    Ok(state::Recovery { cluster: cluster.to_string(), accept_less, history: global.history.clone() })
+    Ok(state::Recovery {
+        cluster: cluster.to_string(),
+        accept_less,
+        history: global.history.clone(),
+        as_of: as_of::time(global)?,
+    })
 }
 
 /// Takes over the stores and rebuilds the catalogue. It starts from empty data directories, so it
 /// can be repeated after an interruption.
 pub async fn run(dir: &Path, state: &State, accept_less: bool, global: &Global) -> Result<(), Exit> {
+    rollback::run(state, global).await?;
     print_info(global, "Taking over the stores. The original cluster can no longer change them.");
     let mut children = Vec::new();
     for (member, node) in state.nodes() {

@@ -26,6 +26,8 @@ pub struct State {
     /// The values of `--set`, by `TABLE.KEY`.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
+    /// The `--as-of` of the last rollback, in Unix milliseconds. Repeating that command resumes the cluster.
+    pub(crate) recovered_as_of: Option<u64>,
     /// Set until a recovery has finished, so that an interrupted one is repeated.
     pub recovery: Option<Recovery>,
     /// The third voter of a cluster with two failure domains.
@@ -43,6 +45,8 @@ pub struct Recovery {
     pub accept_less: bool,
     /// The value of `--history`.
     pub history: Option<String>,
+    /// The value of `--as-of`, in Unix milliseconds.
+    pub(crate) as_of: Option<u64>,
 }
 
 /// A store of the cluster, and the nodes that use it.
@@ -74,7 +78,16 @@ impl State {
     /// A cluster without stores.
     pub(crate) fn new() -> Self {
         let (advertise, notify, settings, recovery, witness, stores) = Default::default();
-        State { version: VERSION, advertise, notify, settings, recovery, witness, stores }
+        State {
+            version: VERSION,
+            advertise,
+            notify,
+            settings,
+            recovered_as_of: None,
+            recovery,
+            witness,
+            stores,
+        }
     }
 
     /// The same settings, without stores and nodes.

@@ -6,6 +6,8 @@ mod downloads;
 
 mod legacy_listing;
 
+mod object_lock;
+
 mod sigv4;
 
 mod timeouts;
@@ -32,6 +34,7 @@ use std::time::Duration;
 use timeouts::AdaptiveTimeouts;
 use tokio::time::Instant;
 
+pub(crate) use object_lock::{RetainUntil, add_md5};
 pub(crate) use sigv4::ESCAPED;
 
 /// Bytes that are read of an error's body.
@@ -52,6 +55,10 @@ pub(crate) struct Server {
     pub region: Mutex<Option<String>>,
     /// The server refuses `ListObjectsV2`.
     pub lists_v1: AtomicBool,
+    /// Uploads may get a lock.
+    pub needs_checksums: AtomicBool,
+    /// The `Date` of an S3 bucket's last response in Unix milliseconds, and when it arrived.
+    pub date: Mutex<Option<(u64, Instant)>>,
 }
 
 /// Creates the layer.
@@ -100,7 +107,7 @@ impl Streak {
 
 #[async_trait]
 impl HttpService for Layer {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if request.uri().scheme_str() == Some("http") && !self.allows_http {
             return Err(permanent(
                 "its endpoint uses plain HTTP; give it as ?endpoint=http://HOST, or set AWS_ALLOW_HTTP, \
@@ -113,6 +120,7 @@ impl HttpService for Layer {
         if request.method().is_safe() && self.names_object(&request) {
             return downloads::download(self, request).await;
         }
+        object_lock::add_headers(&self.server, &mut request).await?;
         let is_whole_put = request.method() == Method::PUT && parameter(&request, "uploadId").is_none();
         let mut response = self.send(request).await?;
         if is_whole_put {
@@ -129,7 +137,8 @@ impl Layer {
         let (uri, bucket) = (request.uri(), &self.server.bucket);
         let path = percent_decode_str(uri.path()).decode_utf8_lossy();
         let is_in_host = uri.host().is_some_and(|host| host.starts_with(&format!("{bucket}.")));
-        let is_listing = ["comp", "uploads"].iter().any(|name| parameter(request, name).is_some());
+        let subresources = ["comp", "uploads", "versions", "versioning", "retention", "object-lock"];
+        let is_listing = subresources.iter().any(|name| parameter(request, name).is_some());
         !is_listing && (is_in_host || path.contains(&format!("/{bucket}/")))
     }
 
@@ -194,7 +203,11 @@ impl Layer {
                 sigv4::sign(&mut request, &credential, &region, slashes)?;
             }
         }
+        let is_for_s3 = sigv4::is_signed(&request);
         let response = self.below.execute(request).await.map_err(|error| self.unreachable(error))?;
+        if is_for_s3 {
+            self.server.note_date(response.headers());
+        }
         self.note_answer();
         Ok(if response.status().is_success() { response } else { with_answer(response).await })
     }

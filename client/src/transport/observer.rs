@@ -71,6 +71,10 @@ pub fn facts_of(reply: wire::ClusterFacts) -> BTreeMap<NodeId, NodeFacts> {
         fork: facts.fork,
         unconfirmed_ms: facts.unconfirmed_ms,
         export_weak: facts.export_weak,
+        lock_period_ms: facts.lock_period_ms,
+        locked_until_ms: facts.locked_until_ms,
+        lock_problem: facts.lock_problem,
+        unprotected_stripes: facts.unprotected_stripes,
     };
     reply.nodes.into_iter().map(|facts| (NodeId(facts.node), convert(facts))).collect()
 }

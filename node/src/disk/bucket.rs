@@ -11,7 +11,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::failure;
-use farshore_bucket::remote::Remote;
+use farshore_bucket::remote::{Remote, ShardOptions};
+use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::host::{Disk, DiskFile, Space};
 use farshore_core::limits::{
@@ -34,12 +35,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 /// The object that names the prefix's owner. It is outside the shard directories.
-const OWNER: &str = "owner";
+pub(crate) const OWNER: &str = "owner";
 
 /// A bucket prefix that this node owns.
 pub struct BucketDisk {
     store: Arc<dyn ObjectStore>,
     versions: Option<Versions>,
+    versioned: Option<Arc<VersionedBucket>>,
     part_bytes: usize,
     class: Option<String>,
     place: Place,
@@ -62,7 +64,7 @@ impl BucketDisk {
 
     /// Connects without claiming the prefix or checking its owner. Sends no request.
     pub async fn unclaimed(options: &BucketOptions, env: &Environment) -> io::Result<Self> {
-        Self::connect(&Remote::Bucket(options.clone(), None), env).await
+        Self::connect(&Remote::Bucket(options.clone(), ShardOptions::default()), env).await
     }
 
     /// Like [`BucketDisk::unclaimed`], for any remote store.
@@ -83,14 +85,26 @@ impl BucketDisk {
         self.store.put_opts(&key, bytes.into(), options).await.map(drop).map_err(|e| self.to_io_error(e))
     }
 
+    /// The versions and locks of the same prefix, if it is in S3.
+    pub fn versioned(&self) -> Option<Arc<VersionedBucket>> {
+        self.versioned.clone()
+    }
+
+    /// The bucket, if this file gets a lock. Only shards do: the other files are rewritten all day.
+    fn locking(&self, name: &str) -> Option<&VersionedBucket> {
+        let locks = |bucket: &&VersionedBucket| bucket.period().is_some_and(|period| !period.is_off());
+        self.versioned.as_deref().filter(locks).filter(|_| name.ends_with(".shard"))
+    }
+
     fn data_attributes(&self) -> Attributes {
         self.class.iter().map(|class| (Attribute::StorageClass, class.clone())).collect()
     }
 
-    fn new(Connection { store, versions, part_bytes, class }: Connection, place: Place) -> Self {
+    fn new(Connection { store, versions, versioned, part_bytes, class }: Connection, place: Place) -> Self {
         BucketDisk {
             store,
             versions,
+            versioned,
             part_bytes,
             class,
             place,
@@ -250,9 +264,11 @@ impl Disk for BucketDisk {
     /// The object appears when the file is synced.
     async fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let key = self.key(name)?;
+        let lock = self.locking(name).map(VersionedBucket::lock_extensions).transpose()?.unwrap_or_default();
         let writer = || {
             BufWriter::with_capacity(self.store.clone(), key.clone(), self.part_bytes)
                 .with_max_concurrency(BUCKET_PARTS_IN_FLIGHT)
+                .with_extensions(lock.clone())
         };
         let data_writer = Some(writer().with_attributes(self.data_attributes()));
         let (place, failed) = (self.place.name.clone(), self.ownership_in_doubt.clone());
@@ -298,7 +314,9 @@ impl Disk for BucketDisk {
     }
     async fn remove(&self, name: &str) -> io::Result<()> {
         let key = self.key(name)?;
+        // A locked shard only gets a delete marker. `maintain::object_lock` deletes it later.
         if let Some(versions) = &self.versions
+            && self.locking(name).is_none()
             && versions.delete_all(&key).await.map_err(|e| self.to_io_error(e))?
         {
             // A deleted bucket also answers "not found".

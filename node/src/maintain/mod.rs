@@ -10,6 +10,7 @@ pub mod export;
 pub mod gc;
 pub mod leases;
 pub mod membership;
+pub(crate) mod object_lock;
 pub mod redundancy;
 pub mod repair;
 pub mod scrub;

@@ -3,6 +3,8 @@
 //! [`open`] lists the shards, reads one header of each stripe to find the catalogue's exports, and
 //! loads the newest of those into memory.
 
+pub mod as_of;
+
 mod shortfall;
 
 mod shards;
@@ -21,7 +23,7 @@ use crate::catalogue_rebuild::load::load_from;
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
 use crate::kv::memory::MemoryKv;
 use farshore_core::health::NodeHealth;
-use farshore_core::id::ClusterId;
+use farshore_core::id::{ClusterId, StripeId};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,6 +69,13 @@ pub struct Offline {
     pub doubts: Vec<String>,
 }
 
+impl Offline {
+    /// Whether the stripe is a pack or an export of this catalogue.
+    fn needs(&self, stripe: StripeId) -> Result<bool, CatalogueError> {
+        Ok(self.shards.exported.contains(&stripe) || self.view.pack_of_stripe(stripe)?.is_some())
+    }
+}
+
 /// The histories that the stores hold beside the one that was opened.
 #[derive(Default)]
 #[non_exhaustive]
@@ -92,22 +101,35 @@ pub fn open_history(
     nodes: Vec<NodeDir>,
     history: Option<String>,
 ) -> BoxFuture<'static, Result<(Offline, Forks), OfflineError>> {
-    Box::pin(async move {
-        let (mut shards, mut doubts) = StoredShards::list(nodes).await;
-        let (stripes, unread) = shards.find_exports().await;
-        doubts.extend((unread > 0).then(|| format!("{unread} stripes have no readable shard header")));
-        let cluster = only_cluster(&stripes)?;
-        let source = Source { cluster, io: &shards, health: &NodeHealth::new() };
-        let assembled = assemble_from(source, &stripes, 0).await;
-        let found = Found { source, exports: &assembled.exports, stripes: &stripes };
-        let (view, chain) = load_newest(found, &mut doubts).await?;
-        let unread = assembled.unread + assembled.gone;
-        doubts.extend((unread > 0).then(|| {
+    Box::pin(open_among(nodes, history, Box::new(|_| None)))
+}
+
+/// Drops the stripes of exports that must not be loaded, and may return a warning.
+type Select = Box<dyn FnOnce(&mut FoundStripes) -> Option<String> + Send>;
+
+async fn open_among(
+    nodes: Vec<NodeDir>,
+    history: Option<String>,
+    select: Select,
+) -> Result<(Offline, Forks), OfflineError> {
+    let (mut shards, mut doubts) = StoredShards::list(nodes).await;
+    let (mut stripes, unread) = shards.find_exports().await;
+    doubts.extend(select(&mut stripes));
+    doubts.extend((unread > 0).then(|| format!("{unread} stripes have no readable shard header")));
+    let cluster = only_cluster(&stripes)?;
+    let source = Source { cluster, io: &shards, health: &NodeHealth::new() };
+    let assembled = assemble_from(source, &stripes, 0).await;
+    let found = Found { source, exports: &assembled.exports, stripes: &stripes };
+    let (view, chain) = load_newest(found, &mut doubts).await?;
+    let unread = assembled.unread + assembled.gone;
+    doubts
+        .extend((unread > 0).then(|| {
             format!("{unread} parts of exports cannot be read from these stores, and may be newer")
         }));
-        let (view, forks) = select_history(found, view, &chain, history.as_deref()).await?;
-        Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, forks))
-    })
+    let (view, forks) = select_history(found, view, &chain, history.as_deref()).await?;
+    shards.exported = view.exported_stripes()?;
+    shards.exported.extend(chain.members().flat_map(|at| &assembled.exports[at].parts));
+    Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, forks))
 }
 
 /// Chooses between the `newest` catalogue, loaded from `chain`, and its forks.

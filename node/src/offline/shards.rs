@@ -38,6 +38,8 @@ pub struct StoredShards {
     copies: BTreeSet<Copy>,
     kept: BTreeMap<Copy, Bytes>,
     requests: Semaphore,
+    /// The stripes of the exports that the catalogue was loaded from or records.
+    pub(super) exported: BTreeSet<StripeId>,
 }
 
 impl StoredShards {
@@ -50,7 +52,7 @@ impl StoredShards {
             }
         }
         let requests = Semaphore::new(REQUESTS_IN_FLIGHT);
-        (StoredShards { nodes, copies, kept: BTreeMap::new(), requests }, failures)
+        (StoredShards { nodes, copies, kept: BTreeMap::new(), requests, exported: BTreeSet::new() }, failures)
     }
 
     /// Whether a store has a file for this shard.
@@ -161,7 +163,7 @@ impl StoredShards {
     }
 }
 
-async fn list_node(node: &NodeDir, mut found: impl FnMut(ShardId)) -> io::Result<()> {
+pub(super) async fn list_node(node: &NodeDir, mut found: impl FnMut(ShardId)) -> io::Result<()> {
     let dirs = shard_dirs(node.disk.as_ref(), &node.prefix).await?;
     let listed = stream::iter(dirs).map(|dir| async move { node.disk.list(&dir).await });
     let (mut listed, mut result) = (listed.buffer_unordered(REQUESTS_IN_FLIGHT), Ok(()));

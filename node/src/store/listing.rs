@@ -143,6 +143,7 @@ fn merge(old: Option<Entry>, found: Entry) -> Entry {
     }
 }
 
-fn id_of_path(path: &str) -> Option<ShardId> {
+/// The shard whose file has this path below a data directory.
+pub(crate) fn id_of_path(path: &str) -> Option<ShardId> {
     id_of_name(path.rsplit_once('/')?.1).filter(|id| file_name(*id) == path)
 }

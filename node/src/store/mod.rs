@@ -26,6 +26,8 @@ pub(crate) mod standing;
 
 pub(crate) mod orphans;
 
+pub(crate) mod object_locks;
+
 mod reconcile;
 
 mod ownership;
@@ -46,8 +48,9 @@ pub use crate::disk::SHARDS_DIR;
 pub use get::Reader;
 pub(crate) use get::runs_of;
 pub use index::Entry;
+pub(crate) use listing::id_of_path;
 pub use orphans::Unexplained;
-pub(crate) use ownership::is_ahead;
+pub(crate) use ownership::{fence, is_ahead};
 pub use ownership::{is_store_of, reset_ownership, take_ownership};
 pub use put::Put;
 pub use reconcile::ReconcileReport;
@@ -176,6 +179,7 @@ pub struct ShardStore {
     write_failed: AtomicBool,
     pub(crate) history: standing::HistoryState,
     pub(crate) orphans: orphans::OrphanNotes,
+    pub(crate) object_locks: object_locks::ObjectLocks,
     /// Per-shard locks that serialize publishing, removing and marking.
     locks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
     /// Recent disk latency.
@@ -214,6 +218,7 @@ impl ShardStore {
             cluster,
             options,
             orphans: orphans::OrphanNotes::new(index.records.clone()),
+            object_locks: object_locks::ObjectLocks::new(index.records.clone()),
             index,
             write_failed: AtomicBool::default(),
             history: standing::HistoryState::default(),
@@ -321,13 +326,18 @@ impl ShardStore {
         removing.await.unwrap_or_else(|error| Removed { failed: Err(error), ..Removed::default() })
     }
 
+    /// Fails unless the store is present and this node's, and the catalogue explains its exports.
+    pub(crate) async fn check_may_delete(&self) -> Result<(), StoreError> {
+        self.history.check_deletable()?;
+        self.check_mounted().await?;
+        self.lease.check(&self.host).await
+    }
+
     async fn remove_one(&self, id: ShardId) -> Result<(), StoreError> {
         let name = file_name(id);
-        self.history.check_deletable()?;
         // On an unmounted disk the removal does nothing, and the file returns with the disk. Check
         // before and after, because the disk may come or go in between.
-        self.check_mounted().await?;
-        self.lease.check(&self.host).await?;
+        self.check_may_delete().await?;
         // Remove the file first. The next start notices an entry without a file, but would re-index
         // a file without an entry.
         self.host.disk.remove(&name).await?;

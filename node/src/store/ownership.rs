@@ -6,7 +6,7 @@
 
 use super::index::Index;
 use super::{StoreError, file_name, is_damage};
-use farshore_core::host::{Disk, DiskFull, Host, random};
+use farshore_core::host::{Disk, DiskFull, Entropy, Host, random};
 use farshore_core::id::sum_parts;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -194,6 +194,17 @@ pub(super) async fn renew(disk: &dyn Disk) -> Result<(), StoreError> {
 /// that node, if it still runs, can no longer add or delete a shard.
 pub async fn take_ownership(host: &Host) -> Result<(), StoreError> {
     write(host.disk.as_ref(), Marker { token: random(host.entropy.as_ref()), count: 0 }).await?;
+    tokio::time::sleep(Duration::from_millis(2 * LEASE_MS)).await;
+    Ok(())
+}
+
+/// Like [`take_ownership`], for the node below `prefix` in a store, and without a successor.
+pub(crate) async fn fence(store: &dyn Disk, prefix: &str, entropy: &dyn Entropy) -> io::Result<()> {
+    let marker = Marker { token: random(entropy), count: 0 };
+    // The old marker is not read, because ransomware may have encrypted it with a key of its own.
+    let mut file = store.create(&format!("{prefix}{HERE_FILE}")).await?;
+    file.append(marker.encode().into()).await?;
+    file.sync().await?;
     tokio::time::sleep(Duration::from_millis(2 * LEASE_MS)).await;
     Ok(())
 }

@@ -6,6 +6,7 @@ use crate::exit::Exit;
 use crate::provision::local_node::{
     Prepared, RETIRED_FILE, credentials, end_with_parent, prepare, read_config, read_options,
 };
+use crate::provision::object_lock;
 use farshore_node::{Node, StartError};
 use farshore_proto::tls::Credentials;
 use std::path::Path;
@@ -36,7 +37,10 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
         end_with_parent()?;
     }
     let mut hangup = listen(SignalKind::hangup())?;
-    let Prepared { host, config, credentials, bootstrap_file } = prepare(&args.config).await?;
+    let Prepared { host, config, credentials, bootstrap_file, versioned } = prepare(&args.config).await?;
+    if let Some((bucket, options)) = versioned.as_ref().zip(config.bucket.as_ref()) {
+        object_lock::prove_once(bucket, options, &config.data_dir).await?;
+    }
     let (http, retired_file) = (config.http.clone(), config.data_dir.join(RETIRED_FILE));
     let _ = std::fs::remove_file(&retired_file);
     let retire = |why: &str| {
@@ -45,13 +49,14 @@ pub async fn run(args: NodeRunArgs) -> Result<u8, Exit> {
         let _ = std::fs::write(&retired_file, why);
     };
     let options = read_options(&args.config)?;
-    let node = match Node::start_with_options(host, config, options, credentials.clone()).await {
+    let mut node = match Node::start_with_options(host, config, options, credentials.clone()).await {
         Err(retired @ StartError::Retired) => {
             retire(&retired.to_string());
             return Ok(crate::exit::OK);
         }
         started => started.map_err(Exit::failure)?,
     };
+    versioned.into_iter().for_each(|bucket| node.maintain_locks(bucket));
     let _answering = match &http {
         Some(addr) => Some(crate::http::listen(&node, addr).await?),
         None => None,

@@ -1,5 +1,6 @@
 //! `--store`: opens a repository from the stores themselves, while no cluster runs.
 
+pub(crate) mod as_of;
 mod catalogue;
 
 use crate::args::Global;
@@ -13,6 +14,7 @@ use farshore_core::host::real;
 use farshore_core::id::{NodeId, PackNo, RepoId, ShardId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::topology::NodeRecord;
+use farshore_node::offline::as_of::PastStore;
 use farshore_node::offline::{self, Forks, NodeDir, Offline, OfflineError, Shortfall, find_nodes};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -29,11 +31,42 @@ pub enum Need {
 
 /// Builds a read-only client for repository `name` on the stores of `--store`.
 pub async fn connect(global: &Global, name: &str, need: Need) -> Result<Client, Exit> {
+    let stores = given_stores(global)?;
+    let connected = connect_to(&stores, global, name, need).await;
+    if !matches!(connected, Ok((_, true))) {
+        as_of::suggest(&stores, global).await;
+    }
+    Ok(connected?.0)
+}
+
+/// The stores of `--store`, the cheapest to read first.
+pub(crate) fn given_stores(global: &Global) -> Result<Vec<Store>, Exit> {
     let stores = global.stores.iter().map(|text| Ok(store::parse(text)?.1));
     let mut stores = stores.collect::<Result<Vec<Store>, Exit>>()?;
     stores.sort_by_cached_key(Store::read_price);
-    let (nodes, prices): (_, Vec<u64>) = reachable_nodes(&stores, global).await?.into_iter().unzip();
-    let mut stored = StoredCluster::open(nodes, global).await?;
+    Ok(stores)
+}
+
+/// Loads the catalogue. Also returns the read price of each node directory.
+async fn load(stores: &[Store], global: &Global) -> Result<(StoredCluster, Vec<u64>), Exit> {
+    let Some(at_ms) = as_of::time(global)? else {
+        let (nodes, prices) = reachable_nodes(stores, global).await?.into_iter().unzip();
+        return Ok((StoredCluster::open(nodes, global).await?, prices));
+    };
+    let (positions, past) = as_of::open_reachable(stores, Some(at_ms), global).await?;
+    let prices =
+        positions.iter().zip(&past).flat_map(|(at, past)| vec![stores[*at].read_price(); past.nodes.len()]);
+    Ok((StoredCluster::open_as_of(&past, global).await?, prices.collect()))
+}
+
+/// Also returns whether the repository has snapshots, and all its packs.
+async fn connect_to(
+    stores: &[Store],
+    global: &Global,
+    name: &str,
+    need: Need,
+) -> Result<(Client, bool), Exit> {
+    let (mut stored, prices) = load(stores, global).await?;
     if !stored.forks.described.is_empty() {
         let advice =
             "these stores hold several histories, and the snapshots of all are shown; --history ID reads one";
@@ -43,16 +76,22 @@ pub async fn connect(global: &Global, name: &str, need: Need) -> Result<Client, 
     let forks = std::mem::take(&mut stored.forks.views);
     let repo = stored.offline.view.repo_by_name(name).map_err(Exit::failure)?;
     let repo = repo.ok_or_else(|| stored.no_repository(name))?;
+    let mut is_whole =
+        !stored.offline.view.snapshots(repo.id, None, 1, false).map_err(Exit::failure)?.rows.is_empty();
     if let Some((shortfall, advice)) = stored.shortfall(Some(repo.id))? {
         if need == Need::Data && shortfall.unreadable == shortfall.packs && forks.is_empty() {
             return Err(Exit::code(exit::UNAVAILABLE, advice));
         }
         terminal::warn(global, &advice);
+        is_whole = false;
     }
     let prices = prices_by_node(&stored.offline, repo.id, &prices)?;
     let Offline { cluster, view, shards, .. } = stored.offline;
     let catalogue = ExportedCatalogue { cluster, view, forks, shards: shards.clone() };
-    Ok(Client::from_parts(real::client_host(), Arc::new(catalogue), shards).with_read_prices(prices))
+    Ok((
+        Client::from_parts(real::client_host(), Arc::new(catalogue), shards).with_read_prices(prices),
+        is_whole,
+    ))
 }
 
 /// Gives each node the read price of the directory that its shards are found in.
@@ -77,27 +116,37 @@ async fn reachable_nodes(stores: &[Store], global: &Global) -> Result<Vec<(NodeD
     let (mut nodes, mut failures) = (Vec::new(), Vec::new());
     for (store, found) in stores.iter().zip(join_all(stores.iter().map(nodes_of)).await) {
         match found {
-            Ok(found) if found.is_empty() => {
-                failures.push(format!("{store} does not exist or holds no shards"))
-            }
+            Ok(found) if found.is_empty() => failures.push(no_shards(store)),
             Ok(found) => nodes.extend(found.into_iter().map(|node| (node, store.read_price()))),
             Err(exit) => failures.push(exit.message),
         }
     }
-    if nodes.is_empty() {
+    report_failures(&failures, nodes.is_empty(), global)?;
+    Ok(nodes)
+}
+
+fn report_failures(failures: &[String], is_fatal: bool, global: &Global) -> Result<(), Exit> {
+    if is_fatal {
         return Err(Exit::code(exit::UNAVAILABLE, format!("no store can be used: {}", failures.join("; "))));
     }
     failures.iter().for_each(|why| terminal::warn(global, &format!("{why}; continuing without it")));
-    Ok(nodes)
+    Ok(())
+}
+
+fn no_shards(store: &Store) -> String {
+    format!("{store} does not exist or holds no shards")
+}
+
+fn unreadable(store: &Store, why: &std::io::Error) -> Exit {
+    // The error of a remote store starts with its name.
+    let name = if store.is_directory() { format!("{store}: ") } else { String::new() };
+    Exit::failure(format!("cannot read {name}{why}"))
 }
 
 /// The node directories in a store.
 pub async fn nodes_of(store: &Store) -> Result<Vec<NodeDir>, Exit> {
     let disk = store.open().await?;
-    let prefixes = find_nodes(disk.as_ref()).await;
-    // The error of a remote store starts with its name.
-    let name = if store.is_directory() { format!("{store}: ") } else { String::new() };
-    let prefixes = prefixes.map_err(|why| Exit::failure(format!("cannot read {name}{why}")))?;
+    let prefixes = find_nodes(disk.as_ref()).await.map_err(|why| unreadable(store, &why))?;
     let node = |prefix| NodeDir { store: store.to_string(), disk: disk.clone(), prefix };
     Ok(prefixes.into_iter().map(node).collect())
 }
@@ -114,11 +163,31 @@ impl StoredCluster {
     /// Loads the catalogue, and warns of anything that could not be read.
     pub async fn open(nodes: Vec<NodeDir>, global: &Global) -> Result<Self, Exit> {
         let by_region = nodes.iter().any(|node| !node.prefix.is_empty());
-        let (offline, forks) =
-            offline::open_history(nodes, global.history.clone()).await.map_err(|error| match error {
-                OfflineError::NoExport | OfflineError::TooFew { .. } => Exit::code(exit::UNAVAILABLE, error),
-                _ => Exit::failure(error),
-            })?;
+        Self::of(offline::open_history(nodes, global.history.clone()).await, by_region, global)
+    }
+
+    /// Like [`StoredCluster::open`], for stores as of some time.
+    pub(crate) async fn open_as_of(stores: &[PastStore], global: &Global) -> Result<Self, Exit> {
+        let by_region = stores.iter().flat_map(|store| &store.nodes).any(|node| !node.prefix.is_empty());
+        match offline::as_of::open(stores, global.history.clone()).await {
+            Err(OfflineError::NoExport) => Err(as_of::too_early()),
+            Err(few @ OfflineError::TooFew { .. }) => Err(Exit::code(
+                exit::UNAVAILABLE,
+                format!("{few}; or its versions of that time have expired"),
+            )),
+            opened => Self::of(opened, by_region, global),
+        }
+    }
+
+    fn of(
+        opened: Result<(Offline, Forks), OfflineError>,
+        by_region: bool,
+        global: &Global,
+    ) -> Result<Self, Exit> {
+        let (offline, forks) = opened.map_err(|error| match error {
+            OfflineError::NoExport | OfflineError::TooFew { .. } => Exit::code(exit::UNAVAILABLE, error),
+            _ => Exit::failure(error),
+        })?;
         offline.doubts.iter().for_each(|doubt| terminal::warn(global, doubt));
         Ok(StoredCluster { offline, forks, by_region })
     }

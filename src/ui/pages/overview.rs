@@ -83,6 +83,7 @@ fn verdict(report: &Report) -> Markup {
         (up) " of " (counted(report.members().count() as u64, "node")) " up in "
         (counted(report.regions().len() as u64, "region"))
         @if report.status().stale { ", when it last had one" } @else { " · " (size(total(report.members().map(|n| n.used)))) " of shards" }
+        @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
     };
     banner(severity, &title, detail)
 }

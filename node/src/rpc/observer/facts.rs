@@ -1,11 +1,13 @@
 //! Collects the facts that only each node itself knows. To add one, add a field to `NodeFacts` in
 //! `observer.proto` and in the client's `api`, and set it here.
 
+use super::locks::Coverage;
 use crate::catalogue::{CatalogueError, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::scrub::status::observations;
 use crate::plan::export::{chain_keeps, is_chain_durable};
 use crate::rpc::internal;
+use crate::store::object_locks::LockStatus;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{STATUS_CONFIRM_MS, STORE_LISTING_MS};
 use farshore_core::topology::NodeState;
@@ -13,15 +15,21 @@ use farshore_proto::channel;
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::{ClusterFacts, GetFactsRequest, NodeFacts};
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The facts of every node that answers in time.
-pub(super) async fn of_cluster(ctx: &NodeContext) -> Result<ClusterFacts, ApiError> {
+pub(super) async fn of_cluster(ctx: &NodeContext, coverage: &Coverage) -> Result<ClusterFacts, ApiError> {
     let mut others = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
     others.retain(|node| node.state.answers() && node.id != ctx.own.id);
     let answers = join_all(others.iter().map(|node| of_peer(ctx, node.id))).await;
     let mut facts = ClusterFacts::default();
     facts.nodes = answers.into_iter().flatten().chain([of_this_node(ctx)?]).collect();
+    let locked: BTreeSet<NodeId> =
+        facts.nodes.iter().filter(|facts| facts.lock_period_ms > 0).map(|facts| NodeId(facts.node)).collect();
+    if let Some(own) = facts.nodes.last_mut().filter(|_| !locked.is_empty()) {
+        own.unprotected_stripes = coverage.unprotected(ctx.view().map_err(internal)?, locked).await;
+    }
     Ok(facts)
 }
 
@@ -48,7 +56,18 @@ pub(super) fn of_this_node(ctx: &NodeContext) -> Result<NodeFacts, ApiError> {
         facts.read_ago_ms = seen.read_ms.map(age);
         facts.missing_shards = seen.missing;
     }
+    let locks = ctx.store.object_locks.status.borrow().clone();
+    (facts.lock_period_ms, facts.locked_until_ms) = (locks.period_ms, locks.until_ms);
+    facts.lock_problem = lock_problem(locks, ctx.host.clock.now_ms());
     Ok(facts)
+}
+
+/// A failed pass matters once the locks no longer cover the period. One that hangs has no error.
+fn lock_problem(LockStatus { period_ms, until_ms, error }: LockStatus, now_ms: u64) -> Option<String> {
+    let is_late = until_ms.is_some_and(|until_ms| until_ms < now_ms + period_ms / 2);
+    let problem =
+        error.or_else(|| is_late.then(|| "the extension is overdue, or the node's clock is ahead".into()));
+    problem.filter(|_| period_ms > 0 && until_ms < Some(now_ms + period_ms))
 }
 
 /// An absent export and an unreachable node have their own health codes.

@@ -2,6 +2,7 @@
 //! `snapshot` tells a backup whether its snapshot can be restored.
 
 mod facts;
+mod locks;
 mod snapshot;
 
 use super::answer;
@@ -26,11 +27,12 @@ pub(super) struct ObserverService {
     ctx: Arc<NodeContext>,
     gate: Gate,
     reports: Arc<Reports>,
+    coverage: locks::Coverage,
 }
 
 impl ObserverService {
     pub(super) fn new(ctx: Arc<NodeContext>, denials: Arc<Denials>, reports: Arc<Reports>) -> Self {
-        ObserverService { gate: Gate::from_parts(&ctx, denials), ctx, reports }
+        ObserverService { gate: Gate::from_parts(&ctx, denials), ctx, reports, coverage: Default::default() }
     }
 }
 
@@ -41,7 +43,7 @@ impl observer_server::Observer for ObserverService {
         request: Request<wire::GetFactsRequest>,
     ) -> Result<Response<wire::ClusterFacts>, Status> {
         self.gate.allow(&request, Reach::Anywhere).await?;
-        answer(facts::of_cluster(&self.ctx).await)
+        answer(facts::of_cluster(&self.ctx, &self.coverage).await)
     }
 
     async fn get_node_facts(

@@ -1,0 +1,97 @@
+//! Keeps the shards in a bucket locked while they are needed, and deletes old versions once their
+//! locks have ended. A pass lists the bucket's versions, and `page` handles each page of them.
+
+mod page;
+
+use crate::maintain::context::NodeContext;
+use crate::maintain::scrub::suspects::Reports;
+use crate::store::standing::Standing;
+use crate::worker::{Pace, WorkFailed, Worker};
+use async_trait::async_trait;
+use farshore_bucket::lock_period::LockPeriod;
+use farshore_bucket::versioned::VersionedBucket;
+use page::{Outcome, Page};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often the worker reads the wall clock. Timers stop while the machine sleeps.
+const CLOCK_POLL: Duration = Duration::from_secs(60);
+/// The longest wait after a pass in which a request failed.
+const RETRY: Duration = Duration::from_secs(3_600);
+
+/// The worker of a store that has the `lock` option.
+pub(crate) struct LockWorker {
+    ctx: Arc<NodeContext>,
+    reports: Arc<Reports>,
+    bucket: Arc<VersionedBucket>,
+    period: LockPeriod,
+    pause: Duration,
+    /// The last pass left garbage, because the catalogue was in doubt.
+    has_postponed: bool,
+}
+
+impl LockWorker {
+    pub fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>, bucket: Arc<VersionedBucket>) -> Option<Self> {
+        let period = bucket.period()?;
+        ctx.store.object_locks.status.send_modify(|status| status.period_ms = period.as_ms());
+        Some(LockWorker { ctx, reports, bucket, period, pause: Duration::ZERO, has_postponed: false })
+    }
+
+    /// Locks are extended in any case, but only a current replica can tell what is garbage.
+    async fn may_delete(&self) -> bool {
+        self.ctx.consensus.leader().is_some()
+            && self.ctx.store.standing() == Standing::Current
+            && self.ctx.confirmed_view().await.is_ok()
+    }
+
+    async fn pass(&mut self) -> Result<Outcome, WorkFailed> {
+        let may_delete = self.may_delete().await;
+        let (mut listing, mut outcome, mut began_ms) = (self.bucket.list(""), Outcome::default(), None);
+        while let Some(names) = listing.next_page().await? {
+            began_ms.get_or_insert(self.bucket.now_ms()?);
+            outcome = outcome.merge(Page::new(self, may_delete)?.maintain(names).await);
+            self.ctx.store.object_locks.flush().await?;
+        }
+        let next_ms = (began_ms.unwrap_or(0) + 1).next_multiple_of(self.period.pass_ms());
+        let pause_ms = next_ms.saturating_sub(self.bucket.now_ms()?).min(self.period.pass_ms());
+        (self.pause, self.has_postponed) = (Duration::from_millis(pause_ms), outcome.has_postponed);
+        Ok(outcome)
+    }
+}
+
+#[async_trait]
+impl Worker for LockWorker {
+    fn name(&self) -> &'static str {
+        "object_lock"
+    }
+
+    async fn work(&mut self) -> Result<Pace, WorkFailed> {
+        let result = self.pass().await;
+        let status = &self.ctx.store.object_locks.status;
+        let Outcome { until_ms, error, .. } =
+            result.inspect_err(|why| status.send_modify(|status| status.error = Some(why.0.clone())))?;
+        if let Some(error) = &error {
+            tracing::warn!(error, "cannot extend the locks of some shards");
+            self.pause = self.pause.min(RETRY);
+        }
+        status.send_modify(|status| (status.until_ms, status.error) = (until_ms.filter(|ms| *ms > 0), error));
+        Ok(Pace::Idle)
+    }
+
+    fn pause_max(&self) -> Duration {
+        RETRY.min(Duration::from_millis(self.period.pass_ms()))
+    }
+
+    async fn wait(&mut self) {
+        let clock = &self.ctx.host.clock;
+        let (began, began_ms) = (Instant::now(), clock.now_ms());
+        let elapsed = || began.elapsed().max(Duration::from_millis(clock.now_ms().abs_diff(began_ms)));
+        while let Some(left) = self.pause.checked_sub(elapsed()) {
+            tokio::time::sleep(left.min(CLOCK_POLL)).await;
+            if self.has_postponed && self.may_delete().await {
+                return;
+            }
+        }
+    }
+}

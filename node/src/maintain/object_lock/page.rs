@@ -1,0 +1,238 @@
+//! Extends the locks and deletes the expired versions of one page of a listing.
+
+use super::LockWorker;
+use crate::catalogue::View;
+use crate::disk::bucket::OWNER;
+use crate::store::{SHARDS_DIR, id_of_path};
+use crate::worker::WorkFailed;
+use farshore_bucket::lock_period::LockPeriod;
+use farshore_bucket::versioned::{PROBE_PREFIX, Version, Versions};
+use farshore_core::catalogue::ShardRecord;
+use farshore_core::id::{ShardId, StripeId};
+use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeSet;
+
+/// Names that are handled concurrently.
+const NAMES_IN_FLIGHT: usize = 16;
+
+/// The result for some names.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// The earliest end of a needed lock. 0 if one is missing or unknown.
+    pub until_ms: Option<u64>,
+    /// Why a lock was not extended.
+    pub error: Option<String>,
+    pub has_postponed: bool,
+}
+
+impl Outcome {
+    fn locked(until_ms: u64, error: Option<String>) -> Self {
+        Outcome { until_ms: Some(until_ms), error, has_postponed: false }
+    }
+
+    pub fn merge(self, other: Outcome) -> Self {
+        Outcome {
+            until_ms: self.until_ms.into_iter().chain(other.until_ms).min(),
+            error: self.error.or(other.error),
+            has_postponed: self.has_postponed || other.has_postponed,
+        }
+    }
+}
+
+/// Which versions of a shard are needed.
+enum Needed {
+    /// The current version is the shard.
+    Current,
+    /// The shard was hidden or overwritten behind the node's back, and is not repaired yet.
+    All,
+    None,
+}
+
+pub(super) struct Page<'a> {
+    worker: &'a LockWorker,
+    view: View,
+    exported: BTreeSet<StripeId>,
+    now_ms: u64,
+    /// The end of the locks that are set now. `None` with `lock=off`.
+    target_ms: Option<u64>,
+    may_delete: bool,
+}
+
+impl<'a> Page<'a> {
+    pub fn new(worker: &'a LockWorker, may_delete: bool) -> Result<Self, WorkFailed> {
+        let (view, now_ms, target_ms) =
+            (worker.ctx.view()?, worker.bucket.now_ms()?, worker.bucket.lock_until_ms()?);
+        Ok(Page { worker, exported: view.exported_stripes()?, view, now_ms, target_ms, may_delete })
+    }
+
+    /// A failure for one name does not stop the others.
+    pub async fn maintain(&self, names: Versions) -> Outcome {
+        let each = stream::iter(names)
+            .map(|(name, versions)| async move { self.maintain_name(&name, &versions).await });
+        let mut each = each.buffer_unordered(NAMES_IN_FLIGHT);
+        // This also covers the shards that are uploaded until the next pass.
+        let mut outcome = Outcome { until_ms: self.target_ms, ..Outcome::default() };
+        while let Some(result) = each.next().await {
+            outcome = outcome.merge(result.unwrap_or_else(|why| Outcome::locked(0, Some(why.0))));
+        }
+        outcome
+    }
+
+    async fn maintain_name(&self, name: &str, versions: &[Version]) -> Result<Outcome, WorkFailed> {
+        let Some((shard, current)) = id_of_path(name).zip(versions.last()) else {
+            let is_ours = name == OWNER
+                || name.starts_with(PROBE_PREFIX)
+                || name.split_once('/').is_some_and(|(dir, _)| dir == SHARDS_DIR);
+            return Ok(self.delete_expired(name, if is_ours { versions } else { &[] }).await);
+        };
+        let mut outcome = Outcome::default();
+        match self.needed(shard, current, versions).await? {
+            Needed::Current => outcome = self.lock_current(shard, name, current).await?,
+            Needed::None => self.worker.ctx.store.object_locks.forget(shard)?,
+            Needed::All => {
+                for version in versions.iter().filter(|version| version.size.is_some()) {
+                    outcome = outcome.merge(self.extend(name, version, None).await?);
+                }
+                return Ok(outcome);
+            }
+        }
+        Ok(outcome.merge(self.delete_expired(name, versions).await))
+    }
+
+    async fn needed(
+        &self,
+        shard: ShardId,
+        current: &Version,
+        versions: &[Version],
+    ) -> Result<Needed, WorkFailed> {
+        let LockWorker { ctx, reports, .. } = self.worker;
+        let record = self.record_of(shard)?;
+        if let Some(entry) = ctx.store.entry(shard)?.filter(|entry| !entry.bad && current.size.is_some()) {
+            let is_overwritten = versions.iter().any(|old| old.size.is_some() && !old.has_bytes_of(current));
+            // Otherwise junk of the right length would be locked, while the shard's own lock ran out.
+            let is_intact = !is_overwritten
+                || ctx.store.object_locks.until_ms(shard, &current.id)?.is_some()
+                || ctx.store.verify(shard, record.map_or(entry.hash, |record| record.hash)).await.is_ok();
+            if is_intact {
+                return Ok(Needed::Current);
+            }
+        } else if !self.exported.contains(&shard.stripe)
+            && record.is_none_or(|record| record.node.is_some_and(|node| node != ctx.own.id))
+        {
+            return Ok(Needed::None);
+        }
+        reports.suspect(shard);
+        Ok(Needed::All)
+    }
+
+    fn record_of(&self, shard: ShardId) -> Result<Option<ShardRecord>, WorkFailed> {
+        let pack = self.view.pack_of_stripe(shard.stripe)?;
+        Ok(pack.and_then(|pack| pack.stripe.shards.into_iter().nth(shard.index.into())))
+    }
+
+    async fn lock_current(
+        &self,
+        shard: ShardId,
+        name: &str,
+        current: &Version,
+    ) -> Result<Outcome, WorkFailed> {
+        if current.is_null() && self.target_ms.is_some() {
+            return self.lock_copy(shard, name, current).await;
+        }
+        let notes = &self.worker.ctx.store.object_locks;
+        let noted = notes.until_ms(shard, &current.id)?;
+        let outcome = self.extend(name, current, noted).await?;
+        let until_ms = outcome.until_ms.or(noted).unwrap_or(0);
+        if noted != Some(until_ms) {
+            notes.set(shard, &current.id, until_ms)?;
+        }
+        Ok(outcome)
+    }
+
+    /// SeaweedFS accepts a lock for an object from before versioning, and then deletes it all the
+    /// same. No test can show that without the risk of losing a shard, so a copy is locked instead.
+    async fn lock_copy(&self, shard: ShardId, name: &str, null: &Version) -> Result<Outcome, WorkFailed> {
+        let LockWorker { ctx, bucket, .. } = self.worker;
+        let _held = ctx.store.hold([shard]).await;
+        if ctx.store.entry(shard)?.is_none() {
+            return Ok(Outcome::default());
+        }
+        if bucket.versions_of(name).await?.last() == Some(null) {
+            bucket.copy(name, null).await?;
+        }
+        let copy = bucket.versions_of(name).await?.pop().filter(|copy| !copy.is_null());
+        self.extend(name, &copy.ok_or(WorkFailed("the bucket is not versioned".into()))?, None).await
+    }
+
+    /// Extends a lock if it is due. Its end is read from the server unless it is `noted`.
+    async fn extend(&self, name: &str, version: &Version, noted: Option<u64>) -> Result<Outcome, WorkFailed> {
+        let (bucket, Some(target_ms)) = (&self.worker.bucket, self.target_ms) else {
+            return Ok(Outcome::default());
+        };
+        let until_ms = match noted {
+            Some(until_ms) => until_ms,
+            None => bucket.retention(name, &version.id).await?,
+        };
+        if until_ms >= target_ms {
+            return Ok(Outcome::locked(until_ms, None));
+        }
+        let Err(why) = bucket.set_retention(name, &version.id, target_ms).await else {
+            return Ok(Outcome::locked(target_ms, None));
+        };
+        // Somebody else may have set a longer lock.
+        let until_ms = bucket.retention(name, &version.id).await.unwrap_or(until_ms);
+        Ok(Outcome::locked(until_ms, (until_ms < target_ms).then(|| why.to_string())))
+    }
+
+    async fn delete_expired(&self, name: &str, versions: &[Version]) -> Outcome {
+        let expired = &versions[..count_expired(versions, self.worker.period, self.now_ms)];
+        if self.may_delete
+            && let Err(error) = self.delete(name, expired).await
+        {
+            tracing::info!(%error, name, "old versions stay until the next pass");
+        }
+        Outcome { has_postponed: !self.may_delete && !expired.is_empty(), ..Outcome::default() }
+    }
+
+    /// Deletes from the oldest up, so that no hidden version becomes current.
+    async fn delete(&self, name: &str, versions: &[Version]) -> Result<(), WorkFailed> {
+        for version in versions {
+            self.worker.ctx.store.check_may_delete().await?;
+            if !self.worker.bucket.delete(name, &version.id).await? {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// How many of the oldest versions and markers no state within the period needs. The null version
+/// is never locked.
+fn count_expired(versions: &[Version], period: LockPeriod, now_ms: u64) -> usize {
+    let is_expired = |(at, version): &(usize, &Version)| {
+        let has_ended = |next: &Version| version.is_null() || period.until_ms(next.created_ms) <= now_ms;
+        version.size.is_none() || versions.get(at + 1).is_some_and(has_ended)
+    };
+    versions.iter().enumerate().take_while(is_expired).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+
+    #[test]
+    fn a_version_expires_a_period_after_it_was_replaced_and_its_marker_with_it() {
+        let versions = [(0, Some(1)), (100, None), (120, Some(1)), (150, Some(1))].map(|(day, size)| {
+            let mut version = Version::default();
+            (version.created_ms, version.size) = (day * DAY, size);
+            version
+        });
+        let period = "30d".to_owned().try_into().unwrap();
+        assert_eq!(
+            [139, 140, 189, 190, 999].map(|day| count_expired(&versions, period, day * DAY)),
+            [0, 2, 2, 3, 3]
+        );
+    }
+}
