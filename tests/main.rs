@@ -38,6 +38,7 @@ mod outages;
 mod output;
 mod providers;
 mod put_only;
+mod ransomware;
 mod readme;
 mod recode;
 mod repair;

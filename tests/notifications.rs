@@ -3,6 +3,7 @@
 use crate::agent::{agent, job, stop};
 use crate::harness::scratch::{Ran, Scratch};
 use crate::harness::{farshore, free_port, wait_for};
+use crate::ransomware::noise;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -192,4 +193,20 @@ fn an_agent_reports_promises_drills_and_health() {
     hook.wait_for("CLUSTER_UNREACHABLE", "new");
     stop(running);
     assert_eq!(hook.changes("RPO_MISSED").len(), 1);
+}
+
+#[test]
+fn an_agent_reports_an_encrypted_source_and_its_good_backup_does_not_end_that() {
+    let (s, hook) = (Scratch::start(), Receiver::start());
+    (0..10).for_each(|number| s.write(&format!("docs/{number}"), "text ".repeat(100)));
+    s.dev.ok(&["backup", &s.expand("@/docs")]);
+    (0..10).map(|number| format!("docs/{number}")).for_each(|name| s.write(&name, noise(&name, 500)));
+    let job = "[[job]]\nname = 'docs'\npaths = ['@/docs']\nschedule = 'yearly'";
+    s.write("agent.toml", s.expand(&format!("state = '@/state'\nnotify = ['{}/json']\n{job}", hook.url)));
+    s.write("state/agent.json", r#"{"docs": {"served_ms": 1000000000000}}"#);
+    let running = agent(&s.dev, &s.path("agent.toml"));
+    hook.wait_for("SOURCE_ENCRYPTED", "new job docs");
+    stop(running);
+    let state: Value = serde_json::from_slice(&fs::read(s.path("state/notify.json")).unwrap()).unwrap();
+    assert!(state["problems"].to_string().contains("SOURCE_ENCRYPTED"), "{state}");
 }

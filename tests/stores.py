@@ -4,7 +4,8 @@
     tests/buckets.py tests/garage target/buckets/python/bin/python tests/stores.py FARSHORE [SERVER...]
 
 The two wrappers start Azurite and Garage. This starts MinIO, SeaweedFS, and rclone's SFTP and WebDAV
-servers. Each server holds two of a cluster's three stores.
+servers. Each server holds two of a cluster's three stores. If LOCK_TESTS is set, it is a command that is run
+instead, against two buckets with Object Lock.
 """
 
 import contextlib
@@ -30,6 +31,7 @@ from clouds import HEADERS, KEYS, objects_below
 FARSHORE = Path(sys.argv[1]).resolve()
 ID, SECRET = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]
 GARAGE = os.environ["FARSHORE_TEST_BUCKETS"].split()[0].split("=")[1]
+START_DIR, START_ENV = Path.cwd(), dict(os.environ)
 # The keys that a server on a file system can hold side by side.
 FILE_KEYS = ["/a/b", "/a.b", "/%%self", "/ %2F+?#&<> x", "/日本/🦀", "/" + "é" * 100]
 
@@ -189,6 +191,13 @@ def conform(stack, name):
     wait_for("rclone leaves no files", lambda: not list(Path("tmp").glob("farshore-*")))
 
 
+def test_locks(stack, name):
+    endpoint = SERVERS[name](stack)[0].removeprefix("s3:").split(f"/{BUCKET}/")[0]
+    for bucket in ["locked0", "locked1"]:
+        s3_client(endpoint).create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+    subprocess.run(os.environ["LOCK_TESTS"], shell=True, check=True, cwd=START_DIR, env=START_ENV | {"FARSHORE_TEST_LOCKING": endpoint})
+
+
 def main():
     # Farshore must find the region of Garage and MinIO by itself.
     del os.environ["AWS_REGION"]
@@ -199,7 +208,7 @@ def main():
                 Path(folder).mkdir()
             os.environ.update(HOME=work, TMPDIR=f"{work}/tmp", RCLONE_CONFIG=f"{work}/rclone.conf")
             os.environ.update(FARSHORE_PROFILE="shore/profile.toml", FARSHORE_REPOSITORY="main", FARSHORE_PASSWORD="test")
-            conform(stack, name)
+            (test_locks if "LOCK_TESTS" in os.environ else conform)(stack, name)
         print(f"{name} conforms", flush=True)
 
 

@@ -23,7 +23,7 @@ struct State {
 }
 
 pub struct Proxy {
-    url: String,
+    pub url: String,
     state: Arc<State>,
 }
 

@@ -1,6 +1,8 @@
 //! An S3 server on loopback that behaves like Backblaze B2: it keeps every version, and answers a
 //! conditional PUT with 501. It checks no signatures, and notes whose key each request names.
 
+pub mod locks;
+
 use axum::body::{Bytes, HttpBody};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
@@ -31,6 +33,7 @@ pub struct Contents {
     pub classes: BTreeMap<String, String>,
     pub refuses_writes: bool,
     pub refuses_to_delete_versions: bool,
+    pub locks: locks::Locks,
 }
 
 pub struct S3 {
@@ -76,6 +79,11 @@ async fn answer(
     body: Bytes,
 ) -> Response {
     let mut contents = contents.lock().unwrap();
+    let date = jiff::fmt::rfc2822::DateTimePrinter::new().timestamp_to_rfc9110_string(&contents.locks.now());
+    ([("date", date.unwrap())], respond(&mut contents, method, &uri, &headers, body)).into_response()
+}
+
+fn respond(contents: &mut Contents, method: Method, uri: &Uri, headers: &HeaderMap, body: Bytes) -> Response {
     contents.requests += 1;
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap());
     if let Some((_, scope)) = header("authorization").and_then(|value| value.split_once("Credential=")) {
@@ -93,17 +101,32 @@ async fn answer(
     }
     let query = |name: &str| uri.query()?.split('&').find_map(|pair| pair.strip_prefix(&format!("{name}=")));
     let Some(key) = uri.path().strip_prefix(&format!("{BUCKET}/")) else {
-        return contents
-            .list(&query("prefix").unwrap_or_default().replace("%2F", "/"), query("delimiter").is_some());
+        let [prefix, key, id] = ["prefix", "key-marker", "version-id-marker"]
+            .map(|name| query(name).unwrap_or_default().replace("%2F", "/"));
+        return match (query("versions"), query("versioning")) {
+            (Some(_), _) => contents.list_versions(&prefix, (&key, id.parse().unwrap_or(0))),
+            (_, Some(_)) => "<Status>Enabled</Status>".into_response(),
+            _ => contents.list(&prefix, query("delimiter").is_some()),
+        };
     };
     let version = query("versionId").map(|id| id.parse().unwrap_or(0));
     contents.classes.extend(header("x-amz-storage-class").map(|class| (key.into(), class.into())));
     match (method, version) {
+        (method, Some(id)) if query("retention").is_some() => contents.locks.retention(&method, id, &body),
         (Method::PUT, _) if contents.refuses_writes => StatusCode::FORBIDDEN.into_response(),
         (Method::PUT, _) if header("if-none-match").is_some() => StatusCode::NOT_IMPLEMENTED.into_response(),
-        (Method::PUT, _) => contents.add(key, Some(body)),
-        (Method::DELETE, None) => contents.add(key, None),
-        (Method::DELETE, Some(_)) if contents.refuses_to_delete_versions => {
+        (Method::PUT, _) => match header("x-amz-copy-source").and_then(|from| from.split_once("?versionId="))
+        {
+            Some((_, id)) => {
+                let (_, bytes) =
+                    contents.objects[key].iter().find(|(other, _)| other.to_string() == id).unwrap();
+                contents.add(key, bytes.clone(), headers);
+                "<CopyObjectResult><ETag>e</ETag></CopyObjectResult>".into_response()
+            }
+            None => contents.add(key, Some(body), headers),
+        },
+        (Method::DELETE, None) => contents.add(key, None, headers),
+        (Method::DELETE, Some(id)) if contents.refuses_to_delete_versions || contents.locks.holds(id) => {
             StatusCode::FORBIDDEN.into_response()
         }
         (Method::DELETE, Some(version)) => {
@@ -125,7 +148,8 @@ impl Contents {
         self.objects.iter().filter(|(key, _)| key.ends_with(suffix)).map(|(_, all)| all.len()).sum()
     }
 
-    fn add(&mut self, key: &str, bytes: Option<Bytes>) -> Response {
+    fn add(&mut self, key: &str, bytes: Option<Bytes>, headers: &HeaderMap) -> Response {
+        self.locks.add(self.requests, headers);
         self.objects.entry(key.into()).or_default().push((self.requests, bytes));
         [("etag", "\"e\"".to_owned()), ("x-amz-version-id", self.requests.to_string())].into_response()
     }
@@ -136,10 +160,16 @@ impl Contents {
             .get(key)
             .and_then(|all| all.iter().rfind(|(id, _)| version.is_none_or(|v| v == *id)));
         let Some((id, Some(bytes))) = found else { return StatusCode::NOT_FOUND.into_response() };
+        if self.locks.unreadable.contains(id) {
+            return StatusCode::BAD_REQUEST.into_response();
+        }
         let about = [("etag", "\"e\"".to_owned()), ("x-amz-version-id", id.to_string())];
         let Some((from, to)) = range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-')) else {
             return (about, bytes.clone()).into_response();
         };
+        if from.parse::<usize>().unwrap() >= bytes.len() {
+            return StatusCode::RANGE_NOT_SATISFIABLE.into_response();
+        }
         let (from, to) = (from.parse::<usize>().unwrap(), to.parse::<usize>().unwrap().min(bytes.len() - 1));
         let range = [("content-range", format!("bytes {from}-{to}/{}", bytes.len()))];
         (StatusCode::PARTIAL_CONTENT, about, range, bytes.slice(from..=to)).into_response()

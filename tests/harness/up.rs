@@ -55,12 +55,17 @@ impl Up {
 
     /// Like [`Up::start`], with environment variables that the nodes inherit.
     pub fn start_where(work: &Path, name: &str, args: &[&str], vars: &[(&str, &str)]) -> Self {
+        let mut command = bare(work);
+        command.envs(vars.iter().copied()).args(["up", "--dir", name]).args(args);
+        Up::of_command(work, name, command)
+    }
+
+    /// Like [`Up::start`], for any command that runs `up --dir NAME`.
+    pub fn of_command(work: &Path, name: &str, mut command: Command) -> Self {
         let dir = work.join(name);
         let _ = fs::remove_file(dir.join("cluster.json"));
         let log = fs::File::create(dir.with_extension("log")).unwrap();
-        let mut command = bare(work);
-        command.envs(vars.iter().copied());
-        command.args(["up", "--dir", name]).args(args).stdout(log.try_clone().unwrap()).stderr(log);
+        command.stdout(log.try_clone().unwrap()).stderr(log);
         let mut up = Up { work: work.into(), dir, process: command.process_group(0).spawn().unwrap() };
         let deadline = Instant::now() + Duration::from_secs(120);
         while !up.dir.join("cluster.json").exists() {

@@ -1,0 +1,167 @@
+//! Everything that the nodes' keys allow is done to the buckets, and the runbook undoes it.
+
+use super::noise;
+use super::site::{Site, purge, snapshot_ids, wait_for_status};
+use crate::harness::tree_differences;
+use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use jiff::Timestamp;
+use std::fs;
+use std::process::Command;
+
+#[test]
+fn the_runbook_recovers_from_an_attacker_with_the_keys() {
+    attack_and_recover(&Site::on_mocks());
+}
+
+#[test]
+#[ignore = "needs a server: .ci/long stores"]
+fn the_runbook_recovers_on_a_real_server() {
+    attack_and_recover(&Site::on_server("attack"));
+}
+
+fn attack_and_recover(site: &Site) {
+    let up = site.up("shore", 2, &[]);
+    up.init();
+    site.back_up(&up, "first", 300_000);
+    site.back_up(&up, "second", 300_000);
+    let (snapshots, saved_at) = (snapshot_ids(&mut up.command()), Timestamp::now().to_string());
+    std::thread::sleep(3 * site.period);
+    wait_for_status(&up, "protected until");
+
+    site.mocks.iter().for_each(|mock| mock.contents().locks.frozen_at = Some(Timestamp::now()));
+    purge(&up);
+    drop(up);
+    (0..2).for_each(|at| destroy(site, at));
+    failed(site.offline(&["snapshots"]).output().unwrap(), 13, "has older versions");
+    plant_cluster(site);
+    ["shore", "nas"].iter().for_each(|dir| fs::remove_dir_all(site.work().join(dir)).unwrap());
+
+    assert_restores(&mut site.offline(&["--as-of", &saved_at]), &site.source());
+    failed(
+        site.offline(&["--as-of=2020-01-01", "snapshots"]).output().unwrap(),
+        13,
+        "no catalogue of that time",
+    );
+    failed(site.offline(&["--as-of=2999-01-01", "snapshots"]).output().unwrap(), 1, "in the future");
+
+    let (up, again) = follow_runbook(site);
+    let restored = site.work().join("back").join(site.source().strip_prefix("/").unwrap());
+    assert_eq!(tree_differences(&site.source(), &restored), "");
+    wait_for_status(&up, "protected until");
+    let recovered = snapshot_ids(&mut up.command());
+    assert_eq!((recovered.len(), &recovered[..2]), (3, &snapshots[..]));
+    up.stop();
+    // The attacker's catalogue stays hidden, and the command can be repeated.
+    assert_eq!(snapshot_ids(&mut site.offline(&[])), recovered);
+    assert_eq!(snapshot_ids(&mut site.offline(&["--as-of", &Timestamp::now().to_string()])), recovered);
+    assert_eq!(snapshot_ids(&mut Up::of_command(site.work(), "new", again).command()), recovered);
+}
+
+/// Overwrites every key, and deletes every older version that the server lets go.
+fn destroy(site: &Site, at: usize) {
+    let (bucket, names) = (site.client(at), site.versions(at));
+    site.runtime.block_on(async {
+        for (number, (name, versions)) in names.iter().enumerate() {
+            bucket.put(name, noise(name, versions[0].size.unwrap_or(0) as usize).into()).await.unwrap();
+            for version in versions {
+                bucket.delete(name, &version.id).await.unwrap();
+            }
+            if number % 2 == 0 {
+                bucket.hide(name).await.unwrap();
+            }
+        }
+    });
+}
+
+/// Copies the stores of a new cluster, with a repository of the same name, over the buckets.
+fn plant_cluster(site: &Site) {
+    let other = Up::start(site.work(), "other", &["a/x=./planted0", "b/x=./planted1"]);
+    other.init();
+    other.stop();
+    for at in 0..2 {
+        let (bucket, dir) = (site.client(at), site.work().join(format!("planted{at}")));
+        for name in
+            passed(Command::new("find").arg(&dir).args(["-type", "f", "-printf", "%P\n"]).output().unwrap())
+                .lines()
+        {
+            site.runtime.block_on(bucket.put(name, fs::read(dir.join(name)).unwrap().into())).unwrap();
+        }
+    }
+}
+
+/// Runs the tagged blocks, with the first time of the timeline. Also returns the command of the recovery.
+fn follow_runbook(site: &Site) -> (Up, Command) {
+    let shell = |block: &str, when: &str| {
+        let (mut shell, like) = (Command::new("bash"), bare(site.work()));
+        shell
+            .env_clear()
+            .envs(like.get_envs().filter_map(|(name, value)| Some((name, value?))))
+            .current_dir(site.work());
+        let typed = block.replace("/srv/", "./").replace("/mnt/", "./").replace("/home", "source");
+        shell.args([
+            "-ec",
+            &typed
+                .replace("farshore up", "exec farshore up")
+                .replace("farshore ", concat!(env!("CARGO_BIN_EXE_farshore"), " ")),
+        ]);
+        shell.envs([("A", site.locked(0)), ("B", site.locked(1)), ("WHEN", when.into())]);
+        shell
+    };
+    let page = include_str!("../../docs/runbooks/after-ransomware.md");
+    let blocks: Vec<&str> =
+        page.split("```sh anywhere").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
+    let [timeline, restore, recover, back_up] = blocks[..] else { panic!("{blocks:?}") };
+
+    let events = passed(shell(timeline, "").output().unwrap());
+    eprintln!("{events}");
+    let (when, first) = events.lines().nth(1).unwrap().split_once("  ").unwrap();
+    assert_eq!(first.trim(), "2 snapshots removed, 0 left");
+    assert!(events.contains("shards overwritten") && events.contains("another cluster"));
+    passed(shell(restore, when).output().unwrap());
+    let up = Up::of_command(site.work(), "new", shell(recover, when));
+    eprintln!("{}", up.log());
+    passed(shell(back_up, when).output().unwrap());
+    (up, shell(recover, when))
+}
+
+/// A recovery by the attacker writes a catalogue of a later era, also into the directory. One bucket is
+/// then encrypted on the server.
+#[test]
+fn a_later_era_is_rolled_back_in_buckets_without_locks_and_in_a_directory() {
+    let site = Site::on_mocks();
+    site.mocks.iter().for_each(|mock| mock.contents().refuses_to_delete_versions = true);
+    let up = site.up("shore", 0, &[]);
+    up.init();
+    site.back_up(&up, "file", 300_000);
+    let snapshots = snapshot_ids(&mut up.command());
+    up.stop();
+    let as_of = format!("--as-of={}", Timestamp::now());
+    let attacker = site.up("attacker", 0, &["--recover"]);
+    purge(&attacker);
+    site.back_up(&attacker, "ransom note", 100);
+    let (planted, later) = (snapshot_ids(&mut attacker.command()), format!("--as-of={}", Timestamp::now()));
+    fs::remove_file(site.source().join("ransom note")).unwrap();
+    assert_eq!(snapshot_ids(&mut site.offline(&["--store=nas", &as_of])), snapshots);
+    failed(
+        bare(site.work()).args(["--store=nas", &as_of, "snapshots"]).output().unwrap(),
+        1,
+        "with versions",
+    );
+
+    for (key, _) in site.versions(0).iter().filter(|(_, all)| all.last().unwrap().size.is_some()) {
+        site.runtime.block_on(site.client(0).put(key, noise(key, 300).into())).unwrap();
+        let contents = &mut *site.mocks[0].contents();
+        contents.locks.unreadable.push(contents.objects[&format!("x0/{key}")].last().unwrap().0);
+    }
+    let up = site.up("new", 0, &["--recover", &as_of]);
+    drop(attacker);
+    assert_eq!(snapshot_ids(&mut up.command()), snapshots);
+    assert_restores(&mut up.command(), &site.source());
+    assert_eq!(snapshot_ids(&mut site.offline(&["--store=nas"])), snapshots);
+    assert_eq!(snapshot_ids(&mut site.offline(&[&later])), planted, "a rollback destroys nothing");
+
+    // Junk and markers from before the time hide nothing either.
+    up.stop();
+    (0..2).for_each(|at| destroy(&site, at));
+    assert_restores(&mut site.offline(&["--as-of", &Timestamp::now().to_string()]), &site.source());
+}
