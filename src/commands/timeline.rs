@@ -7,7 +7,7 @@ use crate::output::json::{self, Time};
 use crate::output::table::{Table, left};
 use crate::output::terminal::warn;
 use crate::output::text::count;
-use crate::output::zone;
+use farshore_core::units::rfc3339;
 use farshore_node::offline::as_of::{Event, EventKind, timeline};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -40,12 +40,11 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     if global.json {
         events.iter().for_each(|event| json::print(&line(event)));
     } else if events.is_empty() {
-        println!("These versions show no removed snapshot, and no overwritten or deleted shard.");
+        println!("The number of snapshots never fell, and no shard in use was overwritten or deleted.");
     } else {
         let mut table = Table::new(["JUST AFTER", "EVENT"].map(left));
         for event in &events {
-            let before_ms = event.at_ms.saturating_sub(1);
-            table.row([format!("{}.{:03}", zone::time(before_ms), before_ms % 1_000), line(event).summary]);
+            table.row([rfc3339(event.at_ms.saturating_sub(1)), line(event).summary]);
         }
         println!("{table}\nGive one of these times to --as-of for the state before its event.");
     }

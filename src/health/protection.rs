@@ -27,7 +27,8 @@ impl Protection {
     pub fn of(details: &StatusDetails) -> Self {
         let locking = || details.facts.values().filter(|facts| facts.lock_period_ms > 0);
         let unprotected = details.facts.values().find_map(|facts| facts.unprotected_stripes);
-        let until_ms = earliest_end(locking()).filter(|_| unprotected == Some(0));
+        let is_complete = unprotected == Some(0) && locking().all(|facts| facts.missing_shards == 0);
+        let until_ms = earliest_end(locking()).filter(|_| is_complete);
         Protection {
             locking_nodes: locking().count(),
             expiring_nodes: locking().filter(|facts| facts.lock_problem.is_some()).count(),
@@ -47,6 +48,9 @@ impl Protection {
         let verdict = match (self.until_ms, self.unprotected) {
             (Some(until_ms), _) => format!("protected until {}", date(until_ms)),
             (None, Some(1..)) => "NOT protected".into(),
+            (None, _) if self.expiring_nodes > 0 => {
+                "NOT protected: some locks have ended, or cannot be read".into()
+            }
             (None, _) => "protection is not confirmed yet".into(),
         };
         (self.locking_nodes > 0)
@@ -63,7 +67,7 @@ fn earliest_end<'a>(nodes: impl Iterator<Item = &'a NodeFacts>) -> Option<u64> {
 pub(super) fn describe_locks(stores: &[Option<&NodeFacts>]) -> Option<String> {
     let locking = || stores.iter().flatten().copied().filter(|facts| facts.lock_period_ms > 0);
     let period = span(locking().map(|facts| facts.lock_period_ms).min()?);
-    let end = earliest_end(locking()).map_or("not confirmed yet".into(), |ms| format!("until {}", date(ms)));
+    let end = earliest_end(locking()).map_or("not confirmed".into(), |ms| format!("until {}", date(ms)));
     Some(format!("locked for {period}, {end}"))
 }
 

@@ -48,7 +48,7 @@ pub async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Resul
     let mut state = saved.settings_only();
     state.configure(args)?;
     let assessed = async {
-        let (stored, found) = load(&given, at_ms, global).await?;
+        let (stored, found) = load(&given, &saved, args.accept_less, global).await?;
         let recovery = assess(&stored, &given, &found, &unusable, args.accept_less, global)?;
         Ok::<_, Exit>((recovery, found, stored.offline.view.counts().snapshots))
     };
@@ -79,13 +79,15 @@ async fn has_shards(store: &Store, at_ms: Option<u64>) -> bool {
 /// The cluster in the stores, and the node directories of each.
 async fn load(
     given: &[(Region, Store)],
-    at_ms: Option<u64>,
+    saved: &State,
+    accept_less: bool,
     global: &Global,
 ) -> Result<(StoredCluster, Vec<Vec<NodeDir>>), Exit> {
-    if let Some(at_ms) = at_ms {
+    if let Some(at_ms) = as_of::time(global)? {
         probe::inspect(&Vec::from_iter(given.iter().filter(|(_, store)| store.is_directory()).cloned()))
             .await?;
-        return rollback::inspect(given.iter().map(|(_, store)| store), at_ms, global).await;
+        return rollback::inspect(given.iter().map(|(_, store)| store), at_ms, saved, accept_less, global)
+            .await;
     }
     let found = probe::inspect(given).await?;
     if found.iter().all(Vec::is_empty) {

@@ -16,10 +16,22 @@ use futures_util::future::try_join_all;
 pub(super) async fn inspect(
     stores: impl Iterator<Item = &Store>,
     at_ms: u64,
+    saved: &State,
+    accept_less: bool,
     global: &Global,
 ) -> Result<(StoredCluster, Vec<Vec<NodeDir>>), Exit> {
     let (stored, stores) = open(stores, at_ms, global).await?;
     Rollback::prepare(&stores, &stored.offline).await.map_err(Exit::failure)?;
+    // An old command, run again after the next accident, must not undo all backups since.
+    let is_second =
+        saved.recovered_as_of.is_some() || stores.iter().any(|store| store.has_rollback_after(at_ms));
+    let is_unfinished = saved.recovery.as_ref().is_some_and(|recovery| recovery.as_of == Some(at_ms));
+    if is_second && !is_unfinished && !accept_less {
+        return Err(Exit::failure(
+            "these stores were rolled back before, and another rollback hides the backups made since. Nothing \
+             was changed; leave out --as-of to continue from the latest state, or add --accept-less",
+        ));
+    }
     Ok((stored, stores.into_iter().map(|store| store.nodes).collect()))
 }
 
@@ -28,7 +40,10 @@ pub(super) async fn run(state: &State, global: &Global) -> Result<(), Exit> {
     let Some(Recovery { history, as_of: Some(at_ms), .. }) = state.recovery.clone() else { return Ok(()) };
     print_info(
         global,
-        &format!("Rolling the stores back to {}. Later changes remain as old versions.", zone::time(at_ms)),
+        &format!(
+            "Rolling the stores back to {}. Later backups remain only as old versions.",
+            zone::time(at_ms)
+        ),
     );
     let global = &Global { history, ..global.clone() };
     let (stored, stores) = open(state.stores.iter().map(|member| &member.store), at_ms, global).await?;

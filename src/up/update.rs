@@ -29,6 +29,7 @@ pub async fn follow_moves(
             let moved = member.store.updated(store.clone());
             if is_alike && matches!(has_markers(dir, member, &moved).await, Ok(Some(true))) {
                 check_complete(member, &moved, global).await?;
+                probe::write_to(&moved, &[]).await?;
                 warn(global, &format!("store {label} has moved from {} to {moved}", member.store));
                 member.store = moved;
                 // Each start links the shards to the saved location, if there is no link.

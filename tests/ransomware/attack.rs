@@ -24,9 +24,9 @@ fn attack_and_recover(site: &Site) {
     up.init();
     site.back_up(&up, "first", 300_000);
     site.back_up(&up, "second", 300_000);
-    let (snapshots, saved_at) = (snapshot_ids(&mut up.command()), Timestamp::now().to_string());
     std::thread::sleep(3 * site.period);
     wait_for_status(&up, "protected until");
+    let (snapshots, saved_at) = (snapshot_ids(&mut up.command()), Timestamp::now().to_string());
 
     site.mocks.iter().for_each(|mock| mock.contents().locks.frozen_at = Some(Timestamp::now()));
     purge(&up);
@@ -34,6 +34,11 @@ fn attack_and_recover(site: &Site) {
     (0..2).for_each(|at| destroy(site, at));
     failed(site.offline(&["snapshots"]).output().unwrap(), 13, "has older versions");
     plant_cluster(site);
+    let at_root = format!("shards/00/{}-0.shard", "00".repeat(16));
+    // Servers on a file system cannot hold the second key.
+    for name in [at_root.as_str(), "node1/shards/ab//note"].iter().take(1 + site.mocks.len()) {
+        (0..2).for_each(|at| site.runtime.block_on(site.client(at).put(name, "junk".into())).unwrap());
+    }
     ["shore", "nas"].iter().for_each(|dir| fs::remove_dir_all(site.work().join(dir)).unwrap());
 
     assert_restores(&mut site.offline(&["--as-of", &saved_at]), &site.source());
@@ -54,6 +59,10 @@ fn attack_and_recover(site: &Site) {
     // The attacker's catalogue stays hidden, and the command can be repeated.
     assert_eq!(snapshot_ids(&mut site.offline(&[])), recovered);
     assert_eq!(snapshot_ids(&mut site.offline(&["--as-of", &Timestamp::now().to_string()])), recovered);
+    let stores = [0, 1].map(|at| format!("p{at}/eu={}", site.locked(at)));
+    let second =
+        bare(site.work()).args(["up", "--dir=lost", "--recover", "--as-of", &saved_at]).args(stores).output();
+    failed(second.unwrap(), 1, "rolled back before");
     assert_eq!(snapshot_ids(&mut Up::of_command(site.work(), "new", again).command()), recovered);
 }
 

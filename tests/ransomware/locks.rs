@@ -68,6 +68,7 @@ fn existing_data_is_locked_while_it_is_needed_and_no_longer() {
 
     site.mocks[1].contents().locks.flaw = Some(Flaw::DeniesRetention);
     wait_for_status(&up, "LOCK_EXPIRING");
+    wait_for_status(&up, "NOT protected");
     site.mocks[1].contents().locks.flaw = None;
 
     // Junk of the right length hides too many shards for a repair, and the attacker waits.
@@ -76,6 +77,10 @@ fn existing_data_is_locked_while_it_is_needed_and_no_longer() {
     for (at, (name, _, size)) in &hidden {
         site.runtime.block_on(site.client(*at).put(name, noise("junk", *size as usize).into())).unwrap();
     }
+    // A good copy does not replace its original either.
+    let copied = data_versions(&site, 1).pop().unwrap();
+    site.runtime.block_on(site.client(1).copy(&copied.0, &site.versions(1)[&copied.0][0])).unwrap();
+    hidden.push((1, copied));
     wait_for_status(&up, "DATA_UNREADABLE");
     sleep(site.period * 3 / 2);
     for (at, (_, id, _)) in &hidden {
@@ -84,6 +89,21 @@ fn existing_data_is_locked_while_it_is_needed_and_no_longer() {
 
     purge(&up);
     wait_until_garbage_is_gone(&site);
+}
+
+#[test]
+fn garbage_whose_lock_is_too_short_gets_the_whole_period() {
+    let site = Site::on_mocks();
+    site.mocks[0].contents().refuses_to_delete_versions = true;
+    let up = site.up("shore", 0, &[]);
+    up.init();
+    site.back_up(&up, "file", 300_000);
+    let (name, id, _) = data_versions(&site, 0).remove(0);
+    purge(&up);
+    wait_for("the shard has a marker", || site.versions(0)[&name].len() > 1);
+    up.stop();
+    let _up = Up::start(site.work(), "shore", &[&format!("aws/eu={}&lock=30d", site.store(0))]);
+    wait_for("it is locked", || site.mocks[0].contents().locks.holds(id.parse().unwrap()));
 }
 
 /// The name, version id and size of each version of a data shard.

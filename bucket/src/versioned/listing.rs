@@ -29,6 +29,11 @@ impl Version {
         self.id == "null"
     }
 
+    /// Whether it was uploaded in parts. Amazon dates such a version at the start of its upload.
+    pub fn is_multipart(&self) -> bool {
+        self.etag.contains('-')
+    }
+
     /// Whether both are known to have the same bytes.
     pub fn has_bytes_of(&self, other: &Version) -> bool {
         self.id == other.id || (!self.etag.is_empty() && (self.size, &self.etag) == (other.size, &other.etag))

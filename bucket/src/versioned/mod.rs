@@ -191,7 +191,9 @@ impl VersionedBucket {
     }
 
     fn path(&self, name: &str) -> String {
-        escaped(&self.key(name)).replace("%2F", "/")
+        // URL parsers resolve `.` and `..`, unless the slashes around them are escaped.
+        let has_dots = name.split('/').any(|part| part == "." || part == "..");
+        escaped(&self.key(name)).replace("%2F", if has_dots { "%2F" } else { "/" })
     }
 
     async fn ask(&self, method: Method, name: Option<&str>, query: &str) -> io::Result<String> {

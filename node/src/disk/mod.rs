@@ -287,7 +287,7 @@ impl System for Root {
 }
 
 /// Fails if a name would escape the root.
-pub(crate) fn check_name(name: &str) -> io::Result<()> {
+fn check_name(name: &str) -> io::Result<()> {
     let part = |part: &str| !part.is_empty() && part != "." && part != ".." && !part.contains('\0');
     if name.split('/').all(part) {
         return Ok(());

@@ -49,7 +49,10 @@ impl LockWorker {
         let may_delete = self.may_delete().await;
         let (mut listing, mut outcome, mut began_ms) = (self.bucket.list(""), Outcome::default(), None);
         while let Some(names) = listing.next_page().await? {
-            began_ms.get_or_insert(self.bucket.now_ms()?);
+            let now_ms = self.bucket.now_ms()?;
+            let skew_ms = now_ms as i64 - self.ctx.host.clock.now_ms() as i64;
+            self.ctx.store.object_locks.status.send_modify(|status| status.skew_ms = skew_ms);
+            began_ms.get_or_insert(now_ms);
             outcome = outcome.merge(Page::new(self, may_delete)?.maintain(names).await);
             self.ctx.store.object_locks.flush().await?;
         }

@@ -3,6 +3,7 @@
 use super::LockWorker;
 use crate::catalogue::View;
 use crate::disk::bucket::OWNER;
+use crate::store::object_locks::{LockNote, is_tombstone};
 use crate::store::{SHARDS_DIR, id_of_path};
 use crate::worker::WorkFailed;
 use farshore_bucket::lock_period::LockPeriod;
@@ -40,6 +41,7 @@ impl Outcome {
 }
 
 /// Which versions of a shard are needed.
+#[derive(PartialEq)]
 enum Needed {
     /// The current version is the shard.
     Current,
@@ -53,6 +55,7 @@ pub(super) struct Page<'a> {
     view: View,
     exported: BTreeSet<StripeId>,
     now_ms: u64,
+    first_pass_ms: u64,
     /// The end of the locks that are set now. `None` with `lock=off`.
     target_ms: Option<u64>,
     may_delete: bool,
@@ -62,7 +65,16 @@ impl<'a> Page<'a> {
     pub fn new(worker: &'a LockWorker, may_delete: bool) -> Result<Self, WorkFailed> {
         let (view, now_ms, target_ms) =
             (worker.ctx.view()?, worker.bucket.now_ms()?, worker.bucket.lock_until_ms()?);
-        Ok(Page { worker, exported: view.exported_stripes()?, view, now_ms, target_ms, may_delete })
+        let first_pass_ms = worker.ctx.store.object_locks.first_pass_ms(now_ms)?;
+        Ok(Page {
+            first_pass_ms,
+            worker,
+            exported: view.exported_stripes()?,
+            view,
+            now_ms,
+            target_ms,
+            may_delete,
+        })
     }
 
     /// A failure for one name does not stop the others.
@@ -83,20 +95,51 @@ impl<'a> Page<'a> {
             let is_ours = name == OWNER
                 || name.starts_with(PROBE_PREFIX)
                 || name.split_once('/').is_some_and(|(dir, _)| dir == SHARDS_DIR);
-            return Ok(self.delete_expired(name, if is_ours { versions } else { &[] }).await);
+            return Ok(self.expire(name, if is_ours { versions } else { &[] }, &[]).await);
+        };
+        let needed = self.needed(shard, current, versions).await?;
+        let kept = match needed {
+            Needed::Current if current.is_null() && self.target_ms.is_some() => {
+                return self.lock_copy(shard, name, current).await;
+            }
+            Needed::Current => self.kept(shard, current, versions)?,
+            Needed::All => versions.iter().filter(|version| version.size.is_some()).collect(),
+            Needed::None => Vec::new(),
         };
         let mut outcome = Outcome::default();
-        match self.needed(shard, current, versions).await? {
-            Needed::Current => outcome = self.lock_current(shard, name, current).await?,
-            Needed::None => self.worker.ctx.store.object_locks.forget(shard)?,
-            Needed::All => {
-                for version in versions.iter().filter(|version| version.size.is_some()) {
-                    outcome = outcome.merge(self.extend(name, version, None).await?);
-                }
-                return Ok(outcome);
-            }
+        for version in &kept {
+            let is_kept = needed == Needed::Current || self.is_kept(shard, version)?;
+            outcome = outcome.merge(self.lock(shard, name, version, self.target_ms, is_kept).await?);
         }
-        Ok(outcome.merge(self.delete_expired(name, versions).await))
+        Ok(if needed == Needed::All {
+            outcome
+        } else {
+            outcome.merge(self.expire(name, versions, &kept).await)
+        })
+    }
+
+    /// A replacement that reads well today may be encrypted with an attacker's key, so the original
+    /// stays too. Only the copies of a rollback, which precede the first pass, stand alone.
+    fn kept<'v>(
+        &self,
+        shard: ShardId,
+        current: &'v Version,
+        versions: &'v [Version],
+    ) -> Result<Vec<&'v Version>, WorkFailed> {
+        let older =
+            || versions[..versions.len() - 1].iter().filter(|old| old.size == current.size && !old.is_null());
+        let mut kept = Vec::new();
+        for old in older() {
+            kept.extend(self.is_kept(shard, old)?.then_some(old));
+        }
+        if kept.is_empty() && current.created_ms > self.first_pass_ms {
+            kept.extend(older().next());
+        }
+        Ok([kept, vec![current]].concat())
+    }
+
+    fn is_kept(&self, shard: ShardId, version: &Version) -> Result<bool, WorkFailed> {
+        Ok(self.worker.ctx.store.object_locks.get(shard, version)?.is_some_and(|note| note.is_kept))
     }
 
     async fn needed(
@@ -111,7 +154,7 @@ impl<'a> Page<'a> {
             let is_overwritten = versions.iter().any(|old| old.size.is_some() && !old.has_bytes_of(current));
             // Otherwise junk of the right length would be locked, while the shard's own lock ran out.
             let is_intact = !is_overwritten
-                || ctx.store.object_locks.until_ms(shard, &current.id)?.is_some()
+                || self.is_kept(shard, current)?
                 || ctx.store.verify(shard, record.map_or(entry.hash, |record| record.hash)).await.is_ok();
             if is_intact {
                 return Ok(Needed::Current);
@@ -130,21 +173,22 @@ impl<'a> Page<'a> {
         Ok(pack.and_then(|pack| pack.stripe.shards.into_iter().nth(shard.index.into())))
     }
 
-    async fn lock_current(
+    /// Locks a version until `target_ms`, and notes the result.
+    async fn lock(
         &self,
         shard: ShardId,
         name: &str,
-        current: &Version,
+        version: &Version,
+        target_ms: Option<u64>,
+        is_kept: bool,
     ) -> Result<Outcome, WorkFailed> {
-        if current.is_null() && self.target_ms.is_some() {
-            return self.lock_copy(shard, name, current).await;
-        }
         let notes = &self.worker.ctx.store.object_locks;
-        let noted = notes.until_ms(shard, &current.id)?;
-        let outcome = self.extend(name, current, noted).await?;
-        let until_ms = outcome.until_ms.or(noted).unwrap_or(0);
-        if noted != Some(until_ms) {
-            notes.set(shard, &current.id, until_ms)?;
+        let noted = notes.get(shard, version)?;
+        let noted_ms = noted.map(|note| note.until_ms);
+        let outcome = self.extend(name, version, noted_ms, target_ms).await?;
+        let note = LockNote { until_ms: outcome.until_ms.or(noted_ms).unwrap_or(0), is_kept };
+        if noted != Some(note) {
+            notes.set(shard, version, note)?;
         }
         Ok(outcome)
     }
@@ -161,12 +205,24 @@ impl<'a> Page<'a> {
             bucket.copy(name, null).await?;
         }
         let copy = bucket.versions_of(name).await?.pop().filter(|copy| !copy.is_null());
-        self.extend(name, &copy.ok_or(WorkFailed("the bucket is not versioned".into()))?, None).await
+        self.extend(
+            name,
+            &copy.ok_or(WorkFailed("the bucket is not versioned".into()))?,
+            None,
+            self.target_ms,
+        )
+        .await
     }
 
     /// Extends a lock if it is due. Its end is read from the server unless it is `noted`.
-    async fn extend(&self, name: &str, version: &Version, noted: Option<u64>) -> Result<Outcome, WorkFailed> {
-        let (bucket, Some(target_ms)) = (&self.worker.bucket, self.target_ms) else {
+    async fn extend(
+        &self,
+        name: &str,
+        version: &Version,
+        noted: Option<u64>,
+        target_ms: Option<u64>,
+    ) -> Result<Outcome, WorkFailed> {
+        let (bucket, Some(target_ms)) = (&self.worker.bucket, target_ms) else {
             return Ok(Outcome::default());
         };
         let until_ms = match noted {
@@ -184,23 +240,49 @@ impl<'a> Page<'a> {
         Ok(Outcome::locked(until_ms, (until_ms < target_ms).then(|| why.to_string())))
     }
 
-    async fn delete_expired(&self, name: &str, versions: &[Version]) -> Outcome {
-        let expired = &versions[..count_expired(versions, self.worker.period, self.now_ms)];
-        if self.may_delete
-            && let Err(error) = self.delete(name, expired).await
-        {
-            tracing::info!(%error, name, "old versions stay until the next pass");
+    /// Handles the old versions that are not `kept`.
+    async fn expire(&self, name: &str, versions: &[Version], kept: &[&Version]) -> Outcome {
+        let (expired, recent) = versions.split_at(count_expired(versions, self.worker.period, self.now_ms));
+        let expired: Vec<&Version> = expired.iter().filter(|version| !kept.contains(version)).collect();
+        let deleted = if self.may_delete { self.delete(name, &expired).await } else { Ok(()) };
+        if let Err(error) = self.lock_recent(name, recent, kept).await.and(deleted) {
+            tracing::info!(%error, name, "old versions are left for the next pass");
         }
         Outcome { has_postponed: !self.may_delete && !expired.is_empty(), ..Outcome::default() }
     }
 
+    /// A version that became garbage just after a downtime has missed its last extensions.
+    async fn lock_recent(
+        &self,
+        name: &str,
+        versions: &[Version],
+        kept: &[&Version],
+    ) -> Result<(), WorkFailed> {
+        let Some((shard, target_ms)) = id_of_path(name).zip(self.target_ms) else { return Ok(()) };
+        for (old, next) in versions.iter().zip(versions.iter().skip(1)) {
+            if old.size.is_some() && !kept.contains(&old) {
+                let until_ms = self.worker.period.until_ms(next.created_ms).min(target_ms);
+                self.lock(shard, name, old, Some(until_ms), false).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes from the oldest up, so that no hidden version becomes current.
-    async fn delete(&self, name: &str, versions: &[Version]) -> Result<(), WorkFailed> {
-        for version in versions {
-            self.worker.ctx.store.check_may_delete().await?;
-            if !self.worker.bucket.delete(name, &version.id).await? {
+    async fn delete(&self, name: &str, versions: &[&Version]) -> Result<(), WorkFailed> {
+        let (LockWorker { ctx, bucket, .. }, shard) = (self.worker, id_of_path(name));
+        for (at, version) in versions.iter().enumerate() {
+            ctx.store.check_may_delete().await?;
+            if !bucket.delete(name, &version.id).await? {
+                // A planted export may have a longer lock than the tombstone that hides it.
+                if let Some((shard, tombstone)) =
+                    shard.zip(versions[at + 1..].iter().rfind(|above| is_tombstone(above)))
+                {
+                    self.lock(shard, name, tombstone, self.target_ms, false).await?;
+                }
                 break;
             }
+            shard.map_or(Ok(()), |shard| ctx.store.object_locks.forget(shard, version))?;
         }
         Ok(())
     }

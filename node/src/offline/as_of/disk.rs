@@ -1,13 +1,14 @@
 //! A read-only [`Disk`] with the shards that had been written to a versioned bucket by some time.
 
-use super::{TOMBSTONE, shard_at};
+use super::shard_at;
+use crate::store::object_locks::is_tombstone;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_bucket::versioned::{Version, VersionedBucket, Versions};
 use farshore_core::host::{Disk, DiskFile, Space};
 use farshore_core::id::ShardId;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, file_len, hash_shard, sums_offset};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
@@ -34,23 +35,49 @@ impl AsOfDisk {
     /// markers, so they are ignored.
     pub fn candidates<'a>(&self, versions: &'a [Version]) -> Vec<&'a Version> {
         let mut candidates = Vec::<&Version>::new();
-        for version in self.earlier(versions) {
-            match version.size {
-                Some(size) if size == TOMBSTONE.len() as u64 => candidates.retain(|_| self.at_ms.is_none()),
-                Some(_) if !candidates.iter().any(|other| other.has_bytes_of(version)) => {
-                    candidates.push(version)
-                }
-                _ => {}
+        for version in
+            self.earlier(versions).filter(|version| version.size.is_some() && !is_tombstone(version))
+        {
+            if !candidates.iter().any(|other| other.has_bytes_of(version)) {
+                candidates.push(version);
             }
         }
         candidates
     }
 
-    /// The name and id of each shard, and when it was first written.
+    /// Whether a rollback had hidden the shard. It can still be read, in case the tombstone is forged.
+    pub fn is_rolled_back(&self, versions: &[Version]) -> bool {
+        let written: Vec<&Version> =
+            self.earlier(versions).filter(|version| version.size.is_some()).collect();
+        let Some(at) = self.at_ms.and(written.iter().rposition(|version| is_tombstone(version))) else {
+            return false;
+        };
+        // Another rollback may have copied it back. Junk on top of the tombstone does not revive it.
+        let is_copy = |new: &&Version| {
+            let is_original =
+                |old: &&Version| old.has_bytes_of(new) || (old.is_multipart() && old.size == new.size);
+            at == 0 || written[..at].iter().any(is_original)
+        };
+        !written[at + 1..].iter().any(is_copy)
+    }
+
+    /// The node's prefix and the id of each shard that is not rolled back, and when it was first written.
     pub fn shards(&self) -> impl Iterator<Item = (&str, ShardId, u64)> {
-        self.versions.iter().filter_map(|(name, versions)| {
-            Some((name.as_str(), shard_at(name)?.1, self.candidates(versions).first()?.created_ms))
-        })
+        self.versions.iter().filter(|(_, versions)| !self.is_rolled_back(versions)).filter_map(
+            |(name, versions)| {
+                let (prefix, id) = shard_at(name)?;
+                Some((prefix, id, self.candidates(versions).first()?.created_ms))
+            },
+        )
+    }
+
+    /// The prefixes of the nodes. The oldest shard tells whether the store itself is one, since a
+    /// planted shard must not hide the real nodes.
+    pub fn prefixes(&self) -> Vec<String> {
+        let is_node =
+            self.shards().min_by_key(|(.., at_ms)| *at_ms).is_some_and(|(prefix, ..)| prefix.is_empty());
+        let prefixes: BTreeSet<&str> = self.shards().map(|(prefix, ..)| prefix).collect();
+        prefixes.into_iter().filter(|prefix| prefix.is_empty() == is_node).map(String::from).collect()
     }
 
     /// The version that is read. A shard's name stands for its bytes, so that is the oldest intact one.

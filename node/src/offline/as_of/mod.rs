@@ -14,7 +14,7 @@ pub use timeline::{Event, EventKind, timeline};
 
 use super::{Forks, NodeDir, Offline, OfflineError, find_nodes, open_among};
 use crate::catalogue_rebuild::FoundStripes;
-use crate::disk::check_name;
+use crate::store::object_locks::is_tombstone;
 use crate::store::{SHARDS_DIR, id_of_path};
 use disk::AsOfDisk;
 use farshore_bucket::versioned::VersionedBucket;
@@ -24,11 +24,6 @@ use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-
-/// A rollback writes this over each shard that it hides. Unlike a delete marker, it can be locked.
-/// It is recognized by its length.
-const TOMBSTONE: &[u8] =
-    b"farshore: this shard was written after the time to which the store was rolled back\n";
 
 /// How many pages of versions [`has_older_shards`] reads.
 const SEARCHED_PAGES: usize = 10;
@@ -58,13 +53,26 @@ impl PastStore {
         };
         let disk = past.clone().map_or(current.clone(), |past| past as Arc<dyn Disk>);
         let node = |prefix| NodeDir { store: name.clone(), disk: disk.clone(), prefix };
-        let nodes = find_nodes(disk.as_ref()).await?.into_iter().map(node).collect();
+        let prefixes = match &past {
+            Some(past) => past.prefixes(),
+            None => find_nodes(disk.as_ref()).await?,
+        };
+        let nodes = prefixes.into_iter().map(node).collect();
         Ok(PastStore { nodes, name, current, past })
     }
 
     /// Its server's time in Unix milliseconds, if it has versions.
     pub fn now_ms(&self) -> Option<u64> {
         self.past.as_ref()?.bucket.now_ms().ok()
+    }
+
+    /// Whether it was rolled back after this time.
+    pub fn has_rollback_after(&self, at_ms: u64) -> bool {
+        let names =
+            self.past.iter().flat_map(|past| &past.versions).filter(|(name, _)| shard_at(name).is_some());
+        names
+            .flat_map(|(_, versions)| versions)
+            .any(|version| is_tombstone(version) && version.created_ms > at_ms)
     }
 
     /// Whether it has versions. Otherwise it is read as it is now.
@@ -133,7 +141,6 @@ fn keep_last_cluster(stripes: &mut FoundStripes, written: &BTreeMap<StripeId, u6
 
 /// Splits a name below a node's `shards` directory into the node's prefix and the rest.
 fn split_prefix(name: &str) -> Option<(&str, &str)> {
-    check_name(name).ok()?;
     let is_in_shards = |rest: &str| rest.split_once('/').is_some_and(|(dir, _)| dir == SHARDS_DIR);
     [0, name.find('/')? + 1].map(|at| name.split_at(at)).into_iter().find(|(_, rest)| is_in_shards(rest))
 }

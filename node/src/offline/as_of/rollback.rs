@@ -2,11 +2,12 @@
 //! It deletes no data, so it can be repeated, also for another time.
 
 use super::disk::AsOfDisk;
-use super::{PastStore, TOMBSTONE, shard_at, split_prefix};
+use super::{PastStore, shard_at, split_prefix};
 use crate::offline::discover::path_of;
 use crate::offline::shards::list_node;
 use crate::offline::{NodeDir, Offline, clusters_in};
 use crate::store::fence;
+use crate::store::object_locks::{TOMBSTONE, is_tombstone};
 use farshore_bucket::versioned::{Version, VersionedBucket};
 use farshore_core::host::{Entropy, dir_of};
 use farshore_core::id::{ShardId, StripeId};
@@ -89,10 +90,15 @@ impl<'a> Rollback<'a> {
         let each = names.try_for_each_concurrent(NAMES_IN_FLIGHT, async |(name, versions)| {
             // A store that is one node's prefix does not own its other subdirectories.
             let prefix = split_prefix(&name).filter(|(prefix, _)| prefix.is_empty() || !is_node(""));
+            let is_in_node = store.nodes.iter().any(|node| name.starts_with(&node.prefix));
             match (prefix, shard_at(&name)) {
-                (Some(_), Some((_, id))) => self.roll_back_shard(past, &name, id, &versions).await,
-                // The marker of a planted node.
+                (Some((prefix, _)), Some((_, id))) if is_node(prefix) => {
+                    self.roll_back_shard(past, &name, id, &versions).await
+                }
+                // The shards and the marker of a planted node.
+                (Some(_), Some(_)) => bury(&past.bucket, &name, &versions).await,
                 (Some((prefix, _)), None) if !is_node(prefix) => hide(&past.bucket, &name, &versions).await,
+                _ if is_in_node && breaks_listings(&name) => hide(&past.bucket, &name, &versions).await,
                 _ => Ok(()),
             }
         });
@@ -106,21 +112,11 @@ impl<'a> Rollback<'a> {
         id: ShardId,
         versions: &[Version],
     ) -> io::Result<()> {
-        let bucket = &past.bucket;
-        let Some(wanted) = past.resolve(name).await? else {
-            if versions
-                .iter()
-                .rev()
-                .find_map(|version| version.size)
-                .is_none_or(|size| size == TOMBSTONE.len() as u64)
-            {
-                return hide(bucket, name, versions).await;
-            }
-            bucket.put(name, TOMBSTONE.into()).await?;
-            return bucket.hide(name).await;
-        };
+        let (bucket, is_needed) = (&past.bucket, self.offline.needs(id.stripe).map_err(io::Error::other)?);
+        let wanted = past.resolve(name).await?.filter(|_| is_needed || !past.is_rolled_back(versions));
+        let Some(wanted) = wanted else { return bury(bucket, name, versions).await };
         let was_current = past.earlier(versions).next_back().is_some_and(|version| version.size.is_some());
-        if was_current || self.offline.needs(id.stripe).map_err(io::Error::other)? {
+        if was_current || is_needed {
             make_current(bucket, name, &wanted, versions).await
         } else {
             hide(bucket, name, versions).await
@@ -167,6 +163,22 @@ async fn make_current(
         }
     }
     Ok(())
+}
+
+/// Hides a shard under a tombstone.
+async fn bury(bucket: &VersionedBucket, name: &str, versions: &[Version]) -> io::Result<()> {
+    if versions.iter().rfind(|version| version.size.is_some()).is_none_or(is_tombstone) {
+        return hide(bucket, name, versions).await;
+    }
+    bucket.put(name, TOMBSTONE.into()).await?;
+    bucket.hide(name).await
+}
+
+/// A node cannot list a directory that has such a name.
+fn breaks_listings(name: &str) -> bool {
+    name.contains("//")
+        || name.contains(char::is_control)
+        || name.split('/').any(|part| part == "." || part == "..")
 }
 
 async fn hide(bucket: &VersionedBucket, name: &str, versions: &[Version]) -> io::Result<()> {

@@ -6,6 +6,7 @@ use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::Export;
 use crate::catalogue_rebuild::inventory::{Source, assemble_from};
 use crate::offline::{OfflineError, StoredShards, load_newest};
+use crate::store::object_locks::is_tombstone;
 use farshore_core::health::NodeHealth;
 use farshore_core::id::{ClusterId, ShardId, StripeId};
 use futures_util::future::BoxFuture;
@@ -104,11 +105,17 @@ fn catalogue_events(mut exports: Vec<(u64, ClusterId, Export)>) -> Vec<Event> {
 }
 
 fn overwrites(stores: &[PastStore]) -> Vec<u64> {
-    let disks = stores.iter().flat_map(|store| &store.past);
-    let seconds = disks.flat_map(|past| {
-        past.shards().filter_map(|(name, ..)| past.candidates(&past.versions[name]).get(1).copied())
-    });
-    seconds.map(|version| version.created_ms).collect()
+    let mut times = Vec::new();
+    for past in stores.iter().flat_map(|store| &store.past) {
+        for (_, versions) in past.versions.iter().filter(|(name, _)| shard_at(name).is_some()) {
+            // A real tombstone has a marker on top.
+            let forged = versions.last().filter(|current| is_tombstone(current));
+            times.extend(
+                past.candidates(versions).get(1).copied().or(forged).map(|version| version.created_ms),
+            );
+        }
+    }
+    times
 }
 
 /// The shards that are current in no store, and when each got its last delete marker.

@@ -57,16 +57,17 @@ pub(super) fn of_this_node(ctx: &NodeContext) -> Result<NodeFacts, ApiError> {
         facts.missing_shards = seen.missing;
     }
     let locks = ctx.store.object_locks.status.borrow().clone();
-    (facts.lock_period_ms, facts.locked_until_ms) = (locks.period_ms, locks.until_ms);
-    facts.lock_problem = lock_problem(locks, ctx.host.clock.now_ms());
+    let server_ms = ctx.host.clock.now_ms().saturating_add_signed(locks.skew_ms);
+    facts.lock_period_ms = locks.period_ms;
+    facts.locked_until_ms = locks.until_ms.filter(|until_ms| *until_ms > server_ms);
+    facts.lock_problem = lock_problem(locks, server_ms);
     Ok(facts)
 }
 
 /// A failed pass matters once the locks no longer cover the period. One that hangs has no error.
-fn lock_problem(LockStatus { period_ms, until_ms, error }: LockStatus, now_ms: u64) -> Option<String> {
+fn lock_problem(LockStatus { period_ms, until_ms, error, .. }: LockStatus, now_ms: u64) -> Option<String> {
     let is_late = until_ms.is_some_and(|until_ms| until_ms < now_ms + period_ms / 2);
-    let problem =
-        error.or_else(|| is_late.then(|| "the extension is overdue, or the node's clock is ahead".into()));
+    let problem = error.or_else(|| is_late.then(|| "the extension is overdue".into()));
     problem.filter(|_| period_ms > 0 && until_ms < Some(now_ms + period_ms))
 }
 
