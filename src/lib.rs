@@ -39,9 +39,8 @@ mod ui;
 mod admin;
 mod agent;
 mod http;
-mod up;
-
 mod sandbox;
+mod up;
 
 mod notify;
 mod provision;
@@ -83,7 +82,7 @@ pub mod readers {
 
 /// For tests that choose ports beside `farshore dev`.
 #[doc(hidden)]
-pub use sandbox::directory::free_port;
+pub use provision::directory::free_port;
 
 use args::Command;
 use clap::error::ErrorKind;

@@ -2,9 +2,9 @@
 
 use crate::context::files::{self, read};
 use crate::exit::Exit;
+use crate::provision::directory::{self, NodeFile, POLL, free_port};
+use crate::provision::process::{Child, stop_all};
 use crate::provision::setup::{self, Layout, NewNode, node_dir};
-use crate::sandbox::directory::{self, NodeFile, POLL, free_port};
-use crate::sandbox::process::{Child, stop_all};
 use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
 use farshore_core::host::real;

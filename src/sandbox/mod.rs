@@ -2,6 +2,4 @@
 
 pub mod cluster;
 pub mod dataset;
-pub mod directory;
-pub mod process;
 pub mod scratch;

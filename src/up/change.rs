@@ -4,7 +4,7 @@ use super::state::{Member, Node, State};
 use crate::args::UpArgs;
 use crate::context::store::{self, Store};
 use crate::exit::Exit;
-use crate::sandbox::directory::free_port;
+use crate::provision::directory::free_port;
 use farshore_core::limits::{NAME_BYTES_MAX, STRIPE_SHARDS_MAX};
 use farshore_core::topology::{Name, Region};
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@ use crate::context::files;
 use crate::context::store::Store;
 use crate::exit::Exit;
 use crate::notify::{Target, parse_toml};
-use crate::sandbox::directory::UP_FILE;
+use crate::provision::directory::UP_FILE;
 use farshore_core::topology::{Name, Region};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

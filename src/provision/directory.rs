@@ -3,7 +3,7 @@
 
 use crate::context::files;
 use crate::exit::Exit;
-use crate::sandbox::process::{Child, STOP_WAIT};
+use crate::provision::process::{Child, STOP_WAIT};
 use farshore_client::api::ClusterStatus;
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
