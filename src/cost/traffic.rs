@@ -1,4 +1,4 @@
-//! Predicts the requests and bytes that nodes exchange with their buckets. `tests/costs.rs`
+//! Predicts the requests and bytes that nodes exchange with their buckets. `tests/buckets/costs.rs`
 //! compares the prediction with the counts at a real server.
 
 use farshore_bucket::lock_period::LockPeriod;

@@ -1,9 +1,9 @@
 //! Old copies of a cluster, and recoveries that missed a store.
 
+use crate::cluster::up::{bucket, from_stores};
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
 use crate::harness::{json_line, wait_for};
-use crate::up::{bucket, from_stores};
 use axum::http::StatusCode;
 use std::path::Path;
 use std::process::{Command, Output};

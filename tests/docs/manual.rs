@@ -1,6 +1,6 @@
 //! The manual stays short, and the pages, source files and tests that it names exist.
 
-use crate::tidy::{files, report, sources};
+use crate::lint::tidy::{files, report, sources};
 use std::path::Path;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");

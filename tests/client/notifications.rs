@@ -1,6 +1,6 @@
 //! End-to-end tests of notifications, against a receiver on loopback.
 
-use crate::agent::{agent, job, stop};
+use crate::client::agent::{agent, job, stop};
 use crate::harness::scratch::{Ran, Scratch};
 use crate::harness::{farshore, free_port, wait_for};
 use crate::ransomware::noise;

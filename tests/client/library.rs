@@ -2,13 +2,13 @@
 //! cancellation.
 
 #[allow(dead_code, reason = "a program's main")]
-#[path = "../client/examples/backup.rs"]
+#[path = "../../client/examples/backup.rs"]
 mod backup;
 #[allow(dead_code, reason = "a program's main")]
-#[path = "../client/examples/restore.rs"]
+#[path = "../../client/examples/restore.rs"]
 mod restore;
 #[allow(dead_code, reason = "a program's main")]
-#[path = "../client/examples/watch_progress.rs"]
+#[path = "../../client/examples/watch_progress.rs"]
 mod watch_progress;
 
 use crate::harness::{Dev, farshore, send_signal, tree_differences};

@@ -127,7 +127,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     let said = dev.ok(&["doctor"]);
     assert!(said.contains("valid for 8"), "{said}");
     // The command in the certificate alert must check the node's certificate.
-    let alerts = include_str!("../deploy/monitoring/alerts.yaml");
+    let alerts = include_str!("../../deploy/monitoring/alerts.yaml");
     let alert = alerts.split("FarshoreCertificateEnds").nth(1).unwrap();
     let next = alert.split(": farshore ").nth(1).unwrap().split('"').next().unwrap();
     let next = next.replace("/etc/farshore/node.toml", config.to_str().unwrap());

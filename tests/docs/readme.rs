@@ -60,14 +60,14 @@ fn run_script(lines: &str) -> String {
 
 #[test]
 fn the_quick_start_runs_as_written() {
-    let log = run_script(&shell_lines(include_str!("../docs/tutorials/quick-start.md")));
+    let log = run_script(&shell_lines(include_str!("../../docs/tutorials/quick-start.md")));
     assert!(log.contains("\nidentical\n") && log.contains("\nrestored without cloud-b\n"), "{log}");
 }
 
 #[test]
 fn the_readme_starts_as_written() {
     let start =
-        include_str!("../README.md").split("\n## Start\n").nth(1).unwrap().split("\n## ").next().unwrap();
+        include_str!("../../README.md").split("\n## Start\n").nth(1).unwrap().split("\n## ").next().unwrap();
     let lines = shell_lines(start).replace("s3://", "./s3/").replace("gs://", "./gs/").replace("/mnt/", "./");
     let (up, rest) = lines.split_once('\n').unwrap();
     let wait = "while [ ! -e shore/cluster.json ]; do sleep 1; done";
@@ -78,6 +78,6 @@ fn the_readme_starts_as_written() {
 
 #[test]
 fn the_first_hour_runs_as_written() {
-    let log = run_script(&shell_lines(include_str!("../docs/tutorials/first-hour.md")));
+    let log = run_script(&shell_lines(include_str!("../../docs/tutorials/first-hour.md")));
     assert!(log.contains("NODE_DOWN") && log.contains("REGION_FATAL"), "{log}");
 }

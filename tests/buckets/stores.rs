@@ -1,10 +1,10 @@
 //! Stores as they really are: throttled, priced, moved, given twice, or inside the backed-up tree.
 //! tests/stores.py uses real servers.
 
+use crate::cluster::up::{bucket, from_stores};
 use crate::harness::objects::{Object, Objects};
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
-use crate::up::{bucket, from_stores};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

@@ -1,0 +1,22 @@
+//! Backups, restores and the other commands of a client.
+
+mod agent;
+mod browse;
+mod bundles;
+mod cache;
+mod console;
+mod drill;
+mod fidelity;
+mod filters;
+mod in_place;
+mod keys;
+mod library;
+mod notifications;
+mod output;
+mod put_only;
+mod retention;
+mod selection;
+mod signals;
+mod sources;
+mod trace;
+mod typed_input;

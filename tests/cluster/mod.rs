@@ -1,0 +1,19 @@
+//! Running clusters: their failures, changes and recoveries.
+
+mod alarms;
+mod damage;
+mod disaster;
+mod end_to_end;
+mod full;
+mod join;
+mod kill_nine;
+mod lost_keys;
+mod migrate;
+mod outages;
+mod predictions;
+mod providers;
+mod recode;
+mod repair;
+mod sessions;
+pub mod up;
+mod upgrade;

@@ -1,0 +1,6 @@
+//! The manual's commands and the deployment files work as written.
+
+mod deploy;
+mod manual;
+mod readme;
+mod runbook;
