@@ -158,6 +158,8 @@ pub mod events;
 
 pub mod progress;
 
+mod spool;
+
 #[doc(hidden)]
 pub mod local;
 

@@ -4,8 +4,8 @@
 //! for each. Servers sort `a.b` before `a/b` and a walk does not, so the listing is sorted again.
 
 use super::attributes::inode_of;
-use super::spool::{Cursor, Spool};
 use super::url::ObjectUrl;
+use crate::spool::{Cursor, Spool};
 use farshore_bucket::listing::Listed;
 use farshore_bucket::objects::Bucket;
 use serde::{Deserialize, Serialize};

@@ -13,8 +13,6 @@ mod source;
 
 mod index;
 
-mod spool;
-
 mod url;
 
 mod attributes;

@@ -4,6 +4,7 @@
 //! `stores` has every store listed, then `packs` and `snapshots` run. The check is read-only; the
 //! cluster does the repairs.
 
+mod lengths;
 mod packs;
 mod report;
 mod snapshots;

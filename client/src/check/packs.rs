@@ -1,5 +1,6 @@
 //! The pack pass of a check: counts degraded packs, then reads and verifies the selected ones.
 
+use super::lengths::Lengths;
 use super::report::{BadShard, DamagedPack, Report, Trouble};
 use super::stores::Listings;
 use super::subset::{PackSelector, Subset, sample_key};
@@ -32,22 +33,22 @@ const READ_AGAIN_MAX: usize = 3;
 pub(super) struct PackFacts {
     /// Packs that cannot be read.
     lost: BTreeMap<PackNo, PackId>,
-    /// For each pack that was read: the offset and plaintext length of its chunks, sorted by
-    /// offset.
-    lengths: BTreeMap<PackNo, Vec<(u32, u32)>>,
+    lengths: Lengths,
 }
 
 impl PackFacts {
     /// Returns why a restore could not use this chunk, if a reason is known.
-    pub(super) fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Option<String> {
+    pub(super) fn problem(&self, used: &Placed, place: Option<ChunkPlace>) -> Result<Option<String>> {
         let used = used.stored();
-        let Some(place) = place else { return Some(unknown(&used.id).to_string()) };
+        let Some(place) = place else { return Ok(Some(unknown(&used.id).to_string())) };
         if let Some(pack) = self.lost.get(&place.pack) {
-            return Some(format!("it is stored in pack {}, which cannot be read", pack.short()));
+            return Ok(Some(format!("it is stored in pack {}, which cannot be read", pack.short())));
         }
-        let lengths = self.lengths.get(&place.pack)?;
-        let (_, len) = lengths[lengths.binary_search_by_key(&place.offset, |(offset, _)| *offset).ok()?];
-        check_chunk_len(used.len, len as usize).err().map(|error| error.to_string())
+        let len = self
+            .lengths
+            .get(place.pack, place.offset)
+            .map_err(|why| Error::local("read chunk lengths", why))?;
+        Ok(len.and_then(|len| check_chunk_len(used.len, len as usize).err()).map(|error| error.to_string()))
     }
 }
 
@@ -165,7 +166,7 @@ async fn read_packs(
         .buffered(CHECK_PACKS_IN_FLIGHT);
     while let Some(result) = reads.next().await {
         let PackResult { no, shards, chunks, bytes, lengths, damage } = result?;
-        facts.lengths.insert(no, lengths);
+        facts.lengths.insert(no, lengths).map_err(|why| Error::local("save chunk lengths", why))?;
         report.shards += shards;
         report.chunks += chunks;
         report.bytes += bytes;

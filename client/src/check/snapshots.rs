@@ -152,7 +152,7 @@ impl<'a> SnapshotWalk<'a> {
             let ids: Vec<_> = batch.iter().map(|(used, _)| used.stored().id).collect();
             let located = self.context.api.locate(self.context.ring.keys().repo(), &ids).await?;
             for ((used, path), place) in batch.iter().zip(&located.places) {
-                if let Some(why) = self.facts.problem(used, *place) {
+                if let Some(why) = self.facts.problem(used, *place)? {
                     self.problem(path, why);
                 }
             }

@@ -12,7 +12,7 @@ const MEMORY_BYTES_MAX: usize = if cfg!(test) { 256 } else { 16 << 20 };
 const BLOCK_RECORDS: usize = 32;
 
 /// Records by their number.
-pub(super) struct Spool<T> {
+pub(crate) struct Spool<T> {
     /// Has no name, so nothing is left behind.
     file: Option<File>,
     written: u64,
@@ -40,8 +40,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Spool<T> {
             self.ends.push(self.written + self.tail.len() as u64);
         }
         if self.tail.len() > MEMORY_BYTES_MAX {
-            self.flush()
-                .map_err(|why| io::Error::other(format!("write its listing to a file in TMPDIR: {why}")))?;
+            self.flush().map_err(|why| io::Error::other(format!("write to a file in TMPDIR: {why}")))?;
         }
         Ok(())
     }
@@ -67,7 +66,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Spool<T> {
 }
 
 /// Reads a spool, and keeps the last block.
-pub(super) struct Cursor<T>(Option<(usize, Vec<T>)>);
+pub(crate) struct Cursor<T>(Option<(usize, Vec<T>)>);
 
 impl<T: Clone + Serialize + DeserializeOwned> Cursor<T> {
     pub fn new() -> Self {
