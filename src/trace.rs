@@ -6,7 +6,7 @@ use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use std::io::IsTerminal as _;
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, fmt};
 
@@ -31,11 +31,12 @@ impl Drop for TraceGuard {
 pub fn start(verbose: u8, is_service: bool) -> Result<TraceGuard, Exit> {
     let default = match (is_service, verbose) {
         (_, 2..) => "debug,h2=info,hyper=info,rustls=info",
-        // We log an unreachable node once. openraft would log it several times a second.
         (true, _) | (_, 1) => "info,openraft=error",
         _ => "off",
     };
     let filter = EnvFilter::try_from_env("FARSHORE_LOG").unwrap_or_else(|_| EnvFilter::new(default));
+    let shows_all = verbose > 1 || std::env::var_os("FARSHORE_LOG").is_some();
+    let filter = filter.and(filter_fn(move |event| shows_all || !is_failed_replication_call(event)));
     let lines = fmt::layer().with_writer(std::io::stderr);
     let lines = match std::env::var("FARSHORE_LOG_FORMAT").as_deref() {
         Err(_) | Ok("" | "text") => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
@@ -53,6 +54,12 @@ pub fn start(verbose: u8, is_service: bool) -> Result<TraceGuard, Exit> {
     });
     tracing_subscriber::registry().with(lines.with_filter(filter)).with(spans).init();
     Ok(TraceGuard(provider))
+}
+
+/// We log an unreachable node once. openraft logs every failed call, several times a second. Its
+/// other errors there have no field of this name.
+fn is_failed_replication_call(event: &tracing::Metadata<'_>) -> bool {
+    event.target() == "openraft::replication" && event.fields().field("err").is_some()
 }
 
 /// Must be called before the Tokio runtime starts, because the exporter's HTTP client has its own.

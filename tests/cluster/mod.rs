@@ -7,6 +7,7 @@ mod end_to_end;
 mod full;
 mod join;
 mod kill_nine;
+mod logs;
 mod lost_keys;
 mod migrate;
 mod outages;

@@ -28,7 +28,7 @@ const HOMES: [(&str, &[&str]); 35] = [
     ("sled", &["node/src/kv/"]),
     ("object_store", &["bucket/", "node/src/disk/"]),
     ("reqwest", &["src/notify/", "bucket/src/rclone/", "bucket/src/address.rs"]),
-    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "fuzz/src/node.rs"]),
+    ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "src/trace.rs", "fuzz/src/node.rs"]),
     // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.
     (
         "rustls",
