@@ -663,7 +663,11 @@ impl Cluster {
                 if !wanted.contains(&(machine.id, file_of(path).to_string()))
                     && !self.node(at).is_some_and(|node| machine.may_keep(&node, path))
                 {
-                    return Ok(Some(format!("p{} keeps unreferenced shard {path}", machine.label)));
+                    let entry = self.node(at).and_then(|node| node.store().entry(shard_of(path)?).ok()?);
+                    return Ok(Some(format!(
+                        "p{} keeps unreferenced shard {path}: {entry:?}",
+                        machine.label
+                    )));
                 }
             }
         }

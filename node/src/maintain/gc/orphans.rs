@@ -35,7 +35,7 @@ const NOTICED_MAX: usize = 4_096;
 /// A shard from compaction is abandoned after this many passes. Its pack is committed within
 /// [`STORE_TIMEOUT_PASSES`] or never.
 const ABANDONED_PASSES: u32 = STORE_TIMEOUT_PASSES + 1;
-/// The pause after a pass is this multiple of its duration, so scans take about a tenth of a core.
+/// The pause after a pass is this multiple of its work, so scans take about a tenth of a core.
 const SCAN_PAUSE_FACTOR: u32 = 10;
 /// Added to a writer's timeout when it is measured in catalogue time, which takes small jumps.
 const CLOCK_SLACK_MS: u64 = 6 * 3_600_000;
@@ -122,7 +122,8 @@ struct Due {
 pub struct OrphanScanner {
     ctx: Arc<NodeContext>,
     after: Option<ShardId>,
-    began: Instant,
+    /// The time that this pass has spent scanning. Waits for the leader or the disk do not count.
+    worked: Duration,
     /// The explained orphans of this pass.
     noticed: BTreeMap<ShardId, Sighting>,
     /// Those of the previous pass.
@@ -136,7 +137,7 @@ pub struct OrphanScanner {
 impl OrphanScanner {
     pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
         let (after, noticed, before, unexplained, is_dirty) = Default::default();
-        OrphanScanner { ctx, after, began: Instant::now(), noticed, before, unexplained, is_dirty }
+        OrphanScanner { ctx, after, worked: Duration::ZERO, noticed, before, unexplained, is_dirty }
     }
 
     /// Updates the notes of a page, which is empty at the end of a pass.
@@ -204,7 +205,7 @@ impl OrphanScanner {
         if std::mem::take(&mut self.is_dirty) {
             self.ctx.store.orphans.flush().await?;
         }
-        let pause = self.began.elapsed() * SCAN_PAUSE_FACTOR;
+        let pause = std::mem::take(&mut self.worked) * SCAN_PAUSE_FACTOR;
         Ok(Pace::Throttled(pause.max(self.ctx.timing.collect_every)))
     }
 }
@@ -219,11 +220,10 @@ impl Worker for OrphanScanner {
         if self.ctx.view()?.cluster().is_none() || !self.ctx.store.standing().permits_writes() {
             return Ok(Pace::Idle);
         }
-        if self.after.is_none() {
-            self.began = Instant::now();
-        }
+        let began = Instant::now();
         let page = self.ctx.store.list(self.after, SHARDS_PER_STEP)?;
         let due = self.scan(&self.ctx.view()?, &page)?;
+        self.worked += began.elapsed();
         self.after = page.last().map(|(last, _)| *last);
         if !self.ctx.is_deletion_paused() {
             self.condemn(due).await?;
