@@ -32,6 +32,7 @@ const FURTHER: &[(&str, &str)] = &[
     ("confirmed-without-stores", include_str!("../../scenarios/confirmed-without-stores.json")),
     ("export-after-cut-log", include_str!("../../scenarios/export-after-cut-log.json")),
     ("export-weaker-than-policy", include_str!("../../scenarios/export-weaker-than-policy.json")),
+    ("first-export-fails", include_str!("../../scenarios/first-export-fails.json")),
     ("store-emptied", include_str!("../../scenarios/store-emptied.json")),
     ("files-away", include_str!("../../scenarios/files-away.json")),
     ("machine-rolled-back", include_str!("../../scenarios/machine-rolled-back.json")),
