@@ -20,7 +20,7 @@ use std::fmt;
 /// The tag that a backup gives its snapshot if much of the source looks newly encrypted.
 pub const ENCRYPTED_TAG: &str = "farshore:looks-encrypted";
 /// Stands for [`ENCRYPTED_TAG`] in every repository, so that nodes know it without a key.
-pub const ENCRYPTED_TAG_HASH: TagHash = TagHash([0; 8]);
+pub const ENCRYPTED_TAG_HASH: TagHash = TagHash(*b"\0\0\0crypt");
 
 /// Why a snapshot is suspect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
