@@ -33,7 +33,7 @@ UNSEEN = ["cluster-rebuild-catalogue summary", "cluster-history history", "stder
 # They take restic; tests/restic_import.py checks them.
 UNSEEN += ["import-restic status", "import-restic imported", "import-restic summary"]
 # It takes a versioned bucket; tests/ransomware/ runs it.
-UNSEEN += ["timeline "]
+UNSEEN += ["timeline object"]
 
 
 def install():
