@@ -26,8 +26,15 @@ pub struct NodeDir {
 /// The prefixes of the nodes in a store: the store itself if it is a node's, otherwise those of its
 /// subdirectories that are.
 pub async fn find_nodes(disk: &dyn Disk) -> io::Result<Vec<String>> {
-    if !disk.list(SHARDS_DIR).await?.is_empty() {
-        return Ok(vec![String::new()]);
+    for name in disk.list(SHARDS_DIR).await? {
+        // Some servers still list a directory whose objects all have delete markers.
+        let is_file_or_filled = match name.strip_suffix('/') {
+            Some(dir) => !disk.list(&format!("{SHARDS_DIR}/{dir}")).await.is_ok_and(|names| names.is_empty()),
+            None => true,
+        };
+        if is_file_or_filled {
+            return Ok(vec![String::new()]);
+        }
     }
     let mut found = Vec::new();
     for prefix in disk.list("").await?.into_iter().filter(|name| name.ends_with('/')).take(NODES_MAX) {
