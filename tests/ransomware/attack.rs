@@ -59,10 +59,15 @@ fn attack_and_recover(site: &Site) {
     // The attacker's catalogue stays hidden, and the command can be repeated.
     assert_eq!(snapshot_ids(&mut site.offline(&[])), recovered);
     assert_eq!(snapshot_ids(&mut site.offline(&["--as-of", &Timestamp::now().to_string()])), recovered);
-    let stores = [0, 1].map(|at| format!("p{at}/eu={}", site.locked(at)));
-    let second =
-        bare(site.work()).args(["up", "--dir=lost", "--recover", "--as-of", &saved_at]).args(stores).output();
-    failed(second.unwrap(), 1, "rolled back before");
+    // On a real server, that time may be more than a period ago by now.
+    if !site.mocks.is_empty() {
+        let stores = [0, 1].map(|at| format!("p{at}/eu={}", site.locked(at)));
+        let second = bare(site.work())
+            .args(["up", "--dir=lost", "--recover", "--as-of", &saved_at])
+            .args(stores)
+            .output();
+        failed(second.unwrap(), 1, "rolled back before");
+    }
     assert_eq!(snapshot_ids(&mut Up::of_command(site.work(), "new", again).command()), recovered);
 }
 
