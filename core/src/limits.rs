@@ -48,6 +48,12 @@ pub const LIGHT_COMMAND_CHUNKS_MAX: usize = 512;
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Payload of one frame of a shard stream or a Raft snapshot stream.
 pub const FRAME_BYTES: usize = 256 << 10;
+/// Bytes of an upload that a node takes from a side channel at a time.
+pub const SIDE_FRAME_BYTES: usize = 2 * FRAME_BYTES;
+/// A smaller transfer costs less in its gRPC call than through a side channel.
+pub const SIDE_TRANSFER_BYTES_MIN: u64 = 16 << 10;
+/// Threads that one node's files may block. A hung store must leave some to the others in its process.
+pub const DISK_THREADS_MAX: usize = 384;
 /// Largest catalogue command accepted for the Raft log.
 pub const COMMAND_BYTES_MAX: usize = 6 << 20;
 /// Most rows returned by one page of any listing.
@@ -228,6 +234,10 @@ pub const SUM_PIECE_BYTES: usize = 1 << 20;
 pub const SUM_PIECES_AHEAD: usize = 2;
 /// Concurrent shard rebuilds, and concurrent partial sums, per node. Further ones queue.
 pub const BUILDS_IN_FLIGHT_MAX: usize = 8;
+/// Plain copies of shards that may run beyond the limits for rebuilds.
+pub const MOVES_EXTRA_MAX: usize = 28;
+/// A copy that takes no longer than this shows that its link can take another.
+pub const MOVE_QUICK_MS: u64 = 3_000;
 /// Deadline for a shard stream to make progress.
 pub const SHARD_STALL_MS: u64 = 10_000;
 /// Minimum upload rate in bytes per millisecond. A slower upload yields its slot, so that none

@@ -100,6 +100,10 @@ pub trait Disk: Send + Sync {
             read => Ok(Some((size, read?))),
         }
     }
+    /// The file opened read-only, for a client on this machine. `None` if it is not in a file system.
+    async fn descriptor(&self, _name: &str) -> io::Result<Option<std::fs::File>> {
+        Ok(None)
+    }
     /// The preferred read size for this file.
     fn stride(&self, _name: &str) -> usize {
         0

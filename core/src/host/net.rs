@@ -3,6 +3,7 @@
 
 use async_trait::async_trait;
 use std::io;
+use std::path::Path;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A connected stream of bytes.
@@ -16,6 +17,10 @@ pub trait Net: Send + Sync {
     async fn dial(&self, addr: &str) -> io::Result<Box<dyn ByteStream>>;
     /// Listens; port 0 picks a free port.
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>>;
+    /// Where the nodes on this machine have their Unix sockets, for transfers without TLS and TCP.
+    fn socket_dir(&self) -> Option<&Path> {
+        None
+    }
 }
 
 /// A listening address.

@@ -2,8 +2,10 @@
 //! operating system.
 #![expect(clippy::disallowed_methods, reason = "this file implements the host interfaces")]
 
+mod local_net;
 mod processors;
 
+pub use local_net::LocalNet;
 pub use processors::Processors;
 
 use super::{ByteStream, Entropy, Kv, KvError, KvFactory, KvRole, Listener, Net, WallClock};
@@ -131,6 +133,21 @@ fn configure(stream: TcpStream) -> io::Result<Box<dyn ByteStream>> {
     // Only the kernel sees acknowledgements, so only it can tell a dead link from a slow one.
     rustix::net::sockopt::set_tcp_user_timeout(&stream, LINK_DEAD_MS as u32)?;
     Ok(Box::new(BufReader::with_capacity(SOCKET_READ_BYTES, stream)))
+}
+
+/// Reads `len` bytes at `offset`, or fewer at the end of the file. Blocks the thread.
+pub fn read_at(file: &std::fs::File, offset: u64, len: usize) -> io::Result<Bytes> {
+    let mut bytes = Vec::with_capacity(len);
+    while bytes.len() < len {
+        let at = offset + bytes.len() as u64;
+        match rustix::io::pread(file, rustix::buffer::spare_capacity(&mut bytes), at) {
+            Ok(0) => break,
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    bytes.truncate(len);
+    Ok(bytes.into())
 }
 
 /// The disk and stores of a process without local state, such as a client. Every call fails.

@@ -1,5 +1,5 @@
-//! Task spawning. Each task inherits its parent's scope, so the simulator can kill or pause a whole
-//! node. In production there is no scope, and this is `tokio::spawn`.
+//! Task spawning. Each task inherits its parent's scope, so that a whole node can be killed or
+//! paused while others in its process go on. Outside any scope this is `tokio::spawn`.
 
 use futures_util::future::BoxFuture;
 use std::cell::Cell;
@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use tokio::task::{AbortHandle, JoinHandle};
 
-/// The tasks of one simulated process.
+/// The tasks of one node, or of one simulated process.
 #[derive(Clone, Default)]
-pub struct Scope(Arc<Mutex<Tasks>>);
+pub struct Scope(Arc<Mutex<Tasks>>, Option<Arc<str>>);
 
 #[derive(Default)]
 struct Tasks {
@@ -61,7 +61,17 @@ pub fn set_strict(strict: bool) {
     STRICT.with(|cell| cell.set(strict));
 }
 
+/// The name of the running task's scope, if it has one.
+pub fn scope_name() -> Option<Arc<str>> {
+    SCOPE.try_with(|scope| scope.1.clone()).ok()?
+}
+
 impl Scope {
+    /// Creates a scope whose tasks have a [`scope_name`].
+    pub fn named(name: &str) -> Self {
+        Scope(Arc::default(), Some(name.into()))
+    }
+
     /// Starts a root task of this scope with its own random stream.
     pub fn spawn<F>(&self, seed: u64, future: F) -> JoinHandle<F::Output>
     where
