@@ -10,7 +10,7 @@ use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -52,6 +52,10 @@ pub trait Worker: Send + 'static {
     fn pause_max(&self) -> Duration {
         Duration::from_millis(WORKER_PAUSE_MAX_MS)
     }
+    /// Whether [`Worker::wait`] only paces a poll, which can wait while the node sleeps.
+    fn may_sleep(&self) -> bool {
+        false
+    }
     /// Returns when there may be work again. Must be cancel-safe, because a shutdown interrupts it.
     async fn wait(&mut self);
 }
@@ -85,6 +89,38 @@ impl Stop {
     }
 }
 
+/// Delays or brings forward the next steps of a node's workers. Clones share the state.
+#[derive(Clone, Default)]
+pub(crate) struct Pacer {
+    is_asleep: watch::Sender<bool>,
+    hurry: Arc<Mutex<BTreeMap<&'static str, Arc<Notify>>>>,
+}
+
+impl Pacer {
+    /// Holds back or releases the idle workers that may sleep.
+    pub fn set_asleep(&self, is_asleep: bool) {
+        self.is_asleep.send_replace(is_asleep);
+    }
+
+    /// Ends a worker's pause.
+    pub fn hurry(&self, worker: &'static str) {
+        self.signal_of(worker).notify_one();
+    }
+
+    fn signal_of(&self, worker: &'static str) -> Arc<Notify> {
+        self.hurry.lock().expect("lock poisoned").entry(worker).or_default().clone()
+    }
+
+    async fn wait_for_work(&self, worker: &mut impl Worker) {
+        worker.wait().await;
+        let mut is_asleep = self.is_asleep.subscribe();
+        if worker.may_sleep() && *is_asleep.borrow_and_update() {
+            // Any change will do, so that a busy machine does not sleep through a short waking.
+            let _ = is_asleep.changed().await;
+        }
+    }
+}
+
 type StatusTable = Arc<Mutex<BTreeMap<&'static str, WorkerStatus>>>;
 
 /// Owns the workers of one node. Dropping it aborts them.
@@ -92,11 +128,17 @@ pub struct Workers {
     ask: watch::Sender<bool>,
     running: Vec<(&'static str, JoinHandle<()>)>,
     statuses: StatusTable,
+    pacer: Pacer,
 }
 
 impl Default for Workers {
     fn default() -> Self {
-        Workers { ask: watch::Sender::new(false), running: Vec::new(), statuses: StatusTable::default() }
+        Workers {
+            ask: watch::Sender::new(false),
+            running: Vec::new(),
+            statuses: StatusTable::default(),
+            pacer: Pacer::default(),
+        }
     }
 }
 
@@ -109,8 +151,14 @@ impl Workers {
             stop: self.stop_token(),
             statuses: self.statuses.clone(),
             pause_ms: WORKER_PAUSE_MIN_MS,
+            pacer: self.pacer(),
+            hurry: self.pacer.signal_of(name),
         };
         self.running.push((name, task::spawn(runner.run())));
+    }
+
+    pub(crate) fn pacer(&self) -> Pacer {
+        self.pacer.clone()
     }
 
     /// Returns a token with which a long step can notice shutdown.
@@ -152,6 +200,8 @@ struct Runner<W> {
     stop: Stop,
     statuses: StatusTable,
     pause_ms: u64,
+    pacer: Pacer,
+    hurry: Arc<Notify>,
 }
 
 impl<W: Worker> Runner<W> {
@@ -171,7 +221,8 @@ impl<W: Worker> Runner<W> {
                     tokio::select! {
                         biased;
                         () = self.stop.wait() => {}
-                        () = self.worker.wait() => {}
+                        () = self.pacer.wait_for_work(&mut self.worker) => {}
+                        () = self.hurry.notified() => {}
                     }
                 }
                 Err(_) => {
@@ -191,6 +242,7 @@ impl<W: Worker> Runner<W> {
             biased;
             () = self.stop.wait() => {}
             () = tokio::time::sleep(pause) => {}
+            () = self.hurry.notified() => {}
         }
     }
 

@@ -4,10 +4,11 @@ use super::Rebuild;
 use farshore_core::id::NodeId;
 use farshore_core::level::LEVEL_MIGRATE;
 use farshore_core::limits::{
-    BUILDS_IN_FLIGHT_MAX, COMPACTIONS_IN_FLIGHT_MAX, NODES_PER_COMPACTION, NODES_PER_REBUILD,
-    REBUILDS_IN_FLIGHT_MAX,
+    BUILDS_IN_FLIGHT_MAX, COMPACTIONS_IN_FLIGHT_MAX, MOVE_QUICK_MS, MOVES_EXTRA_MAX, NODES_PER_COMPACTION,
+    NODES_PER_REBUILD, REBUILDS_IN_FLIGHT_MAX,
 };
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Concurrent rebuilds in a cluster with this many storage nodes, at this feature level.
 pub(crate) fn rebuilds_at_once(nodes: usize, level: u32) -> usize {
@@ -38,14 +39,44 @@ impl RebuildLoad {
         nodes.into_iter().for_each(|node| *self.0.entry(node).or_default() += 1);
     }
 
-    /// Whether every node of the task can take part in another rebuild.
-    pub fn admits(&self, task: &Rebuild) -> bool {
-        nodes_of(task).all(|node| self.0.get(&node).is_none_or(|count| *count < BUILDS_IN_FLIGHT_MAX))
+    /// Whether every node of the task can take part in another rebuild, and its sources in `extra` more.
+    pub fn admits(&self, task: &Rebuild, extra: usize) -> bool {
+        let limit = |node| BUILDS_IN_FLIGHT_MAX + if node == task.to { 0 } else { extra };
+        nodes_of(task).all(|node| self.0.get(&node).is_none_or(|count| *count < limit(node)))
     }
 }
 
 fn nodes_of(task: &Rebuild) -> impl Iterator<Item = NodeId> {
-    std::iter::once(task.to).chain(task.from_holders.iter().map(|(_, node)| *node))
+    let is_move = is_move(task);
+    let sources = task.from_holders.iter().filter(move |(index, _)| !is_move || *index == task.index);
+    std::iter::once(task.to).chain(sources.map(|(_, node)| *node))
+}
+
+/// Whether the shard still has a holder, as in a drain, so that it need only be copied.
+fn is_move(task: &Rebuild) -> bool {
+    task.from_holders.iter().any(|(index, _)| *index == task.index)
+}
+
+/// How many moves may run beyond the limits for rebuilds. A move mostly waits for round trips and
+/// syncs, unless the link is full. So the window grows while moves are quick, and halves when not.
+#[derive(Default)]
+pub(crate) struct MoveWindow(usize);
+
+impl MoveWindow {
+    pub fn size(&self) -> usize {
+        self.0
+    }
+
+    /// What the window adds to the limits of this task.
+    pub fn extra_for(&self, task: &Rebuild) -> usize {
+        if is_move(task) { self.0 } else { 0 }
+    }
+
+    /// Records how long a task took, or `None` if it failed.
+    pub fn record(&mut self, task: &Rebuild, took: Option<Duration>) {
+        let is_quick = is_move(task) && took.is_some_and(|took| took <= Duration::from_millis(MOVE_QUICK_MS));
+        self.0 = if is_quick { MOVES_EXTRA_MAX.min(self.0 + 1) } else { self.0 / 2 };
+    }
 }
 
 #[cfg(test)]
@@ -81,9 +112,28 @@ mod tests {
     fn a_node_takes_part_in_a_bounded_number_of_rebuilds() {
         let running = task(1, [2, 2]);
         let mut load = RebuildLoad::of([&running; BUILDS_IN_FLIGHT_MAX - 1]);
-        assert!(load.admits(&running), "two shards on one node count once");
+        assert!(load.admits(&running, 0), "two shards on one node count once");
         load.add(&running);
-        assert!(!load.admits(&task(1, [3, 4])) && !load.admits(&task(3, [4, 2])));
-        assert!(load.admits(&task(3, [4, 5])));
+        assert!(!load.admits(&task(1, [3, 4]), 0) && !load.admits(&task(3, [4, 2]), 0));
+        assert!(load.admits(&task(3, [4, 5]), 0));
+    }
+
+    #[test]
+    fn a_drain_widens_while_its_moves_are_quick() {
+        let moved = |to| Rebuild { index: 0, ..task(to, [1, 2]) };
+        let started = |window: &MoveWindow| {
+            let mut load = RebuildLoad::of([]);
+            let tasks = (0..100).map(|number| moved(2 + number % 5));
+            tasks
+                .filter(|task| load.admits(task, window.extra_for(task)).then(|| load.add(task)).is_some())
+                .count()
+        };
+        let mut window = MoveWindow::default();
+        assert_eq!(started(&window), 8);
+        (0..50).for_each(|_| window.record(&moved(3), Some(Duration::from_secs(1))));
+        assert_eq!((started(&window), window.extra_for(&task(3, [1, 2]))), (36, 0));
+        window.record(&moved(3), Some(Duration::from_secs(60)));
+        window.record(&moved(3), None);
+        assert_eq!(started(&window), 15);
     }
 }

@@ -10,7 +10,7 @@ use crate::maintain::repair::budget::{BudgetExceeded, Traffic};
 use crate::maintain::repair::executor::{Moved, execute, expected_traffic};
 use crate::maintain::repair::rebalancer::{Rebalancer, leaving_nodes};
 use crate::maintain::repair::status::{Repairs, Workload};
-use crate::plan::concurrency::{RebuildLoad, rebuilds_at_once};
+use crate::plan::concurrency::{MoveWindow, RebuildLoad, rebuilds_at_once};
 use crate::plan::{Rebuild, RepairScan, Task, plan_repair, take_turns};
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
@@ -39,8 +39,8 @@ const SCAN_BLOCKING_MAX: Duration = Duration::from_secs(1);
 /// Pause while a rate limit is exceeded.
 const RATE_PAUSE: Duration = Duration::from_millis(100);
 
-/// A finished task, its result, and the bytes that it rebuilt.
-type Outcome = (Rebuild, Result<Moved, WorkFailed>, u64);
+/// A finished task, its result, the bytes that it rebuilt, and its duration.
+type Outcome = (Rebuild, Result<Moved, WorkFailed>, u64, Duration);
 
 /// The leader's worker that schedules repair, drains and rebalancing.
 pub struct RepairScheduler {
@@ -68,6 +68,7 @@ pub struct RepairScheduler {
     busy: BTreeMap<PackNo, (Rebuild, Traffic)>,
     gate: BudgetGate,
     backoff: Backoff,
+    moves: MoveWindow,
 }
 
 #[async_trait]
@@ -103,6 +104,10 @@ impl Worker for RepairScheduler {
         Ok(Pace::Busy)
     }
 
+    fn may_sleep(&self) -> bool {
+        true
+    }
+
     async fn wait(&mut self) {
         tokio::time::sleep(self.ctx.timing.maintain_every).await;
     }
@@ -133,6 +138,7 @@ impl RepairScheduler {
             busy: BTreeMap::new(),
             gate: BudgetGate::new(),
             backoff: Backoff::default(),
+            moves: MoveWindow::default(),
         }
     }
 
@@ -297,8 +303,19 @@ impl RepairScheduler {
         let concurrency = rebuilds_at_once(targets, view.level());
         let mut load = RebuildLoad::of(self.busy.values().map(|(task, _)| task));
         self.gate.begin_round();
-        while self.running.len() < concurrency {
-            let is_busy = |task: &Rebuild| self.busy.contains_key(&task.pack) || !load.admits(task);
+        while self.running.len() < concurrency + self.moves.size() {
+            let is_busy = |task: &Rebuild| {
+                let extra = self.moves.extra_for(task);
+                self.running.len() >= concurrency + extra
+                    || self.busy.contains_key(&task.pack)
+                    || !load.admits(task, extra)
+            };
+            // Further moves must not keep a more urgent rebuild from its turn.
+            if self.running.len() >= concurrency
+                && self.queue.front().is_some_and(|next| self.moves.extra_for(next) == 0)
+            {
+                break;
+            }
             let estimate = |task: &Rebuild| expected_traffic(&self.ctx, &self.peer_health, task);
             let Some((task, traffic)) = self.gate.admit(&mut self.queue, is_busy, estimate)? else { break };
             load.add(&task);
@@ -311,15 +328,16 @@ impl RepairScheduler {
         self.busy.insert(task.pack, (task.clone(), traffic));
         let (ctx, peer_health, orders) = (self.ctx.clone(), self.peer_health.clone(), self.orders.clone());
         self.running.push(Box::pin(async move {
-            let made = AtomicU64::new(0);
+            let (made, began) = (AtomicU64::new(0), Instant::now());
             let result =
                 AssertUnwindSafe(execute(&ctx, &peer_health, &orders, &task, &made)).catch_unwind().await;
             let result = result.unwrap_or_else(|_| Err(WorkFailed("panicked; see the node's log".into())));
-            (task, result, made.into_inner())
+            (task, result, made.into_inner(), began.elapsed())
         }));
     }
 
-    fn finish(&mut self, (task, result, made): Outcome) {
+    fn finish(&mut self, (task, result, made, took): Outcome) {
+        self.moves.record(&task, result.is_ok().then_some(took));
         if (result.is_ok() || !mutant(Mutant::RepairGivesUp))
             && let Some((_, expected)) = self.busy.remove(&task.pack)
         {
