@@ -15,13 +15,14 @@ use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table, coalesce
 use farshore_core::limits::KV_KEY_BYTES_MAX;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
+use lsm_tree::Cache;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 /// Size limit for journals whose contents are not yet in tables. This is the engine's minimum.
 const JOURNALS_BYTES: u64 = 64 << 20;
@@ -32,14 +33,17 @@ const ANCHOR: [u8; KV_KEY_BYTES_MAX + 1] = [0xff; KV_KEY_BYTES_MAX + 1];
 /// Memtable size per table. It is small because there are about a dozen tables, and unflushed
 /// memtables keep journals on disk.
 const MEMTABLE_BYTES: u64 = 8 << 20;
-/// The engine's background threads for flushes and compaction.
-const WORKERS: usize = 2;
+/// The engine's background threads for flushes and compaction. With more than one, the first spins
+/// for as long as a compaction is queued, because it keeps passing that on.
+const WORKERS: usize = 1;
 
 /// An open database.
 pub struct FjallStore {
     db: Database,
     path: PathBuf,
     tables: RwLock<BTreeMap<Table, Keyspace>>,
+    /// Held to create a table.
+    creating: Mutex<()>,
     sync: GroupSync,
     /// Held to commit a batch, and shared to open a snapshot. Without it a flush or compaction in
     /// the background makes a batch visible while it is half inserted.
@@ -74,6 +78,7 @@ impl FjallStore {
             db,
             path: path.into(),
             tables: RwLock::new(tables),
+            creating: Mutex::default(),
             sync: GroupSync::default(),
             commit: RwLock::default(),
             journals: AtomicUsize::new(0),
@@ -147,10 +152,11 @@ impl FjallStore {
         if let Some(keyspace) = self.table(table) {
             return Ok(keyspace);
         }
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        // This takes many syncs, so readers must not wait for it.
+        let _one = self.creating.lock().unwrap_or_else(PoisonError::into_inner);
         let keyspace = self.db.keyspace(&table_name(table), table_options).map_err(engine)?;
         self.sync_names()?;
-        tables.insert(table, keyspace.clone());
+        self.tables.write().unwrap_or_else(PoisonError::into_inner).insert(table, keyspace.clone());
         Ok(keyspace)
     }
 }
@@ -170,15 +176,25 @@ fn open_locked(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>),
 /// journalled batch. Some corruption makes the engine panic, which becomes an error here.
 fn recover_and_open(path: &Path, cache_bytes: u64) -> Result<(Database, Option<u64>), KvError> {
     let last = journal::truncate_torn_tails(path)?;
-    let builder = Database::builder(path)
-        .cache_size(cache_bytes)
-        .max_journaling_size(JOURNALS_BYTES)
-        .worker_threads(WORKERS);
-    match catch_unwind(AssertUnwindSafe(|| builder.open())) {
+    let mut config =
+        Database::builder(path).max_journaling_size(JOURNALS_BYTES).worker_threads(WORKERS).into_config();
+    config.cache = shared_cache(cache_bytes);
+    match catch_unwind(AssertUnwindSafe(|| Database::open(config))) {
         Ok(Err(fjall::Error::Locked)) => Err(KvError::InUse),
         Ok(opened) => Ok((opened.map_err(engine)?, last)),
         Err(_) => Err(KvError::Damaged("opening the database panicked".into())),
     }
+}
+
+/// The block cache of this size, which all databases of the process share. Its keys have a tree id
+/// that is unique in the process, and new each time that a table is opened.
+fn shared_cache(bytes: u64) -> Arc<Cache> {
+    static CACHES: Mutex<BTreeMap<u64, Weak<Cache>>> = Mutex::new(BTreeMap::new());
+    let mut caches = CACHES.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = caches.entry(bytes).or_default();
+    let cache = known.upgrade().unwrap_or_else(|| Arc::new(Cache::with_capacity_bytes(bytes)));
+    *known = Arc::downgrade(&cache);
+    cache
 }
 
 fn table_options() -> KeyspaceCreateOptions {
