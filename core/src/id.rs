@@ -188,6 +188,12 @@ impl PackId {
     pub fn of(pack: &[u8]) -> Self {
         PackId(*blake3::hash(pack).as_bytes())
     }
+    /// The id of a pack that is given in consecutive parts.
+    pub fn of_parts(parts: &[bytes::Bytes]) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        parts.iter().for_each(|part| _ = hasher.update(part));
+        PackId(*hasher.finalize().as_bytes())
+    }
 }
 
 impl StripeId {

@@ -6,7 +6,7 @@ use crate::id::{ClusterId, PackId, RepoId, SessionId};
 use crate::pack::{Pack, PackBuilder};
 use crate::peer::ShardPut;
 use crate::shard::{PackInfo, hash_shard};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 /// The owner and erasure scheme of the stripes of one run.
 #[derive(Clone, Copy, Debug)]
@@ -52,23 +52,34 @@ pub struct Miscoded(pub PackId);
 
 /// Closes and encodes a pack. This is CPU-heavy, so run it through `compute`.
 pub fn encode(coding: Coding, pack: PackBuilder) -> Result<Stripe, Miscoded> {
+    Ok(encode_in(coding, pack, BytesMut::new())?.0)
+}
+
+/// Like [`encode`], with the parity shards in a used buffer, which it also returns.
+pub fn encode_in(coding: Coding, pack: PackBuilder, parity: BytesMut) -> Result<(Stripe, Bytes), Miscoded> {
     // With the padding in place, the last data shard needs no copy.
     let len = coding.scheme.shard_len(pack.len() as u64) as usize * coding.scheme.k();
     let (pack, padded) = pack.close_padded(len);
-    let puts = shards_of_padded(coding, pack.id, pack.bytes.len(), padded)?;
-    Ok(Stripe { pack, puts })
+    let (puts, parity) = shards_of_padded(coding, pack.id, pack.bytes.len(), padded, parity)?;
+    Ok((Stripe { pack, puts }, parity))
 }
 
 /// Encodes arbitrary bytes like a pack. `id` is their hash. As expensive as [`encode`].
 pub fn shards_of(coding: Coding, id: PackId, bytes: Bytes) -> Result<Vec<ShardPut>, Miscoded> {
-    shards_of_padded(coding, id, bytes.len(), bytes)
+    Ok(shards_of_padded(coding, id, bytes.len(), bytes, BytesMut::new())?.0)
 }
 
-fn shards_of_padded(coding: Coding, id: PackId, len: usize, bytes: Bytes) -> Result<Vec<ShardPut>, Miscoded> {
+fn shards_of_padded(
+    coding: Coding,
+    id: PackId,
+    len: usize,
+    bytes: Bytes,
+    parity: BytesMut,
+) -> Result<(Vec<ShardPut>, Bytes), Miscoded> {
     let Coding { cluster, repo, session, scheme } = coding;
     let info = PackInfo { cluster, repo, pack: id, pack_len: len as u64, scheme };
     let codec = Codec::new(scheme);
-    let shards = codec.encode_pack(bytes);
+    let (shards, parity) = codec.encode_pack_in(bytes, parity);
     if !codec.verify_by_decoding(&shards, seed(&id)) {
         return Err(Miscoded(id));
     }
@@ -76,7 +87,7 @@ fn shards_of_padded(coding: Coding, id: PackId, len: usize, bytes: Bytes) -> Res
         let (hash, _) = hash_shard(info.shard(index), &payload);
         ShardPut { header: info.header(index, hash), payload, session }
     };
-    Ok((0u8..).zip(shards).map(put).collect())
+    Ok(((0u8..).zip(shards).map(put).collect(), parity))
 }
 
 /// A deterministic per-pack seed that selects the shards used for verification.

@@ -4,7 +4,12 @@
 use crate::error::Result;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::time::{Instant, sleep_until};
+
+/// The least time from one lookup to the next, unless that is full or urgent.
+const INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// Limits of a stage's lookups.
 pub struct Batching {
@@ -18,9 +23,9 @@ impl Batching {
     /// Passes batches of `input` to `look_up`, and sends the items that it returns to `out`, in
     /// order.
     ///
-    /// A small lookup costs both sides about as much as a large one. While one is in flight, the
-    /// next therefore starts only if its batch is full or `is_urgent`. The longer the round trip,
-    /// the more batches fill up meanwhile, so the lookups in flight follow the link.
+    /// A small lookup costs both sides about as much as a large one. While one is in flight or
+    /// has only just begun, the next therefore starts only if its batch is full or `is_urgent`. The
+    /// longer the round trip, the more batches fill up, so the lookups in flight follow the link.
     pub async fn run<T, F: Future<Output = Result<Vec<T>>>>(
         &self,
         mut input: Receiver<T>,
@@ -29,11 +34,15 @@ impl Batching {
         out: &Sender<T>,
     ) -> Result<()> {
         let (mut lookups, mut batch, mut open) = (FuturesOrdered::new(), Vec::new(), true);
+        let mut next_at = Instant::now();
         loop {
-            let is_due = lookups.is_empty() || !open || batch.len() == self.items_max || is_urgent(&batch);
+            let is_idle = lookups.is_empty() && Instant::now() >= next_at;
+            let is_due = is_idle || !open || batch.len() == self.items_max || is_urgent(&batch);
             if is_due && !batch.is_empty() && lookups.len() < self.in_flight {
                 lookups.push_back(look_up(std::mem::take(&mut batch)));
+                next_at = Instant::now() + INTERVAL_MIN;
             }
+            let is_waiting = lookups.is_empty() && !batch.is_empty();
             let space = self.items_max - batch.len();
             tokio::select! {
                 biased;
@@ -45,6 +54,7 @@ impl Batching {
                     }
                 }
                 count = input.recv_many(&mut batch, space), if open && space > 0 => open = count > 0,
+                () = sleep_until(next_at), if is_waiting => {}
                 else => return Ok(()),
             }
         }
@@ -54,9 +64,8 @@ impl Batching {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
     use tokio::sync::mpsc;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::sleep;
 
     #[tokio::test(start_paused = true)]
     async fn round_trips_overlap_and_order_is_kept() {

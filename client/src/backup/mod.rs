@@ -23,6 +23,7 @@ pub mod live;
 mod lookups;
 pub mod pack;
 pub mod parent;
+mod parity;
 pub mod prefetch;
 pub mod read;
 pub mod report;

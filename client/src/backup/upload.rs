@@ -4,6 +4,7 @@
 
 use super::Context;
 use super::pack::FullPack;
+use super::parity::ParityBuffers;
 use crate::api::Topology;
 use crate::error::{Error, Result};
 use crate::format::Pool;
@@ -17,7 +18,7 @@ use farshore_core::placement::{Candidate, Level, candidates};
 use farshore_core::policy::{self, Policy};
 use farshore_core::retry::Budget;
 use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scatter};
-use farshore_core::stripe::{Coding, Stripe, encode, shards_of};
+use farshore_core::stripe::{Coding, Stripe, encode_in, shards_of};
 use farshore_core::topology::{NodeRecord, NodeState};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -113,6 +114,7 @@ impl Upload<'_> {
         self.ctx.health.reset_backoffs();
         let mut nodes = ClusterView::of(self.topology.clone(), self.ctx.repo.policy);
         let mut refresh = pin!(self.refresh_topology(nodes.policy));
+        let buffers = ParityBuffers::new(self.ctx.host.compute.width());
         let mut in_flight = FuturesUnordered::new();
         let (mut open, mut extra_slots) = (true, 0);
         while open || !in_flight.is_empty() {
@@ -134,7 +136,7 @@ impl Upload<'_> {
                         let more = self.extra_slots().saturating_sub(extra_slots);
                         pack.slot.semaphore().add_permits(more);
                         extra_slots += more;
-                        in_flight.push(self.upload(pack, nodes.clone(), began));
+                        in_flight.push(self.upload(pack, nodes.clone(), &buffers, began));
                     }
                     None => open = false,
                 },
@@ -180,11 +182,18 @@ impl Upload<'_> {
         }
     }
 
-    async fn upload(&self, full: FullPack, nodes: Arc<ClusterView>, began: Instant) -> Result<Uploaded> {
+    async fn upload(
+        &self,
+        full: FullPack,
+        nodes: Arc<ClusterView>,
+        buffers: &ParityBuffers,
+        began: Instant,
+    ) -> Result<Uploaded> {
         let FullPack { pack, slot } = full;
+        let (parity, permit) = buffers.take(!self.ctx.health.link().is_long()).await;
         let mut coding = *self.coding.lock().expect("lock poisoned");
-        let stripe = compute(&*self.ctx.host.compute, move || encode(coding, pack)).await;
-        let mut stripe = stripe.map_err(|e| Error::corrupt("stripe", e))?;
+        let stripe = compute(&*self.ctx.host.compute, move || encode_in(coding, pack, parity)).await;
+        let (mut stripe, parity) = stripe.map_err(|e| Error::corrupt("stripe", e))?;
         let sending = Instant::now();
         let scattered = loop {
             let scattered = self.send(&nodes, coding.scheme, &stripe.puts, began).await;
@@ -202,6 +211,7 @@ impl Upload<'_> {
         self.ctx.health.link().record_transfer(uploaded.sent, sending);
         let Stripe { pack, puts } = stripe;
         drop(puts);
+        buffers.give(parity, permit);
         pack.into_memory().into_iter().for_each(|memory| self.memory.give(memory));
         drop(slot);
         Ok(uploaded)

@@ -138,9 +138,7 @@ impl Backup {
         let source = source.unwrap_or_else(|| {
             // Use separate threads, so that a hung file server cannot block the threads that a
             // restore needs.
-            let source = RealSource::new(Arc::new(Processors::new()));
-            let paths = &options.paths;
-            Arc::new(if options.image { source.with_images(paths) } else { source.leading_to(paths) })
+            Arc::new(RealSource::new(Arc::new(Processors::new())).for_backup(&options.paths, options.image))
         });
         repository.backup(&options, source, progress).await
     }

@@ -12,7 +12,7 @@ use crate::fetch::unknown;
 use crate::format::content::check_chunk_len;
 use crate::format::{Opener, Placed};
 use crate::progress::{Event, Progress};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use farshore_core::catalogue::{ChunkSpan, PackRecord};
 use farshore_core::gather::gather_pack;
 use farshore_core::health::{NodeHealth, ReadPenalty};
@@ -24,6 +24,7 @@ use farshore_core::peer::{ShardError, ShardIo};
 use farshore_core::shard::ShardRange;
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Maximum re-reads of a pack that seems damaged while its record keeps changing.
 const READ_AGAIN_MAX: usize = 3;
@@ -232,9 +233,9 @@ async fn check_pack(
         }
     }
     let whole = if data.len() == pack.stripe.scheme.k() {
-        Ok(join(&data, pack.len))
+        Ok(pieces(&data, 0..pack.len as usize))
     } else {
-        reconstruct(context, health, pack).await
+        reconstruct(context, health, pack).await.map(|whole| vec![whole])
     };
     drop(data);
     let (mut chunks, mut problems, mut lengths) = (0, Vec::new(), Vec::new());
@@ -323,11 +324,22 @@ async fn reconstruct(context: &Context, health: &NodeHealth, pack: &PackRecord) 
         .map_err(|e| e.to_string())
 }
 
-fn join(data: &[Bytes], pack_len: u64) -> Bytes {
-    let mut whole = BytesMut::with_capacity(data.iter().map(Bytes::len).sum());
-    data.iter().for_each(|shard| whole.extend_from_slice(shard));
-    whole.truncate(pack_len as usize);
-    whole.freeze()
+/// The bytes of a range, in each of the consecutive `parts` that it touches.
+fn pieces(parts: &[Bytes], mut range: Range<usize>) -> Vec<Bytes> {
+    let piece = |part: &Bytes| {
+        let piece = part.slice(range.start.min(part.len())..range.end.min(part.len()));
+        range = range.start.saturating_sub(part.len())..range.end.saturating_sub(part.len());
+        piece
+    };
+    parts.iter().map(piece).filter(|piece| !piece.is_empty()).collect()
+}
+
+/// The bytes of a range. They are copied only if they span several parts.
+fn slice(parts: &[Bytes], range: Range<usize>) -> Bytes {
+    match &pieces(parts, range)[..] {
+        [whole] => whole.clone(),
+        pieces => pieces.concat().into(),
+    }
 }
 
 /// The result of parsing and decrypting a pack.
@@ -340,19 +352,19 @@ struct Opened {
     later: Option<Error>,
 }
 
-async fn open_on_pool(context: &Context, pack: &PackRecord, bytes: Bytes) -> Opened {
+async fn open_on_pool(context: &Context, pack: &PackRecord, parts: Vec<Bytes>) -> Opened {
     let (keys, record) = (context.ring.keys().clone(), pack.clone());
-    compute(context.host.compute.as_ref(), move || open_pack(&keys, &record, &bytes)).await
+    compute(context.host.compute.as_ref(), move || open_pack(&keys, &record, &parts)).await
 }
 
 /// Verifies the pack's id and chunk table and decrypts every chunk.
-fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
+fn open_pack(keys: &RepoKeys, pack: &PackRecord, parts: &[Bytes]) -> Opened {
     let mut problems = Vec::new();
-    if PackId::of(bytes) != pack.id {
+    if PackId::of_parts(parts) != pack.id {
         problems.push("its hash does not match its id, although its shards match the catalogue".into());
     }
-    let tail = bytes.len().saturating_sub(tail_len(pack.chunks) as usize);
-    let table = match read_table(&bytes[tail..], pack.len) {
+    let tail = pack.len.saturating_sub(tail_len(pack.chunks)) as usize..pack.len as usize;
+    let table = match read_table(&slice(parts, tail), pack.len) {
         Ok(table) => table,
         Err(error) => {
             problems.push(error.to_string());
@@ -364,11 +376,8 @@ fn open_pack(keys: &RepoKeys, pack: &PackRecord, bytes: &Bytes) -> Opened {
     }
     let (mut opener, mut later, mut lengths) = (Opener::new(), None, Vec::with_capacity(table.chunks.len()));
     for span in &table.chunks {
-        let end = span.offset as usize + span.len as usize;
-        let opened = match bytes.get(span.offset as usize..end) {
-            Some(sealed) => opener.measure(keys, table.kind, &span.id, sealed),
-            None => Err(Error::corrupt("pack", "a chunk ends after it")),
-        };
+        let sealed = slice(parts, span.offset as usize..span.offset as usize + span.len as usize);
+        let opened = opener.measure(keys, table.kind, &span.id, &sealed);
         let Err(error) = opened.map(|len| lengths.push((span.offset, len as u32))) else { continue };
         problems.push(error.to_string());
         if matches!(error, Error::LaterKeys { .. }) {

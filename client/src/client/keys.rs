@@ -7,17 +7,23 @@ use super::put_only::PutOnly;
 use super::repository::Repository;
 use super::{Client, SealedRepository};
 use crate::api::await_confirmation;
+use crate::backup;
 use crate::crypto::{
     Epochs, KdfParams, MasterKey, PutKeys, RepoKeys, Secret, SlotContent, SlotInfo, SlotNote, Unlocked,
     WrongSecret, describe, is_ring, open_slots_of, reopen, rewrap, slot_id, wrap, wrap_1,
 };
 use crate::error::{Error, Result};
+use crate::files::Source;
 use crate::format::RepoConfig;
 use crate::keyring::epochs_of;
+use crate::progress::Progress;
 use farshore_core::catalogue::{RepoChange, RepoRecord};
 use farshore_core::host::compute;
 use farshore_core::id::RepoId;
 use farshore_core::limits::KEY_SLOTS_MAX;
+use farshore_core::policy::Policy;
+use std::path::Path;
+use std::sync::Arc;
 
 /// The inputs for a new key slot.
 #[derive(Clone, Debug)]
@@ -48,13 +54,50 @@ pub enum Access {
     PutOnly(PutOnly),
 }
 
-impl Client {
-    /// Unlocks a repository with any kind of secret. Fails for a put-only key.
-    pub async fn unlock_with(&self, sealed: SealedRepository, secret: Secret) -> Result<Repository> {
-        match self.unlock_as_allowed(sealed, secret).await? {
+impl Access {
+    /// The client that the repository was opened with.
+    pub fn client(&self) -> &Client {
+        match self {
+            Access::Whole(repository) => repository.client(),
+            Access::PutOnly(put) => put.client(),
+        }
+    }
+
+    /// The repository's durability policy.
+    pub fn policy(&self) -> Policy {
+        match self {
+            Access::Whole(repository) => repository.policy(),
+            Access::PutOnly(put) => put.policy(),
+        }
+    }
+
+    /// The repository, unless the key is put-only.
+    pub fn whole(&self) -> Result<&Repository> {
+        match self {
             Access::Whole(repository) => Ok(repository),
             Access::PutOnly(put) => Err(Error::PutOnly(put.name().to_string())),
         }
+    }
+
+    /// Makes a backup with either kind of key. A put-only key remembers its last run in `cache`.
+    pub async fn backup(
+        &self,
+        options: &backup::Options,
+        source: Arc<dyn Source>,
+        cache: Option<&Path>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Summary> {
+        match self {
+            Access::Whole(repository) => repository.backup(options, source, progress).await,
+            Access::PutOnly(put) => put.backup(options, source, cache, progress).await,
+        }
+    }
+}
+
+impl Client {
+    /// Unlocks a repository with any kind of secret. Fails for a put-only key.
+    pub async fn unlock_with(&self, sealed: SealedRepository, secret: Secret) -> Result<Repository> {
+        self.unlock_as_allowed(sealed, secret).await?.whole().cloned()
     }
 
     /// Like [`Client::unlock_with`], but also accepts a put-only key.

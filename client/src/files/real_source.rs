@@ -81,6 +81,12 @@ impl RealSource {
         self
     }
 
+    /// [`Self::with_images`] or [`Self::leading_to`], as a backup of these paths needs it.
+    #[must_use]
+    pub fn for_backup(self, paths: &[Vec<u8>], are_images: bool) -> Self {
+        if are_images { self.with_images(paths) } else { self.leading_to(paths) }
+    }
+
     /// Runs a blocking call on a path, after resolving the permitted links in it.
     async fn at<T: Send + 'static>(
         &self,
@@ -262,19 +268,19 @@ impl Source for RealSource {
     }
 
     async fn list(&self, path: &[u8]) -> io::Result<Box<dyn Listing>> {
-        let (dir, names) = self.at(path, read_names).await?;
-        let lister = Lister {
-            dir,
-            path: path.to_vec(),
-            names: self.names.clone(),
-            attribute_errors: self.attribute_errors.clone(),
+        let (asked, names, attribute_errors) =
+            (path.to_vec(), self.names.clone(), self.attribute_errors.clone());
+        // Most directories have one page, which then takes no second trip to another thread.
+        let begin = move |path: &[u8]| {
+            let (dir, entries) = read_names(path)?;
+            let (lister, mut left) =
+                (Lister { dir, path: asked, names, attribute_errors }, entries.into_iter());
+            Ok((lister.describe(left.by_ref().take(LIST_PAGE).collect()), Arc::new(lister), left))
         };
-        Ok(Box::new(RealListing {
-            compute: self.compute.clone(),
-            lister: Arc::new(lister),
-            left: names.into_iter(),
-            ahead: None,
-        }))
+        let (first, lister, left) = self.at(path, begin).await?;
+        let (send, ahead) = oneshot::channel();
+        drop(send.send(first));
+        Ok(Box::new(RealListing { compute: self.compute.clone(), lister, left, ahead: Some(ahead) }))
     }
 
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened> {

@@ -115,12 +115,22 @@ impl Sealer {
     }
 
     fn is_dense(&mut self, plain: &[u8]) -> bool {
-        let Some(sample) = plain.get(..SAMPLE_BYTES) else { return false };
+        let Some(sample) = plain.get(..SAMPLE_BYTES).filter(|sample| !has_few_values(sample)) else {
+            return false;
+        };
         self.scratch.clear();
         self.scratch.reserve(zstd::zstd_safe::compress_bound(sample.len()));
         let len = self.sample.compress_to_buffer(sample, &mut self.scratch);
         len.map_or(true, |len| len * 100 >= sample.len() * 95)
     }
+}
+
+/// Whether some bytes of a sample have so few values that it surely compresses, as text and code do.
+/// 512 random bytes have about 221.
+fn has_few_values(sample: &[u8]) -> bool {
+    let mut seen = [false; 256];
+    sample.iter().step_by(31).take(512).for_each(|byte| seen[usize::from(*byte)] = true);
+    seen.iter().filter(|seen| **seen).count() < 176
 }
 
 /// Rounds a length up to `PADDED_BITS` significant bits after the leading one.

@@ -92,9 +92,18 @@ impl Codec {
 
     /// The n payloads of a pack. Data shards share the pack's memory unless they contain padding.
     pub fn encode_pack(&self, pack: Bytes) -> Vec<Bytes> {
+        self.encode_pack_in(pack, BytesMut::new()).0
+    }
+
+    /// Like [`Self::encode_pack`], with the parity shards in a used buffer, which it also returns.
+    pub(crate) fn encode_pack_in(&self, pack: Bytes, mut parity: BytesMut) -> (Vec<Bytes>, Bytes) {
         let len = self.shard_len(pack.len());
         let mut shards: Vec<Bytes> = (0..self.0.k).map(|i| padded(&pack, i * len, len)).collect();
-        let mut parity = BytesMut::zeroed(len * self.0.m);
+        if parity.capacity() < len * self.0.m {
+            // Packs differ a little in length, and pages that stay untouched cost nothing.
+            parity = BytesMut::with_capacity(len * self.0.m * 9 / 8);
+        }
+        parity.resize(len * self.0.m, 0);
         if len > 0 {
             let data: Vec<&[u8]> = shards.iter().map(|s| &s[..]).collect();
             let mut rows: Vec<&mut [u8]> = parity.chunks_exact_mut(len).collect();
@@ -102,7 +111,7 @@ impl Codec {
         }
         let parity = parity.freeze();
         shards.extend((0..self.0.m).map(|i| parity.slice(i * len..(i + 1) * len)));
-        shards
+        (shards, parity)
     }
 
     fn shard_len(&self, pack_len: usize) -> usize {

@@ -15,12 +15,10 @@ use crate::health::status::until_full;
 use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use crate::output::{json, terminal, zone};
-use farshore_client::Error;
 use farshore_client::backup::parent::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
 use farshore_client::backup::{self, Gaps, Parent};
 use farshore_client::bucket::{BucketSource, Environment, ObjectUrl};
-use farshore_client::client::Access;
 use farshore_client::files::{FileKind, RealSource, Source, StreamSource};
 use farshore_client::format::{Compression, SnapshotStats, UnreadablePath};
 use farshore_client::list::Filter;
@@ -69,21 +67,14 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let group_by = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
     let time_ms = args.time.as_deref().map(parse_snapshot_time).transpose()?.flatten();
     let opened = profile::open_any_key(global).await?;
-    let (client, policy) = match &opened {
-        Access::Whole(repository) => (repository.client(), repository.policy()),
-        Access::PutOnly(put) => (put.client(), put.policy()),
-    };
-    let parent = match (&args.parent, &opened) {
-        (Some(name), Access::Whole(repository)) => {
-            Parent::Snapshot(repository.resolve(name.as_bytes(), &Filter::default()).await?.0.id)
+    let (client, policy) = (opened.client(), opened.policy());
+    let parent = match &args.parent {
+        Some(name) => {
+            Parent::Snapshot(opened.whole()?.resolve(name.as_bytes(), &Filter::default()).await?.0.id)
         }
-        (Some(_), Access::PutOnly(put)) => return Err(Error::PutOnly(put.name().to_string()).into()),
-        (None, _) => Parent::Newest(group_by),
+        None => Parent::Newest(group_by),
     };
-    let cache = match &opened {
-        Access::Whole(_) => None,
-        Access::PutOnly(_) => cache::selected(global)?.map(|cache| cache.dir().to_owned()),
-    };
+    let cache = cache::selected(global)?.map(|cache| cache.dir().to_owned());
     let now_ms = client.host().clock.now_ms();
     let options = backup::Options {
         paths: rename.as_ref().map_or(paths, |rename| vec![rename.recorded.clone()]),
@@ -117,25 +108,16 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     };
     let source = if let Some(rename) = &rename { rename.apply(source) } else { source };
     let meter = Arc::new(Meter::new(global, Work::Backup));
-    let summary = match &opened {
-        Access::Whole(repository) => {
-            run_with_progress(&meter, repository.backup(&options, source.clone(), meter.clone())).await?
-        }
-        Access::PutOnly(put) => {
-            run_with_progress(&meter, put.backup(&options, source.clone(), cache.as_deref(), meter.clone()))
-                .await?
-        }
-    };
+    let summary =
+        run_with_progress(&meter, opened.backup(&options, source.clone(), cache.as_deref(), meter.clone()))
+            .await?;
     for (what, objects) in buckets.unsaved() {
         terminal::warn(global, &format!("the {what} of {} cannot be saved", count(objects, "object")));
     }
     let end = client.host().clock.now_ms();
     // The failures that the snapshot survives depend on which nodes are up now. The snapshot is
     // already saved, so an error is ignored. A put-only key does not query the status.
-    let now = match &opened {
-        Access::Whole(_) => client.status().await.ok(),
-        Access::PutOnly(_) => None,
-    };
+    let now = if opened.whole().is_ok() { client.status().await.ok() } else { None };
 
     let stats = &summary.info.stats;
     if stats.total_files + stats.others + stats.unreadable == 0 && !args.dry_run {
@@ -332,5 +314,5 @@ fn source(args: &BackupArgs, host: &Host, paths: &[Vec<u8>]) -> Result<Arc<dyn S
     }
     let source = RealSource::new(host.compute.clone());
     let source = if args.with_atime { source.with_atime() } else { source };
-    Ok(Arc::new(if args.image { source.with_images(paths) } else { source.leading_to(paths) }))
+    Ok(Arc::new(source.for_backup(paths, args.image)))
 }
