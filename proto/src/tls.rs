@@ -177,7 +177,12 @@ impl Tls {
         let key = PrivateKeyDer::from_pem_slice(credentials.key_pem.as_bytes())
             .map_err(|e| bad("private key", &e))?;
 
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut provider = rustls::crypto::ring::default_provider();
+        // It is the quickest suite, and as strong as the certificates' keys.
+        provider
+            .cipher_suites
+            .sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let provider = Arc::new(provider);
         let time: Arc<dyn TimeProvider> = Arc::new(HostTime(clock));
         let connector = client_config(&provider, &time, &roots, chain.clone(), key.clone_key())
             .map_err(|e| bad("TLS", &e))?;
