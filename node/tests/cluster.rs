@@ -16,6 +16,9 @@ mod matrix;
 #[path = "support/membership.rs"]
 mod membership;
 
+#[path = "support/offline.rs"]
+mod offline;
+
 #[path = "support/slow.rs"]
 mod slow;
 

@@ -1,6 +1,8 @@
 //! Shared by the benchmarks: synthetic catalogue commands, a process meter and latency statistics.
 #![allow(dead_code, reason = "each program uses its part")]
 
+pub mod stores;
+
 use bytes::Bytes;
 use farshore_core::catalogue::{
     Actor, ChunkSpan, Command, PackCommit, PackKind, Proposal, RepoRecord, ShardRecord, SnapshotKind,

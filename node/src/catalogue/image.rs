@@ -13,6 +13,7 @@ use super::tables::*;
 use super::{Catalogue, View, load};
 use crate::kv::record::{self, FrozenRecords};
 use farshore_core::host::kv::Table;
+use farshore_core::id::StripeId;
 use farshore_core::limits::{RAFT_SNAPSHOT_BATCH_ROWS, RAFT_SNAPSHOT_PAGE_BYTES};
 use farshore_core::mutant::{Mutant, mutant};
 
@@ -25,6 +26,18 @@ pub struct ImageRow {
     pub key: Vec<u8>,
     /// Version byte, then payload.
     pub value: Vec<u8>,
+}
+
+impl ImageRow {
+    /// The stripe, if this row says which pack a stripe holds.
+    pub(crate) fn stripe_of_pack(&self) -> Option<StripeId> {
+        StripeId::from_slice(&self.key).ok().filter(|_| self.table == Stripes::TABLE)
+    }
+
+    /// Whether this row comes after all such rows.
+    pub(crate) fn follows_stripes(&self) -> bool {
+        self.table > Stripes::TABLE
+    }
 }
 
 /// Rows in table and key order.

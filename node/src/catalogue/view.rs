@@ -327,6 +327,10 @@ impl View {
     pub fn pack_of_stripe(&self, stripe: StripeId) -> Result<Option<PackRecord>, CatalogueError> {
         self.pack_at(self.get::<Stripes>(&stripe)?)
     }
+    /// Whether a stripe holds a pack.
+    pub(crate) fn has_pack_in(&self, stripe: StripeId) -> Result<bool, CatalogueError> {
+        Ok(self.get::<Stripes>(&stripe)?.is_some())
+    }
     /// Packs whose stripe id lies in `first..=last`.
     pub fn packs_of_stripes(
         &self,

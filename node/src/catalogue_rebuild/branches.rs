@@ -10,12 +10,11 @@ use super::inventory::Source;
 use super::load::load_from;
 use crate::catalogue::history::{Claim, Extra};
 use crate::catalogue::{Catalogue, CatalogueError, View};
-use crate::kv::memory::MemoryKv;
+use crate::kv::scratch;
 use farshore_core::id::StripeId;
 use farshore_core::limits::{BRANCH_BYTES_MAX, BRANCH_SNAPSHOTS_LISTED, BRANCHES_MAX, UNEXPLAINED_KEEP_MS};
 use farshore_core::units::rfc3339;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// Exports that a catalogue cannot explain, and that are on one history.
 pub(crate) struct Branch {
@@ -149,9 +148,14 @@ impl Found<'_> {
         Ok(branches)
     }
 
-    /// Loads a chain into memory. `None` if one of its exports is unusable.
+    /// A temporary catalogue that a chain fits into.
+    pub fn empty_catalogue_for(self, chain: &Chain) -> Result<Catalogue, CatalogueError> {
+        Catalogue::open(scratch::open(self.bytes_of(chain))?)
+    }
+
+    /// Loads a chain. `None` if one of its exports is unusable.
     pub async fn load(self, chain: &Chain) -> Result<Option<View>, CatalogueError> {
-        let catalogue = Catalogue::open(Arc::new(MemoryKv::new()))?;
+        let catalogue = self.empty_catalogue_for(chain)?;
         let loaded = load_from(self.source, &catalogue, self.exports, self.stripes, chain).await?;
         let loaded =
             loaded.inspect_err(|(export, why)| tracing::warn!(%export, why, "an export cannot be loaded"));

@@ -208,7 +208,7 @@ pub(crate) async fn assemble_from(source: Source<'_>, stripes: &FoundStripes, si
     loop {
         let mut failed = Vec::new();
         for (stripe, seen) in left {
-            match head(source, seen).await {
+            match part_header(source, seen).await {
                 Ok(header) if header.cluster == source.cluster => parts.push((header, *stripe)),
                 Ok(_) => gone += 1,
                 Err(why) => {
@@ -227,7 +227,7 @@ pub(crate) async fn assemble_from(source: Source<'_>, stripes: &FoundStripes, si
 }
 
 /// Reads the header of an export part.
-async fn head(source: Source<'_>, seen: &FoundStripe) -> Result<PartHeader, String> {
+pub(crate) async fn part_header(source: Source<'_>, seen: &FoundStripe) -> Result<PartHeader, String> {
     let len = seen.info.pack_len.min(PART_HEADER_BYTES as u64);
     let (io, head) = (source.io, [PackRange { offset: 0, len }]);
     let (record, pack_len) = (seen.record(), seen.info.pack_len);
@@ -243,7 +243,7 @@ pub async fn fetch(context: &RecoveryContext, seen: &FoundStripe) -> Result<Byte
 }
 
 /// Like [`fetch`], from any source.
-pub(super) async fn fetch_from(source: Source<'_>, seen: &FoundStripe) -> Result<Bytes, String> {
+pub(crate) async fn fetch_from(source: Source<'_>, seen: &FoundStripe) -> Result<Bytes, String> {
     let record = seen.record();
     let PackInfo { repo, pack, pack_len, .. } = seen.info;
     let read = gather_pack(source.io, &record, repo, pack_len, Some(pack), &|_| 0, source.health).await;

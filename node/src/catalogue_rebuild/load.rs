@@ -9,8 +9,10 @@ use super::{FoundStripes, RecoveryContext};
 use crate::catalogue::{Catalogue, CatalogueError, ImageReader, Part};
 use crate::raft::machine::Machine;
 use crate::raft::types::open_entry;
+use farshore_core::host::KvError;
 use farshore_core::id::{ExportId, StripeId};
 use farshore_core::limits::PAGE_ROWS_MAX;
+use futures_util::FutureExt;
 
 /// An export that cannot be used, and the reason.
 pub type Unusable = (ExportId, String);
@@ -44,6 +46,10 @@ pub(crate) async fn load_from(
     for at in &chain.increments {
         let increment = &exports[*at];
         if let Err(why) = replay(&parts, catalogue, increment).await {
+            // A full disk must not pass for an unusable export, or an older one would be loaded.
+            if let Some(why) = catalogue.failed().now_or_never() {
+                return Err(KvError::Io(why).into());
+            }
             return Ok(Err((increment.id, why)));
         }
     }

@@ -1,11 +1,12 @@
 //! Reads a cluster's stores while no node runs. It needs no key and writes nothing.
 //!
-//! [`open`] lists the shards, reads one header of each stripe to find the catalogue's exports, and
-//! loads the newest of those into memory.
+//! [`open`] lists the shards, finds the catalogue's exports among them, and loads the newest.
 
 pub mod as_of;
 
 mod shortfall;
+
+mod search;
 
 mod shards;
 
@@ -15,16 +16,15 @@ pub use discover::{NodeDir, clusters_in, find_nodes};
 pub use shards::StoredShards;
 pub use shortfall::Shortfall;
 
-use crate::catalogue::{Catalogue, CatalogueError, View};
+use crate::catalogue::{CatalogueError, View};
 use crate::catalogue_rebuild::branches::{Branch, Found, describe_fork};
-use crate::catalogue_rebuild::chain::{Chain, choose};
-use crate::catalogue_rebuild::inventory::{Source, assemble_from};
+use crate::catalogue_rebuild::chain::{Chain, Export, choose};
+use crate::catalogue_rebuild::inventory::Assembled;
 use crate::catalogue_rebuild::load::load_from;
 use crate::catalogue_rebuild::{FoundStripes, skipped_exports};
-use crate::kv::memory::MemoryKv;
-use farshore_core::health::NodeHealth;
 use farshore_core::id::{ClusterId, StripeId};
 use futures_util::future::BoxFuture;
+use search::Search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ pub struct Offline {
 impl Offline {
     /// Whether the stripe is a pack or an export of this catalogue.
     fn needs(&self, stripe: StripeId) -> Result<bool, CatalogueError> {
-        Ok(self.shards.exported.contains(&stripe) || self.view.pack_of_stripe(stripe)?.is_some())
+        Ok(self.shards.exported.contains(&stripe) || self.view.has_pack_in(stripe)?)
     }
 }
 
@@ -105,31 +105,59 @@ pub fn open_history(
 }
 
 /// Drops the stripes of exports that must not be loaded, and may return a warning.
-type Select = Box<dyn FnOnce(&mut FoundStripes) -> Option<String> + Send>;
+type Select = Box<dyn Fn(&mut FoundStripes) -> Option<String> + Send + Sync>;
 
 async fn open_among(
     nodes: Vec<NodeDir>,
     history: Option<String>,
     select: Select,
 ) -> Result<(Offline, Forks), OfflineError> {
-    let (mut shards, mut doubts) = StoredShards::list(nodes).await;
-    let (mut stripes, unread) = shards.find_exports().await;
-    doubts.extend(select(&mut stripes));
-    doubts.extend((unread > 0).then(|| format!("{unread} stripes have no readable shard header")));
-    let cluster = only_cluster(&stripes)?;
-    let source = Source { cluster, io: &shards, health: &NodeHealth::new() };
-    let assembled = assemble_from(source, &stripes, 0).await;
-    let found = Found { source, exports: &assembled.exports, stripes: &stripes };
-    let (view, chain) = load_newest(found, &mut doubts).await?;
-    let unread = assembled.unread + assembled.gone;
-    doubts
-        .extend((unread > 0).then(|| {
-            format!("{unread} parts of exports cannot be read from these stores, and may be newer")
-        }));
+    let (mut search, mut doubts) = Search::begin(nodes).await;
+    search.inspect_likely().await;
+    let mut loaded = loop {
+        let loaded = match load(&search, &select).await {
+            Err(OfflineError::Catalogue(failed)) => return Err(failed.into()),
+            loaded => loaded,
+        };
+        if !search.inspect_unexplained(loaded.as_ref().ok().map(|loaded| &loaded.view)).await? {
+            break loaded?;
+        }
+    };
+    doubts.extend(
+        (search.unread > 0).then(|| format!("{} stripes have no readable shard header", search.unread)),
+    );
+    doubts.append(&mut loaded.doubts);
+    let Loaded { cluster, stripes, exports, chain, view, .. } = loaded;
+    let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
     let (view, forks) = select_history(found, view, &chain, history.as_deref()).await?;
+    let mut shards = search.shards;
     shards.exported = view.exported_stripes()?;
-    shards.exported.extend(chain.members().flat_map(|at| &assembled.exports[at].parts));
+    shards.exported.extend(chain.members().flat_map(|at| &exports[at].parts));
     Ok((Offline { cluster, view, shards: Arc::new(shards), doubts }, forks))
+}
+
+/// A catalogue, and the exports that it was chosen from.
+struct Loaded {
+    cluster: ClusterId,
+    stripes: FoundStripes,
+    exports: Vec<Export>,
+    chain: Chain,
+    view: View,
+    doubts: Vec<String>,
+}
+
+/// Loads the newest catalogue among the exports that were found so far.
+async fn load(search: &Search, select: &Select) -> Result<Loaded, OfflineError> {
+    let mut stripes = search.found.clone();
+    let mut doubts = Vec::from_iter(select(&mut stripes));
+    let cluster = only_cluster(&stripes)?;
+    let Assembled { exports, unread, gone } = search.assemble(cluster, &stripes).await;
+    let found = Found { source: search.source(cluster), exports: &exports, stripes: &stripes };
+    let (view, chain) = load_newest(found, &mut doubts).await?;
+    if let unread @ 1.. = unread + gone {
+        doubts.push(format!("{unread} parts of exports cannot be read from these stores, and may be newer"));
+    }
+    Ok(Loaded { cluster, stripes, exports, chain, view, doubts })
 }
 
 /// Chooses between the `newest` catalogue, loaded from `chain`, and its forks.
@@ -173,7 +201,7 @@ async fn load_newest(found: Found<'_>, doubts: &mut Vec<String>) -> Result<(View
     let Found { source, exports, stripes } = found;
     let mut unusable = BTreeMap::new();
     while let Some(chain) = choose(exports, &unusable) {
-        let catalogue = Catalogue::open(Arc::new(MemoryKv::new()))?;
+        let catalogue = found.empty_catalogue_for(&chain)?;
         match load_from(source, &catalogue, exports, stripes, &chain).await? {
             Err((export, why)) => drop(unusable.insert(export, why)),
             Ok(()) => {

@@ -2,19 +2,15 @@
 //! repair may have moved it after the last export.
 
 use super::discover::{NodeDir, path_of, shard_dirs};
-use crate::catalogue_rebuild::FoundStripes;
-use crate::catalogue_rebuild::inventory::FoundStripe;
-use crate::catalogue_rebuild::listing::info_of;
-use crate::store::{id_of_name, is_damage, runs_of};
+use crate::catalogue::part::PART_HEADER_BYTES;
+use crate::store::{SHARDS_DIR, id_of_name, id_of_path, is_damage, runs_of};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::catalogue::EXPORT_REPO;
-use farshore_core::id::{NodeId, ShardId, StripeId};
+use farshore_core::id::{NodeId, ShardHash, ShardId, StripeId};
 use farshore_core::limits::SHARD_BLOCK_BYTES;
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
-use farshore_core::shard::{
-    SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, file_len, sums_len, sums_offset,
-};
+use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader, ShardRange, ShardSums, file_len, sums_offset};
 use farshore_proto::shard_client::Ranges;
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt};
@@ -24,13 +20,19 @@ use std::ops::Range;
 use tokio::sync::Semaphore;
 
 /// Concurrent listings, and concurrent reads.
-const REQUESTS_IN_FLIGHT: usize = 64;
+pub(super) const REQUESTS_IN_FLIGHT: usize = 64;
+/// A node's listing is in memory as a whole.
+const NODES_LISTED_AT_ONCE: usize = 3;
+/// Stands for the hash in the shard's own header. No catalogue is at hand to give that of an export.
+pub(super) const UNKNOWN_HASH: ShardHash = ShardHash([0xff; 32]);
 /// Shards of exports up to this size are kept when their header is read. Most increments are that
 /// small, and they are loaded one after the other.
-const KEPT_BYTES_MAX: usize = 16 << 10;
+const KEPT_BYTES_MAX: usize = 64 << 10;
 
 /// A shard, and the index of the node directory that has a copy.
 type Copy = (ShardId, usize);
+/// The header and the first bytes of a copy.
+type Head = (Copy, ShardHeader, Bytes);
 
 /// The shards in a set of node directories.
 pub struct StoredShards {
@@ -43,16 +45,25 @@ pub struct StoredShards {
 }
 
 impl StoredShards {
-    /// Lists the shards. Also returns a description of each node directory that failed.
-    pub(super) async fn list(nodes: Vec<NodeDir>) -> (Self, Vec<String>) {
-        let (mut copies, mut failures) = (BTreeSet::new(), Vec::new());
-        for (at, node) in nodes.iter().enumerate() {
-            if let Err(why) = list_node(node, |id| copies.extend([(id, at)])).await {
-                failures.push(format!("{} cannot be listed in full: {why}", node.store));
-            }
+    /// Lists the shards. Also returns the file length of each stripe, and a description of each node
+    /// directory that failed.
+    pub(super) async fn list(nodes: Vec<NodeDir>) -> (Self, BTreeMap<StripeId, u64>, Vec<String>) {
+        let (mut copies, mut lens, mut failures) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+        let listings = stream::iter(nodes.clone()).map(|node| async move { list_node(&node).await });
+        let mut listings = listings.buffered(NODES_LISTED_AT_ONCE).enumerate();
+        while let Some((at, (shards, result))) = listings.next().await {
+            copies.extend(shards.iter().map(|(id, _)| (*id, at)));
+            lens.extend(shards.iter().map(|(id, len)| (id.stripe, *len)));
+            failures.extend(
+                result.err().map(|why| format!("{} cannot be listed in full: {why}", nodes[at].store)),
+            );
         }
         let requests = Semaphore::new(REQUESTS_IN_FLIGHT);
-        (StoredShards { nodes, copies, kept: BTreeMap::new(), requests, exported: BTreeSet::new() }, failures)
+        (
+            StoredShards { nodes, copies, kept: BTreeMap::new(), requests, exported: BTreeSet::new() },
+            lens,
+            failures,
+        )
     }
 
     /// Whether a store has a file for this shard.
@@ -74,50 +85,32 @@ impl StoredShards {
         self.copies.range((first, 0)..=(last, usize::MAX)).copied().collect()
     }
 
-    /// Finds the stripes of exports. Also counts the stripes without a readable header.
-    pub(super) async fn find_exports(&mut self) -> (FoundStripes, usize) {
-        let stripes: BTreeSet<StripeId> = self.copies.iter().map(|(id, _)| id.stripe).collect();
-        let (mut found, mut kept, mut unread) = (FoundStripes::new(), BTreeMap::new(), 0);
-        let inspected = stream::iter(stripes).map(|stripe| self.inspect(stripe));
-        let mut inspected = inspected.buffer_unordered(REQUESTS_IN_FLIGHT);
-        while let Some(shards) = inspected.next().await {
-            unread += usize::from(shards.is_none());
-            for (copy, header, bytes) in shards.unwrap_or_default() {
-                let empty = || FoundStripe { info: info_of(&header), shards: BTreeMap::new() };
-                let claims = found.entry(copy.0.stripe).or_insert_with(empty).shards.entry(copy.0.index);
-                claims.or_default().push((header.hash, NodeId(copy.1 as u64 + 1)));
-                if bytes.len() as u64 == file_len(header.payload_len) {
-                    kept.insert(copy, bytes);
-                }
+    /// Reads the first bytes of an export's stripe, whose files have about `len` bytes: of one shard
+    /// if they are large, and otherwise of enough to decode it. Also returns the copies that were not
+    /// tried. Both are empty for any other stripe. `None` if no header can be read.
+    pub(super) async fn export_heads(&self, stripe: StripeId, len: u64) -> Option<(Vec<Head>, Vec<Copy>)> {
+        let is_small = len <= KEPT_BYTES_MAX as u64;
+        let wanted = if is_small { KEPT_BYTES_MAX } else { SHARD_HEADER_BYTES + PART_HEADER_BYTES };
+        let (mut copies, mut heads) = (self.copies_in(stripe).into_iter(), Vec::<Head>::new());
+        while heads.first().is_none_or(|(_, header, _)| is_small && heads.len() < header.scheme.k())
+            && let Some(copy) = copies.next()
+        {
+            match self.head(copy, wanted).await {
+                Some((_, header, _)) if header.repo != EXPORT_REPO => return Some(Default::default()),
+                head => heads.extend(head),
             }
         }
-        drop(inspected);
-        self.kept = kept;
-        (found, unread)
+        (!heads.is_empty()).then(|| (heads, copies.collect()))
     }
 
-    /// The header and first bytes of each readable shard of an export's stripe. Empty for any other
-    /// stripe, and `None` if no header can be read.
-    async fn inspect(&self, stripe: StripeId) -> Option<Vec<(Copy, ShardHeader, Bytes)>> {
-        let mut copies = self.copies_in(stripe);
-        copies.sort_by_key(|(_, at)| *at);
-        let mut first = None;
-        for copy in &copies {
-            first = self.head(*copy, SHARD_HEADER_BYTES).await;
-            if first.is_some() {
-                break;
-            }
-        }
-        let mut shards = Vec::new();
-        if first?.1.repo == EXPORT_REPO {
-            for copy in copies {
-                shards.extend(self.head(copy, KEPT_BYTES_MAX).await);
-            }
-        }
-        Some(shards)
+    /// Keeps those of the heads that are whole files.
+    pub(super) fn keep_whole(&mut self, heads: Vec<Head>) {
+        let whole =
+            heads.into_iter().filter(|(_, header, bytes)| bytes.len() as u64 == file_len(header.payload_len));
+        self.kept.extend(whole.map(|(copy, _, bytes)| (copy, bytes)));
     }
 
-    async fn head(&self, copy: Copy, len: usize) -> Option<(Copy, ShardHeader, Bytes)> {
+    async fn head(&self, copy: Copy, len: usize) -> Option<Head> {
         let node = &self.nodes[copy.1];
         let bytes = node.disk.read(&path_of(&node.prefix, copy.0), 0, len).await;
         let bytes = bytes.inspect_err(|why| tracing::info!(%why, shard = %copy.0, "read a header")).ok()?;
@@ -139,6 +132,18 @@ impl StoredShards {
         if bytes.len() == len { Ok(bytes) } else { Err(corrupt("its file is too short")) }
     }
 
+    /// Reads ascending spans of a shard's file. Adjacent ones take one request.
+    async fn read_spans(&self, copy: Copy, spans: Vec<Range<u64>>) -> io::Result<Vec<Bytes>> {
+        let groups: Vec<_> = spans.chunk_by(|span, next| span.end == next.start).collect();
+        let reads: Vec<_> =
+            groups.iter().map(|group| self.read(copy, group[0].start..group[group.len() - 1].end)).collect();
+        let mut pieces = Vec::new();
+        for (mut bytes, group) in try_join_all(reads).await?.into_iter().zip(groups) {
+            pieces.extend(group.iter().map(|span| bytes.split_to((span.end - span.start) as usize)));
+        }
+        Ok(pieces)
+    }
+
     /// Reads ranges of one copy, and verifies them against the shard's hash.
     async fn read_verified(
         &self,
@@ -149,10 +154,18 @@ impl StoredShards {
         let len = shard.payload_len;
         let runs = runs_of(len, ranges).map_err(io::Error::other)?;
         let offset = |block: u64| SHARD_HEADER_BYTES as u64 + len.min(block * SHARD_BLOCK_BYTES as u64);
-        let blocks = try_join_all(runs.iter().map(|run| self.read(copy, offset(run.start)..offset(run.end))));
-        let sums = self.read(copy, sums_offset(len)..sums_offset(len) + sums_len(len));
-        let (sums, blocks) = tokio::try_join!(sums, blocks)?;
-        let sums = ShardSums::decode(&sums, len).ok().filter(|sums| sums.root(shard.id) == shard.hash);
+        let spans = runs.iter().map(|run| offset(run.start)..offset(run.end));
+        let header = (shard.hash == UNKNOWN_HASH).then_some(0..SHARD_HEADER_BYTES as u64);
+        let spans = header.into_iter().chain(spans).chain(std::iter::once(sums_offset(len)..file_len(len)));
+        let mut blocks = self.read_spans(copy, spans.collect()).await?;
+        let hash = match shard.hash {
+            UNKNOWN_HASH => {
+                ShardHeader::decode(&blocks.remove(0)).map_err(|why| corrupt(&why.to_string()))?.hash
+            }
+            recorded => recorded,
+        };
+        let sums = blocks.pop().and_then(|sums| ShardSums::decode(&sums, len).ok());
+        let sums = sums.filter(|sums| sums.root(shard.id) == hash);
         let sums = sums.ok_or_else(|| corrupt("its block checksums do not match its hash"))?;
         let outside = || io::Error::other("a range leaves the shard");
         let mut wanted = Ranges::new(sums, ranges).ok_or_else(outside)?;
@@ -163,17 +176,28 @@ impl StoredShards {
     }
 }
 
-pub(super) async fn list_node(node: &NodeDir, mut found: impl FnMut(ShardId)) -> io::Result<()> {
-    let dirs = shard_dirs(node.disk.as_ref(), &node.prefix).await?;
-    let listed = stream::iter(dirs).map(|dir| async move { node.disk.list(&dir).await });
-    let (mut listed, mut result) = (listed.buffer_unordered(REQUESTS_IN_FLIGHT), Ok(()));
-    while let Some(names) = listed.next().await {
-        match names {
-            Ok(names) => names.iter().filter_map(|name| id_of_name(name)).for_each(&mut found),
+/// A node's shards with the lengths of their files, and whether these are all.
+pub(super) async fn list_node(node: &NodeDir) -> (Vec<(ShardId, u64)>, io::Result<()>) {
+    // If this fails, some of the directories may still be listed.
+    if let Ok(Some(files)) = node.disk.list_recursive(&format!("{}{SHARDS_DIR}", node.prefix)).await {
+        let shard = |(name, len): (String, u64)| Some((id_of_path(name.strip_prefix(&node.prefix)?)?, len));
+        return (files.into_iter().filter_map(shard).collect(), Ok(()));
+    }
+    let dirs = match shard_dirs(node.disk.as_ref(), &node.prefix).await {
+        Ok(dirs) => dirs,
+        Err(why) => return (Vec::new(), Err(why)),
+    };
+    let listed = stream::iter(dirs).map(|dir| async move { node.disk.list_sized(&dir).await });
+    let (mut listed, mut shards, mut result) =
+        (listed.buffer_unordered(REQUESTS_IN_FLIGHT / NODES_LISTED_AT_ONCE), Vec::new(), Ok(()));
+    while let Some(files) = listed.next().await {
+        match files {
+            Ok(files) => shards
+                .extend(files.iter().filter_map(|(name, len)| Some((id_of_name(name)?, len.unwrap_or(0))))),
             Err(why) => result = Err(why),
         }
     }
-    result
+    (shards, result)
 }
 
 fn corrupt(why: &str) -> io::Error {

@@ -165,6 +165,14 @@ impl Disk for AsOfDisk {
         }
         Ok(entries)
     }
+    async fn list_recursive(&self, dir: &str) -> io::Result<Option<Vec<(String, u64)>>> {
+        let below = self.versions.range(format!("{dir}/")..format!("{dir}0"));
+        Ok(Some(
+            below
+                .filter_map(|(name, all)| Some((name.clone(), self.candidates(all).first()?.size?)))
+                .collect(),
+        ))
+    }
     async fn space(&self) -> io::Result<Space> {
         Ok(Space::default())
     }

@@ -203,9 +203,8 @@ async fn stripes_in(store: &PastStore) -> io::Result<BTreeSet<StripeId>> {
 }
 
 async fn shards_of(node: &NodeDir) -> io::Result<Vec<ShardId>> {
-    let mut shards = Vec::new();
-    list_node(node, |id| shards.push(id)).await?;
-    Ok(shards)
+    let (shards, listed) = list_node(node).await;
+    listed.map(|()| shards.into_iter().map(|(id, _)| id).collect())
 }
 
 fn refusal(store: &PastStore, why: &str) -> io::Error {

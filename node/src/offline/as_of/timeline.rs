@@ -4,10 +4,9 @@ use super::{PastStore, all_nodes, shard_at, written_stripes};
 use crate::catalogue_rebuild::FoundStripes;
 use crate::catalogue_rebuild::branches::Found;
 use crate::catalogue_rebuild::chain::Export;
-use crate::catalogue_rebuild::inventory::{Source, assemble_from};
-use crate::offline::{OfflineError, StoredShards, load_newest};
+use crate::offline::search::Search;
+use crate::offline::{OfflineError, load_newest};
 use crate::store::object_locks::is_tombstone;
-use farshore_core::health::NodeHealth;
 use farshore_core::id::{ClusterId, ShardId, StripeId};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,12 +51,14 @@ type Written = BTreeMap<StripeId, u64>;
 /// why some may be missing.
 pub fn timeline(stores: &[PastStore]) -> BoxFuture<'_, Result<Timeline, OfflineError>> {
     Box::pin(async move {
-        let (mut shards, mut doubts) = StoredShards::list(all_nodes(stores)).await;
+        let (mut search, mut doubts) = Search::begin(all_nodes(stores)).await;
+        // No catalogue is trusted to say which stripes are packs: it may be the attacker's.
+        search.inspect_unexplained(None).await?;
         let (written, deleted) = (written_stripes(stores), deleted_shards(stores));
         let (mut exports, mut deletions, mut unread) = (Vec::new(), Vec::new(), 0);
-        for (cluster, stripes) in by_cluster(shards.find_exports().await.0, &written) {
-            let source = Source { cluster, io: &shards, health: &NodeHealth::new() };
-            let assembled = assemble_from(source, &stripes, 0).await;
+        for (cluster, stripes) in by_cluster(search.found.clone(), &written) {
+            let source = search.source(cluster);
+            let assembled = search.assemble(cluster, &stripes).await;
             let found = Found { source, exports: &assembled.exports, stripes: &stripes };
             deletions.extend(needed_deletions(found, &deleted).await?);
             unread += assembled.unread + assembled.gone;

@@ -1,0 +1,120 @@
+//! A [`Kv`] for a catalogue that is needed only while this process runs.
+
+use super::fjall::FjallStore;
+use super::io_error;
+use super::memory::MemoryKv;
+use async_trait::async_trait;
+use farshore_core::host::kv::{Kv, KvError, KvOp, KvPair, KvRead, Table};
+use farshore_core::limits::KV_CATALOGUE_CACHE_BYTES;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use tempfile::TempDir;
+
+/// Rows up to this size stay in memory, where they take about three times as much.
+const MEMORY_BYTES_MAX: u64 = 64 << 20;
+/// Removes a directory at the end of standard input, which comes however this process ends.
+const WATCHDOG: &str = r#"trap '' HUP INT TERM; read -r _; rm -rf "$0""#;
+
+/// An empty store for about this many bytes of rows. A large one is in `TMPDIR`, or else in
+/// `/var/tmp`, because `/tmp` is often in memory itself.
+pub(crate) fn open(bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
+    if bytes <= MEMORY_BYTES_MAX {
+        return Ok(Arc::new(MemoryKv::new()));
+    }
+    let parent = std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).unwrap_or("/var/tmp".into());
+    // A rescue system may have nothing writable.
+    let Ok(dir) = Dir::create(parent.into()) else { return Ok(Arc::new(MemoryKv::new())) };
+    let store = FjallStore::open(&dir.temp.path().join("catalogue"), KV_CATALOGUE_CACHE_BYTES)?;
+    Ok(Arc::new(InDir(store, Arc::new(dir))))
+}
+
+struct Dir {
+    temp: TempDir,
+    watchdog: Option<Child>,
+}
+
+impl Dir {
+    fn create(parent: PathBuf) -> Result<Self, KvError> {
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("farshore-catalogue").permissions(PermissionsExt::from_mode(0o700));
+        let temp = builder.tempdir_in(parent).map_err(io_error)?;
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", WATCHDOG]).arg(temp.path()).process_group(0);
+        let watchdog = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
+        Ok(Dir { temp, watchdog })
+    }
+}
+
+impl Drop for Dir {
+    fn drop(&mut self) {
+        // Waiting closes its standard input.
+        let _ = self.watchdog.as_mut().map(Child::wait);
+    }
+}
+
+/// A store or a view of it, which keeps its directory from being removed.
+struct InDir<T: ?Sized>(Arc<T>, Arc<Dir>);
+
+impl<T: KvRead + ?Sized> KvRead for InDir<T> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.0.get(table, key)
+    }
+    fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<KvPair>, KvError> {
+        self.0.scan(table, from, to, limit)
+    }
+    fn scan_some(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KvPair>, KvError> {
+        self.0.scan_some(table, from, to, limit, bytes_max)
+    }
+    fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError> {
+        self.0.last(table, from, to)
+    }
+}
+
+#[async_trait]
+impl Kv for InDir<dyn Kv> {
+    fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
+        self.0.write(batch).map_err(|why| {
+            let (dir, why) = (
+                self.1.temp.path().display(),
+                if let KvError::Full(_) = why { "it is full".into() } else { why.to_string() },
+            );
+            KvError::Io(format!(
+                "cannot unpack the catalogue in {dir}: {why}; set TMPDIR to a disk with more free space"
+            ))
+        })
+    }
+    async fn flush(&self) -> Result<(), KvError> {
+        Ok(())
+    }
+    fn freeze(&self) -> Result<Arc<dyn KvRead>, KvError> {
+        Ok(Arc::new(InDir(self.0.freeze()?, self.1.clone())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_keeps_the_directory_until_it_is_dropped() {
+        let dir = Dir::create(std::env::temp_dir()).unwrap();
+        let path = dir.temp.path().join("catalogue");
+        let store = InDir(FjallStore::open(&path, 1 << 20).unwrap(), Arc::new(dir));
+        store.write(vec![KvOp::Put(1, vec![2], vec![3])]).unwrap();
+        let view = store.freeze().unwrap();
+        drop(store);
+        assert_eq!((view.get(1, &[2]).unwrap(), path.exists()), (Some(vec![3]), true));
+        drop(view);
+        assert!(!path.parent().unwrap().exists());
+    }
+}

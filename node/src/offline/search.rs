@@ -1,0 +1,154 @@
+//! Finds the catalogue's exports among the stripes in the stores.
+//!
+//! Only a shard's header tells an export from a pack, and reading one is a request. So the sizes in
+//! the listing choose the first headers to read, and the catalogue found there names the packs.
+//! A wrong guess costs requests and nothing else: [`Search::inspect_unexplained`] reads the rest.
+
+use super::shards::{REQUESTS_IN_FLIGHT, StoredShards, UNKNOWN_HASH};
+use crate::catalogue::{CatalogueError, Part, PartHeader, View};
+use crate::catalogue_rebuild::inventory::{
+    Assembled, FoundStripe, Source, assemble_from, fetch_from, part_header,
+};
+use crate::catalogue_rebuild::listing::info_of;
+use crate::catalogue_rebuild::{FoundStripes, chain};
+use farshore_core::health::NodeHealth;
+use farshore_core::id::{ClusterId, NodeId, StripeId};
+use farshore_core::limits::{EXPORT_PART_BYTES, STRIPE_SHARDS_MAX};
+use farshore_core::shard::{SHARD_HEADER_BYTES, file_len};
+use futures_util::stream::{self, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// With up to this many stripes, guessing is not worth the risk of loading the catalogue twice.
+const STRIPES_FEW: usize = 256;
+/// A full part exceeds [`EXPORT_PART_BYTES`] by its last row, which is rarely longer than this.
+const ROW_BYTES_USUAL: u64 = 4 << 10;
+
+/// The state of a search.
+pub(super) struct Search {
+    pub shards: StoredShards,
+    /// The stripes of exports that were found so far.
+    pub found: FoundStripes,
+    /// The number of inspected stripes without a readable header.
+    pub unread: usize,
+    /// The unverified headers of the found parts.
+    peeked: BTreeMap<StripeId, PartHeader>,
+    /// The stripes that were not inspected, with the length of their files.
+    left: BTreeMap<StripeId, u64>,
+    health: NodeHealth,
+}
+
+impl Search {
+    /// Lists the shards. Also returns a description of each node directory that failed.
+    pub async fn begin(nodes: Vec<super::NodeDir>) -> (Self, Vec<String>) {
+        let (shards, left, failures) = StoredShards::list(nodes).await;
+        let (found, peeked, health) = (FoundStripes::new(), BTreeMap::new(), NodeHealth::new());
+        (Search { shards, found, unread: 0, peeked, left, health }, failures)
+    }
+
+    pub fn source(&self, cluster: ClusterId) -> Source<'_> {
+        Source { cluster, io: &self.shards, health: &self.health }
+    }
+
+    /// Inspects the stripes that may well be exports.
+    pub async fn inspect_likely(&mut self) {
+        if self.left.len() <= STRIPES_FEW {
+            return self.inspect(|_, _| true).await;
+        }
+        let full_pack = full_pack_lens(self.left.values().copied().collect());
+        self.inspect(|_, len| is_full_part(len)).await;
+        let packs = self.packs_in_newest_base().await;
+        self.inspect(|stripe, len| !packs.contains(&stripe) && !full_pack.contains(&len)).await;
+    }
+
+    /// Inspects every stripe that is not a pack of `catalogue`. Returns whether any is an export.
+    pub async fn inspect_unexplained(&mut self, catalogue: Option<&View>) -> Result<bool, CatalogueError> {
+        let (before, mut unexplained) = (self.found.len(), BTreeSet::new());
+        for stripe in self.left.keys() {
+            if !catalogue.map_or(Ok(false), |view| view.has_pack_in(*stripe))? {
+                unexplained.insert(*stripe);
+            }
+        }
+        self.inspect(|stripe, _| unexplained.contains(&stripe)).await;
+        Ok(self.found.len() > before)
+    }
+
+    async fn inspect(&mut self, is_chosen: impl Fn(StripeId, u64) -> bool) {
+        let chosen: Vec<_> = self.left.extract_if(.., |stripe, len| is_chosen(*stripe, *len)).collect();
+        let shards = &self.shards;
+        let heads = stream::iter(chosen).map(|(stripe, len)| shards.export_heads(stripe, len));
+        for heads in heads.buffer_unordered(REQUESTS_IN_FLIGHT).collect::<Vec<_>>().await {
+            self.unread += usize::from(heads.is_none());
+            let Some((heads, untried)) = heads.filter(|(heads, _)| !heads.is_empty()) else { continue };
+            let ((first, _), header, bytes) = &heads[0];
+            let copies = heads.iter().map(|(copy, ..)| copy).chain(&untried);
+            let shards =
+                copies.rev().map(|(id, at)| (id.index, vec![(UNKNOWN_HASH, NodeId(*at as u64 + 1))]));
+            self.found.insert(first.stripe, FoundStripe { info: info_of(header), shards: shards.collect() });
+            let part = PartHeader::peek(&bytes[SHARD_HEADER_BYTES..]).ok().filter(|_| first.index == 0);
+            self.peeked.extend(part.map(|(part, _)| (first.stripe, part)));
+            self.shards.keep_whole(heads);
+        }
+    }
+
+    /// The stripes that the first parts of the newest base name as packs, as far as they can be read.
+    async fn packs_in_newest_base(&mut self) -> BTreeSet<StripeId> {
+        let mut packs = BTreeSet::new();
+        let Some(cluster) = self.found.values().next().map(|found| found.info.cluster) else { return packs };
+        self.peek_at_the_rest(cluster).await;
+        let exports = chain::assemble(self.peeked.iter().map(|(stripe, part)| (*part, *stripe)));
+        let newest =
+            exports.iter().filter(|export| export.base).max_by_key(|base| (base.parts.len(), base.end()));
+        for stripe in newest.iter().flat_map(|base| &base.parts) {
+            let part = fetch_from(self.source(cluster), &self.found[stripe]).await.ok();
+            let rows = part.and_then(|bytes| Part::decode(bytes).ok()?.rows().ok()).unwrap_or_default();
+            packs.extend(rows.iter().filter_map(|row| row.stripe_of_pack()));
+            if rows.last().is_some_and(|row| row.follows_stripes()) {
+                break;
+            }
+        }
+        packs
+    }
+
+    /// Decodes the headers of the parts whose first shard is absent.
+    async fn peek_at_the_rest(&mut self, cluster: ClusterId) {
+        let rest: Vec<StripeId> =
+            self.found.keys().filter(|stripe| !self.peeked.contains_key(stripe)).copied().collect();
+        let this = &*self;
+        let peek = |stripe| async move {
+            Some((stripe, part_header(this.source(cluster), &this.found[&stripe]).await.ok()?))
+        };
+        let peeked: Vec<_> =
+            stream::iter(rest).map(peek).buffer_unordered(REQUESTS_IN_FLIGHT).collect().await;
+        self.peeked.extend(peeked.into_iter().flatten());
+    }
+
+    /// Groups `stripes` into exports. Several parts whose headers agree confirm each other, so only
+    /// the headers of the others are read again and verified.
+    pub async fn assemble(&self, cluster: ClusterId, stripes: &FoundStripes) -> Assembled {
+        let readable = stripes.iter().filter(|(_, found)| found.is_readable());
+        let peeked = readable.filter_map(|(stripe, _)| Some((*self.peeked.get(stripe)?, *stripe)));
+        let mut confirmed = chain::assemble(peeked.filter(|(part, _)| part.cluster == cluster));
+        confirmed.retain(|export| export.complete.is_ok() && export.parts.len() > 1);
+        let mut others = stripes.clone();
+        confirmed.iter().flat_map(|export| &export.parts).for_each(|stripe| drop(others.remove(stripe)));
+        let mut assembled = assemble_from(self.source(cluster), &others, 0).await;
+        assembled.exports.retain(|other| confirmed.iter().all(|export| export.id != other.id));
+        assembled.exports.extend(confirmed);
+        assembled
+    }
+}
+
+/// Whether a shard's file has the length that a full part of an export would give it.
+fn is_full_part(len: u64) -> bool {
+    let part = EXPORT_PART_BYTES as u64;
+    (1..=STRIPE_SHARDS_MAX as u64 / 2)
+        .any(|k| (file_len(part / k + 1)..file_len((part + ROW_BYTES_USUAL) / k)).contains(&len))
+}
+
+/// The lengths that the files of full packs seem to have: those near the 95th percentile.
+fn full_pack_lens(mut lens: Vec<u64>) -> RangeInclusive<u64> {
+    let at = lens.len() * 95 / 100;
+    let high = *lens.select_nth_unstable(at).1;
+    high - high / 4..=high.saturating_add(high / 16)
+}

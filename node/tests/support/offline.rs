@@ -1,0 +1,39 @@
+//! Opens stores with too many packs to read a header of each.
+#![expect(clippy::disallowed_methods, reason = "these tests write the files of stores")]
+
+#[path = "../../examples/support/mod.rs"]
+mod synthetic;
+
+use farshore_node::catalogue::{Catalogue, PartBuilder};
+use farshore_node::disk::RealDisk;
+use farshore_node::kv::memory::MemoryKv;
+use farshore_node::offline::{self, NodeDir};
+use std::sync::Arc;
+use synthetic::stores::Stores;
+
+/// Returns the number of packs in the catalogue, and the doubts. The packs' headers are zeros, so
+/// reading one raises a doubt.
+async fn open(stores: &Stores, nodes: usize) -> (u64, Vec<String>) {
+    let node =
+        |dir| NodeDir { store: String::new(), disk: Arc::new(RealDisk::new(dir)), prefix: String::new() };
+    let opened = offline::open(stores.nodes.iter().take(nodes).map(node).collect()).await.unwrap();
+    (opened.view.counts().packs, opened.doubts)
+}
+
+#[tokio::test]
+async fn exports_are_found_without_the_headers_of_packs_even_if_their_size_misleads() {
+    let work = tempfile::tempdir().unwrap();
+    let nodes = (0..6).map(|node| work.path().join(node.to_string())).collect();
+    let stores = Stores { catalogue: Catalogue::open(Arc::new(MemoryKv::new())).unwrap(), nodes };
+    synthetic::prologue().into_iter().for_each(|command| stores.apply(command));
+    stores.add_packs(0..3_601);
+    stores.export(PartBuilder::is_full);
+    for nodes in [6, 2] {
+        assert_eq!(open(&stores, nodes).await, (3_601, vec![]));
+    }
+
+    // The first part of a newer export is as long as a full pack, and is passed over at first.
+    stores.add_packs(3_601..3_602);
+    stores.export(|part, _| part.len() > 12_500_000);
+    assert_eq!(open(&stores, 6).await, (3_602, vec!["1 stripes have no readable shard header".into()]));
+}
