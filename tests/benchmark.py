@@ -5,13 +5,16 @@
     tests/benchmark.py --only local --sets tiny --part 0.1
 
 Sections:
-  local    backup and restore on this machine, beside restic, rustic and borg
+  local    backup, restore and check with `up`, beside restic, rustic, borg and Vykar
+  cluster  processor time of the same over TLS, with a process for each node
+  idle     memory and processor time of an idle `up`, and the time that it takes to resume
   aged     bytes on the wire in a fresh and in an aged repository (needs root)
   distant  round trips of short commands (needs root)
   link     how much of a long, rate-limited link is used (needs root)
   growth   space and processor time of 400,000 and 4 million small files (only when named)
   neighbour  another repository's commands during a backup of a million files (only when named)
   catalogue  100 million synthetic chunks: lookups, garbage, export, rebuild (only when named)
+  disaster  requests and memory of --store on 300,000 synthetic packs (only when named)
   data     only generate the source trees, for --keep-data
 
 Use release builds and an idle machine. Tables go to standard output, progress to standard error.

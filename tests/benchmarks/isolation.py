@@ -15,7 +15,7 @@ SCRATCH_VARIABLE = "BENCHMARK_SCRATCH"
 # The kernel kills every process in a PID namespace when the first one ends.
 NAMESPACES = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
 # Variables that would point a program at the user's own repositories or change its defaults.
-FOREIGN_PREFIXES = ("FARSHORE_", "RESTIC_", "RUSTIC_", "BORG_")
+FOREIGN_PREFIXES = ("FARSHORE_", "RESTIC_", "RUSTIC_", "BORG_", "VYKAR_")
 TEARDOWN_S = 1
 
 

@@ -16,10 +16,10 @@ from .markdown import Row, mib, print_table, ratio
 from .measure import Sample, median, verify_restore
 from .options import BASELINE, CURRENT, PEERS, Options, is_program
 
-TITLES = {"mixed": "2 GiB mixed", "tiny": "100,000 small files", "dense": "2 GiB incompressible"}
-STEPS = ["first backup", "unchanged backup", "restore"]
+TITLES = {"mixed": "mixed", "tiny": "small files", "dense": "incompressible"}
+STEPS = ["first backup", "unchanged backup", "restore", "check"]
 WALL_CAPTION = (
-    "Seconds. Farshore writes to six nodes on the same machine, the peers to a local directory. "
+    "Seconds. Farshore writes through `up` to three directories, the peers to one. "
     "All encrypt and compress with zstd. The source is in the page cache."
 )
 CPU_CAPTION = (
@@ -27,6 +27,8 @@ CPU_CAPTION = (
     "and coding kernels for the same bytes. Wire bytes are all loopback traffic, including that "
     "between the nodes."
 )
+# The kind and the binary of each program, by its name.
+Programs = dict[str, tuple[type[tools.Tool], Path]]
 
 
 class Result(NamedTuple):
@@ -42,29 +44,40 @@ def report(options: Options) -> None:
     for name in [*PEERS, "floor"]:
         if not is_program(getattr(options, name)):
             say(f"{name} was not found and is left out; give its path with --{name}")
-    results = [result for name in options.sets for result in measure_set(options, name)]
+    programs = {name: (tools.FarshoreUp, binary) for name, binary in options.builds().items()}
+    results = measure_sets(options, programs | {name: (tools.PEERS[name], at) for name, at in options.peers().items()})
     print_table("Wall time", WALL_CAPTION, [wall_row(result) for result in results])
     print_table("Processor time and traffic", CPU_CAPTION, [cpu_row(result) for result in results])
     print_table("Memory", "The client's peak, in MiB.", [memory_row(result) for result in results])
 
 
-def measure_set(options: Options, data_set: str) -> list[Result]:
-    source, programs = data.source(options, data_set), options.builds() | options.peers()
+def report_cluster(options: Options) -> None:
+    results = measure_sets(options, {name: (tools.Farshore, binary) for name, binary in options.builds().items()})
+    print_table("Six node processes over TLS", CPU_CAPTION, [cpu_row(result) for result in results])
+
+
+def measure_sets(options: Options, programs: Programs) -> list[Result]:
+    sources = {TITLES[name]: data.source(options, name) for name in options.sets}
+    sources |= {options.tree.name: options.tree} if options.tree else {}
+    return [result for title, at in sources.items() for result in measure_set(options, programs, title, at)]
+
+
+def measure_set(options: Options, programs: Programs, title: str, source: Path) -> list[Result]:
     runs = [
-        {name: measure_tool(name, binary, source, options.work) for name, binary in programs.items()}
+        {name: measure_tool(name, *program, source, options.work) for name, program in programs.items()}
         for _ in range(options.runs)
     ]
     floor, results = measure_floor(options.floor, source), []
     for step in STEPS:
         by_tool = {name: median(one[name][step] for one in runs) for name in programs}
-        results.append(Result(TITLES[data_set], step, by_tool, floor.get(step)))
+        results.append(Result(title, step, by_tool, floor.get(step)))
     return results
 
 
-def measure_tool(name: str, binary: Path, source: Path, work: Path) -> dict[str, Sample]:
+def measure_tool(name: str, kind: type[tools.Tool], binary: Path, source: Path, work: Path) -> dict[str, Sample]:
     """Runs every step in a new repository. A cluster runs only during its own client's turn."""
     directory, target = (Path(tempfile.mkdtemp(dir=work)) for _ in range(2))
-    with closing(tools.PEERS.get(name, tools.Farshore)(binary, directory)) as tool:
+    with closing(kind(binary, directory)) as tool:
         warm(source)
         samples = {step: measure_step(tool, step, source, target) for step in STEPS}
     say(f"{source.name}, {name}: " + ", ".join(f"{s} {samples[s].wall_s:.2f} s" for s in STEPS))
@@ -76,6 +89,8 @@ def measure_tool(name: str, binary: Path, source: Path, work: Path) -> dict[str,
 
 def measure_step(tool: tools.Tool, step: str, source: Path, target: Path) -> Sample:
     os.sync()
+    if step == "check":
+        return tool.check()
     return tool.restore(target) if step == "restore" else tool.backup(source)
 
 
@@ -111,6 +126,7 @@ def cpu_row(result: Result) -> Row:
     if baseline := result.by_tool.get(BASELINE):
         row["baseline, client + nodes"] = f"{baseline.cpu_s:.2f}"
         row["(client + nodes) ÷ baseline"] = ratio(ours.cpu_s, baseline.cpu_s)
+    row |= {name: f"{one.cpu_s:.2f}" for name, one in result.by_tool.items() if name in PEERS}
     if result.floor_s is not None:
         row["floor"] = f"{result.floor_s:.2f}"
     return row | {"wire MiB": mib(ours.wire_bytes)}

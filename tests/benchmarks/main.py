@@ -5,12 +5,27 @@ from pathlib import Path
 
 from wan import run
 
-from . import aged, catalogue, data, distant, isolation, link, local, options, small
+from . import (
+    aged,
+    catalogue,
+    data,
+    disaster,
+    distant,
+    idle,
+    isolation,
+    link,
+    local,
+    options,
+    small,
+)
 from .options import Options
 
 SECTIONS = {
     "data": data.generate_all,
     "local": local.report,
+    "cluster": local.report_cluster,
+    "idle": idle.report,
+    "disaster": disaster.report,
     "aged": aged.report,
     "distant": distant.report,
     "link": link.report,

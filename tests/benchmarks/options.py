@@ -7,11 +7,11 @@ from pathlib import Path
 
 RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
-SECTIONS = ["data", "local", *NETWORK_SECTIONS]
+SECTIONS = ["data", "local", "cluster", "idle", *NETWORK_SECTIONS]
 # These need up to 60 GB of disk, and run only when named.
-LARGE_SECTIONS = ["growth", "neighbour", "catalogue"]
+LARGE_SECTIONS = ["growth", "neighbour", "catalogue", "disaster"]
 SETS = ["mixed", "tiny", "dense"]
-PEERS = ["restic", "rustic", "borg"]
+PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
 
 
@@ -22,6 +22,8 @@ class Options(argparse.Namespace):
     baseline: Path | None
     wansw: Path
     floor: Path
+    stores: Path
+    tree: Path | None
     sections: list[str]
     sets: list[str]
     part: float
@@ -62,6 +64,7 @@ def add_programs(parser: argparse.ArgumentParser) -> None:
         ("baseline", None, "another build to compare with, such as the last release"),
         ("wansw", RELEASE / "wansw", "the network emulator"),
         ("floor", RELEASE / "examples/floor", "times the kernels alone; left out if missing"),
+        ("stores", RELEASE / "examples/stores", "fills the stores of the disaster section"),
         *[(name, shutil.which(name), "default: from PATH; left out if missing") for name in PEERS],
     ]
     for name, default, text in programs:
@@ -72,6 +75,7 @@ def add_scope(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--only", dest="sections", nargs="+", choices=SECTIONS + LARGE_SECTIONS, default=SECTIONS[1:])
     add("--sets", nargs="+", choices=SETS, default=SETS, help="data sets of the local section")
+    add("--tree", type=absolute, metavar="DIR", help="files of your own, as a further data set")
     add("--part", type=float, default=1.0, metavar="FRACTION", help="scale the data")
     add("--runs", type=int, default=1, metavar="N", help="report the median of N runs")
     add("--dir", type=absolute, help="where the scratch directory goes; use a real disk")

@@ -1,6 +1,7 @@
 """The backup programs of the local section. Each encrypts, and uses zstd at its default level."""
 
 import hashlib
+import json
 import os
 import timeit
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import beside_restic
 
 from .measure import Sample, measure
+from .up import Up
 
 PASSPHRASE = "benchmark"
 
@@ -27,6 +29,9 @@ class Tool:
 
     def restore(self, target: Path) -> Sample:
         return self.run("restore", "-q", "latest", "--target", target)
+
+    def check(self) -> Sample:
+        return self.run("check", "--read-data")
 
     def run(self, *arguments: str | Path, cwd: Path | None = None) -> Sample:
         return measure([self.binary, *arguments], self.env, cwd)
@@ -48,6 +53,13 @@ class Farshore(Tool):
 
     def close(self) -> None:
         self.cluster.end()
+
+
+class FarshoreUp(Farshore):
+    def initialize(self, repository: Path, cache: Path) -> None:
+        self.cluster = Up(self.binary, repository)
+        self.env = self.cluster.env | {"FARSHORE_CACHE_DIR": str(cache)}
+        self.run("init")
 
 
 class Restic(Tool):
@@ -83,8 +95,30 @@ class Borg(Tool):
     def restore(self, target: Path) -> Sample:
         return self.run("extract", f"::{self.archives}", cwd=target)
 
+    def check(self) -> Sample:
+        return self.run("check", "--verify-data")
 
-PEERS = {"restic": Restic, "rustic": Rustic, "borg": Borg}
+
+class Vykar(Tool):
+    def initialize(self, repository: Path, cache: Path) -> None:
+        config = repository.with_name("vykar.yaml")
+        places = {"repositories": [{"url": str(repository)}], "cache_dir": str(cache)}
+        config.write_text(json.dumps(places | {"compression": {"algorithm": "zstd", "zstd_level": 3}}))
+        self.env |= {"VYKAR_CONFIG": str(config), "VYKAR_PASSPHRASE": PASSPHRASE}
+        self.run("init")
+
+    def backup(self, source: Path) -> Sample:
+        self.source = source
+        return self.run("backup", source)
+
+    def restore(self, target: Path) -> Sample:
+        return self.run("restore", "latest", f"{target}{self.source}")
+
+    def check(self) -> Sample:
+        return self.run("check", "--verify-data")
+
+
+PEERS = {"restic": Restic, "rustic": Rustic, "borg": Borg, "vykar": Vykar}
 
 
 def fastest_borg_encryption() -> str:
