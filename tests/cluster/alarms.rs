@@ -13,15 +13,14 @@ use std::time::{Duration, Instant};
 fn healthy_cluster(work: &Path) -> Dev {
     let dev = Dev::start(&work.join("dev"));
     dev.init();
-    fs::create_dir(work.join("tree")).unwrap();
-    (0..3).for_each(|_| back_up_new_data(&dev, work));
+    (0..3).for_each(|_| back_up_new_data(&dev, &work.join("tree")));
     alerts::end(&dev);
     dev
 }
 
 /// Backs up new data, so that every node receives a shard.
-fn back_up_new_data(dev: &Dev, work: &Path) {
-    let tree = work.join("tree");
+fn back_up_new_data(dev: &Dev, tree: &Path) {
+    fs::create_dir_all(tree).unwrap();
     let mut noise = fs::File::open("/dev/urandom").unwrap().take(300_000);
     std::io::copy(&mut noise, &mut fs::File::create(tree.join("file")).unwrap()).unwrap();
     // Exit code 14: a node may still be starting, and repair writes its shards later.
@@ -123,7 +122,11 @@ fn faults_of_one_machine_raise_their_alerts() {
         // The node receives nothing while it starts or creates a table, which takes many syncs.
         let deadline = Instant::now() + Duration::from_secs(300);
         while !alerts::firing(&dev).contains(code) && Instant::now() < deadline {
-            back_up_new_data(&dev, work.path());
+            // A disk is judged by eight writes within a minute, which one slow client may not reach.
+            let (dev, trees) = (&dev, ["tree", "two", "three", "four"].map(|name| work.path().join(name)));
+            std::thread::scope(|all| {
+                trees.iter().for_each(|tree| _ = all.spawn(move || back_up_new_data(dev, tree)))
+            });
         }
         alerts::fire(&dev, &[code]);
         dev.kill_nodes(&[name]);
