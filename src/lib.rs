@@ -38,12 +38,13 @@ mod ui;
 
 mod admin;
 mod agent;
-mod http;
 mod sandbox;
 mod up;
 
 mod notify;
 mod provision;
+
+mod http;
 
 mod context;
 
@@ -82,7 +83,7 @@ pub mod readers {
 
 /// For tests that choose ports beside `farshore dev`.
 #[doc(hidden)]
-pub use provision::directory::free_port;
+pub use provision::directory::{free_port, reserve_port};
 
 use args::Command;
 use clap::error::ErrorKind;
@@ -108,13 +109,14 @@ pub fn main() -> ExitCode {
         Command::Node(args::NodeCommand::Run(_) | args::NodeCommand::Recover(_))
             | Command::Agent(args::AgentCommand::Run(_))
     );
-    let trace_guard = match trace::start(cli.global.verbose, is_service) {
-        Ok(trace_guard) => trace_guard,
-        Err(exit) => return fail(&exit, json),
-    };
+    let trace_guard =
+        match trace::start(cli.global.verbose, is_service, matches!(cli.command, Command::Up(_))) {
+            Ok(trace_guard) => trace_guard,
+            Err(exit) => return fail(&exit, json),
+        };
     resources::raise_open_files_limit();
     resources::tune_allocator(&cli.command);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = resources::runtime(&cli.command);
     let result = match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(signals::with_hangup(is_service, Box::pin(commands::run(cli))));

@@ -1,7 +1,9 @@
-//! Process-wide limits on memory and open files. Set by `main` before it starts a thread.
+//! Process-wide limits on memory, threads and open files. Set by `main` before it starts a thread.
 
 use crate::args::Command;
+use farshore_core::limits::DISK_THREADS_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::{Builder, Runtime};
 
 /// Raises the soft limit to the hard one. A backup holds one directory open for each level of
 /// depth, a restore several hundred files, and a node its connections.
@@ -9,6 +11,32 @@ pub fn raise_open_files_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::debug!(%error, "cannot raise the limit on open files");
+    }
+}
+
+/// The catalogue's writes may block a thread for a moment, so `up` has one for each of its usual nodes.
+const UP_THREADS_MIN: usize = 6;
+/// So many nodes of `up` may hang in their stores before they block the others.
+const HUNG_NODES_MAX: usize = 16;
+
+/// Creates the runtime for a command.
+pub fn runtime(command: &Command) -> std::io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    if let Command::Up(_) = command {
+        builder
+            .worker_threads(std::thread::available_parallelism().map_or(0, usize::from).max(UP_THREADS_MIN));
+        builder.max_blocking_threads(HUNG_NODES_MAX * DISK_THREADS_MAX);
+    }
+    builder.enable_all().build()
+}
+
+/// Returns the allocator's free pages to the system.
+pub fn release_free_memory() {
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "there is no safe interface to malloc_trim")]
+    // SAFETY: the call is thread-safe, and touches no memory that is in use.
+    unsafe {
+        libc::malloc_trim(0);
     }
 }
 
@@ -32,7 +60,7 @@ const SPARE_BYTES_READING: i32 = 64 << 20;
 pub fn tune_allocator(command: &Command) {
     let (arenas, spare) = match command {
         Command::Node(_) => (None, SPARE_BYTES),
-        Command::Backup(_) => (Some(ARENAS_MAX), SPARE_BYTES),
+        Command::Backup(_) | Command::Up(_) => (Some(ARENAS_MAX), SPARE_BYTES),
         _ => (Some(ARENAS_MAX), SPARE_BYTES_READING),
     };
     let mapped = MMAP_BYTES_MIN;

@@ -184,7 +184,7 @@ def conform(stack, name):
     farshore("backup", "--tag=files", "tree", codes=[14])
     children, nodes = rclone_pids(), node_pids()
     assert len(children) == (0 if keys else 4)
-    for pid in [*nodes, up.pid]:
+    for pid in {*nodes, up.pid}:
         os.kill(pid, signal.SIGKILL)
     wait_for("rclone ends with its node", lambda: all(group not in children for _, _, group in processes()))
     restores("--store", a, "--store", b)

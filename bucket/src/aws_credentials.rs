@@ -42,7 +42,7 @@ pub(crate) async fn configure(
         Ok(settings) => {
             let endpoint = settings.get("endpoint_url").filter(|_| !has(Endpoint));
             let builder = endpoint.into_iter().fold(builder, AmazonS3Builder::with_endpoint);
-            let provider = ProfileCredentials { profile, cached: Mutex::default() };
+            let provider = ProfileCredentials { profile, env: env.clone(), cached: Mutex::default() };
             Ok((builder.with_credentials(Arc::new(provider)), tried))
         }
         Err(why) if env.get("AWS_PROFILE").is_some() => {
@@ -166,8 +166,13 @@ struct ProcessOutput {
     session_token: Option<String>,
 }
 
-async fn run_process(command: &str) -> Result<AwsCredential, String> {
+/// Runs a `credential_process` with the store's `AWS_*` variables, and without the passphrase.
+async fn run_process(command: &str, env: &Environment) -> Result<AwsCredential, String> {
     let mut shell = tokio::process::Command::new("sh");
+    for name in Environment::of_process().0.keys().filter(|name| name.starts_with("AWS_")) {
+        shell.env_remove(name);
+    }
+    shell.envs(&env.0).env_remove("FARSHORE_PASSWORD");
     let output = shell.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true).output();
     let output = tokio::time::timeout(Duration::from_millis(BUCKET_REQUEST_MS), output).await;
     let output = output.map_err(|_| "credential_process does not end")?;
@@ -193,6 +198,7 @@ async fn run_process(command: &str) -> Result<AwsCredential, String> {
 #[derive(Debug)]
 struct ProfileCredentials {
     profile: Profile,
+    env: Environment,
     cached: Mutex<Option<(Instant, Arc<AwsCredential>)>>,
 }
 
@@ -200,7 +206,7 @@ impl ProfileCredentials {
     async fn load(&self) -> Result<AwsCredential, String> {
         match Source::of(&self.profile.read().await?)? {
             Source::Keys(keys) => Ok(keys),
-            Source::Process(command) => run_process(&command).await,
+            Source::Process(command) => run_process(&command, &self.env).await,
         }
     }
 }

@@ -5,21 +5,35 @@
 )]
 
 use crate::error::{Error, Result};
+use farshore_core::host::Host;
+use farshore_core::host::real::{self, LocalNet};
 use farshore_core::limits::TEXT_FILE_BYTES_MAX;
 use farshore_core::text::decode_string;
 use farshore_core::units::Bytes;
-use farshore_proto::profile::Profile;
+use farshore_proto::profile::{Profile, up_dir};
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, reset_system_time_zone_cache};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 /// Reads a profile, which `farshore dev` and `farshore cluster init` write.
 pub fn profile(path: &Path) -> Result<Profile> {
+    Ok(profile_and_host(path)?.0)
+}
+
+/// Like [`profile`], with the host to connect from. If `farshore up` wrote the profile and runs on
+/// this machine, that host transfers shards without TLS and TCP.
+pub fn profile_and_host(path: &Path) -> Result<(Profile, Host)> {
     let text = read_text(path);
     let text = text.map_err(|e| Error::local(format!("cannot read profile {}", path.display()), e))?;
-    Profile::parse(&text).map_err(|e| Error::Credential(format!("{}: {e}", path.display())))
+    let profile = Profile::parse(&text).map_err(|e| Error::Credential(format!("{}: {e}", path.display())))?;
+    let mut host = real::client_host();
+    if let Some(dir) = up_dir(&text) {
+        host.net = Arc::new(LocalNet::new(&dir, []));
+    }
+    Ok((profile, host))
 }
 
 /// Reads a file that a person wrote, in any form that [`farshore_core::text`] accepts.

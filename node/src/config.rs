@@ -196,6 +196,9 @@ pub struct Options {
     /// Interval at which an idle node checks its bucket and renews its ownership marker. `None`
     /// checks at every heartbeat and renews every [`MARKER_RENEW_EVERY`].
     pub store_poll: Option<Duration>,
+    /// The node starts along with its peers, so it does not wait for its last leader to call. This
+    /// is no key of the file.
+    pub starts_with_peers: bool,
 }
 
 /// How often the ownership marker is renewed by default. A clone of the machine that is older than
@@ -469,7 +472,7 @@ impl RawTiming {
     fn options(&self) -> Result<Options, ConfigError> {
         let poll = |text| duration("timing.store_poll", Some(text), Duration::ZERO);
         let store_poll = self.store_poll.clone().map(poll).transpose()?;
-        Ok(Options { wait_for_export: self.wait_for_export, store_poll })
+        Ok(Options { wait_for_export: self.wait_for_export, store_poll, starts_with_peers: false })
     }
 
     fn check(self) -> Result<Timing, ConfigError> {

@@ -6,6 +6,8 @@
 
 pub mod recovery;
 
+pub mod cohort;
+
 pub mod run;
 
 pub mod replica_reset;

@@ -27,7 +27,7 @@ use crate::raft::{damage, force_new_cluster};
 use crate::replica_reset::{self, ResetError};
 use crate::rpc;
 use crate::store::{ReconcileReport, ShardStore, StoreError, StoreOptions, is_ahead};
-use crate::worker::{WorkerStatus, Workers};
+use crate::worker::{Pacer, WorkerStatus, Workers};
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::task::Owned;
@@ -234,9 +234,17 @@ impl Node {
         seed_addresses(&peers, &config, &catalogue.view()?, &own)?;
         let peer_identity = PeerIdentity::new(claim, host.disk.clone());
         peer_identity.learn(&catalogue.view()?)?;
-        let raft = config.raft.clone();
-        let consensus =
-            Consensus::start(&host, id, catalogue, state, peers.clone(), peer_identity, raft).await?;
+        let (raft, forgets_leader) = (config.raft.clone(), options.starts_with_peers);
+        let consensus = Consensus::start_with(
+            &host,
+            id,
+            catalogue,
+            state,
+            peers.clone(),
+            peer_identity,
+            (raft, forgets_leader),
+        )
+        .await?;
         tracing::info!(known = peers.known().len(), "consensus started");
 
         let orders = Arc::new(GrpcShards::new(peers.clone()));
@@ -273,7 +281,7 @@ impl Node {
             exports: Exports::new(options.wait_for_export),
             host,
         });
-        let listening = listen(listener, tls.clone(), rpc::routes(&shared));
+        let listening = listen(listener, tls.clone(), rpc::routes_with_side_channels(&shared));
         tracing::info!("answering");
 
         let bootstrap =
@@ -358,6 +366,9 @@ impl Node {
     /// The components of the node, for tests and for building further listeners.
     pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
+    }
+    pub(crate) fn pacer(&self) -> Pacer {
+        self.workers.pacer()
     }
     /// The status of each worker, by name.
     pub fn workers(&self) -> BTreeMap<&'static str, WorkerStatus> {

@@ -5,6 +5,8 @@
 
 pub mod shard_client;
 
+pub mod side_channel;
+
 pub mod peers;
 
 mod last_heard;

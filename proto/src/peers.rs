@@ -69,6 +69,11 @@ impl Peers {
         self.book().keys().copied().collect()
     }
 
+    /// See [`Net::socket_dir`].
+    pub(crate) fn socket_dir(&self) -> Option<&std::path::Path> {
+        self.net.socket_dir()
+    }
+
     /// Our own TLS identity.
     pub fn tls(&self) -> &Arc<Tls> {
         &self.tls

@@ -105,6 +105,14 @@ impl Profile {
     }
 }
 
+/// The key with which `farshore up` names its directory in a profile, so that a copy finds it too.
+pub const UP_DIR_KEY: &str = "up_dir";
+
+/// The value of [`UP_DIR_KEY`] in the text of a profile.
+pub fn up_dir(text: &str) -> Option<std::path::PathBuf> {
+    Some(text.parse::<toml::Table>().ok()?.get(UP_DIR_KEY)?.as_str()?.into())
+}
+
 /// Whether `addr` is a host name, an IPv4 address or a bracketed IPv6 address, with a nonzero port.
 pub fn is_host_port(addr: &str) -> bool {
     let Some((host, port)) = addr.rsplit_once(':') else { return false };

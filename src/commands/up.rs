@@ -119,7 +119,7 @@ async fn start(
         state.save(dir)?;
     }
     if args.systemd_unit.is_none() || is_trial {
-        let supervisor = Supervisor::new(dir, &state)?;
+        let supervisor = Supervisor::start(dir, &state)?;
         let ready_then_serve = async {
             let client = tokio::select! {
                 biased;
@@ -305,10 +305,13 @@ async fn wait_until_ready(
     supervisor: &Supervisor,
     global: &Global,
 ) -> Result<Client, Exit> {
+    supervisor.started().await;
+    let began = Instant::now();
     loop {
         if let Ok(client) = Client::from_profile(dir.join("profile.toml")).await
             && let Ok(status) = client.status().await
             && supervisor.is_settled(&status)
+            && supervisor.outdated().is_none()
         {
             // The change is committed long before a slow store has its export.
             if let Ok(Err(exit)) =
@@ -320,7 +323,7 @@ async fn wait_until_ready(
             supervisor.publish(status)?;
             return Ok(client);
         }
-        tokio::time::sleep(2 * POLL).await;
+        tokio::time::sleep((began.elapsed() / 2).clamp(POLL / 4, 2 * POLL)).await;
     }
 }
 

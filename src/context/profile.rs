@@ -9,7 +9,7 @@ use crate::output::{progress, terminal, text};
 use farshore_client::client::{Access, Freshness};
 use farshore_client::crypto::Secret;
 use farshore_client::{Client, Error, Repository, SealedRepository};
-use farshore_core::host::{WallClock, real};
+use farshore_core::host::{Host, WallClock, real};
 use farshore_proto::profile::Profile;
 use farshore_proto::tls::days_left;
 use std::path::Path;
@@ -33,7 +33,8 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
     if !global.stores.is_empty() {
         return Ok(find(global, Need::Data).await?.0);
     }
-    let client = Client::connect_as(real::client_host(), checked_profile(global)?, freshness(global)).await?;
+    let (profile, host) = checked_profile(global)?;
+    let client = Client::connect_as(host, profile, freshness(global)).await?;
     configure(client, global).await
 }
 
@@ -45,15 +46,14 @@ async fn find(global: &Global, need: Need) -> Result<(Client, SealedRepository),
         let sealed = client.find_repository(name).await?;
         return Ok((client, sealed));
     }
-    let (name, profile) = (repo_name(global)?, checked_profile(global)?);
-    let (client, sealed) =
-        Client::connect_and_find(real::client_host(), profile, freshness(global), name).await?;
+    let (name, (profile, host)) = (repo_name(global)?, checked_profile(global)?);
+    let (client, sealed) = Client::connect_and_find(host, profile, freshness(global), name).await?;
     Ok((configure(client, global).await?, sealed))
 }
 
 /// Reads the profile, and warns if its certificate expires soon.
-fn checked_profile(global: &Global) -> Result<Profile, Exit> {
-    let profile = read_profile(global)?;
+fn checked_profile(global: &Global) -> Result<(Profile, Host), Exit> {
+    let (profile, host) = farshore_client::local::profile_and_host(profile_path(global)?)?;
     if !global.quiet
         && let Ok(Some(days @ ..DAYS_FEW)) = days_left(&profile.credentials(), real::SystemClock.now_ms())
     {
@@ -62,7 +62,7 @@ fn checked_profile(global: &Global) -> Result<Profile, Exit> {
             &format!("the certificate of this machine expires in {days} days; see farshore doctor"),
         );
     }
-    Ok(profile)
+    Ok((profile, host))
 }
 
 fn freshness(global: &Global) -> Freshness {
@@ -107,12 +107,16 @@ async fn warn_stale(client: &Client, global: &Global) -> Result<(), Exit> {
 
 /// Reads the profile that the flags or the environment name.
 pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
+    Ok(farshore_client::local::profile(profile_path(global)?)?)
+}
+
+fn profile_path(global: &Global) -> Result<&Path, Exit> {
     let Some(path) = &global.profile else {
         return Err(Exit::failure(
             "no cluster specified: give --profile FILE or set FARSHORE_PROFILE (`farshore up` starts one); without a cluster, --store reads the stores",
         ));
     };
-    Ok(farshore_client::local::profile(path)?)
+    Ok(path)
 }
 
 /// Replaces node ids in an error with node names, if the topology can be loaded in time.

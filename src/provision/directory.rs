@@ -3,7 +3,8 @@
 
 use crate::context::files;
 use crate::exit::Exit;
-use crate::provision::process::{Child, STOP_WAIT};
+use crate::provision::process::STOP_WAIT;
+use crate::provision::setup::node_dir;
 use farshore_client::api::ClusterStatus;
 use farshore_core::host::random;
 use farshore_core::host::real::OsEntropy;
@@ -108,10 +109,11 @@ pub fn write_env(dir: &Path, variables: &str) -> Result<(), Exit> {
     files::write(&dir.join("env"), &format!("export FARSHORE_PROFILE={profile}\n{variables}"), true)
 }
 
-/// Writes `cluster.json`, which tells scripts that the cluster is ready.
+/// Writes `cluster.json`, which tells scripts that the cluster is ready. Each running node comes
+/// with the id of its process.
 pub fn write_cluster_json<'a>(
     dir: &Path,
-    nodes: impl Iterator<Item = (&'a NodeFile, &'a Child)>,
+    nodes: impl Iterator<Item = (&'a NodeFile, Option<u32>)>,
     status: &ClusterStatus,
 ) -> Result<(), Exit> {
     #[derive(Serialize)]
@@ -130,7 +132,7 @@ pub fn write_cluster_json<'a>(
         nodes: Vec<Row<'a>>,
         profile: PathBuf,
     }
-    let rows = nodes.map(|(node, child)| {
+    let rows = nodes.map(|(node, pid)| {
         let known = status
             .nodes
             .iter()
@@ -141,8 +143,8 @@ pub fn write_cluster_json<'a>(
             region: &node.region,
             addr: &node.addr,
             http: node.http.as_deref(),
-            pid: child.pid(),
-            data_dir: child.dir.join("data"),
+            pid,
+            data_dir: node_dir(dir, &node.name).join("data"),
             voter: known.is_some_and(|n| n.voter),
         }
     });

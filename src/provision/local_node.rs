@@ -17,9 +17,6 @@ use farshore_proto::tls::Credentials;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A node leaves this file in its data directory when it exits because it is retired.
-pub const RETIRED_FILE: &str = "retired";
-
 /// Everything needed to open the node on this machine.
 pub struct Prepared {
     /// The real I/O implementations, rooted at the node's data directory.
@@ -36,6 +33,11 @@ pub struct Prepared {
 
 /// Loads the node's configuration and credentials, and opens its storage.
 pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
+    prepare_with(path, &Environment::of_process()).await
+}
+
+/// Like [`prepare`], with the variables for the node's store.
+pub(crate) async fn prepare_with(path: &Path, env: &Environment) -> Result<Prepared, Exit> {
     let mut config = read_config(path)?;
     let beside = path.parent().unwrap_or(Path::new("."));
     let bootstrap_file = beside.join(BOOTSTRAP);
@@ -44,7 +46,7 @@ pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
     }
     let credentials = credentials(path, &config)?;
     let (mut host, mut versioned) = (host(&config)?, None);
-    if let Some(bucket) = open_store(path).await? {
+    if let Some(bucket) = open_store(path, env).await? {
         let owner = farshore_node::run::owner(&config, &credentials, host.clock.clone());
         let bucket = bucket.claimed_by(owner.map_err(Exit::failure)?.to_string());
         let bucket = Arc::new(bucket.await.map_err(Exit::failure)?);
@@ -65,9 +67,9 @@ pub fn read_store(path: &Path) -> Result<Option<Remote>, Exit> {
 }
 
 /// Connects to the `[store]` of a `node.toml`, without claiming it.
-pub async fn open_store(path: &Path) -> Result<Option<BucketDisk>, Exit> {
+pub async fn open_store(path: &Path, env: &Environment) -> Result<Option<BucketDisk>, Exit> {
     let Some(remote) = read_store(path)? else { return Ok(None) };
-    BucketDisk::connect(&remote, &Environment::of_process()).await.map(Some).map_err(Exit::failure)
+    BucketDisk::connect(&remote, env).await.map(Some).map_err(Exit::failure)
 }
 
 /// Reads the options in a `node.toml`.

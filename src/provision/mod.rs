@@ -6,4 +6,5 @@ pub mod enrol;
 pub mod local_node;
 pub(crate) mod object_lock;
 pub mod process;
+pub(crate) mod service;
 pub mod setup;

@@ -35,9 +35,10 @@ pub(crate) async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Exit>
 pub(crate) async fn prove_once(
     bucket: &VersionedBucket,
     options: &BucketOptions,
+    env: &Environment,
     data_dir: &Path,
 ) -> Result<(), Exit> {
-    let (file, env) = (data_dir.join(PROVEN_FILE), Environment::of_process());
+    let file = data_dir.join(PROVEN_FILE);
     let place = format!(
         "{} {}\n",
         options.url,

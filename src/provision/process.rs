@@ -7,10 +7,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The size at which [`Child::trim_log`] starts a new log.
-const LOG_BYTES_MAX: u64 = 8 << 20;
 /// How long nodes get to shut down, and how often they are polled meanwhile.
-pub(super) const STOP_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const STOP_WAIT: Duration = Duration::from_secs(10);
 const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// One node process and the directory it lives in.
@@ -92,16 +90,6 @@ impl Child {
     pub fn terminate(&mut self) {
         if let Some(pid) = self.pid().and_then(|pid| rustix::process::Pid::from_raw(pid as i32)) {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-        }
-    }
-
-    /// Moves a long log to `log.old`. The process appends to its open file, so that is emptied.
-    pub fn trim_log(&self) {
-        let log = self.dir.join("log");
-        if log.metadata().is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
-            // On a full disk the old lines are dropped.
-            let _ = std::fs::copy(&log, self.dir.join("log.old"));
-            let _ = File::create(&log);
         }
     }
 

@@ -147,7 +147,11 @@ impl DevCluster {
     fn write_files(&self, status: &ClusterStatus) -> Result<(), Exit> {
         let variables = "export FARSHORE_REPOSITORY=dev\nexport FARSHORE_PASSWORD=dev\n";
         directory::write_env(&self.dir, variables)?;
-        directory::write_cluster_json(&self.dir, self.nodes.iter().zip(&self.children), status)
+        directory::write_cluster_json(
+            &self.dir,
+            self.nodes.iter().zip(self.children.iter().map(Child::pid)),
+            status,
+        )
     }
 }
 

@@ -27,7 +27,7 @@ pub async fn remove_leaving(
                 state.stores.remove(at);
                 state.save(dir)?;
                 for node in &nodes {
-                    supervisor.dismiss(&node.name);
+                    supervisor.dismiss(&node.name).await;
                     layout::clear_node_dir(dir, &node.name)?;
                 }
                 println!("Store {label} is removed. You can delete {store}.");

@@ -10,7 +10,7 @@ use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
 use farshore_node::config::Config;
 use farshore_node::disk::SHARDS_DIR;
-use farshore_proto::profile::Profile;
+use farshore_proto::profile::{Profile, UP_DIR_KEY};
 use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
@@ -18,8 +18,6 @@ use toml::{Table, Value};
 const CAPACITY_BYTES: u64 = 100 << 40;
 /// What a cluster keeps in its directory beside `up.toml`.
 pub const CLUSTER_FILES: [&str; 3] = ["pki", "nodes", "profile.toml"];
-/// The key with which the profile names the cluster's directory, so that a copy of it finds that too.
-pub const DIR_KEY: &str = "up_dir";
 const WITNESS_REGION: &str = "local/witness";
 
 /// Checks that the state gives valid node configurations.
@@ -70,7 +68,7 @@ pub fn write(dir: &Path, state: &mut State) -> Result<(), Exit> {
         files::write(&config_dir(&node.name).join("node.toml"), &text, false)?;
     }
     let profile = Profile { endpoints: setup::endpoints(&nodes), ..profile }.to_toml();
-    files::write(&path, &format!("{profile}{DIR_KEY} = {}\n", Value::from(&*dir.to_string_lossy())), true)
+    files::write(&path, &format!("{profile}{UP_DIR_KEY} = {}\n", Value::from(&*dir.to_string_lossy())), true)
 }
 
 /// Returns the id of every node. Creates the CA at first, and a key for each new node.

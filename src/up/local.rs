@@ -9,7 +9,9 @@ use crate::context::store;
 use crate::provision::directory::UP_FILE;
 use crate::provision::local_node::read_config;
 use farshore_client::local::read_text;
+use farshore_core::host::real::LocalNet;
 use farshore_node::disk::SHARDS_DIR;
+use farshore_proto::profile::up_dir;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -48,15 +50,13 @@ pub fn warnings(global: &Global) -> Vec<String> {
 /// The directory of `up` or `dev` that the profile is in, or was copied from.
 fn cluster_dir(global: &Global) -> Option<PathBuf> {
     let profile = global.profile.as_ref()?.canonicalize().ok().filter(|path| path.is_file())?;
-    let (cluster, keys) =
-        (read_profile(global).ok()?.cluster, read_text(&profile).ok()?.parse::<toml::Table>().ok()?);
-    let named = keys.get(super::layout::DIR_KEY).and_then(|dir| dir.as_str()).map(Path::new);
+    let (cluster, named) = (read_profile(global).ok()?.cluster, up_dir(&read_text(&profile).ok()?));
     let is_cluster = |dir: &&Path| {
         [UP_FILE, "nodes.json"].iter().any(|name| dir.join(name).exists())
             && farshore_client::local::profile(&dir.join("profile.toml"))
                 .is_ok_and(|own| own.cluster == cluster)
     };
-    profile.parent().into_iter().chain(named).find(is_cluster).map(Path::to_owned)
+    profile.parent().into_iter().chain(named.as_deref()).find(is_cluster).map(Path::to_owned)
 }
 
 /// The files of the profile's cluster on this machine. A store or the cluster's directory may hold
@@ -74,7 +74,7 @@ impl OwnFiles {
     pub fn find(global: &Global) -> Self {
         let (mut data, mut settings, mut is_complete) = (Vec::new(), Vec::new(), true);
         if let Some(dir) = cluster_dir(global) {
-            data.push(dir.join("nodes"));
+            data.extend([dir.join("nodes"), dir.join(LocalNet::SOCKETS_DIR)]);
             settings.extend(CLUSTER_FILES.iter().chain(&RUNTIME_FILES).map(|name| dir.join(name)));
             let state = State::load(&dir);
             is_complete &= state.is_ok();

@@ -2,7 +2,7 @@
 //! docs/runbooks/lost-keys.md on this machine.
 
 use super::state::{self, Member, State};
-use super::supervisor::start_node;
+use super::supervisor::environment_of;
 use super::{change, layout, probe, rollback};
 use crate::args::{Global, UpArgs};
 use crate::context::offline::{StoredCluster, as_of, nodes_of};
@@ -205,7 +205,8 @@ pub async fn run(dir: &Path, state: &State, accept_less: bool, global: &Global) 
     for (member, node) in state.nodes() {
         layout::reset_data_dir(dir, member, node)?;
         let mut child = Child::new(node.name.as_str(), &node_dir(dir, &node.name));
-        start_node(&mut child, &["recover", "--take-over"], member.map(|member| &member.store))?;
+        let env = environment_of(member.map(|member| &member.store))?;
+        child.start_as(&["recover", "--take-over"], |process| _ = process.env_clear().envs(env.0))?;
         children.push(child);
     }
     let recovery =

@@ -1,22 +1,33 @@
-//! Runs the node processes, and restarts those that exit.
+//! Runs the nodes in this process, and restarts those that fail.
 
 use super::layout;
 use super::state::State;
 use crate::context::store::Store;
 use crate::exit::Exit;
-use crate::provision::directory::{self, NodeFile, POLL};
-use crate::provision::local_node::RETIRED_FILE;
-use crate::provision::process::{Child, stop_all};
+use crate::provision::directory::{self, NodeFile};
+use crate::provision::process::STOP_WAIT;
+use crate::provision::service::{Ended, Hosting, serve};
 use crate::provision::setup::node_dir;
+use crate::resources::release_free_memory;
 use farshore_bucket::environment::Environment;
 use farshore_client::api::ClusterStatus;
+use farshore_core::host::random;
+use farshore_core::host::real::{LocalNet, OsEntropy};
+use farshore_core::host::task::{self, Scope};
 use farshore_core::topology::{Name, NodeState};
+use farshore_node::cohort::Cohort;
 use farshore_node::disk::provider::Provider;
 use farshore_node::recovery::OUTDATED_FILE;
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
 
 /// Bounds of the pause before a restart. It doubles while a node keeps failing.
 const RESTART_MIN: Duration = Duration::from_secs(1);
@@ -24,84 +35,106 @@ const RESTART_MAX: Duration = Duration::from_secs(30);
 /// A node that has run for this long has stopped failing.
 const STABLE_AFTER: Duration = Duration::from_secs(120);
 
-/// The node processes of a cluster. Must stay on the main thread, which they end with.
+/// The nodes of a cluster.
 pub struct Supervisor {
-    dir: PathBuf,
-    nodes: RefCell<Vec<Supervised>>,
+    shared: Arc<Shared>,
+    nodes: RefCell<Vec<(Arc<Supervised>, JoinHandle<()>)>>,
     /// The status that `cluster.json` was written from, once the cluster is ready.
     published: RefCell<Option<ClusterStatus>>,
 }
 
+/// What the nodes have in common.
+struct Shared {
+    dir: PathBuf,
+    net: Arc<LocalNet>,
+    cohort: Arc<Cohort>,
+    /// A node has started or ended.
+    changed: Notify,
+}
+
 struct Supervised {
+    shared: Arc<Shared>,
     file: NodeFile,
     id: String,
     store: Option<Store>,
-    child: Child,
-    outdated_file: PathBuf,
-    /// When it was last started, or is to be started next. `None` for a retired node.
-    start: Option<Instant>,
+    stop: watch::Sender<bool>,
+    is_running: AtomicBool,
     /// Consecutive failures.
-    failures: u32,
+    failures: AtomicU32,
 }
 
-/// Starts `farshore node COMMAND` with the credentials of its own store and of no other.
-pub fn start_node(child: &mut Child, command: &[&str], store: Option<&Store>) -> Result<(), Exit> {
-    let own = store.map(Store::environment).transpose()?.unwrap_or_default();
+/// The variables of a node: the credentials of its own store, and of no other.
+pub fn environment_of(store: Option<&Store>) -> Result<Environment, Exit> {
     let is_provider = |name: &String| {
         farshore_bucket::rclone::is_variable(name)
             || Provider::ALL.iter().any(|p| name.starts_with(p.variable_prefix()))
     };
-    child.start_as(command, |process| {
-        for name in Environment::of_process().0.into_keys().filter(is_provider) {
-            process.env_remove(name);
-        }
-        process.env_remove("FARSHORE_PASSWORD").envs(own.0);
-    })
+    let mut env = Environment::of_process();
+    env.0.retain(|name, _| !is_provider(name) && name != "FARSHORE_PASSWORD");
+    env.0.extend(store.map(Store::environment).transpose()?.unwrap_or_default().0);
+    Ok(env)
 }
 
 impl Supervisor {
-    /// Prepares the nodes of `state`. They start with [`Supervisor::run`].
-    pub fn new(dir: &Path, state: &State) -> Result<Self, Exit> {
-        let nodes = state.nodes().zip(layout::new_nodes(state)?).map(|((member, node), new)| Supervised {
-            child: Child::new(node.name.as_str(), &node_dir(dir, &node.name)),
-            outdated_file: layout::data_dir(dir, &node.name).join(OUTDATED_FILE),
-            file: NodeFile {
-                name: new.name,
-                region: new.region.to_string(),
-                addr: new.advertise,
-                http: Some(new.http),
-            },
-            id: node.id.clone().unwrap_or_default(),
-            store: member.map(|member| member.store.clone()),
-            start: Some(Instant::now()),
-            failures: 0,
+    /// Starts the nodes of `state`.
+    pub fn start(dir: &Path, state: &State) -> Result<Self, Exit> {
+        crate::trace::write_logs_in(dir);
+        let new_nodes = layout::new_nodes(state)?;
+        let net = Arc::new(LocalNet::new(
+            dir,
+            new_nodes.iter().map(|new| (new.advertise.clone(), new.listen.clone())),
+        ));
+        let shared =
+            Arc::new(Shared { dir: dir.into(), net, cohort: Arc::default(), changed: Notify::new() });
+        let nodes = state.nodes().zip(new_nodes).map(|((member, node), new)| {
+            let node = Arc::new(Supervised {
+                shared: shared.clone(),
+                file: NodeFile {
+                    name: new.name,
+                    region: new.region.to_string(),
+                    addr: new.advertise,
+                    http: Some(new.http),
+                },
+                id: node.id.clone().unwrap_or_default(),
+                store: member.map(|member| member.store.clone()),
+                stop: watch::Sender::new(false),
+                is_running: AtomicBool::new(false),
+                failures: AtomicU32::new(0),
+            });
+            // The right directory may have been copied over the old one since.
+            let _ = std::fs::remove_file(node.outdated_file());
+            (node.clone(), task::spawn(node.keep_running()))
         });
-        Ok(Supervisor {
-            dir: dir.into(),
-            nodes: RefCell::new(nodes.collect()),
-            published: RefCell::default(),
-        })
+        Ok(Supervisor { nodes: RefCell::new(nodes.collect()), shared, published: RefCell::default() })
     }
 
-    /// Keeps the nodes running until one finds that the stores are ahead. Returns what it found.
+    /// Watches the nodes until one finds that the stores are ahead. Returns what it found.
     pub async fn run(&self) -> String {
-        loop {
-            let changed =
-                self.nodes.borrow_mut().iter_mut().map(Supervised::poll).filter(|changed| *changed).count();
-            if let Some(why) = self.nodes.borrow().iter().find_map(Supervised::outdated) {
-                return why;
-            }
-            if changed > 0 {
+        let outdated = async {
+            loop {
+                self.shared.changed.notified().await;
+                if let Some(why) = self.outdated() {
+                    return why;
+                }
                 self.republish();
             }
-            tokio::time::sleep(POLL).await;
+        };
+        tokio::select! {
+            biased;
+            why = outdated => why,
+            () = self.shared.cohort.run(release_free_memory) => unreachable!("the cohort never ends"),
         }
+    }
+
+    /// What a node has found, if the stores are ahead.
+    pub fn outdated(&self) -> Option<String> {
+        self.nodes.borrow().iter().find_map(|(node, _)| node.outdated())
     }
 
     /// Whether at least half of the nodes have failed.
     pub fn is_failing(&self) -> bool {
         let nodes = self.nodes.borrow();
-        nodes.iter().filter(|node| node.failures > 0).count() * 2 >= nodes.len()
+        nodes.iter().filter(|(node, _)| node.has_failed()).count() * 2 >= nodes.len()
     }
 
     /// Whether every node is up, or has had its chance to start.
@@ -109,14 +142,22 @@ impl Supervisor {
         let is_in = |node: &Supervised| {
             let known = status.nodes.iter().find(|known| known.node.id.to_string() == node.id);
             known.is_some_and(|known| {
-                let is_up = known.heard && known.node.state.answers() && known.node.addr == node.file.addr;
+                // After a recovery, a witness counts as a store until the leader has corrected its record.
+                let is_right =
+                    known.node.addr == node.file.addr && known.node.is_witness() == node.store.is_none();
+                let is_up = known.heard && known.node.state.answers() && is_right;
                 is_up || matches!(known.node.state, NodeState::Down | NodeState::Lost | NodeState::Retired)
             })
         };
-        !status.stale && self.nodes.borrow().iter().all(|node| node.failures > 0 || is_in(node))
+        !status.stale && self.nodes.borrow().iter().all(|(node, _)| node.has_failed() || is_in(node))
     }
 
-    /// Writes `cluster.json`, now and whenever a process id changes.
+    /// Resolves once the nodes have elected a leader, or have taken too long to be waited for.
+    pub async fn started(&self) {
+        self.shared.cohort.started().await;
+    }
+
+    /// Writes `cluster.json`, now and whenever a node starts or ends.
     pub fn publish(&self, status: ClusterStatus) -> Result<(), Exit> {
         self.write(&status)?;
         self.published.replace(Some(status));
@@ -131,64 +172,100 @@ impl Supervisor {
 
     fn write(&self, status: &ClusterStatus) -> Result<(), Exit> {
         let nodes = self.nodes.borrow();
-        directory::write_cluster_json(&self.dir, nodes.iter().map(|node| (&node.file, &node.child)), status)
+        let rows =
+            nodes.iter().map(|(node, _)| (&node.file, node.is_running.load(Relaxed).then(std::process::id)));
+        directory::write_cluster_json(&self.shared.dir, rows, status)
     }
 
     /// Ends a retired node for good.
-    pub fn dismiss(&self, name: &Name) {
-        self.nodes.borrow_mut().retain(|node| node.file.name != *name);
+    pub async fn dismiss(&self, name: &Name) {
+        let retired = self.nodes.borrow_mut().extract_if(.., |(node, _)| node.file.name == *name).collect();
+        stop_all(retired).await;
         self.republish();
     }
 
     /// Shuts all nodes down gracefully.
     pub async fn stop(self) {
-        let _ = std::fs::remove_file(self.dir.join("cluster.json"));
-        stop_all(self.nodes.into_inner().into_iter().map(|node| node.child).collect()).await;
+        let _ = std::fs::remove_file(self.shared.dir.join("cluster.json"));
+        stop_all(self.nodes.into_inner()).await;
     }
 }
 
+async fn stop_all(nodes: Vec<(Arc<Supervised>, JoinHandle<()>)>) {
+    nodes.iter().for_each(|(node, _)| _ = node.stop.send_replace(true));
+    join_all(nodes.into_iter().map(|(_, task)| task)).await;
+}
+
 impl Supervised {
+    fn has_failed(&self) -> bool {
+        self.failures.load(Relaxed) > 0
+    }
+
+    fn outdated_file(&self) -> PathBuf {
+        layout::data_dir(&self.shared.dir, &self.file.name).join(OUTDATED_FILE)
+    }
+
     fn outdated(&self) -> Option<String> {
-        std::fs::read_to_string(&self.outdated_file).ok().filter(|why| !why.is_empty())
+        std::fs::read_to_string(self.outdated_file()).ok().filter(|why| !why.is_empty())
     }
 
-    /// Notices an exit, or starts the node if that is due. Returns whether the process changed.
-    fn poll(&mut self) -> bool {
-        if let Some(how) = self.child.ended() {
-            let said = self.child.last_log_line();
-            let is_retired = how.success() && self.outdated_file.with_file_name(RETIRED_FILE).exists();
-            if self.outdated().is_some() || is_retired {
-                self.start = None;
-            } else if how.code().is_some_and(|code| code != 0) {
-                self.fail(said.trim_start_matches("farshore: "));
-            } else {
-                self.fail(&how.to_string());
+    async fn stopping(&self) {
+        // This node owns the sender.
+        let _ = self.stop.subscribe().wait_for(|stop| *stop).await;
+    }
+
+    /// Runs the node until it is stopped, retired or outdated.
+    async fn keep_running(self: Arc<Self>) {
+        loop {
+            let began = Instant::now();
+            self.set_running(true);
+            let ended = self.run_once().await;
+            self.set_running(false);
+            let Some(exit) = ended.err().filter(|_| self.outdated().is_none() && !*self.stop.borrow()) else {
+                return;
+            };
+            if timeout(self.note_failure(began, &exit.message), self.stopping()).await.is_ok() {
+                return;
             }
-            return true;
         }
-        if self.child.running() {
-            self.child.trim_log();
-            return false;
-        }
-        if self.start.is_none_or(|start| Instant::now() < start) {
-            return false;
-        }
-        // The right directory may have been copied over the old one since.
-        let _ = std::fs::remove_file(&self.outdated_file);
-        if let Err(exit) = start_node(&mut self.child, &["run"], self.store.as_ref()) {
-            self.fail(&exit.message);
-        }
-        true
     }
 
-    /// Schedules a restart. A node that keeps failing is reported less and less often.
-    fn fail(&mut self, why: &str) {
-        let was_stable = self.start.is_some_and(|start| start.elapsed() >= STABLE_AFTER);
-        self.failures = if was_stable { 1 } else { self.failures.saturating_add(1) };
-        let pause = RESTART_MIN.saturating_mul(2u32.saturating_pow(self.failures - 1)).min(RESTART_MAX);
-        self.start = Some(Instant::now() + pause);
-        if self.failures.is_power_of_two() {
-            eprintln!("node {} ended and will be restarted: {why}", self.file.name);
+    fn set_running(&self, is_running: bool) {
+        self.is_running.store(is_running, Relaxed);
+        self.shared.changed.notify_one();
+    }
+
+    /// Runs the node in a task scope, which ends all its tasks as the exit of a process would.
+    async fn run_once(self: &Arc<Self>) -> Result<Ended, Exit> {
+        let (scope, node) = (Scope::named(self.file.name.as_str()), self.clone());
+        let running = scope.spawn(u64::from_le_bytes(random(&OsEntropy)), async move {
+            node.serve().await.inspect_err(|exit| tracing::error!("{}", exit.message))
+        });
+        let ended = tokio::select! {
+            biased;
+            ended = running => ended.unwrap_or_else(|panic| Err(Exit::failure(panic))),
+            () = self.stopping().then(|()| tokio::time::sleep(STOP_WAIT)) => Ok(Ended::Stopped),
+        };
+        scope.kill();
+        ended
+    }
+
+    async fn serve(&self) -> Result<Ended, Exit> {
+        let Shared { dir, net, cohort, .. } = &*self.shared;
+        let (config, env) =
+            (node_dir(dir, &self.file.name).join("node.toml"), environment_of(self.store.as_ref())?);
+        let hosting = Hosting::Shared { net: net.clone(), cohort: cohort.clone() };
+        serve(&config, &env, hosting, self.stopping().map(Ok).boxed()).await
+    }
+
+    /// Returns the pause before a restart. A node that keeps failing is reported less and less often.
+    fn note_failure(&self, began: Instant, why: &str) -> Duration {
+        let earlier = if began.elapsed() >= STABLE_AFTER { 0 } else { self.failures.load(Relaxed) };
+        let failures = earlier.saturating_add(1);
+        if failures.is_power_of_two() {
+            eprintln!("node {} ended and will be restarted: {}", self.file.name, why.replace('\n', " "));
         }
+        self.failures.store(failures, Relaxed);
+        RESTART_MIN.saturating_mul(2u32.saturating_pow(earlier)).min(RESTART_MAX)
     }
 }

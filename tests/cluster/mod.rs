@@ -10,6 +10,7 @@ mod kill_nine;
 mod logs;
 mod lost_keys;
 mod migrate;
+mod one_process;
 mod outages;
 mod predictions;
 mod providers;

@@ -2,9 +2,8 @@
 
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
-use crate::harness::{send_signal, wait_for};
+use crate::harness::wait_for;
 use axum::http::StatusCode;
-use rustix::process::Signal;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,7 +13,7 @@ const AZURITE_KEY: &str =
     "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
 /// A tree whose shards span several blocks.
-fn source(work: &Path) -> PathBuf {
+pub fn source(work: &Path) -> PathBuf {
     let source = work.join("source");
     fs::create_dir_all(source.join("sub")).unwrap();
     let mut noise = vec![0; 1 << 20];
@@ -153,15 +152,12 @@ fn a_recovery_fences_off_the_original() {
 }
 
 #[test]
-fn nodes_are_restarted_and_a_store_that_is_down_is_replaced() {
+fn a_store_that_is_down_is_replaced() {
     let (work, server) = (tempfile::tempdir().unwrap(), S3::start());
     let (work, source) = (work.path(), source(work.path()));
     let up = Up::start(work, "shore", &[&bucket(work, "a/x", &server), "b/x=b", "c/x=c"]);
     up.init();
     passed(up.run(&["backup", "source"]));
-    let killed = up.pid_of("b-x-1").unwrap();
-    send_signal(killed, Signal::KILL).unwrap();
-    wait_for("the node is restarted", || up.pid_of("b-x-1").is_some_and(|pid| pid != killed));
     up.stop();
 
     server.contents().fails_with = Some(StatusCode::FORBIDDEN);

@@ -17,6 +17,7 @@ use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
 use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -134,6 +135,18 @@ pub fn wait_for(what: &str, condition: impl Fn() -> bool) {
     }
 }
 
+/// Keeps the clusters of other tests from the ports of this one, which has ended and may start again.
+fn reserve_ports(dir: &Path) {
+    // Each reservation is a file that stays open.
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    for node in dir.join("nodes").read_dir().into_iter().flatten().flatten() {
+        let config = fs::read_to_string(node.path().join("node.toml")).unwrap_or_default();
+        let addresses = config.split('"').filter_map(|text| text.parse::<std::net::SocketAddr>().ok());
+        addresses.for_each(|address| _ = farshore::reserve_port(address.port()));
+    }
+}
+
 /// A running `farshore dev`.
 pub struct Dev {
     /// The binary for `dev` and the commands. Nodes started individually always use the binary
@@ -185,6 +198,7 @@ impl Dev {
         self.end_single();
         let _ = self.process.kill();
         let _ = self.process.wait();
+        reserve_ports(&self.dir);
         self.process = spawn(&self.program, &self.dir, &self.args, &self.vars);
         self.read_pids();
     }

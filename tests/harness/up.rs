@@ -1,6 +1,6 @@
 //! A running `farshore up`, and commands with none of this machine's cloud settings.
 
-use super::{farshore, send_signal, tree_differences};
+use super::{farshore, reserve_ports, send_signal, tree_differences};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -100,12 +100,15 @@ impl Up {
         tokio::runtime::Runtime::new().unwrap().block_on(create).unwrap();
     }
 
-    /// The process id of a node, while it runs.
-    pub fn pid_of(&self, name: &str) -> Option<u32> {
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// The nodes in `cluster.json`.
+    pub fn nodes(&self) -> Vec<Value> {
         let cluster: Value =
             serde_json::from_slice(&fs::read(self.dir.join("cluster.json")).unwrap()).unwrap();
-        let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name)?;
-        node["pid"].as_u64().map(|pid| pid as u32)
+        cluster["nodes"].as_array().unwrap().clone()
     }
 
     /// Waits until the status has no finding.
@@ -127,5 +130,6 @@ impl Drop for Up {
             let _ = kill_process_group(Pid::from_child(&self.process), Signal::KILL);
             let _ = self.process.wait();
         }
+        reserve_ports(&self.dir);
     }
 }

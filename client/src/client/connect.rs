@@ -8,7 +8,7 @@ use crate::local;
 use crate::transport::failover::FailoverConnection;
 use crate::transport::live_parts::PartSizes;
 use crate::transport::{GrpcCatalogue, Operator};
-use farshore_core::host::{Host, real, task};
+use farshore_core::host::{Host, task};
 use farshore_core::limits::{CATALOGUE_CALL_MS, WARM_CONNECTIONS_MAX};
 use farshore_core::peer::ShardError;
 use farshore_proto::channel::is_serving;
@@ -23,7 +23,8 @@ use std::time::Duration;
 impl Client {
     /// Connects using a profile file, as written by `farshore dev` and `farshore cluster init`.
     pub async fn from_profile(file: impl AsRef<Path>) -> Result<Client> {
-        Self::connect(real::client_host(), local::profile(file.as_ref())?).await
+        let (profile, host) = local::profile_and_host(file.as_ref())?;
+        Self::connect(host, profile).await
     }
 
     /// Connects to any reachable node of a profile. Pass [`client_host`](crate::client_host)`()` as

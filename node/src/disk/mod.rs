@@ -21,9 +21,8 @@ mod device;
 use async_trait::async_trait;
 use bytes::Bytes;
 use device::Devices;
-use farshore_core::host::{Disk, DiskFile, DiskFull, Space, dir_of};
-use farshore_core::limits::DISK_RESERVE_BYTES;
-use rustix::buffer::spare_capacity;
+use farshore_core::host::{Disk, DiskFile, DiskFull, Space, dir_of, real};
+use farshore_core::limits::{DISK_RESERVE_BYTES, DISK_THREADS_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -33,6 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use sync::{Syncs, System};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// With fewer waiting requests than this, each is synced individually.
@@ -41,6 +41,9 @@ const ROUND_MIN: usize = 4;
 /// this per waiter, individual syncs are faster.
 const ROUND_BYTES_EACH: u64 = 1 << 20;
 
+/// Each read opens the file on another thread, so a long one should not go frame by frame.
+const READ_BYTES: usize = 1 << 20;
+
 /// The files below one local directory. Cheap to clone.
 #[derive(Clone)]
 pub struct RealDisk(Arc<Syncs<Root>>);
@@ -48,6 +51,7 @@ pub struct RealDisk(Arc<Syncs<Root>>);
 struct Root {
     path: PathBuf,
     devices: Devices,
+    threads: Arc<Semaphore>,
     /// Bytes appended to open files and not synced.
     unsynced: AtomicU64,
     /// Number of sync system calls made.
@@ -81,6 +85,7 @@ impl RealDisk {
         let root = Root {
             path: root.into(),
             devices: Devices::new(rounds),
+            threads: Arc::new(Semaphore::new(DISK_THREADS_MAX)),
             unsynced: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             durable: Mutex::default(),
@@ -103,17 +108,22 @@ impl RealDisk {
         job: impl FnOnce(&Root) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let syncs = self.0.clone();
-        blocking(move || job(&syncs.system)).await.map_err(|e| self.root().explain(e))
+        self.root().blocking(move || job(&syncs.system)).await.map_err(|e| self.root().explain(e))
     }
 }
 
-async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    // Boxed, so that Tokio's task machinery is not compiled again for each call site.
-    let job: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(job);
-    tokio::task::spawn_blocking(job).await.unwrap_or_else(|e| Err(io::Error::other(e)))
-}
-
 impl Root {
+    /// Runs a job on another thread. It holds its permit even if the caller gives up.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let permit = self.threads.clone().acquire_owned().await;
+        // Boxed, so that Tokio's task machinery is not compiled again for each call site.
+        let job: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(move || (job(), permit).0);
+        tokio::task::spawn_blocking(job).await.unwrap_or_else(|e| Err(io::Error::other(e)))
+    }
+
     /// The path of a file. Fails if the name would escape the root.
     fn file(&self, name: &str) -> io::Result<PathBuf> {
         check_name(name)?;
@@ -311,18 +321,7 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 fn read_at(path: &Path, offset: u64, len: usize) -> io::Result<Bytes> {
     let file = File::open(path)?;
     let there = file.metadata()?.len().saturating_sub(offset);
-    let len = len.min(usize::try_from(there).unwrap_or(usize::MAX));
-    let mut bytes = Vec::with_capacity(len);
-    while bytes.len() < len {
-        let at = offset + bytes.len() as u64;
-        match rustix::io::pread(&file, spare_capacity(&mut bytes), at) {
-            Ok(0) => break,
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(e) => return Err(e.into()),
-        }
-    }
-    bytes.truncate(len);
-    Ok(bytes.into())
+    real::read_at(&file, offset, len.min(usize::try_from(there).unwrap_or(usize::MAX)))
 }
 
 /// Lists a directory, with file lengths if `sized`.
@@ -362,11 +361,17 @@ impl Disk for RealDisk {
     }
     async fn read(&self, name: &str, offset: u64, len: usize) -> io::Result<Bytes> {
         let path = self.root().file(name)?;
-        blocking(move || read_at(&path, offset, len)).await
+        self.root().blocking(move || read_at(&path, offset, len)).await
+    }
+    async fn descriptor(&self, name: &str) -> io::Result<Option<File>> {
+        let path = self.root().file(name)?;
+        self.root().blocking(move || File::open(path).map(Some)).await
     }
     async fn len(&self, name: &str) -> io::Result<Option<u64>> {
         let path = self.root().file(name)?;
-        blocking(move || Ok(found(std::fs::metadata(path))?.filter(|m| m.is_file()).map(|m| m.len()))).await
+        self.root()
+            .blocking(move || Ok(found(std::fs::metadata(path))?.filter(|m| m.is_file()).map(|m| m.len())))
+            .await
     }
     async fn write_slot(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let (name, bytes) = (name.to_owned(), bytes.to_owned());
@@ -384,7 +389,7 @@ impl Disk for RealDisk {
         let path = self.root().file(name)?;
         // A slot that is later written under this name must have its name synced again.
         self.root().forget_durable(name);
-        blocking(move || found(std::fs::remove_file(path)).map(|_| ())).await
+        self.root().blocking(move || found(std::fs::remove_file(path)).map(|_| ())).await
     }
     async fn sync_dir(&self, dir: &str) -> io::Result<()> {
         self.root().dir(dir)?;
@@ -392,12 +397,15 @@ impl Disk for RealDisk {
     }
     async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let path = self.root().dir(dir)?;
-        let names = blocking(move || list(&path, false)).await?;
+        let names = self.root().blocking(move || list(&path, false)).await?;
         Ok(names.into_iter().map(|(name, _)| name).collect())
     }
     async fn list_sized(&self, dir: &str) -> io::Result<Vec<(String, Option<u64>)>> {
         let path = self.root().dir(dir)?;
-        blocking(move || list(&path, true)).await
+        self.root().blocking(move || list(&path, true)).await
+    }
+    fn stride(&self, _name: &str) -> usize {
+        READ_BYTES
     }
     async fn space(&self) -> io::Result<Space> {
         self.blocking(Root::space).await
@@ -452,7 +460,7 @@ impl DiskFile for RealFile {
         let (file, len) = (self.file.clone(), bytes.len() as u64);
         self.unsynced += len;
         self.syncs.system.unsynced.fetch_add(len, Ordering::Relaxed);
-        let appended = blocking(move || (&*file).write_all(&bytes)).await;
+        let appended = self.syncs.system.blocking(move || (&*file).write_all(&bytes)).await;
         appended.map_err(|e| self.syncs.system.explain(e))
     }
     async fn sync(&mut self) -> io::Result<()> {

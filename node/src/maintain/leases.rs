@@ -140,6 +140,10 @@ impl Worker for LeaseWorker {
         Ok(Pace::Busy)
     }
 
+    fn may_sleep(&self) -> bool {
+        true
+    }
+
     async fn wait(&mut self) {
         tokio::time::sleep(self.ctx.timing.heartbeat).await;
     }

@@ -137,6 +137,7 @@ pub struct LogStore {
     state: Option<Catalogue>,
     /// This node's id, for [`LogStore::restarting_as_candidate`].
     own: Option<NodeId>,
+    forgets_leader: bool,
 }
 
 /// Poll interval while waiting for a snapshot to be installed.
@@ -173,7 +174,7 @@ impl LogStore {
         if !reader.covers(mark.promise(), vote)? {
             return Err(RaftStoreError::LogLost { mark: Box::new(mark.promise()), found: Box::new(found) });
         }
-        Ok(LogStore { reader, mark, state: None, own: None })
+        Ok(LogStore { reader, mark, state: None, own: None, forgets_leader: false })
     }
 
     /// Makes each purge wait until this catalogue has applied the entries. openraft purges the
@@ -190,6 +191,12 @@ impl LogStore {
     /// again. After a new election it knows the index as soon as its first entry is committed.
     pub fn restarting_as_candidate(self, own: NodeId) -> Self {
         LogStore { own: Some(own), ..self }
+    }
+
+    /// Reports a vote for another node as uncommitted too. The term and the candidate stay, and
+    /// Raft needs no more.
+    pub(super) fn forgetting_leader(self, forgets_leader: bool) -> Self {
+        LogStore { forgets_leader, ..self }
     }
 
     async fn wait_applied(&self, index: u64) -> Result<(), RaftStoreError> {
@@ -573,7 +580,9 @@ impl RaftLogStorage<Types> for LogStore {
             meta(&self.reader.records, VOTE).map_err(|e| StorageIOError::read_vote(&e))?;
         let led = |vote: &Vote| self.own.is_some_and(|own| own.0 == vote.leader_id.node_id);
         let resigned = |vote: Vote| Vote { committed: false, ..vote };
-        Ok(vote.map(|vote| if led(&vote) && !mutant(Mutant::LeadOn) { resigned(vote) } else { vote }))
+        Ok(vote.map(|vote| {
+            if self.forgets_leader || (led(&vote) && !mutant(Mutant::LeadOn)) { resigned(vote) } else { vote }
+        }))
     }
     /// Not flushed: it only saves work after a restart, and the state it refers to is in the same
     /// journal.

@@ -14,6 +14,8 @@ pub mod voters;
 
 mod operations;
 
+mod timers;
+
 pub mod calls;
 
 mod admission;
@@ -77,7 +79,7 @@ use farshore_proto::status::ApiError;
 use openraft::{Config, ServerState, SnapshotPolicy};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::Instant;
@@ -194,6 +196,8 @@ struct Inner {
     confirming: Mutex<Option<(Instant, u64)>>,
     /// Admits one incoming snapshot at a time.
     receiving: Semaphore,
+    is_asleep: AtomicBool,
+    client_calls: watch::Sender<u64>,
     _watcher: Owned,
 }
 
@@ -209,11 +213,26 @@ impl Consensus {
         identity: PeerIdentity,
         tuning: RaftTuning,
     ) -> Result<Self, RaftStoreError> {
+        Self::start_with(host, own, catalogue, kv, peers, identity, (tuning, false)).await
+    }
+
+    /// Like [`Consensus::start`]. A replica that forgets its leader votes at once, where others wait
+    /// for that leader's lease to expire.
+    pub(crate) async fn start_with(
+        host: &Host,
+        own: NodeId,
+        catalogue: Catalogue,
+        kv: Arc<dyn Kv>,
+        peers: Arc<Peers>,
+        identity: PeerIdentity,
+        (tuning, forgets_leader): (RaftTuning, bool),
+    ) -> Result<Self, RaftStoreError> {
         ScopedRuntime::seed(host.entropy.as_ref());
         let log = LogStore::open(kv, host.disk.clone())
             .await?
             .never_ahead_of(catalogue.clone())
-            .restarting_as_candidate(own);
+            .restarting_as_candidate(own)
+            .forgetting_leader(forgets_leader);
         let voted = log.vote().unwrap_or_default().leader_id;
         let last_contact = LastContact::default();
         let pause = Duration::from_millis(tuning.heartbeat_ms);
@@ -280,6 +299,8 @@ impl Consensus {
             confirmed: AtomicU64::new(0),
             confirming: Mutex::default(),
             receiving: Semaphore::new(1),
+            is_asleep: AtomicBool::new(false),
+            client_calls: watch::Sender::new(0),
             _watcher: watcher,
         };
         Ok(Consensus { inner: Arc::new(inner) })
@@ -323,7 +344,8 @@ impl Consensus {
     /// elections.
     pub fn time_since_contact(&self, node: NodeId) -> Option<Duration> {
         let timeout = Duration::from_millis(3 * self.inner.tuning.election_max_ms);
-        if node == self.inner.own || self.inner.last_contact.within(node, timeout) {
+        let is_asleep = self.inner.is_asleep.load(Ordering::Relaxed);
+        if node == self.inner.own || is_asleep || self.inner.last_contact.within(node, timeout) {
             return Some(Duration::ZERO);
         }
         self.inner.last_contact.time_since_contact(node)

@@ -140,6 +140,9 @@ impl Gate {
     /// Authorises a request for the scope `reach`, and returns the caller.
     pub async fn allow<T>(&self, request: &Request<T>, reach: Reach) -> Result<Caller, ApiError> {
         let caller = caller(request)?;
+        if let (Caller::Client(_), Some(consensus)) = (&caller, &self.consensus) {
+            consensus.note_client_call();
+        }
         let route = serve::route(request).unwrap_or_default();
         self.authorise(&caller, route, reach).await?;
         Ok(caller)

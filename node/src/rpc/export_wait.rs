@@ -7,7 +7,6 @@ use super::internal;
 use crate::catalogue::CatalogueError;
 use crate::maintain::context::NodeContext;
 use crate::maintain::export::awaited::last_awaited;
-use crate::maintain::export::schedule::WAIT_POLL;
 use crate::plan::export::is_chain_durable;
 use farshore_core::catalogue::Reply;
 use farshore_core::catalogue::audit::AuditRecord;
@@ -43,11 +42,13 @@ pub(super) async fn wait_for_export(ctx: &NodeContext, committed_ms: Option<u64>
     let awaited = last_awaited(ctx, exported, index).map_err(internal)?.unwrap_or(0);
     let audited = if committed_ms.is_none() { last_audited(ctx).map_err(internal)? } else { None };
     let awaited = audited.map_or(awaited, |audited| audited.min(awaited));
+    let mut seen = index;
     while !is_exported(ctx, awaited, committed_ms)? {
         if Instant::now() >= deadline {
             return Err(not_exported(ctx).await?);
         }
-        tokio::time::sleep(WAIT_POLL).await;
+        let _ = tokio::time::timeout_at(deadline, ctx.consensus.applied_beyond(seen)).await;
+        seen = ctx.consensus.catalogue().applied();
     }
     Ok(())
 }

@@ -55,6 +55,7 @@ use farshore_core::id::ClusterId;
 use farshore_core::topology::{Name, Region};
 use farshore_proto::channel::Channel;
 use farshore_proto::serve;
+use farshore_proto::side_channel::SideListener;
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::LinkBytes;
@@ -68,6 +69,19 @@ pub use crate::aliases::maintain::rpc::*;
 
 /// All services of a running node.
 pub fn routes(shared: &Arc<Shared>) -> Routes {
+    routes_with(shared, None)
+}
+
+/// Like [`routes`], with side channels if the node's network has a place for their sockets.
+pub(crate) fn routes_with_side_channels(shared: &Arc<Shared>) -> Routes {
+    let bind = |dir| SideListener::bind(dir, shared.own.id, shared.host.entropy.clone());
+    let side = shared.host.net.socket_dir().map(bind).transpose();
+    let side = side
+        .inspect_err(|error| tracing::warn!(%error, "cannot create a Unix socket; local clients use TCP"));
+    routes_with(shared, side.ok().flatten())
+}
+
+fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
     let ctx = shared.context();
     let heartbeats =
         Heartbeats { ctx: ctx.clone(), health: shared.health.clone(), peer_health: shared.peer_health() };
@@ -80,7 +94,7 @@ pub fn routes(shared: &Arc<Shared>) -> Routes {
     let mut routes = Routes::builder();
     routes
         .add_service(serve::raft(Arc::new(raft)))
-        .add_service(serve::shards(Arc::new(shard_service(shared))))
+        .add_service(serve::shards(Arc::new(shard_service(shared).with_side_channels(side))))
         .add_service(serve::catalogue(Arc::new(catalogue_service(shared))))
         .add_service(serve::access(Arc::new(access)))
         .add_service(serve::observer(Arc::new(observer)))

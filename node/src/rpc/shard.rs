@@ -20,12 +20,14 @@ use farshore_core::host::task;
 use farshore_core::id::{ClusterId, SessionId, ShardHash, ShardId};
 use farshore_core::limits::{
     FRAME_BYTES, FRAME_MS, PUT_BYTES_PER_MS_MIN, PUTS_IN_FLIGHT_MAX, PUTS_PER_CALLER_MAX, SHARD_STALL_MS,
+    SIDE_FRAME_BYTES,
 };
 use farshore_core::peer::{ShardError, ShardRef};
 use farshore_core::shard::{ShardHeader, ShardRange};
 use farshore_proto::convert::build::terms;
 use farshore_proto::convert::required;
 use farshore_proto::convert::shard::from_get_request;
+use farshore_proto::side_channel::{SideChannel, SideListener};
 use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::trace;
@@ -56,6 +58,7 @@ pub struct ShardService {
     uncommitted: Arc<Uncommitted>,
     /// `None` if the service is read-only.
     writer: Option<Writer>,
+    side: Option<SideListener>,
 }
 
 /// What the service needs to accept uploads and rebuild shards.
@@ -84,7 +87,16 @@ impl ShardService {
     ) -> Self {
         let (puts, callers) = (Semaphore::new(PUTS_IN_FLIGHT_MAX), Mutex::default());
         let uncommitted = Arc::default();
-        ShardService { cluster, store, reports, gate, puts, callers, uncommitted, writer: None }
+        ShardService { cluster, store, reports, gate, puts, callers, uncommitted, writer: None, side: None }
+    }
+
+    /// Lets callers on this machine transfer payloads through side channels.
+    pub(crate) fn with_side_channels(self, side: Option<SideListener>) -> Self {
+        ShardService { side, ..self }
+    }
+
+    fn side_channel<T>(&self, request: &Request<T>) -> Result<Option<SideChannel>, ApiError> {
+        self.side.as_ref().map_or(Ok(None), |side| side.claim(request).map_err(side_failed))
     }
 
     /// Denies a client that may not read the shard's repository. The repository comes from the
@@ -112,7 +124,12 @@ impl ShardService {
         callers.entry(caller.clone()).or_insert_with(|| Arc::new(Semaphore::new(PUTS_PER_CALLER_MAX))).clone()
     }
 
-    async fn receive(&self, caller: Caller, mut parts: Streaming<PutRequest>) -> Result<PutReply, ApiError> {
+    async fn receive(
+        &self,
+        caller: Caller,
+        mut parts: Streaming<PutRequest>,
+        side: Option<SideChannel>,
+    ) -> Result<PutReply, ApiError> {
         // The per-caller limit keeps one slow client from blocking all others.
         let own = self.slots_of(&caller);
         let _own = own.acquire().await.map_err(internal)?;
@@ -128,7 +145,8 @@ impl ShardService {
         let _served = self.served(&caller);
         let deadline = Instant::now() + upload_timeout(header.payload_len);
         let late = |_| ApiError::Unreachable("the upload timed out: it is too slow".into());
-        let stored = tokio::time::timeout_at(deadline, self.store_frames(caller, parts, header, session));
+        let stored =
+            tokio::time::timeout_at(deadline, self.store_frames(caller, parts, side, header, session));
         let hash = stored.await.map_err(late)??;
         Ok(PutReply { hash: Bytes::copy_from_slice(hash.as_bytes()) })
     }
@@ -137,11 +155,18 @@ impl ShardService {
         &self,
         caller: Caller,
         mut parts: Streaming<PutRequest>,
+        side: Option<SideChannel>,
         header: ShardHeader,
         session: Option<SessionId>,
     ) -> Result<ShardHash, ApiError> {
         let (id, len, uncommitted) = (header.id, header.payload_len, self.uncommitted.clone());
         let mut put = self.store.begin_put(header, session).await.map_err(to_api)?;
+        if let Some(mut side) = side {
+            for offset in (0..len).step_by(SIDE_FRAME_BYTES) {
+                let frame = side.read(SIDE_FRAME_BYTES.min((len - offset) as usize)).await;
+                put.write(frame.map_err(side_failed)?).await.map_err(to_api)?;
+            }
+        }
         while let Some(part) = next_part(&mut parts).await? {
             let put_request::Part::Frame(frame) = part else {
                 return Err(ApiError::Invalid("a second header in an upload".into()));
@@ -245,6 +270,7 @@ impl ShardService {
         caller: &Caller,
         shard: ShardRef,
         ranges: &[ShardRange],
+        side: Option<SideChannel>,
     ) -> Result<Replies, ApiError> {
         let reader = self.store.read(shard.id, shard.hash, ranges).await;
         let reader = reader.map_err(|e| report_error(&self.reports, shard.id, e))?;
@@ -252,7 +278,13 @@ impl ShardService {
         let first = GetReply { part: Some(sums) };
         let reports = self.reports.clone();
         let served = self.served(caller);
-        let rest = stream::try_unfold(reader, move |reader| next_blocks(reader, shard.id, reports.clone()));
+        let rest = match side {
+            Some(side) => stream::once(send_aside(reader, shard.id, reports, side))
+                .filter_map(async |sent| Some(Err(sent.err()?.into())))
+                .boxed(),
+            None => stream::try_unfold(reader, move |reader| next_blocks(reader, shard.id, reports.clone()))
+                .boxed(),
+        };
         let rest = rest.inspect(move |_| _ = &served);
         Ok(Box::pin(stream::iter([Ok(first)]).chain(rest)))
     }
@@ -292,6 +324,30 @@ async fn next_blocks(
     let next = reader.next().await.map_err(|e| report_error(&reports, id, e))?;
     let reply = |(first, bytes)| GetReply { part: Some(get_reply::Part::Blocks(Blocks { first, bytes })) };
     Ok(next.map(|blocks| (reply(blocks), reader)))
+}
+
+/// Passes the shard's file through a side channel, or else its verified blocks.
+async fn send_aside(
+    mut reader: Reader,
+    id: ShardId,
+    reports: Arc<Reports>,
+    mut side: SideChannel,
+) -> Result<(), ApiError> {
+    let file = reader.descriptor().await;
+    side.send_file(file.as_ref()).map_err(side_failed)?;
+    if file.is_some() {
+        // The caller hangs up once it has read the file. Until then, its call throttles repair.
+        let _ = side.read(1).await;
+        return Ok(());
+    }
+    while let Some((_, blocks)) = reader.next().await.map_err(|e| report_error(&reports, id, e))? {
+        side.write(&blocks).await.map_err(side_failed)?;
+    }
+    Ok(())
+}
+
+fn side_failed(error: std::io::Error) -> ApiError {
+    ApiError::Unreachable(format!("the local transfer failed: {error}"))
 }
 
 /// Converts a store error, and marks a missing or corrupt shard as a suspect.
@@ -341,16 +397,18 @@ impl shards_server::Shards for ShardService {
     type GetStream = Replies;
 
     async fn put(&self, request: Request<Streaming<PutRequest>>) -> Result<Response<PutReply>, Status> {
+        let side = self.side_channel(&request)?;
         // The repository is authorised later, from the first message.
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
-        answer(self.receive(caller, request.into_inner()).await)
+        answer(self.receive(caller, request.into_inner(), side).await)
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Replies>, Status> {
+        let side = self.side_channel(&request)?;
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         let (shard, ranges) = from_get_request(request.into_inner())?;
         self.check_reader(&caller, shard.id).await?;
-        answer(self.send(&caller, shard, &ranges).await)
+        answer(self.send(&caller, shard, &ranges, side).await)
     }
 
     type SumStream = Sums;

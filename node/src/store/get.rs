@@ -243,6 +243,12 @@ impl Reader {
         &self.sums
     }
 
+    /// The shard's file, for a caller that verifies it itself. Otherwise [`Self::next`] reads the
+    /// blocks, or reports why it cannot.
+    pub(crate) async fn descriptor(&self) -> Option<std::fs::File> {
+        self.store.host.disk.descriptor(&file_name(self.id)).await.ok()?
+    }
+
     /// The next verified blocks, up to [`FRAME_BYTES`], with the number of the first. `None` at the
     /// end.
     pub async fn next(&mut self) -> Result<Option<(u64, Bytes)>, StoreError> {

@@ -2,36 +2,42 @@
 //! we computed, and every byte read is verified against the recorded hash. The caller decides which
 //! node to try next.
 
+mod local;
 mod ranges;
 
 use crate::channel;
 use crate::channel::Channel;
 use crate::convert::shard::get_request;
 use crate::peers::Peers;
+use crate::side_channel::SideChannel;
 use crate::status::ApiError;
 use crate::wire::shards_client::ShardsClient;
 use crate::wire::{
-    BuildRequest, GetReply, PutOpen, PutRequest, SumRequest, VerifyRequest, build_reply, get_reply,
-    put_request,
+    BuildRequest, GetReply, GetRequest, PutOpen, PutReply, PutRequest, SumRequest, VerifyRequest,
+    build_reply, get_reply, put_request,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::gather::{BuildOrder, Built};
 use farshore_core::id::{NodeId, ShardHash, ShardId};
 use farshore_core::limits::{
-    BUCKET_BYTES_PER_MS_MIN, FRAME_BYTES, FRAME_MS, PUT_BUFFERED_BYTES, PUT_BYTES_PER_MS_FAST_LINK,
-    PUT_BYTES_PER_MS_SLOW_LINK, SHARD_RANGES_MAX, SHARD_STALL_MS, SHARD_VERIFY_MS, SUM_PIECE_BYTES,
+    BUCKET_BYTES_PER_MS_MIN, CONNECT_MS, FRAME_BYTES, FRAME_MS, PUT_BUFFERED_BYTES,
+    PUT_BYTES_PER_MS_FAST_LINK, PUT_BYTES_PER_MS_SLOW_LINK, SHARD_RANGES_MAX, SHARD_STALL_MS,
+    SHARD_VERIFY_MS, SIDE_TRANSFER_BYTES_MIN, SUM_PIECE_BYTES,
 };
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef, SumIo, SumPieces, Term};
 use farshore_core::shard::{ShardRange, ShardSums};
+use farshore_core::units::total;
+use futures_util::FutureExt;
 use futures_util::stream::{self, StreamExt};
 pub use ranges::Ranges;
 use std::future::Future;
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
 /// [`ShardIo`] over the cluster's channels. The owner of the [`Peers`] keeps their addresses
 /// current.
@@ -51,6 +57,81 @@ impl GrpcShards {
             .map(channel::shards)
             .ok_or_else(|| ShardError::Unreachable(node, "its address is not known".into()))
     }
+
+    /// Opens a side channel for a transfer of `len` bytes, if the node is on this machine.
+    async fn side_channel<T>(&self, node: NodeId, len: u64, request: &mut Request<T>) -> Option<SideChannel> {
+        let dir = self.peers.socket_dir().filter(|_| len >= SIDE_TRANSFER_BYTES_MIN)?;
+        let connecting = SideChannel::connect(dir, node, request);
+        tokio::time::timeout(Duration::from_millis(CONNECT_MS), connecting).await.ok()?.ok()
+    }
+
+    /// Sends a shard, through a side channel if there is one.
+    async fn send(&self, at: At, shard: ShardPut) -> Result<PutReply, ShardError> {
+        let (mut client, mut request) = (self.client(at.node)?, Request::new(()));
+        let side = self.side_channel(at.node, shard.payload.len() as u64, &mut request).await;
+        let progress = Progress::start(shard.payload.len());
+        let (inline, aside) = if side.is_some() {
+            (Bytes::new(), shard.payload.clone())
+        } else {
+            (shard.payload.clone(), Bytes::new())
+        };
+        let parts = stream::iter(upload(ShardPut { payload: inline, ..shard }, progress.clone()));
+        let writing = async {
+            let mut side = side?;
+            for frame in frames(aside, progress.clone()) {
+                // The call's result has the cause of a failure.
+                side.write(&frame).await.ok()?;
+            }
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            reply = progress.watch(client.put(request.map(|()| parts))) => Ok(reply.map_err(|e| at.error(e))?.into_inner()),
+            never = writing.then(|_| std::future::pending()) => never,
+        }
+    }
+
+    /// Starts a read, and verifies the block checksums that its answer begins with.
+    async fn begin_get(
+        &self,
+        at: At,
+        shard: ShardRef,
+        ranges: &[ShardRange],
+        request: Request<GetRequest>,
+    ) -> Result<(Ranges, Streaming<GetReply>), ShardError> {
+        let mut client = self.client(at.node)?;
+        // The request may queue for the node's disk.
+        let mut parts = within(FRAME_MS, client.get(request)).await.map_err(|e| at.error(e))?.into_inner();
+        let Some(get_reply::Part::Sums(sums)) = next_part(&mut parts, at).await? else {
+            return Err(at.corrupt("the answer does not begin with block checksums"));
+        };
+        let sums = ShardSums::decode(&sums, shard.payload_len).map_err(|e| at.corrupt(e.to_string()))?;
+        if sums.root(shard.id) != shard.hash {
+            return Err(at.corrupt("its block checksums do not match the recorded hash"));
+        }
+        let exceeds = || ShardError::Refused(at.node, "a range exceeds the shard".into());
+        Ok((Ranges::new(sums, ranges).ok_or_else(exceeds)?, parts))
+    }
+
+    /// Reads through a side channel. `None` if there is none, or if the shard's file could not be
+    /// read or verified here. The node must then read it, to find and report the damage.
+    async fn get_locally(
+        &self,
+        at: At,
+        shard: ShardRef,
+        ranges: &[ShardRange],
+    ) -> Result<Option<Vec<Bytes>>, ShardError> {
+        let (len, mut request) = (total(ranges.iter().map(|range| range.len)), Request::new(()));
+        let Some(side) = self.side_channel(at.node, len, &mut request).await else { return Ok(None) };
+        let (wanted, mut parts) =
+            self.begin_get(at, shard, ranges, request.map(|()| get_request(shard, ranges))).await?;
+        match local::read_ranges(side, wanted).await {
+            Err(error) if error.kind() == ErrorKind::TimedOut => {
+                Err(ShardError::Unreachable(at.node, "the read has stalled".into()))
+            }
+            read => next_part(&mut parts, at).await.map(|_| read.ok()),
+        }
+    }
 }
 
 #[async_trait]
@@ -58,10 +139,7 @@ impl ShardIo for GrpcShards {
     async fn put(&self, node: NodeId, shard: ShardPut) -> Result<Receipt, ShardError> {
         let at = At { node, shard: shard.header.id };
         let expected = shard.header.hash;
-        let progress = Progress::start(shard.payload.len());
-        let parts = stream::iter(upload(shard, progress.clone()));
-        let mut client = self.client(node)?;
-        let reply = progress.watch(client.put(parts)).await.map_err(|e| at.error(e))?.into_inner();
+        let reply = self.send(at, shard).await?;
         let hash = ShardHash::from_slice(&reply.hash).map_err(|e| at.corrupt(format!("its receipt: {e}")))?;
         if hash != expected {
             return Err(at.corrupt(format!(
@@ -86,20 +164,11 @@ impl ShardIo for GrpcShards {
                 format!("{} ranges are too many for one call", ranges.len()),
             ));
         }
-        let mut client = self.client(node)?;
-        let asked = client.get(get_request(shard, ranges));
-        // The request may queue for the node's disk.
-        let mut parts = within(FRAME_MS, asked).await.map_err(|e| at.error(e))?.into_inner();
-
-        let Some(get_reply::Part::Sums(sums)) = next_part(&mut parts, at).await? else {
-            return Err(at.corrupt("the answer does not begin with block checksums"));
-        };
-        let sums = ShardSums::decode(&sums, shard.payload_len).map_err(|e| at.corrupt(e.to_string()))?;
-        if sums.root(shard.id) != shard.hash {
-            return Err(at.corrupt("its block checksums do not match the recorded hash"));
+        if let Some(bytes) = self.get_locally(at, shard, ranges).await? {
+            return Ok(bytes);
         }
-        let mut wanted = Ranges::new(sums, ranges)
-            .ok_or_else(|| ShardError::Refused(node, "a range exceeds the shard".into()))?;
+        let (mut wanted, mut parts) =
+            self.begin_get(at, shard, ranges, Request::new(get_request(shard, ranges))).await?;
         while let Some(part) = next_part(&mut parts, at).await? {
             let get_reply::Part::Blocks(blocks) = part else {
                 return Err(at.corrupt("a second list of block checksums"));
@@ -245,13 +314,16 @@ fn upload(shard: ShardPut, progress: Progress) -> impl Iterator<Item = PutReques
         header: Bytes::copy_from_slice(&shard.header.encode()),
         session: shard.session.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default(),
     };
-    let payload = shard.payload;
-    let frames = (0..payload.len()).step_by(FRAME_BYTES).map(move |from| {
-        progress.touch(from);
-        let frame = payload.slice(from..payload.len().min(from + FRAME_BYTES));
-        PutRequest { part: Some(put_request::Part::Frame(frame)) }
-    });
+    let frames = frames(shard.payload, progress)
+        .map(|frame| PutRequest { part: Some(put_request::Part::Frame(frame)) });
     std::iter::once(PutRequest { part: Some(put_request::Part::Open(open)) }).chain(frames)
+}
+
+fn frames(payload: Bytes, progress: Progress) -> impl Iterator<Item = Bytes> {
+    (0..payload.len()).step_by(FRAME_BYTES).map(move |from| {
+        progress.touch(from);
+        payload.slice(from..payload.len().min(from + FRAME_BYTES))
+    })
 }
 
 async fn next_part(parts: &mut Streaming<GetReply>, at: At) -> Result<Option<get_reply::Part>, ShardError> {

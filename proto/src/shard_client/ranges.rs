@@ -35,6 +35,14 @@ impl Ranges {
         Some(Ranges { sums, asked: asked.to_vec(), wanted, runs: BTreeMap::new(), growing: None, left })
     }
 
+    /// The bytes of each run of wanted blocks, in ascending order.
+    pub(super) fn runs(&self) -> Vec<std::ops::Range<u64>> {
+        let blocks: Vec<u64> = self.wanted.iter().copied().collect();
+        let bytes =
+            |run: &[u64]| run[0] * BLOCK..self.sums.payload_len.min((run[0] + run.len() as u64) * BLOCK);
+        blocks.chunk_by(|block, next| block + 1 == *next).map(bytes).collect()
+    }
+
     /// Adds consecutive whole blocks. Each must have been requested and must match its checksum.
     pub fn take(&mut self, first: u64, bytes: Bytes) -> Result<(), String> {
         if bytes.is_empty() {

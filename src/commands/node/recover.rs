@@ -6,6 +6,7 @@ use crate::exit::{self, Exit};
 use crate::provision::local_node::{
     self, Prepared, credentials, end_with_parent, move_away, prepare, read_config,
 };
+use farshore_bucket::environment::Environment;
 use farshore_core::host::{Host, KvError, KvRole};
 use farshore_node::config::Config;
 use farshore_node::identity::{IDENTITY_FILE, Identity};
@@ -40,7 +41,7 @@ async fn check_shards(path: &Path, take_over: bool) -> Result<Identity, Exit> {
     let local = local_node::host(&config)?;
     let own = farshore_node::run::owner(&config, &credentials(path, &config)?, local.clock.clone());
     let own = own.map_err(Exit::failure)?;
-    let bucket = local_node::open_store(path).await?;
+    let bucket = local_node::open_store(path, &Environment::of_process()).await?;
     let shards = bucket.as_ref().map_or(local.disk.as_ref(), |bucket| bucket);
     refuse_foreign_shards(shards, config.cluster).await.map_err(Exit::failure)?;
     if take_over {

@@ -37,8 +37,9 @@ fn a_short_file_takes_the_defaults() {
 fn options_are_parsed_and_checked_against_the_timing() {
     let options =
         |keys: &str| Config::parse_with_options(&format!("{GOOD}{keys}")).map(|(_, options)| options);
-    assert_eq!(options(""), Ok(Options { wait_for_export: false, store_poll: None }));
-    let both = Options { wait_for_export: true, store_poll: Some(Duration::from_secs(5)) };
+    assert_eq!(options(""), Ok(Options { wait_for_export: false, store_poll: None, ..Options::default() }));
+    let both =
+        Options { wait_for_export: true, store_poll: Some(Duration::from_secs(5)), ..Options::default() };
     assert_eq!(options("wait_for_export = true\nstore_poll = \"5s\""), Ok(both));
     for (keys, named) in [
         ("wait_for_export = true\nexport_every = \"0s\"", "`timing.wait_for_export`"),

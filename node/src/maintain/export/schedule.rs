@@ -146,7 +146,7 @@ impl Exports {
 }
 
 /// Polling interval while waiting for an export.
-pub(crate) const WAIT_POLL: Duration = Duration::from_millis(50);
+const WAIT_POLL: Duration = Duration::from_millis(50);
 
 /// Backoff after a failed full export if no increment can stand in: there is no base yet, or the log
 /// is truncated.
@@ -495,11 +495,13 @@ impl Worker for Exporter {
         let is_behind = self.base.is_some() && self.unrecorded.since < self.awaited;
         let poll = if is_behind { WAIT_POLL } else { poll };
         let news = async {
-            tokio::time::sleep(WAIT_POLL).await;
-            while self.ctx.leading().is_none() || self.ctx.consensus.catalogue().applied() <= self.searched_to
-            {
-                tokio::time::sleep(POLL_PERIOD_MIN / 4).await;
+            let consensus = &self.ctx.consensus;
+            if consensus.catalogue().applied() > self.searched_to {
+                tokio::time::sleep(WAIT_POLL).await;
             }
+            // An error means that the replica has stopped, and the node is about to.
+            let _ = consensus.leadership().wait_for(|now| now.own).await;
+            consensus.applied_beyond(self.searched_to).await;
         };
         tokio::select! {
             biased;

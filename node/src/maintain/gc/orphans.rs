@@ -231,6 +231,10 @@ impl Worker for OrphanScanner {
         if self.after.is_some() { Ok(Pace::Busy) } else { self.end_pass().await }
     }
 
+    fn may_sleep(&self) -> bool {
+        true
+    }
+
     async fn wait(&mut self) {
         tokio::time::sleep(self.ctx.timing.maintain_every).await;
     }

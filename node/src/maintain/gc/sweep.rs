@@ -179,6 +179,10 @@ impl Worker for Sweeper {
         Ok(if self.after.is_some() { Pace::Busy } else { self.end_pass() })
     }
 
+    fn may_sleep(&self) -> bool {
+        true
+    }
+
     async fn wait(&mut self) {
         tokio::time::sleep(self.ctx.timing.maintain_every).await;
     }

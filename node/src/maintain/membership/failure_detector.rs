@@ -75,6 +75,8 @@ struct Table {
     extended: Instant,
     /// The grace that each node had used under earlier leaders; `None` until it is loaded.
     inherited: Option<BTreeMap<NodeId, Duration>>,
+    /// Since when all nodes have been asleep. That time does not count as silence.
+    asleep_since: Option<Instant>,
 }
 
 struct Heartbeat {
@@ -114,6 +116,26 @@ impl FailureDetector {
         *self.table() = Table::since(Some(term), now);
     }
 
+    /// Stops the clock that measures silence, while no node sends heartbeats.
+    pub(crate) fn sleep(&self, now: Instant) {
+        self.table().asleep_since = Some(now);
+    }
+
+    /// Restarts the clock after [`FailureDetector::sleep`].
+    pub(crate) fn wake(&self, now: Instant) {
+        let mut table = self.table();
+        let slept = table.asleep_since.take().map_or(Duration::ZERO, |since| now - since);
+        table.nodes.values_mut().for_each(|heard| heard.at += slept);
+        table.extended += slept;
+    }
+
+    /// Whether the node's last heartbeat came on time and reported a working store.
+    pub(crate) fn is_fresh(&self, node: NodeId, now: Instant) -> bool {
+        let table = self.table();
+        let is_on_time = table.nodes.contains_key(&node) && table.silent(node, now) <= self.timing.heartbeat;
+        is_on_time && !table.store_errors.contains_key(&node)
+    }
+
     /// Whether the table was started in this term.
     pub fn tracks_term(&self, term: u64) -> bool {
         self.table().term == Some(term)
@@ -131,6 +153,7 @@ impl FailureDetector {
         now: Instant,
     ) {
         let mut table = self.table();
+        let now = table.asleep_since.unwrap_or(now);
         table.store_errors.remove(&record.id);
         table.excused.remove(&record.id);
         let (mut since, mut flaps) = (table.since, VecDeque::new());
@@ -378,6 +401,7 @@ impl Table {
             excused: BTreeMap::new(),
             extended: since,
             inherited: None,
+            asleep_since: None,
         }
     }
 
@@ -393,7 +417,7 @@ impl Table {
 
     fn silent(&self, node: NodeId, now: Instant) -> Duration {
         let last = self.nodes.get(&node).map_or(self.since, |h| h.at);
-        now.saturating_duration_since(last)
+        self.asleep_since.unwrap_or(now).saturating_duration_since(last)
     }
 }
 

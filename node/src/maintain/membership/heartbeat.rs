@@ -33,6 +33,9 @@ use tokio::time::Instant;
 /// Each set is tried for this many heartbeats, which is long enough for an election.
 const ADDRESS_SWITCH_BEATS: u32 = 8;
 
+/// The worker's name.
+pub(crate) const NAME: &str = "pulse";
+
 /// The worker that sends one heartbeat per step.
 pub struct HeartbeatWorker {
     ctx: Arc<NodeContext>,
@@ -327,7 +330,7 @@ fn update_addresses(ctx: &NodeContext, view: &View, doubted: &Doubted) -> Result
 #[async_trait]
 impl Worker for HeartbeatWorker {
     fn name(&self) -> &'static str {
-        "pulse"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
@@ -349,12 +352,16 @@ impl Worker for HeartbeatWorker {
         self.beat(load.as_ref().ok().copied()).await?;
         self.lead(load.as_ref().ok().copied(), &view).await?;
         load?;
-        Ok(Pace::Throttled(self.interval()))
+        Ok(Pace::Idle)
     }
 
     /// Heartbeats do not back off after failures: missing ones get the node declared lost.
     fn pause_max(&self) -> Duration {
         self.interval()
+    }
+
+    fn may_sleep(&self) -> bool {
+        true
     }
 
     async fn wait(&mut self) {

@@ -172,6 +172,10 @@ impl Worker for MoveVerifier {
         Ok(if busy { Pace::Busy } else { Pace::Idle })
     }
 
+    fn may_sleep(&self) -> bool {
+        true
+    }
+
     async fn wait(&mut self) {
         tokio::time::sleep(self.ctx.timing.maintain_every).await;
     }

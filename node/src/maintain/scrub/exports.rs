@@ -82,6 +82,10 @@ impl Worker for ExportWatcher {
         Duration::from_millis(EXPORT_BASE_BACKOFF_MS)
     }
 
+    fn may_sleep(&self) -> bool {
+        true
+    }
+
     async fn wait(&mut self) {
         tokio::time::sleep(self.ctx.timing.maintain_every * 2).await;
     }
