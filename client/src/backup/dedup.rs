@@ -14,6 +14,8 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender};
 
 const BATCHING: Batching = Batching { items_max: 1_024, in_flight: 8 };
+/// Fewer bytes do not hurry a lookup, or each large chunk would get its own.
+const URGENT_BYTES_MIN: usize = 3 << 20;
 
 /// The deduplication stage.
 pub struct Dedup<'a> {
@@ -42,7 +44,7 @@ impl Dedup<'_> {
         let is_urgent = |batch: &[BudgetedChunk]| {
             self.room.available_permits() < self.room_bytes / 2
                 && batch.iter().map(|held| held.chunk.plain.len()).sum::<usize>()
-                    >= self.room_bytes / BATCHING.in_flight
+                    >= URGENT_BYTES_MIN.max(self.room_bytes / BATCHING.in_flight)
         };
         let look_up = |mut batch: Vec<BudgetedChunk>| {
             batch.retain(|held| self.ledger.claim(held.chunk.id));

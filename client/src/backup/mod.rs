@@ -6,7 +6,7 @@
 //! memory that later stages free, so the pipeline cannot deadlock. CPU work runs on `Compute`.
 //!
 //! Memory use does not grow with the source or the repository. It is the sum of the limits below,
-//! three data packs and a tree pack. A link with a high bandwidth-delay product gets more packs.
+//! two or three data packs and a tree pack. A link with a high bandwidth-delay product gets more.
 
 mod blocks;
 mod bundle;
@@ -483,6 +483,10 @@ impl Run<'_> {
         let padded = ctx.config.padded;
         let seal = Seal { host: &ctx.host, keys: keys.clone(), compression, padded, out: sealed_in };
         let memory = Arc::new(Pool::default());
+        if ctx.host.compute.width() > 2 || ctx.health.link().is_long() {
+            // Waiting for the buffer of an uploaded pack would leave processors or the link idle.
+            memory.give(Vec::new());
+        }
         let fill = Fill {
             target: ctx.config.pack_bytes as usize,
             entropy: ctx.host.entropy.as_ref(),

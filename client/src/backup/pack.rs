@@ -5,6 +5,7 @@
 //! of a pack in order. The lengths of a file's consecutive chunks could identify a known file, or
 //! leak the cut points of the secret gear table.
 
+use super::parity::BUFFER_WAIT;
 use super::seal::SealedChunk;
 use crate::error::Result;
 use crate::format::Pool;
@@ -15,6 +16,9 @@ use farshore_core::pack::PackBuilder;
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A pack starts in a buffer of this fraction of its size while no full one is free.
+const START_FRACTION: usize = 5;
 
 /// A full pack with its upload slot.
 pub struct FullPack {
@@ -28,11 +32,13 @@ pub struct FullPack {
 struct OpenPack {
     pack: PackBuilder,
     chunks: usize,
+    /// It has only a small buffer so far, because all others are in use.
+    is_starting: bool,
 }
 
 impl OpenPack {
     fn new(kind: PackKind, target: usize) -> Self {
-        OpenPack { pack: PackBuilder::new(kind, target), chunks: 0 }
+        OpenPack { pack: PackBuilder::new(kind, target), chunks: 0, is_starting: false }
     }
 
     fn fits(&self, sealed: usize) -> bool {
@@ -80,15 +86,19 @@ impl Fill<'_> {
                     self.forward(full.pack).await;
                     // The next pack needs a buffer, so it starts once a slot is free again.
                     drop(self.slots.acquire().await);
-                    let memory = self.memory.take().unwrap_or_default();
+                    let memory = self.memory.take();
+                    open.is_starting = memory.is_none();
+                    let memory = memory.unwrap_or_else(|| Vec::with_capacity(self.target / START_FRACTION));
                     open.pack = PackBuilder::with_buffer(kind, self.target, memory);
                 }
+                self.reserve(open, sealed.len()).await;
                 open.pack.add(id, &sealed);
                 open.chunks += 1;
             }
         }
         // Merge the data packs if they fit into one, so that a small backup writes a single one.
         if one.fits_all(&other) {
+            self.reserve(&mut one, other.pack.len()).await;
             one.pack.add_all(&other.pack);
             other = OpenPack::new(PackKind::Data, self.target);
         }
@@ -96,6 +106,23 @@ impl Fill<'_> {
             self.forward(pack).await;
         }
         Ok(())
+    }
+
+    /// Moves a pack that outgrows its small buffer into that of an uploaded pack. It gets a new one
+    /// only if uploads are slow.
+    async fn reserve(&self, open: &mut OpenPack, more: usize) {
+        if !open.is_starting || open.pack.len() + more <= self.target / START_FRACTION {
+            return;
+        }
+        let mut memory = self.memory.take();
+        if memory.is_none() {
+            let uploaded = self.slots.acquire_many(super::PACKS_IN_FLIGHT as u32);
+            drop(tokio::time::timeout(BUFFER_WAIT, uploaded).await);
+            memory = self.memory.take();
+        }
+        let mut moved = PackBuilder::with_buffer(open.pack.kind(), self.target, memory.unwrap_or_default());
+        moved.add_all(&open.pack);
+        (open.pack, open.is_starting) = (moved, false);
     }
 
     /// Waits for an upload slot. This backpressure bounds the backup's memory.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// A pack that waits this long for a buffer gets a new one. The link or the stores are the
-/// bottleneck then, and must not stand idle while it is encoded.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+/// bottleneck then, and must not stand idle.
+pub(super) const BUFFER_WAIT: Duration = Duration::from_millis(500);
 
 /// A pool that starts with as many buffers as keep the processors busy, and grows if uploads are slow.
 pub(super) struct ParityBuffers {
@@ -22,7 +22,7 @@ impl ParityBuffers {
 
     /// Takes a buffer. Without `may_wait`, adds one if none is free.
     pub async fn take(&self, may_wait: bool) -> (BytesMut, SemaphorePermit<'_>) {
-        let wait = if may_wait { WAIT_MAX } else { Duration::ZERO };
+        let wait = if may_wait { BUFFER_WAIT } else { Duration::ZERO };
         loop {
             match tokio::time::timeout(wait, self.permits.acquire()).await {
                 Ok(permit) => {
