@@ -11,6 +11,9 @@ use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
+/// Groups of opened chunks that wait for the reader, so that it has work while the next pack is read.
+const OPENED_WAITING: usize = 4;
+
 /// A running fetch. Dropping it cancels the reads.
 pub struct Reading {
     receive: mpsc::Receiver<Vec<Fetched>>,
@@ -52,7 +55,7 @@ impl ChunkReader {
     /// Like [`Self::start`], but shares the budget with an earlier fetch, which goes first. The link
     /// then stays busy while that one ends.
     pub(crate) fn start_after(self: &Arc<Self>, kind: PackKind, plan: FetchPlan, earlier: Turn) -> Reading {
-        let ((send, receive), (held, turn)) = (mpsc::channel(1), watch::channel(None));
+        let ((send, receive), (held, turn)) = (mpsc::channel(OPENED_WAITING), watch::channel(None));
         let reader = self.clone();
         let task = Owned::spawn(async move { reader.fetch_all(kind, plan, earlier, held, &send).await });
         Reading { receive, turn: Turn(turn), _task: task }
@@ -96,11 +99,6 @@ impl ChunkReader {
             FETCHES_IN_FLIGHT_MAX.min(FETCHES_IN_FLIGHT + link.round_trip().as_millis() as usize);
         let bytes_max = FETCHING_BYTES_MAX + link.extra_batches(FETCH_BATCH_BYTES) * FETCH_BATCH_BYTES;
         bytes == 0 || (batches < batches_max && bytes + len <= bytes_max)
-    }
-
-    /// Whether the link to the cluster is long enough for downloads to overlap.
-    pub(crate) fn is_distant(&self) -> bool {
-        self.health.link().is_long()
     }
 }
 

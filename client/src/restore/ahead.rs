@@ -15,17 +15,16 @@ pub struct Ahead(Option<Planned>);
 struct Planned {
     chunks: Vec<ChunkId>,
     plan: FetchPlan,
-    reading: Option<Reading>,
+    reading: Reading,
 }
 
 impl Ahead {
-    /// Locates a window's chunks. On a long link it also starts their download, after the current
-    /// one.
+    /// Locates a window's chunks, and starts their download after the current one.
     pub async fn start(reader: &Arc<ChunkReader>, window: &Window, current: Turn) -> Self {
         let chunks = window.chunks();
         // After an error, the chunks are located again when they are needed.
         let Ok(plan) = reader.plan(&chunks).await else { return Ahead(None) };
-        let reading = reader.is_distant().then(|| reader.start_after(PackKind::Data, plan.clone(), current));
+        let reading = reader.start_after(PackKind::Data, plan.clone(), current);
         Ahead(Some(Planned { chunks, plan, reading }))
     }
 
@@ -36,7 +35,7 @@ impl Ahead {
         wanted: &[ChunkId],
     ) -> Result<(FetchPlan, Option<Reading>)> {
         match self.0.filter(|planned| planned.chunks == wanted) {
-            Some(Planned { plan, reading, .. }) => Ok((plan, reading)),
+            Some(Planned { plan, reading, .. }) => Ok((plan, Some(reading))),
             None => Ok((reader.plan(wanted).await?, None)),
         }
     }

@@ -6,7 +6,7 @@ use crate::files::target::{MetaOutcome, ReadAt, RelPath, TargetFile};
 use crate::files::{Meta, is_zero};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farshore_core::host::{Compute, DiskFull, compute};
+use farshore_core::host::{Compute, DiskFull, compute, waiting};
 use farshore_core::id::{hash_parts, hex};
 use rustix::buffer::spare_capacity;
 use rustix::fs::{self, AtFlags, FallocateFlags, FileType, FlockOperation, Mode, OFlags};
@@ -391,7 +391,8 @@ pub(super) struct RealFile {
 impl TargetFile for RealFile {
     async fn write(&mut self, pieces: Vec<(u64, Bytes)>) -> io::Result<()> {
         let file = self.file.clone();
-        compute(self.compute.as_ref(), move || file.write_pieces(&pieces)).await
+        // Writes follow each other, so they must not also queue behind decryption.
+        waiting(self.compute.as_ref(), move || file.write_pieces(&pieces)).await
     }
     fn is_in_place(&self) -> bool {
         self.file.temp.is_none()
