@@ -15,7 +15,7 @@ const SHORT_PERIOD_MS: u64 = 86_400_000;
 
 /// Tests a bucket that is to lock its shards, which takes a few seconds. Returns warnings.
 pub(crate) async fn prove(bucket: &VersionedBucket) -> Result<Vec<String>, Exit> {
-    let Some(period) = bucket.period().filter(|period| !period.is_off()) else { return Ok(Vec::new()) };
+    let Some(period) = bucket.active_period() else { return Ok(Vec::new()) };
     let mut warnings = bucket.prove_locks().await.map_err(|why| {
         Exit::failure(format!(
             "lock={period} is refused: {why}. It needs a bucket that enforces Object Lock, and the \
@@ -44,9 +44,7 @@ pub(crate) async fn prove_once(
         options.url,
         options.endpoint.as_deref().or(env.s3_endpoint()).unwrap_or_default()
     );
-    if bucket.period().is_none_or(|period| period.is_off())
-        || files::read(&file).is_ok_and(|proven| proven == place)
-    {
+    if bucket.active_period().is_none() || files::read(&file).is_ok_and(|proven| proven == place) {
         return Ok(());
     }
     prove(bucket).await?.iter().for_each(|warning| tracing::warn!("bucket {}: {warning}", options.url));

@@ -83,7 +83,7 @@ impl VersionedBucket {
 
     /// The time until which a shard that is needed now must be locked. `None` without locks.
     pub fn lock_until_ms(&self) -> io::Result<Option<u64>> {
-        let Some(period) = self.period().filter(|period| !period.is_off()) else { return Ok(None) };
+        let Some(period) = self.active_period() else { return Ok(None) };
         Ok(Some(period.until_ms(self.checked_now_ms()?)))
     }
 
@@ -175,6 +175,11 @@ impl VersionedBucket {
     /// Adds a delete marker.
     pub async fn hide(&self, name: &str) -> io::Result<()> {
         self.ask(Method::DELETE, Some(name), "").await.map(drop)
+    }
+
+    /// The period for which new shards are locked. `None` without the option, and with `lock=off`.
+    pub fn active_period(&self) -> Option<LockPeriod> {
+        self.period().filter(|period| !period.is_off())
     }
 
     /// Deletes a version or a marker. False if the server refuses, as it does for a locked version.
