@@ -19,12 +19,15 @@ const UP_THREADS_MIN: usize = 6;
 /// So many nodes of `up` may hang in their stores before they block the others.
 const HUNG_NODES_MAX: usize = 16;
 
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Creates the runtime for a command.
 pub fn runtime(command: &Command) -> std::io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     if let Command::Up(_) = command {
-        builder
-            .worker_threads(std::thread::available_parallelism().map_or(0, usize::from).max(UP_THREADS_MIN));
+        builder.worker_threads(processors().max(UP_THREADS_MIN));
         builder.max_blocking_threads(HUNG_NODES_MAX * DISK_THREADS_MAX);
     }
     builder.enable_all().build()
@@ -58,10 +61,13 @@ const SPARE_BYTES_READING: i32 = 64 << 20;
 /// Tunes glibc's allocator for a command. Other allocators are left alone.
 #[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
 pub fn tune_allocator(command: &Command) {
+    // Two processors rarely meet in one arena.
+    let arenas = if processors() > 2 { ARENAS_MAX } else { 1 };
     let (arenas, spare) = match command {
         Command::Node(_) => (None, SPARE_BYTES),
-        Command::Backup(_) | Command::Up(_) => (Some(ARENAS_MAX), SPARE_BYTES),
-        _ => (Some(ARENAS_MAX), SPARE_BYTES_READING),
+        Command::Up(_) => (Some(ARENAS_MAX), SPARE_BYTES),
+        Command::Backup(_) => (Some(arenas), SPARE_BYTES),
+        _ => (Some(arenas), SPARE_BYTES_READING),
     };
     let mapped = MMAP_BYTES_MIN;
     #[cfg(target_env = "gnu")]

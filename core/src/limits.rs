@@ -49,7 +49,7 @@ pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Payload of one frame of a shard stream or a Raft snapshot stream.
 pub const FRAME_BYTES: usize = 256 << 10;
 /// Bytes of an upload that a node takes from a side channel at a time.
-pub const SIDE_FRAME_BYTES: usize = 2 * FRAME_BYTES;
+pub const SIDE_FRAME_BYTES: usize = 4 * FRAME_BYTES;
 /// A smaller transfer costs less in its gRPC call than through a side channel.
 pub const SIDE_TRANSFER_BYTES_MIN: u64 = 16 << 10;
 /// Threads that one node's files may block. A hung store must leave some to the others in its process.

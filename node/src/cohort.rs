@@ -28,7 +28,7 @@ const ROUND: Duration = Duration::from_millis(300);
 /// How long the log must have stood still, so that the workers have seen its last entry.
 const QUIET_MIN: Duration = Duration::from_secs(5);
 /// The longest sleep, and so the longest delay that it adds to noticing a lost store.
-const SLEEP_MAX: Duration = Duration::from_secs(10);
+const SLEEP_MAX: Duration = Duration::from_secs(15);
 
 /// The running nodes of one cluster in this process.
 #[derive(Default)]
@@ -53,6 +53,7 @@ impl Cohort {
     /// Adds a node that has started.
     pub fn join(&self, node: &Node) -> Membership<'_> {
         self.members().0.insert(node.id(), Member { node: node.shared().clone(), pacer: node.pacer() });
+        self.changed.notify_one();
         Membership(self, node.id())
     }
 
