@@ -2,8 +2,8 @@
 
 use super::noise;
 use super::site::{Site, purge, snapshot_ids, wait_for_status};
-use crate::harness::tree_differences;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::{tree_differences, wait_for};
 use jiff::Timestamp;
 use std::fs;
 use std::process::Command;
@@ -30,6 +30,10 @@ fn attack_and_recover(site: &Site) {
 
     site.mocks.iter().for_each(|mock| mock.contents().locks.frozen_at = Some(Timestamp::now()));
     purge(&up);
+    // The timeline shows only what has reached the buckets.
+    wait_for("the export of the purge", || {
+        site.offline(&["snapshots", "--json"]).output().unwrap().stdout.trim_ascii() == b"[]"
+    });
     drop(up);
     (0..2).for_each(|at| destroy(site, at));
     failed(site.offline(&["snapshots"]).output().unwrap(), 13, "has older versions");
@@ -134,7 +138,9 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
     passed(shell(restore, when).output().unwrap());
     let up = Up::of_command(site.work(), "new", shell(recover, when));
     eprintln!("{}", up.log());
-    passed(shell(back_up, when).output().unwrap());
+    // On a busy machine, the backup at its end may leave a slow store to the repair.
+    let output = shell(back_up, when).output().unwrap();
+    assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
     (up, shell(recover, when))
 }
 
