@@ -1,7 +1,9 @@
 //! Invariant 11: queues and sessions stay within their limits.
 
 use super::{Invariant, Moment, Scene};
-use farshore_core::limits::{REBUILDS_IN_FLIGHT_MAX, REBUILDS_QUEUED_MAX, SESSIONS_OPEN_MAX};
+use farshore_core::limits::{
+    MOVES_EXTRA_MAX, REBUILDS_IN_FLIGHT_MAX, REBUILDS_QUEUED_MAX, SESSIONS_OPEN_MAX,
+};
 
 /// Checks the limits on open sessions and on queued and running rebuilds.
 pub struct Bounded;
@@ -25,7 +27,8 @@ impl Invariant for Bounded {
             let Some(node) = scene.cluster.node(at) else { continue };
             let repairs = node.shared().repairs.get();
             facts += within("rebuilds are queued", repairs.queued, REBUILDS_QUEUED_MAX as u64)?;
-            facts += within("rebuilds are running", repairs.running, REBUILDS_IN_FLIGHT_MAX as u64)?;
+            let running_max = (REBUILDS_IN_FLIGHT_MAX + MOVES_EXTRA_MAX) as u64;
+            facts += within("rebuilds and moves are running", repairs.running, running_max)?;
         }
         Ok(facts)
     }
