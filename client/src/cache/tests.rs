@@ -46,6 +46,17 @@ fn two_writers_stay_within_the_limit_and_keep_what_is_in_use() {
 }
 
 #[test]
+fn eviction_keeps_its_share_of_chunks_with_one_mtime() {
+    let dir = tempfile::tempdir().unwrap();
+    let (chunks, first) = (dir.path().join("00"), dir.path().join("00/0"));
+    fs::create_dir(&chunks).unwrap();
+    fs::write(&first, [7; 4_096]).unwrap();
+    (1..200).for_each(|n| fs::hard_link(&first, chunks.join(n.to_string())).unwrap());
+    assert_eq!(evict::evict(dir.path(), 100 * 4_096, SystemClock.now_ms()).unwrap(), 75);
+    assert_eq!(chunks.read_dir().unwrap().count(), 75);
+}
+
+#[test]
 fn chunks_that_are_not_used_expire() {
     let dir = tempfile::tempdir().unwrap();
     let cache = Cache::new(dir.path());
