@@ -244,7 +244,10 @@ impl Supervised {
         let ended = tokio::select! {
             biased;
             ended = running => ended.unwrap_or_else(|panic| Err(Exit::failure(panic))),
-            () = self.stopping().then(|()| tokio::time::sleep(STOP_WAIT)) => Ok(Ended::Stopped),
+            () = self.stopping().then(|()| tokio::time::sleep(STOP_WAIT)) => {
+                tracing::warn!(node = %self.file.name, "the node did not stop in time, and is aborted");
+                Ok(Ended::Stopped)
+            }
         };
         scope.kill();
         ended

@@ -16,6 +16,7 @@ use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
 use farshore_core::catalogue::Command;
 use farshore_core::id::{NodeId, PackNo};
+use farshore_core::level::LEVEL_MIGRATE;
 use farshore_core::limits::{REBUILDS_QUEUED_MAX, REPAIR_REPLAN_MS};
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::topology::Region;
@@ -301,6 +302,10 @@ impl RepairScheduler {
         self.gate.set_limits(view.upkeep()?);
         let targets = view.nodes()?.iter().filter(|node| node.takes_shards()).count();
         let concurrency = rebuilds_at_once(targets, view.level());
+        if view.level() < LEVEL_MIGRATE {
+            // The leader may then hold each moved shard in memory.
+            self.moves = MoveWindow::default();
+        }
         let mut load = RebuildLoad::of(self.busy.values().map(|(task, _)| task));
         self.gate.begin_round();
         while self.running.len() < concurrency + self.moves.size() {
