@@ -10,7 +10,7 @@ use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -56,6 +56,15 @@ pub trait Worker: Send + 'static {
     fn may_sleep(&self) -> bool {
         false
     }
+    /// Called when somebody begins or ceases to wait for all due work. Meanwhile the worker should not
+    /// spread that work out.
+    fn set_catching_up(&mut self, _is_catching_up: bool) {}
+
+    /// Whether a step with this result leaves no due work.
+    fn is_caught_up(&self, pace: Pace) -> bool {
+        pace != Pace::Busy
+    }
+
     /// Returns when there may be work again. Must be cancel-safe, because a shutdown interrupts it.
     async fn wait(&mut self);
 }
@@ -93,7 +102,17 @@ impl Stop {
 #[derive(Clone, Default)]
 pub(crate) struct Pacer {
     is_asleep: watch::Sender<bool>,
-    hurry: Arc<Mutex<BTreeMap<&'static str, Arc<Notify>>>>,
+    signals: Arc<Mutex<BTreeMap<&'static str, Arc<Signals>>>>,
+}
+
+type Waiter = oneshot::Sender<Result<(), WorkFailed>>;
+
+/// The requests to one worker.
+#[derive(Default)]
+struct Signals {
+    hurry: Notify,
+    /// Callers of [`Pacer::catch_up`] that the worker has not seen yet.
+    waiters: Mutex<Vec<Waiter>>,
 }
 
 impl Pacer {
@@ -104,11 +123,22 @@ impl Pacer {
 
     /// Ends a worker's pause.
     pub fn hurry(&self, worker: &'static str) {
-        self.signal_of(worker).notify_one();
+        self.signals_of(worker).hurry.notify_one();
     }
 
-    fn signal_of(&self, worker: &'static str) -> Arc<Notify> {
-        self.hurry.lock().expect("lock poisoned").entry(worker).or_default().clone()
+    /// Has a worker do all that is due, if the node runs it. Dropping the future restores its pace.
+    pub async fn catch_up(&self, worker: &'static str) -> Result<(), WorkFailed> {
+        let Some(signals) = self.signals.lock().expect("lock poisoned").get(worker).cloned() else {
+            return Ok(());
+        };
+        let (waiter, done) = oneshot::channel();
+        signals.waiters.lock().expect("lock poisoned").push(waiter);
+        signals.hurry.notify_one();
+        done.await.map_err(|_| WorkFailed("the node has stopped".into()))?
+    }
+
+    fn signals_of(&self, worker: &'static str) -> Arc<Signals> {
+        self.signals.lock().expect("lock poisoned").entry(worker).or_default().clone()
     }
 
     async fn wait_for_work(&self, worker: &mut impl Worker) {
@@ -152,7 +182,8 @@ impl Workers {
             statuses: self.statuses.clone(),
             pause_ms: WORKER_PAUSE_MIN_MS,
             pacer: self.pacer(),
-            hurry: self.pacer.signal_of(name),
+            signals: self.pacer.signals_of(name),
+            waiters: Vec::new(),
         };
         self.running.push((name, task::spawn(runner.run())));
     }
@@ -201,12 +232,14 @@ struct Runner<W> {
     statuses: StatusTable,
     pause_ms: u64,
     pacer: Pacer,
-    hurry: Arc<Notify>,
+    signals: Arc<Signals>,
+    waiters: Vec<Waiter>,
 }
 
 impl<W: Worker> Runner<W> {
     async fn run(mut self) {
         while !self.stop.asked() {
+            self.admit_waiters();
             // A panic must not end the worker, which would stop its work unnoticed.
             let step = AssertUnwindSafe(self.worker.work()).catch_unwind().await;
             let outcome = step.unwrap_or_else(|_| {
@@ -214,6 +247,7 @@ impl<W: Worker> Runner<W> {
                 Err(WorkFailed("panicked; see the node's log".into()))
             });
             self.note(&outcome);
+            self.answer_waiters(&outcome);
             match outcome {
                 Ok(Pace::Busy) => self.pause(Duration::ZERO).await,
                 Ok(Pace::Throttled(pause)) => self.pause(pause).await,
@@ -222,7 +256,7 @@ impl<W: Worker> Runner<W> {
                         biased;
                         () = self.stop.wait() => {}
                         () = self.pacer.wait_for_work(&mut self.worker) => {}
-                        () = self.hurry.notified() => {}
+                        () = self.signals.hurry.notified() => {}
                     }
                 }
                 Err(_) => {
@@ -230,6 +264,24 @@ impl<W: Worker> Runner<W> {
                     self.pause_ms = (self.pause_ms * 2).min(WORKER_PAUSE_MAX_MS);
                 }
             }
+        }
+    }
+
+    fn admit_waiters(&mut self) {
+        let had_some = !self.waiters.is_empty();
+        self.waiters.append(&mut self.signals.waiters.lock().expect("lock poisoned"));
+        self.waiters.retain(|waiter| !waiter.is_closed());
+        if had_some == self.waiters.is_empty() {
+            self.worker.set_catching_up(!had_some);
+        }
+    }
+
+    fn answer_waiters(&mut self, outcome: &Result<Pace, WorkFailed>) {
+        if !self.waiters.is_empty()
+            && outcome.as_ref().ok().is_none_or(|pace| self.worker.is_caught_up(*pace))
+        {
+            self.waiters.drain(..).for_each(|waiter| _ = waiter.send(outcome.clone().map(drop)));
+            self.worker.set_catching_up(false);
         }
     }
 
@@ -242,7 +294,7 @@ impl<W: Worker> Runner<W> {
             biased;
             () = self.stop.wait() => {}
             () = tokio::time::sleep(pause) => {}
-            () = self.hurry.notified() => {}
+            () = self.signals.hurry.notified() => {}
         }
     }
 

@@ -43,10 +43,7 @@ pub fn evict(dir: &Path, max_bytes: u64, now_ms: u64) -> io::Result<u64> {
 }
 
 /// Passes each chunk with its last use in Unix milliseconds, and its blocks.
-fn for_each_chunk(
-    dir: &Path,
-    mut each: impl FnMut(&DirEntry, u64, u64) -> io::Result<()>,
-) -> io::Result<()> {
+fn for_each_chunk(dir: &Path, mut each: impl FnMut(&DirEntry, u64, u64) -> io::Result<()>) -> io::Result<()> {
     for (subdir, _) in entries(dir)?.into_iter().filter(|(_, stat)| stat.is_dir()) {
         for (entry, stat) in entries(&subdir.path())?.into_iter().filter(|(_, stat)| stat.is_file()) {
             each(&entry, modified_ms(&stat), stat.len().div_ceil(BLOCK_BYTES))?;

@@ -27,7 +27,9 @@ pub(crate) fn open(bytes: u64) -> Result<Arc<dyn Kv>, KvError> {
     let parent = std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty()).unwrap_or("/var/tmp".into());
     // A rescue system may have nothing writable.
     let warn = |error: &KvError| tracing::warn!(%error, ?parent, "unpacking the catalogue in memory instead");
-    let Ok(dir) = Dir::create((&parent).into()).inspect_err(warn) else { return Ok(Arc::new(MemoryKv::new())) };
+    let Ok(dir) = Dir::create((&parent).into()).inspect_err(warn) else {
+        return Ok(Arc::new(MemoryKv::new()));
+    };
     let store = FjallStore::open(&dir.temp.path().join("catalogue"), KV_CATALOGUE_CACHE_BYTES)?;
     Ok(Arc::new(InDir(store, Arc::new(dir))))
 }

@@ -452,10 +452,13 @@ fn is_change(entry: &Entry) -> bool {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "export";
+
 #[async_trait]
 impl Worker for Exporter {
     fn name(&self) -> &'static str {
-        "export"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
@@ -488,6 +491,10 @@ impl Worker for Exporter {
     /// A client may be waiting, and retries for only a minute.
     fn pause_max(&self) -> Duration {
         if self.exports.clients_wait { AWAITED_PAUSE_MAX } else { Duration::from_millis(WORKER_PAUSE_MAX_MS) }
+    }
+
+    fn is_caught_up(&self, _: Pace) -> bool {
+        self.base.is_none()
     }
 
     async fn wait(&mut self) {

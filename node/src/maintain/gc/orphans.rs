@@ -210,10 +210,13 @@ impl OrphanScanner {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "orphans";
+
 #[async_trait]
 impl Worker for OrphanScanner {
     fn name(&self) -> &'static str {
-        "orphans"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {

@@ -152,10 +152,13 @@ impl GcWorker {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "collect";
+
 #[async_trait]
 impl Worker for GcWorker {
     fn name(&self) -> &'static str {
-        "collect"
+        NAME
     }
 
     /// Collects one repository per step, alternating between requests and the background pass.
@@ -202,6 +205,12 @@ impl Worker for GcWorker {
             self.pass.note(&done);
         }
         Ok(Pace::Busy)
+    }
+
+    fn set_catching_up(&mut self, is_catching_up: bool) {
+        if is_catching_up {
+            self.next_pass_at = Instant::now();
+        }
     }
 
     async fn wait(&mut self) {

@@ -91,10 +91,13 @@ impl Sweeper {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "sweep";
+
 #[async_trait]
 impl Worker for Sweeper {
     fn name(&self) -> &'static str {
-        "sweep"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {

@@ -200,6 +200,13 @@ impl FailureDetector {
             .get_or_insert_with(|| nodes.iter().filter(may_be_lost).filter_map(used).collect());
     }
 
+    /// Counts time in which no leader ran towards the grace period of a node that has stayed silent.
+    pub(crate) fn use_grace(&self, node: NodeId, time: Duration) {
+        if let Some(inherited) = &mut self.table().inherited {
+            *inherited.entry(node).or_default() += time;
+        }
+    }
+
     /// The grace that each unreachable node has used, if the record is out of date. A new leader
     /// records often, because it may not run for long.
     pub(crate) fn grace_to_record(

@@ -27,6 +27,8 @@ pub(crate) struct LockWorker {
     bucket: Arc<VersionedBucket>,
     period: LockPeriod,
     pause: Duration,
+    /// When the last complete pass ended, by the monotonic and the wall clock.
+    passed: Option<(Instant, u64)>,
     /// The last pass left garbage, because the catalogue was in doubt.
     has_postponed: bool,
 }
@@ -35,7 +37,15 @@ impl LockWorker {
     pub fn new(ctx: Arc<NodeContext>, reports: Arc<Reports>, bucket: Arc<VersionedBucket>) -> Option<Self> {
         let period = bucket.period()?;
         ctx.store.object_locks.status.send_modify(|status| status.period_ms = period.as_ms());
-        Some(LockWorker { ctx, reports, bucket, period, pause: Duration::ZERO, has_postponed: false })
+        Some(LockWorker {
+            ctx,
+            reports,
+            bucket,
+            period,
+            pause: Duration::ZERO,
+            passed: None,
+            has_postponed: false,
+        })
     }
 
     /// Locks are extended in any case, but only a current replica can tell what is garbage.
@@ -43,6 +53,14 @@ impl LockWorker {
         self.ctx.consensus.leader().is_some()
             && self.ctx.store.standing() == Standing::Current
             && self.ctx.confirmed_view().await.is_ok()
+    }
+
+    /// The time until the next pass, or `None` if it is due. Each pass lists the whole bucket.
+    async fn time_left(&self) -> Option<Duration> {
+        let (at, at_ms) = self.passed?;
+        let elapsed = at.elapsed().max(Duration::from_millis(self.ctx.host.clock.now_ms().abs_diff(at_ms)));
+        let left = self.pause.checked_sub(elapsed)?;
+        (!self.has_postponed || !self.may_delete().await).then_some(left)
     }
 
     async fn pass(&mut self) -> Result<Outcome, WorkFailed> {
@@ -63,14 +81,21 @@ impl LockWorker {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "object_lock";
+
 #[async_trait]
 impl Worker for LockWorker {
     fn name(&self) -> &'static str {
-        "object_lock"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
+        if self.time_left().await.is_some() {
+            return Ok(Pace::Idle);
+        }
         let result = self.pass().await;
+        self.passed = result.is_ok().then(|| (Instant::now(), self.ctx.host.clock.now_ms()));
         let status = &self.ctx.store.object_locks.status;
         let Outcome { until_ms, error, .. } =
             result.inspect_err(|why| status.send_modify(|status| status.error = Some(why.0.clone())))?;
@@ -87,14 +112,7 @@ impl Worker for LockWorker {
     }
 
     async fn wait(&mut self) {
-        let clock = &self.ctx.host.clock;
-        let (began, began_ms) = (Instant::now(), clock.now_ms());
-        let elapsed = || began.elapsed().max(Duration::from_millis(clock.now_ms().abs_diff(began_ms)));
-        while let Some(left) = self.pause.checked_sub(elapsed()) {
-            tokio::time::sleep(left.min(CLOCK_POLL)).await;
-            if self.has_postponed && self.may_delete().await {
-                return;
-            }
-        }
+        let left = self.time_left().await.unwrap_or(self.pause);
+        tokio::time::sleep(left.min(CLOCK_POLL)).await;
     }
 }

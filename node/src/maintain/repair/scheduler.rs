@@ -72,10 +72,13 @@ pub struct RepairScheduler {
     moves: MoveWindow,
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "repair";
+
 #[async_trait]
 impl Worker for RepairScheduler {
     fn name(&self) -> &'static str {
-        "repair"
+        NAME
     }
 
     /// Scans if necessary, starts tasks, and waits for one to finish. Tasks make progress only
@@ -107,6 +110,16 @@ impl Worker for RepairScheduler {
 
     fn may_sleep(&self) -> bool {
         true
+    }
+
+    fn set_catching_up(&mut self, is_catching_up: bool) {
+        if is_catching_up {
+            self.next_scan_at = Instant::now();
+        }
+    }
+
+    fn is_caught_up(&self, pace: Pace) -> bool {
+        pace == Pace::Idle
     }
 
     async fn wait(&mut self) {

@@ -150,10 +150,13 @@ pub(crate) async fn verify_shards(
     Ok(join_all(checks).await.into_iter().fold(0, |good, bit: u32| good | bit))
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "verify moved";
+
 #[async_trait]
 impl Worker for MoveVerifier {
     fn name(&self) -> &'static str {
-        "verify moved"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {

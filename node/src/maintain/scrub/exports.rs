@@ -63,10 +63,13 @@ impl ExportWatcher {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "watch exports";
+
 #[async_trait]
 impl Worker for ExportWatcher {
     fn name(&self) -> &'static str {
-        "watch exports"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {

@@ -67,10 +67,13 @@ impl StoreLister {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "list";
+
 #[async_trait]
 impl Worker for StoreLister {
     fn name(&self) -> &'static str {
-        "list"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {

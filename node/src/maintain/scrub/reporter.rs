@@ -40,10 +40,13 @@ impl SuspectReporter {
     }
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "report";
+
 #[async_trait]
 impl Worker for SuspectReporter {
     fn name(&self) -> &'static str {
-        "report"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
@@ -93,6 +96,10 @@ impl Worker for SuspectReporter {
         self.reports.settled(shard);
         ctx.store.findings().unreported().remove(&shard);
         Ok(Pace::Busy)
+    }
+
+    fn is_caught_up(&self, pace: Pace) -> bool {
+        pace == Pace::Idle
     }
 
     async fn wait(&mut self) {

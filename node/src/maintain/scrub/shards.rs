@@ -172,6 +172,7 @@ pub struct ShardScrubber {
     after: Option<ShardId>,
     /// When the cursor was last loaded or saved.
     saved: Option<Instant>,
+    is_catching_up: bool,
 }
 
 /// The first shard of a page that is due for verification, and the new cursor.
@@ -186,7 +187,7 @@ fn next_due(page: Vec<(ShardId, Entry)>, since_ms: u64, now_ms: u64) -> NextDue 
 
 impl ShardScrubber {
     pub(crate) fn from_parts(ctx: Arc<NodeContext>, reports: Arc<Reports>) -> Self {
-        ShardScrubber { ctx, reports, after: None, saved: None }
+        ShardScrubber { ctx, reports, after: None, saved: None, is_catching_up: false }
     }
 
     /// Saves the cursor, unless it can wait until after this pause.
@@ -213,10 +214,13 @@ fn pause(period: Duration, shards: u64, took: Duration) -> Duration {
     each.saturating_sub(took).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
+/// The worker's name.
+pub(crate) const NAME: &str = "scrub";
+
 #[async_trait]
 impl Worker for ShardScrubber {
     fn name(&self) -> &'static str {
-        "scrub"
+        NAME
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
@@ -242,7 +246,17 @@ impl Worker for ShardScrubber {
         if !verify_shard(&self.ctx, &self.reports, shard, entry.hash).await? {
             tracing::warn!(%shard, "scrub found a bad shard");
         }
-        self.save_before(pause(period, self.ctx.store.stats().shards, began.elapsed())).await
+        self.reports.count_scrubbed();
+        let pause = pause(period, self.ctx.store.stats().shards, began.elapsed());
+        self.save_before(if self.is_catching_up { Duration::ZERO } else { pause }).await
+    }
+
+    fn set_catching_up(&mut self, is_catching_up: bool) {
+        self.is_catching_up = is_catching_up;
+    }
+
+    fn is_caught_up(&self, pace: Pace) -> bool {
+        matches!(pace, Pace::Throttled(pause) if !pause.is_zero())
     }
 
     async fn wait(&mut self) {

@@ -16,6 +16,7 @@ pub struct Reports {
     arrived: Notify,
     dropped: AtomicU64,
     found: AtomicU64,
+    scrubbed: AtomicU64,
 }
 
 impl Reports {
@@ -70,6 +71,15 @@ impl Reports {
     /// Number of locally found suspects that were dropped because the set was full.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
+    }
+
+    /// Counts a shard that the background scrub has read.
+    pub(crate) fn count_scrubbed(&self) {
+        self.scrubbed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn scrubbed(&self) -> u64 {
+        self.scrubbed.load(Ordering::Relaxed)
     }
 
     /// Counts a suspect that was confirmed bad.

@@ -4,6 +4,11 @@
 //! Sleep stops only heartbeats, election timers and polling. Calls are served as always, and no
 //! guarantee of Raft depends on those timers.
 
+mod catch_up;
+mod downtime;
+
+pub use catch_up::Maintenance;
+
 use crate::maintain::Shared;
 use crate::maintain::membership::heartbeat;
 use crate::raft::ReplicaStatus;
@@ -35,6 +40,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(15);
 pub struct Cohort {
     members: Mutex<Members>,
     changed: Notify,
+    last_run: Mutex<downtime::LastRun>,
 }
 
 /// A node's place in a [`Cohort`]. Drop it before the node stops.
@@ -52,6 +58,7 @@ impl Drop for Membership<'_> {
 impl Cohort {
     /// Adds a node that has started.
     pub fn join(&self, node: &Node) -> Membership<'_> {
+        self.last_run.lock().expect("lock poisoned").observe(node.shared());
         self.members().0.insert(node.id(), Member { node: node.shared().clone(), pacer: node.pacer() });
         self.changed.notify_one();
         Membership(self, node.id())
@@ -73,6 +80,20 @@ impl Cohort {
             }
             self.members().wake();
         }
+    }
+
+    /// Whether this node has started and still runs.
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.members().0.contains_key(&node)
+    }
+
+    /// A number that changes whenever a client calls one of these nodes.
+    pub fn client_calls(&self) -> u64 {
+        self.members().client_calls()
+    }
+
+    fn leader(&self) -> Option<Member> {
+        self.members().0.values().find(|member| member.node.consensus.is_leader()).cloned()
     }
 
     /// Whether one of these nodes knows a leader.
@@ -130,6 +151,7 @@ impl Cohort {
 #[derive(Default)]
 struct Members(BTreeMap<NodeId, Member>);
 
+#[derive(Clone)]
 struct Member {
     node: Arc<Shared>,
     pacer: Pacer,

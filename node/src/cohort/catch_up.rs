@@ -1,0 +1,159 @@
+//! Does the due maintenance now. The workers otherwise spread it over hours or months of running.
+
+use super::{Cohort, Member};
+use crate::catalogue::Counts;
+use crate::maintain::membership::heartbeat;
+use crate::maintain::{Shared, export, gc, object_lock, repair, scrub};
+use crate::worker::WorkFailed;
+use farshore_core::topology::{NodeRecord, NodeState};
+use futures_util::future::{BoxFuture, join, join_all};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The workers whose results are each other's input, in that order.
+const ROUND: [&str; 9] = [
+    scrub::listing::NAME,
+    scrub::reporter::NAME,
+    scrub::exports::NAME,
+    repair::scheduler::NAME,
+    repair::verify::NAME,
+    gc::schedule::NAME,
+    gc::orphans::NAME,
+    gc::sweep::NAME,
+    export::schedule::NAME,
+];
+/// Rounds without a change that end the work. An orphan is condemned only when it is seen again.
+const QUIET_ROUNDS: u32 = 2;
+/// The pause between rounds, in which the followers apply the last one.
+const POLL: Duration = Duration::from_millis(100);
+
+/// What maintenance has done since these nodes started, and what it has yet to do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Maintenance {
+    /// Shards that the scrub has read.
+    pub scrubbed: u64,
+    /// Shards found missing or corrupt.
+    pub found_bad: u64,
+    /// Shards rebuilt or moved.
+    pub rebuilt: u64,
+    /// Packs that are degraded.
+    pub degraded: u64,
+    /// Bytes of the shards that these nodes hold.
+    pub stored_bytes: u64,
+}
+
+impl Cohort {
+    /// Lists, scrubs, repairs, collects garbage and extends locks until nothing more is due. Returns
+    /// the errors that remain. Cancel-safe.
+    pub fn catch_up(&self) -> BoxFuture<'_, BTreeSet<String>> {
+        Box::pin(async move {
+            // The long passes run beside the rounds, so that each gets a share of a short run.
+            let scrubbed = async {
+                // The first pass continues from the stored cursor.
+                self.run_worker(scrub::shards::NAME).await;
+                self.run_worker(scrub::shards::NAME).await
+            };
+            let ((scrub, locks), _) =
+                join(join(scrubbed, self.run_worker(object_lock::NAME)), self.run_rounds()).await;
+            self.wait_for_failure_detector().await;
+            [scrub, locks, self.run_rounds().await].concat().into_iter().collect()
+        })
+    }
+
+    /// The counters of maintenance.
+    pub fn maintenance(&self) -> Maintenance {
+        let members = self.members();
+        let sum = |of: fn(&Shared) -> u64| members.nodes().map(of).sum();
+        Maintenance {
+            scrubbed: sum(|node| node.reports.scrubbed()),
+            found_bad: sum(|node| node.reports.bad_found()),
+            rebuilt: sum(|node| node.repairs.get().rebuilt),
+            degraded: members
+                .leader()
+                .and_then(|leader| leader.view().ok())
+                .map_or(0, |view| view.counts().under_target),
+            stored_bytes: sum(|node| node.store.stats().used),
+        }
+    }
+
+    /// Returns the errors of the last round.
+    async fn run_rounds(&self) -> Vec<String> {
+        let (mut errors, mut quiet) = (Vec::new(), 0);
+        while quiet < QUIET_ROUNDS {
+            let Some(before) = self.progress() else {
+                return vec!["no node on this machine is the leader".into()];
+            };
+            errors.clear();
+            for worker in ROUND {
+                errors.extend(self.run_worker(worker).await);
+            }
+            sleep(POLL).await;
+            quiet = if self.progress() == Some(before) { quiet + 1 } else { 0 };
+        }
+        errors
+    }
+
+    /// Changes with any work that a round does.
+    fn progress(&self) -> Option<(Counts, u64)> {
+        let leader = self.leader()?.node;
+        Some((leader.view().ok()?.counts(), leader.repairs.get().rebuilt))
+    }
+
+    /// Has this worker catch up on every node, and returns the errors.
+    async fn run_worker(&self, worker: &'static str) -> Vec<String> {
+        let members: Vec<Member> = self.members().0.values().cloned().collect();
+        let run = |Member { node, pacer }| async move {
+            let done = tokio::select! {
+                biased;
+                done = pacer.catch_up(worker) => done,
+                why = self.failure_of(&node) => Err(why),
+            };
+            done.err().map(|why| format!("{worker} in {}: {why}", node.own.region))
+        };
+        join_all(members.into_iter().map(run)).await.into_iter().flatten().collect()
+    }
+
+    /// Resolves once a node has ended, or its store has failed. A worker may hang in that store. The
+    /// leader is waited for in any case, since it repairs the loss.
+    async fn failure_of(&self, node: &Shared) -> WorkFailed {
+        while self.members().nodes().any(|member| std::ptr::eq(member, node)) {
+            let leader = self.leader().filter(|leader| leader.node.own.id != node.own.id);
+            if let Some(why) =
+                leader.and_then(|leader| leader.node.health.store_error(node.own.id, Instant::now()))
+            {
+                return WorkFailed(why);
+            }
+            sleep(POLL).await;
+        }
+        WorkFailed("the node has stopped".into())
+    }
+
+    /// Waits until the leader has recorded each silent node as down, or as lost if its grace is used up.
+    async fn wait_for_failure_detector(&self) {
+        let Some(Member { node: leader, pacer }) = self.leader() else { return };
+        let timing = leader.timing;
+        let is_undecided = |node: &NodeRecord| {
+            let health = leader.health.of(node.id, node.state, Instant::now());
+            match node.state {
+                NodeState::Up | NodeState::Suspect => !leader.health.is_fresh(node.id, Instant::now()),
+                NodeState::Down => health.grace_left <= timing.down_after,
+                NodeState::Draining => health.load.is_none() && health.silent < timing.down_after,
+                NodeState::Lost | NodeState::Retired => false,
+            }
+        };
+        let decided = async {
+            while leader
+                .view()
+                .and_then(|view| view.nodes())
+                .is_ok_and(|nodes| nodes.iter().any(is_undecided))
+            {
+                sleep(POLL).await;
+            }
+            // This step records the grace that is used.
+            pacer.catch_up(heartbeat::NAME).await
+        };
+        let _ = timeout(2 * timing.down_after, decided).await;
+    }
+}
