@@ -18,7 +18,7 @@ pub enum NotifyCommand {
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("source").args(["targets", "config", "dir"]).multiple(true).required(true))]
 pub struct NotifyTestArgs {
-    /// A webhook as FORMAT=URL, where FORMAT is json, slack, ntfy or healthchecks; a bare URL
+    /// mailto:ADDRESS, or a webhook as FORMAT=URL, where FORMAT is json, slack, ntfy or healthchecks; a bare URL
     /// means json
     #[arg(value_name = "TARGET")]
     pub targets: Vec<String>,

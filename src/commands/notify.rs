@@ -1,4 +1,4 @@
-//! `farshore notify test`: sends a test message to webhooks.
+//! `farshore notify test`: sends a test message to each target.
 
 use crate::agent::config::ConfigFile;
 use crate::args::{Global, NotifyCommand, NotifyTestArgs};
@@ -34,7 +34,7 @@ pub async fn run(NotifyCommand::Test(args): NotifyCommand, global: &Global) -> R
 fn targets(args: &NotifyTestArgs) -> Result<Vec<Target>, Exit> {
     // Parsed here, because an error from the argument parser would quote the URL.
     let parse = |(text, number): (&String, u32)| {
-        text.parse().map_err(|why| Exit::failure(format!("target {number}: {why}")))
+        Target::from_argument(text).map_err(|why| Exit::failure(format!("target {number}: {why}")))
     };
     let mut targets: Vec<Target> = args.targets.iter().zip(1..).map(parse).collect::<Result<_, _>>()?;
     if let Some(file) = &args.config {

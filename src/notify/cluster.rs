@@ -3,10 +3,10 @@
 use super::problem::{Problem, job_subject};
 use super::state::State;
 use crate::args::Global;
+use crate::context::local_cluster;
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
-use crate::health::codes::Code;
-use crate::health::report::{Report, load_report};
+use crate::health::report::Report;
 use farshore_client::Client;
 use farshore_client::transport::jobs::KnownJob;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,8 @@ impl Cluster {
 
     pub(super) async fn view(&mut self, jobs: &Jobs, hold: Duration) -> View {
         let limit = (hold / 4).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
-        let report = within(limit, async { load_report(&self.client().await?).await }).await;
+        let report =
+            within(limit, async { local_cluster::report(&self.client().await?, &self.global).await }).await;
         let mut view = View { report, jobs: None, has_results: matches!(jobs, Jobs::All) };
         match &view.report {
             Err(_) => self.client = None,
@@ -103,7 +104,11 @@ impl View {
         state.observe(health_problems(report), was_checked, now);
         let Some(jobs) = &self.jobs else { return };
         let is_known = |problem: &Problem| problem.is_late() || self.has_results && problem.is_of_job();
-        state.observe(jobs.iter().flat_map(job_problems).filter(is_known), is_known, now);
+        state.observe(
+            jobs.iter().flat_map(|known| job_problems(known, report)).filter(is_known),
+            is_known,
+            now,
+        );
         let newest = jobs.iter().filter_map(|known| Some(known.job.saved?.at_ms)).max();
         if let Some(saved_ms) = newest.filter(|_| self.has_results) {
             state.observe_good_backup(saved_ms);
@@ -113,20 +118,21 @@ impl View {
 
 /// The findings, except those about jobs: the status lists only some of them, and no drills.
 fn health_problems(report: &Report) -> impl Iterator<Item = Problem> {
-    let findings = Code::ALL.into_iter().flat_map(|code| report.found(code));
-    let problems = findings.map(|finding| {
-        // Each node is a subject, so that a second failure is a change.
+    let problems = report.problems().into_iter().map(|finding| {
+        // Each store or node is a subject, so that a second failure is a change.
+        let store = finding.store.as_ref().map(|label| format!("store {label}"));
         let node = finding.node.as_ref().map(|name| format!("node {name}"));
-        Problem::of_finding(finding, &node.unwrap_or_default())
+        Problem::of_finding(&finding, &store.or(node).unwrap_or_default())
     });
     problems.filter(|problem| !problem.is_of_job())
 }
 
-fn job_problems(known: &KnownJob) -> impl Iterator<Item = Problem> + use<> {
+fn job_problems(known: &KnownJob, report: &Report) -> impl Iterator<Item = Problem> + use<> {
     let job = job_subject(known.job.name.as_str(), &known.repo_name);
-    let backup = known.job.failed.map(|failed| Problem::backup_failed(&job, failed.code));
+    let cause = |code| report.machine().cause(&known.repo_name, known.job.name.as_str(), code);
+    let backup = known.job.failed.map(|failed| Problem::backup_failed(&job, failed.code, cause(failed.code)));
     let drill = known.job.drill.filter(|drill| !drill.passed);
-    let drill = drill.map(|_| Problem::drill_failed(&job, exit::CHECK_FAILED));
+    let drill = drill.map(|_| Problem::drill_failed(&job, exit::CHECK_FAILED, None));
     let late = (known.late_ms > 0).then(|| Problem::late(&job, known.late_ms));
     [backup, drill, late].into_iter().flatten()
 }

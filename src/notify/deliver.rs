@@ -19,8 +19,12 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Makes one attempt. The error holds nothing of the URL, and no answer that could repeat it.
 pub async fn send(target: &Target, message: &Message) -> Result<(), String> {
+    if let Some(mail) = &target.mail {
+        return tokio::time::timeout(TIMEOUT, mail.send(message)).await.map_err(|_| too_slow())?;
+    }
     let client = client(&target.url).map_err(describe)?;
-    let response = request(&client, target, message).send().await.map_err(describe)?;
+    let response =
+        request(&client, target, message).headers(target.headers.clone()).send().await.map_err(describe)?;
     match response.status() {
         status if status.is_redirection() => Err(format!("HTTP {status}; use the URL that it redirects to")),
         status if !status.is_success() => Err(format!("HTTP {status}")),
@@ -87,10 +91,14 @@ async fn check_ping(mut response: Response) -> Result<(), String> {
     }
 }
 
+fn too_slow() -> String {
+    format!("no answer within {} s", TIMEOUT.as_secs())
+}
+
 /// The root cause of an error.
 fn describe(error: reqwest::Error) -> String {
     if error.is_timeout() {
-        return format!("no answer within {} s", TIMEOUT.as_secs());
+        return too_slow();
     }
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
@@ -107,7 +115,8 @@ mod tests {
     const NAME: &str = "<!channel> & @here [a](b) \"é\"\r\nResolved:\u{202e}x";
 
     fn built(target: &str, jobs: &[String], phase: Phase) -> (reqwest::Request, String) {
-        let entry = |job: &String| Entry { problem: Problem::backup_failed(job, 3), phase, since_ms: 0 };
+        let entry =
+            |job: &String| Entry { problem: Problem::backup_failed(job, 3, None), phase, since_ms: 0 };
         let message = Message::new(jobs.iter().map(entry).collect(), 0, 0);
         let target: Target = target.parse().unwrap();
         let request = request(&client(&target.url).unwrap(), &target, &message).build().unwrap();

@@ -1,4 +1,4 @@
-//! Notifications by webhook.
+//! Notifications by webhook and e-mail.
 //!
 //! The agent and the `cluster` poll report problems. The `state` decides which changes each
 //! `target` is owed, and `deliver` sends them as one `message`. Reporting only updates the state,
@@ -6,6 +6,7 @@
 
 mod cluster;
 mod deliver;
+mod mail;
 mod message;
 mod problem;
 mod state;
@@ -18,6 +19,7 @@ pub use problem::{Problem, job_subject};
 pub use target::{Target, parse_toml};
 
 use crate::context::files;
+use crate::exit::Exit;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::id::SnapshotId;
 use futures_util::future::{join, join_all};
@@ -45,6 +47,13 @@ pub async fn watch_cluster(cluster: Cluster, targets: Vec<Target>, state_file: P
     notifier.run(cluster, Jobs::All).await;
 }
 
+/// Like [`watch_cluster`], once, for a cluster that is about to stop.
+pub(crate) async fn report_cluster(mut cluster: Cluster, targets: Vec<Target>, state_file: PathBuf) {
+    let notifier = Notifier::open(targets, state_file, Duration::ZERO);
+    notifier.poll_once(&mut cluster, &Jobs::All).await;
+    notifier.flush().await;
+}
+
 /// Tracks problems and tells the targets when they begin and end.
 pub struct Notifier {
     targets: Vec<Target>,
@@ -64,10 +73,10 @@ impl Notifier {
         Notifier { targets, file, hold, state: Mutex::new(state), changed: watch::Sender::new(()) }
     }
 
-    /// Records the result of a backup: the exit code if it failed.
-    pub fn backup_ended(&self, job: &str, failure: Option<u8>) {
+    /// Records the result of a backup: the cause if it failed.
+    pub fn backup_ended(&self, job: &str, failure: Option<&Exit>) {
         self.update(|state, now| {
-            let found = failure.map(|code| Problem::backup_failed(job, code));
+            let found = failure.map(|exit| Problem::backup_failed(job, exit.code, Some(&exit.message)));
             // A good backup also meets the job's promise.
             let ends = |old: &Problem| old.subject == job && !old.is_drill() && failure.is_none();
             state.observe(found, ends, now);
@@ -82,9 +91,9 @@ impl Notifier {
         self.update(|state, now| state.observe([Problem::source_encrypted(job, snapshot)], |_| false, now));
     }
 
-    /// Records the result of a drill: the exit code if it failed or could not run.
-    pub fn drill_ended(&self, job: &str, failure: Option<u8>) {
-        let found = failure.map(|code| Problem::drill_failed(job, code));
+    /// Records the result of a drill: the cause if it failed or could not run.
+    pub fn drill_ended(&self, job: &str, failure: Option<&Exit>) {
+        let found = failure.map(|exit| Problem::drill_failed(job, exit.code, Some(&exit.message)));
         self.update(|state, now| state.observe(found, |old| old.subject == job && old.is_drill(), now));
     }
 
@@ -104,10 +113,33 @@ impl Notifier {
 
     async fn poll(&self, mut cluster: Cluster, jobs: Jobs) {
         loop {
-            let view = cluster.view(&jobs, self.hold).await;
-            self.update(|state, now| view.record(state, now));
+            self.poll_once(&mut cluster, &jobs).await;
             tokio::time::sleep((self.hold / 4).clamp(POLL_MIN, POLL_MAX)).await;
         }
+    }
+
+    pub(crate) async fn poll_once(&self, cluster: &mut Cluster, jobs: &Jobs) {
+        if !self.targets.is_empty() {
+            let view = cluster.view(jobs, self.hold).await;
+            self.update(|state, now| view.record(state, now));
+        }
+    }
+
+    /// Makes one attempt at what each target is owed, instead of [`Notifier::run`]. Returns the errors.
+    pub(crate) async fn flush(&self) -> Vec<String> {
+        let attempts = self.targets.iter().map(async |target| {
+            let Next::Send(message) = self.update(|state, now| state.next(target, now)) else { return None };
+            self.attempt(target, &message).await.err().map(|why| format!("cannot notify {target}: {why}"))
+        });
+        join_all(attempts).await.into_iter().flatten().collect()
+    }
+
+    async fn attempt(&self, target: &Target, message: &Message) -> Result<(), String> {
+        let warn = |error: &String| tracing::warn!(%target, %error, text = ?message.text(), "cannot send a notification");
+        send(target, message).await.inspect_err(warn)?;
+        tracing::info!(%target, "notification sent");
+        self.update(|state, now| state.delivered(target, message, now));
+        Ok(())
     }
 
     /// Serves one target. Changes stay in the state until the target has accepted them.
@@ -117,15 +149,9 @@ impl Notifier {
             match self.update(|state, now| state.next(target, now)) {
                 Next::Idle => drop(changed.changed().await),
                 Next::Wait(time) => tokio::time::sleep(time).await,
-                Next::Send(message) => match send(target, &message).await {
-                    Ok(()) => {
-                        tracing::info!(%target, "notification sent");
-                        self.update(|state, now| state.delivered(target, &message, now));
-                        backoff = RETRY_MIN;
-                    }
-                    Err(error) => {
-                        let (retry_seconds, text) = (backoff.as_secs(), message.text());
-                        tracing::warn!(%target, %error, retry_seconds, ?text, "cannot send a notification");
+                Next::Send(message) => match self.attempt(target, &message).await {
+                    Ok(()) => backoff = RETRY_MIN,
+                    Err(_) => {
                         tokio::time::sleep(backoff).await;
                         backoff = RETRY_MAX.min(backoff * 2);
                     }

@@ -16,7 +16,7 @@ const CLUSTER_UNREACHABLE: &str = "CLUSTER_UNREACHABLE";
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
     pub code: String,
-    /// The job or node, or empty for the whole cluster.
+    /// The job, store or node, or empty for the whole cluster.
     pub subject: String,
     pub severity: String,
     pub message: String,
@@ -25,6 +25,12 @@ pub struct Problem {
 /// The subject of a job's problems.
 pub fn job_subject(job: &str, repo: &str) -> String {
     format!("job {job} of repository {repo}")
+}
+
+fn because(cause: Option<&str>) -> String {
+    cause.map_or("; `farshore schedule history` on its machine has the cause".into(), |cause| {
+        format!(": {cause}")
+    })
 }
 
 impl Problem {
@@ -36,17 +42,17 @@ impl Problem {
         Problem::new(code.about().name, code.about().severity, subject, message)
     }
 
-    pub(super) fn backup_failed(job: &str, code: u8) -> Self {
-        let message = format!("{job} failed with exit code {code}; see its agent's log");
+    pub(super) fn backup_failed(job: &str, code: u8, cause: Option<&str>) -> Self {
+        let message = format!("{job} failed with exit code {code}{}", because(cause));
         Problem::of_code(Code::JobFailed, job, message)
     }
 
-    pub(super) fn drill_failed(job: &str, code: u8) -> Self {
+    pub(super) fn drill_failed(job: &str, code: u8, cause: Option<&str>) -> Self {
         let what = match code {
             exit::CHECK_FAILED => "failed".into(),
             code => format!("could not run (exit code {code})"),
         };
-        let message = format!("the restore drill of {job} {what}; see its agent's log");
+        let message = format!("the restore drill of {job} {what}{}", because(cause));
         Problem::new(DRILL_FAILED, Severity::Warn, job, message)
     }
 

@@ -1,7 +1,11 @@
-//! A webhook and its format. The URL is a secret, so only `Serialize` reveals more than its origin.
+//! A webhook and its format, or an e-mail address. The URL is a secret, so `Display` shows only its server.
 
+use super::mail::Mail;
+use crate::exit::Exit;
 use farshore_core::id::hash_parts;
+use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
@@ -30,16 +34,43 @@ impl Format {
     }
 }
 
-/// Where notifications go, written as `[FORMAT=]URL`.
+/// Where notifications go, written as `[FORMAT=]URL[#header=NAME:VALUE&...]` or `mailto:ADDRESS`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Target {
     pub(super) format: Format,
     pub(super) url: Url,
+    pub(super) headers: HeaderMap,
+    /// If set, the message goes there and not to a webhook.
+    pub(super) mail: Option<Mail>,
     /// The target as it was written.
     text: String,
 }
 
 impl Target {
+    /// Parses a target on the command line. `FARSHORE_SMTP` supplies the server of an address that names
+    /// none, and keeps its password out of the arguments.
+    pub(crate) fn from_argument(text: &str) -> Result<Target, String> {
+        let lacks_server =
+            text.starts_with("mailto:") && !text.split(['?', '&']).any(|option| option.starts_with("smtp="));
+        match std::env::var("FARSHORE_SMTP").ok().filter(|server| lacks_server && !server.is_empty()) {
+            Some(server) => {
+                format!("{text}{}smtp={server}", if text.contains('?') { '&' } else { '?' }).parse()
+            }
+            None => text.parse(),
+        }
+    }
+
+    /// Parses the values of `--notify`, where `none` stands for no target.
+    pub(crate) fn from_arguments(texts: &[String]) -> Result<Vec<Target>, Exit> {
+        let targets = texts.iter().filter(|text| *text != "none").map(|text| Target::from_argument(text));
+        targets.collect::<Result<_, _>>().map_err(|why| Exit::failure(format!("--notify: {why}")))
+    }
+
+    /// The target as it was written.
+    pub(crate) fn secret_text(&self) -> &str {
+        &self.text
+    }
+
     /// Removes duplicates and keeps the order.
     pub fn distinct(mut targets: Vec<Target>) -> Vec<Target> {
         let mut seen = BTreeSet::new();
@@ -63,19 +94,41 @@ impl FromStr for Target {
         let format = Format::ALL.into_iter().find(|format| format.name() == name.unwrap_or("json"));
         let format = format.ok_or("the format of a target must be json, slack, ntfy or healthchecks")?;
         let url = Url::parse(url.unwrap_or(text))
-            .map_err(|e| format!("a target must be [FORMAT=]https://HOST/PATH: {e}"))?;
-        if !matches!(url.scheme(), "http" | "https") {
-            return Err("the URL of a target must start with https:// or http://".into());
+            .map_err(|e| format!("a target must be [FORMAT=]https://HOST/PATH or mailto:ADDRESS: {e}"))?;
+        let mail = text.strip_prefix("mailto:").map(Mail::parse).transpose()?;
+        if mail.is_none() && !matches!(url.scheme(), "http" | "https") {
+            return Err("the URL of a target must start with https://, http:// or mailto:".into());
         }
         if format == Format::Ntfy && url.path() == "/" {
             return Err("an ntfy target needs a topic: ntfy=https://HOST/TOPIC".into());
         }
-        Ok(Target { format, url, text: text.into() })
+        Ok(Target { format, headers: headers(&url)?, url, mail, text: text.into() })
     }
+}
+
+/// Headers are written in the fragment, which is no part of a request.
+fn headers(url: &Url) -> Result<HeaderMap, &'static str> {
+    let header = |option: &str| {
+        let line = percent_decode_str(option.strip_prefix("header=")?).decode_utf8().ok()?;
+        let (name, value) = line.split_once(':')?;
+        Some((name.trim().parse::<HeaderName>().ok()?, value.trim().parse::<HeaderValue>().ok()?))
+    };
+    let options = url
+        .fragment()
+        .filter(|fragment| fragment.starts_with("header"))
+        .into_iter()
+        .flat_map(|all| all.split('&'));
+    options
+        .map(header)
+        .collect::<Option<_>>()
+        .ok_or("headers are written as URL#header=NAME:VALUE&header=NAME:VALUE")
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        if let Some(mail) = &self.mail {
+            return mail.fmt(f);
+        }
         write!(f, "{}={}/...", self.format.name(), self.url.origin().ascii_serialization())
     }
 }
@@ -121,6 +174,11 @@ mod tests {
     fn a_target_is_stored_as_written_and_shown_without_secrets() {
         for (text, shown) in [
             ("https://example.org/secret?key=secret", "json=https://example.org/..."),
+            ("https://example.org/#header=Authorization: Bearer secret", "json=https://example.org/..."),
+            (
+                "mailto:me@example.org?smtp=smtps://secret:secret@example.net",
+                "mailto:me@example.org via example.net",
+            ),
             ("slack=https://example.org:8443/secret", "slack=https://example.org:8443/..."),
             ("ntfy=http://secret:secret@[::1]/secret", "ntfy=http://[::1]/..."),
             ("healthchecks=https://example.org?secret=1", "healthchecks=https://example.org/..."),
@@ -138,6 +196,7 @@ mod tests {
             ("['slack=example.org/secret']", "[FORMAT=]https://"),
             ("['file:///secret']", "must start with https://"),
             ("['ntfy=https://example.org?secret']", "needs a topic"),
+            ("['https://example.org/#header=A:secret%0d%0aB:c']", "headers are written"),
             ("['']", "[FORMAT=]https://"),
             ("'https://example.org/secret'", "expected a sequence"),
             ("['https://example.org/secret]", ""),

@@ -50,7 +50,7 @@ impl Rig {
 }
 
 fn failed() -> [Problem; 1] {
-    [Problem::backup_failed("a", 1)]
+    [Problem::backup_failed("a", 1, None)]
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_problem_is_reported_once_even_across_restarts() {
     assert_eq!(rig.run(5, &[]), []);
     assert_eq!(rig.run(1, &failed()), [Phase::New]);
     rig.restart();
-    assert_eq!(rig.run(600, &[Problem::backup_failed("a", 13)]), []);
+    assert_eq!(rig.run(600, &[Problem::backup_failed("a", 13, None)]), []);
     assert!(!rig.state.take_dirty(), "an unchanged problem causes no write");
     assert_eq!(rig.run(1, &[]), [Phase::Resolved]);
     rig.restart();
@@ -93,7 +93,7 @@ fn a_flapping_problem_stays_open() {
 fn changes_beyond_the_rate_limit_are_merged() {
     let (mut rig, mut found, mut sent) = (Rig::new("slack"), Vec::new(), 0);
     for job in 0..30 {
-        found.push(Problem::backup_failed(&job.to_string(), 1));
+        found.push(Problem::backup_failed(&job.to_string(), 1, None));
         rig.observe(&found);
         sent += rig.deliver().iter().count();
         rig.restart();

@@ -1,0 +1,162 @@
+//! E-mail: `mailto:ADDRESS[,ADDRESS]?smtp=URL&from=ADDRESS&password_file=FILE&starttls=yes|no`.
+
+use super::message::Message;
+use crate::context::files;
+use crate::http::is_loopback;
+use farshore_client::local::host_name;
+use farshore_core::host::{random, real::OsEntropy};
+use farshore_core::id::hex;
+use lettre::message::Mailbox;
+use lettre::message::header::ContentType;
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::{Address, AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+use std::fmt;
+use std::path::PathBuf;
+
+const DEFAULT_SERVER: &str = "smtp://localhost";
+const BAD_SERVER: &str =
+    "smtp must be smtp://USER:PASSWORD@HOST:PORT or smtps://..., with special characters written as %40";
+
+type Transport = AsyncSmtpTransport<Tokio1Executor>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Security {
+    Plain,
+    StartTls,
+    Tls,
+}
+
+/// The recipients, and the server that takes their mail.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Mail {
+    to: Vec<Address>,
+    from: Address,
+    server: Url,
+    security: Security,
+    password_file: Option<PathBuf>,
+}
+
+fn decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into()
+}
+
+impl Mail {
+    /// Parses what follows `mailto:`. An error quotes none of it.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (to, options) = text.split_once('?').unwrap_or((text, ""));
+        let address = |text: &str| {
+            decoded(text)
+                .trim()
+                .parse::<Address>()
+                .map_err(|why| format!("an e-mail address is wrong: {why}"))
+        };
+        let to: Vec<Address> = to.split(',').map(address).collect::<Result<_, _>>()?;
+        let (mut server, mut from, mut password_file, mut starttls) = (DEFAULT_SERVER, None, None, None);
+        for option in options.split('&').filter(|option| !option.is_empty()) {
+            match option.split_once('=') {
+                Some(("smtp", url)) => server = url,
+                Some(("from", text)) => from = Some(address(text)?),
+                Some(("password_file", path)) if path.starts_with('/') => password_file = Some(decoded(path).into()),
+                Some(("starttls", choice @ ("yes" | "no"))) => starttls = Some(choice == "yes"),
+                _ => return Err("the options of mailto: are smtp=URL, from=ADDRESS, password_file=/PATH and starttls=yes or no".into()),
+            }
+        }
+        let is_bare =
+            |url: &Url| url.has_host() && url.path().len() <= 1 && url.query().or(url.fragment()).is_none();
+        let server = Url::parse(server).ok().filter(is_bare).ok_or(BAD_SERVER)?;
+        let (is_local, logs_in) = (
+            is_loopback(&format!("{}:0", server.host_str().unwrap_or_default())),
+            !server.username().is_empty(),
+        );
+        let security = match (server.scheme(), starttls.unwrap_or(!is_local || logs_in)) {
+            ("smtps", _) => Security::Tls,
+            ("smtp", true) => Security::StartTls,
+            ("smtp", false) if logs_in && !is_local => {
+                return Err("starttls=no would send the password unencrypted".into());
+            }
+            ("smtp", false) => Security::Plain,
+            _ => return Err(BAD_SERVER.into()),
+        };
+        // Most providers accept only the address that has logged in.
+        let from = from.or(address(server.username()).ok()).unwrap_or_else(|| to[0].clone());
+        Ok(Mail { to, from, server, security, password_file })
+    }
+
+    fn host(&self) -> &str {
+        self.server.host_str().unwrap_or_default().trim_matches(['[', ']'])
+    }
+
+    fn transport(&self) -> Result<Transport, String> {
+        farshore_proto::tls::share_cryptography();
+        let builder = match self.security {
+            Security::Plain => Ok(Transport::builder_dangerous(self.host())),
+            Security::StartTls => Transport::starttls_relay(self.host()),
+            Security::Tls => Transport::relay(self.host()),
+        };
+        let mut builder = builder.map_err(|why| why.to_string())?;
+        if let Some(port) = self.server.port() {
+            builder = builder.port(port);
+        }
+        if !self.server.username().is_empty() {
+            let password = match &self.password_file {
+                Some(file) => files::read(file).map_err(|exit| exit.message)?.trim().into(),
+                None => decoded(self.server.password().unwrap_or_default()),
+            };
+            builder = builder.credentials(Credentials::new(decoded(self.server.username()), password));
+        }
+        Ok(builder.build())
+    }
+
+    pub async fn send(&self, message: &Message) -> Result<(), String> {
+        let mail = lettre::Message::builder()
+            .from(Mailbox::new(Some("Farshore".into()), self.from.clone()))
+            .subject(format!("Farshore on {}: {}", host_name().escape_debug(), message.summary()))
+            .message_id(Some(format!("<{}@{}>", hex(&random::<16>(&OsEntropy)), self.from.domain())))
+            .header(lettre::message::header::MIME_VERSION_1_0)
+            .header(ContentType::TEXT_PLAIN);
+        let mail = self.to.iter().fold(mail, |mail, to| mail.to(to.clone().into()));
+        let body = format!(
+            "{}\n\nRun `farshore status` on that machine for details and the next step.\n",
+            message.text()
+        );
+        let sent = self.transport()?.send(mail.body(body).map_err(|why| why.to_string())?).await;
+        let hint = if self.server.as_str() == DEFAULT_SERVER {
+            "; name your mail server, as in mailto:ADDRESS?smtp=smtps://USER:PASSWORD@HOST"
+        } else {
+            ""
+        };
+        sent.map(drop).map_err(|why| format!("{why}{hint}"))
+    }
+}
+
+impl fmt::Display for Mail {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        let to: Vec<&str> = self.to.iter().map(AsRef::as_ref).collect();
+        write!(f, "mailto:{} via {}", to.join(","), self.host())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mail_leaves_the_machine_encrypted_unless_told_otherwise() {
+        let security =
+            |options: &str| Mail::parse(&format!("me+x@example.org{options}")).map(|mail| mail.security);
+        assert_eq!(security(""), Ok(Security::Plain));
+        assert_eq!(security("?smtp=smtp://example.org"), Ok(Security::StartTls));
+        assert_eq!(security("?smtp=smtps://me@example.org:se%26cret@example.org"), Ok(Security::Tls));
+        assert_eq!(security("?smtp=smtp://example.org&starttls=no"), Ok(Security::Plain));
+        for bad in [
+            "?smtp=smtp://u:secret@example.org&starttls=no",
+            "?smtp=smtp://u:1/secret@h",
+            "?smtp=smtp://u:a&secret@h",
+            "%0d%0aBcc:secret@example.org",
+        ] {
+            assert!(!security(bad).unwrap_err().contains("secret"), "{bad}");
+        }
+    }
+}
