@@ -1,9 +1,11 @@
-//! Warnings about a configuration that is valid but cannot work on this machine.
+//! Finds what is valid in a configuration but cannot work on this machine.
 
-use super::config::{Config, Job, backup_args};
-use super::run::job_global;
+use super::config::{ConfigFile, Job, backup_args};
 use super::schedule::{Schedule, local_offset_minutes as offset};
+use super::sources;
 use crate::args::{Global, backup_input_files};
+use crate::context::{profile, secret};
+use crate::exit::{self, Exit};
 use crate::output::text::span;
 use farshore_client::bucket::ObjectUrl;
 use rustix::fs::Access;
@@ -14,14 +16,40 @@ use std::path::Path;
 const RUNS_AHEAD: usize = 200;
 
 /// Returns all warnings, without duplicates.
-pub fn warnings(config: &Config, global: &Global, now_ms: u64) -> BTreeSet<String> {
+pub fn warnings(config: &ConfigFile, global: &Global, now_ms: u64) -> BTreeSet<String> {
     let mut found = BTreeSet::from_iter(state_warning(&config.state));
     for job in &config.jobs {
-        found.extend(credential_warnings(&job_global(config, global, job)));
-        let own = source_warnings(job).into_iter().chain(schedule_warnings(job, now_ms));
+        found.extend(credential_warnings(&config.global(global, job)));
+        let own = source_warnings(job)
+            .into_iter()
+            .chain(sources::check_kinds(job).err())
+            .chain(schedule_warnings(job, now_ms));
         found.extend(own.map(|warning| format!("job {}: {warning}", job.name)));
     }
     found
+}
+
+/// Opens each repository. A refusal by the cluster is an error. Anything else is a warning, since the
+/// service may have another environment than this shell.
+pub(crate) async fn open_repositories(config: &ConfigFile, typed: &Global) -> Result<BTreeSet<String>, Exit> {
+    let (mut tried, mut warnings) = (BTreeSet::new(), BTreeSet::new());
+    for job in &config.jobs {
+        let global = config.global(typed, job);
+        if !tried.insert(global.repo.clone()) || !credential_warnings(&global).is_empty() {
+            continue;
+        }
+        let opened = match secret::is_given(&global) {
+            true => profile::open_any_key(&global).await.map(drop),
+            false => Err(Exit::failure("it has no passphrase; set password_file")),
+        };
+        let Err(Exit { code, message }) = opened else { continue };
+        let message = format!("job {} cannot open its repository: {message}", job.name);
+        if !matches!(code, exit::FAILURE | exit::UNAVAILABLE) {
+            return Err(Exit::code(code, message));
+        }
+        warnings.insert(message);
+    }
+    Ok(warnings)
 }
 
 fn lacks(access: Access, path: &Path) -> Option<std::io::Error> {
@@ -70,10 +98,18 @@ fn schedule_warnings(job: &Job, now_ms: u64) -> Vec<String> {
     [backup, drill, promise_warning(job, now_ms)].into_iter().flatten().collect()
 }
 
+/// The next scheduled times.
+pub(crate) fn upcoming(calendar: &Schedule, now_ms: u64) -> Vec<u64> {
+    let next = |at: &u64| calendar.after(*at, &offset);
+    std::iter::successors(next(&now_ms), next).take(RUNS_AHEAD).collect()
+}
+
+pub(crate) fn longest_gap_ms(calendar: &Schedule, now_ms: u64) -> Option<u64> {
+    upcoming(calendar, now_ms).windows(2).map(|pair| pair[1] - pair[0]).max()
+}
+
 fn promise_warning(job: &Job, now_ms: u64) -> Option<String> {
     let (promised, plan) = (job.promised_ms().filter(|_| job.watch.is_none())?, job.plan().ok()??);
-    let next = |at: &u64| plan.calendar.after(*at, &offset);
-    let runs: Vec<u64> = std::iter::successors(next(&now_ms), next).take(RUNS_AHEAD).collect();
-    let gap = runs.windows(2).map(|pair| pair[1] - pair[0]).max().filter(|gap| *gap > promised)?;
+    let gap = longest_gap_ms(&plan.calendar, now_ms).filter(|gap| *gap > promised)?;
     Some(format!("a backup is promised every {}, but runs are up to {} apart", span(promised), span(gap)))
 }

@@ -3,8 +3,7 @@
 //! The doc comments of the fields become `docs/reference/agent-config.md`.
 
 use super::due::Plan;
-use crate::args::backup_host;
-use crate::args::{is_dry_run, validate};
+use crate::args::{Global, backup_host, is_dry_run, validate};
 use crate::context::files;
 use crate::exit::Exit;
 use crate::notify::{DEFAULT_HOLD, Target, parse_toml};
@@ -35,13 +34,15 @@ pub struct ConfigFile {
     pub password_file: Option<PathBuf>,
     /// A key file to use instead of a password, as `--key-file`.
     pub key_file: Option<PathBuf>,
+    /// A shell command that prints the password, as `--password-command`.
+    pub password_command: Option<String>,
     /// Directory in which the agent records its runs, so that it can catch up after downtime.
     pub state: PathBuf,
     /// How many jobs may run at the same time. With 1, a long job delays all others.
     #[serde(default = "one")]
     pub at_once: usize,
-    /// Webhooks that are told of failed backups and drills, missed promises and the cluster's
-    /// health, each as `[FORMAT=]URL`. See [Get notifications](../how-to/notifications.md).
+    /// Who is told of failed backups and drills, missed promises and the cluster's health, each as
+    /// `mailto:ADDRESS` or `[FORMAT=]URL`. See [Get notifications](../how-to/notifications.md).
     #[serde(default)]
     #[cfg_attr(test, schemars(with = "Vec<String>"))]
     pub notify: Vec<Target>,
@@ -50,7 +51,7 @@ pub struct ConfigFile {
     #[cfg_attr(test, schemars(with = "String", extend("default" = "1m")))]
     pub notify_after: Duration,
     /// A recurring backup. It needs a `schedule`, a `watch` or both.
-    #[serde(rename = "job")]
+    #[serde(rename = "job", default)]
     pub jobs: Vec<Job>,
 }
 
@@ -108,8 +109,8 @@ pub struct Job {
     /// Absolute paths to back up, or buckets such as `s3://bucket/prefix`. May be empty if `flags` name the source.
     #[serde(default)]
     pub paths: Vec<PathBuf>,
-    /// Whether a source that had data may be empty, as a spool directory can be. Otherwise that
-    /// fails the run, because it looks like a missing mount.
+    /// Whether the source, or a path that had data, may be empty, as a spool directory can be.
+    /// Otherwise that fails the run, because it looks like a missing mount.
     #[serde(default)]
     pub may_be_empty: bool,
     /// Extra flags for `farshore backup`: any except `--dry-run`. A bandwidth limit can go here, or
@@ -129,6 +130,9 @@ pub struct Job {
     /// Whether to catch up, with one run, on scheduled times that were missed.
     #[serde(default = "yes")]
     pub run_missed: bool,
+    /// Whether a due backup or drill waits while this machine runs on its battery.
+    #[serde(default)]
+    pub on_ac_power: bool,
     /// Back up whenever something below `paths` changes. Not every change is reported, so the paths
     /// are also scanned every hour, or twice per `promised` if that is shorter.
     pub watch: Option<Watch>,
@@ -184,6 +188,9 @@ fn at_most() -> Duration {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Hooks {
+    /// A due backup or drill waits until this succeeds. A command that cannot be run, with exit code 126
+    /// or 127, fails the backup instead.
+    pub condition: Option<String>,
     /// Runs before the backup. If it fails, no backup is made.
     pub before: Option<String>,
     /// Runs after a good backup. `FARSHORE_SNAPSHOT` holds the snapshot id.
@@ -201,7 +208,7 @@ pub struct Hooks {
 
 impl Default for Hooks {
     fn default() -> Self {
-        Hooks { before: None, after: None, failed: None, finally: None, timeout: at_most() }
+        Hooks { condition: None, before: None, after: None, failed: None, finally: None, timeout: at_most() }
     }
 }
 
@@ -236,14 +243,50 @@ impl Config {
     }
 }
 
+/// The error for a configuration file that does not parse.
+pub(crate) fn invalid(path: &Path, why: &str) -> Exit {
+    Exit::failure(format!("{}: {}", path.display(), why.trim().replace('\n', " ")))
+}
+
 impl ConfigFile {
     /// Reads and validates a configuration file.
     pub fn read(path: &Path) -> Result<Self, Exit> {
-        Self::parse(&files::read(path)?)
-            .map_err(|e| Exit::failure(format!("{}: {}", path.display(), e.trim().replace('\n', " "))))
+        Self::parse(&files::read(path)?).map_err(|why| invalid(path, &why))
+    }
+
+    /// The `typed` global flags, overridden by the configuration of a job.
+    pub(crate) fn global(&self, typed: &Global, job: &Job) -> Global {
+        let mut global = typed.clone();
+        global.is_default_profile &= self.profile.is_none() || self.profile == typed.profile;
+        global.profile = self.profile.clone().or(global.profile);
+        global.repo = job.repository.clone().or(self.repository.clone()).or(global.repo);
+        if self.has_secret() {
+            (global.password, global.recovery_key_file) = (None, None);
+            (global.password_file, global.key_file) = (self.password_file.clone(), self.key_file.clone());
+            global.password_command = self.password_command.clone();
+        }
+        global
+    }
+
+    pub(crate) fn has_secret(&self) -> bool {
+        self.password_file.is_some() || self.key_file.is_some() || self.password_command.is_some()
+    }
+
+    pub(crate) fn job(&self, name: &str) -> Result<&Job, Exit> {
+        let found = self.jobs.iter().find(|job| job.name.as_str() == name);
+        found.ok_or_else(|| {
+            Exit::failure(format!("there is no job {name:?}; `farshore schedule` lists the jobs"))
+        })
     }
 
     fn parse(text: &str) -> Result<Self, String> {
+        Some(Self::parse_any(text)?)
+            .filter(|config| !config.jobs.is_empty())
+            .ok_or_else(|| "there is no [[job]]".into())
+    }
+
+    /// Also accepts a file whose last job was removed.
+    pub(crate) fn parse_any(text: &str) -> Result<Self, String> {
         let config: ConfigFile = parse_toml(text)?;
         let mut names = BTreeSet::new();
         for job in &config.jobs {
@@ -251,9 +294,6 @@ impl ConfigFile {
                 return Err(format!("two jobs are named {}", job.name));
             }
             job.validate()?;
-        }
-        if config.jobs.is_empty() {
-            return Err("there is no [[job]]".into());
         }
         Ok(ConfigFile { at_once: config.at_once.max(1), ..config })
     }
@@ -357,18 +397,18 @@ pub fn backup_args(job: &Job, further: &[&str]) -> Vec<OsString> {
 /// same job apply their own.
 pub fn forget_args(job: &Job) -> Vec<OsString> {
     let host = backup_host(backup_args(job, &[])).unwrap_or_else(farshore_client::local::host_name);
-    args(job, "forget", &["--host", &host], &job.keep)
+    args(job, "forget", &["--quiet", "--host", &host], &job.keep)
 }
 
 /// The arguments of a job's restore drill. `--name` makes a drill replace the previous one's files,
 /// because a drill refuses a target that is not empty.
 pub fn drill_args(job: &Job, flags: &[String]) -> Vec<OsString> {
-    args(job, "drill", &["--json", &format!("--name={}", job.name)], flags)
+    args(job, "drill", &["--quiet", "--json", &format!("--name={}", job.name)], flags)
 }
 
 fn args(job: &Job, verb: &str, ours: &[&str], flags: &[String]) -> Vec<OsString> {
     let label = label(job);
-    let ours = [&[verb, "--quiet", "--tag", &label], ours].concat();
+    let ours = [&[verb, "--tag", &label], ours].concat();
     ours.into_iter().map(OsString::from).chain(flags.iter().map(OsString::from)).collect()
 }
 

@@ -1,8 +1,10 @@
-//! Decides whether a run that saved a snapshot was a good backup. It was not if a path is missing,
-//! or if a path that had data is empty, as a mount point is without its file system.
+//! Decides whether a run that saved a snapshot was a good backup. It was not if a path is missing or
+//! only points to the data, if nothing was saved, or if a path that had data is empty, as a mount point
+//! is without its file system.
 
-use super::config::Job;
+use super::config::{Job, backup_args};
 use super::state::Store;
+use crate::args::parse_backup;
 use farshore_client::files::real_source::list_names;
 use farshore_core::id::SnapshotId;
 use serde::Deserialize;
@@ -10,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 /// Names the job's input as a whole, which also covers sources that are not paths.
@@ -22,9 +25,10 @@ pub struct BackupSummary {
     snapshot_id: Option<String>,
     parent: Option<String>,
     sources_missing: u64,
-    total_files_processed: u64,
-    total_bytes_processed: u64,
-    files_unreadable: u64,
+    pub total_files_processed: u64,
+    pub total_bytes_processed: u64,
+    pub data_added_packed: u64,
+    pub files_unreadable: u64,
     pub looks_encrypted: bool,
 }
 
@@ -38,8 +42,12 @@ impl BackupSummary {
 /// Checks a run by its backup summary. For a good run, records which sources had data.
 pub async fn check(job: &Job, summary: &BackupSummary, store: &Store) -> Result<(), String> {
     if summary.sources_missing > 0 {
-        return Err(format!("{} of its sources are missing or gave no data", summary.sources_missing));
+        let missing =
+            job.paths.iter().find(|path| path.is_absolute() && matches!(path.try_exists(), Ok(false)));
+        let counted = format!("{} of its sources are missing or gave no data", summary.sources_missing);
+        return Err(missing.map_or(counted, |path| format!("{} does not exist", path.display())));
     }
+    check_kinds(job)?;
     if summary.total_files_processed == 0 && summary.files_unreadable > 0 {
         return Err("no file could be read".into());
     }
@@ -55,7 +63,41 @@ pub async fn check(job: &Job, summary: &BackupSummary, store: &Store) -> Result<
             "{source} had data and is empty now; if that is expected, set may_be_empty = true"
         ));
     }
+    if summary.total_files_processed == 0 && !job.may_be_empty {
+        return Err("its paths hold no file; if that is expected, set may_be_empty = true".into());
+    }
     store.set_sources_with_data(&job.name, with_data);
+    Ok(())
+}
+
+/// Refuses a path of which a backup saves only the name.
+pub(crate) fn check_kinds(job: &Job) -> Result<(), String> {
+    let Some(args) = parse_backup(backup_args(job, &[])).filter(|args| !args.input.stdin_from_command) else {
+        return Ok(());
+    };
+    for path in &job.paths {
+        // A backup drops a trailing slash, which would follow a link here.
+        let path = &PathBuf::from_iter(path.components());
+        let (Ok(own), target, name) = (path.symlink_metadata(), path.canonicalize(), path.display()) else {
+            continue;
+        };
+        // Another path may cover the target, as /usr does for /bin, or lead through the link.
+        let is_covered = |other: &PathBuf| {
+            other != path
+                && (other.starts_with(path) || target.as_ref().is_ok_and(|to| to.starts_with(other)))
+        };
+        match (path.metadata().map(|file| file.file_type()), &target) {
+            (Ok(kind), _) if args.image && !kind.is_dir() => {}
+            (Ok(kind), _) if kind.is_block_device() => {
+                return Err(format!("{name} is a block device, whose contents need --image"));
+            }
+            _ if own.is_file() || own.is_dir() || own.is_symlink() && job.paths.iter().any(is_covered) => {}
+            (_, Ok(target)) if own.is_symlink() => {
+                return Err(format!("{name} is a symbolic link; give its target, {}", target.display()));
+            }
+            _ => return Err(format!("{name} is neither a file nor a directory, so it has no data")),
+        }
+    }
     Ok(())
 }
 
@@ -123,6 +165,22 @@ mod tests {
         assert_eq!(scan(true).unwrap().len(), 1, "the readable part has data");
     }
 
+    #[test]
+    fn a_link_or_a_device_is_no_source() {
+        let dir = tempfile::tempdir().unwrap();
+        let (data, link) = (dir.path().canonicalize().unwrap().join("data"), dir.path().join("link"));
+        std::fs::create_dir(&data).unwrap();
+        std::os::unix::fs::symlink(&data, &link).unwrap();
+        let check = |paths: &[&Path]| {
+            let text = format!("state = '/s'\n[[job]]\nname = 'a'\nschedule = 'daily'\npaths = {paths:?}");
+            check_kinds(&Config::parse(&text).unwrap().jobs[0])
+        };
+        assert!(check(&[&link]).unwrap_err().contains("symbolic link"));
+        assert!(check(&[&link.join("")]).unwrap_err().contains("symbolic link"));
+        assert!(check(&[&data, Path::new("/dev/null")]).unwrap_err().contains("no data"));
+        assert_eq!(check(&[&link, &data]), Ok(()));
+    }
+
     #[tokio::test]
     async fn a_path_that_had_data_fails_its_job_for_as_long_as_it_is_empty() {
         let dir = tempfile::tempdir().unwrap();
@@ -134,7 +192,8 @@ mod tests {
             BackupSummary { total_files_processed: 9, total_bytes_processed: 9, ..Default::default() };
         // Reopen the store each time, as a restarted agent would.
         let run = async |job: &Job| {
-            check(job, &summary, &Store::open(&state, [job.name.clone()].into_iter(), 0).unwrap()).await
+            check(job, &summary, &Store::open(&state, [job.name.clone()].into_iter(), 0).unwrap().unwrap())
+                .await
         };
         assert_eq!(run(&job).await, Ok(()), "it never had data");
         std::fs::write(share.join("sub/file"), "x").unwrap();

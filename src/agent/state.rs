@@ -14,8 +14,19 @@ use std::sync::Mutex;
 /// The state of notifications.
 pub const NOTIFY_FILE: &str = "notify.json";
 
+/// Its mtime is when `agent run --once` last checked the cluster.
+pub(crate) const CHECKED_FILE: &str = "checked";
 /// Every file that the agent writes into its state directory.
-pub const FILES: [&str; 5] = ["agent.json", "agent.new", "lock", NOTIFY_FILE, "notify.new"];
+pub const FILES: [&str; 8] = [
+    "agent.json",
+    "agent.new",
+    "lock",
+    NOTIFY_FILE,
+    "notify.new",
+    CHECKED_FILE,
+    super::history::DIR,
+    super::requests::DIR,
+];
 
 /// The scheduling state of one job. Times are Unix milliseconds by this machine's clock.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -47,12 +58,23 @@ pub struct Memory {
 
 /// The stored record of a job.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Eq)]
-struct Record {
+pub(crate) struct Record {
     #[serde(flatten)]
-    memory: Memory,
+    pub memory: Memory,
     /// The sources that had data at the last good backup.
     #[serde(default)]
     with_data: BTreeSet<String>,
+    /// What a due run is waiting for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
+}
+
+/// Reads the records without the lock.
+pub(crate) fn peek(dir: &Path) -> BTreeMap<Name, Record> {
+    std::fs::read(dir.join("agent.json"))
+        .ok()
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .unwrap_or_default()
 }
 
 /// The state of all jobs, backed by a file.
@@ -65,7 +87,8 @@ pub struct Store {
 
 impl Store {
     /// Locks the directory and loads the state. A new job first runs at its next scheduled time.
-    pub fn open(dir: &Path, names: impl Iterator<Item = Name>, now_ms: u64) -> Result<Self, Exit> {
+    /// `None` if another agent has the directory.
+    pub fn open(dir: &Path, names: impl Iterator<Item = Name>, now_ms: u64) -> Result<Option<Self>, Exit> {
         let failed = |what: &str, e: &dyn std::fmt::Display| {
             Exit::failure(format!("cannot {what} {}: {e}", dir.display()))
         };
@@ -76,9 +99,10 @@ impl Store {
         // Any user who can open the file can hold the lock, and earlier releases made it
         // world-readable.
         let _ = lock.set_permissions(Permissions::from_mode(0o600));
-        rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(|_| {
-            Exit::failure(format!("another agent is using the state directory {}", dir.display()))
-        })?;
+        match lock.try_lock() {
+            Err(std::fs::TryLockError::WouldBlock) => return Ok(None),
+            locked => locked.map_err(|e| failed("lock", &e))?,
+        }
         let file = dir.join("agent.json");
         let known: BTreeMap<Name, Record> = match std::fs::read(&file) {
             // A restored file describes the run that backed it up. Running that run's `finally`
@@ -91,11 +115,14 @@ impl Store {
         };
         let memory = Memory { served_ms: now_ms, drilled_ms: now_ms, ..Memory::default() };
         let new = || Record { memory: memory.clone(), ..Record::default() };
-        let jobs = names.map(|name| (name.clone(), known.get(&name).cloned().unwrap_or_else(new))).collect();
+        let jobs: BTreeMap<_, _> =
+            names.map(|name| (name.clone(), known.get(&name).cloned().unwrap_or_else(new))).collect();
         // Save now. Otherwise a job on a machine that is off at every scheduled time would stay new
         // forever.
-        save(&file, &jobs);
-        Ok(Store { file, jobs: Mutex::new(jobs), _lock: lock })
+        if jobs != known {
+            save(&file, &jobs);
+        }
+        Ok(Some(Store { file, jobs: Mutex::new(jobs), _lock: lock }))
     }
 
     /// Returns the state of a job.
@@ -116,6 +143,10 @@ impl Store {
     /// Records the sources that had data.
     pub fn set_sources_with_data(&self, job: &Name, with_data: BTreeSet<String>) {
         self.replace(job, Record { with_data, ..self.record(job) });
+    }
+
+    pub(crate) fn set_waits_for(&self, job: &Name, waits_for: Option<String>) {
+        self.replace(job, Record { waits_for, ..self.record(job) });
     }
 
     fn record(&self, job: &Name) -> Record {
@@ -160,12 +191,13 @@ mod tests {
     fn state_survives_a_restart_and_is_locked_against_a_second_agent() {
         let dir = tempfile::tempdir().unwrap();
         let (a, b): (Name, Name) = ("a".parse().unwrap(), "b".parse().unwrap());
-        let open =
-            |names: &[&Name], now| Store::open(dir.path(), names.iter().map(|name| (*name).clone()), now);
+        let open = |names: &[&Name], now| {
+            Store::open(dir.path(), names.iter().map(|name| (*name).clone()), now).unwrap()
+        };
         let store = open(&[&a], 5).unwrap();
         assert_eq!(store.get(&a).served_ms, 5);
         store.put(&a, Memory { served_ms: 7, failures: 2, ..Memory::default() });
-        assert!(open(&[&a], 8).is_err(), "the directory is locked");
+        assert!(open(&[&a], 8).is_none(), "the directory is locked");
         drop(store);
         let store = open(&[&a, &b], 9).unwrap();
         assert_eq!((store.get(&a).served_ms, store.get(&a).failures, store.get(&b).served_ms), (7, 2, 9));
@@ -200,7 +232,7 @@ mod tests {
     fn a_job_that_has_never_run_is_known_after_a_restart() {
         let (dir, a) = (tempfile::tempdir().unwrap(), "a".parse::<Name>().unwrap());
         for now in [5, 9] {
-            let store = Store::open(dir.path(), std::iter::once(a.clone()), now).unwrap();
+            let store = Store::open(dir.path(), std::iter::once(a.clone()), now).unwrap().unwrap();
             assert_eq!(store.get(&a).served_ms, 5);
         }
     }

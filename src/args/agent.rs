@@ -23,10 +23,13 @@ pub enum AgentCommand {
 
 #[derive(Args, Debug)]
 pub struct AgentRunArgs {
-    /// The agent's configuration; see docs/how-to/schedule.md
+    /// The agent's configuration; see docs/how-to/agent.md
     #[arg(long, env = "FARSHORE_AGENT_CONFIG", value_name = "FILE")]
     pub config: PathBuf,
-    /// Validate the configuration and exit
+    /// Validate the configuration, open each job's repository, and exit
     #[arg(long)]
     pub check: bool,
+    /// Run what is due and exit, for a timer or cron. It does not watch for changes
+    #[arg(long, conflicts_with = "check")]
+    pub once: bool,
 }

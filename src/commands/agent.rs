@@ -1,6 +1,8 @@
 //! `farshore agent`: runs the agent, lists the jobs of all agents, or forgets one.
 
 use crate::admin::grants::scope;
+use crate::agent::config::ConfigFile;
+use crate::agent::{self, Ended, Scope};
 use crate::args::{AgentCommand, Global};
 use crate::context::profile::{connect, repo_name};
 use crate::exit::{self, Exit};
@@ -8,20 +10,66 @@ use crate::health::jobs::row;
 use crate::http::json::Drill;
 use crate::output::json;
 use crate::output::table::{Table, left};
+use crate::output::terminal::warn;
+use crate::output::text::count;
 use farshore_client::transport::jobs::KnownJob;
 use farshore_core::catalogue::JobReport;
 use farshore_core::host::{WallClock, real::SystemClock};
 use farshore_core::units::rfc3339;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::path::Path;
 
 /// Runs the sub-command.
 pub async fn run(command: AgentCommand, global: &Global) -> Result<u8, Exit> {
     match command {
-        AgentCommand::Run(args) => crate::agent::serve(args, global).await,
+        AgentCommand::Run(args) if args.check => check(&args.config, global).await,
+        AgentCommand::Run(args) if args.once => run_due(&args.config, global).await,
+        AgentCommand::Run(args) => serve(&args.config, global).await,
         AgentCommand::Status => status(global).await,
         AgentCommand::Forget { job } => forget(&job, global).await,
     }
+}
+
+async fn check(path: &Path, global: &Global) -> Result<u8, Exit> {
+    let config = ConfigFile::read(path)?;
+    let local = agent::check::warnings(&config, global, SystemClock.now_ms());
+    local.iter().for_each(|warning| warn(global, warning));
+    let remote = agent::check::open_repositories(&config, global).await?;
+    remote.iter().for_each(|warning| warn(global, warning));
+    let (file, jobs) = (path.display(), count(config.jobs.len() as u64, "job"));
+    match local.len() + remote.len() {
+        0 => println!("{file} is right: {jobs}"),
+        some => println!("{file} is valid: {jobs}, {}", count(some as u64, "warning")),
+    }
+    Ok(exit::OK)
+}
+
+/// An agent that is still at work also runs what has become due.
+async fn run_due(path: &Path, global: &Global) -> Result<u8, Exit> {
+    match Box::pin(agent::serve(path, Scope::Due, global)).await? {
+        Ended::Finished(Some(failure)) => Err(failure),
+        _ => Ok(exit::OK),
+    }
+}
+
+async fn serve(path: &Path, global: &Global) -> Result<u8, Exit> {
+    let config = ConfigFile::read(path)?;
+    agent::check::warnings(&config, global, SystemClock.now_ms())
+        .iter()
+        .for_each(|warning| tracing::warn!("{warning}"));
+    tracing::info!(jobs = config.jobs.len(), "agent started");
+    for job in config.jobs.iter().filter(|job| job.keep.is_empty()) {
+        tracing::warn!(job = %job.name, "no `keep`: only the repository's retention policy removes snapshots");
+    }
+    if let Ended::Busy = Box::pin(agent::serve(path, Scope::Service, global)).await? {
+        return Err(Exit::failure(format!(
+            "another agent is using the state directory {}",
+            config.state.display()
+        )));
+    }
+    tracing::info!("agent stopped");
+    Ok(exit::OK)
 }
 
 async fn forget(job: &str, global: &Global) -> Result<u8, Exit> {
@@ -46,7 +94,7 @@ async fn status(global: &Global) -> Result<u8, Exit> {
     if global.json {
         json::print(&Output(jobs.iter().map(|known| Job::new(known, now)).collect()));
     } else if jobs.is_empty() {
-        println!("No agent has reported a job yet; see docs/how-to/schedule.md.");
+        println!("No agent has reported a job yet; `farshore schedule PATH` creates one.");
     } else {
         let mut table =
             Table::new(["JOB", "REPOSITORY", "STATE", "LAST GOOD", "PROMISED", "LAST DRILL"].map(left));

@@ -1,0 +1,185 @@
+//! Runs a hook or a command of a job, and keeps the end of its output as the cause of a failure.
+
+use crate::exit::{self, Exit};
+use serde_json::Value;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, Command};
+
+/// Grace period between SIGINT and SIGKILL.
+const KILL_GRACE: Duration = Duration::from_secs(30);
+const FOLLOW_EVERY: Duration = Duration::from_millis(200);
+/// Of more new output than this, only the end is read.
+const READ_BYTES_MAX: u64 = 256 << 10;
+/// The end of the output that is kept. It must fit a line of a notification.
+const TAIL_BYTES_MAX: usize = 250;
+
+/// How a process has ended.
+pub(super) struct Ended {
+    pub code: u8,
+    /// Whether it was interrupted from here.
+    pub was_stopped: bool,
+    /// The last lines of its output, as one.
+    pub tail: String,
+}
+
+impl Ended {
+    /// The error for a failure: `what` happened, then what the process said.
+    pub fn because(&self, what: &str) -> Exit {
+        Exit::code(
+            self.code,
+            if self.tail.is_empty() { what.into() } else { format!("{what}: {}", self.tail) },
+        )
+    }
+}
+
+/// Runs a process until it ends or `stop` resolves. `on_output` gets each line of standard error, and of
+/// standard output too unless `on_data` takes those.
+pub(super) async fn run(
+    mut command: Command,
+    stop: impl Future<Output = ()>,
+    on_output: &dyn Fn(&str),
+    on_data: Option<&mut dyn FnMut(String)>,
+) -> Result<Ended, Exit> {
+    let mut output = Capture::new(on_output);
+    let stdout = if on_data.is_some() { Stdio::piped() } else { output.stdio() };
+    let spawned =
+        command.stdin(Stdio::null()).stdout(stdout).stderr(output.stdio()).kill_on_drop(true).spawn();
+    let mut child = spawned.map_err(|why| {
+        Exit::failure(format!("cannot start {}: {why}", command.as_std().get_program().display()))
+    })?;
+    let mut data = child.stdout.take().map(|stdout| BufReader::new(stdout).split(b'\n')).zip(on_data);
+    let waited = async {
+        while let Some((lines, on_data)) = &mut data
+            && let Ok(Some(line)) = lines.next_segment().await
+        {
+            on_data(String::from_utf8_lossy(&line).into());
+        }
+        child.wait().await.ok()
+    };
+    let (status, was_stopped) = tokio::select! {
+        biased;
+        status = waited => (status, false),
+        () = stop => (end(&mut child).await, true),
+        () = output.follow() => unreachable!("following never ends"),
+    };
+    output.read(true);
+    Ok(Ended { code: code_of(status), was_stopped, tail: output.tail })
+}
+
+/// Output in an unnamed file. With a pipe, a service that a hook starts would die of SIGPIPE once the
+/// agent has ended. Without space for the file, the process inherits the agent's output.
+struct Capture<'a> {
+    file: Option<File>,
+    offset: u64,
+    tail: String,
+    on_line: &'a dyn Fn(&str),
+}
+
+impl<'a> Capture<'a> {
+    fn new(on_line: &'a dyn Fn(&str)) -> Self {
+        let is_usable = |file: &File| {
+            file.write_at(b" ", 0).is_ok()
+                && file.set_len(0).is_ok()
+                && rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::APPEND).is_ok()
+        };
+        Capture { file: tempfile::tempfile().ok().filter(is_usable), offset: 0, tail: String::new(), on_line }
+    }
+
+    fn stdio(&self) -> Stdio {
+        self.file.as_ref().and_then(|file| file.try_clone().ok()).map_or_else(Stdio::inherit, Stdio::from)
+    }
+
+    async fn follow(&mut self) {
+        loop {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            self.read(false);
+        }
+    }
+
+    /// Passes on the new lines, and at the end also an unfinished one.
+    fn read(&mut self, is_end: bool) {
+        let Some(file) = &self.file else { return };
+        let len = file.metadata().map_or(0, |file| file.len());
+        // `> /dev/stderr` truncates the file.
+        let from = if len < self.offset { 0 } else { self.offset }.max(len.saturating_sub(READ_BYTES_MAX));
+        let mut bytes = vec![0; (len - from) as usize];
+        let read = file.read_at(&mut bytes, from).unwrap_or(0);
+        let whole = if is_end {
+            read
+        } else {
+            bytes[..read].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1)
+        };
+        self.offset = from + whole as u64;
+        for line in String::from_utf8_lossy(&bytes[..whole])
+            .split(['\n', '\r'])
+            .filter(|line| !line.trim().is_empty())
+        {
+            let line = readable(line).replace(char::is_control, " ");
+            (self.on_line)(&line);
+            self.keep(line.trim());
+        }
+    }
+
+    /// Earlier lines make way. A long line keeps its start, where a message names its cause.
+    fn keep(&mut self, line: &str) {
+        const SEPARATOR: &str = " | ";
+        while !self.tail.is_empty() && self.tail.len() + line.len() > TAIL_BYTES_MAX {
+            self.tail = self.tail.split_once(SEPARATOR).map_or("", |(_, rest)| rest).into();
+        }
+        self.tail += if self.tail.is_empty() { "" } else { SEPARATOR };
+        self.tail += &line[..line.floor_char_boundary(2 * TAIL_BYTES_MAX)];
+    }
+}
+
+/// The text of a line that `--json` writes to standard error. Other lines stay as they are.
+fn readable(line: &str) -> String {
+    let json = serde_json::from_str::<Value>(line)
+        .ok()
+        .filter(|json| json["message_type"].is_string())
+        .unwrap_or_default();
+    match (json["item"].as_str(), json["message"].as_str().or(json["error"]["message"].as_str())) {
+        (Some(item), Some(message)) => format!("{item}: {message}"),
+        (_, message) => message.unwrap_or(line.trim_start_matches("farshore: ")).into(),
+    }
+}
+
+/// The exit code of a process. Death by a signal counts as an interruption.
+fn code_of(status: Option<ExitStatus>) -> u8 {
+    let code = status.and_then(|status| status.code()).and_then(|code| u8::try_from(code).ok());
+    code.unwrap_or(exit::INTERRUPTED)
+}
+
+/// Sends SIGINT to a process and its group, then SIGKILL after the grace period.
+async fn end(child: &mut Child) -> Option<ExitStatus> {
+    let pid = child.id().and_then(|pid| rustix::process::Pid::from_raw(pid as i32))?;
+    // A hook leads its own process group. A backup does not.
+    if rustix::process::kill_process_group(pid, rustix::process::Signal::INT).is_err() {
+        let _ = rustix::process::kill_process(pid, rustix::process::Signal::INT);
+    }
+    match tokio::time::timeout(KILL_GRACE, child.wait()).await {
+        Ok(status) => status.ok(),
+        Err(_) => {
+            let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
+            let _ = child.kill().await;
+            child.wait().await.ok()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_cause_is_the_end_of_both_outputs() {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", r"seq 100000; printf 'pg_dump:\033 refused' >&2; exit 7"]);
+        let ended = run(command, std::future::pending(), &|_| {}, None).await.unwrap();
+        assert!(ended.code == 7 && ended.tail.len() < 300, "{}", ended.tail);
+        assert!(ended.tail.ends_with("99999 | 100000 | pg_dump:  refused"), "{}", ended.tail);
+    }
+}

@@ -1,0 +1,11 @@
+//! This user's scheduled jobs, as `schedule`, `status` and the console change and show them. They are an
+//! agent's configuration, which a timer runs.
+
+pub(crate) mod assessment;
+pub(crate) mod save;
+pub(crate) mod view;
+
+mod credentials;
+pub(crate) mod edit;
+pub(crate) mod file;
+mod timer;
