@@ -2,20 +2,20 @@
 //! connectivity, and gives advice for each problem.
 
 use crate::args::{DoctorArgs, Global};
-use crate::context::files;
 use crate::context::profile::{DAYS_FEW, connect, read_profile};
+use crate::context::{files, local_cluster};
 use crate::exit::{self, Exit};
 use crate::health::codes::{Code, Severity};
 use crate::health::json::{Status, severities};
 use crate::health::report;
 use crate::output::json;
+use crate::output::text::period;
 use crate::provision::local_node;
 use crate::up::local;
 use farshore_bucket::environment::Environment;
 use farshore_client::local::read_text;
 use farshore_core::host::{Disk, Net, WallClock, real};
-use farshore_core::topology::NodeState;
-use farshore_core::units::{Bytes, clock, rfc3339};
+use farshore_core::units::{Bytes, rfc3339};
 use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
 use farshore_proto::profile::Profile;
@@ -45,7 +45,7 @@ enum Output {
         /// What was found.
         found: String,
         /// What to do if the result is not `ok`.
-        next: &'static str,
+        next: String,
     },
 }
 
@@ -84,21 +84,15 @@ struct Finding {
     severity: Severity,
     what: String,
     found: String,
-    next: &'static str,
+    next: String,
 }
 
 #[derive(Default)]
 struct Findings(Vec<Finding>);
 
 impl Findings {
-    fn add(
-        &mut self,
-        severity: Severity,
-        what: impl Into<String>,
-        found: impl Into<String>,
-        next: &'static str,
-    ) {
-        self.0.push(Finding { severity, what: what.into(), found: found.into(), next });
+    fn add(&mut self, severity: Severity, what: impl Into<String>, found: impl Into<String>, next: &str) {
+        self.0.push(Finding { severity, what: what.into(), found: found.into(), next: next.into() });
     }
 }
 
@@ -123,7 +117,7 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
                 Severity::Error,
                 "profile",
                 error.message,
-                "set FARSHORE_PROFILE, or `farshore cluster join CODE`",
+                "`farshore setup`, `farshore join CODE`, or set FARSHORE_PROFILE",
             );
         }
         Err(_) => {}
@@ -138,12 +132,12 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
                 severity: severity.word(),
                 what: what.clone(),
                 found: found.clone(),
-                next,
+                next: next.clone(),
             });
             continue;
         }
         println!("{:<6} {what}: {found}", severity.word());
-        if *severity != Severity::Ok {
+        if *severity != Severity::Ok && !next.is_empty() {
             println!("       next: {next}");
         }
     }
@@ -194,7 +188,7 @@ async fn bundle(file: &Path, args: &DoctorArgs, findings: &Findings, global: &Gl
     files::write(file, &text, true)?;
     if !global.json {
         println!(
-            "{} contains node names and addresses, but no secrets; review it before sharing",
+            "{} contains addresses and the errors of jobs, but no keys; review it before sharing",
             file.display()
         );
     }
@@ -232,6 +226,10 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
     let advice = "check that the node is running and that no firewall blocks its port";
     let client = match connect(global).await {
         Ok(client) => client,
+        // The message names the stores or the command, and the ports are the cluster's own business.
+        Err(error) if local_cluster::is_off(global) => {
+            return findings.add(Severity::Error, "cluster", error.message, "");
+        }
         Err(error) => {
             for addr in &profile.endpoints {
                 match dial(addr).await {
@@ -252,18 +250,30 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
             );
         }
     };
-    let (status, details) = match client.detailed_status().await {
-        Ok(status) => status,
+    let report = match local_cluster::report(&client, global).await {
+        Ok(report) => report,
         Err(error) => {
             return findings.add(
                 Severity::Error,
                 "cluster",
-                error.to_string(),
+                error.message,
                 "ask an administrator for a role: `farshore cluster grant`",
             );
         }
     };
-    for node in status.nodes.iter().filter(|node| node.node.state != NodeState::Retired) {
+    let (status, stores, problems) = (report.status(), report.stores(), report.problems());
+    for store in stores
+        .iter()
+        .filter(|store| problems.iter().all(|problem| problem.store.as_ref() != Some(&store.info.label)))
+    {
+        findings.add(
+            Severity::Ok,
+            format!("store {} at {}", store.info.label, store.info.address),
+            store.state(),
+            "",
+        );
+    }
+    for node in report.members().filter(|_| stores.is_empty()) {
         let what = format!("connection to {} in {}", node.node.name, node.node.region);
         match dial(&node.node.addr).await {
             Ok(took) => {
@@ -276,23 +286,22 @@ async fn cluster(profile: &Profile, global: &Global, findings: &mut Findings) {
     let behind = status.catalogue_ms.saturating_sub(real::SystemClock.now_ms());
     let next = "correct the clock: `timedatectl set-ntp true`";
     if behind > SKEW_MS {
-        findings.add(
-            Severity::Warn,
-            "clock",
-            format!("{} behind the cluster's", clock(behind / 1_000)),
-            next,
-        );
+        findings.add(Severity::Warn, "clock", format!("{} behind the cluster's", period(behind)), next);
     } else {
         findings.add(Severity::Ok, "clock", "not behind the cluster's", next);
     }
-    let report = report::detailed_report((status, details));
+    if !stores.is_empty() && !problems.is_empty() {
+        return problems
+            .iter()
+            .for_each(|problem| findings.add(Severity::Warn, "cluster", &problem.text, &problem.next));
+    }
     let codes: Vec<&str> = Code::ALL
         .into_iter()
         .filter(|code| report.found(*code).next().is_some())
         .map(|code| code.about().name)
         .collect();
     for finding in report.found(Code::JobFailed).chain(report.found(Code::RpoMissed)) {
-        findings.add(Severity::Warn, "backup job", &finding.text, "check its agent's log");
+        findings.add(Severity::Warn, "backup job", &finding.text, &finding.next);
     }
     if codes.is_empty() {
         findings.add(Severity::Ok, "cluster", "healthy", "");

@@ -1,17 +1,18 @@
 //! The health checks: one function for each problem, from a cluster's status to findings.
 
 use super::codes::Code;
+use super::machine::Machine;
 use super::protection::{Protection, date};
 use super::status::{HEARTBEAT_OVERDUE_MS, describe_latency, is_away, is_full, name_of, until_full};
 use super::survival::Survival;
 use super::{facts, repair};
-use crate::output::text::{count, span};
+use crate::output::text::{count, period, span};
 use farshore_client::api::{ClusterStatus, LateJob, NodeStatus, StatusDetails};
 use farshore_core::id::NodeId;
 use farshore_core::level::LEVEL_OPERATIONS;
 use farshore_core::limits::{CLOCK_JUMP_REPORTED_MS, FLAP_WINDOW_MS, FLAPS_TOLERATED};
 use farshore_core::topology::NodeState;
-use farshore_core::units::{clock, total};
+use farshore_core::units::total;
 use std::collections::BTreeSet;
 
 /// An export is late after this many export intervals at most.
@@ -33,7 +34,7 @@ pub const NODE_DOWN_ADVICE: &str = "start the node before its grace period ends,
 /// The next step for a draining node that is unreachable.
 pub const DRAINING_DOWN_ADVICE: &str = "start the node: the drain may need its shards";
 
-const JOB_ADVICE: &str = "check its agent's log; farshore agent status lists all jobs";
+const JOB_ADVICE: &str = "see its runs on its machine: farshore schedule history";
 
 /// One problem in a cluster.
 #[derive(Clone, Debug)]
@@ -46,14 +47,16 @@ pub struct Finding {
     pub next: String,
     /// The name of the node that it is about, if it is about one.
     pub(crate) node: Option<String>,
+    /// The label of the store that it is about, if it is about one.
+    pub(crate) store: Option<String>,
 }
 
 fn finding(code: Code, text: impl Into<String>, next: impl Into<String>) -> Finding {
-    Finding { code, text: text.into(), next: next.into(), node: None }
+    Finding { code, text: text.into(), next: next.into(), node: None, store: None }
 }
 
 /// Runs every check, and returns the findings with the most severe first.
-pub fn run(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
+pub(super) fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Machine) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(check_quorum(status));
     findings.extend(check_unreadable(status, details));
@@ -87,7 +90,7 @@ pub fn run(status: &ClusterStatus, details: &StatusDetails) -> Vec<Finding> {
     findings.extend(check_frozen_writes(status));
     findings.extend(check_scrub(status));
     findings.extend(status.late_jobs.iter().map(late_job));
-    findings.extend(details.failed_jobs.iter().map(failed_job));
+    findings.extend(details.failed_jobs.iter().map(|job| failed_job(job, machine)));
     findings.extend(check_budget(status));
     findings.extend(check_space(status));
     findings.extend(check_repair(status));
@@ -136,14 +139,14 @@ fn check_store(details: &StatusDetails, node: &NodeStatus) -> Option<Finding> {
 
 /// A node in flap hold-down is reachable again, so `check_flapping` reports it instead.
 fn check_reachable(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
-    let (label, elapsed) = (label(node), clock(node.silent_ms / 1_000));
+    let (label, elapsed) = (label(node), period(node.silent_ms));
     match node.node.state {
         NodeState::Suspect | NodeState::Down if status.stale => {
             let text = format!("{label} was unreachable when the cluster last had a leader");
             Some(finding(Code::NodeDown, text, "start the node: without a quorum no shard is rebuilt"))
         }
         NodeState::Suspect | NodeState::Down if node.held_ms == 0 => {
-            let grace = clock(node.grace_left_ms / 1_000);
+            let grace = period(node.grace_left_ms);
             let text = format!("{label} has been unreachable for {elapsed}; repair starts in {grace}");
             Some(finding(Code::NodeDown, text, NODE_DOWN_ADVICE))
         }
@@ -254,10 +257,10 @@ fn check_flapping(node: &NodeStatus) -> Option<Finding> {
     if node.flaps as usize <= FLAPS_TOLERATED || node.node.state == NodeState::Retired {
         return None;
     }
-    let window = clock(FLAP_WINDOW_MS / 1_000);
+    let window = period(FLAP_WINDOW_MS);
     let mut text = format!("{} went down and returned {} times within {window}", label(node), node.flaps);
     if node.held_ms > 0 {
-        text += &format!("; it counts as up in {} if it stays", clock(node.held_ms.div_ceil(1_000)));
+        text += &format!("; it counts as up in {} if it stays", period(node.held_ms));
     }
     let next = "check the host and its network connection; its shards still count as available";
     Some(finding(Code::NodeFlapping, text, next))
@@ -269,7 +272,7 @@ fn check_clock(status: &ClusterStatus, node: &NodeStatus) -> Option<Finding> {
     if status.stale || !node.node.state.answers() || skew.unsigned_abs() <= SKEW_MS {
         return None;
     }
-    let (amount, side) = (clock(skew.unsigned_abs() / 1_000), if skew > 0 { "ahead of" } else { "behind" });
+    let (amount, side) = (period(skew.unsigned_abs()), if skew > 0 { "ahead of" } else { "behind" });
     let text = format!("the clock of node {} is {amount} {side} catalogue time", node.node.name);
     let next = if skew < 0 && is_catalogue_time_ahead(status) {
         "leave it: most clocks are behind, so catalogue time is ahead and waits for them"
@@ -323,7 +326,7 @@ fn check_export(status: &ClusterStatus) -> Option<Finding> {
     }
     let mut text = format!(
         "catalogue exports are {} behind; losing every replica could lose those changes",
-        clock(status.unexported_ms / 1_000)
+        period(status.unexported_ms)
     );
     if !status.export_error.is_empty() {
         text += &format!(" (last error: {})", status.export_error);
@@ -345,7 +348,7 @@ fn check_scrub(status: &ClusterStatus) -> Option<Finding> {
 }
 
 fn late_job(job: &LateJob) -> Finding {
-    let overdue = clock(job.late_ms / 1_000);
+    let overdue = period(job.late_ms);
     let mut text = format!("job {} of repository {} is overdue by {overdue}", job.job, job.repo);
     if let Some(code) = job.failed {
         text += &format!("; its last run failed with exit code {code}");
@@ -353,10 +356,17 @@ fn late_job(job: &LateJob) -> Finding {
     finding(Code::RpoMissed, text, JOB_ADVICE)
 }
 
-fn failed_job(job: &LateJob) -> Finding {
+fn failed_job(job: &LateJob, machine: &Machine) -> Finding {
     let code = job.failed.unwrap_or_default();
     let text = format!("job {} of repository {} failed with exit code {code}", job.job, job.repo);
-    finding(Code::JobFailed, text, JOB_ADVICE)
+    match machine.cause(&job.repo, &job.job, code as u8) {
+        Some(cause) => finding(
+            Code::JobFailed,
+            format!("{text}: {cause}"),
+            format!("fix that, and run it again: farshore schedule run {}", job.job),
+        ),
+        None => finding(Code::JobFailed, text, JOB_ADVICE),
+    }
 }
 
 fn check_budget(status: &ClusterStatus) -> Option<Finding> {

@@ -1,8 +1,7 @@
 //! Describes a job against its promise.
 
-use crate::output::text::ago;
+use crate::output::text::{ago, period};
 use farshore_client::transport::jobs::KnownJob;
-use farshore_core::units::clock;
 
 /// The job's name, repository, state, last good backup, promised interval and last drill.
 pub fn row(known: &KnownJob, now: u64) -> [String; 6] {
@@ -16,7 +15,7 @@ pub fn row(known: &KnownJob, now: u64) -> [String; 6] {
     };
     let since = |at: u64| ago(now.saturating_sub(at));
     let saved = job.saved.map_or_else(|| "never".into(), |saved| since(saved.at_ms));
-    let promised = job.promised_ms.map_or_else(|| "-".into(), |ms| clock(ms / 1_000));
+    let promised = job.promised_ms.map_or_else(|| "-".into(), period);
     let drill = job.drill.map_or_else(
         || "never".into(),
         |drill| format!("{} {}", if drill.passed { "passed" } else { "FAILED" }, since(drill.at_ms)),

@@ -1,10 +1,10 @@
 //! The progress of a region migration.
 
-use crate::output::text::count;
+use crate::output::text::{count, period};
 use farshore_client::api::{ClusterStatus, NodeStatus};
 use farshore_core::catalogue::Migration;
 use farshore_core::topology::NodeState;
-use farshore_core::units::{clock, total};
+use farshore_core::units::total;
 
 /// Describes a migration and its progress in one line.
 pub fn describe(migration: &Migration, status: &ClusterStatus) -> String {
@@ -13,7 +13,7 @@ pub fn describe(migration: &Migration, status: &ClusterStatus) -> String {
 
 /// Describes how far a migration is.
 pub fn progress(migration: &Migration, status: &ClusterStatus) -> String {
-    let elapsed = clock(status.catalogue_ms.saturating_sub(migration.since_ms) / 1_000);
+    let elapsed = period(status.catalogue_ms.saturating_sub(migration.since_ms));
     let shards = count(shards_left(migration, status), "shard");
     let nodes = count(nodes_left(migration, status).count() as u64, "node");
     let cold = if migration.cold { "; writes are frozen" } else { "" };

@@ -7,13 +7,15 @@ pub mod facts;
 mod figures;
 pub mod jobs;
 pub mod json;
+pub(crate) mod machine;
 pub mod migration;
 pub(crate) mod protection;
 pub mod repair;
 pub mod report;
 pub mod status;
+pub(crate) mod stores;
 pub mod survival;
 #[cfg(test)]
 mod testing;
-mod text;
+pub(crate) mod text;
 pub mod verdict;

@@ -3,6 +3,7 @@
 use super::checks::{self, Finding};
 use super::codes::{Code, Severity};
 use super::facts;
+use super::machine::Machine;
 use super::protection::Protection;
 use super::status::is_away;
 use super::survival::Survival;
@@ -19,6 +20,7 @@ pub use super::testing::sample;
 pub struct Report {
     status: ClusterStatus,
     details: StatusDetails,
+    machine: Machine,
     findings: Vec<Finding>,
 }
 
@@ -34,11 +36,37 @@ pub fn report(status: ClusterStatus) -> Report {
 
 /// Evaluates a status and its details.
 pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Report {
-    let findings = checks::run(&status, &details);
-    Report { status, details, findings }
+    Report { status, details, machine: Machine::default(), findings: Vec::new() }
+        .on_machine(Machine::default())
 }
 
 impl Report {
+    /// Evaluates the status with what this machine knows.
+    pub(crate) fn on_machine(self, machine: Machine) -> Self {
+        Report { findings: checks::run(&self.status, &self.details, &machine), machine, ..self }
+    }
+
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    /// The packs that no finding is about, and the condition under which they are fully redundant.
+    /// Shards on a node that is down count until the node is lost.
+    pub(crate) fn whole_packs(&self) -> (u64, &'static str) {
+        let ClusterStatus { packs, under_target, endangered, unreadable, .. } = self.status;
+        let whole = packs.saturating_sub(under_target.max(endangered.saturating_add(unreadable)));
+        let is_waiting = self.has(Code::NodeDown)
+            || self.members().any(|n| self.store_error(n).is_some() && n.node.state.counts());
+        let lacks_store =
+            self.machine.stores.iter().any(|store| store.absence.is_some()) && !self.has(Code::NodeLost);
+        let condition = match (whole > 0 && (is_waiting || lacks_store), self.machine.stores.is_empty()) {
+            (false, _) => "",
+            (true, true) => " once all nodes are back",
+            (true, false) => " once all stores are back",
+        };
+        (whole, condition)
+    }
+
     /// The status that was evaluated.
     pub fn status(&self) -> &ClusterStatus {
         &self.status

@@ -1,10 +1,10 @@
 //! Small facts derived from a cluster's status.
 
+use crate::output::text::period;
 use farshore_client::api::{ClusterStatus, NodeStatus};
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_RESERVE_BYTES, SHARD_BYTES_MAX};
 use farshore_core::topology::NodeState;
-use farshore_core::units::clock;
 
 /// A node without a heartbeat for this long is probably unreachable, even if its state has not
 /// changed yet or cannot change without a quorum.
@@ -27,7 +27,7 @@ pub fn until_full(status: &ClusterStatus) -> String {
         Some(0) => "bring the unreachable nodes back, or add nodes: repair can do no more".into(),
         Some(grace_ms) => format!(
             "bring the unreachable nodes back; in {} repair continues without them, if space allows",
-            clock(grace_ms / 1_000)
+            period(grace_ms)
         ),
         None if status.nodes.iter().any(is_full) => {
             "free space on the full nodes, or add nodes: repair has nowhere to put shards".into()

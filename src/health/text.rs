@@ -5,7 +5,7 @@ use super::codes::{Code, Severity};
 use super::report::Report;
 use super::status::{HEARTBEAT_OVERDUE_MS, break_before_command, is_away};
 use super::{facts, migration, protection, repair};
-use crate::output::table::{Table, left, right, wrapped};
+use crate::output::table::{Table, WIDTH, left, right, wrapped};
 use crate::output::text::count;
 use farshore_client::api::NodeStatus;
 use farshore_core::topology::NodeState;
@@ -14,11 +14,12 @@ use farshore_core::units::{Bytes, clock, total};
 impl Report {
     /// The text of `cluster status`.
     pub fn text(&self) -> String {
+        let is_local = !self.stores().is_empty();
         let sections = [
             self.summary_section(),
-            self.regions_section(),
-            self.stores_section(),
-            self.safety_section(),
+            if is_local { String::new() } else { self.regions_section() },
+            if is_local { format!("stores\n{}", self.store_table(true)) } else { self.stores_section() },
+            if is_local { self.local_safety_section() } else { self.safety_section() },
             self.lock_section(),
             self.repair_section(),
             self.drains_section(),
@@ -76,21 +77,51 @@ impl Report {
     fn summary_section(&self) -> String {
         let status = self.status();
         let health = match self.severity() {
-            Severity::Ok => "OK",
-            Severity::Warn => "WARNING",
+            Severity::Ok if !self.has_store_down() => "OK",
+            Severity::Ok | Severity::Warn => "WARNING",
             Severity::Error => "ERROR",
         };
-        let nodes = nodes_up(&self.members().collect::<Vec<_>>());
+        let nodes = self.stores_working().unwrap_or_else(|| nodes_up(&self.members().collect::<Vec<_>>()));
         let (cluster, stale, level) = (status.cluster.short(), self.staleness(), status.feature_level);
         let mut out = format!("{health}   cluster {cluster}, {nodes}{stale}, feature level {level}\n");
         out += &self.pending_level();
-        let mut table = Table::new([left(""), wrapped("")]);
-        for finding in self.findings() {
+        for finding in self.problems() {
             let about = finding.code.about();
-            table.row([format!("  {}", about.severity.word()), format!("{}: {}", about.name, finding.text)]);
-            table.row([String::new(), format!("next: {}", break_before_command(&finding.next))]);
+            out += &problem_lines(
+                &format!("  {:<5}  ", about.severity.word()),
+                &format!("{}: {}", about.name, finding.text),
+                &finding.next,
+            );
         }
-        out + &lines(&table)
+        out
+    }
+
+    /// A line for each store, and more with `details`.
+    pub(crate) fn store_table(&self, details: bool) -> String {
+        let mut table = Table::new([left(""), left(""), right(""), left("")]);
+        for store in self.stores() {
+            let used = store.used().map_or("?".into(), |bytes| Bytes(bytes).to_string());
+            table.row([&format!("  {}", store.info.label), store.state(), &used, &store.info.address]);
+            store.details().iter().filter(|_| details).for_each(|line| table.row(["", "", "", line]));
+        }
+        lines(&table)
+    }
+
+    fn local_safety_section(&self) -> String {
+        let (status, (whole, condition)) = (self.status(), self.whole_packs());
+        let answer = |survives: Option<bool>| match survives {
+            _ if status.packs == 0 => "nothing stored yet",
+            Some(false) => "NO",
+            Some(true) if condition.is_empty() && !self.has(Code::ShardsMissing) => "yes",
+            _ => "unknown",
+        };
+        format!(
+            "safety{}\n  data survives any 1 store: {}\n  data survives any 1 provider: {}\n  fully redundant packs: {whole} of {}{condition}\n",
+            self.staleness(),
+            answer(Some(status.survives_region)),
+            answer(self.survival().data()),
+            status.packs
+        )
     }
 
     /// Names the nodes that keep the cluster from a feature level that others support.
@@ -135,6 +166,7 @@ impl Report {
         let status = self.status();
         // These nodes are not marked down yet, but a promise that counts on them would be unsafe.
         let overdue = names(status, |n| n.node.state == NodeState::Up && n.silent_ms > HEARTBEAT_OVERDUE_MS);
+        let (whole, condition) = self.whole_packs();
         let survives_region = match overdue {
             _ if status.packs == 0 => "nothing stored yet".into(),
             _ if !status.survives_region => "NO".into(),
@@ -144,10 +176,9 @@ impl Report {
         };
         format!(
             "safety{}\n  data survives any 1 region: {survives_region}\n{}  \
-             fully redundant packs: {} of {}\n",
+             fully redundant packs: {whole} of {}{condition}\n",
             self.staleness(),
             self.survival().text(),
-            status.packs.saturating_sub(status.under_target),
             status.packs
         )
     }
@@ -187,7 +218,7 @@ impl Report {
     }
 
     fn drains_section(&self) -> String {
-        if self.draining().next().is_none() {
+        if self.draining().next().is_none() || !self.stores().is_empty() {
             return String::new();
         }
         let mut table = Table::new([left(""), left("")]);
@@ -221,6 +252,9 @@ impl Report {
     }
 
     fn next_section(&self) -> String {
+        if !self.stores().is_empty() && !self.problems().is_empty() {
+            return String::new();
+        }
         let is_draining = self.draining().next().is_some();
         let next = match self.findings().first() {
             Some(finding) => finding.next.as_str(),
@@ -235,6 +269,27 @@ impl Report {
         table.row(["next:", &break_before_command(next)]);
         lines(&table)
     }
+}
+
+/// A problem and its next step, indented past `margin`. Addresses and commands are never broken, so that
+/// they can be copied.
+pub(crate) fn problem_lines(margin: &str, text: &str, next: &str) -> String {
+    let next = Some(next)
+        .filter(|next| !next.is_empty())
+        .map(|next| format!("next: {}", break_before_command(next)));
+    let mut lines: Vec<String> = Vec::new();
+    for paragraph in std::iter::once(text).chain(next.iter().flat_map(|next| next.lines())) {
+        let (first, is_command) = (lines.len(), paragraph.starts_with("farshore "));
+        for word in paragraph.split(' ') {
+            match lines[first..].last_mut() {
+                Some(line) if is_command || margin.len() + line.len() + word.len() < WIDTH.into() => {
+                    *line += &format!(" {word}")
+                }
+                _ => lines.push(word.into()),
+            }
+        }
+    }
+    format!("{margin}{}\n", lines.join(&format!("\n{}", " ".repeat(margin.len()))))
 }
 
 /// `5 of 6 nodes up (1 draining)`. A draining node still serves reads, so it is up while reachable.

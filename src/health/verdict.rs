@@ -33,6 +33,8 @@ impl Report {
             )
         } else if status.under_target > 0 || self.has(Code::ExportWeak) {
             (Severity::Warn, "Your data is readable, but has less redundancy than it should.".into())
+        } else if self.has_store_down() {
+            (Severity::Warn, "Your data may be at risk: a store does not work.".into())
         } else if let Some(names) = overdue {
             (Severity::Warn, format!("Your data may be at risk: there is no heartbeat from {names}."))
         } else if self.has(Code::ListingLate) {

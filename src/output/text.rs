@@ -43,6 +43,12 @@ pub fn span(ms: u64) -> String {
     }
 }
 
+/// Like [`span`] for a period or a deadline, which is rounded: a second less than a week is `7 days`.
+pub(crate) fn period(ms: u64) -> String {
+    let unit_ms = [86_400_000, 3_600_000, 60_000].into_iter().find(|unit| ms >= 2 * unit).unwrap_or(1_000);
+    span(ms.saturating_add(unit_ms / 2))
+}
+
 /// Formats an age, such as `5 min ago`.
 pub fn ago(ms: u64) -> String {
     format!("{} ago", span(ms))

@@ -26,6 +26,21 @@ impl Progress for Notices {
     }
 }
 
+/// A live line of text on a terminal.
+pub(crate) struct Line(ProgressBar);
+
+impl Line {
+    pub fn new(global: &Global) -> Self {
+        let style = ProgressStyle::with_template("[{elapsed}] {wide_msg}")
+            .expect("the template is a constant that parses");
+        Line(new_bar(global).with_style(style).with_finish(indicatif::ProgressFinish::AndClear))
+    }
+
+    pub fn show(&self, text: String) {
+        self.0.set_message(text);
+    }
+}
+
 /// A live `N of M` line on a terminal.
 pub struct Counter(ProgressBar);
 

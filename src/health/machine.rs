@@ -1,0 +1,51 @@
+//! What the machine of a cluster knows beyond the cluster's status.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Default)]
+pub(crate) struct Machine {
+    /// Empty unless `up` runs the cluster here.
+    pub stores: Vec<StoreInfo>,
+    /// The name of the node that has no store.
+    pub witness: Option<String>,
+    pub is_on_demand: bool,
+    /// What `up` and `setup` need to find the cluster.
+    pub dir_flag: String,
+    pub causes: Vec<JobCause>,
+}
+
+pub(crate) struct StoreInfo {
+    pub label: String,
+    pub address: String,
+    /// The names of its nodes.
+    pub nodes: Vec<String>,
+    /// Set if it is a directory that is not there now.
+    pub absence: Option<&'static str>,
+    /// Why a node last failed to start.
+    pub error: Option<String>,
+}
+
+/// Why the last run of a job has failed.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JobCause {
+    pub repo: String,
+    pub job: String,
+    /// The exit code.
+    pub code: u8,
+    pub text: String,
+}
+
+impl Machine {
+    /// The cause of a failure that the cluster has recorded.
+    pub fn cause(&self, repo: &str, job: &str, code: u8) -> Option<&str> {
+        let found =
+            self.causes.iter().find(|cause| (&*cause.repo, &*cause.job, cause.code) == (repo, job, code));
+        found.map(|cause| cause.text.as_str())
+    }
+
+    /// The command that changes the stores by these arguments.
+    pub fn change_command(&self, arguments: &str) -> String {
+        let (before, verb) = if self.is_on_demand { ("", "setup") } else { (" after stopping `up`", "up") };
+        format!("{before}: farshore {verb} {arguments}{}", self.dir_flag)
+    }
+}

@@ -1,0 +1,213 @@
+//! Restates a report in terms of stores, for a cluster that is all on this machine. Its user named
+//! stores and never saw a node.
+
+use super::checks::Finding;
+use super::codes::Code;
+use super::facts;
+use super::machine::StoreInfo;
+use super::protection::{date, describe_locks};
+use super::report::Report;
+use super::status::{HEARTBEAT_OVERDUE_MS, is_full};
+use crate::output::text::{count, period};
+use farshore_client::api::{NodeFacts, NodeStatus};
+use farshore_core::topology::NodeState;
+use farshore_core::units::total;
+
+/// The codes of a node that does not work, the most telling first.
+const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
+
+/// A store with the status of its nodes.
+pub(crate) struct StoreStatus<'a> {
+    pub info: &'a StoreInfo,
+    report: &'a Report,
+    nodes: Vec<&'a NodeStatus>,
+}
+
+impl Report {
+    /// Empty unless every node is on this machine.
+    pub(crate) fn stores(&self) -> Vec<StoreStatus<'_>> {
+        let machine = self.machine();
+        let is_in =
+            |names: &[String], node: &NodeStatus| names.iter().any(|name| name == node.node.name.as_str());
+        let is_here = |node| {
+            is_in(machine.witness.as_slice(), node)
+                || machine.stores.iter().any(|store| is_in(&store.nodes, node))
+        };
+        if !self.members().all(is_here) {
+            return Vec::new();
+        }
+        let nodes_of = |info: &StoreInfo| self.members().filter(|node| is_in(&info.nodes, node)).collect();
+        machine.stores.iter().map(|info| StoreStatus { info, report: self, nodes: nodes_of(info) }).collect()
+    }
+
+    pub(crate) fn has_store_down(&self) -> bool {
+        self.stores().iter().any(StoreStatus::is_down)
+    }
+
+    /// `2 of 3 stores work`, if the report is about stores.
+    pub(crate) fn stores_working(&self) -> Option<String> {
+        let stores = Some(self.stores()).filter(|stores| !stores.is_empty())?;
+        let working = stores.iter().filter(|store| !store.is_down()).count();
+        Some(format!("{working} of {} working", count(stores.len() as u64, "store")))
+    }
+
+    /// The findings for a person. Stores come first, and what follows from their outage has no next step.
+    pub(crate) fn problems(&self) -> Vec<Finding> {
+        let stores = self.stores();
+        if stores.is_empty() {
+            return self.findings().to_vec();
+        }
+        let others = self.findings().iter().filter_map(|finding| self.restate(finding));
+        let mut problems: Vec<Finding> =
+            stores.iter().flat_map(StoreStatus::problems).chain(others).collect();
+        problems.dedup_by(|a, b| a.text == b.text);
+        problems
+    }
+
+    /// `None` if a store's own problems cover the finding.
+    fn restate(&self, finding: &Finding) -> Option<Finding> {
+        let (text, next, machine) = (finding.text.clone(), finding.next.clone(), self.machine());
+        let unless_down = |next: &str| if self.has_store_down() { String::new() } else { next.into() };
+        let repair =
+            if machine.is_on_demand { "repair it now: farshore maintain" } else { "wait for repair" };
+        let (text, next) = match finding.code {
+            Code::ClockSkew => (
+                "this machine's clock differs from the time of the last run".into(),
+                "check the clock".into(),
+            ),
+            _ if finding.node.is_some() && finding.node != machine.witness => return None,
+            Code::NodeFull => return None,
+            Code::QuorumAtRisk if self.has_store_down() => return None,
+            Code::QuorumAtRisk => (
+                "the loss of one store would stop backups, though not restores".into(),
+                format!("if this lasts, add a store{}", machine.change_command("NEW-STORE")),
+            ),
+            Code::NoQuorum => (
+                "too few stores work, so this status may be out of date".into(),
+                unless_down("wait a minute"),
+            ),
+            Code::DataUnreadable | Code::ExportWeak | Code::LockTooFew => (text, unless_down(&next)),
+            Code::NoSpare
+            | Code::UnderTarget
+            | Code::RegionFatal
+            | Code::ExportLate
+            | Code::RepairFailing => (text, unless_down(repair)),
+            _ => return Some(finding.clone()),
+        };
+        Some(Finding { text, next, node: None, ..finding.clone() })
+    }
+}
+
+impl StoreStatus<'_> {
+    pub fn is_down(&self) -> bool {
+        self.outage().is_some()
+    }
+
+    /// One word for its state.
+    pub fn state(&self) -> &'static str {
+        match self.outage() {
+            Some(Code::NodeLost) => "lost",
+            Some(_) => "down",
+            None if self.report.status().stale => "unknown",
+            None if self.has(Code::ShardsMissing) => "damaged",
+            None if self.nodes.iter().any(|node| node.node.state == NodeState::Draining) => "leaving",
+            None if self.is_full() => "full",
+            None if self.has(Code::NodeSlow) => "slow",
+            None => "ok",
+        }
+    }
+
+    /// The bytes of its shards, if it has reported them.
+    pub fn used(&self) -> Option<u64> {
+        (!self.is_down() && self.nodes.iter().all(|node| node.heard))
+            .then(|| total(self.nodes.iter().map(|node| node.used)))
+    }
+
+    /// When it was listed and read, its locks, and shards that nothing explains.
+    pub fn details(&self) -> Vec<String> {
+        let facts: Vec<_> = self.nodes.iter().map(|node| self.report.facts(node)).collect();
+        let lines =
+            [Some(facts::describe_ages(&facts)), describe_locks(&facts), facts::describe_unexplained(&facts)];
+        lines.into_iter().flatten().filter(|_| !self.is_down()).collect()
+    }
+
+    fn has(&self, code: Code) -> bool {
+        self.report
+            .found(code)
+            .any(|finding| finding.node.as_ref().is_some_and(|name| self.info.nodes.contains(name)))
+    }
+
+    fn is_full(&self) -> bool {
+        self.nodes.iter().any(|node| is_full(node))
+    }
+
+    fn facts(&self) -> impl Iterator<Item = &NodeFacts> {
+        self.nodes.iter().filter_map(|node| self.report.facts(node))
+    }
+
+    fn outage(&self) -> Option<Code> {
+        let is_silent =
+            |node: &&NodeStatus| !self.report.status().stale && node.silent_ms > HEARTBEAT_OVERDUE_MS;
+        let never_started = self.nodes.is_empty() && self.info.error.is_some();
+        let is_unnoticed = self.info.absence.is_some() || never_started || self.nodes.iter().any(is_silent);
+        OUTAGES.into_iter().find(|code| self.has(*code)).or(is_unnoticed.then_some(Code::StoreDown))
+    }
+
+    fn problem(&self, code: Code, what: &str, next: &str) -> Finding {
+        let StoreInfo { label, address, .. } = self.info;
+        let text = format!("store {label} at {address} {what}");
+        Finding { code, text, next: next.into(), node: None, store: Some(label.clone()) }
+    }
+
+    fn problems(&self) -> Vec<Finding> {
+        if let Some(code) = self.outage() {
+            return vec![self.describe_outage(code)];
+        }
+        let missing = count(total(self.facts().map(|facts| facts.missing_shards)), "shard");
+        let lock_problem = self.facts().find_map(|facts| facts.lock_problem.as_deref()).unwrap_or_default();
+        let end = self
+            .facts()
+            .filter_map(|facts| facts.locked_until_ms)
+            .min()
+            .map(|ms| format!(", which end {}", date(ms)));
+        let all = [
+            (
+                Code::ShardsMissing,
+                &*format!("has {missing} missing or corrupt"),
+                "check that nothing else changes its files, and repair it: farshore maintain",
+            ),
+            (Code::ListingLate, "has not been listed for days", "farshore check"),
+            (
+                Code::LockExpiring,
+                &format!("cannot extend its locks{}: {lock_problem}", end.unwrap_or_default()),
+                "check that its keys may list versions and set retention",
+            ),
+            (Code::NodeFull, "is full", "free space there, or forget old snapshots"),
+            (Code::NodeSlow, "is slow", "check its disk and its connection"),
+            (Code::NodeFlapping, "keeps failing and returning", "check its disk and its connection"),
+        ];
+        let found =
+            all.into_iter().filter(|(code, ..)| self.has(*code) || *code == Code::NodeFull && self.is_full());
+        found.map(|(code, what, next)| self.problem(code, what, next)).collect()
+    }
+
+    fn describe_outage(&self, code: Code) -> Finding {
+        let error =
+            self.nodes.iter().find_map(|node| self.report.store_error(node)).or(self.info.error.as_ref());
+        let why = self.info.absence.or(error.map(String::as_str)).unwrap_or("it does not answer");
+        let deadline = match self.nodes.iter().map(|node| node.grace_left_ms).max() {
+            Some(ms @ 1..) => {
+                format!(" within {}, after which its shards are rebuilt in the others", period(ms))
+            }
+            _ => String::new(),
+        };
+        let command =
+            self.report.machine().change_command(&format!("--remove {} NEW-STORE", self.info.label));
+        let what = if code == Code::NodeLost { "is lost" } else { "does not work" };
+        self.problem(
+            code,
+            &format!("{what}: {why}"),
+            &format!("bring it back{deadline}; or replace it{command}"),
+        )
+    }
+}
