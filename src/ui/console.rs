@@ -5,6 +5,7 @@ use super::tasks::Tasks;
 use crate::args::Global;
 use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
+use crate::jobs::save::Notes;
 use farshore_client::list::{Filter, LATEST, pick};
 use farshore_client::{Client, Repository, Secret, Snapshot};
 use std::sync::Arc;
@@ -16,6 +17,8 @@ type Secrets = (Secret, Vec<Secret>);
 pub struct Console {
     pub global: Global,
     pub tasks: Tasks,
+    /// What the user should know about the job that was saved last.
+    pub job_notes: watch::Sender<Notes>,
     /// From the flags or the environment.
     secrets: Option<Secrets>,
     client: OnceCell<Client>,
@@ -33,6 +36,7 @@ impl Console {
         Ok(Console {
             global: global.clone(),
             tasks: Tasks::default(),
+            job_notes: watch::Sender::default(),
             secrets: secret::is_given(global).then(|| secret::candidates(global)).transpose()?,
             client: OnceCell::new(),
             repository: OnceCell::new(),

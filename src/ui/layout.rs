@@ -5,8 +5,9 @@ use super::widgets::{Icon, icon};
 use maud::{DOCTYPE, Markup, html};
 
 /// The entries of the navigation: route, label and icon.
-const SECTIONS: [(&str, &str, Icon); 6] = [
+const SECTIONS: [(&str, &str, Icon); 7] = [
     ("", "Overview", Icon::Shield),
+    ("jobs", "Jobs", Icon::Calendar),
     ("snapshots", "Snapshots", Icon::Layers),
     ("files", "Files", Icon::Folder),
     ("versions", "Versions", Icon::History),

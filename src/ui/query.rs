@@ -85,6 +85,10 @@ impl Link {
         Link { route, query: Query::default() }
     }
 
+    pub(super) fn query(&self) -> &Query {
+        &self.query
+    }
+
     /// Sets a parameter. An empty value removes it.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {

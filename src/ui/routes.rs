@@ -4,7 +4,7 @@ use super::console::Console;
 use super::failure::{Failure, Result};
 use super::layout::Page;
 use super::pages::{changes, download, drills, files, outage, overview, restore, search, size_chart};
-use super::pages::{snapshots, task, unlock, usage, versions};
+use super::pages::{job, job_form, jobs, snapshots, task, unlock, usage, versions};
 use super::query::{Link, Query};
 use super::widgets::{Icon, empty, sentence};
 use axum::extract::Request;
@@ -51,6 +51,9 @@ async fn get(console: &Console, route: &str, query: &Query) -> Result<Response> 
     }
     let page = match route {
         "" => overview::page(console, query).await,
+        "jobs" => jobs::page(console)?,
+        "job" => job::page(console, query)?,
+        "edit-job" => job_form::page(console, query)?,
         "snapshots" => snapshots::page(console, query).await?,
         "files" => files::page(console, query).await?,
         "search" => search::page(console, query).await?,
@@ -74,6 +77,8 @@ async fn post(console: &Console, route: &str, form: &Query) -> Result<Link> {
         "unlock" => unlock::submit(console, form).await,
         "restore" => restore::start(console, form).await,
         "drills" => drills::start(console, form).await,
+        "save-job" => job_form::submit(console, form).await,
+        "run-job" => job::start(console, form).await,
         "cancel" => task::cancel(console, form),
         _ => Err(no_such_page()),
     }
@@ -100,6 +105,8 @@ fn fragment(rendered: Result<Markup>) -> Response {
 fn failed(console: &Console, route: &str, query: &Query, failure: &Failure) -> Response {
     let page = if failure.is_locked {
         unlock::page(console, route, query, &failure.message)
+    } else if route == "save-job" {
+        job_form::render(console, query, &failure.message)
     } else {
         let hint = html! { (sentence(&failure.message)) br; a href="./" { "Go to the overview" } };
         Page::new(

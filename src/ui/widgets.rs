@@ -13,6 +13,7 @@ pub const PAGE_ROWS: usize = 100;
 #[derive(Clone, Copy)]
 pub enum Icon {
     Alert,
+    Calendar,
     Check,
     Compare,
     Download,
@@ -32,6 +33,7 @@ pub enum Icon {
 pub fn icon(icon: Icon) -> Markup {
     let outline = match icon {
         Icon::Alert => "M12 4 2.5 20h19zM12 10v4.5M12 17.2v.1",
+        Icon::Calendar => "M4 6h16v14H4zM4 10.5h16M8 3.5v4M16 3.5v4",
         Icon::Check => "m5 12.5 4.5 4.5L19 7.5",
         Icon::Compare => "M4 8h15M15 4l4 4-4 4M20 16H5M9 12l-4 4 4 4",
         Icon::Download => "M12 4v11M7 11l5 5 5-5M5 20h14",

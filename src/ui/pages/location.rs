@@ -82,12 +82,18 @@ pub fn snapshot_menu(field: &str, label: &str, all: &[Snapshot], chosen: &Snapsh
             select name=(field) {
                 @for Snapshot { id, info, .. } in near.iter().rev() {
                     option value=(id) selected[*id == chosen.id] {
-                        (zone::time(info.time_ms)) " · " (visible(&info.host)) " · " (id.short())
+                        (zone::time(info.time_ms)) " · " (visible(source(&info.tags, &info.paths))) " · " (visible(&info.host)) " · " (id.short())
                     }
                 }
             }
         }
     }
+}
+
+/// The job that made a snapshot, or else its first paths.
+fn source(tags: &[String], paths: &[Vec<u8>]) -> Vec<u8> {
+    let job = tags.iter().find_map(|tag| tag.strip_prefix("job-"));
+    job.map_or_else(|| paths[..paths.len().min(3)].join(&b' '), |job| format!("job {job}").into())
 }
 
 /// The deepest path that contains all of these.

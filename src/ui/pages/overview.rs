@@ -2,8 +2,9 @@
 
 use super::{outage, topology};
 use crate::health::codes::Severity;
-use crate::health::report::{Report, load_report};
+use crate::health::report::Report;
 use crate::health::{jobs, repair};
+use crate::jobs::assessment::Assessment;
 use crate::output::text::{ago, span};
 use crate::ui::console::Console;
 use crate::ui::failure::{Failure, Result};
@@ -27,21 +28,25 @@ const STATUS_WAIT: Duration = Duration::from_secs(15);
 const JOBS_SHOWN_MAX: usize = 20;
 
 pub async fn page(console: &Console, query: &Query) -> Page {
-    let parts = match within_wait(async { Ok(load_report(console.client().await?).await?) }).await {
-        Ok(report) => parts(console, query, &report).await,
+    let parts = match within_wait(async {
+        Ok(Assessment::load(console.client().await?, &console.global).await?)
+    })
+    .await
+    {
+        Ok(all) => parts(console, query, &all),
         Err(failure) => {
             let title = "The cluster does not answer, so the state of your data is unknown.";
-            let mut parts: [Markup; 5] = Default::default();
+            let mut parts: [Markup; 6] = Default::default();
             parts[0] = banner(
                 Severity::Error,
                 title,
-                html! { (sentence(&failure.message)) ". " code { "farshore doctor" } " tests the way to each node." },
+                html! { (sentence(&failure.message)) ". " code { "farshore doctor" } " looks for the cause." },
             );
             parts
         }
     };
     let body = html! {
-        @for (id, part) in ["verdict", "topology", "outage", "findings", "activity"].into_iter().zip(parts) {
+        @for (id, part) in ["verdict", "findings", "jobs", "topology", "outage", "activity"].into_iter().zip(parts) {
             div id=(id) data-live aria-live=[(id == "verdict").then_some("polite")] { (part) }
         }
     };
@@ -55,50 +60,54 @@ async fn within_wait<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(STATUS_WAIT, call).await.map_err(late)?
 }
 
-async fn parts(console: &Console, query: &Query, report: &Report) -> [Markup; 5] {
-    let jobs = if report.status().stale {
-        Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "jobs cannot be listed without a quorum"))
-    } else {
-        within_wait(async { Ok(console.client().await?.operator()?.jobs(None).await?) }).await
-    };
+fn parts(console: &Console, query: &Query, all: &Assessment) -> [Markup; 6] {
+    let report = &all.report;
     // Catalogue time stands still while nothing is written.
     let now = report.status().catalogue_ms.max(SystemClock.now_ms());
     let activity = html! {
-        div.columns { (repair_card(report)) (drill_card(console, jobs.as_deref().unwrap_or_default(), now)) }
-        (jobs_card(jobs, now))
+        div.columns { (repair_card(report)) (drill_card(console, all.known_jobs.as_deref().unwrap_or_default(), now)) }
     };
     [
-        verdict(report),
+        verdict(all),
+        findings(all),
+        jobs_card(all, now),
         topology::render(report, query),
         outage::placeholder(report, query),
-        findings(report),
         activity,
     ]
 }
 
-fn verdict(report: &Report) -> Markup {
-    let (severity, title) = report.verdict();
+fn verdict(Assessment { report, severity, verdict, .. }: &Assessment) -> Markup {
     let up = report.members().filter(|n| n.node.state == NodeState::Up).count();
     let detail = html! {
-        (up) " of " (counted(report.members().count() as u64, "node")) " up in "
-        (counted(report.regions().len() as u64, "region"))
+        @if let Some(stores) = report.stores_working() { (stores) } @else {
+            (up) " of " (counted(report.members().count() as u64, "node")) " up in "
+            (counted(report.regions().len() as u64, "region"))
+        }
         @if report.status().stale { ", when it last had one" } @else { " · " (size(total(report.members().map(|n| n.used)))) " of shards" }
         @if let Some([verdict, enough]) = report.protection().describe() { br; "Object Lock: " (verdict) " · " (enough) }
     };
-    banner(severity, &title, detail)
+    banner(*severity, verdict, detail)
 }
 
-fn findings(report: &Report) -> Markup {
+fn findings(all: &Assessment) -> Markup {
     html! {
-        @if !report.findings().is_empty() {
+        @if !all.problems.is_empty() {
             section.card {
                 h2 { "Needs attention" }
                 ul.findings {
-                    @for finding in report.findings() {
-                        @let about = finding.code.about();
+                    @for problem in &all.problems {
                         li {
-                            span { span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) } }
-                            div { p { (name(&finding.text)) } p.dim { "Next: " (name(&finding.next)) } }
+                            span {
+                                @match problem.code.map(|code| code.about()) {
+                                    Some(about) => span class={ "pill code " (about.severity.word()) } title=(about.meaning) { (about.name) },
+                                    None => span.pill.warn { "this machine" },
+                                }
+                            }
+                            div {
+                                p { (name(&problem.text)) }
+                                @if !problem.next.is_empty() { p.dim { "Next: " (name(&problem.next)) } }
+                            }
                         }
                     }
                 }
@@ -114,12 +123,11 @@ fn repair_card(report: &Report) -> Markup {
     }
     // Shards on a node that is down count until the node is declared lost.
     let is_waiting = report.members().any(|n| matches!(n.node.state, NodeState::Suspect | NodeState::Down));
-    let (queue, whole) =
-        (&status.repair, status.packs.saturating_sub(status.under_target.max(status.endangered)));
+    let (queue, (whole, condition)) = (&status.repair, report.whole_packs());
     html! {
         section.card {
             h2 { "Redundancy and repair" }
-            p.figure { (number(whole)) " of " (counted(status.packs, "pack")) small { " fully redundant" @if is_waiting && whole > 0 { " once all nodes are back" } } }
+            p.figure { (number(whole)) " of " (counted(status.packs, "pack")) small { " fully redundant" (condition) } }
             div class=(if is_waiting || whole < status.packs { "warn" } else { "ok" }) { (bar(whole, status.packs)) }
             p.dim {
                 @if queue.pending() > 0 {
@@ -128,7 +136,7 @@ fn repair_card(report: &Report) -> Markup {
                     @if let Some(seconds) = repair::eta(queue) { ", at least " (span(seconds.saturating_mul(1_000))) " to go" }
                     "."
                 } @else if is_waiting {
-                    "Repair waits for the grace period of the nodes that are down."
+                    "Repair waits for what is down to come back, until its grace period ends."
                 } @else {
                     "No repair is running."
                 }
@@ -171,16 +179,17 @@ fn drill_card(console: &Console, jobs: &[KnownJob], now: u64) -> Markup {
     }
 }
 
-fn jobs_card(jobs: Result<Vec<KnownJob>>, now: u64) -> Markup {
+fn jobs_card(all: &Assessment, now: u64) -> Markup {
+    let others = all.other_jobs();
     html! {
-        section.card {
-            h2 { "Scheduled backups" }
-            @match jobs {
-                Err(failure) => p.dim { (sentence(&failure.message)) "." },
-                Ok(jobs) if jobs.is_empty() => p.dim {
-                    "No agent has reported a job. " code { "farshore agent run" } " backs up on a schedule."
-                },
-                Ok(jobs) => (jobs_table(jobs, now)),
+        (super::jobs::card(&all.own_jobs))
+        @if all.known_jobs.is_err() || !others.is_empty() {
+            section.card {
+                h2 { "Jobs of other agents" }
+                @match &all.known_jobs {
+                    Err(exit) => p.dim { (sentence(&exit.message)) "." },
+                    Ok(_) => (jobs_table(others, now)),
+                }
             }
         }
     }

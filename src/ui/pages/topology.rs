@@ -1,8 +1,9 @@
-//! The picture of providers, regions and nodes.
+//! The picture of providers, regions, and their stores or nodes.
 
 use crate::health::facts::{describe_ages, describe_unexplained};
 use crate::health::report::Report;
 use crate::health::status::{HEARTBEAT_OVERDUE_MS, is_away, is_full};
+use crate::health::stores::StoreStatus;
 use crate::ui::query::{Link, Query};
 use crate::ui::widgets::{bar, name, size};
 use farshore_client::api::NodeStatus;
@@ -16,6 +17,12 @@ pub fn render(report: &Report, query: &Query) -> Markup {
         nodes.sort_by_key(|n| &n.node.name);
         providers.entry(nodes[0].node.region.provider()).or_default().push((region, nodes));
     }
+    let stores = report.stores();
+    if !stores.is_empty() {
+        providers.retain(|_, regions| {
+            regions.iter().any(|(region, _)| stores.iter().any(|store| store.info.label == *region))
+        });
+    }
     html! {
         section.card {
             div.heading { h2 { "Where your data is" } span.dim { "Select a provider or region to see what its loss would do." } }
@@ -26,7 +33,8 @@ pub fn render(report: &Report, query: &Query) -> Markup {
                         @for (region, nodes) in regions {
                             div.region.chosen[query.text("region") == region] {
                                 (choice(query, "region", region, region.split_once('/').map_or(region, |(_, own)| own)))
-                                @for node in nodes { (tile(report, node)) }
+                                @for store in stores.iter().filter(|store| store.info.label == region) { (store_tile(store)) }
+                                @if stores.is_empty() { @for node in nodes { (tile(report, node)) } }
                             }
                         }
                     }
@@ -43,6 +51,23 @@ fn choice(query: &Query, kind: &str, value: &str, label: &str) -> Markup {
     html! {
         a.domain id={ (kind) "-" (value) } href=(href) aria-label={ "What if " (kind) " " (value) " is lost?" } {
             (name(label)) small { @if is_chosen { "assumed lost" } @else { (kind) } }
+        }
+    }
+}
+
+fn store_tile(store: &StoreStatus) -> Markup {
+    let tone = match store.state() {
+        _ if store.is_down() => "error",
+        "ok" => "ok",
+        _ => "warn",
+    };
+    html! {
+        div class={ "node " (tone) } {
+            div.row { strong { (name(&store.info.address)) } span.state { (store.state()) } }
+            small.dim {
+                (store.used().map_or("usage unknown".into(), size))
+                @for line in store.details() { br; (line) }
+            }
         }
     }
 }

@@ -1,0 +1,73 @@
+//! The list of this machine's jobs. It needs neither the cluster nor a passphrase.
+
+use crate::agent::history::Run;
+use crate::jobs::file::JobsFile;
+use crate::jobs::view::JobView;
+use crate::ui::console::Console;
+use crate::ui::failure::Result;
+use crate::ui::layout::Page;
+use crate::ui::query::Link;
+use crate::ui::widgets::name;
+use maud::{Markup, html};
+
+const REFRESH_MS: u32 = 2_000;
+
+pub fn page(console: &Console) -> Result<Page> {
+    let file = JobsFile::read(None)?;
+    let body = html! {
+        h1 { "Jobs" }
+        div #jobs data-live { (card(&JobView::all(&file, &console.global))) }
+        p.dim {
+            "The jobs are in " code { (name(file.path.as_os_str().as_encoded_bytes())) } ". "
+            code { "farshore schedule" } " also sets hooks and notifications, and removes jobs."
+        }
+    };
+    Ok(Page::new("jobs", "Jobs", body).refreshed(Some(REFRESH_MS)))
+}
+
+pub(super) fn card(jobs: &[JobView]) -> Markup {
+    html! {
+        section.card {
+            div.heading { h2 { "Scheduled backups" } a #new-job .button href="./edit-job" { "New job" } }
+            @if jobs.is_empty() { p.dim { "Nothing is scheduled here yet." } } @else {
+                table.stacked {
+                    thead { tr { th { "Job" } th { "Last run" } th { "Next run" } th {} } }
+                    tbody { @for job in jobs { (row(job)) } }
+                }
+            }
+        }
+    }
+}
+
+fn row(job: &JobView) -> Markup {
+    html! {
+        tr {
+            td { a id={ "job-" (job.name) } href=(link("job", &job.name)) { (job.name) } br; span.dim { (name(job.paths.join(" "))) } }
+            td { span class={ "pill " (job.last_run.as_ref().map_or("", tone)) } { (job.last()) } }
+            td { (job.next()) " " span.dim { (name(job.when())) } }
+            td.actions { (run_button(job)) }
+        }
+    }
+}
+
+pub(super) fn link(route: &'static str, job: &str) -> Link {
+    Link::to(route).with("job", job)
+}
+
+pub(super) fn run_button(job: &JobView) -> Markup {
+    let is_running = job.last_run.as_ref().is_some_and(|run| run.exit_code.is_none());
+    link("run-job", &job.name).form(
+        "post",
+        "",
+        html! { button id={ "run-job-" (job.name) } disabled[is_running] { "Run now" } },
+    )
+}
+
+pub(super) fn tone(run: &Run) -> &'static str {
+    match run.exit_code {
+        None => "accent",
+        _ if run.has_failed() => "error",
+        _ if run.cause.is_some() => "warn",
+        _ => "ok",
+    }
+}
