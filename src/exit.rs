@@ -22,7 +22,7 @@ pub const CHECK_FAILED: u8 = 15;
 pub const INTERRUPTED: u8 = 130;
 
 /// An error and its exit code.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Exit {
     /// Process exit code.
     pub code: u8,

@@ -36,6 +36,8 @@ mod commands;
 
 mod ui;
 
+mod jobs;
+
 mod admin;
 mod agent;
 mod sandbox;
@@ -109,11 +111,13 @@ pub fn main() -> ExitCode {
         Command::Node(args::NodeCommand::Run(_) | args::NodeCommand::Recover(_))
             | Command::Agent(args::AgentCommand::Run(_))
     );
-    let trace_guard =
-        match trace::start(cli.global.verbose, is_service, matches!(cli.command, Command::Up(_))) {
-            Ok(trace_guard) => trace_guard,
-            Err(exit) => return fail(&exit, json),
-        };
+    let is_quiet_timer = cli.global.quiet
+        && matches!(&cli.command, Command::Agent(args::AgentCommand::Run(args)) if args.once);
+    let hosts_nodes = matches!(cli.command, Command::Up(_) | Command::Setup(_));
+    let trace_guard = match trace::start(cli.global.verbose, is_service && !is_quiet_timer, hosts_nodes) {
+        Ok(trace_guard) => trace_guard,
+        Err(exit) => return fail(&exit, json),
+    };
     resources::raise_open_files_limit();
     resources::tune_allocator(&cli.command);
     let runtime = resources::runtime(&cli.command);

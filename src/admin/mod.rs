@@ -3,6 +3,8 @@
 pub mod drill;
 pub mod garbage;
 pub mod grants;
+pub(crate) mod invitation;
 pub mod outage;
+pub(crate) mod repository;
 pub mod topology;
 pub mod what_if;

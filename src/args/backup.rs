@@ -37,7 +37,7 @@ pub struct BackupArgs {
     /// Use this snapshot as the parent instead of the newest one in the group
     #[arg(long, value_name = "SNAPSHOT", conflicts_with = "force")]
     pub parent: Option<String>,
-    /// Choose the parent among snapshots with the same host, paths and/or tags (comma-separated; ''
+    /// Choose the parent among snapshots with the same `host`, `paths` or `tags` (comma-separated; ''
     /// for any)
     #[arg(short, long, value_name = "GROUP", default_value = "host,paths")]
     pub group_by: String,

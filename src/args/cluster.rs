@@ -360,18 +360,8 @@ pub struct InviteArgs {
     /// Role to grant the client, as in `farshore cluster grant`; --repo limits it to one repository
     #[arg(long, value_name = "ROLE", requires = "client")]
     pub role: Option<Role>,
-    /// Address on which to wait for the new machine
-    #[arg(long, value_name = "HOST:PORT", default_value = "0.0.0.0:7499")]
-    pub listen: String,
-    /// Address at which the new machine reaches this one [default: this host's name]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub advertise: Option<String>,
-    /// How long the code is valid
-    #[arg(long, value_name = "DURATION", default_value = "1h")]
-    pub ttl: String,
-    /// How many days the certificate is valid
-    #[arg(long, value_name = "DAYS", default_value_t = 825)]
-    pub days: u64,
+    #[command(flatten)]
+    pub invitation: super::InvitationArgs,
 }
 
 #[derive(Args, Debug)]

@@ -13,7 +13,7 @@ pub struct Excludes {
     /// Like --exclude, but case-insensitive
     #[arg(long, value_name = "PATTERN")]
     pub iexclude: Vec<OsString>,
-    /// Read exclude patterns from a file, one a line; may be repeated
+    /// A file of patterns for --exclude, one a line; may be repeated
     #[arg(long, value_name = "FILE")]
     pub exclude_file: Vec<PathBuf>,
     /// Like --exclude-file, but case-insensitive

@@ -10,7 +10,7 @@ pub struct ForgetArgs {
     /// Remove these snapshots, regardless of the retention policy
     #[arg(conflicts_with_all = ["explain", "set_policy", "use_policy", "show_policy", "unset_policy"])]
     pub snapshots: Vec<String>,
-    /// Apply the policy to each group of host, paths and/or tags (comma-separated; '' for one
+    /// Apply the policy to each group of `host`, `paths` or `tags` (comma-separated; '' for one
     /// group)
     #[arg(short, long, value_name = "GROUP", default_value = "host,paths")]
     pub group_by: String,
@@ -59,22 +59,22 @@ pub struct ForgetArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Retention rules")]
 pub struct KeepRules {
-    /// Keep the last N snapshots (or `unlimited`)
+    /// Retain the newest N snapshots (or `unlimited`)
     #[arg(short = 'l', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_last: Count,
-    /// Keep the last N hourly snapshots
+    /// Retain one snapshot for each of the last N hours that have any
     #[arg(short = 'H', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_hourly: Count,
-    /// Keep the last N daily snapshots
+    /// Retain one snapshot for each of the last N days that have any
     #[arg(short = 'd', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_daily: Count,
-    /// Keep the last N weekly snapshots
+    /// Retain one snapshot for each of the last N weeks that have any
     #[arg(short = 'w', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_weekly: Count,
-    /// Keep the last N monthly snapshots
+    /// Retain one snapshot for each of the last N months that have any
     #[arg(short = 'm', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_monthly: Count,
-    /// Keep the last N yearly snapshots
+    /// Retain one snapshot for each of the last N years that have any
     #[arg(short = 'y', long, value_name = "N", default_value = "0", hide_default_value = true)]
     pub keep_yearly: Count,
     /// Keep all snapshots within this duration of the newest, such as 1y5mo7d2h or "2 weeks" (m

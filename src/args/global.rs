@@ -19,10 +19,16 @@ pub struct Global {
     /// Whether the repository was named by a flag rather than by the environment.
     #[arg(skip)]
     pub repo_typed: bool,
+    /// Whether the profile is that of `defaults.toml`.
+    #[arg(skip)]
+    pub(crate) is_default_profile: bool,
+    /// Whether connecting must neither start a cluster nor keep it running.
+    #[arg(skip)]
+    pub(crate) is_passive: bool,
     /// Cluster profile to connect with
     ///
     /// A profile holds the cluster's endpoints, its CA certificate, and this client's certificate
-    /// and key.
+    /// and key. The default is the cluster of `farshore setup` or `farshore join`.
     #[arg(long, global = true, env = "FARSHORE_PROFILE", value_name = "FILE")]
     pub profile: Option<PathBuf>,
     /// Read this store directly, without a cluster

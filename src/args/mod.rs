@@ -26,6 +26,7 @@ mod forget;
 mod global;
 mod import;
 mod init;
+mod invite;
 mod key;
 mod lock;
 mod ls;
@@ -36,6 +37,7 @@ mod policy;
 mod prune;
 mod restic_ignored;
 mod restore;
+mod schedule;
 mod snapshots;
 mod stats;
 mod tag;
@@ -48,7 +50,7 @@ mod versions;
 mod tests;
 
 pub use self::notify::{NotifyCommand, NotifyTestArgs};
-pub use agent::{AgentCommand, AgentRunArgs};
+pub use agent::AgentCommand;
 pub use backup::*;
 pub use bench::BenchArgs;
 pub use cache::*;
@@ -72,6 +74,7 @@ pub use forget::*;
 pub use global::*;
 pub use import::*;
 pub use init::*;
+pub(crate) use invite::*;
 pub use key::*;
 pub use lock::*;
 pub use ls::*;
@@ -80,6 +83,7 @@ pub use plan::SitePlanArgs;
 pub use policy::*;
 pub use prune::*;
 pub use restore::*;
+pub(crate) use schedule::*;
 pub use snapshots::*;
 pub use stats::*;
 pub use tag::*;
@@ -97,10 +101,11 @@ use std::path::PathBuf;
 #[derive(Parser, Debug)]
 #[command(name = "farshore", version, max_term_width = 100, args_override_self = true)]
 #[command(after_help = "Examples:
-  farshore demo
-  farshore -r laptop init
-  farshore -r laptop backup /home
-  farshore -r laptop restore latest --target /srv/restored
+  farshore setup aws/eu=s3://bucket/x b2/eu=rclone:b2:x home/nas=/mnt/nas/x
+  farshore backup /home
+  farshore schedule /home --at daily --keep-daily 7
+  farshore status
+  farshore restore latest --target /srv/restored
   farshore help backup")]
 pub struct Cli {
     #[command(flatten)]
@@ -211,6 +216,11 @@ pub fn backup_input_files(args: impl IntoIterator<Item = OsString>) -> Vec<PathB
     .concat()
 }
 
+/// The flags of a backup with these arguments.
+pub(crate) fn parse_backup(args: impl IntoIterator<Item = OsString>) -> Option<BackupArgs> {
+    if let Command::Backup(args) = parse_from(args).ok()?.command { Some(args) } else { None }
+}
+
 /// Whether these are the arguments of a backup with `--dry-run`.
 pub fn is_dry_run(args: impl IntoIterator<Item = OsString>) -> bool {
     matches!(parse_from(args), Ok(Cli { command: Command::Backup(args), .. }) if args.dry_run)
@@ -223,6 +233,48 @@ fn parse_from(args: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Err
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
+    /// Set up backups on this machine, over your buckets and directories
+    ///
+    /// Tests the stores, creates a cluster and the repository `main`, makes both the default, and
+    /// writes a recovery sheet to print. Nothing keeps running: any command starts the cluster.
+    /// Without arguments it asks for the stores. Run it again to add, replace or remove one.
+    #[command(after_help = "Examples:
+  farshore setup aws/eu=s3://bucket/x b2/eu=rclone:b2:x home/nas=/mnt/nas/x
+  farshore setup --remove home/nas home/usb=/mnt/usb/x
+  farshore setup --recover aws/eu=s3://bucket/x b2/eu=rclone:b2:x")]
+    Setup(SetupArgs),
+    /// Create, change, list and run scheduled backups
+    ///
+    /// With paths, it creates the job for them or changes it, and starts a systemd timer. Without
+    /// systemd it prints a line for your crontab. A change leaves alone what it does not name.
+    /// Without arguments it lists the jobs.
+    #[command(after_help = "Examples:
+  farshore schedule /home /etc --at daily --keep-daily 7 --notify mailto:me@example.org
+  farshore schedule --name home-etc --at 'Mon..Fri 02:30' --on-ac-power
+  farshore schedule run home-etc")]
+    Schedule(ScheduleArgs),
+    /// Show whether your data is safe, and when it was last backed up
+    #[command(after_help = "Examples:
+  farshore status")]
+    Status,
+    /// Do all maintenance that is due on this machine's cluster
+    ///
+    /// Lists and scrubs the stores, rebuilds missing shards, frees forgotten data and extends Object
+    /// Locks. It can be interrupted. Exits with 14 if data is still degraded afterwards.
+    #[command(after_help = "Examples:
+  farshore maintain")]
+    Maintain,
+    /// Invite another machine, and give it a repository of its own
+    ///
+    /// Prints the command to run there, and waits. That machine gets a key to the repository NAME
+    /// and no access to others. Your passphrase opens its repository too.
+    #[command(after_help = "Examples:
+  farshore invite laptop")]
+    Invite(InviteMachineArgs),
+    /// Join a cluster with a code from `farshore invite`, and make it the default
+    #[command(after_help = "Examples:
+  farshore join")]
+    Join(JoinMachineArgs),
     /// Demonstrate backup, region loss, restore and repair on this machine
     ///
     /// Starts a temporary cluster, backs up a directory, stops a region, restores and compares the
@@ -231,7 +283,7 @@ pub enum Command {
   farshore demo
   farshore demo /home/me/photos --dir ./demo")]
     Demo(DemoArgs),
-    /// Run a cluster on this machine over your buckets and directories
+    /// Keep a cluster running on this machine, for other machines to use
     ///
     /// Creates the cluster, or resumes the one in DIR, and runs until it is stopped. Stores that
     /// are given again are updated, and new ones are added. Source DIR/env to use the cluster.
@@ -334,8 +386,8 @@ pub enum Command {
     /// Serve a web console on this machine
     ///
     /// Prints the console's URL and runs until Ctrl-C. The URL contains a secret token. The console
-    /// shows the cluster's health, browses and restores snapshots, and runs drills. It cannot
-    /// forget, prune or change keys. Without a passphrase it shows the overview, and asks for one
+    /// shows the cluster's health, edits and runs jobs, browses and restores snapshots, and runs drills. It
+    /// cannot set commands, prune or change keys. Without a passphrase it shows the overview, and asks for one
     /// on the other pages.
     #[command(after_help = "Examples:
   farshore ui
@@ -430,7 +482,7 @@ pub enum Command {
   farshore key list
   farshore key add --recovery")]
     Key(KeyCommand),
-    /// Check the repository for errors
+    /// Verify that every snapshot is complete
     ///
     /// Checks that every snapshot's directories and chunks exist. With --read-data, also reads and
     /// verifies every shard. Exits with 15 if it finds errors.
@@ -451,7 +503,7 @@ pub enum Command {
   farshore agent run --config /etc/farshore/agent.toml
   farshore agent status")]
     Agent(AgentCommand),
-    /// Test the webhooks that receive notifications
+    /// Test the addresses and webhooks that receive notifications
     #[command(subcommand)]
     #[command(after_help = "Examples:
   farshore notify test --config /etc/farshore-agent/agent.toml")]

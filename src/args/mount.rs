@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub struct MountArgs {
     /// Directory to mount on
     pub mountpoint: PathBuf,
-    /// Allow other users to access the mount
+    /// Let every user of this machine into the mount
     #[arg(long)]
     pub allow_other: bool,
     /// Show root as the owner of every file

@@ -72,7 +72,7 @@ pub struct PathSelection {
     /// Like --include, but case-insensitive
     #[arg(long, value_name = "PATTERN")]
     pub iinclude: Vec<OsString>,
-    /// Read include patterns from a file, one a line; may be repeated
+    /// A file of patterns for --include, one a line; may be repeated
     #[arg(long, value_name = "FILE")]
     pub include_file: Vec<PathBuf>,
     /// Like --include-file, but case-insensitive

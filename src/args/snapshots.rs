@@ -16,7 +16,7 @@ pub struct SnapshotsArgs {
     /// Omit the paths
     #[arg(short, long)]
     pub compact: bool,
-    /// Group by host, paths and/or tags (comma-separated)
+    /// Group by `host`, `paths` or `tags` (comma-separated)
     #[arg(short, long, value_name = "GROUP", default_value = "", hide_default_value = true)]
     pub group_by: String,
     #[command(flatten)]

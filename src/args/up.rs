@@ -1,4 +1,4 @@
-//! Flags of `farshore up`.
+//! Flags of `farshore up` and `farshore setup`.
 
 use clap::Args;
 use farshore_core::topology::Region;
@@ -6,8 +6,27 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
+    #[command(flatten)]
+    pub cluster: SetupArgs,
+    /// Set up the cluster, write a systemd unit that runs it, and exit
+    ///
+    /// Give `-` to print the unit.
+    #[arg(long, value_name = "FILE")]
+    pub systemd_unit: Option<PathBuf>,
+    /// Stop when no client is left. Commands pass this when they start the cluster.
+    #[arg(long, hide = true, conflicts_with = "systemd_unit")]
+    pub on_demand: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct SetupArgs {
     /// Directory of the cluster's keys and catalogue; an existing cluster in it is resumed
-    #[arg(long, value_name = "DIR")]
+    ///
+    /// The default is that of the last `farshore setup`, or else ~/.local/share/farshore/cluster.
+    #[arg(long = "dir", id = "dir", value_name = "DIR")]
+    pub given_dir: Option<PathBuf>,
+    /// That directory or the default, once the command has looked it up.
+    #[arg(skip)]
     pub dir: PathBuf,
     /// A store, as PROVIDER/REGION=URL or PROVIDER/REGION=DIRECTORY
     ///
@@ -30,9 +49,10 @@ pub struct UpArgs {
     /// Recover even if some data or a later catalogue may be in stores that are not given
     #[arg(long, requires = "recover")]
     pub accept_less: bool,
-    /// Send notifications to this webhook, as [FORMAT=]URL; repeatable, and saved
+    /// Send notifications to mailto:ADDRESS or to a webhook, as [FORMAT=]URL; repeatable, and saved
     ///
-    /// The formats are json, slack, ntfy and healthchecks. `--notify none` ends notifications.
+    /// The formats are json, slack, ntfy and healthchecks. `--notify none` ends notifications. Given
+    /// alone, this flag also changes a cluster that is running.
     #[arg(long, value_name = "TARGET")]
     pub notify: Vec<String>,
     /// Listen on all interfaces, where other machines reach this one as HOST; saved
@@ -45,9 +65,4 @@ pub struct UpArgs {
     /// An empty VALUE returns to the default.
     #[arg(long = "set", value_name = "TABLE.KEY=VALUE")]
     pub settings: Vec<String>,
-    /// Set up the cluster, write a systemd unit that runs it, and exit
-    ///
-    /// Give `-` to print the unit.
-    #[arg(long, value_name = "FILE")]
-    pub systemd_unit: Option<PathBuf>,
 }

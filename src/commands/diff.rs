@@ -18,7 +18,7 @@ pub async fn run(args: DiffArgs, global: &Global) -> Result<u8, Exit> {
     let (one, one_path) = repository.resolve(args.one.as_bytes(), &Filter::default()).await?;
     let (other, other_path) = repository.resolve(args.other.as_bytes(), &Filter::default()).await?;
     if !global.json && !global.quiet {
-        println!("comparing snapshot {} to {}:\n", one.id.short(), other.id.short());
+        println!("Changes from {} to {}:\n", one.id.short(), other.id.short());
     }
     let mut each = |difference: Difference| {
         let (letter, path) = (difference.change.letter(), display_path(&difference.path));

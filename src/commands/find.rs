@@ -54,7 +54,7 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
             }
             if std::mem::take(&mut first) {
                 let (id, time) = (snapshot.id.short(), zone::time(snapshot.info.time_ms));
-                stdout::write(format_args!("Found matching entries in snapshot {id} from {time}\n"));
+                stdout::write(format_args!("In snapshot {id} of {time}:\n"));
             }
             stdout::write(entry_text(&entry, &args.format) + "\n");
         };

@@ -1,13 +1,11 @@
 //! `farshore init`: creates a repository and reports its durability and storage overhead.
 
+use crate::admin::repository;
 use crate::args::{Global, InitArgs};
 use crate::context::{layout, profile, secret};
 use crate::exit::{self, Exit};
 use crate::health::survival::can_keep_quorum;
 use crate::output::json::{self, Id};
-use farshore_client::client::NewKey;
-use farshore_client::crypto::KdfParams;
-use farshore_core::level::{FEATURE_LEVEL, LEVEL_KEYS, LEVEL_LIVE_PARTS, LEVEL_OPERATIONS};
 use farshore_core::policy::{self, Policy};
 use farshore_core::topology::NodeRecord;
 use schemars::JsonSchema;
@@ -17,35 +15,15 @@ use serde::Serialize;
 pub async fn run(args: InitArgs, global: &Global) -> Result<u8, Exit> {
     let requested = args.survive.as_deref().map(str::parse::<Policy>).transpose();
     let requested = requested.map_err(|e| Exit::failure(format!("--survive: {e}")))?;
-    let mut config = layout::config(&args.layout)?;
+    let config = layout::config(&args.layout)?;
     let name = profile::repo_name(global)?.to_owned();
     let client = profile::connect(global).await?;
     if client.find_repository(&name).await.is_ok() {
         return Err(Exit::failure(format!("repository {name:?} already exists")));
     }
-    let (secret, note) = (secret::for_new_repository(global)?, secret::note(None, None));
-    let key = NewKey { secret, kdf: KdfParams::default(), note };
-    // If the nodes are not upgraded yet, clients may not be either, so the repository uses the
-    // formats of their time.
-    let level = client.status().await.map_or(FEATURE_LEVEL, |status| status.feature_level);
-    let old = level < LEVEL_KEYS;
-    if level < LEVEL_LIVE_PARTS {
-        config.bundle_bytes = 0;
-    }
+    let secret = secret::for_new_repository(global)?;
+    let (repository, policy) = repository::create(&client, &name, secret, requested, config).await?;
     let topology = client.topology().await?;
-    let policy = requested.unwrap_or_else(|| policy::widest_default(&topology.nodes));
-    let repository = client.create_repository_with(&name, policy, &key, config, old).await?;
-    // Ask for the level again, since a new cluster may have raised it meanwhile.
-    if requested.is_none()
-        && (level >= LEVEL_OPERATIONS || client.status().await?.feature_level >= LEVEL_OPERATIONS)
-    {
-        client.operator()?.use_default_policy(repository.id()).await.map_err(|why| {
-            Exit::failure(format!(
-                "repository {name} was created, but its policy may not follow the topology: {why}; run \
-                 `farshore policy --survive default`"
-            ))
-        })?;
-    }
     let scheme = client.scheme_for(&policy).await?;
     if global.json {
         json::print(&Initialized {

@@ -21,9 +21,12 @@ mod find;
 mod forget;
 pub mod import;
 mod init;
+mod invite;
+mod join;
 mod key;
 mod lock;
 mod ls;
+mod maintain;
 mod mount;
 mod node;
 mod notify;
@@ -31,9 +34,12 @@ pub mod plan;
 mod policy;
 mod prune;
 mod restore;
+mod schedule;
+mod setup;
 mod sim;
 mod snapshots;
 mod stats;
+mod status;
 mod tag;
 mod timeline;
 mod ui;
@@ -43,15 +49,24 @@ mod version;
 mod versions;
 
 use crate::args::{Cli, ClusterCommand, Command};
+use crate::context::home::Defaults;
 use crate::context::offline::as_of;
-use crate::context::{profile, signals};
+use crate::context::{local_cluster, profile, signals};
 use crate::exit::{self, Exit};
+use crate::output::terminal::warn;
 
 /// Runs the command that the arguments name.
 pub async fn run(cli: Cli) -> Result<u8, Exit> {
     let mut global = cli.global;
     if let Some(file) = global.repository_file.take() {
         global.repo = Some(profile::repo_name_in(&file)?);
+    }
+    if global.profile.is_none() {
+        match Defaults::load() {
+            Ok(defaults) => defaults.into_iter().for_each(|defaults| defaults.apply(&mut global)),
+            // It must not stand in the way of a restore from the stores.
+            Err(exit) => warn(&global, &exit.message),
+        }
     }
     // SIGUSR1 must not end a command that has no progress to report.
     let _status_requests = signals::listen_for_status_request()?;
@@ -68,7 +83,8 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         )));
     }
     let reads_stores = match &cli.command {
-        Command::Up(args) => args.recover,
+        Command::Up(args) => args.cluster.recover,
+        Command::Setup(args) => args.recover,
         Command::Copy(args) => !args.from_stores.is_empty(),
         command => is_offline || matches!(command, Command::Cluster(ClusterCommand::RebuildCatalogue(_))),
     };
@@ -82,6 +98,12 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     }
     let could_be_stale = !global.stale && is_read_only(&cli.command);
     let result = match cli.command {
+        Command::Setup(args) => Box::pin(setup::run(args, &global)).await,
+        Command::Schedule(args) => Box::pin(schedule::run(args, &global)).await,
+        Command::Status => status::run(&global).await,
+        Command::Maintain => maintain::run(&global).await,
+        Command::Invite(args) => invite::run(&args, &global).await,
+        Command::Join(args) => join::run(&args, &global).await,
         Command::Demo(args) => demo::run(args).await,
         Command::Up(args) => up::run(args, &global).await,
         Command::Dev(args) => dev::run(args).await,
@@ -126,7 +148,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     };
     match result {
         // Library errors identify nodes by id, but operators know them by name.
-        Err(exit) if exit.code == exit::UNAVAILABLE && !is_offline => {
+        Err(exit) if exit.code == exit::UNAVAILABLE && !is_offline && !local_cluster::is_off(&global) => {
             let mut exit = profile::with_node_names(exit, &global).await;
             if could_be_stale {
                 exit.message +=

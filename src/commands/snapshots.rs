@@ -62,7 +62,7 @@ pub async fn run(args: SnapshotsArgs, global: &Global) -> Result<u8, Exit> {
         return Ok(exit::OK);
     }
     for (key, rows) in &groups {
-        println!("snapshots for ({key}):\n");
+        println!("Group of {key}:\n");
         print_snapshots(rows, &[], args.compact);
         println!();
     }

@@ -58,6 +58,12 @@ pub fn read(path: &Path) -> Result<String, Exit> {
     read_text(path).map_err(|e| Exit::failure(format!("cannot read {}: {e}", path.display())))
 }
 
+/// Reads a TOML file. An error does not quote it.
+pub(crate) fn read_toml<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Exit> {
+    toml::from_str(&read(path)?)
+        .map_err(|why| Exit::failure(format!("{}: {}", path.display(), why.message())))
+}
+
 /// Reads a certificate or key, without the indentation that pasting adds.
 pub fn read_pem(path: &Path) -> Result<String, Exit> {
     Ok(read(path)?.lines().map(|line| format!("{}\n", line.trim())).collect())
@@ -65,11 +71,36 @@ pub fn read_pem(path: &Path) -> Result<String, Exit> {
 
 /// Writes a file atomically. A secret file gets mode 0600.
 pub fn write(path: &Path, text: &str, secret: bool) -> Result<(), Exit> {
+    write_bytes(path, text.as_bytes(), secret)
+}
+
+/// Like [`write`], but saves the sync if the file has this text already.
+pub(crate) fn update(path: &Path, text: &str, secret: bool) -> Result<(), Exit> {
+    let is_exposed = secret && path.metadata().is_ok_and(|file| file.mode() & 0o077 != 0);
+    let is_current = !is_exposed && fs::read(path).is_ok_and(|old| old == text.as_bytes());
+    if is_current { Ok(()) } else { write(path, text, secret) }
+}
+
+/// Whether a process holds an exclusive lock on a file.
+pub(crate) fn is_locked(path: &Path) -> bool {
+    fs::File::open(path).is_ok_and(|file| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+}
+
+/// Quotes a word for a shell, if it needs that.
+pub(crate) fn shell_word(word: impl AsRef<Path>) -> String {
+    let word = word.as_ref().to_string_lossy();
+    let is_plain =
+        !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:=@".contains(c));
+    if is_plain { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// Like [`write`], for any bytes.
+pub(crate) fn write_bytes(path: &Path, bytes: &[u8], secret: bool) -> Result<(), Exit> {
     let temp = path.with_extension("new");
     let failed = |e: std::io::Error| Exit::failure(format!("cannot write {}: {e}", path.display()));
     let mut options = fs::OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(if secret { 0o600 } else { 0o644 });
     let mut file = options.open(&temp).map_err(failed)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed)?;
     fs::rename(&temp, path).map_err(failed)
 }

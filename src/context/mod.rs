@@ -1,10 +1,14 @@
 //! The inputs of a command: the connection, credentials, files, filters and signals.
 
 pub mod cache;
+pub(crate) mod control;
 pub mod files;
 pub mod filter;
+pub(crate) mod home;
 pub mod layout;
+pub(crate) mod local_cluster;
 pub mod offline;
+pub(crate) mod on_demand;
 pub mod passphrase;
 pub mod paths;
 pub mod patterns;
@@ -12,4 +16,5 @@ pub mod place;
 pub mod profile;
 pub mod secret;
 pub mod signals;
+pub(crate) mod spawn;
 pub mod store;

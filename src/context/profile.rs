@@ -2,8 +2,8 @@
 
 use crate::args::Global;
 use crate::context::offline::{self, Need};
-use crate::context::{cache, files, secret};
-use crate::exit::Exit;
+use crate::context::{cache, files, local_cluster, on_demand, secret};
+use crate::exit::{self, Exit};
 use crate::health::status::name_of;
 use crate::output::{progress, terminal, text};
 use farshore_client::client::{Access, Freshness};
@@ -33,8 +33,9 @@ pub async fn connect(global: &Global) -> Result<Client, Exit> {
     if !global.stores.is_empty() {
         return Ok(find(global, Need::Data).await?.0);
     }
-    let (profile, host) = checked_profile(global)?;
-    let client = Client::connect_as(host, profile, freshness(global)).await?;
+    let (profile, host) = prepare(global).await?;
+    let client =
+        Client::connect_as(host, profile, freshness(global)).await.map_err(|why| explain(why, global))?;
     configure(client, global).await
 }
 
@@ -46,13 +47,27 @@ async fn find(global: &Global, need: Need) -> Result<(Client, SealedRepository),
         let sealed = client.find_repository(name).await?;
         return Ok((client, sealed));
     }
-    let (name, (profile, host)) = (repo_name(global)?, checked_profile(global)?);
-    let (client, sealed) = Client::connect_and_find(host, profile, freshness(global), name).await?;
+    let (name, (profile, host)) = (repo_name(global)?, prepare(global).await?);
+    let (client, sealed) = Client::connect_and_find(host, profile, freshness(global), name)
+        .await
+        .map_err(|why| explain(why, global))?;
     Ok((configure(client, global).await?, sealed))
 }
 
-/// Reads the profile, and warns if its certificate expires soon.
-fn checked_profile(global: &Global) -> Result<(Profile, Host), Exit> {
+/// A stopped `up` is no fault of the network.
+fn explain(error: Error, global: &Global) -> Exit {
+    local_cluster::stopped(global)
+        .filter(|_| error.exit_code() == exit::UNAVAILABLE)
+        .unwrap_or_else(|| error.into())
+}
+
+/// Starts a cluster that runs on demand, reads the profile, and warns if its certificate expires soon.
+async fn prepare(global: &Global) -> Result<(Profile, Host), Exit> {
+    if let Some(dir) =
+        local_cluster::up(global).filter(|dir| on_demand::is_enabled(dir) && !global.is_passive)
+    {
+        on_demand::hold(&dir).await?;
+    }
     let (profile, host) = farshore_client::local::profile_and_host(profile_path(global)?)?;
     if !global.quiet
         && let Ok(Some(days @ ..DAYS_FEW)) = days_left(&profile.credentials(), real::SystemClock.now_ms())
@@ -113,14 +128,21 @@ pub fn read_profile(global: &Global) -> Result<Profile, Exit> {
 fn profile_path(global: &Global) -> Result<&Path, Exit> {
     let Some(path) = &global.profile else {
         return Err(Exit::failure(
-            "no cluster specified: give --profile FILE or set FARSHORE_PROFILE (`farshore up` starts one); without a cluster, --store reads the stores",
+            "no cluster specified: run `farshore setup`, or give --profile FILE or set FARSHORE_PROFILE; without a cluster, --store reads the stores",
         ));
     };
+    if global.is_default_profile && matches!(path.try_exists(), Ok(false)) {
+        return Err(Exit::failure(format!(
+            "the default cluster is gone: {} does not exist. Continue from its stores with `farshore setup --recover STORE...`",
+            path.display()
+        )));
+    }
     Ok(path)
 }
 
 /// Replaces node ids in an error with node names, if the topology can be loaded in time.
 pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
+    let global = &Global { is_passive: true, ..global.clone() };
     let names = async { connect(global).await.ok()?.topology().await.ok() };
     let Ok(Some(topology)) = tokio::time::timeout(LOOKUP_TIMEOUT, names).await else { return exit };
     for node in &topology.nodes {
@@ -132,7 +154,7 @@ pub async fn with_node_names(mut exit: Exit, global: &Global) -> Exit {
 /// The name of the repository, from the flags or the environment.
 pub fn repo_name(global: &Global) -> Result<&str, Exit> {
     let given = global.repo.as_deref().filter(|name| !name.is_empty());
-    given.ok_or_else(|| Exit::failure("no repository specified: give -r NAME or set FARSHORE_REPOSITORY"))
+    given.ok_or_else(|| Exit::failure("no repository specified: give -r NAME or set FARSHORE_REPOSITORY; `farshore setup` creates a default one"))
 }
 
 /// Reads the name of a repository from a file.

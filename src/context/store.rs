@@ -158,6 +158,27 @@ impl Store {
         self.location.strip_prefix("rclone:")
     }
 
+    /// Its location without the parameters of an rclone remote, which may be secret.
+    pub(crate) fn address(&self) -> String {
+        match self.rclone().and_then(|path| path.rsplit_once(':')) {
+            Some((remote, path)) if remote.contains('=') => format!("rclone:REMOTE:{path}"),
+            _ => self.location.clone(),
+        }
+    }
+
+    /// Says so if it is a directory that is plainly not there.
+    pub(crate) fn absence(&self) -> Option<&'static str> {
+        let path = Some(PathBuf::from(&self.location)).filter(|_| self.is_directory())?;
+        match with_deadline(move || {
+            path.read_dir().map(|mut entries| entries.next().is_none()).map_err(|why| why.kind())
+        }) {
+            Some(Ok(true)) => Some("the directory is empty; is its disk mounted?"),
+            Some(Err(std::io::ErrorKind::NotFound)) => Some("the directory is missing; is its disk mounted?"),
+            None => Some("the directory does not answer"),
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_directory(&self) -> bool {
         self.url().is_none() && self.rclone().is_none()
     }

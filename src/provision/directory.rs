@@ -18,8 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The state of `farshore up`. It marks a directory that `dev` must not touch.
-pub const UP_FILE: &str = "up.toml";
+pub(crate) use crate::context::local_cluster::UP_FILE;
 
 /// How often the nodes are polled.
 pub const POLL: Duration = Duration::from_millis(100);
@@ -106,14 +105,14 @@ pub fn shell_quoted(path: &Path) -> String {
 /// Writes `env`, which sets the profile and further `variables`.
 pub fn write_env(dir: &Path, variables: &str) -> Result<(), Exit> {
     let profile = shell_quoted(&dir.join("profile.toml"));
-    files::write(&dir.join("env"), &format!("export FARSHORE_PROFILE={profile}\n{variables}"), true)
+    files::update(&dir.join("env"), &format!("export FARSHORE_PROFILE={profile}\n{variables}"), true)
 }
 
 /// Writes `cluster.json`, which tells scripts that the cluster is ready. Each running node comes
-/// with the id of its process.
+/// with the id of its process, and each failed one with its error.
 pub fn write_cluster_json<'a>(
     dir: &Path,
-    nodes: impl Iterator<Item = (&'a NodeFile, Option<u32>)>,
+    nodes: impl Iterator<Item = (&'a NodeFile, Option<u32>, Option<String>)>,
     status: &ClusterStatus,
 ) -> Result<(), Exit> {
     #[derive(Serialize)]
@@ -126,13 +125,15 @@ pub fn write_cluster_json<'a>(
         pid: Option<u32>,
         data_dir: PathBuf,
         voter: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        error: Option<String>,
     }
     #[derive(Serialize)]
     struct File<'a> {
         nodes: Vec<Row<'a>>,
         profile: PathBuf,
     }
-    let rows = nodes.map(|(node, pid)| {
+    let rows = nodes.map(|(node, pid, error)| {
         let known = status
             .nodes
             .iter()
@@ -144,6 +145,7 @@ pub fn write_cluster_json<'a>(
             addr: &node.addr,
             http: node.http.as_deref(),
             pid,
+            error,
             data_dir: node_dir(dir, &node.name).join("data"),
             voter: known.is_some_and(|n| n.voter),
         }

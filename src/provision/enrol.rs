@@ -1,12 +1,12 @@
 //! Helpers shared by the invite, join and renew commands.
 
-use crate::args::JoinArgs;
 use crate::context::files::{read_pem, write};
 use crate::context::passphrase::ask;
 use crate::exit::{self, Exit};
 use farshore_core::host::Host;
 use farshore_proto::join::{JoinCode, JoinError, Joined, join};
 use farshore_proto::pki::{Authority, NewKey};
+use farshore_proto::profile::Profile;
 use std::fs;
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 use std::path::Path;
@@ -32,8 +32,8 @@ pub fn check_writable(beside: &Path) -> Result<(), Exit> {
 }
 
 /// Reads the join code from the arguments, the terminal or standard input.
-pub fn read_code(args: &JoinArgs) -> Result<String, Exit> {
-    match &args.code {
+pub fn read_code(given: &Option<String>) -> Result<String, Exit> {
+    match given {
         Some(code) => Ok(code.clone()),
         None if std::io::stdin().is_terminal() => ask("code: "),
         None => {
@@ -43,6 +43,12 @@ pub fn read_code(args: &JoinArgs) -> Result<String, Exit> {
             Ok(line.trim_start_matches('\u{feff}').to_owned())
         }
     }
+}
+
+/// The profile of a client that has joined.
+pub(crate) fn profile_of(joined: &Joined, endpoints: Vec<String>) -> Profile {
+    let (ca_cert, cert, key) = (joined.ca_pem.clone(), joined.cert_pem.clone(), joined.key_pem.clone());
+    Profile { cluster: joined.cluster, endpoints, ca_cert, cert, key }
 }
 
 /// Redeems a one-time code.

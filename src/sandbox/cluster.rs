@@ -149,7 +149,7 @@ impl DevCluster {
         directory::write_env(&self.dir, variables)?;
         directory::write_cluster_json(
             &self.dir,
-            self.nodes.iter().zip(self.children.iter().map(Child::pid)),
+            self.nodes.iter().zip(&self.children).map(|(node, child)| (node, child.pid(), None)),
             status,
         )
     }

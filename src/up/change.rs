@@ -1,9 +1,10 @@
 //! Applies the arguments of `farshore up` to the state, in memory.
 
 use super::state::{Member, Node, State};
-use crate::args::UpArgs;
+use crate::args::SetupArgs;
 use crate::context::store::{self, Store};
 use crate::exit::Exit;
+use crate::notify::Target;
 use crate::provision::directory::free_port;
 use farshore_core::limits::{NAME_BYTES_MAX, STRIPE_SHARDS_MAX};
 use farshore_core::topology::{Name, Region};
@@ -17,7 +18,7 @@ const NODES_OF_ONLY_STORE: usize = 3;
 const STORES_MAX: usize = STRIPE_SHARDS_MAX;
 
 /// Parses the stores of the command line.
-pub fn given_stores(args: &UpArgs) -> Result<Vec<(Region, Store)>, Exit> {
+pub fn given_stores(args: &SetupArgs) -> Result<Vec<(Region, Store)>, Exit> {
     if args.labelled_stores.len() > STORES_MAX {
         return Err(Exit::failure(format!("at most {STORES_MAX} stores can be given")));
     }
@@ -36,7 +37,7 @@ pub fn given_stores(args: &UpArgs) -> Result<Vec<(Region, Store)>, Exit> {
 
 impl State {
     /// Applies `--advertise`, `--notify` and `--set`.
-    pub fn configure(&mut self, args: &UpArgs) -> Result<(), Exit> {
+    pub fn configure(&mut self, args: &SetupArgs) -> Result<(), Exit> {
         if let Some(host) = &args.advertise {
             let is_host = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
             let is_v6 = host.starts_with('[') && host.ends_with(']');
@@ -48,9 +49,7 @@ impl State {
             self.advertise = (host != "127.0.0.1").then(|| host.clone());
         }
         if !args.notify.is_empty() {
-            let targets = args.notify.iter().filter(|text| *text != "none").map(|text| text.parse());
-            self.notify =
-                targets.collect::<Result<_, _>>().map_err(|why| Exit::failure(format!("--notify: {why}")))?;
+            self.notify = Target::from_arguments(&args.notify)?;
         }
         for setting in &args.settings {
             let bad =

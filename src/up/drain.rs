@@ -1,8 +1,8 @@
 //! Moves the shards out of the stores that are being removed, and forgets each once it is empty.
 
-use super::layout;
 use super::state::{Member, State};
 use super::supervisor::Supervisor;
+use super::{layout, sheet};
 use crate::exit::Exit;
 use crate::health::status::is_away;
 use farshore_client::api::NodeStatus;
@@ -25,7 +25,7 @@ pub async fn remove_leaving(
         match step(&state.stores[at], client).await {
             Ok(true) => {
                 state.stores.remove(at);
-                state.save(dir)?;
+                save_stores(dir, state)?;
                 for node in &nodes {
                     supervisor.dismiss(&node.name).await;
                     layout::clear_node_dir(dir, &node.name)?;
@@ -35,7 +35,7 @@ pub async fn remove_leaving(
             Err(Error::Policy(why)) => {
                 eprintln!("warning: store {label} stays, because it cannot be removed: {why}");
                 state.stores[at].leaving = false;
-                state.save(dir)?;
+                save_stores(dir, state)?;
             }
             Ok(false) => tokio::time::sleep(POLL).await,
             Err(error) => {
@@ -45,6 +45,12 @@ pub async fn remove_leaving(
         }
     }
     Ok(())
+}
+
+/// The targets of notifications may have changed meanwhile.
+fn save_stores(dir: &Path, state: &State) -> Result<(), Exit> {
+    let saved = State::change(dir, |saved| saved.stores.clone_from(&state.stores))?;
+    sheet::refresh(dir, &saved)
 }
 
 /// Applies the next change to the store's nodes. Returns true once all are retired.

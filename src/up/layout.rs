@@ -65,10 +65,10 @@ pub fn write(dir: &Path, state: &mut State) -> Result<(), Exit> {
         let layout = Layout { extra: &settings(state, has_bucket(node))?, ..layout };
         let text = setup::configuration(profile.cluster, node, &nodes, &ids, &layout);
         let text = format!("# `farshore up` rewrites this file. Change it with --set.\n{text}");
-        files::write(&config_dir(&node.name).join("node.toml"), &text, false)?;
+        files::update(&config_dir(&node.name).join("node.toml"), &text, false)?;
     }
     let profile = Profile { endpoints: setup::endpoints(&nodes), ..profile }.to_toml();
-    files::write(&path, &format!("{profile}{UP_DIR_KEY} = {}\n", Value::from(&*dir.to_string_lossy())), true)
+    files::update(&path, &format!("{profile}{UP_DIR_KEY} = {}\n", Value::from(&*dir.to_string_lossy())), true)
 }
 
 /// Returns the id of every node. Creates the CA at first, and a key for each new node.

@@ -5,18 +5,28 @@ use super::state::State;
 use crate::args::{CONFIG_DIR, Global};
 use crate::context::place::{Place, with_deadline};
 use crate::context::profile::read_profile;
-use crate::context::store;
+use crate::context::{home, local_cluster, on_demand, store};
 use crate::provision::directory::UP_FILE;
 use crate::provision::local_node::read_config;
-use farshore_client::local::read_text;
 use farshore_core::host::real::LocalNet;
 use farshore_node::disk::SHARDS_DIR;
-use farshore_proto::profile::up_dir;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// What a running cluster adds to its directory.
-const RUNTIME_FILES: [&str; 6] = [UP_FILE, "cluster.json", "nodes.json", "notify.json", "env", "lock"];
+const RUNTIME_FILES: [&str; 11] = [
+    UP_FILE,
+    "cluster.json",
+    "nodes.json",
+    "notify.json",
+    "env",
+    "lock",
+    on_demand::SETTINGS_FILE,
+    on_demand::START_LOG,
+    on_demand::MAINTAINED_FILE,
+    local_cluster::CAUSES_DIR,
+    super::sheet::FILE,
+];
 
 /// A warning for each file system or bucket that stores of different providers share.
 pub fn shared_devices(state: &State) -> Vec<String> {
@@ -43,26 +53,14 @@ pub fn shared_devices(state: &State) -> Vec<String> {
 
 /// Like [`shared_devices`], if `up` runs the profile's cluster on this machine.
 pub fn warnings(global: &Global) -> Vec<String> {
-    let state = cluster_dir(global).and_then(|dir| State::load(&dir).ok()?);
+    let state = local_cluster::dir(global).and_then(|dir| State::load(&dir).ok()?);
     state.as_ref().map(shared_devices).unwrap_or_default()
-}
-
-/// The directory of `up` or `dev` that the profile is in, or was copied from.
-fn cluster_dir(global: &Global) -> Option<PathBuf> {
-    let profile = global.profile.as_ref()?.canonicalize().ok().filter(|path| path.is_file())?;
-    let (cluster, named) = (read_profile(global).ok()?.cluster, up_dir(&read_text(&profile).ok()?));
-    let is_cluster = |dir: &&Path| {
-        [UP_FILE, "nodes.json"].iter().any(|name| dir.join(name).exists())
-            && farshore_client::local::profile(&dir.join("profile.toml"))
-                .is_ok_and(|own| own.cluster == cluster)
-    };
-    profile.parent().into_iter().chain(named.as_deref()).find(is_cluster).map(Path::to_owned)
 }
 
 /// The files of the profile's cluster on this machine. A store or the cluster's directory may hold
 /// the user's files too, so only the cluster's entries in them count.
 pub struct OwnFiles {
-    /// Shards and replicas, which change with every backup.
+    /// Shards, replicas and the state of jobs, which change with every backup, and the secrets of jobs.
     data: Vec<Place>,
     /// Keys and settings.
     settings: Vec<Place>,
@@ -73,7 +71,7 @@ pub struct OwnFiles {
 impl OwnFiles {
     pub fn find(global: &Global) -> Self {
         let (mut data, mut settings, mut is_complete) = (Vec::new(), Vec::new(), true);
-        if let Some(dir) = cluster_dir(global) {
+        if let Some(dir) = local_cluster::dir(global) {
             data.extend([dir.join("nodes"), dir.join(LocalNet::SOCKETS_DIR)]);
             settings.extend(CLUSTER_FILES.iter().chain(&RUNTIME_FILES).map(|name| dir.join(name)));
             let state = State::load(&dir);
@@ -84,6 +82,7 @@ impl OwnFiles {
                 data.extend(member.nodes.iter().map(|node| store.join(&node.prefix).join(SHARDS_DIR)));
             }
         }
+        data.extend([home::secrets_dir(), home::state_dir()].into_iter().flatten());
         for (_, store) in global.stores.iter().flat_map(|text| store::parse(text)) {
             let found = with_deadline(move || shard_dirs(store.location.into()));
             is_complete &= found.is_some();

@@ -1,4 +1,10 @@
-//! A cluster on one machine, over the user's buckets and directories. `commands/up.rs` has the flow.
+//! A cluster on one machine, over the user's buckets and directories. `run` has the flow.
+
+pub(crate) mod run;
+
+mod idle;
+
+mod host;
 
 pub mod drain;
 pub mod local;
@@ -10,6 +16,7 @@ pub mod update;
 pub mod change;
 pub mod layout;
 pub mod probe;
+pub(crate) mod sheet;
 pub mod unit;
 
 mod rollback;

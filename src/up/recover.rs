@@ -4,7 +4,7 @@
 use super::state::{self, Member, State};
 use super::supervisor::environment_of;
 use super::{change, layout, probe, rollback};
-use crate::args::{Global, UpArgs};
+use crate::args::{Global, SetupArgs};
 use crate::context::offline::{StoredCluster, as_of, nodes_of};
 use crate::context::store::Store;
 use crate::exit::{self, Exit};
@@ -24,7 +24,7 @@ use std::path::Path;
 
 /// Works out the state of the recovered cluster. Its stores are the given ones, and those of the
 /// `saved` state that hold shards. A refusal leaves the original cluster untouched.
-pub async fn plan(args: &UpArgs, saved: Option<State>, global: &Global) -> Result<State, Exit> {
+pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result<State, Exit> {
     let mut saved = saved.unwrap_or_else(State::new);
     let at_ms = as_of::time(global)?;
     let mut given = change::given_stores(args)?;

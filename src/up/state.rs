@@ -120,7 +120,15 @@ impl State {
     /// Writes `up.toml` atomically.
     pub fn save(&self, dir: &Path) -> Result<(), Exit> {
         let text = toml::to_string(self).map_err(Exit::failure)?;
-        files::write(&dir.join(UP_FILE), &format!("# Written by `farshore up`.\n{text}"), true)
+        files::update(&dir.join(UP_FILE), &format!("# Written by `farshore up`.\n{text}"), true)
+    }
+
+    /// Changes the saved state of a running cluster, and returns the result.
+    pub(crate) fn change(dir: &Path, change: impl FnOnce(&mut State)) -> Result<Self, Exit> {
+        let gone = || Exit::failure(format!("{} is gone", dir.join(UP_FILE).display()));
+        let mut state = State::load(dir)?.ok_or_else(gone)?;
+        change(&mut state);
+        state.save(dir).map(|()| state)
     }
 
     /// The stores that are not being removed.

@@ -14,6 +14,7 @@ use farshore_client::api::ClusterStatus;
 use farshore_core::host::random;
 use farshore_core::host::real::{LocalNet, OsEntropy};
 use farshore_core::host::task::{self, Scope};
+use farshore_core::id::NodeId;
 use farshore_core::topology::{Name, NodeState};
 use farshore_node::cohort::Cohort;
 use farshore_node::disk::provider::Provider;
@@ -21,6 +22,7 @@ use farshore_node::recovery::OUTDATED_FILE;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
@@ -61,6 +63,7 @@ struct Supervised {
     is_running: AtomicBool,
     /// Consecutive failures.
     failures: AtomicU32,
+    last_error: watch::Sender<Option<String>>,
 }
 
 /// The variables of a node: the credentials of its own store, and of no other.
@@ -100,6 +103,7 @@ impl Supervisor {
                 stop: watch::Sender::new(false),
                 is_running: AtomicBool::new(false),
                 failures: AtomicU32::new(0),
+                last_error: watch::Sender::default(),
             });
             // The right directory may have been copied over the old one since.
             let _ = std::fs::remove_file(node.outdated_file());
@@ -137,8 +141,44 @@ impl Supervisor {
         nodes.iter().filter(|(node, _)| node.has_failed()).count() * 2 >= nodes.len()
     }
 
-    /// Whether every node is up, or has had its chance to start.
-    pub fn is_settled(&self, status: &ClusterStatus) -> bool {
+    pub fn cohort(&self) -> &Cohort {
+        &self.shared.cohort
+    }
+
+    /// Whether a node is still in its first attempt to start.
+    pub fn is_starting(&self) -> bool {
+        self.nodes
+            .borrow()
+            .iter()
+            .any(|(node, task)| !node.has_failed() && !node.has_started() && !task.is_finished())
+    }
+
+    /// The nodes that have failed, or hang in their start.
+    pub fn failed_nodes(&self) -> Vec<NodeId> {
+        self.nodes
+            .borrow()
+            .iter()
+            .filter(|(node, _)| !node.has_started())
+            .flat_map(|(node, _)| node.id.parse())
+            .collect()
+    }
+
+    /// A sentence for each store whose nodes cannot start.
+    pub fn failed_stores(&self) -> Vec<String> {
+        let nodes = self.nodes.borrow();
+        let failed = nodes.iter().filter_map(|(node, _)| {
+            let (store, error) = (node.store.as_ref()?, node.error()?);
+            Some((store.address(), store.absence().map_or(error, String::from)))
+        });
+        BTreeMap::from_iter(failed)
+            .iter()
+            .map(|(store, why)| format!("{store} does not work ({why})"))
+            .collect()
+    }
+
+    /// Whether every node is up, or has had its chance to start. One that was down before this start
+    /// is waited for only while `awaits_returning`.
+    pub fn is_settled(&self, status: &ClusterStatus, awaits_returning: bool) -> bool {
         let is_in = |node: &Supervised| {
             let known = status.nodes.iter().find(|known| known.node.id.to_string() == node.id);
             known.is_some_and(|known| {
@@ -146,7 +186,8 @@ impl Supervisor {
                 let is_right =
                     known.node.addr == node.file.addr && known.node.is_witness() == node.store.is_none();
                 let is_up = known.heard && known.node.state.answers() && is_right;
-                is_up || matches!(known.node.state, NodeState::Down | NodeState::Lost | NodeState::Retired)
+                let was_down = matches!(known.node.state, NodeState::Down | NodeState::Lost);
+                is_up || was_down && !awaits_returning || known.node.state == NodeState::Retired
             })
         };
         !status.stale && self.nodes.borrow().iter().all(|(node, _)| node.has_failed() || is_in(node))
@@ -172,8 +213,9 @@ impl Supervisor {
 
     fn write(&self, status: &ClusterStatus) -> Result<(), Exit> {
         let nodes = self.nodes.borrow();
-        let rows =
-            nodes.iter().map(|(node, _)| (&node.file, node.is_running.load(Relaxed).then(std::process::id)));
+        let rows = nodes.iter().map(|(node, _)| {
+            (&node.file, node.is_running.load(Relaxed).then(std::process::id), node.error())
+        });
         directory::write_cluster_json(&self.shared.dir, rows, status)
     }
 
@@ -201,6 +243,15 @@ impl Supervised {
         self.failures.load(Relaxed) > 0
     }
 
+    fn has_started(&self) -> bool {
+        self.id.parse().is_ok_and(|id| self.shared.cohort.contains(id))
+    }
+
+    /// Why the node has failed, unless it has started since.
+    fn error(&self) -> Option<String> {
+        self.last_error.borrow().clone().filter(|_| !self.has_started())
+    }
+
     fn outdated_file(&self) -> PathBuf {
         layout::data_dir(&self.shared.dir, &self.file.name).join(OUTDATED_FILE)
     }
@@ -220,6 +271,7 @@ impl Supervised {
             let began = Instant::now();
             self.set_running(true);
             let ended = self.run_once().await;
+            self.last_error.send_replace(ended.as_ref().err().map(|exit| exit.message.replace('\n', " ")));
             self.set_running(false);
             let Some(exit) = ended.err().filter(|_| self.outdated().is_none() && !*self.stop.borrow()) else {
                 return;

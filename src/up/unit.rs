@@ -1,26 +1,13 @@
 //! The systemd unit that runs `farshore up`.
 
-use crate::context::files;
+use crate::context::{files, spawn};
 use crate::exit::Exit;
 use farshore_bucket::environment::Environment;
 use std::path::Path;
 
-/// The variables without which a store that passed its test could fail in the service.
-const INHERITED: [&str; 8] = [
-    "PATH",
-    "XDG_CONFIG_HOME",
-    "SSL_CERT_FILE",
-    "SSL_CERT_DIR",
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "ALL_PROXY",
-    "NO_PROXY",
-];
-
 /// Writes the unit to `file`, or prints it for `-`. Returns the command that starts it.
 pub fn write(file: &Path, dir: &Path) -> Result<Option<String>, Exit> {
-    let program =
-        std::env::current_exe().map_err(|e| Exit::failure(format!("cannot find this program: {e}")))?;
+    let program = spawn::program()?;
     let is_for_user = file.parent().is_some_and(|parent| parent.ends_with("systemd/user"));
     let variables = variables(&Environment::of_process());
     let text = unit(&program, dir, (!is_for_user).then(|| rustix::process::getuid().as_raw()), &variables);
@@ -28,6 +15,7 @@ pub fn write(file: &Path, dir: &Path) -> Result<Option<String>, Exit> {
         print!("{text}");
         return Ok(None);
     }
+    file.parent().filter(|_| is_for_user).map_or(Ok(()), files::make_dir)?;
     // A proxy's URL may hold a password.
     files::write(file, &text, variables.contains('@'))?;
     let (scope, name) =
@@ -38,13 +26,9 @@ pub fn write(file: &Path, dir: &Path) -> Result<Option<String>, Exit> {
 }
 
 /// The `Environment=` lines.
-fn variables(env: &Environment) -> String {
-    let line = |(name, value): (&String, &String)| {
-        let file = std::path::absolute(value).ok().filter(|_| name == "SSL_CERT_FILE");
-        let value = file.map_or(value.clone(), |file| file.display().to_string());
-        format!("Environment={}\n", quoted(Path::new(&format!("{name}={value}"))))
-    };
-    env.0.iter().filter(|(name, _)| INHERITED.contains(&&*name.to_uppercase())).map(line).collect()
+pub(crate) fn variables(env: &Environment) -> String {
+    let line = |(name, value)| format!("Environment={}\n", quoted(Path::new(&format!("{name}={value}"))));
+    spawn::inherited(env).into_iter().map(line).collect()
 }
 
 /// A system unit that runs as `user`, or without one a unit of the user's own service manager.
@@ -77,7 +61,7 @@ WantedBy={target}.target
 }
 
 /// Quotes a path as systemd.syntax(7) describes, and escapes specifiers.
-fn quoted(path: &Path) -> String {
+pub(crate) fn quoted(path: &Path) -> String {
     let escape = |byte: &u8| match byte {
         b'%' => "%%".into(),
         b'"' | b'\\' | ..b' ' | 0x7f.. => format!("\\x{byte:02x}"),

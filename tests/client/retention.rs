@@ -52,7 +52,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     }
 
     // Nothing is removed without a policy, or by a policy that would keep nothing.
-    dev.fails(&["forget"], 1, "no policy was specified");
+    dev.fails(&["forget"], 1, "which snapshots to forget");
     dev.fails(&["forget", "--unsafe-allow-remove-all"], 1, "--host, --tag or --path");
     dev.fails(&["forget", "--keep-tag", "nobody"], 1, "refusing to delete the last snapshot");
     dev.fails(&["forget", "--keep-last=-1"], 1, "is not a count");
@@ -76,10 +76,10 @@ fn what_is_kept_and_why_and_the_way_back() {
     assert_eq!(each.as_array().unwrap().len(), 2);
     let said = dev.ok(&["forget", "--keep-last", "2", "--keep-yearly", "5", "--explain", "-n"]);
     for part in [
-        "Applying Policy: keep 2 latest, 5 yearly snapshots",
+        "Retention rules: keep 2 latest, 5 yearly snapshots",
         "last snapshot: until there are 1 newer",
         "no rule keeps it",
-        "Would have removed the following snapshots:",
+        "Without --dry-run, these snapshots go:",
     ] {
         assert!(said.contains(part), "{part}: {said}");
     }

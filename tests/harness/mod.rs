@@ -43,6 +43,8 @@ fn clean_command(program: &Path) -> Command {
             command.env_remove(&name);
         }
     }
+    // The user who runs the tests may have a default cluster.
+    command.env("XDG_CONFIG_HOME", "/nonexistent");
     // Cached trees would hide faults in the cluster. Tests of the cache turn it on.
     command.env("FARSHORE_NO_CACHE", "1").stdin(Stdio::null());
     command

@@ -20,7 +20,9 @@ const DEPENDENCIES: [(&str, &[&str]); 8] = [
 ];
 
 /// A foreign crate, as named in code, and the only files or folders that may name it.
-const HOMES: [(&str, &[&str]); 35] = [
+const HOMES: [(&str, &[&str]); 37] = [
+    ("lettre", &["src/notify/mail.rs"]),
+    ("toml_edit", &["src/jobs/"]),
     ("reed_solomon_erasure", &["core/src/erasure/"]),
     ("fjall", &["node/src/kv/"]),
     ("lsm_tree", &["node/src/kv/"]),

@@ -9,12 +9,13 @@ use crate::args::{BackupArgs, BackupExclusions, BackupKind, Global};
 use crate::context::cache;
 use crate::context::paths::absolute;
 use crate::context::signals::run_with_progress;
-use crate::context::{patterns, profile};
+use crate::context::{local_cluster, patterns, profile};
 use crate::exit::{self, Exit};
 use crate::health::status::until_full;
 use crate::output::progress::{Meter, Work};
 use crate::output::text::count;
 use crate::output::{json, terminal, zone};
+use farshore_client::api::ClusterStatus;
 use farshore_client::backup::parent::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
 use farshore_client::backup::{self, Gaps, Parent};
@@ -22,7 +23,7 @@ use farshore_client::bucket::{BucketSource, Environment, ObjectUrl};
 use farshore_client::files::{FileKind, RealSource, Source, StreamSource};
 use farshore_client::format::{Compression, SnapshotStats, UnreadablePath};
 use farshore_client::list::Filter;
-use farshore_client::local;
+use farshore_client::{Client, local};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::Host;
 use farshore_core::units::Bytes;
@@ -31,6 +32,7 @@ use rename::Rename;
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -119,6 +121,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     // already saved, so an error is ignored. A put-only key does not query the status.
     let now = if opened.whole().is_ok() { client.status().await.ok() } else { None };
 
+    let down = stores_down(client, now.as_ref(), summary.under_target, global).await;
     let stats = &summary.info.stats;
     if stats.total_files + stats.others + stats.unreadable == 0 && !args.dry_run {
         terminal::warn(
@@ -129,7 +132,10 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let outcome = Outcome {
         summary: &summary,
         policy,
-        survives: summary::survives(summary.under_target, summary.degraded_packs, policy, now.as_ref()),
+        survives: match down[..] {
+            [] => summary::survives(summary.under_target, summary.degraded_packs, policy, now.as_ref()),
+            _ => format!("fewer losses than it should without {}", down.join(" and ")),
+        },
         elapsed: meter.elapsed(),
         dry_run: args.dry_run,
     };
@@ -140,7 +146,11 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     }
     outcome.encryption_warning().iter().for_each(|warning| terminal::warn(global, warning));
     if let (Some(snapshot), 1..) = (summary.snapshot.or(summary.info.parent), summary.under_target) {
-        let next = now.as_ref().map_or_else(|| "repair will add the missing shards".into(), until_full);
+        let next = match (&down[..], &now) {
+            ([_, ..], _) => format!("not working: {}; see farshore status", down.join(", ")),
+            (_, Some(status)) => until_full(status),
+            (_, None) => "repair will add the missing shards".into(),
+        };
         let text = format!(
             "snapshot {} is saved, but {} of its packs are degraded; {next}",
             snapshot.short(),
@@ -154,6 +164,23 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         (0, 1..) => exit::UNDER_TARGET,
         (0, 0) => exit::OK,
     })
+}
+
+/// The addresses of the stores that a backup had to do without, if the cluster is on this machine.
+async fn stores_down(
+    client: &Client,
+    now: Option<&ClusterStatus>,
+    degraded: u32,
+    global: &Global,
+) -> Vec<String> {
+    let is_well = now.is_none_or(|now| {
+        now.nodes.iter().all(|n| !n.node.state.counts() || n.heard && n.node.state.takes_shards())
+    });
+    if is_well && degraded == 0 || local_cluster::up(global).is_none() {
+        return Vec::new();
+    }
+    let Ok(report) = local_cluster::report(client, global).await else { return Vec::new() };
+    report.stores().iter().filter(|store| store.is_down()).map(|store| store.info.address.clone()).collect()
 }
 
 /// Counts the requested paths that yielded nothing, because they are missing or unreadable.
@@ -224,6 +251,14 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<Sources, Exit> {
             "{link} is a symbolic link and is saved as a link; give its target to back up the contents"
         );
         terminal::warn(global, &text);
+    }
+    let is_device =
+        |path: &&Path| path.symlink_metadata().is_ok_and(|file| file.file_type().is_block_device());
+    for device in asked().take(args.paths.len()).filter(|_| !args.image).filter(is_device) {
+        terminal::warn(
+            global,
+            &format!("{} is a block device; give --image to back up its contents", device.display()),
+        );
     }
     let mut known = BTreeSet::new();
     paths.retain(|path| known.insert(path.clone()));

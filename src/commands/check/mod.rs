@@ -122,7 +122,11 @@ fn check_text(report: &check::Report, read: Subset) -> String {
         let (shards, chunks, bytes) = (report.shards, report.chunks, Bytes(report.bytes));
         line(format!("{read} of {all} packs read: {shards} shards, {chunks} chunks, {bytes}"));
     }
-    line(if report.verdict().is_ok() { "no errors were found".into() } else { "ERRORS were found".into() });
+    line(if report.verdict().is_ok() {
+        "the check found no errors".into()
+    } else {
+        "the check found ERRORS".into()
+    });
     out
 }
 
@@ -130,7 +134,7 @@ fn check_text(report: &check::Report, read: Subset) -> String {
 mod tests {
     use super::*;
 
-    /// If a subset contains no pack, "no errors were found" alone would suggest that data was
+    /// If a subset contains no pack, "the check found no errors" alone would suggest that data was
     /// verified.
     #[test]
     fn an_empty_subset_is_reported() {

@@ -1,11 +1,11 @@
 //! `farshore cluster join`: obtains a client profile with a one-time code.
 
+use crate::admin::invitation::Welcome;
 use crate::args::JoinArgs;
 use crate::context::files::write;
 use crate::exit::{self, Exit};
-use crate::provision::enrol::{check_writable, read_code, redeem};
+use crate::provision::enrol::{check_writable, profile_of, read_code, redeem};
 use farshore_core::host::real;
-use farshore_proto::profile::Profile;
 
 /// Redeems the code and writes the profile.
 pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
@@ -14,14 +14,13 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
         return Err(Exit::failure(format!("{} exists; name another file with --write", file.display())));
     }
     check_writable(&file)?;
-    let joined = redeem(&read_code(args)?, &real::client_host(), None).await?;
-    let profile = Profile {
-        cluster: joined.cluster,
-        endpoints: joined.extra.lines().map(str::to_owned).collect(),
-        ca_cert: joined.ca_pem,
-        cert: joined.cert_pem,
-        key: joined.key_pem,
-    };
+    let joined = redeem(&read_code(&args.code)?, &real::client_host(), None).await?;
+    if serde_json::from_str::<Welcome>(&joined.extra).is_ok() {
+        return Err(Exit::failure(
+            "this code was for `farshore join`, and is now used up; invite this machine again",
+        ));
+    }
+    let profile = profile_of(&joined, joined.extra.lines().map(str::to_owned).collect());
     write(&file, &profile.to_toml(), true)?;
     println!(
         "{} has joined the cluster. Try:\n  FARSHORE_PROFILE={} farshore snapshots",

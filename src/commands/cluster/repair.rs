@@ -9,6 +9,7 @@ use crate::health::repair::{eta, is_failing, rate};
 use crate::health::status::name_of;
 use crate::output::json::to_value;
 use crate::output::table::{Table, left, right, wrapped};
+use crate::output::text::period;
 use crate::output::{text, watch};
 use farshore_client::Client;
 use farshore_client::api::ClusterStatus;
@@ -107,14 +108,14 @@ fn awaited_nodes(status: &ClusterStatus) -> Option<String> {
     let down = status.nodes.iter().filter(|n| matches!(n.node.state, NodeState::Suspect | NodeState::Down));
     let awaited: Vec<String> = down
         .filter(|n| n.shards > 0 || n.used > 0)
-        .map(|n| format!("{} ({} left)", n.node.name, clock(n.grace_left_ms / 1_000)))
+        .map(|n| format!("{} ({} left)", n.node.name, period(n.grace_left_ms)))
         .collect();
     (!awaited.is_empty()).then(|| format!("for the grace period of {}", awaited.join(", ")))
 }
 
 fn recent_rate(status: &ClusterStatus) -> Option<String> {
     let repair = &status.repair;
-    let (shards, window) = (text::count(repair.recent_shards, "shard"), clock(repair.recent_ms / 1_000));
+    let (shards, window) = (text::count(repair.recent_shards, "shard"), period(repair.recent_ms));
     Some(format!("{}/s: {shards} in the last {window}", Bytes(rate(repair)?)))
 }
 

@@ -72,7 +72,7 @@ pub async fn run(args: ForgetArgs, global: &Global) -> Result<u8, Exit> {
         json::print(&groups);
     } else if !global.quiet {
         if !remove_all {
-            println!("Applying Policy: {}", plan.describe());
+            println!("Retention rules: {}", plan.describe());
         }
         plan.groups.iter().for_each(|group| table::print_group(&plan, group, &args));
     }
@@ -112,7 +112,7 @@ fn remove_all(args: &ForgetArgs, keep: &Keep, filter: &Filter) -> Result<bool, E
     }
     if !args.unsafe_allow_remove_all {
         return Err(Exit::failure(
-            "no policy was specified, no snapshots will be removed; give --keep-last N or another --keep-…, or snapshot ids",
+            "nothing says which snapshots to forget: give --keep-last N or another --keep-…, or snapshot ids",
         ));
     }
     if *filter == Filter::default() {
@@ -164,11 +164,14 @@ async fn remove(
 ) -> Result<u8, Exit> {
     let short: Vec<String> = ids.iter().map(SnapshotId::short).collect();
     if ids.is_empty() {
-        print_info(global, "no snapshots were removed");
+        print_info(global, "there is nothing to forget");
         return Ok(exit::OK);
     }
     if args.dry_run {
-        print_info(global, &format!("Would have removed the following snapshots:\n{{{}}}", short.join(" ")));
+        print_info(
+            global,
+            &format!("Nothing was changed. Without --dry-run, these snapshots go: {}", short.join(" ")),
+        );
     } else {
         let count = repository.forget(ids, args.bypass_governance).await?;
         if args.purge {

@@ -15,7 +15,7 @@ const INDENT: &str = "          ";
 
 /// Prints the kept, removed and suspect snapshots of a group.
 pub fn print_group(plan: &ForgetPlan, group: &GroupPlan, args: &ForgetArgs) {
-    println!("snapshots for ({}):\n", group.key);
+    println!("Group of {}:\n", group.key);
     for (kept, verb) in [(true, "keep"), (false, "remove")] {
         let rows: Vec<_> = group.rows.iter().filter(|(_, verdict)| verdict.kept() == kept).collect();
         if !rows.is_empty() {

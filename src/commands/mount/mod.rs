@@ -51,9 +51,8 @@ pub async fn run(args: MountArgs, global: &Global) -> Result<u8, Exit> {
     // The session blocks on the kernel, so it gets its own thread.
     std::thread::spawn(move || ended.send(session.run()));
     if !global.quiet {
-        println!("Now serving the repository at {}", at.display());
-        println!("Use another terminal or tool to browse the contents of this folder.");
-        println!("When finished, quit with Ctrl-c here or umount the mountpoint.");
+        println!("The snapshots are mounted, read-only, at {}", at.display());
+        println!("They stay there while this command runs. Ctrl-C or `umount` ends it.");
     }
     tokio::select! {
         biased;

@@ -23,7 +23,7 @@ pub async fn run(args: &JoinArgs) -> Result<u8, Exit> {
     let is_new = known.is_none();
     fs::create_dir_all(&dir).map_err(|e| Exit::failure(format!("cannot create {}: {e}", dir.display())))?;
     check_writable(&own)?;
-    let joined = redeem(&read_code(args)?, &real::client_host(), known).await?;
+    let joined = redeem(&read_code(&args.code)?, &real::client_host(), known).await?;
     write(&dir.join("ca.pem"), &joined.ca_pem, false)?;
     write(&dir.join("node.pem"), &joined.cert_pem, false)?;
     // A rewritten key file would belong to the current user, and the node might not be able to read

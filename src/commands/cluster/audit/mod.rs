@@ -7,6 +7,7 @@ use crate::args::{AuditArgs, Global};
 use crate::context::profile::connect;
 use crate::exit::{self, Exit};
 use crate::output::table::{Table, left, right, wrapped};
+use crate::output::text::period;
 use crate::output::{self, terminal, zone};
 use farshore_client::Client;
 use farshore_client::api::Topology;
@@ -16,7 +17,7 @@ use farshore_core::catalogue::{
 use farshore_core::id::NodeId;
 use farshore_core::level::LEVEL_AUDIT;
 use farshore_core::topology::{Change, Name};
-use farshore_core::units::{Bytes, clock, parse_duration, rfc3339};
+use farshore_core::units::{Bytes, parse_duration, rfc3339};
 use json::Output;
 use std::collections::VecDeque;
 
@@ -229,11 +230,11 @@ fn describe_repo_change(act: &RepoAct) -> String {
             format!("{} in {mode} mode until {until}{}", snapshot.short(), bypassing(bypass))
         }
         RepoAct::Lock { lock: Some(lock), bypass } => {
-            let (mode, time) = (lock.mode.as_str(), clock(lock.for_ms / 1_000));
+            let (mode, time) = (lock.mode.as_str(), period(lock.for_ms));
             format!("all snapshots in {mode} mode for {time} from their commit on{}", bypassing(bypass))
         }
         RepoAct::Lock { lock: None, bypass } => format!("lifted{}", bypassing(bypass)),
-        RepoAct::SetTrash { trash_ms: Some(ms) } => format!("kept for {}", clock(ms / 1_000)),
+        RepoAct::SetTrash { trash_ms: Some(ms) } => format!("kept for {}", period(*ms)),
         RepoAct::SetTrash { trash_ms: None } => "kept for the default time".into(),
         RepoAct::SetRetention { policy: Some(policy) } => policy.clone(),
         RepoAct::SetRetention { policy: None } => "none".into(),

@@ -4,11 +4,11 @@ use crate::health::checks::{DRAINING_DOWN_ADVICE, NODE_DOWN_ADVICE, STORE_DOWN_A
 use crate::health::json::{Margin, node_states};
 use crate::health::status::{break_before_command, describe_latency, is_away, latency_ms};
 use crate::output::table::{Table, left, wrapped};
-use crate::output::text::{self, count};
+use crate::output::text::{self, count, period};
 use farshore_core::id::NodeId;
 use farshore_core::limits::FLAP_WINDOW_MS;
 use farshore_core::topology::NodeState;
-use farshore_core::units::{Bytes, clock, rfc3339};
+use farshore_core::units::{Bytes, rfc3339};
 use farshore_proto::wire::{Node, NodeExplained, NodeStatus};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -240,9 +240,9 @@ impl Explanation {
     fn reason(&self) -> String {
         use NodeState::{Down, Draining, Lost, Retired, Suspect, Up};
         let Explanation { reply, status, .. } = self;
-        let (elapsed, left) = (clock(status.silent_ms / 1_000), clock(status.grace_left_ms / 1_000));
+        let (elapsed, left) = (period(status.silent_ms), period(status.grace_left_ms));
         let (suspect, down) = (reply.suspect_after_ms / 1_000, reply.down_after_ms / 1_000);
-        let grace = clock(reply.grace_ms / 1_000);
+        let grace = period(reply.grace_ms);
         match self.state {
             Some(Up | Suspect | Down) if reply.stale => {
                 "this is the last state that a leader recorded".into()
@@ -253,8 +253,8 @@ impl Explanation {
             Some(Suspect | Down | Lost) if status.held_ms > 0 => format!(
                 "it is reachable again, but went down {} times within {}; it counts as up in {} if it stays",
                 status.flaps,
-                clock(FLAP_WINDOW_MS / 1_000),
-                clock(status.held_ms.div_ceil(1_000))
+                period(FLAP_WINDOW_MS),
+                period(status.held_ms)
             ),
             Some(Up) => format!("last heartbeat {elapsed} ago"),
             Some(Suspect) => {
@@ -281,7 +281,7 @@ impl Explanation {
         match self.state {
             _ if reply.shards == 0 => "none: the catalogue places no shard on it".into(),
             Some(NodeState::Suspect | NodeState::Down) => {
-                let left = clock(self.status.grace_left_ms / 1_000);
+                let left = period(self.status.grace_left_ms);
                 format!("waits {left} more for the node to return, then rebuilds {if_lost}")
             }
             Some(NodeState::Lost | NodeState::Draining) => {

@@ -1,10 +1,10 @@
 //! Explains a stripe: where its shards are, why they are there, and what repair does next.
 
 use crate::output::table::{Table, left, right, wrapped};
-use crate::output::text::count;
+use crate::output::text::{count, period};
 use farshore_core::erasure::Scheme;
 use farshore_core::id::{NodeId, hex};
-use farshore_core::units::{Bytes, clock};
+use farshore_core::units::Bytes;
 use farshore_proto::wire::{Node, ShardExplained, StripeExplained};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -275,9 +275,7 @@ fn describe_placement(found: &StripeExplained) -> String {
 fn describe_repair(found: &StripeExplained) -> String {
     let awaited = found.shards.iter().filter(|shard| shard.state == "silent");
     let awaited: Vec<String> = awaited
-        .filter_map(|s| {
-            Some(format!("{} ({} left)", s.holder.as_ref()?.name, clock(s.grace_left_ms / 1_000)))
-        })
+        .filter_map(|s| Some(format!("{} ({} left)", s.holder.as_ref()?.name, period(s.grace_left_ms))))
         .collect();
     let waits = format!("waits for nodes that are expected back: {}", awaited.join(", "));
     let missing = found.shards.iter().filter(|s| matches!(s.state.as_str(), "bad" | "missing" | "lost"));

@@ -1,0 +1,110 @@
+//! Flags of `farshore schedule`.
+
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+#[derive(Args, Debug)]
+pub struct ScheduleArgs {
+    #[command(subcommand)]
+    pub command: Option<ScheduleCommand>,
+    /// The file of jobs [default: ~/.config/farshore/agent.toml]
+    #[arg(long, global = true, env = "FARSHORE_AGENT_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    #[command(flatten)]
+    pub job: JobArgs,
+}
+
+/// A new job, or a change to one. What is absent stays as it is, and an empty value removes a setting.
+#[derive(Args, Debug, Default, PartialEq, Clone)]
+pub struct JobArgs {
+    /// Files, directories or buckets to back up
+    #[arg(value_name = "PATH")]
+    pub paths: Vec<PathBuf>,
+    /// Name of the job to create or change [default: from the paths]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// When to run: hourly, daily, weekly, 02:30, 'Mon..Fri 02:30' or a crontab time [default: daily]
+    #[arg(long, value_name = "WHEN")]
+    pub at: Option<String>,
+    /// Leave out what matches this pattern; repeatable, and replaces the job's patterns
+    #[arg(short, long, value_name = "PATTERN")]
+    pub exclude: Vec<String>,
+    /// Tell mailto:ADDRESS or a webhook when any job or store fails; repeatable, or `none`
+    ///
+    /// Mail goes through the server in FARSHORE_SMTP, such as smtps://USER:PASSWORD@HOST, or else through
+    /// localhost. A new target gets a test message.
+    #[arg(long, value_name = "TARGET")]
+    pub notify: Vec<String>,
+    /// Raise an alert after this long without a good backup [default: after two missed runs]
+    #[arg(long, value_name = "DURATION")]
+    pub promised: Option<String>,
+    /// Wait while this machine runs on its battery
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub on_ac_power: Option<bool>,
+    /// Wait until this shell command succeeds; '' removes it
+    #[arg(long, value_name = "COMMAND")]
+    pub only_if: Option<String>,
+    /// Run this shell command first. If it fails, the run has failed
+    #[arg(long, value_name = "COMMAND")]
+    pub before: Option<String>,
+    /// Run this shell command last, whatever has happened
+    #[arg(long, value_name = "COMMAND")]
+    pub finally: Option<String>,
+    /// Only write the job, for an agent that you run yourself
+    #[arg(long)]
+    pub no_timer: bool,
+    /// Retain the newest N snapshots; 0 removes a rule
+    #[arg(long, value_name = "N", help_heading = "Retention rules")]
+    pub keep_last: Option<String>,
+    /// Retain one snapshot for each of the last N hours that have any
+    #[arg(long, value_name = "N", help_heading = "Retention rules")]
+    pub keep_hourly: Option<String>,
+    /// Retain one for each of the last N days
+    #[arg(long, value_name = "N", help_heading = "Retention rules")]
+    pub keep_daily: Option<String>,
+    /// Retain one for each of the last N weeks
+    #[arg(long, value_name = "N", help_heading = "Retention rules")]
+    pub keep_weekly: Option<String>,
+    /// Retain one for each of the last N months
+    #[arg(long, value_name = "N", help_heading = "Retention rules")]
+    pub keep_monthly: Option<String>,
+    /// Retain one for each of the last N years
+    #[arg(long, value_name = "N", help_heading = "Retention rules")]
+    pub keep_yearly: Option<String>,
+    /// Retain every snapshot that is at most this much older than the newest
+    #[arg(long, value_name = "DURATION", help_heading = "Retention rules")]
+    pub keep_within: Option<String>,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ScheduleCommand {
+    /// List the jobs with their last and next runs
+    #[command(after_help = "Examples:\n  farshore schedule list")]
+    List,
+    /// Run a job now, whatever its conditions, and wait for the result
+    #[command(after_help = "Examples:\n  farshore schedule run home")]
+    Run {
+        /// Name of the job; not needed if there is only one
+        job: Option<String>,
+    },
+    /// List past runs with their duration, size and the cause of a failure
+    #[command(after_help = "Examples:\n  farshore schedule history home")]
+    History {
+        /// Name of the job [default: all]
+        job: Option<String>,
+    },
+    /// Print what a run and its hooks have logged
+    #[command(after_help = "Examples:\n  farshore schedule log home 12")]
+    Log {
+        /// Name of the job; not needed if there is only one
+        job: Option<String>,
+        /// Number of the run [default: the last]
+        run: Option<u64>,
+    },
+    /// Remove a job. Its snapshots stay
+    #[command(after_help = "Examples:\n  farshore schedule remove home")]
+    Remove {
+        /// Name of the job
+        job: String,
+    },
+}

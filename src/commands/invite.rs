@@ -1,0 +1,99 @@
+//! `farshore invite`: admits a machine, and gives it a repository and a key of its own.
+
+use crate::admin::invitation::{Invitation, Welcome, endpoints, refuse_revoked};
+use crate::admin::repository;
+use crate::args::{Global, InviteMachineArgs, LayoutArgs};
+use crate::context::signals::stop_signal;
+use crate::context::{layout, local_cluster, profile, secret};
+use crate::exit::{self, Exit};
+use crate::output::json;
+use farshore_client::client::NewKey;
+use farshore_client::crypto::KdfParams;
+use farshore_client::{Client, Error, Repository, Secret};
+use farshore_core::catalogue::Role;
+use farshore_core::host::real::OsEntropy;
+use farshore_core::topology::Name;
+use farshore_proto::join::Guest;
+
+/// Runs `farshore invite`.
+pub async fn run(
+    InviteMachineArgs { name, invitation }: &InviteMachineArgs,
+    global: &Global,
+) -> Result<u8, Exit> {
+    let client = profile::connect(global).await?;
+    let elsewhere = || {
+        Exit::failure(
+            "this cluster is not on this machine; use `farshore cluster invite` where its CA key is",
+        )
+    };
+    let invitation =
+        Invitation::open(&local_cluster::dir(global).ok_or_else(elsewhere)?, invitation, &client, global)
+            .await?;
+    refuse_revoked(&client, name).await?;
+    refuse_taken(&client, name, global).await?;
+    let repository = open_or_create(&client, name, global).await?;
+    let endpoints = endpoints(&client).await?.lines().map(String::from).collect();
+    let (secret, key) = Secret::new_key_file(&OsEntropy);
+    let note = secret::note(None, Some(name.to_string()));
+    let slot = repository.add_key(&NewKey { secret, kdf: KdfParams::default(), note }).await?;
+    let welcome =
+        json::to_value(&Welcome { endpoints, repository: name.to_string(), key: key.to_vec() }).to_string();
+    let guest = Guest::Client(name.clone());
+    let admitted = tokio::select! {
+        biased;
+        _ = stop_signal() => Err(Exit::code(exit::INTERRUPTED, "interrupted; no machine has joined")),
+        admitted = invitation.admit(&guest, "join", &welcome) => admitted,
+    };
+    if admitted.is_err() {
+        // Nobody has this key, so it does no harm if it stays.
+        let _ = repository.remove_key(&slot.id.to_string()).await;
+    }
+    admitted?;
+    client.operator()?.grant(name, Role::Backup, Some(repository.id())).await?;
+    println!(
+        "It can use the repository {name}, and no other. Your passphrase opens it too:\n  farshore -r {name} snapshots"
+    );
+    Ok(exit::OK)
+}
+
+/// A certificate has all the roles of its name.
+async fn refuse_taken(client: &Client, name: &Name, global: &Global) -> Result<(), Exit> {
+    let clients = client.operator()?.clients().await?;
+    if clients.is_empty() {
+        return Err(Exit::failure("this cluster has no roles yet; see docs/how-to/access-control.md"));
+    }
+    let mut namesakes = clients.iter().filter(|known| known.name == *name);
+    let has_more = namesakes.any(|known| {
+        known.grants.cluster.is_some() || known.names.values().any(|repo| repo != name.as_str())
+    });
+    if has_more || profile::repo_name(global)? == name.as_str() {
+        return Err(Exit::failure(format!(
+            "the name {name} would give access to other backups; choose another"
+        )));
+    }
+    Ok(())
+}
+
+/// The secret is first tried on this machine's repository, so that a typo cannot become the new one's.
+async fn open_or_create(client: &Client, name: &Name, global: &Global) -> Result<Repository, Exit> {
+    let own = &client.find_repository(profile::repo_name(global)?).await?;
+    let verify =
+        |secret: Secret| async move { client.unlock_with(own.clone(), secret.clone()).await.map(|_| secret) };
+    let secret = profile::unlock_with(secret::candidates(global)?, verify).await?;
+    match client.find_repository(name.as_str()).await {
+        Err(Error::RepositoryMissing(_)) => Ok(repository::create(
+            client,
+            name.as_str(),
+            secret,
+            None,
+            layout::config(&LayoutArgs::default())?,
+        )
+        .await?
+        .0),
+        found => {
+            let repository = client.unlock_with(found?, secret).await?;
+            println!("The repository {name} exists. The new machine can read and forget its snapshots.");
+            Ok(repository)
+        }
+    }
+}

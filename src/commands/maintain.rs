@@ -1,0 +1,60 @@
+//! `farshore maintain`: does all due maintenance on this machine's cluster.
+
+use crate::args::Global;
+use crate::context::control::Maintenance;
+use crate::context::{local_cluster, on_demand, profile};
+use crate::exit::{self, Exit};
+use crate::output::json;
+use crate::output::progress::Line;
+use crate::output::terminal::{print_info, warn};
+use crate::output::text::count;
+use farshore_core::units::Bytes;
+
+/// Runs `farshore maintain`.
+pub async fn run(global: &Global) -> Result<u8, Exit> {
+    let client = profile::connect(global).await?;
+    let elsewhere = || {
+        Exit::failure(
+            "this cluster is not one of `setup` or `up` on this machine; its nodes maintain themselves",
+        )
+    };
+    let (dir, line) = (local_cluster::up(global).ok_or_else(elsewhere)?, Line::new(global));
+    let done = on_demand::maintain(&dir, |so_far| line.show(describe(so_far))).await?;
+    drop(line);
+    if global.json {
+        json::print(&done);
+    }
+    print_info(global, &describe(&done));
+    let report = local_cluster::report(&client, global).await?;
+    report.problems().iter().for_each(|problem| warn(global, &problem.text));
+    if !done.errors.is_empty() {
+        return Err(Exit::failure(format!("maintenance is incomplete: {}", done.errors.join("; "))));
+    }
+    if !report.settled() {
+        return Err(Exit::code(
+            exit::UNDER_TARGET,
+            "maintenance can do no more for now; `farshore status` has the next step",
+        ));
+    }
+    print_info(global, "No more maintenance is due.");
+    Ok(exit::OK)
+}
+
+fn describe(done: &Maintenance) -> String {
+    let Maintenance { shards_bad, shards_rebuilt, packs_degraded, .. } = done;
+    let (scrubbed, freed) = (count(done.shards_scrubbed, "shard"), Bytes(done.bytes_freed));
+    let left = if *packs_degraded > 0 {
+        format!("; {} degraded", count(*packs_degraded, "pack"))
+    } else {
+        String::new()
+    };
+    format!("Scrubbed {scrubbed}, found {shards_bad} bad, rebuilt {shards_rebuilt}, freed {freed}{left}.")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Maintenance>("maintain");
+    }
+}

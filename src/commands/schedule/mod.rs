@@ -1,0 +1,164 @@
+//! `farshore schedule`: creates, changes, lists and removes jobs, and shows their runs.
+
+mod run_now;
+
+use crate::agent::config::Job;
+use crate::agent::history::{History, Run};
+use crate::args::{Global, JobArgs, ScheduleArgs, ScheduleCommand};
+use crate::exit::{self, Exit};
+use crate::health::text::problem_lines;
+use crate::jobs::file::JobsFile;
+use crate::jobs::save::{self, Notes};
+use crate::jobs::view::{self, JobView};
+use crate::output::table::{Table, left, right};
+use crate::output::terminal::{print_info, warn};
+use crate::output::text::period;
+use crate::output::{json, zone};
+use farshore_core::units::Bytes;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// Runs `farshore schedule`.
+pub async fn run(args: ScheduleArgs, global: &Global) -> Result<u8, Exit> {
+    let mut file = JobsFile::read(args.config.as_deref())?;
+    match (args.command, args.job == JobArgs::default()) {
+        (None, false) => change(&mut file, args.job, global).await?,
+        (Some(_), false) => {
+            return Err(Exit::failure(
+                "give either a command or the settings of a job; write a path of that name as ./NAME",
+            ));
+        }
+        (None | Some(ScheduleCommand::List), _) => list(&file, global),
+        (Some(ScheduleCommand::Run { job }), _) => run_now::run(&file, choose(&file, job)?, global).await?,
+        (Some(ScheduleCommand::History { job }), _) => history(&file, job, global)?,
+        (Some(ScheduleCommand::Log { job, run }), _) => {
+            let history = History::of(&file.config.state, &choose(&file, job)?.name);
+            let number = run.or(history.runs().next().map(|run| run.number));
+            print!("{}", history.log(number.ok_or_else(|| Exit::failure("this job has not run yet"))?)?);
+        }
+        (Some(ScheduleCommand::Remove { job }), _) => {
+            let notes = save::remove(&mut file, &job, global).await?;
+            print_info(
+                global,
+                &format!("Removed job {job}. Its snapshots stay: farshore snapshots --tag job-{job}"),
+            );
+            tell(&notes, global);
+        }
+    }
+    Ok(exit::OK)
+}
+
+fn choose(file: &JobsFile, name: Option<String>) -> Result<&Job, Exit> {
+    match (name, &file.config.jobs[..]) {
+        (Some(name), _) => file.config.job(&name),
+        (None, [only]) => Ok(only),
+        (None, _) => Err(Exit::failure("name a job; `farshore schedule` lists them")),
+    }
+}
+
+async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(), Exit> {
+    let (name, notes) = save::save(file, args, global, true).await?;
+    let job = file.config.job(name.as_str())?;
+    let view = JobView::new(&file.config, job, global);
+    let or = |words: Vec<String>, none: &str| if words.is_empty() { none.into() } else { words.join(" ") };
+    let mut table = Table::new([left(""), left("")]);
+    table.row(["  backs up", &or(view.paths.clone(), "what its flags name")]);
+    table.row(["  runs", &format!("{}; next: {}", view.when(), view.next())]);
+    table.row(["  keeps", &or(job.keep.clone(), "every snapshot; see --keep-daily")]);
+    table.row([
+        "  notifies",
+        &or(file.config.notify.iter().map(ToString::to_string).collect(), "nobody; see --notify"),
+    ]);
+    print_info(global, &format!("Saved job {name} in {}\n{table}", file.path.display()));
+    if global.json {
+        json::print(&Jobs(vec![view]));
+    }
+    tell(&notes, global);
+    print_info(global, &format!("Try it now: farshore schedule run {name}"));
+    Ok(())
+}
+
+/// A crontab line must be seen, also with `--json` and `--quiet`.
+fn tell(notes: &Notes, global: &Global) {
+    notes
+        .info
+        .iter()
+        .for_each(|text| if global.json || global.quiet { warn(global, text) } else { println!("{text}") });
+    notes.warnings.iter().for_each(|text| warn(global, text));
+}
+
+fn list(file: &JobsFile, global: &Global) {
+    let jobs = JobView::all(file, global);
+    if global.json {
+        json::print(&Jobs(jobs));
+    } else if jobs.is_empty() {
+        println!("There is no job in {}; `farshore schedule PATH` creates one.", file.path.display());
+    } else {
+        println!("{}", view::table(&jobs, ""));
+        jobs.iter()
+            .flat_map(JobView::problems)
+            .for_each(|(text, next)| print!("\n{}", problem_lines("", &text, &next)));
+    }
+}
+
+fn history(file: &JobsFile, name: Option<String>, global: &Global) -> Result<(), Exit> {
+    let jobs =
+        name.map_or(Ok(&file.config.jobs[..]), |name| file.config.job(&name).map(std::slice::from_ref))?;
+    let mut runs: Vec<Run> = jobs
+        .iter()
+        .flat_map(|job| Vec::from_iter(History::of(&file.config.state, &job.name).runs()))
+        .collect();
+    runs.sort_by_key(|run| run.started_ms);
+    if global.json {
+        json::print(&Runs(runs));
+    } else if runs.is_empty() {
+        println!("Nothing has run yet.");
+    } else {
+        let mut table = Table::new([
+            left("JOB"),
+            right("RUN"),
+            left("STARTED"),
+            right("TOOK"),
+            right("SIZE"),
+            right("ADDED"),
+            left("RESULT"),
+        ]);
+        for run in &runs {
+            let size = |bytes| if run.snapshot_id.is_some() { Bytes(bytes).to_string() } else { "-".into() };
+            let result =
+                run.cause.as_ref().map_or(run.result().into(), |cause| format!("{}: {cause}", run.result()));
+            let (started, took) = (zone::time(run.started_ms), period(run.duration_ms));
+            table.row([
+                run.job.clone(),
+                run.number.to_string(),
+                started,
+                took,
+                size(run.bytes),
+                size(run.bytes_added),
+                result,
+            ]);
+        }
+        println!("{table}");
+    }
+    Ok(())
+}
+
+/// The output of `farshore schedule --json`: all jobs, or the one that was saved.
+#[derive(Serialize, JsonSchema)]
+struct Jobs(Vec<JobView>);
+
+/// The output of `farshore schedule history --json`: the runs, oldest first.
+#[derive(Serialize, JsonSchema)]
+struct Runs(Vec<Run>);
+
+#[cfg(test)]
+mod tests {
+    use crate::output::json::testing::assert_schema;
+
+    #[test]
+    fn schemas_are_current() {
+        assert_schema::<super::Jobs>("schedule");
+        assert_schema::<super::Runs>("schedule-history");
+        assert_schema::<super::Run>("schedule-run");
+    }
+}

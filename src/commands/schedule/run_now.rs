@@ -1,0 +1,90 @@
+//! `farshore schedule run`: asks for a run and follows it. If no agent runs, this process is the agent.
+
+use crate::agent::config::Job;
+use crate::agent::history::{History, Kind, Run};
+use crate::agent::requests::Request;
+use crate::agent::{self, Ended, Scope};
+use crate::args::Global;
+use crate::context::signals::stop_signal;
+use crate::exit::{self, Exit};
+use crate::jobs::file::JobsFile;
+use crate::output::json;
+use crate::output::progress::Line;
+use crate::output::terminal::{print_info, warn};
+use crate::output::text::{count, period};
+use farshore_core::units::Bytes;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const POLL: Duration = Duration::from_millis(250);
+
+pub(super) async fn run(file: &JobsFile, job: &Job, global: &Global) -> Result<(), Exit> {
+    let (state, line) = (&file.config.state, Line::new(global));
+    let (history, request) = (History::of(state, &job.name), Request::run(state, &job.name));
+    let before = history.runs().next().map_or(0, |run| run.number);
+    let own =
+        || history.runs().take_while(|run| run.number > before).filter(|run| run.kind == Kind::Backup).last();
+    Request::reload(state).submit().and_then(|()| request.submit())?;
+    let progress = async {
+        loop {
+            line.show(own().map_or("waiting for the agent".into(), |run| {
+                format!("{}, {}", count(run.files, "file"), Bytes(run.bytes))
+            }));
+            sleep(POLL).await;
+        }
+    };
+    let is_over = || !request.is_pending() && own().is_none_or(|run| run.exit_code.is_some());
+    let served = tokio::select! {
+        served = serve_until(file, is_over, global) => served,
+        () = progress => unreachable!("the progress never ends"),
+    };
+    drop(line);
+    served.inspect_err(|_| _ = request.take())?;
+    report(
+        &own()
+            .ok_or_else(|| Exit::failure(format!("the run could not be recorded in {}", state.display())))?,
+        global,
+    )
+}
+
+async fn serve_until(file: &JobsFile, is_over: impl Fn() -> bool, global: &Global) -> Result<(), Exit> {
+    let interrupted = || Err(Exit::code(exit::INTERRUPTED, "interrupted"));
+    let mut stop = std::pin::pin!(stop_signal());
+    while !is_over() {
+        match Box::pin(agent::serve(&file.path, Scope::Requested, global)).await? {
+            Ended::Stopped => return interrupted(),
+            Ended::Finished(undelivered) => undelivered.iter().for_each(|exit| warn(global, &exit.message)),
+            Ended::Busy => {}
+        }
+        tokio::select! {
+            _ = &mut stop => return interrupted(),
+            () = sleep(if is_over() { Duration::ZERO } else { POLL }) => {}
+        }
+    }
+    Ok(())
+}
+
+fn report(run: &Run, global: &Global) -> Result<(), Exit> {
+    if global.json {
+        json::print(run);
+    }
+    if run.has_failed() {
+        return Err(Exit::failure(format!(
+            "job {} failed: {}",
+            run.job,
+            run.cause.as_deref().unwrap_or_default()
+        )));
+    }
+    let (id, files, took) =
+        (run.snapshot_id.as_deref().unwrap_or_default(), count(run.files, "file"), period(run.duration_ms));
+    print_info(
+        global,
+        &format!(
+            "Saved snapshot {id:.8} in {took}: {files}, {}, {} added.",
+            Bytes(run.bytes),
+            Bytes(run.bytes_added)
+        ),
+    );
+    run.cause.iter().for_each(|cause| warn(global, cause));
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! `farshore setup`: creates a cluster that runs on demand, and its first repository.
+
+use crate::admin::repository;
+use crate::args::{Global, LayoutArgs, SetupArgs};
+use crate::context::home::Defaults;
+use crate::context::on_demand::Settings;
+use crate::context::{files, layout, local_cluster, profile, secret, spawn, store};
+use crate::exit::{self, Exit};
+use crate::output::json;
+use crate::output::terminal::{print_info, warn};
+use crate::up::run::{self, Mode};
+use crate::up::sheet;
+use crate::up::state::State;
+use farshore_bucket::environment::Environment;
+use farshore_client::{Client, Error, Secret};
+use farshore_core::level::FEATURE_LEVEL;
+use farshore_core::topology::{Name, Region};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::io::{IsTerminal, stdin};
+use std::path::Path;
+use std::time::Duration;
+
+/// How long a new cluster may take to reach its feature level, which decides the repository's format.
+const LEVEL_WAIT: Duration = Duration::from_secs(30);
+
+const STORES_HELP: &str =
+    "Name the places for your backups, one a line, and end with an empty line. With three, any one
+may be lost. Each is PROVIDER/REGION=ADDRESS, where you choose the label:
+  aws/eu=s3://bucket/farshore    b2/eu=rclone:b2:farshore    home/nas=/mnt/nas/farshore";
+
+/// Runs `farshore setup`. After an interruption it can be run again.
+pub async fn run(mut args: SetupArgs, global: &Global) -> Result<u8, Exit> {
+    args.dir = args.given_dir.clone().map_or_else(local_cluster::default_dir, Ok)?;
+    let (before, mut settings) = (State::load(&args.dir)?, Settings::load(&args.dir)?);
+    if let Some(name) = global.repo.as_ref().filter(|_| global.repo_typed) {
+        settings.repository = name.parse::<Name>().map_err(Exit::failure)?.into();
+    }
+    if before.is_none() && args.labelled_stores.is_empty() && stdin().is_terminal() {
+        args.labelled_stores = ask_for_stores()?;
+    }
+    // The key that another cluster gave this machine is no secret for a new one.
+    let joined_key = Defaults::load().ok().flatten().and_then(|defaults| defaults.key_file);
+    let global = &Global {
+        key_file: global.key_file.clone().filter(|file| Some(file) != joined_key.as_ref()),
+        ..global.clone()
+    };
+    // A prompt comes after the tests of the stores, and any other source before them.
+    let is_new = before.is_none() && !args.recover && !args.labelled_stores.is_empty();
+    let is_unattended = secret::is_given(global) || !stdin().is_terminal();
+    let secret = (is_new && is_unattended).then(|| secret::for_new_repository(global)).transpose()?;
+    let old_sheet = files::read(&args.dir.join(sheet::FILE)).ok();
+
+    let dir = run::run(&args, Mode::Setup, global).await?;
+    settings.environment = spawn::inherited(&Environment::of_process());
+    settings.save(&dir)?;
+    let own = Global { profile: Some(dir.join("profile.toml")), ..global.clone() };
+    let client = profile::connect(&own).await?;
+    if !global.repo_typed {
+        settings.repository = existing_or(&client, settings.repository).await?;
+        settings.save(&dir)?;
+    }
+    create_if_missing(&client, &settings.repository, secret, global).await?;
+    let state = State::load(&dir)?
+        .ok_or_else(|| Exit::failure(format!("{} was removed meanwhile", dir.display())))?;
+    sheet::refresh(&dir, &state)?;
+    make_default(&dir, &settings.repository, global)?;
+
+    let path = dir.join(sheet::FILE);
+    if global.json {
+        let (dir, recovery_sheet) = (dir.display().to_string(), path.display().to_string());
+        json::print(&Output { dir, repository: settings.repository, recovery_sheet });
+    } else if old_sheet == files::read(&path).ok() {
+        print_info(
+            global,
+            &format!("Backups are set up. The recovery sheet is unchanged:\n  {}", path.display()),
+        );
+    } else {
+        let next = if is_new { "backup PATH" } else { "status" };
+        let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
+        print_info(global, &format!("{advice}\n  {}\nNext: farshore {next}", path.display()));
+    }
+    Ok(exit::OK)
+}
+
+fn ask_for_stores() -> Result<Vec<String>, Exit> {
+    eprintln!("{STORES_HELP}");
+    let mut stores = Vec::new();
+    loop {
+        eprint!("store {}: ", stores.len() + 1);
+        let Some(Ok(line)) = stdin().lines().next() else {
+            return Err(Exit::code(exit::INTERRUPTED, "the input has ended; nothing was changed"));
+        };
+        // The manual quotes addresses for the shell.
+        let line = line.trim().trim_matches(['\'', '"']);
+        match store::parse(line) {
+            _ if line.is_empty() => return Ok(stores),
+            Ok((Some(label), _)) if label.parse::<Region>().is_ok() => stores.push(line.into()),
+            Ok((_, store)) => eprintln!("It needs a label of two parts, such as home/nas={store}"),
+            Err(exit) => eprintln!("{}", exit.message),
+        }
+    }
+}
+
+/// The repository to make the default. A recovered or adopted cluster may have others than `usual`.
+async fn existing_or(client: &Client, usual: String) -> Result<String, Exit> {
+    let names: Vec<String> =
+        client.operator()?.repositories().await?.iter().map(|known| known.name.to_string()).collect();
+    match &names[..] {
+        _ if names.is_empty() || names.contains(&usual) => Ok(usual),
+        [only] => Ok(only.clone()),
+        _ => Err(Exit::failure(format!(
+            "the repositories are {}; run this again with -r NAME to choose the default",
+            names.join(", ")
+        ))),
+    }
+}
+
+async fn create_if_missing(
+    client: &Client,
+    name: &str,
+    secret: Option<Secret>,
+    global: &Global,
+) -> Result<(), Exit> {
+    match client.find_repository(name).await {
+        Err(Error::RepositoryMissing(_)) => {}
+        found => return Ok(found.map(drop)?),
+    }
+    if !secret::is_given(global) {
+        eprintln!("Choose a passphrase. Without it, nobody can read or restore the backups.");
+    }
+    let again = |exit: Exit| Exit::code(exit.code, format!("{}. Run this command again", exit.message));
+    let secret = secret.map_or_else(|| secret::for_new_repository(global).map_err(again), Ok)?;
+    let levelled = async {
+        while client.status().await.is_ok_and(|status| status.feature_level < FEATURE_LEVEL) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let _ = tokio::time::timeout(LEVEL_WAIT, levelled).await;
+    let (_, policy) =
+        repository::create(client, name, secret, None, layout::config(&LayoutArgs::default())?).await?;
+    let scheme = client.scheme_for(&policy).await?;
+    let survives = match (policy.providers, policy.regions) {
+        (0, 0) => "does NOT survive the loss of its store",
+        (0, _) => "survives the loss of any one store, but NOT of their provider",
+        _ => "survives the loss of any one provider",
+    };
+    let overhead = scheme.n() as f64 / scheme.k() as f64;
+    print_info(
+        global,
+        &format!(
+            "Created the repository {name}. It {survives},\nat {overhead:.1} times the size of the compressed data."
+        ),
+    );
+    Ok(())
+}
+
+fn make_default(dir: &Path, repository: &str, global: &Global) -> Result<(), Exit> {
+    let profile = dir.join("profile.toml");
+    let old = Defaults::load().ok().flatten();
+    if let Some(other) =
+        global.profile.as_ref().filter(|given| given.canonicalize().is_ok_and(|given| given != profile))
+    {
+        let what = if global.is_default_profile {
+            "is no longer the default, but scheduled jobs keep it"
+        } else {
+            "is given, and overrides the new default"
+        };
+        warn(global, &format!("the profile {} {what}", other.display()));
+    }
+    let key_file =
+        old.filter(|old| old.profile == profile && old.repository == repository).and_then(|old| old.key_file);
+    Defaults { profile, repository: repository.into(), key_file }.save()
+}
+
+/// The output of `farshore setup --json`.
+#[derive(Serialize, JsonSchema)]
+struct Output {
+    /// The cluster's directory.
+    dir: String,
+    /// Name of the default repository.
+    repository: String,
+    /// Path of the recovery sheet.
+    recovery_sheet: String,
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("setup");
+    }
+}

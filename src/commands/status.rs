@@ -1,0 +1,139 @@
+//! `farshore status`: whether the data is safe, and when it was last backed up. It needs no passphrase.
+
+use crate::args::Global;
+use crate::context::profile;
+use crate::exit::{self, Exit};
+use crate::health::codes::Severity;
+use crate::health::jobs::row;
+use crate::health::json::severities;
+use crate::health::text::problem_lines;
+use crate::jobs::assessment::{Assessment, Problem};
+use crate::jobs::view::{self, JobView};
+use crate::output::json::{self, Time};
+use crate::output::table::{Table, left};
+use crate::output::text::{ago, count};
+use crate::output::zone;
+use farshore_client::Client;
+use farshore_core::host::{WallClock, real::SystemClock};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// More jobs of other machines do not fit a screen.
+const OTHER_JOBS_MAX: usize = 8;
+
+/// Runs `farshore status`.
+pub async fn run(global: &Global) -> Result<u8, Exit> {
+    let client = profile::connect(global).await?;
+    let mut all = Assessment::load(&client, global).await?;
+    let last = last_backup(&client, global).await;
+    // Other repositories may have data.
+    if matches!(last, Ok(None)) && all.severity < Severity::Error {
+        (all.severity, all.verdict) = (Severity::Warn, "Nothing is backed up yet.".into());
+    }
+    if let Err(exit @ Exit { code: exit::NO_REPOSITORY, .. }) = last {
+        return Err(exit);
+    }
+    if global.json {
+        json::print(&Output::new(all, last.ok().flatten()));
+    } else {
+        print!("{}", text(&all, last));
+    }
+    Ok(exit::OK)
+}
+
+async fn last_backup(client: &Client, global: &Global) -> Result<Option<u64>, Exit> {
+    let repo = client.find_repository(profile::repo_name(global)?).await?.id();
+    Ok(client.last_commit_ms(repo).await?)
+}
+
+fn text(all: &Assessment, last: Result<Option<u64>, Exit>) -> String {
+    let (report, now) = (&all.report, SystemClock.now_ms());
+    let last = match last {
+        Ok(Some(at)) => format!("{}, at {}", ago(now.saturating_sub(at)), zone::time(at)),
+        Ok(None) => "never; make the first with `farshore backup PATH`".into(),
+        Err(exit) => format!("unknown ({})", exit.message),
+    };
+    let mut out = format!("{}\nLast backup: {last}\n", all.verdict);
+    out.extend(report.protection().describe().map(|[verdict, _]| format!("Object Lock: {verdict}\n")));
+    if !all.problems.is_empty() {
+        out += "\nNeeds attention\n";
+        out.extend(all.problems.iter().map(|problem| problem_lines("  - ", &problem.text, &problem.next)));
+    }
+    if !report.stores().is_empty() {
+        out += &format!("\nStores\n{}", report.store_table(false));
+    }
+    let others = all.other_jobs();
+    if !all.own_jobs.is_empty() {
+        out += &format!("\nJobs\n{}\n", view::table(&all.own_jobs, "  "));
+    } else if others.is_empty() && all.known_jobs.is_ok() {
+        out += "\nNo backup is scheduled; `farshore schedule PATH` sets up a nightly one.\n";
+    }
+    if others.len() > OTHER_JOBS_MAX {
+        out += &format!("\n`farshore agent status` lists {}.\n", count(others.len() as u64, "other job"));
+    } else if !others.is_empty() {
+        let mut table = Table::new(["  JOB", "REPOSITORY", "STATE", "LAST GOOD"].map(left));
+        for [job, repository, state, saved, ..] in others.iter().map(|known| row(known, now)) {
+            table.row([format!("  {job}"), repository, state, saved]);
+        }
+        out += &format!("\nJobs of other agents\n{table}\n");
+    }
+    out
+}
+
+/// The output of `farshore status --json`.
+#[derive(Serialize, JsonSchema)]
+struct Output {
+    /// The severity of the worst problem.
+    #[schemars(extend("enum" = severities()))]
+    severity: &'static str,
+    /// Whether the data is safe, in one sentence.
+    verdict: String,
+    /// When the repository's newest snapshot was saved; null if there is none, or that is unknown.
+    last_backup: Option<Time>,
+    /// What needs attention.
+    problems: Vec<Problem>,
+    /// The stores, if the whole cluster is on this machine.
+    stores: Vec<Store>,
+    /// This user's jobs.
+    jobs: Vec<JobView>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Store {
+    /// Its provider and region.
+    label: String,
+    /// Its URL or directory.
+    address: String,
+    /// Its state.
+    #[schemars(extend("enum" = ["ok", "slow", "full", "leaving", "damaged", "unknown", "down", "lost"]))]
+    state: &'static str,
+    /// Bytes of its shards; null if it does not answer.
+    used: Option<u64>,
+}
+
+impl Output {
+    fn new(all: Assessment, last_ms: Option<u64>) -> Self {
+        let stores = all.report.stores().into_iter().map(|store| Store {
+            label: store.info.label.clone(),
+            address: store.info.address.clone(),
+            state: store.state(),
+            used: store.used(),
+        });
+        Output {
+            severity: all.severity.word(),
+            verdict: all.verdict,
+            last_backup: last_ms.map(Time::from_ms),
+            problems: all.problems,
+            stores: stores.collect(),
+            jobs: all.own_jobs,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn schema_is_current() {
+        crate::output::json::testing::assert_schema::<super::Output>("status");
+    }
+}

@@ -1,0 +1,153 @@
+//! What this machine's files say about the profile's cluster: its directory, its stores, and why its
+//! jobs have failed.
+
+use super::files::{self, shell_word};
+use super::home::{self, Defaults};
+use super::on_demand;
+use super::store::Store;
+use crate::args::Global;
+use crate::exit::{self, Exit};
+use crate::health::machine::{JobCause, Machine, StoreInfo};
+use crate::health::report::{Report, load_report};
+use farshore_client::Client;
+use farshore_client::local::{profile, read_text};
+use farshore_core::topology::Name;
+use farshore_proto::profile::up_dir;
+use serde::Deserialize;
+use std::path::{Path, PathBuf};
+
+/// The state of `farshore up`. It marks a directory that `dev` must not touch.
+pub(crate) const UP_FILE: &str = "up.toml";
+/// Holds a [`JobCause`] for each failed job. The catalogue gets none, because it is not encrypted.
+pub(crate) const CAUSES_DIR: &str = "failed-jobs";
+
+/// The directory of `up` or `dev` that the profile is in, or was copied from.
+pub(crate) fn dir(global: &Global) -> Option<PathBuf> {
+    dir_of(global.profile.as_ref()?)
+}
+
+fn dir_of(path: &Path) -> Option<PathBuf> {
+    let path = path.canonicalize().ok().filter(|path| path.is_file())?;
+    let (cluster, named) = (profile(&path).ok()?.cluster, up_dir(&read_text(&path).ok()?));
+    let is_cluster = |dir: &&Path| {
+        [UP_FILE, "nodes.json"].iter().any(|name| dir.join(name).exists())
+            && profile(&dir.join("profile.toml")).is_ok_and(|own| own.cluster == cluster)
+    };
+    path.parent().into_iter().chain(named.as_deref()).find(is_cluster).map(Path::to_owned)
+}
+
+/// Like [`dir`], but only for a cluster of `up` or `setup`.
+pub(crate) fn up(global: &Global) -> Option<PathBuf> {
+    dir(global).filter(|dir| dir.join(UP_FILE).exists())
+}
+
+/// The directory for `up` and `setup` without `--dir`.
+pub(crate) fn default_dir() -> Result<PathBuf, Exit> {
+    Defaults::load()?.and_then(|defaults| dir_of(&defaults.profile)).map_or_else(home::cluster_dir, Ok)
+}
+
+/// ` --dir DIR` for a command in a message, unless that is the default.
+pub(crate) fn dir_flag(dir: &Path) -> String {
+    if default_dir().is_ok_and(|default| default == dir) {
+        String::new()
+    } else {
+        format!(" --dir {}", shell_word(dir))
+    }
+}
+
+/// The error for a cluster of `up` on this machine, if that does not run.
+pub(crate) fn stopped(global: &Global) -> Option<Exit> {
+    let dir = up(global).filter(|dir| !on_demand::is_running(dir) && dir.join("lock").exists())?;
+    let message =
+        format!("the cluster on this machine is not running; start it with: farshore up{}", dir_flag(&dir));
+    Some(Exit::code(exit::UNAVAILABLE, message))
+}
+
+/// Whether the cluster on this machine has stopped, or has failed to start. Its error then names the cause.
+pub(crate) fn is_off(global: &Global) -> bool {
+    stopped(global).is_some()
+        || up(global).is_some_and(|dir| on_demand::is_enabled(&dir) && !dir.join("cluster.json").exists())
+}
+
+/// Fetches the cluster's status, and evaluates it with what this machine knows.
+pub(crate) async fn report(client: &Client, global: &Global) -> Result<Report, Exit> {
+    let report = load_report(client).await?;
+    let machine =
+        up(global).filter(|_| global.stores.is_empty()).and_then(|dir| describe(&dir)).unwrap_or_default();
+    Ok(report.on_machine(Machine { causes: causes(global), ..machine }))
+}
+
+/// The part of `up.toml` that names the stores.
+#[derive(Deserialize)]
+struct UpFile {
+    stores: Vec<Member>,
+    witness: Option<Node>,
+}
+
+#[derive(Deserialize)]
+struct Member {
+    label: String,
+    store: Store,
+    nodes: Vec<Node>,
+}
+
+/// The part of `cluster.json` that says why nodes do not run.
+#[derive(Deserialize, Default)]
+struct ClusterFile {
+    nodes: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Node {
+    name: String,
+    error: Option<String>,
+}
+
+fn describe(dir: &Path) -> Option<Machine> {
+    let up: UpFile = files::read_toml(&dir.join(UP_FILE)).ok()?;
+    let running: ClusterFile = read_json(&dir.join("cluster.json")).unwrap_or_default();
+    let info = |Member { label, store, nodes }| {
+        let names: Vec<String> = nodes.into_iter().map(|node| node.name).collect();
+        let error = running
+            .nodes
+            .iter()
+            .filter(|node| names.contains(&node.name))
+            .find_map(|node| node.error.clone());
+        StoreInfo { label, address: store.address(), absence: store.absence(), error, nodes: names }
+    };
+    Some(Machine {
+        stores: up.stores.into_iter().map(info).collect(),
+        witness: up.witness.map(|node| node.name),
+        is_on_demand: on_demand::maintained_ms(dir).is_some(),
+        dir_flag: dir_flag(dir),
+        causes: Vec::new(),
+    })
+}
+
+fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
+    serde_json::from_str(&read_text(path).ok()?).ok()
+}
+
+fn causes_dir(global: &Global) -> Option<PathBuf> {
+    let is_default =
+        || Defaults::load().ok().flatten().is_some_and(|defaults| Some(defaults.profile) == global.profile);
+    Some(dir(global).or_else(|| home::state_dir().ok().filter(|_| is_default()))?.join(CAUSES_DIR))
+}
+
+fn causes(global: &Global) -> Vec<JobCause> {
+    let files = causes_dir(global).and_then(|dir| dir.read_dir().ok());
+    files.into_iter().flatten().flatten().filter_map(|file| read_json(&file.path())).collect()
+}
+
+/// Records why a job has failed, or with `None` that it has not. The job's history has the cause in any case.
+pub(crate) fn note_cause(global: &Global, job: &Name, failure: Option<&Exit>) {
+    let repo = global.repo.as_deref().and_then(|name| name.parse::<Name>().ok());
+    let Some((dir, repo)) = causes_dir(global).zip(repo) else { return };
+    let path = dir.join(format!("{repo}+{job}.json"));
+    let Some(Exit { code, message }) = failure else { return drop(std::fs::remove_file(path)) };
+    let cause = JobCause { repo: repo.into(), job: job.to_string(), code: *code, text: message.clone() };
+    let text = crate::output::json::to_value(&cause).to_string();
+    if let Err(exit) = files::make_dir(&dir).and_then(|()| files::write(&path, &text, true)) {
+        tracing::debug!(error = %exit.message, "the status will lack the cause of this failure");
+    }
+}

@@ -1,0 +1,55 @@
+//! Starts this program again, for work that outlives the command.
+
+use crate::exit::Exit;
+use farshore_bucket::environment::Environment;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Stdio;
+use tokio::process::Command;
+
+/// The variables without which a store that passed its test could fail under cron or systemd.
+const INHERITED: [&str; 8] = [
+    "PATH",
+    "XDG_CONFIG_HOME",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "ALL_PROXY",
+    "NO_PROXY",
+];
+
+/// The variables to save for a later start.
+pub(crate) fn inherited(env: &Environment) -> BTreeMap<String, String> {
+    let pair = |(name, value): (&String, &String)| {
+        let file = std::path::absolute(value).ok().filter(|_| name == "SSL_CERT_FILE");
+        (name.clone(), file.map_or(value.clone(), |file| file.display().to_string()))
+    };
+    env.0.iter().filter(|(name, _)| INHERITED.contains(&&*name.to_uppercase())).map(pair).collect()
+}
+
+/// The path of this program, or of the upgrade that has replaced it.
+pub(crate) fn program() -> Result<PathBuf, Exit> {
+    let path =
+        std::env::current_exe().map_err(|e| Exit::failure(format!("cannot find this program: {e}")))?;
+    Ok(path.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map_or(path.clone(), PathBuf::from))
+}
+
+/// This program in a session of its own, with none of this process's open files. Cron would wait for
+/// an inherited pipe, and `flock` would keep its lock.
+pub(crate) fn detached() -> Result<Command, Exit> {
+    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<i32> =
+        open.filter_map(|fd| fd.file_name().to_str()?.parse().ok()).filter(|fd| *fd > 2).collect();
+    let mut command = Command::new(program()?);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    #[expect(unsafe_code, reason = "there is no safe way to run code between fork and exec")]
+    // SAFETY: the closure makes only async-signal-safe system calls. One on a closed descriptor fails.
+    unsafe {
+        command.pre_exec(move || {
+            open.iter().for_each(|fd| _ = libc::fcntl(*fd, libc::F_SETFD, libc::FD_CLOEXEC));
+            Ok(rustix::process::setsid().map(drop)?)
+        });
+    }
+    Ok(command)
+}

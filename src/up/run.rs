@@ -1,0 +1,442 @@
+//! The flow of `up` and `setup`: plans the cluster, writes its files, and runs it.
+
+use crate::args::{Global, SetupArgs};
+use crate::context::control::{self, Connection, Reply, Request};
+use crate::context::offline::as_of;
+use crate::context::on_demand;
+use crate::context::paths::refuse_address;
+use crate::context::signals::stop_signal;
+use crate::context::store::Store;
+use crate::cost;
+use crate::exit::{self, Exit};
+use crate::notify::Target;
+use crate::output::table::{Table, left};
+use crate::output::terminal::{print_info, warn};
+use crate::provision::directory::{self, POLL, shell_quoted};
+use crate::provision::setup::node_dir;
+use crate::up::host::Host;
+use crate::up::state::{Member, State};
+use crate::up::supervisor::Supervisor;
+use crate::up::{change, drain, idle, layout, local, probe, read_prices, recover, sheet, update};
+use farshore_client::Client;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long `--recover` lets an existing cluster try to start.
+const RESUME_WAIT: Duration = Duration::from_secs(60);
+
+/// How long a start waits to record the stores' prices.
+const PRICES_WAIT: Duration = Duration::from_secs(10);
+
+/// How long a start waits for a store that was down, so that the next backup can use it.
+const RETURN_WAIT: Duration = Duration::from_secs(5);
+
+const AFTER_RECOVERY: &str = "The stores hold no settings of the lost machine. Set up again what you had:
+  notifications       --notify
+  scheduled backups   farshore schedule
+  other machines      --advertise, then farshore invite
+  your own settings   --set, --systemd-unit, and store options such as lock, class and capacity";
+
+/// For how long a cluster runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Until it is stopped.
+    Serve,
+    /// Until no client is left.
+    OnDemand,
+    /// Until the stores that are leaving are empty.
+    Setup,
+    /// Only to see whether it needs a recovery. `is_silent` keeps standard output free for a unit.
+    Prepare { is_silent: bool },
+}
+
+/// Why a cluster has stopped.
+enum Ended {
+    /// As the operator wished.
+    Stopped,
+    /// It cannot go on from its directory, for this reason.
+    NeedsRecovery(String),
+}
+
+/// Returns the cluster's absolute directory, once it has stopped.
+pub(crate) async fn run(args: &SetupArgs, mode: Mode, global: &Global) -> Result<PathBuf, Exit> {
+    refuse_address("--dir", &args.dir)?;
+    if mode != Mode::OnDemand {
+        check_owner(&args.dir)?;
+    }
+    if matches!(mode, Mode::Serve | Mode::Setup) && change_notifications(args).await? {
+        print_info(global, "The running cluster has changed its notifications.");
+        return args.dir.canonicalize().map_err(Exit::failure);
+    }
+    let no_starts = if mode == Mode::OnDemand { None } else { on_demand::displace(&args.dir).await? };
+    // An existing cluster is locked before its state is read. A new directory is created only after
+    // its stores have passed their tests.
+    let claimed = match State::load(&args.dir)? {
+        Some(_) => Some(directory::claim(&args.dir, "up").await?),
+        None => None,
+    };
+    drop(no_starts);
+    let saved = State::load(&args.dir)?;
+    let is_new = saved.is_none();
+    if is_new {
+        check_unused(&args.dir, args.labelled_stores.is_empty())?;
+    }
+    let recovers = args.recover && !may_resume(args, saved.as_ref(), global)?;
+    let (state, has_new_stores) = if recovers {
+        (recover::plan(args, saved, global).await?, true)
+    } else {
+        plan(args, saved, global).await?
+    };
+    let (dir, _lock) = match claimed {
+        Some(claimed) => claimed,
+        None => claim_new(&args.dir).await?,
+    };
+    if recovers && is_new && mode != (Mode::Prepare { is_silent: true }) {
+        print_info(global, &format!("{AFTER_RECOVERY}\n"));
+    }
+    let mut ended = start(&dir, state, has_new_stores, args, mode, global).await?;
+    if let Ended::NeedsRecovery(why) = &ended
+        && args.recover
+        && !recovers
+        // A second rollback would hide the backups since the first.
+        && global.as_of.is_none()
+    {
+        print_info(global, &format!("Recovering from the stores, because {why}."));
+        let state = recover::plan(args, State::load(&dir)?, global).await?;
+        ended = start(&dir, state, true, args, mode, global).await?;
+    }
+    match ended {
+        Ended::Stopped => Ok(dir),
+        Ended::NeedsRecovery(why) => Err(Exit::failure(format!(
+            "{why}. Start the current directory if you still have it, or continue from the stores with: \
+             farshore {} --dir {} --recover",
+            if matches!(mode, Mode::OnDemand | Mode::Setup) { "setup" } else { "up" },
+            shell_quoted(&dir)
+        ))),
+    }
+}
+
+/// Files that another user created would keep the owner's commands from starting the cluster.
+fn check_owner(dir: &Path) -> Result<(), Exit> {
+    let is_foreign = dir.metadata().is_ok_and(|dir| dir.uid() != rustix::process::geteuid().as_raw());
+    if is_foreign && on_demand::is_enabled(dir) {
+        return Err(Exit::failure(format!(
+            "{} belongs to another user; run this command as that user",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Passes `--notify` to an `up` that is running, if that is the only change. Returns whether it did.
+async fn change_notifications(args: &SetupArgs) -> Result<bool, Exit> {
+    let SetupArgs { labelled_stores, remove, recover, advertise, settings, notify, .. } = args;
+    let changes_stores = !labelled_stores.is_empty() || !remove.is_empty() || *recover;
+    if notify.is_empty() || changes_stores || advertise.is_some() || !settings.is_empty() {
+        return Ok(false);
+    }
+    let targets = Target::from_arguments(notify)?.iter().map(|target| target.secret_text().into()).collect();
+    let Ok(mut connection) = Connection::ask(&args.dir, &Request::Notify(targets)).await else {
+        return Ok(false);
+    };
+    match connection.receive().await {
+        Some(Reply::Refused(why)) => Err(Exit::failure(why)),
+        reply => Ok(reply.is_some()),
+    }
+}
+
+/// Whether `--recover` first tries the saved cluster. A command that has recovered can then be
+/// repeated, without new keys each time.
+fn may_resume(args: &SetupArgs, saved: Option<&State>, global: &Global) -> Result<bool, Exit> {
+    let Some(saved) = saved else { return Ok(false) };
+    if let Some(at_ms) = as_of::time(global)? {
+        return Ok(saved.recovered_as_of == Some(at_ms)
+            && saved.recovery.as_ref().is_none_or(|unfinished| unfinished.as_of.is_none()));
+    }
+    let is_saved = |store: &Store| saved.stores.iter().any(|member| member.store.location == store.location);
+    let has_keys = saved.nodes().all(|(_, node)| node_dir(&args.dir, &node.name).exists());
+    let is_whole = has_keys && layout::CLUSTER_FILES.iter().all(|name| args.dir.join(name).exists());
+    Ok(is_whole
+        && global.history.is_none()
+        && change::given_stores(args)?.iter().all(|(_, store)| is_saved(store)))
+}
+
+/// Writes the cluster's files, finishes a pending recovery, and runs the cluster.
+async fn start(
+    dir: &Path,
+    mut state: State,
+    has_new_stores: bool,
+    args: &SetupArgs,
+    mode: Mode,
+    global: &Global,
+) -> Result<Ended, Exit> {
+    layout::write(dir, &mut state)?;
+    if mode != Mode::OnDemand {
+        sheet::refresh(dir, &state)?;
+    }
+    if has_new_stores && mode != (Mode::Prepare { is_silent: true }) {
+        describe(&state, global)?;
+    }
+    if mode != Mode::OnDemand {
+        warn_of_stores(&state, global);
+    }
+    let is_trial = args.recover && state.recovery.is_none();
+    if let Some(recovery) = &state.recovery {
+        tokio::select! {
+            biased;
+            _ = stop_signal() => return Err(Exit::code(exit::INTERRUPTED, "interrupted; run this command again")),
+            recovered = recover::run(dir, &state, recovery.accept_less || args.accept_less, global) => recovered?,
+        }
+        state.recovery = None;
+        state.save(dir)?;
+    }
+    let has_work = match mode {
+        Mode::Serve | Mode::OnDemand => true,
+        Mode::Setup => state.stores.iter().any(|member| member.leaving),
+        Mode::Prepare { .. } => false,
+    };
+    if has_work || is_trial {
+        Box::pin(supervise(dir, &state, mode, is_trial, global)).await
+    } else {
+        Ok(Ended::Stopped)
+    }
+}
+
+/// Runs the nodes, and answers on the control socket.
+async fn supervise(
+    dir: &Path,
+    state: &State,
+    mode: Mode,
+    is_trial: bool,
+    global: &Global,
+) -> Result<Ended, Exit> {
+    let listener = match control::listen(dir) {
+        Err(why) if on_demand::is_enabled(dir) => {
+            return Err(Exit::failure(format!("cannot create a socket in {}: {why}", dir.display())));
+        }
+        listener => {
+            listener.inspect_err(|error| tracing::warn!(%error, "cannot create the control socket")).ok()
+        }
+    };
+    let supervisor = Supervisor::start(dir, state)?;
+    let host = Host::new(dir, state, &supervisor, mode == Mode::OnDemand, global);
+    let ready_then_serve = async {
+        let client = tokio::select! {
+            biased;
+            client = wait_until_ready(dir, state, &supervisor, global) => client?,
+            why = cannot_start(state, &supervisor, is_trial) => return Ok(Ended::NeedsRecovery(why)),
+            why = host.stalled(), if matches!(mode, Mode::OnDemand | Mode::Setup) && !is_trial => {
+                return Err(Exit::code(exit::UNAVAILABLE, why));
+            }
+        };
+        host.set_ready();
+        if is_trial && !matches!(mode, Mode::Prepare { .. }) {
+            print_info(
+                global,
+                "The cluster in this directory has started, so it is resumed and not recovered.",
+            );
+        }
+        serve(dir, state.clone(), &client, &supervisor, mode, global).await.map(|()| Ended::Stopped)
+    };
+    let ended = tokio::select! {
+        biased;
+        stopped = stop_signal() => stopped.and(match mode {
+            Mode::Setup => Err(Exit::code(exit::INTERRUPTED, "interrupted; run `farshore setup` to continue")),
+            _ => Ok(Ended::Stopped),
+        }),
+        why = supervisor.run() => Ok(Ended::NeedsRecovery(format!("this directory is older than its stores: {why}"))),
+        () = host.answer(listener) => Ok(Ended::Stopped),
+        () = host.notify(), if mode == Mode::Serve => Ok(Ended::Stopped),
+        idle = idle::wait(&host), if mode == Mode::OnDemand => idle.map(|()| Ended::Stopped),
+        ended = ready_then_serve => ended,
+    };
+    if mode == Mode::Serve {
+        print_info(global, "Stopping.");
+    }
+    supervisor.stop().await;
+    ended
+}
+
+/// Resolves with the reason if waiting for the cluster is of no use.
+async fn cannot_start(state: &State, supervisor: &Supervisor, is_trial: bool) -> String {
+    let (began, mut has_read_stores) = (Instant::now(), false);
+    while !is_trial || began.elapsed() < RESUME_WAIT {
+        if supervisor.is_failing()
+            && !std::mem::replace(&mut has_read_stores, true)
+            && recover::is_taken_over(state).await
+        {
+            return "a recovered cluster has taken over the stores of this directory".into();
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    "the cluster in this directory does not start".into()
+}
+
+/// Works out the new state and tests the new stores. Also returns whether there are any, or new locks.
+async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result<(State, bool), Exit> {
+    let (given, is_new) = (change::given_stores(args)?, saved.is_none());
+    let mut state = saved.unwrap_or_else(State::new);
+    state.configure(args)?;
+    update::follow_moves(&args.dir, &mut state, &given, global).await?;
+    let before = state.stores.clone();
+    let added = state.merge(given, &args.remove)?;
+    update::confirm(&args.dir, &before, &mut state, global).await?;
+    let found = probe::inspect(&added).await?;
+    as_of::suggest(added.iter().map(|(_, store)| store), global).await;
+    if let Some((_, (_, store))) = found.iter().zip(&added).find(|(nodes, _)| !nodes.is_empty()) {
+        let advice = if is_new {
+            "If that cluster is lost, take its stores over with --recover"
+        } else {
+            "If it was a store of this cluster, take it back with --recover and without --remove"
+        };
+        return Err(Exit::failure(format!(
+            "{store} holds the shards of a cluster already. {advice}; otherwise give another prefix or directory"
+        )));
+    }
+    let is_only = is_new && added.len() == 1;
+    for (label, store) in added.iter().cloned() {
+        state.add(label, store, Vec::new(), is_only)?;
+    }
+    state.add_witness_if_needed()?;
+    layout::check(&args.dir, &state)?;
+    probe::try_writing(&added).await?;
+    let has_new_lock = before.iter().zip(&state.stores).any(|(old, new)| old.store.lock != new.store.lock);
+    Ok((state, has_new_lock || !added.is_empty()))
+}
+
+/// Refuses a directory whose CA a new cluster would overwrite.
+fn check_unused(dir: &Path, has_no_stores: bool) -> Result<(), Exit> {
+    if layout::CLUSTER_FILES.iter().any(|name| dir.join(name).exists()) {
+        return Err(Exit::failure(format!(
+            "{} holds a cluster that `up` did not create; give a new --dir",
+            dir.display()
+        )));
+    }
+    if has_no_stores {
+        return Err(Exit::failure(format!(
+            "{} holds no cluster; to create one, name its stores, as in aws/eu=s3://bucket/x home/nas=/mnt/nas/x",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
+async fn claim_new(dir: &Path) -> Result<(PathBuf, [std::fs::File; 2]), Exit> {
+    let claimed = directory::claim(dir, "up").await?;
+    // Another `up` may have used the directory meanwhile.
+    check_unused(dir, false)?;
+    Ok(claimed)
+}
+
+/// Prints the stores, and what their buckets cost.
+fn describe(state: &State, global: &Global) -> Result<(), Exit> {
+    let mut table = Table::new(["STORE", "LOCATION"].map(left));
+    state.staying().for_each(|member| table.row([member.label.as_str(), &member.store.address()]));
+    print_info(global, &format!("{table}\n"));
+    let priced = |member: &Member| cost::Store {
+        label: member.label.clone(),
+        bucket: member.store.bucket(&Default::default()),
+        nodes: member.nodes.len(),
+    };
+    let stores: Vec<cost::Store> = state.staying().map(priced).collect();
+    if state.staying().any(|member| member.store.url().is_some() || !member.store.prices.is_empty()) {
+        let prices: Vec<_> = state.staying().map(|member| member.store.prices()).collect();
+        match cost::estimate_at(&stores, &prices, &layout::settings(state, true)?, cost::Usage::default()) {
+            Ok(estimate) => {
+                let locks = state.staying().map(|member| member.store.lock);
+                print_info(global, &format!("{}\n", estimate.with_locks(locks)))
+            }
+            Err(exit) => warn(global, &exit.message),
+        }
+    }
+    Ok(())
+}
+
+/// Warns of stores that would fail together, and of saved keys that will expire.
+fn warn_of_stores(state: &State, global: &Global) {
+    if state.staying().map(|member| &member.label).collect::<BTreeSet<_>>().len() == 1 {
+        warn(
+            global,
+            "there is only one store, and its loss is not survived; run this command again with another",
+        );
+    }
+    local::shared_devices(state).iter().for_each(|shared| warn(global, shared));
+    for Member { label, store, .. } in state.staying().filter(|member| member.store.credentials.is_none()) {
+        for name in ["AWS_SESSION_TOKEN", "AZURE_STORAGE_TOKEN"]
+            .iter()
+            .filter(|name| store.variables.contains_key(**name))
+        {
+            let advice = "give the store again with long-term keys or a profile";
+            warn(
+                global,
+                &format!("store {label} uses the saved {name}, which expires within hours; {advice}"),
+            );
+        }
+    }
+}
+
+/// Announces the cluster, and removes the stores that are leaving. Returns when the mode's work is done.
+async fn serve(
+    dir: &Path,
+    mut state: State,
+    client: &Client,
+    supervisor: &Supervisor,
+    mode: Mode,
+    global: &Global,
+) -> Result<(), Exit> {
+    match mode {
+        Mode::Prepare { .. } => return Ok(()),
+        Mode::Serve => {
+            let _ = std::fs::remove_file(dir.join(on_demand::MAINTAINED_FILE));
+            print_info(global, &next_steps(dir, client.status().await.is_ok_and(|status| status.packs == 0)));
+        }
+        Mode::OnDemand | Mode::Setup => {}
+    }
+    drain::remove_leaving(dir, &mut state, client, supervisor).await?;
+    if mode == Mode::Setup { Ok(()) } else { std::future::pending().await }
+}
+
+/// Waits for a quorum, however long the stores are away. Then writes `env` and `cluster.json`.
+async fn wait_until_ready(
+    dir: &Path,
+    state: &State,
+    supervisor: &Supervisor,
+    global: &Global,
+) -> Result<Client, Exit> {
+    supervisor.started().await;
+    let began = Instant::now();
+    loop {
+        if let Ok(client) = Client::from_profile(dir.join("profile.toml")).await
+            && let Ok(status) = client.status().await
+            && supervisor.is_settled(&status, on_demand::is_enabled(dir) && began.elapsed() < RETURN_WAIT)
+            && supervisor.outdated().is_none()
+        {
+            // The change is committed long before a slow store has its export.
+            if let Ok(Err(exit)) =
+                tokio::time::timeout(PRICES_WAIT, read_prices::publish(state, &client)).await
+            {
+                warn(global, &format!("cannot set the stores' read prices: {}", exit.message));
+            }
+            directory::write_env(dir, "export FARSHORE_REPOSITORY=\"${FARSHORE_REPOSITORY:-main}\"\n")?;
+            supervisor.publish(status)?;
+            return Ok(client);
+        }
+        tokio::time::sleep((began.elapsed() / 2).clamp(POLL / 4, 2 * POLL)).await;
+    }
+}
+
+fn next_steps(dir: &Path, is_empty: bool) -> String {
+    if on_demand::is_enabled(dir) {
+        return "The cluster is up. After Ctrl-C, commands on this machine start it when they need it."
+            .into();
+    }
+    let commands = if is_empty { "farshore init && farshore backup /home" } else { "farshore status" };
+    format!(
+        "The cluster is up. In another shell:\n  . {}\n  {commands}\nCtrl-C stops it, and `farshore up --dir {}` resumes it.",
+        shell_quoted(&dir.join("env")),
+        shell_quoted(dir)
+    )
+}

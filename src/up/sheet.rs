@@ -1,0 +1,126 @@
+//! The recovery sheet: one page with all that a restore needs, except the secrets.
+
+use super::state::{Member, State};
+use crate::context::files::{self, shell_word};
+use crate::context::on_demand::{self, Settings};
+use crate::exit::Exit;
+use farshore_client::local::host_name;
+use std::path::Path;
+
+pub(crate) const FILE: &str = "recovery-sheet.txt";
+
+/// Brings the sheet up to date, for a cluster of `setup`.
+pub(crate) fn refresh(dir: &Path, state: &State) -> Result<(), Exit> {
+    if !on_demand::is_enabled(dir) {
+        return Ok(());
+    }
+    files::update(&dir.join(FILE), &text(state, &Settings::load(dir)?.repository), false)
+}
+
+fn text(state: &State, repository: &str) -> String {
+    let each = |line: &dyn Fn(&Member) -> String| state.stores.iter().map(line).collect::<String>();
+    let stores = each(&|member| {
+        format!("  {}  {}\n      {}\n", member.label, member.store.address(), needs(state, member))
+    });
+    let restore = each(&|member| format!(" \\\n    --store {}", shell_word(address(state, member))));
+    let recover = each(&|member| {
+        format!(" \\\n    {}", shell_word(format!("{}={}", member.label, address(state, member))))
+    });
+    let spare = if state.stores.len() > 1 { " Leave out a store that is lost." } else { "" };
+    let host = host_name();
+    format!(
+        "FARSHORE RECOVERY SHEET for {host}
+
+Print this page, and keep it away from that machine. It holds no secret. You
+will also need the passphrase and the stores' credentials.
+
+Repository: {repository}
+The passphrase is kept at:    ______________________________________________
+The credentials are kept at:  ______________________________________________
+
+Stores:
+{stores}
+To get the files back, install Farshore on any Linux machine and run this. It
+changes nothing in the stores.{spare}
+
+  farshore -r {repository} restore latest --target ./restored{restore}
+
+To see all backups, write `snapshots` instead of `restore latest --target ...`.
+
+To continue backups on a new machine, which locks out the old one:
+
+  farshore -r {repository} setup --recover{recover}
+"
+    )
+}
+
+/// The store with the options that say where it is and how it keeps shards.
+fn address(state: &State, member: &Member) -> String {
+    let store = &member.store;
+    let (env, (endpoint, account)) = (store.environment().unwrap_or_default(), store.server());
+    let region = store.region.as_deref().or(env.get("AWS_REGION")).or(env.get("AWS_DEFAULT_REGION"));
+    let options = [
+        ("endpoint", store.endpoint.clone().or(endpoint).filter(|url| !url.contains(['@', '?']))),
+        ("region", region.map(String::from)),
+        ("account", account),
+        ("class", store.class.clone()),
+        ("lock", store.lock.map(|period| period.to_string())),
+        ("credentials", credentials_file(state, member)),
+    ];
+    let options: Vec<String> =
+        options.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))).collect();
+    format!("{}{}{}", store.address(), if options.is_empty() { "" } else { "?" }, options.join("&"))
+}
+
+/// A store also needs a file if another gives one of its variables a different value.
+fn credentials_file(state: &State, Member { label, store, .. }: &Member) -> Option<String> {
+    let mut others = state.stores.iter().flat_map(|other| &other.store.variables);
+    let conflicts = others.any(|(name, value)| store.variables.get(name).is_some_and(|own| own != value));
+    let own = conflicts.then(|| format!("./{}.env", label.as_str().replace('/', "-")));
+    store.credentials.as_ref().map(|file| file.display().to_string()).or(own)
+}
+
+fn needs(state: &State, member: &Member) -> String {
+    let names: Vec<String> = member.store.environment().unwrap_or_default().0.into_keys().collect();
+    match credentials_file(state, member) {
+        _ if member.store.is_directory() => "needs its disk, mounted there".into(),
+        Some(file) => format!("needs the file {file}, which sets {}", names.join(", ")),
+        None if member.store.rclone().is_some() => "needs rclone, with that remote configured".into(),
+        None if names.is_empty() => "needs the provider's usual credentials".into(),
+        None => format!("needs the variables {}", names.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::store::Store;
+
+    #[test]
+    fn the_sheet_names_secrets_and_shows_none() {
+        let mut state = State::new();
+        for (label, location, key) in [
+            ("a/x", "s3://one/x", "hush1"),
+            ("b/x", "s3://two/x", "hush2"),
+            ("c/x", "rclone::sftp,pass=hush:x", ""),
+        ] {
+            let variables = [("AWS_SECRET_ACCESS_KEY", key), ("AWS_ENDPOINT_URL", "http://127.0.0.1:9")];
+            let variables = variables
+                .into_iter()
+                .filter(|_| !key.is_empty())
+                .map(|(name, value)| (name.into(), value.into()));
+            let store =
+                Store { location: location.into(), variables: variables.collect(), ..Store::default() };
+            state.add(label.parse().unwrap(), store, Vec::new(), false).unwrap();
+        }
+        let sheet = text(&state, "main");
+        assert!(
+            sheet.contains("--store 's3://two/x?endpoint=http://127.0.0.1:9&credentials=./b-x.env'"),
+            "{sheet}"
+        );
+        assert!(
+            sheet.contains("AWS_SECRET_ACCESS_KEY") && !sheet.contains("hush") && sheet.lines().count() < 60,
+            "{sheet}"
+        );
+    }
+}
