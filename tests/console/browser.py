@@ -8,7 +8,7 @@ import tarfile
 import zipfile
 from pathlib import Path
 
-from harness import browser, cluster, running
+from harness import browser, cluster, machine, running
 from playwright.sync_api import expect
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -26,10 +26,31 @@ def read_tree(root):
     return {path.relative_to(root): path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
-class Tour:
+class Visitor:
+    def __init__(self, page, screenshots):
+        self.page, self.screenshots = page, screenshots
+
+    def click(self, name, role="link"):
+        self.page.get_by_role(role, name=name, exact=True).first.click()
+
+    def sees(self, text):
+        expect(self.page.locator("main")).to_contain_text(text)
+
+    def look(self, name):
+        """Checks that the page fits a phone, and takes its screenshots."""
+        expect(self.page.locator("[data-load] .loading")).to_have_count(0)
+        for scheme, width, suffix in [("light", 375, "-phone"), ("dark", 1200, "-dark"), ("light", 1200, "")]:
+            self.page.emulate_media(color_scheme=scheme)
+            self.page.set_viewport_size({"width": width, "height": 800})
+            if self.screenshots:
+                self.page.screenshot(path=self.screenshots / f"{name}{suffix}.png", full_page=True)
+            assert self.page.evaluate("document.documentElement.scrollWidth") <= width, f"{name} is too wide"
+
+
+class Tour(Visitor):
     def __init__(self, dev, page, screenshots):
-        self.dev, self.page, self.screenshots = dev, page, screenshots
-        self.source, self.snapshots, self.url = dev.home / "home", [], None
+        super().__init__(page, screenshots)
+        self.dev, self.source, self.snapshots, self.url = dev, dev.home / "home", [], None
 
     def fill(self):
         """Four snapshots of a laptop in which the notes change twice."""
@@ -49,22 +70,6 @@ class Tour:
             time = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=4 - day)
             flags = ["--host", "laptop", "--tag", MARKUP if day == 1 else "daily", "--time", f"{time:%Y-%m-%dT%H:%M:%SZ}"]
             self.snapshots.append(self.dev.backup(self.source, *flags))
-
-    def click(self, name, role="link"):
-        self.page.get_by_role(role, name=name, exact=True).first.click()
-
-    def sees(self, text):
-        expect(self.page.locator("main")).to_contain_text(text)
-
-    def look(self, name):
-        """Checks that the page fits a phone, and takes its screenshots."""
-        expect(self.page.locator("[data-load] .loading")).to_have_count(0)
-        for scheme, width, suffix in [("light", 375, "-phone"), ("dark", 1200, "-dark"), ("light", 1200, "")]:
-            self.page.emulate_media(color_scheme=scheme)
-            self.page.set_viewport_size({"width": width, "height": 800})
-            if self.screenshots:
-                self.page.screenshot(path=self.screenshots / f"{name}{suffix}.png", full_page=True)
-            assert self.page.evaluate("document.documentElement.scrollWidth") <= width, f"{name} is too wide"
 
     def download(self, link):
         with self.page.expect_download() as started:
@@ -229,6 +234,80 @@ class Tour:
         assert self.download(self.page.get_by_role("link", name="Download").last).read_bytes() == NOTES[0]
 
 
+class JobsTour(Visitor):
+    """The console of one machine, after `farshore setup`."""
+
+    def __init__(self, user, page, screenshots):
+        super().__init__(page, screenshots)
+        self.user, self.source, self.state = user, user.home / "photos", page.locator("#state")
+
+    def create_and_fail(self):
+        self.source.mkdir()
+        self.click("New job")
+        self.page.get_by_label("Name").fill("photos")
+        self.page.get_by_label("When").fill("02:30")
+        for path, text in [("photos", "start each with /"), (self.source, "crontab")]:
+            self.page.get_by_label("Paths to back up").fill(str(path))
+            self.look("job-form")
+            self.click("Save", "button")
+            self.sees(text)
+        self.look("job-saved")
+        self.source.rmdir()
+        self.click("Run now", "button")
+        expect(self.state).to_contain_text("Run 1 failed")
+        expect(self.state).to_contain_text(str(self.source))
+        self.look("job-failed")
+
+    def edit_and_succeed(self):
+        self.source.mkdir()
+        for name in ["harbour.jpg", "cliffs.jpg", "scratch.tmp"]:
+            (self.source / name).write_bytes(os.urandom(3 << 20))
+        # The hook holds the run until its progress has been seen. It must survive the form.
+        hold = self.user.home / "hold"
+        self.user.run("schedule", "--name", "photos", "--finally", f"while [ -e {hold} ]; do sleep 0.2; done")
+        self.click("Edit")
+        self.page.get_by_label("Patterns to leave out").fill("*.tmp")
+        self.click("Save", "button")
+        hold.touch()
+        try:
+            self.click("Run now", "button")
+            expect(self.state).to_contain_text("2 files")
+            self.look("job-running")
+            expect(self.state.get_by_role("progressbar")).to_be_visible()
+            expect(self.page.get_by_role("button", name="Run now")).to_be_disabled()
+        finally:
+            hold.unlink()
+        expect(self.state).to_contain_text("The backup succeeded")
+        expect(self.page.locator("#runs tbody tr")).to_have_count(2)
+        self.look("job-done")
+        self.click("Overview")
+        self.sees("3 of 3 stores working")
+        self.page.get_by_role("link", name="What if").first.click()
+        self.sees("Everything could be restored")
+        self.look("machine-outage")
+
+    def failing_hook(self):
+        cause, script = f"pg_dump: connection refused {MARKUP}", self.user.home / "dump"
+        script.write_text(f"echo '{cause}' >&2; exit 1")
+        self.user.run("schedule", self.user.home, "--name", "database", "--before", f"sh {script}")
+        self.click("Jobs")
+        self.page.locator("#run-job-database").click()
+        for part in ["#state", "#log", "#runs"]:
+            expect(self.page.locator(part)).to_contain_text(cause)
+        self.look("job-hook")
+        self.click("Jobs")
+        self.look("jobs")
+        self.click("Overview")
+        expect(self.page.locator("#findings")).to_contain_text(cause)
+
+    def lost_store(self):
+        store = self.user.root / "usb"
+        store.rename(store.with_name("unplugged"))
+        self.sees("2 of 3 stores working")
+        expect(self.page.locator("#findings li", has_text=str(store))).to_have_count(1)
+        self.look("machine-degraded")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
@@ -243,6 +322,11 @@ def main():
         short = [tour.fill, tour.old_version, tour.restore, tour.hostile_names]
         more = [tour.search_and_space, tour.history, lambda: tour.drill("region cloud-c/west", "passed"), tour.jobs, tour.unlock]
         for step in [tour.empty_states, *short, *more, tour.outage, tour.disaster] if args.all else [*short, tour.outage]:
+            step()
+    with machine(args.program) as user, browser() as page, user.console() as url:
+        jobs = JobsTour(user, page, args.screenshots)
+        page.goto(url)
+        for step in [jobs.create_and_fail, jobs.edit_and_succeed, jobs.failing_hook] + [jobs.lost_store] * args.all:
             step()
     print("the console works in Chromium")
 

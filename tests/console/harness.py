@@ -14,6 +14,9 @@ from pathlib import Path
 
 from playwright.sync_api import expect, sync_playwright
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from account import Account, private_env, running
+
 TIMEOUT_S = 90
 
 
@@ -21,8 +24,7 @@ class Cluster:
     def __init__(self, program, home):
         self.program, self.home = program, home
         exports = re.findall(r"^export (\w+)='?(.*?)'?$", (home / "dev/env").read_text(), re.MULTILINE)
-        clean = {name: value for name, value in os.environ.items() if not name.startswith("FARSHORE_")}
-        self.env = {**clean, **dict(exports), "FARSHORE_NO_CACHE": "1"}
+        self.env = {**private_env(home), **dict(exports), "FARSHORE_NO_CACHE": "1"}
 
     def run(self, *arguments, codes=(0,)):
         command = [self.program, *map(str, arguments)]
@@ -47,12 +49,11 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running(command, **options):
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, **options) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
+def machine(program):
+    """Yields an account after `farshore setup` over three directories."""
+    with tempfile.TemporaryDirectory() as scratch, Account(program, Path(scratch)) as user:
+        user.run("setup", *user.directory_stores())
+        yield user
 
 
 @contextlib.contextmanager
