@@ -8,6 +8,7 @@ Sections:
   local    backup, restore and check with `up`, beside restic, rustic, borg and Vykar
   cluster  processor time of the same over TLS, with a process for each node
   idle     memory and processor time of an idle `up`, and the time that it takes to resume
+  cold     an unchanged backup that has to start the cluster of `setup`, beside restic
   aged     bytes on the wire in a fresh and in an aged repository (needs root)
   distant  round trips of short commands (needs root)
   link     how much of a long, rate-limited link is used (needs root)

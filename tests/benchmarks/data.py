@@ -31,6 +31,7 @@ GENERATORS: dict[str, Callable[[Path, float], object]] = {
     "mixed": lambda root, part: mixed(root, 2 * part),
     "tiny": tiny,
     "dense": dense,
+    "cold": lambda root, part: tiny(root, part / 100),
     "aged": long_names,
     "distant": lambda root, part: tiny(root, part / 2),
     "link": lambda root, part: tree(root, int(1024 * part), 6),

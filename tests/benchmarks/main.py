@@ -8,6 +8,7 @@ from wan import run
 from . import (
     aged,
     catalogue,
+    cold,
     data,
     disaster,
     distant,
@@ -25,6 +26,7 @@ SECTIONS = {
     "local": local.report,
     "cluster": local.report_cluster,
     "idle": idle.report,
+    "cold": cold.report,
     "disaster": disaster.report,
     "aged": aged.report,
     "distant": distant.report,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
-SECTIONS = ["data", "local", "cluster", "idle", *NETWORK_SECTIONS]
+SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need up to 60 GB of disk, and run only when named.
 LARGE_SECTIONS = ["growth", "neighbour", "catalogue", "disaster"]
 SETS = ["mixed", "tiny", "dense"]
