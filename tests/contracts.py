@@ -21,6 +21,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from account import Account
+
 ROOT = Path(__file__).resolve().parent.parent
 HOME = ROOT / "target" / "contracts"
 SCHEMAS = ROOT / "docs" / "json"
@@ -144,7 +146,8 @@ class Cluster:
                 sys.exit(f"no cluster: {(home / 'dev.log').read_text()}")
             time.sleep(0.1)
         exports = re.findall(r"^export (\w+)='?(.*?)'?$", (home / "dev/env").read_text(), re.M)
-        clean = {name: value for name, value in os.environ.items() if not name.startswith("FARSHORE_")}
+        clean = {name: value for name, value in os.environ.items() if not name.startswith(("FARSHORE_", "XDG_"))}
+        clean["HOME"] = str(home)
         self.env = {**clean, **dict(exports), "FARSHORE_LOG": "off", "FARSHORE_CACHE_DIR": str(home / "cache")}
 
     def stop(self):
@@ -173,6 +176,13 @@ class Cluster:
                     continue
                 self.contract.check(schema, said[-1], shown)
         return said
+
+
+class OnDemand(Cluster):
+    """Commands against the cluster of `farshore setup`, which they start themselves."""
+
+    def __init__(self, user, contract):
+        self.program, self.env, self.contract = user.program, {**user.env, "FARSHORE_LOG": "off"}, contract
 
 
 def schema_of(words):
@@ -313,6 +323,7 @@ def use(run, home):
     run("cluster verified", verified[0]["number"])
     run("plan")
     run("doctor")
+    run("status")
     run("agent status")
     with subprocess.Popen([run.program, "ui", "--json"], env=run.env, stdout=subprocess.PIPE) as console:
         run.contract.check("ui", json.loads(console.stdout.readline()), "ui")
@@ -334,6 +345,25 @@ def use(run, home):
     run("bench", "--size", "4M")
     run("sim run", "--seeds", 1, "--profile", "calm")
     return run("cluster nodes")[0]
+
+
+def use_jobs(run, user):
+    """One machine, with a job that succeeds and then fails."""
+    (user.home / "notes").write_text("notes")
+    run("setup", *user.directory_stores())
+    run("status")
+    run("schedule", user.home, "--name", "home", "--keep-daily", 7)
+    run("schedule run")
+    run("maintain")
+    run("status")
+    run("cluster status")
+    run("schedule", "--name", "home", "--before", "echo refused; false")
+    run("schedule run", code=1)
+    run("schedule history")
+    run("schedule")
+    run("status")
+    run("agent status")
+    run("schedule", "remove", "home")
 
 
 def stripe(run):
@@ -399,7 +429,8 @@ def web(cluster):
 def main(program):
     install()
     contract = Contract()
-    with tempfile.TemporaryDirectory(prefix="contracts") as home:
+    with tempfile.TemporaryDirectory(prefix="contracts") as home, Account(program, Path(home, "account")) as user:
+        use_jobs(OnDemand(user, contract), user)
         cluster = Cluster(Path(program).resolve(), Path(home), contract)
         try:
             nodes = use(cluster, Path(home))
