@@ -17,6 +17,8 @@ use tokio::time::Instant;
 /// How long a reported clock counts. Heartbeats come every second, and the wrong clock of a node
 /// that has since gone down must not help form a majority.
 pub const CLOCK_KEPT: Duration = Duration::from_secs(10);
+/// A wall clock that departs this far from the monotonic clock was set, or its machine was suspended.
+const JUMP_MS: u64 = 10_000;
 
 /// A wall-clock time and the monotonic instant at which it was read.
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +41,14 @@ struct Known {
     clocks: BTreeMap<NodeId, Reading>,
     /// Catalogue time when it last ran ahead of the extrapolation.
     anchor: Option<Reading>,
+    /// The first reading of this node's own clock since it last jumped.
+    steady: Option<Reading>,
 }
 
 impl Known {
     /// The recent clocks of the voters, the latest first.
-    fn voters_clocks(&self, inputs: &StampInputs) -> Vec<u64> {
-        let recent = |clock: &&Reading| inputs.now.saturating_duration_since(clock.at) <= CLOCK_KEPT;
+    fn voters_clocks(&self, inputs: &StampInputs, age_max: Duration) -> Vec<u64> {
+        let recent = |clock: &&Reading| inputs.now.saturating_duration_since(clock.at) <= age_max;
         let clock = |voter: &NodeId| {
             if *voter == inputs.own.0 {
                 Some(inputs.own.1)
@@ -108,7 +112,13 @@ impl TimeKeeper {
     /// The time that a majority of the voters' clocks has not passed. A minority of slow clocks
     /// cannot lower it, so catalogue time may be corrected to it.
     pub(super) fn ceiling(&self, inputs: &StampInputs) -> Option<u64> {
-        let clocks = self.0.lock().expect("lock poisoned").voters_clocks(inputs);
+        let mut known = self.0.lock().expect("lock poisoned");
+        // The monotonic clock stands still in a suspend, so a report from before looks like a slow clock.
+        let own = Reading { ms: inputs.own.1, at: inputs.now };
+        let steady =
+            known.steady.filter(|steady| steady.by(own.at).abs_diff(own.ms) < JUMP_MS).unwrap_or(own);
+        known.steady = Some(steady);
+        let clocks = known.voters_clocks(inputs, CLOCK_KEPT.min(own.at.saturating_duration_since(steady.at)));
         clocks.into_iter().nth_back(inputs.voters.len() / 2)
     }
 
@@ -120,7 +130,7 @@ impl TimeKeeper {
         if mutant(Mutant::OwnClock) {
             return Some(inputs.own.1);
         }
-        let clocks = known.voters_clocks(inputs);
+        let clocks = known.voters_clocks(inputs, CLOCK_KEPT);
         let majority = inputs.voters.len() / 2 + 1;
         match clocks.get(majority - 1) {
             Some(agreed) => Some(*agreed),
@@ -164,6 +174,18 @@ mod tests {
             Some(100 * DAY + 1 + CLOCK_KEPT.as_millis() as u64),
             "an expired report does not count"
         );
+    }
+
+    #[test]
+    fn a_report_from_before_a_suspend_does_not_back_a_slow_clock() {
+        let (three, keeper, t0) = (voters(3), TimeKeeper::default(), Instant::now());
+        keeper.record(NodeId(2), 100 * DAY, t0);
+        assert_eq!(keeper.ceiling(&ask(&three, 99 * DAY, 100 * DAY, t0)), Some(100 * DAY));
+        let resumed = t0 + Duration::from_millis(5);
+        let ceiling = || keeper.ceiling(&ask(&three, 109 * DAY, 110 * DAY, resumed));
+        assert_eq!(ceiling(), None);
+        keeper.record(NodeId(2), 110 * DAY, resumed);
+        assert_eq!(ceiling(), Some(110 * DAY));
     }
 
     #[test]
