@@ -122,6 +122,7 @@ fn setting_seeds() -> Vec<Vec<u8>> {
         "\x02version = 1\n[[stores]]\nlabel = 'a/b'\nstore.location = '/a'\nnodes = [{ name = 'n', prefix = '', port = 1, http_port = 2 }]",
         "\x0220.11.2026 15:59:58",
         "\x022026-11-20T15:59:58.123+01:00",
+        "\x02version = 1\nstores = []\nnotify = ['mailto:a@b.c?smtp=smtps://u@h:1&from=d@e.f', 'ntfy=https://h/x#header=A:b']",
         "\x021y 6mo, 1.5 days and 2h",
         "\x02a1=aws/eu=a1.example:7400",
         "\x02s3:https://h:1/b/x?region=r&class=standard_ia",

@@ -67,7 +67,12 @@ impl<'a> Invitation<'a> {
             )));
         }
         if let Some(up) = up.filter(|_| on_demand::maintained_ms(dir).is_some()) {
-            warn(global, &format!("the guest cannot start this cluster; keep it running with `{up}`"));
+            warn(
+                global,
+                &format!(
+                    "another machine can back up only while this cluster runs; keep it running with `{up}`"
+                ),
+            );
         }
         let listener = real::client_host().net.listen(&args.listen).await;
         let listener =

@@ -278,7 +278,7 @@ impl Runner {
             run.bytes_added = summary.data_added_packed;
             run.cause = match ended.code {
                 exit::OK => None,
-                exit::UNDER_TARGET => Some("the snapshot was saved without full redundancy".into()),
+                exit::UNDER_TARGET => Some("its snapshot was left for repair to make fully redundant".into()),
                 _ => Some(format!("{} could not be read", count(summary.files_unreadable, "path"))),
             };
         });

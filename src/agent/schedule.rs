@@ -289,6 +289,10 @@ impl Schedule {
         }
         let minutes =
             (0..DAY_MIN).filter(|m| self.hours >> (m / 60) & 1 == 1 && self.minutes >> (m % 60) & 1 == 1);
+        // Looking up the local zone is slow, and most days are far from a change of offset.
+        let [first, others @ ..] =
+            [-1, 0, 1, 2].map(|days| offset(((day + days).max(0) * DAY_MIN * 60_000) as u64));
+        let offset: Offset<'_> = if others == [first; 3] { &move |_| first } else { offset };
         minutes.flat_map(|minute| self.instants(day * DAY_MIN + minute, offset)).collect()
     }
 

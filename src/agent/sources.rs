@@ -60,11 +60,13 @@ pub async fn check(job: &Job, summary: &BackupSummary, store: &Store) -> Result<
     let had_data = store.sources_with_data(&job.name);
     if let Some(source) = had_data.difference(&with_data).find(is_current).filter(|_| !job.may_be_empty) {
         return Err(format!(
-            "{source} had data and is empty now; if that is expected, set may_be_empty = true"
+            "{source} had data and is empty now; if that is expected, set may_be_empty = true in agent.toml"
         ));
     }
     if summary.total_files_processed == 0 && !job.may_be_empty {
-        return Err("its paths hold no file; if that is expected, set may_be_empty = true".into());
+        return Err(
+            "its paths hold no file; if that is expected, set may_be_empty = true in agent.toml".into()
+        );
     }
     store.set_sources_with_data(&job.name, with_data);
     Ok(())

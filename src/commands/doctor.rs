@@ -107,8 +107,7 @@ pub async fn run(args: DoctorArgs, global: &Global) -> Result<u8, Exit> {
             certificate("certificate of the profile", &profile.credentials(), &mut findings);
             cluster(&profile, global, &mut findings).await;
             for shared in local::warnings(global) {
-                let next =
-                    "move a store to a disk or bucket of its own, and give `farshore up` its new place";
+                let next = "move a store to a disk or bucket of its own, and name the new place to `farshore setup` or `up`";
                 findings.add(Severity::Warn, "stores", shared, next);
             }
         }

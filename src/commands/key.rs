@@ -3,9 +3,11 @@
 
 use crate::args::{Global, KeyCommand, NewKeyArgs};
 use crate::context::secret::{self, KEY_SAVED, SHOWN_ONCE};
-use crate::context::{passphrase, profile};
+use crate::context::{local_cluster, passphrase, profile};
 use crate::exit::{self, Exit};
+use crate::jobs::{file::JobsFile, view::JobView};
 use crate::output::table::{Table, left};
+use crate::output::terminal::warn;
 use crate::output::{json, zone};
 use farshore_client::Repository;
 use farshore_client::client::{Key, NewKey};
@@ -33,7 +35,11 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
             write(&repository, args.new, Write::AddPutOnly, global).await
         }
         KeyCommand::Add(args) => write(&repository, args.new, Write::Add, global).await,
-        KeyCommand::Passwd(args) => write(&repository, args, Write::Change, global).await,
+        KeyCommand::Passwd(args) => {
+            let code = write(&repository, args, Write::Change, global).await?;
+            warn_of_old_secret(global).await;
+            Ok(code)
+        }
         KeyCommand::Rotate => rotate(&repository, global).await,
         KeyCommand::Remove(args) => {
             let removed = repository.remove_key(&args.id).await?;
@@ -43,6 +49,31 @@ pub async fn run(command: KeyCommand, global: &Global) -> Result<u8, Exit> {
                 println!("removed key {}", removed.id);
             }
             Ok(exit::OK)
+        }
+    }
+}
+
+/// `schedule` and `invite` have reused the old secret, which the user may now forget.
+async fn warn_of_old_secret(global: &Global) {
+    let is_other = |name: &String| Some(name) != global.repo.as_ref();
+    let jobs = JobsFile::read(None).map(|file| JobView::of_cluster(&file, global)).unwrap_or_default();
+    if let Some(job) = jobs.iter().find(|job| !is_other(&job.repository)) {
+        warn(
+            global,
+            &format!("scheduled jobs need the new passphrase: farshore schedule --name {}", job.name),
+        );
+    }
+    let names = async { profile::connect(global).await.ok()?.operator().ok()?.repositories().await.ok() };
+    if local_cluster::up(global).is_some()
+        && let Some(known) = names.await
+    {
+        for name in known.iter().map(|known| known.name.to_string()).filter(is_other) {
+            warn(
+                global,
+                &format!(
+                    "the repository {name} keeps its OLD passphrase until: farshore -r {name} key passwd"
+                ),
+            );
         }
     }
 }

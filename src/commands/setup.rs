@@ -60,7 +60,7 @@ pub async fn run(mut args: SetupArgs, global: &Global) -> Result<u8, Exit> {
         settings.repository = existing_or(&client, settings.repository).await?;
         settings.save(&dir)?;
     }
-    create_if_missing(&client, &settings.repository, secret, global).await?;
+    let is_created = create_if_missing(&client, &settings.repository, secret, global).await?;
     let state = State::load(&dir)?
         .ok_or_else(|| Exit::failure(format!("{} was removed meanwhile", dir.display())))?;
     sheet::refresh(&dir, &state)?;
@@ -70,13 +70,13 @@ pub async fn run(mut args: SetupArgs, global: &Global) -> Result<u8, Exit> {
     if global.json {
         let (dir, recovery_sheet) = (dir.display().to_string(), path.display().to_string());
         json::print(&Output { dir, repository: settings.repository, recovery_sheet });
-    } else if old_sheet == files::read(&path).ok() {
+    } else if !is_created && old_sheet == files::read(&path).ok() {
         print_info(
             global,
             &format!("Backups are set up. The recovery sheet is unchanged:\n  {}", path.display()),
         );
     } else {
-        let next = if is_new { "backup PATH" } else { "status" };
+        let next = if is_created { "backup PATH" } else { "status" };
         let advice = "Print the recovery sheet. Keep it and the passphrase away from this machine:";
         print_info(global, &format!("{advice}\n  {}\nNext: farshore {next}", path.display()));
     }
@@ -121,15 +121,23 @@ async fn create_if_missing(
     name: &str,
     secret: Option<Secret>,
     global: &Global,
-) -> Result<(), Exit> {
+) -> Result<bool, Exit> {
     match client.find_repository(name).await {
         Err(Error::RepositoryMissing(_)) => {}
-        found => return Ok(found.map(drop)?),
+        found => return Ok(found.map(|_| false)?),
     }
     if !secret::is_given(global) {
         eprintln!("Choose a passphrase. Without it, nobody can read or restore the backups.");
     }
-    let again = |exit: Exit| Exit::code(exit.code, format!("{}. Run this command again", exit.message));
+    let again = |exit: Exit| {
+        Exit::code(
+            exit.code,
+            format!(
+                "the stores are ready, so run `farshore setup` again to create the repository: {}",
+                exit.message
+            ),
+        )
+    };
     let secret = secret.map_or_else(|| secret::for_new_repository(global).map_err(again), Ok)?;
     let levelled = async {
         while client.status().await.is_ok_and(|status| status.feature_level < FEATURE_LEVEL) {
@@ -152,7 +160,7 @@ async fn create_if_missing(
             "Created the repository {name}. It {survives},\nat {overhead:.1} times the size of the compressed data."
         ),
     );
-    Ok(())
+    Ok(true)
 }
 
 fn make_default(dir: &Path, repository: &str, global: &Global) -> Result<(), Exit> {

@@ -65,8 +65,8 @@ fn text(all: &Assessment, last: Result<Option<u64>, Exit>) -> String {
     let others = all.other_jobs();
     if !all.own_jobs.is_empty() {
         out += &format!("\nJobs\n{}\n", view::table(&all.own_jobs, "  "));
-    } else if others.is_empty() && all.known_jobs.is_ok() {
-        out += "\nNo backup is scheduled; `farshore schedule PATH` sets up a nightly one.\n";
+    } else {
+        out += "\nNo backup is scheduled here; `farshore schedule PATH` sets up a nightly one.\n";
     }
     if others.len() > OTHER_JOBS_MAX {
         out += &format!("\n`farshore agent status` lists {}.\n", count(others.len() as u64, "other job"));

@@ -401,7 +401,8 @@ const TABLE: [Entry; 28] = [
             metrics: &["jobs.failed"],
             command: "farshore agent status",
         },
-        advice: "Check the agent's log for the cause. The next good run clears the code.",
+        advice: "On the job's machine, `farshore schedule history` shows the cause. The next good run \
+            clears the code.",
     },
     Entry {
         code: Code::HistoryForked,

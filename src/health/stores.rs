@@ -77,7 +77,11 @@ impl Report {
             ),
             _ if finding.node.is_some() && finding.node != machine.witness => return None,
             Code::NodeFull => return None,
-            Code::QuorumAtRisk if self.has_store_down() => return None,
+            Code::QuorumAtRisk | Code::RegionFatal | Code::RepairFailing if self.has_store_down() => {
+                return None;
+            }
+            // It leaves out the packs that wait for the store, so the two counts would disagree.
+            Code::UnderTarget if self.has_store_down() && self.has(Code::NoSpare) => return None,
             Code::QuorumAtRisk => (
                 "the loss of one store would stop backups, though not restores".into(),
                 format!("if this lasts, add a store{}", machine.change_command("NEW-STORE")),

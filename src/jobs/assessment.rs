@@ -76,9 +76,9 @@ impl Assessment {
         };
         caveat.into_iter().for_each(|sentence| all.verdict = sentence.into());
         let command = all.report.machine().change_command("LABEL=NEW-PLACE");
-        let shared = shared
-            .into_iter()
-            .map(|text| (text, format!("move one to a disk or bucket of its own, and name that{command}")));
+        let shared = shared.into_iter().map(|text| {
+            (text, format!("move one to a disk or bucket of its own, then give its new place{command}"))
+        });
         let local: Vec<_> =
             all.job_problems().chain(unreadable).chain(late_maintenance(global)).chain(shared).collect();
         all.problems.extend(local.into_iter().map(|problem| Problem::new(None, problem)));

@@ -25,7 +25,7 @@ pub(super) async fn install(path: &Path, config: &ConfigFile) -> Result<Vec<Stri
     let (program, watches, minutes) =
         (spawn::program()?, config.jobs.iter().any(|job| job.watch.is_some()), interval(config));
     let Some(systemd) = Systemd::find(path).await? else {
-        let line = crontab_line(&program, path, (!watches).then_some(minutes));
+        let line = crontab_line(&program, path, (!watches).then_some(minutes), Environment::of_process());
         return Ok(vec![format!(
             "No systemd runs for this user. The jobs run once `crontab -e` has this line:\n  {line}"
         )]);
@@ -106,6 +106,8 @@ impl Systemd {
             let path = self.dir.join(name);
             if path.exists() {
                 self.control(&["disable", "--now", name]).await?;
+                // It fails for a unit that is not loaded.
+                let _ = self.control(&["reset-failed", name]).await;
                 std::fs::remove_file(&path)
                     .map_err(|why| Exit::failure(format!("cannot remove {}: {why}", path.display())))?;
             }
@@ -145,12 +147,16 @@ async fn run(program: &str, args: &[&str]) -> Result<String, Exit> {
 }
 
 /// Without `minutes`, the agent runs from each boot on.
-fn crontab_line(program: &Path, jobs: &Path, minutes: Option<u64>) -> String {
+fn crontab_line(program: &Path, jobs: &Path, minutes: Option<u64>, env: Environment) -> String {
     let (when, how) = minutes.map_or(("@reboot".into(), "2>/dev/null"), |minutes| {
         (format!("*/{minutes} * * * *"), "--once --quiet")
     });
-    let set = |name: &&str| Some(format!("{name}={} ", shell_word(std::env::var_os(name)?)));
-    let variables: String = DIRECTORIES[1..].iter().filter_map(set).collect();
+    let mut set = spawn::inherited(&env);
+    // The cluster has saved its own, and cron limits the length of a line.
+    set.remove("PATH");
+    set.extend(env.0.into_iter().filter(|(name, _)| DIRECTORIES[1..].contains(&name.as_str())));
+    let variables: String =
+        set.iter().map(|(name, value)| format!("{name}={} ", shell_word(value))).collect();
     format!("{when} {variables}{} agent run --config {} {how}", shell_word(program), shell_word(jobs))
         .replace('%', r"\%")
 }
@@ -214,7 +220,7 @@ mod tests {
     #[test]
     fn a_path_stays_one_literal_argument() {
         let (program, jobs) = (Path::new("/bin/farshore"), Path::new("/it's 100%/$x.toml"));
-        let line = crontab_line(program, jobs, Some(5));
+        let line = crontab_line(program, jobs, Some(5), Environment::default());
         assert!(
             line.starts_with("*/5 * * * * ")
                 && line.ends_with(r"--config '/it'\''s 100\%/$x.toml' --once --quiet"),

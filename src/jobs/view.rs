@@ -45,6 +45,8 @@ pub(crate) struct JobView {
     #[serde(skip)]
     next_ms: Option<u64>,
     #[serde(skip)]
+    is_retry: bool,
+    #[serde(skip)]
     pub is_requested: bool,
 }
 
@@ -80,6 +82,7 @@ impl JobView {
             last_run,
             last_drill: job.drill.as_ref().and_then(|_| last(Kind::Drill)),
             next_ms,
+            is_retry: retry == next_ms,
             is_requested,
         }
     }
@@ -117,7 +120,8 @@ impl JobView {
             (Some(what), _) => format!("waits for {what}"),
             _ if self.overdue => "OVERDUE".into(),
             (_, Some(at)) if at > SystemClock.now_ms() => {
-                zone::time(at).rsplit_once(':').unwrap_or_default().0.into()
+                zone::time(at).rsplit_once(':').unwrap_or_default().0.to_owned()
+                    + if self.is_retry { " (retry)" } else { "" }
             }
             (_, Some(_)) => "due now".into(),
             (_, None) => "-".into(),

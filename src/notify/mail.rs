@@ -3,7 +3,6 @@
 use super::message::Message;
 use crate::context::files;
 use crate::http::is_loopback;
-use farshore_client::local::host_name;
 use farshore_core::host::{random, real::OsEntropy};
 use farshore_core::id::hex;
 use lettre::message::Mailbox;
@@ -112,7 +111,7 @@ impl Mail {
     pub async fn send(&self, message: &Message) -> Result<(), String> {
         let mail = lettre::Message::builder()
             .from(Mailbox::new(Some("Farshore".into()), self.from.clone()))
-            .subject(format!("Farshore on {}: {}", host_name().escape_debug(), message.summary()))
+            .subject(message.subject())
             .message_id(Some(format!("<{}@{}>", hex(&random::<16>(&OsEntropy)), self.from.domain())))
             .header(lettre::message::header::MIME_VERSION_1_0)
             .header(ContentType::TEXT_PLAIN);

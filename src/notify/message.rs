@@ -97,6 +97,13 @@ impl Message {
         }
     }
 
+    /// One line that names the first open problem.
+    pub(super) fn subject(&self) -> String {
+        let open = self.entries.iter().find(|entry| entry.phase != Phase::Resolved);
+        let code = open.map(|entry| format!(" ({})", entry.problem.code)).unwrap_or_default();
+        one_line(&format!("Farshore on {}: {}{code}", self.host, self.summary()))
+    }
+
     /// A heading, and a line for each problem that fits.
     pub(super) fn text(&self) -> String {
         let mut text = one_line(&format!("Farshore on {}: {}", self.host, self.summary()));

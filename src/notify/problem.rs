@@ -74,7 +74,8 @@ impl Problem {
     }
 
     pub(super) fn of_finding(finding: &Finding, subject: &str) -> Self {
-        Problem::of_code(finding.code, subject, finding.text.clone())
+        let next = finding.store.as_ref().map(|_| format!(" (next: {})", finding.next)).unwrap_or_default();
+        Problem::of_code(finding.code, subject, format!("{}{next}", finding.text))
     }
 
     pub(super) fn key(&self) -> String {

@@ -45,7 +45,9 @@ changes nothing in the stores.{spare}
 
   farshore -r {repository} restore latest --target ./restored{restore}
 
-To see all backups, write `snapshots` instead of `restore latest --target ...`.
+That restores only the newest snapshot. Write `snapshots` instead of `restore
+latest --target ...` to list those of all jobs, then an ID instead of `latest`.
+For an invited machine, write its name after -r.
 
 To continue backups on a new machine, which locks out the old one:
 

@@ -318,7 +318,15 @@ impl Supervised {
         let earlier = if began.elapsed() >= STABLE_AFTER { 0 } else { self.failures.load(Relaxed) };
         let failures = earlier.saturating_add(1);
         if failures.is_power_of_two() {
-            eprintln!("node {} ended and will be restarted: {}", self.file.name, why.replace('\n', " "));
+            match self.store.as_ref().and_then(|store| Some((store.address(), store.absence()?))) {
+                Some((address, why)) if failures == 1 => eprintln!("cannot use the store {address}: {why}"),
+                Some(_) => {}
+                None => eprintln!(
+                    "node {} ended and will be restarted: {}",
+                    self.file.name,
+                    why.replace('\n', " ")
+                ),
+            }
         }
         self.failures.store(failures, Relaxed);
         RESTART_MIN.saturating_mul(2u32.saturating_pow(earlier)).min(RESTART_MAX)

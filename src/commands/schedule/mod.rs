@@ -69,6 +69,16 @@ async fn change(file: &mut JobsFile, args: JobArgs, global: &Global) -> Result<(
         "  notifies",
         &or(file.config.notify.iter().map(ToString::to_string).collect(), "nobody; see --notify"),
     ]);
+    let power = job.on_ac_power.then(|| "mains power".to_owned());
+    let hooks = &job.hooks;
+    for (label, text) in [
+        ("  waits for", &power),
+        ("  only if", &hooks.condition),
+        ("  before", &hooks.before),
+        ("  finally", &hooks.finally),
+    ] {
+        text.iter().for_each(|text| table.row([label, text]));
+    }
     print_info(global, &format!("Saved job {name} in {}\n{table}", file.path.display()));
     if global.json {
         json::print(&Jobs(vec![view]));

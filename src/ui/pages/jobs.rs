@@ -44,7 +44,7 @@ fn row(job: &JobView) -> Markup {
         tr {
             td { a id={ "job-" (job.name) } href=(link("job", &job.name)) { (job.name) } br; span.dim { (name(job.paths.join(" "))) } }
             td { span class={ "pill " (job.last_run.as_ref().map_or("", tone)) } { (job.last()) } }
-            td { (job.next()) " " span.dim { (name(job.when())) } }
+            td { (job.next()) br; span.dim { "schedule: " (name(job.when())) } }
             td.actions { (run_button(job)) }
         }
     }

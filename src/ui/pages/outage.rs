@@ -4,6 +4,7 @@ use crate::admin::outage::{asked, resolve};
 use crate::admin::what_if::prediction::Prediction;
 use crate::admin::what_if::text::sections;
 use crate::args::Gone;
+use crate::context::local_cluster;
 use crate::health::report::Report;
 use crate::ui::console::Console;
 use crate::ui::failure::Result;
@@ -41,9 +42,7 @@ pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
     let prediction =
         Prediction::new(asked(&gone), client.operator()?.what_if(&nodes, |_, _| {}).await?, LINK_RATE);
     let (tone, summary) = summary(&prediction);
-    Ok(html! {
-        p class={ "notice " (tone) } { (summary) }
-        @if prediction.reply.stale { p.dim { "No leader confirmed this, so it may be out of date." } }
+    let details = html! {
         div.columns.broad {
             @for (heading, rows) in sections(&prediction) {
                 div {
@@ -57,6 +56,13 @@ pub async fn fragment(console: &Console, query: &Query) -> Result<Markup> {
                 }
             }
         }
+    };
+    Ok(html! {
+        p class={ "notice " (tone) } { (summary) }
+        @if prediction.reply.stale { p.dim { "No leader confirmed this, so it may be out of date." } }
+        @if local_cluster::up(&console.global).is_some() {
+            details { summary { "Details for the nodes that run the stores" } (details) }
+        } @else { (details) }
     })
 }
 
