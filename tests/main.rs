@@ -7,6 +7,7 @@ mod buckets;
 mod client;
 mod cluster;
 mod compat;
+mod daily;
 mod docs;
 mod harness;
 mod lint;

@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Stdio};
 
-struct Console {
+pub struct Console {
     process: Child,
     addr: String,
     token: String,
@@ -16,8 +16,11 @@ struct Console {
 
 impl Console {
     fn start(dev: &Dev) -> Self {
-        let mut process =
-            farshore().envs(dev.env()).args(["ui", "-q"]).stdout(Stdio::piped()).spawn().unwrap();
+        Console::of_command(farshore().envs(dev.env()))
+    }
+
+    pub fn of_command(command: &mut std::process::Command) -> Self {
+        let mut process = command.args(["ui", "-q"]).stdout(Stdio::piped()).spawn().unwrap();
         let mut url = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut url).unwrap();
         let (addr, token) = url.strip_prefix("http://").unwrap().trim_end().split_once('/').unwrap();
@@ -26,7 +29,21 @@ impl Console {
 
     /// Returns the head and the body of the response. `TOKEN` and `ADDR` are replaced.
     fn ask(&self, request: &str, headers: &str) -> (String, Vec<u8>) {
-        let request = format!("{request} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+        self.send(request, headers, "")
+    }
+
+    /// Submits a form, and returns the head of the response.
+    pub fn post(&self, page: &str, form: &str) -> String {
+        self.send(
+            &format!("POST /TOKEN/{page}"),
+            &format!("Host: ADDR\r\nContent-Length: {}", form.len()),
+            form,
+        )
+        .0
+    }
+
+    fn send(&self, request: &str, headers: &str, body: &str) -> (String, Vec<u8>) {
+        let request = format!("{request} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n{body}");
         let mut stream = TcpStream::connect(&self.addr).unwrap();
         stream
             .write_all(request.replace("TOKEN", &self.token).replace("ADDR", &self.addr).as_bytes())

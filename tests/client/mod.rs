@@ -4,7 +4,7 @@ mod agent;
 mod browse;
 mod bundles;
 mod cache;
-mod console;
+pub mod console;
 mod drill;
 mod fidelity;
 mod filters;

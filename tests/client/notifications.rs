@@ -61,6 +61,7 @@ fn serve(stream: TcpStream, requests: &Mutex<Vec<(String, String)>>) -> std::io:
     let path = head[0].strip_prefix("POST ").unwrap().split(' ').next().unwrap();
     let mut requests = requests.lock().unwrap();
     let (status, answer) = match path {
+        "/private" if !head.contains(&"authorization: Bearer a&b".into()) => ("401 Unauthorized", ""),
         "/secret/gone" => ("404 Not Found", path),
         "/secret/moved" => ("302 Found\r\nlocation: /json", ""),
         "/secret/unknown" => ("200 OK", "OK (not found)"),
@@ -102,6 +103,9 @@ fn the_test_command_reports_each_target_and_no_secret() {
     for path in ["/json", "/slack", "/ntfy", "/ping"] {
         assert!(matches!(&hook.bodies(path)[..], [body] if body.contains("test notification")), "{path}");
     }
+
+    test("@/private").ends(1, "1 of 1");
+    test("@/private#header=Authorization:Bearer%20a%26b&header=X-Key:secret").ends(0, "");
 
     test("").ends(1, "required");
     test("@/json slak=@/secret").ends(1, "target 2: the format");

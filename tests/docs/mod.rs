@@ -2,5 +2,6 @@
 
 mod deploy;
 mod manual;
-mod readme;
 mod runbook;
+mod transcript;
+mod tutorials;

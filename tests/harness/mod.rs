@@ -5,11 +5,13 @@ pub mod alerts;
 pub mod attributes;
 pub mod cluster;
 pub mod compare;
+pub mod home;
 pub mod objects;
 pub mod odd_fs;
 pub mod proxy;
 pub mod s3;
 pub mod scratch;
+pub mod smtp;
 pub mod stores;
 pub mod up;
 
@@ -130,7 +132,11 @@ pub fn try_get(addr: &str, request: &str) -> std::io::Result<(u16, String)> {
 
 /// Polls until the condition holds, and panics after 90 seconds.
 pub fn wait_for(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(90);
+    wait_up_to(90, what, condition);
+}
+
+pub fn wait_up_to(seconds: u64, what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(seconds);
     while !condition() {
         assert!(Instant::now() < deadline, "{what}");
         std::thread::sleep(Duration::from_millis(100));

@@ -59,21 +59,9 @@ fn run_script(lines: &str) -> String {
 }
 
 #[test]
-fn the_quick_start_runs_as_written() {
-    let log = run_script(&shell_lines(include_str!("../../docs/tutorials/quick-start.md")));
+fn the_cluster_tour_runs_as_written() {
+    let log = run_script(&shell_lines(include_str!("../../docs/tutorials/cluster-tour.md")));
     assert!(log.contains("\nidentical\n") && log.contains("\nrestored without cloud-b\n"), "{log}");
-}
-
-#[test]
-fn the_readme_starts_as_written() {
-    let start =
-        include_str!("../../README.md").split("\n## Start\n").nth(1).unwrap().split("\n## ").next().unwrap();
-    let lines = shell_lines(start).replace("s3://", "./s3/").replace("gs://", "./gs/").replace("/mnt/", "./");
-    let (up, rest) = lines.split_once('\n').unwrap();
-    let wait = "while [ ! -e shore/cluster.json ]; do sleep 1; done";
-    let compare = "diff -r /usr/share/doc back/usr/share/doc && echo identical";
-    let log = run_script(&format!("export FARSHORE_PASSWORD=typed\n{up} &\n{wait}\n{rest}{compare}"));
-    assert!(log.contains("\nidentical\n"), "{log}");
 }
 
 #[test]

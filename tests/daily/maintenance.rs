@@ -1,0 +1,99 @@
+//! Short runs alone keep the stores in order.
+
+use crate::harness::home::{Home, STORES};
+use crate::harness::s3::S3;
+use crate::harness::up::assert_restores;
+use crate::ransomware::noise;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// No shard of an export or a tree is this large.
+const DATA_SHARD_BYTES_MIN: u64 = 100_000;
+
+fn data_shards(path: &Path) -> Vec<PathBuf> {
+    match path.read_dir() {
+        Ok(entries) => entries.flat_map(|entry| data_shards(&entry.unwrap().path())).collect(),
+        Err(_) => {
+            Vec::from_iter((path.metadata().unwrap().len() > DATA_SHARD_BYTES_MIN).then(|| path.into()))
+        }
+    }
+}
+
+/// Backs up from a cold start until the condition holds.
+fn run_until(home: &Home, what: &str, condition: impl Fn() -> bool) {
+    let run = |_| {
+        home.back_up();
+        home.wait_until_stopped();
+        condition()
+    };
+    assert!((0..30).any(run), "{what}: {}", home.text(&["cluster", "status"]));
+}
+
+#[test]
+fn a_corrupt_shard_is_rebuilt_and_forgotten_data_is_freed() {
+    let home = Home::set_up(
+        &[&STORES[..], &["--set=timing.scrub_period=10s", "--set=timing.collect_every=1s"]].concat(),
+    );
+    let shards = || data_shards(&home.path("a"));
+    home.write("source/large", noise("large", 1_000_000));
+    run_until(&home, "the data is stored", || shards().len() == 2);
+    let (path, good) = (shards().remove(0), fs::read(shards().remove(0)).unwrap());
+    let mut corrupt = good.clone();
+    corrupt[good.len() / 2] ^= 1;
+    fs::write(&path, corrupt).unwrap();
+    run_until(&home, "the shard is rebuilt", || fs::read(&path).is_ok_and(|bytes| bytes == good));
+    fs::remove_file(&path).unwrap();
+    run_until(&home, "the missing shard is rebuilt", || path.exists());
+
+    fs::remove_file(home.path("source/large")).unwrap();
+    let snapshots = home.json(&["snapshots"]);
+    let ids = snapshots.as_array().unwrap().iter().map(|snapshot| snapshot["id"].as_str().unwrap());
+    home.ok(&Vec::from_iter(["forget", "--purge"].into_iter().chain(ids)));
+    run_until(&home, "the data is freed", || shards().is_empty());
+    assert!(home.ok(&["maintain"]).contains("No more maintenance is due"));
+    assert_restores(&mut home.command(), &home.path("source"));
+}
+
+#[test]
+fn a_lost_store_is_rebuilt_on_its_replacement() {
+    let home = Home::set_up(&STORES);
+    home.write("source/large", noise("large", 1_000_000));
+    run_until(&home, "the data is stored", || data_shards(&home.path("c")).len() == 2);
+    fs::remove_dir_all(home.path("c")).unwrap();
+    home.run_setup(&["--remove", "c/x", "d/x=./d"]);
+    run_until(&home, "the shards are rebuilt", || data_shards(&home.path("d")).len() == 2);
+    home.ok(&["maintain"]);
+    home.wait_until_stopped();
+    assert_restores(home.command().args(["-r", "main", "--store=./b", "--store=./d"]), &home.path("source"));
+}
+
+#[test]
+fn a_store_that_stays_away_is_rebuilt_on_a_spare_after_the_grace_period() {
+    let home = Home::set_up(&STORES);
+    home.write("source/large", noise("large", 1_000_000));
+    run_until(&home, "the data is stored", || data_shards(&home.path("c")).len() == 2);
+    home.run_setup(&["d/x=./d", "--set=timing.grace=20s"]);
+    fs::remove_dir_all(home.path("c")).unwrap();
+    let left = || ["a", "b", "d"].iter().flat_map(|store| data_shards(&home.path(store))).count();
+    run_until(&home, "the shards are rebuilt", || left() >= 6);
+}
+
+#[test]
+fn object_locks_are_extended() {
+    let (home, s3) = (Home::empty(), S3::start());
+    home.write("keys", "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret");
+    let locked = format!("c/x=s3://shards/x?endpoint={}&credentials=keys&lock=12s", s3.url);
+    home.run_setup(&[STORES[0], STORES[1], &locked]);
+    home.write("source/large", noise("large", 1_000_000));
+    let locked_until = || {
+        let contents = s3.contents();
+        let mut versions = contents.objects.values().flatten();
+        let (id, _) = versions.find(|(_, bytes)| {
+            bytes.as_ref().is_some_and(|bytes| bytes.len() as u64 > DATA_SHARD_BYTES_MIN)
+        })?;
+        contents.locks.until.get(id).copied()
+    };
+    run_until(&home, "the data is locked", || locked_until().is_some());
+    let first = locked_until();
+    run_until(&home, "the lock is extended", || locked_until() > first);
+}

@@ -1,0 +1,6 @@
+//! `setup`, `schedule` and `status` on one machine, with no daemon.
+
+mod maintenance;
+mod on_demand;
+mod schedule;
+mod serving;

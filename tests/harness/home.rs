@@ -1,0 +1,128 @@
+//! A user with an empty home and the environment of cron, whose cluster starts on demand.
+
+use super::up::passed;
+use super::{farshore, reserve_ports, send_signal, wait_up_to};
+use rustix::process::Signal;
+use serde_json::Value;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+pub const STORES: [&str; 3] = ["a/x=./a", "b/x=./b", "c/x=./c"];
+
+pub struct Home(tempfile::TempDir);
+
+impl Home {
+    /// A home with a directory `source`, on a machine without systemd.
+    pub fn empty() -> Self {
+        let home = Home(tempfile::tempdir().unwrap());
+        home.write("source/file", "first");
+        home.install("systemctl", "exit 1");
+        home
+    }
+
+    /// Runs `setup`, and has the cluster stop as soon as it is idle.
+    pub fn set_up(args: &[&str]) -> Self {
+        let home = Home::empty();
+        home.run_setup(args);
+        home
+    }
+
+    pub fn run_setup(&self, args: &[&str]) -> String {
+        let printed = self.ok(&[&["setup"], args].concat());
+        self.stop_cluster(Signal::TERM);
+        let path = self.cluster().join("on-demand.toml");
+        let settings =
+            fs::read_to_string(&path).unwrap().replace("linger_seconds = 15", "linger_seconds = 0");
+        fs::write(path, settings).unwrap();
+        printed
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name).components().collect()
+    }
+
+    pub fn cluster(&self) -> PathBuf {
+        self.path(".local/share/farshore/cluster")
+    }
+
+    pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), bytes).unwrap();
+    }
+
+    /// Puts a shell script first on the path.
+    pub fn install(&self, name: &str, script: &str) {
+        let name = format!("bin/{name}");
+        self.write(&name, format!("#!/bin/sh\n{script}\n"));
+        fs::set_permissions(self.path(&name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    /// Gives a command this user's environment, without the passphrase.
+    pub fn enter(&self, mut command: Command) -> Command {
+        command.env_clear().env("PATH", format!("{}:/usr/bin:/bin", self.path("bin").display()));
+        command.env("HOME", self.0.path()).current_dir(&self.0);
+        command
+    }
+
+    pub fn command(&self) -> Command {
+        let mut command = self.enter(farshore());
+        command.env("FARSHORE_PASSWORD", "a long passphrase");
+        command
+    }
+
+    pub fn run(&self, args: &[&str]) -> Output {
+        self.command().args(args).output().unwrap()
+    }
+
+    #[track_caller]
+    pub fn ok(&self, args: &[&str]) -> String {
+        passed(self.run(args))
+    }
+
+    /// What a command prints, on one line and whatever its exit code.
+    pub fn text(&self, args: &[&str]) -> String {
+        let Output { stdout, stderr, .. } = self.run(args);
+        String::from_utf8([stdout, stderr].concat()).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    pub fn json(&self, args: &[&str]) -> Value {
+        let output = self.run(&[&["--json"], args].concat());
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+    }
+
+    /// Accepts exit code 14, because a busy machine can make a store late.
+    #[track_caller]
+    pub fn back_up(&self) {
+        let output = self.run(&["backup", "source"]);
+        assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
+    }
+
+    /// The processes that were started with this home.
+    fn processes(&self) -> Vec<u32> {
+        let variable = format!("HOME={}", self.0.path().display());
+        let is_ours = |pid: &u32| {
+            let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+            environment.split(|byte| *byte == 0).any(|set| set == variable.as_bytes())
+        };
+        let entries = fs::read_dir("/proc").unwrap().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_ours).collect()
+    }
+
+    pub fn wait_until_stopped(&self) {
+        wait_up_to(180, "no process remains", || self.processes().is_empty());
+        reserve_ports(&self.cluster());
+    }
+
+    pub fn stop_cluster(&self, signal: Signal) {
+        self.processes().into_iter().for_each(|pid| _ = send_signal(pid, signal));
+        self.wait_until_stopped();
+    }
+}
+
+impl Drop for Home {
+    fn drop(&mut self) {
+        self.processes().into_iter().for_each(|pid| _ = send_signal(pid, Signal::KILL));
+    }
+}
