@@ -169,7 +169,7 @@ groups:
           severity: warning
         annotations:
           summary: "JOB_FAILED in the Farshore cluster"
-          description: "The last run of an agent's job made no good backup: the backup or a hook failed, a path was missing, or the source was unexpectedly empty. Check the agent's log for the cause. Run: farshore agent status"
+          description: "The last run of an agent's job made no good backup: the backup or a hook failed, a path was missing, or the source was unexpectedly empty. On the job's machine, `farshore schedule history` shows the cause. Run: farshore agent status"
       - alert: FarshoreHistoryForked
         expr: "max by (job) (farshore_health{code=\"HISTORY_FORKED\"}) > 0"
         for: 1m
