@@ -704,7 +704,7 @@ impl Cluster {
         let mut recorded = BTreeSet::new();
         for pack in packs_of(&view)? {
             let at_target = pack.stripe.at_target(|id| machines.get(&id).map(|m| &m.region));
-            if !at_target && !too_wide(&view, &pack) {
+            if !at_target && !self.lacks_room_for(&view, &pack) {
                 return Err(format!("spread: pack {} is not placed as its policy requires", pack.id));
             }
             for (index, shard) in pack.stripe.shards.iter().enumerate() {
@@ -713,6 +713,20 @@ impl Cluster {
             }
         }
         Ok(recorded)
+    }
+
+    /// Like [`too_wide`], but a node may also be full of the unexplained shards that it keeps for weeks.
+    pub(crate) fn lacks_room_for(&self, view: &View, pack: &PackRecord) -> bool {
+        let is_full = |record: &NodeRecord| {
+            let node = self.machines.iter().position(|m| m.id == record.id).and_then(|at| self.node(at));
+            pack.stripe.shards.iter().all(|shard| shard.node != Some(record.id))
+                && node.is_some_and(|node| {
+                    node.store().unexplained().shards > 0
+                        && node.store().stats().used + file_len(pack.stripe.shard_len) > record.capacity
+                })
+        };
+        let nodes = view.nodes().unwrap_or_default();
+        too_wide(view, pack) || too_wide_for(nodes.iter().filter(|n| n.takes_shards() && !is_full(n)), pack)
     }
 
     /// Flips a bit in a recorded shard.

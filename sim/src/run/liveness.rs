@@ -303,8 +303,9 @@ impl Run<'_> {
     /// needs re-encoding, which is the operator's decision.
     pub(crate) fn under_target(&self) -> usize {
         let Some(Newest { view, packs }) = &self.newest else { return usize::MAX };
-        let is_degraded =
-            |pack: &&PackRecord| view.is_under_target(pack.no).unwrap_or(true) && !too_wide(view, pack);
+        let is_degraded = |pack: &&PackRecord| {
+            view.is_under_target(pack.no).unwrap_or(true) && !self.cluster.lacks_room_for(view, pack)
+        };
         packs.iter().filter(is_degraded).count()
     }
 
