@@ -44,7 +44,7 @@ fn describe(done: &Maintenance) -> String {
     let Maintenance { shards_bad, shards_rebuilt, packs_degraded, .. } = done;
     let (scrubbed, freed) = (count(done.shards_scrubbed, "shard"), Bytes(done.bytes_freed));
     let left = if *packs_degraded > 0 {
-        format!("; {} degraded", count(*packs_degraded, "pack"))
+        format!("; {} left to repair", count(*packs_degraded, "pack"))
     } else {
         String::new()
     };
