@@ -136,6 +136,8 @@ fn faults_of_one_machine_raise_their_alerts() {
 
     // No node can store shards, so the catalogue cannot be exported.
     dev.time("export_every = \"200ms\"");
+    // From here on no node may be declared lost, which would raise another alert than NODE_DOWN.
+    dev.time("grace = \"15m\"");
     dev.restart();
     nodes.iter().for_each(|node| block(&shards(node["name"].as_str().unwrap())));
     dev.ok(&["tag", "--add", "changed", "latest"]);

@@ -1,6 +1,6 @@
 //! Evaluates the alerts of deploy/monitoring against the metrics of a running cluster.
 
-use super::{Dev, try_get, wait_for};
+use super::{Dev, try_get};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::{Duration, Instant};
@@ -45,7 +45,11 @@ pub fn fire(dev: &Dev, codes: &[&str]) {
     let known = known();
     for code in codes {
         assert!(known.contains_key(*code), "{code} has no alert");
-        wait_for(&format!("the alert for {code}"), || firing(dev).contains(*code));
+        let deadline = Instant::now() + Duration::from_secs(90);
+        while !firing(dev).contains(*code) {
+            assert!(Instant::now() < deadline, "no {code} in {:?}: {}", firing(dev), dev.status());
+            std::thread::sleep(Duration::from_millis(100));
+        }
     }
 }
 
