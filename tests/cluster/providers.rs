@@ -38,8 +38,9 @@ fn with_defaults_alone_a_whole_cloud_can_be_lost() {
     let said = cluster.ok(&["init"]);
     assert!(said.contains("Chose the policy \"1 provider\"") && said.contains("1.50×"), "{said}");
     (0..4).for_each(|seed| back_up(&cluster, &source, seed, 0));
+    // A slow machine has time for more catalogue exports. Mirrors or a 4+3 scheme would exceed the range.
     cluster.wait_for("1.5 times the data is stored", |status| {
-        (1.5..1.6).contains(&(used(status) / (4 * FILE_BYTES) as f64))
+        (1.5..1.75).contains(&(used(status) / (4 * FILE_BYTES) as f64))
     });
     let said = cluster.ok(&["cluster", "status"]);
     assert!(said.starts_with("OK"), "{said}");

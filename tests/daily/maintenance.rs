@@ -6,6 +6,7 @@ use crate::harness::up::assert_restores;
 use crate::ransomware::noise;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// No shard of an export or a tree is this large.
 const DATA_SHARD_BYTES_MIN: u64 = 100_000;
@@ -21,12 +22,15 @@ fn data_shards(path: &Path) -> Vec<PathBuf> {
 
 /// Backs up from a cold start until the condition holds.
 fn run_until(home: &Home, what: &str, condition: impl Fn() -> bool) {
-    let run = |_| {
+    let deadline = Instant::now() + Duration::from_secs(600);
+    loop {
         home.back_up();
         home.wait_until_stopped();
-        condition()
-    };
-    assert!((0..30).any(run), "{what}: {}", home.text(&["cluster", "status"]));
+        if condition() {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{what}: {}", home.text(&["cluster", "status"]));
+    }
 }
 
 #[test]
@@ -75,7 +79,12 @@ fn a_store_that_stays_away_is_rebuilt_on_a_spare_after_the_grace_period() {
     home.run_setup(&["d/x=./d", "--set=timing.grace=20s"]);
     fs::remove_dir_all(home.path("c")).unwrap();
     let left = || ["a", "b", "d"].iter().flat_map(|store| data_shards(&home.path(store))).count();
-    run_until(&home, "the shards are rebuilt", || left() >= 6);
+    run_until(&home, "the shards are rebuilt", || {
+        // The pauses between runs use up the grace period, at most a third each. Very short ones are
+        // not recorded.
+        std::thread::sleep(Duration::from_secs(7));
+        left() >= 6
+    });
 }
 
 #[test]
