@@ -715,14 +715,14 @@ impl Cluster {
         Ok(recorded)
     }
 
-    /// Like [`too_wide`], but a node may also be full of the unexplained shards that it keeps for weeks.
+    /// Like [`too_wide`], but counts all that a node stores, such as exports and unexplained shards.
+    /// [`Cluster::garbage`] checks that none of it should have been deleted.
     pub(crate) fn lacks_room_for(&self, view: &View, pack: &PackRecord) -> bool {
         let is_full = |record: &NodeRecord| {
             let node = self.machines.iter().position(|m| m.id == record.id).and_then(|at| self.node(at));
             pack.stripe.shards.iter().all(|shard| shard.node != Some(record.id))
                 && node.is_some_and(|node| {
-                    node.store().unexplained().shards > 0
-                        && node.store().stats().used + file_len(pack.stripe.shard_len) > record.capacity
+                    node.store().stats().used + file_len(pack.stripe.shard_len) > record.capacity
                 })
         };
         let nodes = view.nodes().unwrap_or_default();
