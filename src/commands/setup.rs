@@ -144,7 +144,11 @@ async fn create_if_missing(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    let _ = tokio::time::timeout(LEVEL_WAIT, levelled).await;
+    if tokio::time::timeout(LEVEL_WAIT, levelled).await.is_err() {
+        return Err(again(Exit::failure(format!(
+            "the cluster has not reached feature level {FEATURE_LEVEL} yet"
+        ))));
+    }
     let (_, policy) =
         repository::create(client, name, secret, None, layout::config(&LayoutArgs::default())?).await?;
     let scheme = client.scheme_for(&policy).await?;
