@@ -9,6 +9,7 @@
 //! - The checkpoint of an interrupted backup is kept.
 
 mod calendar;
+mod history;
 mod policy;
 mod reason;
 mod rules;
@@ -18,6 +19,7 @@ mod tests;
 
 #[doc(hidden)]
 pub use crate::aliases::retention::*;
+pub use history::evaluate_history;
 pub use policy::{BadPolicy, Count, Policy, Rule, Span, TagHash};
 pub use reason::{End, Reason};
 pub use suspect::{ENCRYPTED_TAG, ENCRYPTED_TAG_HASH, Suspicion};
@@ -37,12 +39,12 @@ pub struct Candidate {
     pub id: SnapshotId,
     /// The snapshot's group.
     pub group: Group,
-    /// Catalogue time of its commit; order and age rest on it alone.
+    /// Its date: the catalogue time of its commit, unless an administrator gave it another.
     pub committed_ms: u64,
     /// Its client's offset from UTC: hours, days and years are those of the place where it was
     /// made.
     pub utc_offset_min: Option<i16>,
-    /// The client's clock at the start of the run. Used only to detect large skew.
+    /// The client's clock at the start of the run. It can only keep more.
     pub label_ms: u64,
     /// Length of all files in it.
     pub bytes: u64,
@@ -63,7 +65,7 @@ pub struct Verdict {
     pub id: SnapshotId,
     /// Its group.
     pub group: Group,
-    /// Catalogue time of its commit.
+    /// The date of its candidate.
     pub committed_ms: u64,
     /// The reasons to keep it. Without any, it is removed.
     pub reasons: Vec<Reason>,

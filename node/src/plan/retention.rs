@@ -3,7 +3,7 @@
 
 use farshore_core::catalogue::{RepoSettings, SnapshotMarks, SnapshotRecord};
 use farshore_core::id::SnapshotId;
-use farshore_core::retention::{BadPolicy, Candidate, Policy, TagHash, emptied_groups, evaluate};
+use farshore_core::retention::{BadPolicy, Candidate, Policy, TagHash, emptied_groups, evaluate_history};
 
 /// Builds the retention input for one snapshot.
 pub fn candidate(settings: &RepoSettings, snapshot: &SnapshotRecord, marks: &SnapshotMarks) -> Candidate {
@@ -33,7 +33,7 @@ pub fn plan_retention(
     candidates: &[Candidate],
 ) -> Result<Vec<SnapshotId>, BadPolicy> {
     let policy: Policy = policy.parse()?;
-    let verdicts = evaluate(&policy, now_ms, candidates);
+    let verdicts = evaluate_history(&policy, now_ms, candidates);
     let spared = emptied_groups(&verdicts);
     let due = verdicts.iter().filter(|v| !v.kept() && !spared.contains(&v.group));
     Ok(due.map(|v| v.id).collect())
