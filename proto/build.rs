@@ -2,7 +2,8 @@
 #![expect(clippy::disallowed_methods, reason = "a build script writes what is built from it")]
 
 /// The files and messages that may gain fields. The other messages were released as exhaustive structs.
-const GROWING: [&str; 9] = [
+const GROWING: [&str; 10] = [
+    "rewrite.proto",
     "observer.proto",
     "history.proto",
     "ListStoreRequest",
@@ -21,7 +22,7 @@ struct Services;
 
 impl prost_build::ServiceGenerator for Services {
     fn generate(&mut self, service: prost_build::Service, code: &mut String) {
-        let has_defaults = matches!(service.name.as_str(), "Catalogue" | "Observer" | "History");
+        let has_defaults = matches!(service.name.as_str(), "Catalogue" | "Observer" | "History" | "Rewrite");
         let tonic = tonic_prost_build::configure().generate_default_stubs(has_defaults);
         tonic.service_generator().generate(service, code);
     }
@@ -39,6 +40,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "farshore/v1/access.proto",
         "farshore/v1/history.proto",
         "farshore/v1/observer.proto",
+        "farshore/v1/rewrite.proto",
     ];
     let descriptors = protox::compile(files, ["."])?;
     // List every RPC, so that none can be added without an authorization rule.

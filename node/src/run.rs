@@ -295,6 +295,7 @@ impl Node {
 
     /// Starts to maintain the locks in the node's bucket, if it has the `lock` option.
     pub fn maintain_locks(&mut self, bucket: Arc<VersionedBucket>) {
+        self.shared.store.object_locks.bucket.get_or_init(|| bucket.clone());
         if let Some(worker) = LockWorker::new(self.shared.context(), self.shared.reports.clone(), bucket) {
             self.workers.start(worker);
         }

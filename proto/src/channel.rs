@@ -11,6 +11,7 @@ use crate::wire::history_client::HistoryClient;
 use crate::wire::observer_client::ObserverClient;
 use crate::wire::raft_client::RaftClient;
 use crate::wire::recovery_client::RecoveryClient;
+use crate::wire::rewrite_client::RewriteClient;
 use crate::wire::shards_client::ShardsClient;
 use farshore_core::host::{ByteStream, Net};
 use farshore_core::id::NodeId;
@@ -150,6 +151,11 @@ pub fn access(channel: Channel) -> AccessClient<Channel> {
 /// A client for observations of the stores, with our response size limit.
 pub fn observer(channel: Channel) -> ObserverClient<Channel> {
     ObserverClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// A client for changes to a repository's past, with our response size limit.
+pub fn rewrite(channel: Channel) -> RewriteClient<Channel> {
+    RewriteClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// Asks the standard gRPC health service whether the node is serving.

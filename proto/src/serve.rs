@@ -16,6 +16,7 @@ use crate::wire::history_server::{History, HistoryServer};
 use crate::wire::observer_server::{Observer, ObserverServer};
 use crate::wire::raft_server::{Raft, RaftServer};
 use crate::wire::recovery_server::{Recovery, RecoveryServer};
+use crate::wire::rewrite_server::{Rewrite, RewriteServer};
 use crate::wire::shards_server::{Shards, ShardsServer};
 use farshore_core::host::{ByteStream, Listener, task};
 use farshore_core::limits::{
@@ -212,6 +213,13 @@ pub fn admin<T: Admin>(service: Arc<T>) -> AdminServer<T> {
 /// The service for clients and their grants, with our message limits in both directions.
 pub fn access<T: Access>(service: Arc<T>) -> AccessServer<T> {
     AccessServer::from_arc(service)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// The service for changes to a repository's past, with our message limits in both directions.
+pub fn rewrite<T: Rewrite>(service: Arc<T>) -> RewriteServer<T> {
+    RewriteServer::from_arc(service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }

@@ -21,7 +21,7 @@ pub use command::{Asked, Command, Proposal, Refusal, Reply, RepoChange};
 pub use event::{Event, EventRecord};
 pub use export::{EXPORT_REPO, ExportPart, ExportRecord};
 pub use job::{JobDrill, JobFailed, JobRecord, JobReport, JobRun, JobSaved};
-pub use operation::{Operation, OperationReply};
+pub use operation::{Operation, OperationReply, Revision};
 pub use quota::{OverQuota, Quota, QuotaUse};
 pub use record::*;
 pub use upkeep::{LinkBudget, Migration, StripeRead, Subject, Upkeep, Verification, VerifiedStripe};

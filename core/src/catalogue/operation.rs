@@ -10,9 +10,10 @@
 use super::access::{Reach, Right};
 use super::command::Refusal;
 use super::event::Event;
+use super::record::SnapshotRecord;
 use crate::erasure::Scheme;
-use crate::id::{NodeId, RepoId};
-use crate::level::LEVEL_OPERATIONS;
+use crate::id::{NodeId, RepoId, SessionId, SnapshotId};
+use crate::level::{LEVEL_OPERATIONS, LEVEL_REWRITE};
 use crate::policy::Policy;
 use crate::topology::Region;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,25 @@ pub enum Operation {
     /// Adapts a default policy to these `regions`, and has packs of another `scheme` re-encoded.
     /// Ignored if the policy was chosen.
     AdaptPolicy { repo: RepoId, policy: Policy, scheme: Scheme, regions: BTreeSet<Region> },
+    /// Commits a snapshot of the past, and removes its run's `checkpoint`.
+    CommitRevision {
+        session: SessionId,
+        snapshot: Box<SnapshotRecord>,
+        checkpoint: Option<SnapshotId>,
+        revision: Revision,
+    },
+}
+
+/// How a snapshot changes a repository's past. Stored by position: only append variants.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the variant's sentence names its fields")]
+pub enum Revision {
+    /// A new snapshot that counts by `date_ms`. The one to `forget` moves to the trash in the same step.
+    Dated { date_ms: u64, forget: Option<SnapshotId> },
+    /// Replaces the description and live set of the snapshot with the same id, if its description has
+    /// the `expected` hash.
+    InPlace { expected: [u8; 32] },
 }
 
 use Operation::*;
@@ -57,6 +77,7 @@ impl Operation {
             | UseDefaultPolicy { .. }
             | ClassifyPolicy { .. }
             | AdaptPolicy { .. } => LEVEL_OPERATIONS,
+            CommitRevision { .. } => LEVEL_REWRITE,
         }
     }
 
@@ -65,6 +86,7 @@ impl Operation {
         match self {
             ConfirmTime { .. } => Some((Right::Operate, Reach::Cluster)),
             UseDefaultPolicy { repo, .. } => Some((Right::Govern, Reach::Repo(*repo))),
+            CommitRevision { snapshot, .. } => Some((Right::Govern, Reach::Repo(snapshot.repo))),
             Tick | CorrectTime { .. } | RecordGrace { .. } | ClassifyPolicy { .. } | AdaptPolicy { .. } => {
                 None
             }
@@ -79,7 +101,11 @@ impl Operation {
     /// Whether it is exported at once under `timing.wait_for_export`.
     pub fn is_awaited(&self) -> bool {
         match self {
-            CorrectTime { .. } | ConfirmTime { .. } | UseDefaultPolicy { .. } | AdaptPolicy { .. } => true,
+            CorrectTime { .. }
+            | ConfirmTime { .. }
+            | UseDefaultPolicy { .. }
+            | AdaptPolicy { .. }
+            | CommitRevision { .. } => true,
             Tick | RecordGrace { .. } | ClassifyPolicy { .. } => false,
         }
     }
@@ -92,6 +118,18 @@ impl Operation {
             UseDefaultPolicy { repo, .. } => Event::new("use-default-policy").with("repo", repo),
             AdaptPolicy { repo, policy, scheme, .. } => {
                 Event::new("adapt-policy").with("repo", repo).with("survive", policy).with("scheme", scheme)
+            }
+            CommitRevision { snapshot, revision, .. } => {
+                let event = match revision {
+                    Revision::Dated { date_ms, forget: None } => {
+                        Event::new("date-snapshot").with("date_ms", date_ms)
+                    }
+                    Revision::Dated { date_ms, forget: Some(id) } => {
+                        Event::new("replace-snapshot").with("date_ms", date_ms).with("original", id)
+                    }
+                    Revision::InPlace { .. } => Event::new("rebundle-snapshot"),
+                };
+                event.with("repo", &snapshot.repo).with("snapshot", &snapshot.id)
             }
             Tick | RecordGrace { .. } | ClassifyPolicy { .. } => return None,
         })
@@ -109,14 +147,20 @@ pub enum OperationReply {
     Refused(Refusal),
     /// Refused: the operator's time is too far from `catalogue_ms`.
     TimeDiffers { catalogue_ms: u64 },
+    /// The snapshot was recorded at `committed_ms`, and `under_target` of its packs are degraded.
+    SnapshotCommitted { committed_ms: u64, under_target: u32 },
+    /// Refused until the `parts` at these positions of the live set's manifest are sent.
+    PartsMissing { parts: Vec<u32> },
 }
 
 impl OperationReply {
     /// Whether the operation was refused, and so is rolled back.
     pub fn is_refusal(&self) -> bool {
         match self {
-            OperationReply::Done => false,
-            OperationReply::Refused(_) | OperationReply::TimeDiffers { .. } => true,
+            OperationReply::Done | OperationReply::SnapshotCommitted { .. } => false,
+            OperationReply::Refused(_)
+            | OperationReply::TimeDiffers { .. }
+            | OperationReply::PartsMissing { .. } => true,
         }
     }
 }

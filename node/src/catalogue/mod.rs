@@ -20,6 +20,8 @@ mod policy_source;
 
 mod suspects;
 
+mod dates;
+
 pub mod view;
 
 mod apply;

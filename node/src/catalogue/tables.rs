@@ -18,6 +18,7 @@ use farshore_core::id::{
 };
 use farshore_core::level::{
     LEVEL_ACCESS, LEVEL_AUDIT, LEVEL_FIRST, LEVEL_LIVE_PARTS, LEVEL_MIGRATE, LEVEL_OPERATIONS, LEVEL_RECODE,
+    LEVEL_REWRITE,
 };
 use farshore_core::policy::Policy;
 use farshore_core::topology::{Intent, NodeRecord, Region};
@@ -157,12 +158,14 @@ tables! {
     Graces = 59, IntentKey => BTreeMap<NodeId, u64>, since LEVEL_OPERATIONS;
     /// Where each repository's policy comes from. No row: the leader has yet to classify it.
     PolicySources = 60, RepoId => PolicySource, since LEVEL_OPERATIONS;
+    /// The dates that administrators gave to snapshots, including those in the trash. No row: the commit.
+    Dates = 61, (RepoId, SnapshotId) => u64, since LEVEL_REWRITE;
 }
 
 /// Every table of the catalogue, ascending. Tables 16 to 31 belong to the Raft log.
-pub(crate) const TABLES: [Table; 44] = [
+pub(crate) const TABLES: [Table; 45] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44,
-    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60,
+    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61,
 ];
 
 /// Where a repository's durability policy comes from.

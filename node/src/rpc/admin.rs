@@ -113,7 +113,7 @@ impl AdminService {
             dry_run(&view, repo, 100).await
         } else {
             drop(view);
-            request_collection(ctx, &self.gc_requests, repo).await
+            request_collection(ctx, &self.gc_requests, repo, ctx.timing.compact_below.into()).await
         };
         let unswept = ctx.view().map_err(internal)?.counts().condemned;
         Ok(garbage_report(&collected.map_err(internal)?, unswept))
@@ -238,7 +238,7 @@ impl AdminService {
     }
 }
 
-fn garbage_report(collected: &GcReport, unswept: u64) -> GarbageReport {
+pub(super) fn garbage_report(collected: &GcReport, unswept: u64) -> GarbageReport {
     let totals = collected.totals;
     GarbageReport {
         packs: totals.packs,

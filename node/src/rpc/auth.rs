@@ -37,7 +37,7 @@ pub enum Who {
     Asked,
 }
 
-use Right::{Add, Forget, Inspect, Know, List, Operate, Read};
+use Right::{Add, Forget, Govern, Inspect, Know, List, Operate, Read};
 use Who::{Asked, Both, Clients, Nodes};
 
 /// The rule for every route.
@@ -94,6 +94,10 @@ pub const RULES: &[(&str, Who)] = &[
     ("Observer/GetNodeFacts", Nodes),
     ("Observer/ProbeSnapshot", Clients(Add)),
     ("Observer/ProbeShards", Nodes),
+    ("Rewrite/ListDates", Clients(List)),
+    ("Rewrite/CommitRevision", Asked),
+    ("Rewrite/CompactAll", Both(Govern)),
+    ("Rewrite/FindRemnants", Clients(Govern)),
     ("Raft/Append", Nodes),
     ("Raft/Vote", Nodes),
     ("Raft/InstallSnapshot", Nodes),

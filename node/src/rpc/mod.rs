@@ -1,6 +1,8 @@
 //! The gRPC services of a node. They share one listener, one authorisation table (`auth`) and one
 //! error type. [`routes`] hands each service the components that it needs.
 
+mod rewrite;
+
 pub mod admin;
 
 pub(crate) mod status;
@@ -91,6 +93,8 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
         observer::ObserverService::new(ctx.clone(), shared.refused.clone(), shared.reports.clone());
     let gate = Gate::from_parts(&ctx, shared.refused.clone());
     let history = history::HistoryService { ctx: ctx.clone(), gate, exports: shared.exports.clone() };
+    let gate = Gate::from_parts(&ctx, shared.refused.clone());
+    let rewrite = rewrite::RewriteService { ctx: ctx.clone(), gate, gc_requests: shared.collecting.clone() };
     let mut routes = Routes::builder();
     routes
         .add_service(serve::raft(Arc::new(raft)))
@@ -100,6 +104,7 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
         .add_service(serve::observer(Arc::new(observer)))
         .add_service(serve::admin(Arc::new(admin_service(shared))))
         .add_service(serve::history(Arc::new(history)))
+        .add_service(serve::rewrite(Arc::new(rewrite)))
         .add_service(serve::health(Arc::new(health::HealthService::from_parts(ctx))))
         .add_service(serve::reflection());
     routes.routes()

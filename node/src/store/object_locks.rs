@@ -3,10 +3,11 @@
 
 use super::StoreError;
 use crate::kv::record::{Records, delete, put};
-use farshore_bucket::versioned::Version;
+use farshore_bucket::versioned::{Version, VersionedBucket};
 use farshore_core::host::kv::Table;
 use farshore_core::id::{ShardId, sum_parts};
 use serde::{Deserialize, Serialize};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 /// The index's table of markers.
@@ -48,11 +49,13 @@ pub(crate) struct LockStatus {
 pub(crate) struct ObjectLocks {
     records: Records,
     pub status: watch::Sender<LockStatus>,
+    /// The store's bucket, if it is on S3.
+    pub bucket: OnceLock<Arc<VersionedBucket>>,
 }
 
 impl ObjectLocks {
     pub(super) fn new(records: Records) -> Self {
-        ObjectLocks { records, status: watch::Sender::default() }
+        ObjectLocks { records, status: watch::Sender::default(), bucket: OnceLock::new() }
     }
 
     pub fn get(&self, shard: ShardId, version: &Version) -> Result<Option<LockNote>, StoreError> {

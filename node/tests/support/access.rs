@@ -78,6 +78,8 @@ fn changes() -> Vec<(&'static str, RepoChange)> {
 async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
     let Client { mut catalogue, mut admin, mut raft, connection, .. } = client.again();
     let mut observer = channel::observer(connection.clone());
+    let (mut rewrite, mut erasure) = (channel::rewrite(connection.clone()), wire::ErasureRequest::default());
+    erasure.repo = raw(world.repo.as_bytes());
     let mut history = channel::history(connection.clone());
     let (mut shards, mut access) = (channel::shards(connection.clone()), channel::access(connection));
     let (repo, session) = (raw(world.repo.as_bytes()), raw(&[77; 16]));
@@ -200,6 +202,18 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
         }
         "Access/Revoke" => refused(access.revoke(wire::RevokeRequest { client: "guest".into(), repo }).await),
         "Access/ListClients" => refused(access.list_clients(wire::ListClientsRequest {}).await),
+        "Rewrite/ListDates" => {
+            let mut request = wire::ListDatesRequest::default();
+            request.repo = repo;
+            refused(rewrite.list_dates(request).await)
+        }
+        "Rewrite/CommitRevision" => {
+            let mut request = wire::CommitRevisionRequest::default();
+            request.commit = Some(snapshot(world.repo, &[]));
+            refused(rewrite.commit_revision(request).await)
+        }
+        "Rewrite/CompactAll" => refused(rewrite.compact_all(erasure).await),
+        "Rewrite/FindRemnants" => refused(rewrite.find_remnants(erasure).await),
         "Observer/GetFacts" => refused(observer.get_facts(wire::GetFactsRequest::default()).await),
         "Observer/GetNodeFacts" => refused(observer.get_node_facts(wire::GetFactsRequest::default()).await),
         "Observer/ProbeSnapshot" => {

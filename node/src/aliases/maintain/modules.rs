@@ -36,7 +36,13 @@ pub mod collect {
     pub use crate::maintain::gc::schedule::GcWorker as Collect;
 
     pub async fn collect_now(shared: &Shared, repo: RepoId) -> Result<Collected, WorkFailed> {
-        gc::collect::request_collection(&shared.context(), &shared.collecting, repo).await
+        gc::collect::request_collection(
+            &shared.context(),
+            &shared.collecting,
+            repo,
+            shared.timing.compact_below.into(),
+        )
+        .await
     }
 }
 

@@ -55,10 +55,14 @@ pub(super) fn adopt(
 
 /// Removes a snapshot's live set, with the parts that nothing else refers to.
 pub(super) fn remove_live_set(tx: &mut Tx, key: &(RepoId, SnapshotId)) -> Result<(), CatalogueError> {
-    for part in tx.get::<LiveSets>(key)?.and_then(|live| decode_manifest(&live)).unwrap_or_default() {
-        release(tx, key.0, part)?;
-    }
+    let live = tx.get::<LiveSets>(key)?.unwrap_or_default();
+    release_all(tx, key.0, &live)?;
     tx.remove::<LiveSets>(key)
+}
+
+/// Releases the parts of a live set, if it is a manifest.
+pub(super) fn release_all(tx: &mut Tx, repo: RepoId, live: &[u8]) -> Result<(), CatalogueError> {
+    decode_manifest(live).unwrap_or_default().into_iter().try_for_each(|part| release(tx, repo, part))
 }
 
 /// Releases the parts that a session has sent and no snapshot has adopted.

@@ -6,6 +6,8 @@
 
 mod operations;
 
+mod revisions;
+
 mod sessions;
 
 mod compact;

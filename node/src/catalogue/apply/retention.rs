@@ -98,7 +98,7 @@ fn describe(
     Ok(Reply::Done)
 }
 
-fn forget(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], bypass: bool) -> Outcome {
+pub(super) fn forget(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], bypass: bool) -> Outcome {
     check_len(which)?;
     let (settings, now_ms) = (settings_of(tx, repo)?, tx.state.time_ms);
     let mut count = 0;
@@ -116,7 +116,7 @@ fn forget(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], bypass: bool) -> Outc
 }
 
 /// Refuses a destructive change while the snapshot's lock or the repository's lock holds.
-fn check_unlocked(
+pub(super) fn check_unlocked(
     tx: &Tx,
     snapshot: &SnapshotRecord,
     settings: &RepoSettings,
@@ -170,6 +170,9 @@ fn purge(tx: &mut Tx, repo: RepoId, which: &[SnapshotId], early: bool) -> Outcom
             tx.remove::<Trash>(&key)?;
             live_parts::remove_live_set(tx, &key)?;
             tx.remove::<Marks>(&key)?;
+            if tx.has::<Dates>(&key)? {
+                tx.remove::<Dates>(&key)?;
+            }
             count += 1;
         }
     }

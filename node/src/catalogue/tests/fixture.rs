@@ -278,6 +278,7 @@ fn every_table_has_a_fixture_of_its_rows() {
     book.row::<PolicySources>("chosen policy", &REPO, &PolicySource::Chosen);
     let default = PolicySource::Default { initial: Policy::default(), regions: [node().region].into() };
     book.row::<PolicySources>("default policy", &REPO, &default);
+    book.row::<Dates>("date", &(REPO, SNAPSHOT), &300);
     for event in operations().iter().filter_map(Operation::event) {
         let record = EventRecord::behind(AuditHead::default(), 300, 7, client(), event, ActOutcome::Done);
         book.row::<Events>(&format!("event {}", record.event.name), &AuditKey(1), &record);
@@ -539,9 +540,15 @@ fn every_reply_and_refusal_has_a_fixture() {
     every("refusals-v1", MESSAGE_VERSION, refusals, samples);
 }
 
-/// One of each, in the order of their declaration.
+/// One of each, in the order of their declaration, and one for each further audit event.
 fn operations() -> Vec<Operation> {
     let regions = || BTreeSet::from([node().region]);
+    let revise = |revision| Operation::CommitRevision {
+        session: SessionId([4; 16]),
+        snapshot: Box::new(snapshot()),
+        checkpoint: None,
+        revision,
+    };
     vec![
         Operation::Tick,
         Operation::CorrectTime { to_ms: 300 },
@@ -555,6 +562,9 @@ fn operations() -> Vec<Operation> {
             scheme: scheme(),
             regions: regions(),
         },
+        revise(Revision::Dated { date_ms: 300, forget: None }),
+        revise(Revision::Dated { date_ms: 300, forget: Some(SNAPSHOT) }),
+        revise(Revision::InPlace { expected: [7; 32] }),
     ]
 }
 
@@ -579,8 +589,16 @@ fn every_operation_has_a_fixture_and_a_handler() {
         OperationReply::Done,
         OperationReply::Refused(Refusal::NoRepo),
         OperationReply::TimeDiffers { catalogue_ms: 300 },
+        OperationReply::SnapshotCommitted { committed_ms: 300, under_target: 2 },
+        OperationReply::PartsMissing { parts: vec![1] },
     ];
-    assert!(has_only::<Operation>(operations().len()) && has_only::<OperationReply>(replies.len()));
+    let mut variants = operations();
+    variants.dedup_by_key(|operation| std::mem::discriminant(operation));
+    assert!(
+        has_only::<Operation>(variants.len())
+            && has_only::<Revision>(2)
+            && has_only::<OperationReply>(replies.len())
+    );
     for (number, reply) in replies.into_iter().enumerate() {
         let kept = fixtures.kept(&format!("reply {number}"), &seal_message(MESSAGE_VERSION, &reply));
         assert_eq!(open_message(MESSAGE_VERSION, &kept), Ok(reply));

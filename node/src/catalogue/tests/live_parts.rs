@@ -147,3 +147,38 @@ fn the_configuration_is_replaced_but_never_emptied() {
     assert!(matches!(change(Vec::new()), Reply::Refused(Refusal::Malformed(_))));
     assert_eq!(bench.0.view().unwrap().repo(REPO).unwrap().unwrap().sealed_config, [7]);
 }
+
+#[test]
+fn a_replacement_in_place_is_atomic_and_releases_the_former_parts() {
+    let bench = Bench::new(rise());
+    bench.send(&[0]);
+    bench.send(&[1]);
+    let Reply::SnapshotCommitted { committed_ms, under_target } = bench.commit(0, &[&[0], &[1]], None) else {
+        panic!()
+    };
+    let replace = |sealed| {
+        let (former, live) =
+            (snapshot(0, 0, &[], 0), encode_manifest([1, 2].map(|n| part_id(&set(&[n]).encode()))));
+        let revision = Revision::InPlace { expected: former.sealed_hash() };
+        let snapshot = Box::new(SnapshotRecord { live, sealed: vec![sealed; 9], ..former });
+        let (mut tx, operation) = (
+            bench.0.begin(),
+            Operation::CommitRevision { session: SESSION, snapshot, checkpoint: None, revision },
+        );
+        let reply = tx.operate(bench.0.applied() + 1, 99, &ACTOR, &operation).unwrap();
+        tx.commit().unwrap();
+        recount(&bench.0);
+        reply
+    };
+    assert_eq!((replace(8), bench.live()), (OperationReply::PartsMissing { parts: vec![1] }, set(&[0, 1])));
+    bench.send(&[2]);
+    for _ in 0..2 {
+        assert_eq!(
+            (replace(8), bench.live()),
+            (OperationReply::SnapshotCommitted { committed_ms, under_target }, set(&[1, 2]))
+        );
+    }
+    assert!(matches!(replace(9), OperationReply::Refused(Refusal::StaleSnapshot(_))));
+    bench.remove(0);
+    assert!(bench.live().is_empty());
+}

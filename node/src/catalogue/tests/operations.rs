@@ -183,3 +183,57 @@ fn a_default_weakens_only_by_removal_and_a_choice_ends_it() {
     adapt();
     assert_eq!(on(&nodes), DEFAULTS[0]);
 }
+
+fn revise(snapshot: SnapshotRecord, revision: Revision) -> Operation {
+    Operation::CommitRevision {
+        session: SessionId([0; 16]),
+        snapshot: Box::new(snapshot),
+        checkpoint: None,
+        revision,
+    }
+}
+
+fn dated(which: u8, forget: Option<u8>) -> Operation {
+    revise(
+        snapshot(which, 0, &[], 0),
+        Revision::Dated { date_ms: DAY, forget: forget.map(|n| SnapshotId([n; 32])) },
+    )
+}
+
+#[test]
+fn only_an_administrator_backdates_and_no_lock_gives_way() {
+    let bench = Bench::with_lock_and_trash();
+    for (client, role) in [("ops", Role::Admin), ("laptop", Role::Backup)] {
+        bench.apply(Command::Grant { client: client.parse().unwrap(), repo: None, role });
+    }
+    let by = |name: &str, operation| bench.operate(&Actor::Client(name.parse().unwrap()), operation);
+    assert!(matches!(by("laptop", dated(2, None)), OperationReply::Refused(Refusal::NotGranted { .. })));
+    let locked = snapshot(1, 0, &[], 0);
+    let in_place = Revision::InPlace { expected: locked.sealed_hash() };
+    for operation in [dated(2, Some(1)), revise(SnapshotRecord { sealed: vec![9; 9], ..locked }, in_place)] {
+        assert!(matches!(by("ops", operation), OperationReply::Refused(Refusal::Locked(..))));
+    }
+    assert!(bench.view().dates(REPO, None).unwrap().rows.is_empty());
+    assert_eq!(by("ops", dated(2, None)), by("ops", dated(2, None)));
+    assert_eq!(bench.view().dates(REPO, None).unwrap().rows, [(SnapshotId([2; 32]), DAY)]);
+    assert!(!bench.forgets(2), "the repository's lock counts from the commit");
+    assert_eq!(bench.events()[3..], [("date-snapshot".into(), ActOutcome::Done)]);
+}
+
+#[test]
+fn an_original_is_replaced_once_and_a_date_goes_with_its_snapshot() {
+    let mut bench = Bench::new(vec![]);
+    bench.commit(0);
+    assert!(!bench.operate(&ACTOR, dated(1, Some(0))).is_refusal());
+    assert!(matches!(
+        bench.operate(&ACTOR, dated(2, Some(0))),
+        OperationReply::Refused(Refusal::NoSnapshot(_))
+    ));
+    bench.change(RepoChange::Undelete { snapshots: vec![SnapshotId([0; 32])] });
+    assert!(!bench.operate(&ACTOR, dated(1, Some(0))).is_refusal());
+    assert_eq!(bench.view().counts().trash, 0, "a retry does not forget it again");
+    bench.now_ms += HOUR;
+    assert!(bench.forgets(1));
+    bench.change(RepoChange::Purge { snapshots: vec![SnapshotId([1; 32])], early: true });
+    assert!(bench.view().dates(REPO, None).unwrap().rows.is_empty());
+}

@@ -43,12 +43,13 @@ pub(crate) async fn request_collection(
     ctx: &NodeContext,
     requests: &GcRequests,
     repo: RepoId,
+    sparse_percent: u64,
 ) -> Result<GcReport, WorkFailed> {
-    if let Some(done) = requests.submit(repo, Duration::from_millis(COLLECT_CALL_MS)).await {
+    if let Some(done) = requests.submit(repo, sparse_percent, Duration::from_millis(COLLECT_CALL_MS)).await {
         return done;
     }
     // The request is still queued behind others.
-    let found = dry_run(&ctx.view()?, repo, ctx.timing.compact_below.into()).await?;
+    let found = dry_run(&ctx.view()?, repo, sparse_percent).await?;
     Ok(GcReport { busy: true, ..found })
 }
 
@@ -72,6 +73,7 @@ impl Collector {
     pub(super) async fn run_round(
         &self,
         repo: RepoId,
+        sparse_percent: u64,
         waiting: &mut Option<Instant>,
         allowance: impl Fn(&Totals) -> Duration,
         on_progress: impl Fn(GcReport),
@@ -83,7 +85,7 @@ impl Collector {
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
         let of = view.repo_use(repo)?;
-        let (mut plan, totals) = plan(&view, &of, ctx.timing.compact_below.into()).await?;
+        let (mut plan, totals) = plan(&view, &of, sparse_percent).await?;
         drop(view);
         let looking = began.elapsed();
         if !plan.drop.is_empty() && is_held(ctx).await? {

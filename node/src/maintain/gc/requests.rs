@@ -14,7 +14,8 @@ use tokio::time::timeout;
 /// the requests, so a caller that disconnects cannot interrupt a compaction.
 #[derive(Clone, Default)]
 pub struct GcRequests {
-    /// Each repository with its progress channel. The last value sent is the final result.
+    /// Each repository with its progress channel and its threshold for compaction in percent. The last
+    /// value sent is the final result.
     queue: Arc<Mutex<VecDeque<Request>>>,
     wake: Arc<Notify>,
 }
@@ -22,14 +23,14 @@ pub struct GcRequests {
 /// The progress so far or the error; `None` until the first scan has finished.
 pub(super) type Progress = Option<Result<GcReport, WorkFailed>>;
 
-type Request = (RepoId, watch::Sender<Progress>);
+type Request = (RepoId, watch::Sender<Progress>, u64);
 
 impl GcRequests {
     /// Queues a request and waits up to `within` for it to start. After its scan, waits that long
     /// again, plus its [`work_time`].
-    pub(super) async fn submit(&self, repo: RepoId, within: Duration) -> Progress {
+    pub(super) async fn submit(&self, repo: RepoId, sparse_percent: u64, within: Duration) -> Progress {
         let (sender, receiver) = watch::channel(None);
-        self.queue().push_back((repo, sender));
+        self.queue().push_back((repo, sender, sparse_percent));
         self.wake.notify_one();
         await_result(receiver, within).await
     }
@@ -51,7 +52,7 @@ impl GcRequests {
             return None;
         }
         let mut queue = self.queue();
-        queue.retain(|(_, sender)| !sender.is_closed());
+        queue.retain(|(_, sender, _)| !sender.is_closed());
         let turn = |at: &usize| (Some(queue[*at].0) <= turns.last_repo, queue[*at].0);
         let at = (0..queue.len()).min_by_key(turn)?;
         let next = queue.remove(at)?;
@@ -157,11 +158,11 @@ mod tests {
         let (requests, [one, two]) = (GcRequests::default(), [1, 2].map(|n| RepoId([n; 16])));
         let _waiting = [one, one, one, two].map(|repo| {
             let (sender, receiver) = watch::channel(None);
-            requests.queue().push_back((repo, sender));
+            requests.queue().push_back((repo, sender, 0));
             receiver
         });
         let mut turns = RoundRobin::default();
-        let mut next = |is_due| requests.next(&mut turns, is_due).map(|(repo, _)| repo);
+        let mut next = |is_due| requests.next(&mut turns, is_due).map(|(repo, ..)| repo);
         assert_eq!([true; 4].map(&mut next), [Some(one), None, Some(two), None]);
         assert_eq!([false; 3].map(next), [Some(one), Some(one), None], "the pass is paused");
     }

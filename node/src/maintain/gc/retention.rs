@@ -56,7 +56,8 @@ fn candidates(view: &View, repo: RepoId, settings: &RepoSettings) -> Result<Vec<
     loop {
         let page = view.snapshots(repo, after, PAGE_ROWS_MAX, false)?;
         for row in &page.rows {
-            all.push(candidate(settings, row, &view.marks(repo, row.id)?));
+            let undated = candidate(settings, row, &view.marks(repo, row.id)?);
+            all.push(Candidate { committed_ms: view.date_of(row)?, ..undated });
         }
         match page.next {
             Some(next) => after = Some(next),

@@ -107,6 +107,7 @@ impl GcWorker {
     async fn serve_request(
         &mut self,
         repo: RepoId,
+        sparse_percent: u64,
         sender: &watch::Sender<Progress>,
     ) -> Result<GcReport, WorkFailed> {
         let mut sum = None;
@@ -120,7 +121,7 @@ impl GcWorker {
             };
             let done = self
                 .collector
-                .run_round(repo, &mut self.waiting, |_| Duration::ZERO, on_progress)
+                .run_round(repo, sparse_percent, &mut self.waiting, |_| Duration::ZERO, on_progress)
                 .await?
                 .after(before);
             sum = Some(done);
@@ -173,10 +174,10 @@ impl Worker for GcWorker {
             return Ok(Pace::Idle);
         }
         let paused = Instant::now() < self.next_pass_at;
-        if let Some((repo, sender)) = self.collector.requests.next(&mut self.turns, !paused) {
+        if let Some((repo, sender, sparse_percent)) = self.collector.requests.next(&mut self.turns, !paused) {
             // Signals that the request has started.
             sender.send_replace(None);
-            let done = self.serve_request(repo, &sender).await;
+            let done = self.serve_request(repo, sparse_percent, &sender).await;
             sender.send_replace(Some(done));
             return Ok(Pace::Busy);
         }
@@ -201,7 +202,10 @@ impl Worker for GcWorker {
         self.retention.enforce(&ctx, repo.id).await?;
         if !ctx.is_deletion_paused() {
             let allowance = |totals: &Totals| self.last.allowance(totals);
-            let done = self.collector.run_round(repo.id, &mut self.waiting, allowance, |_| {}).await?;
+            let done = self
+                .collector
+                .run_round(repo.id, ctx.timing.compact_below.into(), &mut self.waiting, allowance, |_| {})
+                .await?;
             self.pass.note(&done);
         }
         Ok(Pace::Busy)
