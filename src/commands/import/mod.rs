@@ -12,6 +12,7 @@ mod restic;
 
 mod cache;
 pub mod format;
+mod relay;
 
 use crate::args::{Global, ImportCommand};
 use crate::context::profile;
@@ -30,6 +31,7 @@ use farshore_client::list::{self, Filter};
 use farshore_core::id::SnapshotId;
 use farshore_core::units::Bytes;
 use format::Snapshot;
+use relay::Relay;
 use restic::Restic;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -38,7 +40,8 @@ use std::sync::Arc;
 
 /// Runs `farshore import`.
 pub async fn run(ImportCommand::Restic(args): ImportCommand, global: &Global) -> Result<u8, Exit> {
-    let restic = Restic::new(&args);
+    let relay = Arc::new(Relay::new(global));
+    let restic = Restic::new(&args, relay.clone());
     let snapshots = restic.snapshots(args.snapshots.is_empty()).await.map_err(Exit::failure)?;
     let snapshots = select(snapshots, &args.snapshots)?;
     let to = profile::open(global).await?;
@@ -69,7 +72,7 @@ pub async fn run(ImportCommand::Restic(args): ImportCommand, global: &Global) ->
     } else if !pending.is_empty() {
         let blobs = Arc::new(Blobs::open(restic).await.map_err(Exit::failure)?);
         for (snapshot, options) in &pending {
-            let saved = import(&to, &blobs, snapshot, options, global).await?;
+            let saved = import(&to, &blobs, &relay, snapshot, options, global).await?;
             print_snapshot(snapshot, Some(&saved), global);
             let unreadable = saved.info.stats.unreadable;
             incomplete |= saved.snapshot.is_some_and(|id| warn_if_incomplete(id, unreadable, global));
@@ -146,12 +149,14 @@ fn supersedes(there: &list::Snapshot, options: &backup::Options) -> bool {
 async fn import(
     to: &Repository,
     blobs: &Arc<Blobs>,
+    relay: &Relay,
     snapshot: &Snapshot,
     options: &backup::Options,
     global: &Global,
 ) -> Result<backup::Summary, Exit> {
     let (source, mut failures) = ResticSource::new(blobs.clone(), snapshot.tree);
     let meter = Arc::new(Meter::new(global, Work::Copy));
+    relay.attach(&meter);
     let work = async {
         tokio::select! {
             saved = to.backup(options, Arc::new(source), meter.clone()) => saved.map(Ok),

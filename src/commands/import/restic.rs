@@ -1,19 +1,19 @@
 //! Runs the installed `restic` program, without locks, so that it writes nothing to the repository.
 
 use super::format::{self, Hash, Snapshot};
+use super::relay::Relay;
 use crate::args::ImportResticArgs;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 /// Concurrent restic processes. Each spends half a second and about 60 MiB on deriving the key.
 pub const PROCESSES_MAX: usize = 4;
-/// Lines of restic's standard error that an error quotes.
-const ERROR_LINES_MAX: usize = 3;
 
 /// A restic repository.
 pub struct Restic {
@@ -21,15 +21,17 @@ pub struct Restic {
     password_file: Option<PathBuf>,
     flags: Vec<OsString>,
     processes: Semaphore,
+    relay: Arc<Relay>,
 }
 
 impl Restic {
-    pub fn new(args: &ImportResticArgs) -> Self {
+    pub fn new(args: &ImportResticArgs, relay: Arc<Relay>) -> Self {
         Restic {
             repository: args.from_repo.clone(),
             password_file: args.from_password_file.clone(),
             flags: args.restic_flags.clone(),
             processes: Semaphore::new(PROCESSES_MAX),
+            relay,
         }
     }
 
@@ -67,17 +69,16 @@ impl Restic {
 
     async fn run(&self, args: &[&str], stdout: Stdio) -> Result<Vec<u8>, String> {
         let _permit = self.processes.acquire().await;
-        let child = self.command().args(args).stdout(stdout).spawn().map_err(|e| match e.kind() {
+        let mut child = self.command().args(args).stdout(stdout).spawn().map_err(|e| match e.kind() {
             io::ErrorKind::NotFound => "restic is not on the PATH; install it to import from it".into(),
             _ => format!("cannot start restic: {e}"),
         })?;
-        let output = child.wait_with_output().await.map_err(|e| format!("cannot read from restic: {e}"))?;
+        let stderr = child.stderr.take().expect("standard error is piped");
+        let (output, why) = tokio::try_join!(child.wait_with_output(), self.relay.forward(stderr))
+            .map_err(|e| format!("cannot read from restic: {e}"))?;
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let lines: Vec<&str> = stderr.lines().filter(|line| !line.trim().is_empty()).collect();
-        let why = lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join("; ");
         Err(format!("`restic {}` failed ({}): {why}", args.join(" "), output.status))
     }
 
