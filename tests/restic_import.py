@@ -136,6 +136,14 @@ def fails(run, text, *arguments, **env):
     return lines
 
 
+def skips(run, text, *arguments, **env):
+    """Expects one damaged snapshot. Returns the summary."""
+    lines = run("import restic", *arguments, code=3, env=env)
+    summary = of_type(lines, "summary")
+    assert summary.get("damaged") == 1 and any(text in line.get("message", "") for line in lines), (text, lines)
+    return summary
+
+
 def failing_restic(home, packs, code):
     """Returns a PATH with the failing restic."""
     directory = Path(tempfile.mkdtemp(dir=home))
@@ -150,17 +158,20 @@ def failures_save_nothing(run):
     fails(run, "repository does not exist", "--from-repo", run.home / "nowhere")
     fails(run, "0 restic snapshots have an id", "xyz")
     fails(run, "connection lost", PATH=failing_restic(run.home, 3, 1))
-    fails(run, "is corrupt", PATH=failing_restic(run.home, 3, 0))
+    first = json.loads(restic("snapshots", "--json"))[0]["id"]
+    skips(run, "is corrupt", first, PATH=failing_restic(run.home, 3, 0))
     large = [path for path in (run.home / "restic/data").glob("*/*") if path.stat().st_size > 4 << 20]
     pack = min(large, key=lambda path: path.stat().st_mtime)
     good = pack.read_bytes()
     pack.chmod(0o600)
     pack.write_bytes(good[: 1 << 20] + bytes(100) + good[(1 << 20) + 100 :])
-    fails(run, "was not imported")
+    skips(run, "is corrupt", first)
+    pack.write_bytes(b"")
+    skips(run, "is truncated", first)
     pack.write_bytes(good)
     unreadable = run.home / "restic/snapshots" / ("ab" * 32)
     unreadable.write_bytes(bytes(100))
-    fails(run, "cannot read snapshot abababab")
+    skips(run, "abababab was not imported", "--dry-run")
     unreadable.unlink()
     assert of_type(run("import restic", "--dry-run"), "summary")["imported"] == 10
     assert run("snapshots") == [[]]
@@ -177,7 +188,7 @@ def exercise(run):
     (run.home / "password").write_text(os.environ["RESTIC_PASSWORD"])
     flags = ["--from-repo", run.home / "restic", "--from-password-file", run.home / "password"]
     lines = run("import restic", oldest[:8], *flags, env={"RESTIC_REPOSITORY": str(run.home), "RESTIC_PASSWORD": "wrong"})
-    lines += fails(run, "connection lost", PATH=failing_restic(run.home, 4, 1))
+    lines += fails(run, "connection lost", PATH=failing_restic(run.home, 13, 1))
     saved = len(run("snapshots")[0])
     assert 1 < saved < 10, f"the import must end half-way, not after {saved}"
     lines += run("import restic", env={"RESTIC_HOST": "web1"})
@@ -195,7 +206,7 @@ def exercise(run):
     # New tags, on either side, do not make a snapshot new.
     restic("tag", "--add", "later")
     run("tag", "--add", "kept", imported[0]["snapshot_id"])
-    assert run("import restic") == [{"message_type": "summary", "imported": 0, "skipped": 10, "dry_run": False}]
+    assert run("import restic") == [{"message_type": "summary", "imported": 0, "skipped": 10, "damaged": 0, "dry_run": False}]
     # A rewritten snapshot has the times of its original.
     restic("rewrite", "--host", "web1", "--exclude", "twin")
     rewritten = next(snapshot for snapshot in json.loads(restic("snapshots", "--json")) if "rewrite" in snapshot["tags"])
@@ -203,7 +214,7 @@ def exercise(run):
     print(f"10 snapshots with {entries} entries restore as in {restic('version').decode().split(' compiled')[0]}")
 
 
-def main(program):
+def main(program, exercise=exercise):
     install()
     contract = Contract()
     with tempfile.TemporaryDirectory(prefix="restic-import-") as name:

@@ -1,6 +1,7 @@
 //! Flags of `farshore import`.
 
 use clap::{Args, Subcommand};
+use farshore_core::units::Bytes;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -9,7 +10,8 @@ pub enum ImportCommand {
     /// Import the snapshots of a restic repository, oldest first
     ///
     /// Runs the installed `restic`, which reads its usual variables, such as RESTIC_PASSWORD. The
-    /// restic repository is only read. Snapshots that were imported before are skipped.
+    /// restic repository is only read. Snapshots that were imported before are skipped. Damaged
+    /// snapshots and unsupported entries are reported and left out, with exit code 3.
     #[command(after_help = "Examples:
   farshore import restic --from-repo /srv/restic --from-password-file restic.txt
   farshore import restic 4f1c9a2e -- --insecure-no-password")]
@@ -26,6 +28,9 @@ pub struct ImportResticArgs {
     /// File with the restic repository's password [default: $RESTIC_PASSWORD_FILE]
     #[arg(long, value_name = "FILE")]
     pub from_password_file: Option<PathBuf>,
+    /// Space in $TMPDIR for data that is needed later. With too little, packs are downloaded again
+    #[arg(long, value_name = "SIZE", default_value = "4G")]
+    pub spool_size: Bytes,
     /// Show what would be imported, without storing anything
     #[arg(short = 'n', long)]
     pub dry_run: bool,

@@ -8,6 +8,7 @@ pub mod console;
 mod drill;
 mod fidelity;
 mod filters;
+mod import;
 mod in_place;
 mod keys;
 mod library;

@@ -1,72 +1,93 @@
-//! Reads the blobs of a restic repository by id, through its index and a cache of packs.
+//! Reads and verifies the blobs of a restic repository by id.
 
 use super::cache::Cache;
-use super::format::{self, Hash, Key, Location, Node};
-use super::restic::{PROCESSES_MAX, Restic};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use super::failure::Failure;
+use super::format::{self, Hash, Key, Location, Tree};
+use super::index::Index;
+use super::packs::{Packs, describe_disk_error};
+use super::restic::Restic;
+use super::spool::Spool;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Packs kept in temporary files. restic's default size is 16 MiB.
-const PACKS_CACHED: usize = 64;
 /// Directories kept in memory. Every path is resolved from the root.
 const TREES_CACHED: usize = 256;
+/// Data blobs up to this size are spooled without a planned read, because a backup reads unchanged
+/// small files when it replaces a sparse bundle.
+const SMALL_BLOB_BYTES: usize = 32 << 10;
 
 /// The blobs of a repository.
 pub struct Blobs {
-    restic: Restic,
     key: Key,
-    index: BTreeMap<Hash, Location>,
-    packs: Cache<File>,
-    trees: Cache<Vec<Node>>,
+    index: Arc<Index>,
+    /// The packs with file contents.
+    pub data: Arc<Packs>,
+    /// The packs with trees. Each snapshot reads all its trees, so contents must not evict them.
+    metadata: Arc<Packs>,
+    trees: Cache<Tree>,
+    /// The blobs that failed verification, each with its error.
+    corrupt: Mutex<BTreeMap<Hash, String>>,
 }
 
 impl Blobs {
     /// Loads the key and the index. It covers the snapshots that were listed before.
-    pub async fn open(restic: Restic) -> Result<Self, String> {
+    pub async fn open(restic: Restic, spool_bytes: u64) -> Result<Self, String> {
+        let tree_bytes = spool_bytes / 4;
+        let data = Spool::new(spool_bytes - tree_bytes, SMALL_BLOB_BYTES).map_err(describe_disk_error)?;
+        let metadata = Spool::new(tree_bytes, usize::MAX).map_err(describe_disk_error)?;
         let key = format::parse_key(&restic.output(&["cat", "masterkey"]).await?)?;
-        let index = load_index(&restic).await?;
-        Ok(Blobs { restic, key, index, packs: Cache::new(PACKS_CACHED), trees: Cache::new(TREES_CACHED) })
+        let (index, restic) = (Arc::new(Index::load(&restic).await?), Arc::new(restic));
+        let [data, metadata] = [data, metadata].map(|spool| Packs::new(restic.clone(), index.clone(), spool));
+        Ok(Blobs { key, index, data, metadata, trees: Cache::new(TREES_CACHED), corrupt: Mutex::default() })
     }
 
-    pub fn locate(&self, id: Hash) -> Result<Location, String> {
-        let missing = || format!("blob {} is not in restic's index (see `restic check`)", id.short());
-        self.index.get(&id).copied().ok_or_else(missing)
+    pub fn locate(&self, id: Hash) -> Result<Location, Failure> {
+        let missing = || Failure::Damaged(format!("blob {} is not in restic's index", id.short()));
+        self.index.locate(id).ok_or_else(missing)
     }
 
-    /// Downloads a pack, unless it is cached.
-    pub async fn pack(&self, id: Hash) -> Result<Arc<File>, String> {
-        self.packs.get(id, self.restic.pack(id)).await
+    /// Like [`Self::locate`], but fails if the blob is known to be lost or corrupt.
+    pub fn locate_intact(&self, id: Hash) -> Result<Location, Failure> {
+        let location = self.locate(id)?;
+        if !self.index.has_pack(location.pack) {
+            return Err(Failure::Damaged(format!("pack {} is missing", location.pack.short())));
+        }
+        self.corrupt().get(&id).map_or(Ok(location), |why| Err(Failure::Damaged(why.clone())))
     }
 
-    /// Returns the verified plaintext of a blob.
-    pub async fn read(&self, id: Hash) -> Result<Vec<u8>, String> {
-        let (location, key) = (self.locate(id)?, self.key);
-        let pack = self.pack(location.pack).await?;
-        let decode = move || {
-            let mut sealed = vec![0; location.length as usize];
-            pack.read_exact_at(&mut sealed, location.offset.into()).map_err(|e| e.to_string())?;
-            format::open_blob(&key, id, sealed, location.uncompressed_length)
+    /// The pack that a read of this data blob would need.
+    pub fn pack_to_fetch(&self, id: Hash) -> Option<Hash> {
+        let location = self.locate_intact(id).ok()?;
+        (!self.data.spool().contains(id)).then_some(location.pack)
+    }
+
+    /// Returns the verified plaintext of a data blob.
+    pub async fn read(&self, id: Hash) -> Result<Vec<u8>, Failure> {
+        self.read_from(&self.data, id).await
+    }
+
+    /// Returns the entries of a directory.
+    pub async fn tree(&self, id: Hash) -> Result<Arc<Tree>, Failure> {
+        let load = async {
+            format::salvage_tree(&self.read_from(&self.metadata, id).await?).map_err(Failure::Damaged)
         };
-        let plain = tokio::task::spawn_blocking(decode).await.map_err(|e| e.to_string())?;
-        let (id, pack) = (id.short(), location.pack.short());
-        plain.map_err(|why| format!("blob {id} in pack {pack} is corrupt (see `restic check`): {why}"))
+        self.trees.get(id, load).await
     }
 
-    /// Returns the entries of a directory, sorted by name.
-    pub async fn tree(&self, id: Hash) -> Result<Arc<Vec<Node>>, String> {
-        self.trees.get(id, async { format::parse_tree(&self.read(id).await?) }).await
+    async fn read_from(&self, packs: &Arc<Packs>, id: Hash) -> Result<Vec<u8>, Failure> {
+        let (location, key) = (self.locate_intact(id)?, self.key);
+        let sealed = packs.read(id, location).await?.ok_or("the pack is truncated");
+        let decode = move || format::open_blob(&key, id, sealed?, location.uncompressed_length);
+        let plain =
+            tokio::task::spawn_blocking(decode).await.map_err(|e| Failure::Unavailable(e.to_string()))?;
+        plain.map_err(|why| {
+            let why = format!("blob {} in pack {} is corrupt: {why}", id.short(), location.pack.short());
+            self.corrupt().insert(id, why.clone());
+            Failure::Damaged(why)
+        })
     }
-}
 
-async fn load_index(restic: &Restic) -> Result<BTreeMap<Hash, Location>, String> {
-    let load = |id: Hash| async move { restic.output(&["cat", "index", &id.to_string()]).await };
-    let mut files = stream::iter(restic.list("index").await?).map(load).buffered(PROCESSES_MAX);
-    let mut index = BTreeMap::new();
-    while let Some(file) = files.try_next().await? {
-        index.extend(format::parse_index(&file)?);
+    fn corrupt(&self) -> MutexGuard<'_, BTreeMap<Hash, String>> {
+        self.corrupt.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    Ok(index)
 }

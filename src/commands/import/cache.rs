@@ -19,11 +19,7 @@ impl<T> Cache<T> {
     }
 
     /// Returns the cached value, or loads it. Errors are not cached.
-    pub async fn get(
-        &self,
-        id: Hash,
-        load: impl Future<Output = Result<T, String>>,
-    ) -> Result<Arc<T>, String> {
+    pub async fn get<E>(&self, id: Hash, load: impl Future<Output = Result<T, E>>) -> Result<Arc<T>, E> {
         self.slot(id).get_or_try_init(|| async { load.await.map(Arc::new) }).await.cloned()
     }
 
@@ -32,7 +28,11 @@ impl<T> Cache<T> {
         let known = slots.iter().position(|(other, _)| *other == id).and_then(|at| slots.remove(at));
         let slot = known.map(|(_, slot)| slot).unwrap_or_default();
         slots.push_front((id, slot.clone()));
-        slots.truncate(self.capacity);
+        // A slot that is being loaded stays, or the next request would start a second load.
+        let kept = self.capacity.min(slots.len());
+        let mut excess = slots.split_off(kept);
+        excess.retain(|(_, slot)| Arc::strong_count(slot) > 1);
+        slots.append(&mut excess);
         slot
     }
 }

@@ -8,6 +8,7 @@ use farshore_core::id::{hex, sum_parts, unhex};
 use jiff::fmt::temporal::{Pieces, PiecesOffset};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ const MAC_BYTES: usize = 16;
 const BLOB_BYTES_MAX: u32 = 1 << 30;
 /// The set-user-id, set-group-id and sticky bits in Go and in Unix.
 const MODE_BITS: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
+/// The time of an entry that has none. Not zero, because a backup reads such a file every time.
+const SUBSTITUTE_TIME: FileTime = FileTime { secs: 1, nanos: 0 };
 
 /// The AES-256 key of a repository.
 pub type Key = [u8; 32];
@@ -68,7 +71,7 @@ impl TryFrom<String> for Base64 {
 }
 
 /// A time in RFC 3339.
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Clone, Copy, Deserialize)]
 #[serde(try_from = "String")]
 struct Time {
     at: FileTime,
@@ -92,6 +95,17 @@ impl TryFrom<String> for Time {
         let secs = since.div_euclid(1_000_000_000) as i64 - i64::from(offset);
         let at = FileTime { secs, nanos: since.rem_euclid(1_000_000_000) as u32 };
         Ok(Time { at, utc_offset_min: (offset / 60) as i16 })
+    }
+}
+
+/// A time of an entry. `None` if it is absent or invalid.
+#[derive(Default, Deserialize)]
+#[serde(from = "Value")]
+struct EntryTime(Option<FileTime>);
+
+impl From<Value> for EntryTime {
+    fn from(value: Value) -> Self {
+        EntryTime(Time::deserialize(value).ok().map(|time| time.at))
     }
 }
 
@@ -144,9 +158,22 @@ struct RawSummary {
 
 /// Parses the output of `restic snapshots --json`, and sorts it oldest first.
 pub fn parse_snapshots(json: &[u8]) -> Result<Vec<Snapshot>, String> {
-    let mut all = from_json::<Option<Vec<RawSnapshot>>>("snapshots", json)?.unwrap_or_default();
+    Ok(sort_snapshots(from_json::<Option<_>>("snapshots", json)?.unwrap_or_default()))
+}
+
+/// Splits the output of `restic snapshots --json` into its elements.
+pub(super) fn split_snapshots(json: &[u8]) -> Result<Vec<Value>, String> {
+    from_json("snapshots", json).map(Option::unwrap_or_default)
+}
+
+/// Like [`parse_snapshots`], but leaves out those that cannot be decoded.
+pub(super) fn salvage_snapshots(all: Vec<Value>) -> Vec<Snapshot> {
+    sort_snapshots(all.into_iter().filter_map(|raw| RawSnapshot::deserialize(raw).ok()).collect())
+}
+
+fn sort_snapshots(mut all: Vec<RawSnapshot>) -> Vec<Snapshot> {
     all.sort_by_key(|raw| (raw.time.at, raw.summary.as_ref().map(|summary| summary.backup_end.at), raw.id));
-    Ok(all.into_iter().map(snapshot).collect())
+    all.into_iter().map(snapshot).collect()
 }
 
 fn snapshot(raw: RawSnapshot) -> Snapshot {
@@ -259,9 +286,66 @@ pub struct Node {
     pub subtree: Option<Hash>,
 }
 
+/// A directory.
+#[derive(Default)]
+pub(super) struct Tree {
+    /// Sorted by name, each name once.
+    pub nodes: Vec<Node>,
+    pub rejected: Vec<Rejected>,
+    /// The names of the nodes whose mtime is a substitute.
+    pub undated: Vec<Vec<u8>>,
+}
+
+impl Tree {
+    pub fn find(&self, name: &[u8]) -> Option<&Node> {
+        self.nodes.binary_search_by(|node| node.name.as_slice().cmp(name)).ok().map(|at| &self.nodes[at])
+    }
+
+    /// Sorts the nodes, and rejects all but the first of each name.
+    fn sort(&mut self) {
+        self.nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        for pair in self.nodes.windows(2).filter(|pair| pair[0].name == pair[1].name) {
+            let why = "restic has a second entry of this name".into();
+            self.rejected.push(Rejected { name: pair[1].name.clone(), why });
+        }
+        self.nodes.dedup_by(|a, b| a.name == b.name);
+    }
+}
+
+/// An entry that cannot be imported.
+pub(super) struct Rejected {
+    pub name: Vec<u8>,
+    pub why: String,
+}
+
 #[derive(Deserialize)]
 struct RawTree {
-    nodes: Option<Vec<RawNode>>,
+    nodes: Option<Vec<RawEntry>>,
+}
+
+/// An entry that is decoded by itself, so that its faults do not affect the others.
+#[derive(Deserialize)]
+#[serde(from = "Value")]
+struct RawEntry {
+    node: Result<Node, Rejected>,
+    has_mtime: bool,
+}
+
+impl From<Value> for RawEntry {
+    fn from(mut value: Value) -> Self {
+        // restic reads a null field as an absent one.
+        if let Some(fields) = value.as_object_mut() {
+            fields.retain(|_, field| !field.is_null());
+        }
+        let raw = RawNode::deserialize(&value).map_err(|e| format!("cannot decode restic's entry: {e}"));
+        let has_mtime = raw.as_ref().is_ok_and(|raw| raw.mtime.0.is_some());
+        let reject = |why| {
+            // An invalid name must not be reported as the path of another entry.
+            let name = value["name"].as_str().and_then(file_name).unwrap_or_else(|| "\u{fffd}".into());
+            Rejected { name, why }
+        };
+        RawEntry { node: raw.and_then(node).map_err(reject), has_mtime }
+    }
 }
 
 #[derive(Deserialize, Default)]
@@ -270,9 +354,9 @@ struct RawNode {
     name: String,
     r#type: String,
     mode: u32,
-    mtime: Time,
-    atime: Time,
-    ctime: Time,
+    mtime: EntryTime,
+    atime: EntryTime,
+    ctime: EntryTime,
     uid: u32,
     gid: u32,
     user: String,
@@ -297,18 +381,32 @@ struct RawXattr {
 
 /// Parses a tree blob. The entries are sorted by name, each name once.
 pub fn parse_tree(json: &[u8]) -> Result<Vec<Node>, String> {
-    let raw = from_json::<RawTree>("tree", json)?.nodes.unwrap_or_default();
-    let mut nodes = raw.into_iter().map(node).collect::<Result<Vec<_>, _>>()?;
-    nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    match nodes.windows(2).find(|pair| pair[0].name == pair[1].name) {
-        Some(pair) => Err(format!("restic's tree has {:?} twice", String::from_utf8_lossy(&pair[0].name))),
-        None => Ok(nodes),
+    let tree = salvage_tree(json)?;
+    match tree.rejected.first() {
+        Some(Rejected { name, why }) => Err(format!("{:?}: {why}", String::from_utf8_lossy(name))),
+        None => Ok(tree.nodes),
     }
 }
 
+/// Like [`parse_tree`], but sets aside the entries that cannot be imported.
+pub(super) fn salvage_tree(json: &[u8]) -> Result<Tree, String> {
+    let mut tree = Tree::default();
+    for RawEntry { node, has_mtime } in from_json::<RawTree>("tree", json)?.nodes.unwrap_or_default() {
+        match node {
+            Ok(node) => {
+                tree.undated.extend((!has_mtime).then(|| node.name.clone()));
+                tree.nodes.push(node);
+            }
+            Err(rejected) => tree.rejected.push(rejected),
+        }
+    }
+    tree.sort();
+    Ok(tree)
+}
+
 fn node(raw: RawNode) -> Result<Node, String> {
-    let name = unquote(&raw.name).filter(|name| is_file_name(name));
-    let name = name.ok_or_else(|| format!("restic's tree has the invalid name {:?}", raw.name))?;
+    let name =
+        file_name(&raw.name).ok_or_else(|| format!("restic's entry has the invalid name {:?}", raw.name))?;
     let kind = match raw.r#type.as_str() {
         "file" => FileKind::File { size: raw.size },
         "dir" => FileKind::Dir,
@@ -319,7 +417,7 @@ fn node(raw: RawNode) -> Result<Node, String> {
         "socket" => FileKind::Socket,
         "chardev" => FileKind::CharDev { rdev: raw.device },
         "dev" => FileKind::BlockDev { rdev: raw.device },
-        other => return Err(format!("{:?} has the unknown type {other:?}", raw.name)),
+        other => return Err(format!("restic's entry has the unsupported type {other:?}")),
     };
     let content = raw.content.unwrap_or_default();
     let chain = |ino: u64, id: &Hash| u64::from_le_bytes(sum_parts(&[&ino.to_le_bytes(), &id.0]));
@@ -327,22 +425,27 @@ fn node(raw: RawNode) -> Result<Node, String> {
     let mut xattrs: Vec<_> = raw.extended_attributes.into_iter().flatten().map(xattr).collect();
     xattrs.sort();
     let special = MODE_BITS.iter().filter(|(go, _)| raw.mode & go != 0).map(|(_, unix)| unix);
+    let mtime = raw.mtime.0.or(raw.ctime.0).unwrap_or(SUBSTITUTE_TIME);
     let meta = Meta {
         mode: (raw.mode & 0o777) | special.sum::<u32>(),
         uid: raw.uid,
         gid: raw.gid,
         user: raw.user,
         group: raw.group,
-        mtime: raw.mtime.at,
-        ctime: raw.ctime.at,
+        mtime,
+        ctime: raw.ctime.0.unwrap_or(mtime),
         // Without `--with-atime`, restic records the mtime here.
-        atime: Some(raw.atime.at).filter(|atime| *atime != raw.mtime.at),
+        atime: raw.atime.0.filter(|atime| *atime != mtime),
         ino: content.iter().fold(raw.inode, chain),
         dev: raw.device_id,
         nlink: raw.links.max(1),
         xattrs,
     };
     Ok(Node { name, stat: Stat { kind, meta }, content: content.into(), subtree: raw.subtree })
+}
+
+fn file_name(quoted: &str) -> Option<Vec<u8>> {
+    unquote(quoted).filter(|name| is_file_name(name))
 }
 
 fn is_file_name(name: &[u8]) -> bool {

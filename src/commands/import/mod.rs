@@ -4,14 +4,22 @@
 //! restic command will do: `mount` needs FUSE, `restore` needs root and disk space, `dump` drops
 //! hard links, devices and nanoseconds, and `ls` drops extended attributes and garbles names.
 
+mod plan;
 mod source;
 
 mod blobs;
 
+mod packs;
+
+mod index;
+mod spool;
+
 mod restic;
 
 mod cache;
+mod failure;
 pub mod format;
+mod page_file;
 mod relay;
 
 use crate::args::{Global, ImportCommand};
@@ -20,89 +28,96 @@ use crate::context::signals::run_with_progress;
 use crate::exit::{self, Exit};
 use crate::output::json::{self, Id};
 use crate::output::progress::{Meter, Work};
-use crate::output::terminal::{print_info, warn};
+use crate::output::terminal::{display_path, print_info, warn};
 use crate::output::text::count;
 use crate::output::zone;
 use blobs::Blobs;
-use farshore_client::backup::{self, parent::Trust};
+use failure::Failure;
+use farshore_client::backup::{self, Parent, parent::Trust};
 use farshore_client::client::Repository;
 use farshore_client::format::path_list::summarize;
 use farshore_client::list::{self, Filter};
 use farshore_core::id::SnapshotId;
 use farshore_core::units::Bytes;
-use format::Snapshot;
+use format::{Hash, Snapshot};
+use plan::{Job, Planner, State};
 use relay::Relay;
 use restic::Restic;
 use schemars::JsonSchema;
 use serde::Serialize;
-use source::ResticSource;
+use source::{ResticSource, Undated};
 use std::sync::Arc;
 
 /// Runs `farshore import`.
 pub async fn run(ImportCommand::Restic(args): ImportCommand, global: &Global) -> Result<u8, Exit> {
     let relay = Arc::new(Relay::new(global));
     let restic = Restic::new(&args, relay.clone());
-    let snapshots = restic.snapshots(args.snapshots.is_empty()).await.map_err(Exit::failure)?;
-    let snapshots = select(snapshots, &args.snapshots)?;
+    let (snapshots, unreadable) = select(&restic, &args.snapshots).await.map_err(Exit::failure)?;
     let to = profile::open(global).await?;
     let present = to.list(&Filter::default()).await?.snapshots;
-    let mut unmatched: Vec<_> = present.iter().collect();
-    let (mut summary, mut pending) = (Summary { dry_run: args.dry_run, ..Summary::default() }, Vec::new());
-    let (mut incomplete, mut degraded) = (false, false);
-    for snapshot in snapshots {
-        let options = options(&snapshot);
-        let Some(at) = unmatched.iter().position(|there| is_import(there, &options)) else {
-            pending.push((snapshot, options));
-            continue;
-        };
-        // Each import stands for one restic snapshot, even if there are two alike.
-        let there = unmatched.swap_remove(at);
-        incomplete |= warn_if_incomplete(there.id, there.info.stats.unreadable, global);
-        summary.skipped += 1;
-    }
+    let mut summary = Summary { dry_run: args.dry_run, ..Summary::default() };
+    unreadable.iter().for_each(|id| summary.add_damaged(*id, "its snapshot file cannot be read", global));
+    let jobs = match_present(snapshots, &present, &mut summary, global);
+    let pending = jobs.iter().filter(|job| job.state == State::Pending);
+    let pending: Vec<_> = pending.map(|job| (&job.snapshot, options(&job.snapshot))).collect();
     if pending.iter().any(|(_, options)| present.iter().any(|there| supersedes(there, options))) {
         warn(
             global,
             "newer snapshots of the same host and paths exist; an imported one becomes `latest` until the next backup",
         );
     }
-    summary.imported = pending.len() as u64;
     if args.dry_run {
+        summary.imported = pending.len() as u64;
         pending.iter().for_each(|(snapshot, _)| print_snapshot(snapshot, None, global));
     } else if !pending.is_empty() {
-        let blobs = Arc::new(Blobs::open(restic).await.map_err(Exit::failure)?);
-        for (snapshot, options) in &pending {
-            let saved = import(&to, &blobs, &relay, snapshot, options, global).await?;
-            print_snapshot(snapshot, Some(&saved), global);
-            let unreadable = saved.info.stats.unreadable;
-            incomplete |= saved.snapshot.is_some_and(|id| warn_if_incomplete(id, unreadable, global));
-            degraded |= saved.under_target > 0;
-        }
+        let blobs = Arc::new(Blobs::open(restic, args.spool_size.0).await.map_err(Exit::failure)?);
+        let planner = Planner::new(blobs.clone());
+        Importer { to: &to, blobs, planner, relay, global }.import_all(jobs, &mut summary).await?;
     }
     summary.print(global);
-    if degraded {
-        warn(global, "some packs are degraded; repair will add the missing shards");
-    }
-    Ok(match (incomplete, degraded) {
-        (true, _) => exit::SOURCE_UNREADABLE,
-        (false, true) => exit::UNDER_TARGET,
-        (false, false) => exit::OK,
-    })
+    Ok(summary.exit_code())
 }
 
-/// Keeps the snapshots whose ids start with one of these prefixes, or all if there is none.
-fn select(mut all: Vec<Snapshot>, prefixes: &[String]) -> Result<Vec<Snapshot>, Exit> {
-    let matches = |snapshot: &Snapshot, prefix: &String| snapshot.id.to_string().starts_with(prefix);
+/// The readable and the unreadable snapshots whose ids start with one of these prefixes, or all if
+/// there is none.
+async fn select(restic: &Restic, prefixes: &[String]) -> Result<(Vec<Snapshot>, Vec<Hash>), String> {
+    let (mut snapshots, mut unreadable) = restic.snapshots().await?;
+    let matches = |id: &Hash, prefix: &String| id.to_string().starts_with(prefix);
     for prefix in prefixes {
-        let found = all.iter().filter(|snapshot| matches(snapshot, prefix)).count();
+        let ids = snapshots.iter().map(|snapshot| &snapshot.id).chain(&unreadable);
+        let found = ids.filter(|id| matches(id, prefix)).count();
         if found != 1 {
-            return Err(Exit::failure(format!(
+            return Err(format!(
                 "{found} restic snapshots have an id that starts with {prefix:?}; see `restic snapshots`"
-            )));
+            ));
         }
     }
-    all.retain(|snapshot| prefixes.is_empty() || prefixes.iter().any(|prefix| matches(snapshot, prefix)));
-    Ok(all)
+    let is_selected = |id: &Hash| prefixes.is_empty() || prefixes.iter().any(|prefix| matches(id, prefix));
+    snapshots.retain(|snapshot| is_selected(&snapshot.id));
+    unreadable.retain(is_selected);
+    Ok((snapshots, unreadable))
+}
+
+/// Makes a job of each snapshot, and marks those that were imported before.
+fn match_present(
+    snapshots: Vec<Snapshot>,
+    present: &[list::Snapshot],
+    summary: &mut Summary,
+    global: &Global,
+) -> Vec<Job> {
+    let mut unmatched: Vec<_> = present.iter().collect();
+    let job = |snapshot| {
+        let options = options(&snapshot);
+        let Some(at) = unmatched.iter().position(|there| is_import(there, &options)) else {
+            return Job { snapshot, state: State::Pending };
+        };
+        // Each import stands for one restic snapshot, even if there are two alike.
+        let there = unmatched.swap_remove(at);
+        summary.incomplete |= warn_if_incomplete(there.id, there.info.stats.unreadable, global);
+        summary.skipped += 1;
+        Job { snapshot, state: State::Present(there.id) }
+    };
+    snapshots.into_iter().map(job).collect()
 }
 
 fn options(snapshot: &Snapshot) -> backup::Options {
@@ -145,28 +160,72 @@ fn supersedes(there: &list::Snapshot, options: &backup::Options) -> bool {
     Some(there.info.time_ms) > options.time_ms && is_same_group(there, options)
 }
 
-/// Imports one snapshot. Saves nothing unless restic supplies all of it.
-async fn import(
-    to: &Repository,
-    blobs: &Arc<Blobs>,
-    relay: &Relay,
-    snapshot: &Snapshot,
-    options: &backup::Options,
-    global: &Global,
-) -> Result<backup::Summary, Exit> {
-    let (source, mut failures) = ResticSource::new(blobs.clone(), snapshot.tree);
-    let meter = Arc::new(Meter::new(global, Work::Copy));
-    relay.attach(&meter);
-    let work = async {
-        tokio::select! {
-            saved = to.backup(options, Arc::new(source), meter.clone()) => saved.map(Ok),
-            Some(why) = failures.recv() => Ok(Err(why)),
+struct Importer<'a> {
+    to: &'a Repository,
+    blobs: Arc<Blobs>,
+    planner: Planner,
+    relay: Arc<Relay>,
+    global: &'a Global,
+}
+
+impl Importer<'_> {
+    async fn import_all(mut self, mut jobs: Vec<Job>, summary: &mut Summary) -> Result<(), Exit> {
+        while let Some(at) = jobs.iter().position(|job| job.state == State::Pending) {
+            let snapshot = &jobs[at].snapshot;
+            jobs[at].state = match self.import(&jobs, at).await? {
+                Ok((saved, undated)) => {
+                    print_snapshot(snapshot, Some(&saved), self.global);
+                    summary.add_imported(&saved, undated, self.global);
+                    saved.snapshot.map_or(State::Skipped, State::Present)
+                }
+                Err(Failure::Damaged(why)) => {
+                    summary.add_damaged(snapshot.id, &why, self.global);
+                    State::Skipped
+                }
+                Err(Failure::Unavailable(why)) => {
+                    let id = snapshot.id.short();
+                    return Err(Exit::failure(format!(
+                        "restic snapshot {id} was not imported: {why}; run import again to resume"
+                    )));
+                }
+            };
         }
-    };
-    run_with_progress(&meter, work).await?.map_err(|why| {
-        let id = snapshot.id.short();
-        Exit::failure(format!("restic snapshot {id} was not imported: {why}; run import again to resume"))
-    })
+        Ok(())
+    }
+
+    /// Imports one snapshot. Saves nothing unless restic supplies all of it.
+    async fn import(
+        &mut self,
+        jobs: &[Job],
+        at: usize,
+    ) -> Result<Result<(backup::Summary, Option<Undated>), Failure>, Exit> {
+        let (to, options) = (self.to, &options_with_parent(jobs, at));
+        let (source, mut failures) = ResticSource::new(self.blobs.clone(), jobs[at].snapshot.tree);
+        let (listed, meter) = (source.clone(), Arc::new(Meter::new(self.global, Work::Copy)));
+        self.relay.attach(&meter);
+        let work = async {
+            if let Err(failure) = self.planner.prepare(jobs, at).await {
+                return Ok(Err(failure));
+            }
+            tokio::select! {
+                saved = to.backup(options, Arc::new(source), meter.clone()) => saved.map(Ok),
+                Some(failure) = failures.recv() => {
+                    self.planner.discard();
+                    Ok(Err(failure))
+                }
+            }
+        };
+        Ok(run_with_progress(&meter, work).await?.map(|saved| (saved, listed.undated().take())))
+    }
+}
+
+/// Names the parent that the plan assumes. With another one, the backup would read other files.
+fn options_with_parent(jobs: &[Job], at: usize) -> backup::Options {
+    let mut options = options(&jobs[at].snapshot);
+    if let Some(State::Present(id)) = plan::ancestors(jobs, at).next().map(|parent| jobs[parent].state) {
+        options.parent = Parent::Snapshot(id);
+    }
+    options
 }
 
 /// Reports entries that a snapshot cannot hold, such as directories that are nested too deeply.
@@ -220,18 +279,55 @@ struct Summary {
     imported: u64,
     /// Number of snapshots that had been imported before.
     skipped: u64,
+    /// Number of snapshots that were left out because they are damaged in the restic repository.
+    damaged: u64,
     /// Whether this was a dry run.
     dry_run: bool,
+    /// Whether a snapshot lacks an entry or a time.
+    #[serde(skip)]
+    incomplete: bool,
+    #[serde(skip)]
+    degraded: bool,
 }
 
 impl Summary {
+    fn add_imported(&mut self, saved: &backup::Summary, undated: Option<Undated>, global: &Global) {
+        let Some(id) = saved.snapshot else { return };
+        self.imported += 1;
+        self.degraded |= saved.under_target > 0;
+        self.incomplete |= warn_if_incomplete(id, saved.info.stats.unreadable, global) || undated.is_some();
+        if let Some(undated) = undated {
+            let (id, paths, first) =
+                (id.short(), count(undated.count, "path"), display_path(&undated.first_path));
+            let what = format!("snapshot {id} has {paths} without a valid mtime, such as {first}");
+            warn(global, &format!("{what}; the ctime or 1970-01-01 is used instead"));
+        }
+    }
+
+    fn add_damaged(&mut self, id: Hash, why: &str, global: &Global) {
+        self.damaged += 1;
+        warn(global, &format!("restic snapshot {} was not imported: {why}; see `restic check`", id.short()));
+    }
+
+    fn exit_code(&self) -> u8 {
+        match (self.incomplete || self.damaged > 0, self.degraded) {
+            (true, _) => exit::SOURCE_UNREADABLE,
+            (false, true) => exit::UNDER_TARGET,
+            (false, false) => exit::OK,
+        }
+    }
+
     fn print(&self, global: &Global) {
+        if self.degraded {
+            warn(global, "some packs are degraded; repair will add the missing shards");
+        }
         if global.json {
             return json::print(self);
         }
         let (imported, skipped) = (count(self.imported, "snapshot"), self.skipped);
         let verb = if self.dry_run { "would be imported" } else { "imported" };
-        print_info(global, &format!("{imported} {verb}, {skipped} already present"));
+        let damaged = if self.damaged > 0 { format!(", {} damaged", self.damaged) } else { String::new() };
+        print_info(global, &format!("{imported} {verb}, {skipped} already present{damaged}"));
     }
 }
 

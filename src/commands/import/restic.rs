@@ -3,6 +3,8 @@
 use super::format::{self, Hash, Snapshot};
 use super::relay::Relay;
 use crate::args::ImportResticArgs;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::Value;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -35,18 +37,37 @@ impl Restic {
         }
     }
 
-    /// The snapshots, oldest first. With `need_all`, one that restic cannot read is an error.
-    pub async fn snapshots(&self, need_all: bool) -> Result<Vec<Snapshot>, String> {
-        let ids = if need_all { self.list("snapshots").await? } else { Vec::new() };
-        let snapshots = format::parse_snapshots(&self.output(&["snapshots", "--json"]).await?)?;
-        // restic may leave out a snapshot that it cannot read, and still succeed.
-        match ids.iter().find(|id| snapshots.iter().all(|snapshot| snapshot.id != **id)) {
-            Some(id) => Err(format!(
-                "restic cannot read snapshot {}; run `restic check`, or name the others",
-                id.short()
-            )),
-            None => Ok(snapshots),
+    /// The snapshots, oldest first, and the ids of those that cannot be read.
+    pub async fn snapshots(&self) -> Result<(Vec<Snapshot>, Vec<Hash>), String> {
+        let mut ids = self.list("snapshots").await?;
+        let all = match self.output(&["snapshots", "--json"]).await {
+            Ok(json) => format::split_snapshots(&json)?,
+            // restic 0.18 leaves out a snapshot that it cannot read. Later versions may fail instead.
+            Err(_) => {
+                stream::iter(&ids).map(|id| self.snapshot(*id)).buffered(PROCESSES_MAX).try_collect().await?
+            }
+        };
+        let snapshots = format::salvage_snapshots(all);
+        ids.retain(|id| snapshots.iter().all(|snapshot| snapshot.id != *id));
+        if !ids.is_empty() {
+            self.probe().await?;
         }
+        Ok((snapshots, ids))
+    }
+
+    /// One element of `restic snapshots --json`, or null if the snapshot cannot be read.
+    async fn snapshot(&self, id: Hash) -> Result<Value, String> {
+        let json = self.output(&["cat", "snapshot", &id.to_string()]).await;
+        let Ok(Ok(Value::Object(mut fields))) = json.map(|json| serde_json::from_slice(&json)) else {
+            return self.probe().await.map(|()| Value::Null);
+        };
+        fields.insert("id".into(), id.to_string().into());
+        Ok(fields.into())
+    }
+
+    /// Fails if the back end is down, so that an outage is not reported as damage.
+    async fn probe(&self) -> Result<(), String> {
+        self.output(&["cat", "config"]).await.map(drop)
     }
 
     /// The ids of the repository's files of one kind.

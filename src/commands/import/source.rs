@@ -1,18 +1,19 @@
 //! A restic snapshot as the source of a backup.
 
 use super::blobs::Blobs;
-use super::format::{Hash, Node};
+use super::failure::Failure;
+use super::format::{Hash, Node, Rejected, Tree};
 use super::restic::PROCESSES_MAX;
-use crate::output::terminal::display_path;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use farshore_client::files::source::join;
 use farshore_client::files::{
     FileKind, Fingerprint, Listed, Listing, Meta, Opened, Source, SourceFile, Stat,
 };
 use farshore_core::limits::PAGE_ROWS_MAX;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -24,61 +25,81 @@ const BLOBS_AHEAD: usize = 64;
 pub struct ResticSource {
     blobs: Arc<Blobs>,
     root: Hash,
-    failures: mpsc::Sender<String>,
+    failures: mpsc::Sender<Failure>,
+    undated: Arc<Mutex<Option<Undated>>>,
+}
+
+/// The entries whose mtime is a substitute.
+pub struct Undated {
+    pub count: u64,
+    pub first_path: Vec<u8>,
 }
 
 impl ResticSource {
     /// Returns the source and its failures. The caller must drop the backup at the first one.
-    pub fn new(blobs: Arc<Blobs>, root: Hash) -> (Self, mpsc::Receiver<String>) {
+    pub fn new(blobs: Arc<Blobs>, root: Hash) -> (Self, mpsc::Receiver<Failure>) {
         let (failures, received) = mpsc::channel(1);
-        (ResticSource { blobs, root, failures }, received)
+        (ResticSource { blobs, root, failures, undated: Arc::default() }, received)
+    }
+
+    /// The undated entries of the directories that were listed.
+    pub fn undated(&self) -> MutexGuard<'_, Option<Undated>> {
+        self.undated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reports an error and never returns from it. The backup would otherwise save a snapshot
     /// without the path.
-    async fn require<T>(&self, path: &[u8], result: Result<T, String>) -> T {
+    async fn require<T>(&self, path: &[u8], result: Result<T, Failure>) -> T {
         match result {
             Ok(value) => value,
             Err(why) => {
                 // The first failure is enough.
-                let _ = self.failures.try_send(format!("{}: {why}", display_path(path)));
+                let _ = self.failures.try_send(why.at(path));
                 std::future::pending().await
             }
         }
     }
 
-    async fn find(&self, path: &[u8]) -> Result<Node, String> {
+    async fn find(&self, path: &[u8]) -> Result<Node, Failure> {
         let stat = Stat { kind: FileKind::Dir, meta: Meta { mode: 0o755, ..Meta::default() } };
         let mut node = Node { name: Vec::new(), stat, content: Arc::default(), subtree: Some(self.root) };
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            let nodes = self.children(&node).await?;
-            let at = nodes.binary_search_by(|node| node.name.as_slice().cmp(name));
-            node = nodes[at.map_err(|_| "it is not in the snapshot")?].clone();
+            node = self
+                .children(&node)
+                .await?
+                .find(name)
+                .ok_or_else(|| Failure::Damaged("it is not in the snapshot".into()))?
+                .clone();
         }
         Ok(node)
     }
 
-    async fn children(&self, dir: &Node) -> Result<Arc<Vec<Node>>, String> {
-        self.blobs.tree(dir.subtree.ok_or("the directory has no tree")?).await
+    async fn children(&self, dir: &Node) -> Result<Arc<Tree>, Failure> {
+        self.blobs
+            .tree(dir.subtree.ok_or_else(|| Failure::Damaged("the directory has no tree".into()))?)
+            .await
     }
 
     /// Describes an entry. A file's size is that of its blobs: old versions of restic recorded a
     /// wrong one for a file that changed while it was read.
-    fn describe(&self, node: &Node) -> Result<Stat, String> {
+    fn describe(&self, node: &Node) -> Result<Stat, Failure> {
         let mut stat = node.stat.clone();
         if let FileKind::File { size } = &mut stat.kind {
             let lengths = node.content.iter().map(|id| Ok(self.blobs.locate(*id)?.plain_length()));
-            *size = lengths.sum::<Result<u64, String>>()?;
+            *size = lengths.sum::<Result<u64, Failure>>()?;
         }
         Ok(stat)
     }
 
-    async fn begin(&self, path: &[u8]) -> Result<ResticFile, String> {
+    async fn begin(&self, path: &[u8]) -> Result<ResticFile, Failure> {
         let node = self.find(path).await?;
         Ok(ResticFile {
             source: self.clone(),
             path: path.to_vec(),
-            seen: self.describe(&node)?.fingerprint().ok_or("it is not a regular file")?,
+            seen: self
+                .describe(&node)?
+                .fingerprint()
+                .ok_or_else(|| Failure::Damaged("it is not a regular file".into()))?,
             left: node.content.iter().copied().collect(),
             pending: BytesMut::new(),
             downloads: JoinSet::new(),
@@ -99,9 +120,13 @@ impl Source for ResticSource {
     }
 
     async fn list(&self, path: &[u8]) -> io::Result<Box<dyn Listing>> {
-        let nodes = async { self.children(&self.find(path).await?).await }.await;
-        let nodes = self.require(path, nodes).await;
-        Ok(Box::new(ResticListing { source: self.clone(), path: path.to_vec(), nodes, next: 0 }))
+        let tree = async { self.children(&self.find(path).await?).await }.await;
+        let tree = self.require(path, tree).await;
+        for name in &tree.undated {
+            self.undated().get_or_insert_with(|| Undated { count: 0, first_path: join(path, name) }).count +=
+                1;
+        }
+        Ok(Box::new(ResticListing { source: self.clone(), path: path.to_vec(), tree, next: 0 }))
     }
 
     async fn open(&self, path: &[u8], want: usize) -> io::Result<Opened> {
@@ -115,7 +140,7 @@ impl Source for ResticSource {
 struct ResticListing {
     source: ResticSource,
     path: Vec<u8>,
-    nodes: Arc<Vec<Node>>,
+    tree: Arc<Tree>,
     next: usize,
 }
 
@@ -124,7 +149,15 @@ impl Listing for ResticListing {
     async fn next(&mut self) -> io::Result<Vec<Listed>> {
         let listed =
             |node: &Node| Ok(Listed { name: node.name.clone(), stat: Ok(self.source.describe(node)?) });
-        let page = self.nodes[self.next..].iter().take(PAGE_ROWS_MAX).map(listed).collect();
+        let failed = |Rejected { name, why }: &Rejected| {
+            Ok(Listed { name: name.clone(), stat: Err(io::Error::other(why.clone())) })
+        };
+        // The backup only reports the rejected entries, so they need not be in name order.
+        let Tree { nodes, rejected, .. } = &*self.tree;
+        let page = match self.next.checked_sub(nodes.len()) {
+            None => nodes[self.next..].iter().take(PAGE_ROWS_MAX).map(listed).collect(),
+            Some(next) => rejected[next..].iter().take(PAGE_ROWS_MAX).map(failed).collect(),
+        };
         let page: Vec<Listed> = self.source.require(&self.path, page).await;
         self.next += page.len();
         Ok(page)
@@ -154,18 +187,20 @@ impl ResticFile {
         self.pending.split_to(want.min(self.pending.len())).freeze()
     }
 
-    /// Starts downloading the next packs. An error shows when their blobs are read.
+    /// Starts downloading the next packs.
     fn read_ahead(&mut self) {
         while self.downloads.try_join_next().is_some() {}
         let (blobs, mut upcoming) = (&self.source.blobs, Vec::new());
-        for location in self.left.iter().take(BLOBS_AHEAD).filter_map(|id| blobs.locate(*id).ok()) {
-            if upcoming.len() < PROCESSES_MAX && !upcoming.contains(&location.pack) {
-                upcoming.push(location.pack);
+        for pack in self.left.iter().take(BLOBS_AHEAD).filter_map(|id| blobs.pack_to_fetch(*id)) {
+            if upcoming.len() < PROCESSES_MAX && !upcoming.contains(&pack) {
+                upcoming.push(pack);
             }
         }
         for &pack in upcoming.iter().filter(|pack| !self.requested.contains(pack)) {
-            let blobs = blobs.clone();
-            self.downloads.spawn(async move { drop(blobs.pack(pack).await) });
+            let (source, path) = (self.source.clone(), self.path.clone());
+            self.downloads.spawn(async move {
+                source.require(&path, source.blobs.data.fetch(pack).await).await;
+            });
         }
         self.requested = upcoming;
     }
