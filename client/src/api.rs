@@ -7,7 +7,8 @@ use crate::error::{Error, Result};
 use async_trait::async_trait;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::{
-    Migration, PackCommit, PackRecord, RepoChange, RepoRecord, RepoSettings, SnapshotMarks, SnapshotRecord,
+    Migration, PackCommit, PackRecord, RepoChange, RepoRecord, RepoSettings, Revision, SnapshotMarks,
+    SnapshotRecord,
 };
 use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackId, PackNo, RepoId, SessionId, SnapshotId, StripeId,
@@ -72,6 +73,23 @@ pub struct SnapshotPage {
     pub marks: Vec<SnapshotMarks>,
     /// Whether another page follows after the last id.
     pub more: bool,
+}
+
+/// The dates by which a repository's snapshots are ordered and retained.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Dates {
+    /// The dates that administrators gave, in Unix milliseconds.
+    pub given: BTreeMap<SnapshotId, u64>,
+    /// Whether this client may date and rewrite snapshots.
+    pub may_revise: bool,
+}
+
+impl Dates {
+    /// A snapshot's date: the one that it was given, but never after its commit.
+    pub fn of(&self, id: SnapshotId, committed_ms: u64) -> u64 {
+        self.given.get(&id).map_or(committed_ms, |date_ms| committed_ms.min(*date_ms))
+    }
 }
 
 /// One page of a listing of packs.
@@ -425,6 +443,20 @@ pub trait CatalogueApi: Send + Sync {
         snapshot: SnapshotRecord,
         replaces: Option<SnapshotId>,
     ) -> Result<SnapshotCommitted>;
+    /// Like `commit_snapshot`, for a snapshot of the past. It needs [`Dates::may_revise`].
+    async fn commit_revision(
+        &self,
+        _session: SessionId,
+        _snapshot: SnapshotRecord,
+        _replaces: Option<SnapshotId>,
+        _revision: Revision,
+    ) -> Result<SnapshotCommitted> {
+        Err(Error::Invalid("this catalogue cannot date or rewrite snapshots".into()))
+    }
+    /// Returns the dates of all snapshots that were listed before the call.
+    async fn dates(&self, _repo: RepoId) -> Result<Dates> {
+        Ok(Dates::default())
+    }
     /// Has the nodes look for every shard that a snapshot needs. Returns `None` if they cannot, as in
     /// an earlier release.
     async fn probe_snapshot(&self, _repo: RepoId, _snapshot: SnapshotId) -> Result<Option<SnapshotProbe>> {

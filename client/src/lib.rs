@@ -91,6 +91,14 @@ mod builders;
 #[doc(hidden)]
 pub mod copy;
 
+pub mod erase;
+
+pub mod repair;
+
+pub mod rewrite;
+
+mod snapshot_source;
+
 pub mod stats;
 
 pub mod tag;

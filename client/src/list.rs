@@ -26,7 +26,8 @@ const NAMED_MAX: usize = 8;
 pub struct Snapshot {
     /// Snapshot id.
     pub id: SnapshotId,
-    /// Catalogue time of its commit, Unix milliseconds. Ordering and retention use it.
+    /// Catalogue time of its commit, Unix milliseconds. Locks count from it. It is also the date by which
+    /// the snapshot is ordered and retained, unless it was imported, copied or rewritten.
     pub committed_ms: u64,
     /// Keyed hash of host and paths.
     pub group: [u8; 16],
@@ -112,12 +113,22 @@ impl Filter {
 pub async fn snapshots(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
     let mut listed = records(api, ring.keys().repo(), false).await?;
     listed.retain(|(record, _)| !record.label.partial);
-    Ok(open_listing(ring, &listed, filter).await)
+    by_date(api, ring.keys().repo(), open_listing(ring, &listed, filter).await).await
 }
 
 /// Lists the snapshots in the trash.
 pub async fn trash(api: &dyn CatalogueApi, ring: &KeyRing, filter: &Filter) -> Result<Listing> {
-    Ok(open_listing(ring, &records(api, ring.keys().repo(), true).await?, filter).await)
+    let repo = ring.keys().repo();
+    by_date(api, repo, open_listing(ring, &records(api, repo, true).await?, filter).await).await
+}
+
+/// Sorts by date. The sort is stable, so a rewrite follows its original.
+async fn by_date(api: &dyn CatalogueApi, repo: RepoId, mut listing: Listing) -> Result<Listing> {
+    if listing.snapshots.len() > 1 {
+        let dates = api.dates(repo).await?;
+        listing.snapshots.sort_by_key(|s| dates.of(s.id, s.committed_ms));
+    }
+    Ok(listing)
 }
 
 /// Lists the checkpoints of unfinished backups. Like snapshots, they keep their data alive.

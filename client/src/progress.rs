@@ -56,7 +56,7 @@ pub enum Event<'a> {
         /// Length in bytes; 0 if it is not a file.
         bytes: u64,
     },
-    /// An entry that is not in the snapshot was deleted from the target.
+    /// An entry that is not in the snapshot was deleted from the target, or a rewrite left one out.
     Removed {
         /// Path below the target.
         path: &'a [u8],

@@ -1,6 +1,7 @@
 //! Plans what a retention policy would forget. Snapshots are grouped, then evaluated by
-//! `farshore_core::retention` on catalogue time. This module removes nothing.
+//! `farshore_core::retention` by their dates. This module removes nothing.
 
+use crate::api::Dates;
 use crate::crypto::RepoKeys;
 use crate::error::{Error, Result};
 use crate::list::Snapshot;
@@ -174,7 +175,8 @@ pub fn stored(settings: &RepoSettings) -> Result<Option<Policy>> {
 }
 
 /// Evaluates a policy. Snapshots kept by the repository's stored policy are always kept, so that a
-/// job's short retention cannot undercut a longer one.
+/// job's short retention cannot undercut a longer one. It knows no dates that administrators gave, so
+/// prefer `Repository::plan_forget`.
 pub fn plan(
     keys: &RepoKeys,
     keep: &Keep,
@@ -182,11 +184,23 @@ pub fn plan(
     settings: &RepoSettings,
     now_ms: u64,
 ) -> Result<ForgetPlan> {
+    plan_dated(keys, keep, snapshots, &Dates::default(), settings, now_ms)
+}
+
+/// Like [`plan`], by these dates.
+pub(crate) fn plan_dated(
+    keys: &RepoKeys,
+    keep: &Keep,
+    snapshots: Vec<Snapshot>,
+    dates: &Dates,
+    settings: &RepoSettings,
+    now_ms: u64,
+) -> Result<ForgetPlan> {
     let policy = keep.hashed(keys);
     // If the requested policy is the stored one, its reasons would be listed twice.
     let is_own = |own: &Policy| *own == policy && keep.group_by == GroupBy::default();
     let kept = match stored(settings)?.filter(|own| !is_own(own)) {
-        Some(own) => kept_by(&own, keys, &snapshots, now_ms),
+        Some(own) => kept_by(&own, keys, &snapshots, dates, now_ms),
         None => BTreeMap::new(),
     };
     let own_tags = snapshots.iter().flat_map(|s| &s.info.tags).chain(keep.tags.iter().flatten());
@@ -197,15 +211,15 @@ pub fn plan(
     }
     let mut groups = Vec::new();
     for (key, mut snapshots) in by_key {
-        let candidate = |s: &Snapshot| candidate(keys, s, locked_until_ms(s, settings, keep.bypass));
+        let candidate = |s: &Snapshot| candidate(keys, s, dates, locked_until_ms(s, settings, keep.bypass));
         let candidates: Vec<Candidate> = snapshots.iter().map(candidate).collect();
-        let mut verdicts = retention::evaluate(&policy, now_ms, &candidates);
+        let mut verdicts = retention::evaluate_history(&policy, now_ms, &candidates);
         for verdict in &mut verdicts {
             verdict.reasons.extend(kept.get(&verdict.id).map(|end| Reason::OwnPolicy { end: *end }));
         }
         let emptied = !retention::emptied_groups(&verdicts).is_empty();
         // Sort in the order of the verdicts.
-        snapshots.sort_by_key(|s| (Reverse(s.committed_ms), s.id));
+        snapshots.sort_by_key(|s| (Reverse(dates.of(s.id, s.committed_ms)), s.id));
         groups.push(GroupPlan { key, rows: snapshots.into_iter().zip(verdicts).collect(), emptied });
     }
     Ok(ForgetPlan { policy, now_ms, groups, names })
@@ -213,22 +227,28 @@ pub fn plan(
 
 /// Returns the snapshots that the stored policy keeps, and when each expires. Evaluating a filtered
 /// list can only keep more.
-fn kept_by(own: &Policy, keys: &RepoKeys, snapshots: &[Snapshot], now_ms: u64) -> BTreeMap<SnapshotId, End> {
-    let candidate = |s: &Snapshot| Candidate { group: s.group, ..candidate(keys, s, None) };
+fn kept_by(
+    own: &Policy,
+    keys: &RepoKeys,
+    snapshots: &[Snapshot],
+    dates: &Dates,
+    now_ms: u64,
+) -> BTreeMap<SnapshotId, End> {
+    let candidate = |s: &Snapshot| Candidate { group: s.group, ..candidate(keys, s, dates, None) };
     let all: Vec<Candidate> = snapshots.iter().map(candidate).collect();
-    let verdicts = retention::evaluate(own, now_ms, &all);
+    let verdicts = retention::evaluate_history(own, now_ms, &all);
     verdicts.iter().filter(|verdict| verdict.kept()).map(|verdict| (verdict.id, verdict.end())).collect()
 }
 
 /// The caller has already grouped the candidates.
 const ONE_GROUP: Group = [0; 16];
 
-fn candidate(keys: &RepoKeys, snapshot: &Snapshot, locked_until_ms: Option<u64>) -> Candidate {
+fn candidate(keys: &RepoKeys, snapshot: &Snapshot, dates: &Dates, locked_until_ms: Option<u64>) -> Candidate {
     let info = &snapshot.info;
     Candidate {
         id: snapshot.id,
         group: ONE_GROUP,
-        committed_ms: snapshot.committed_ms,
+        committed_ms: dates.of(snapshot.id, snapshot.committed_ms),
         utc_offset_min: info.utc_offset_min,
         label_ms: info.time_ms,
         bytes: info.stats.total_bytes,

@@ -26,10 +26,12 @@ pub mod parent;
 mod parity;
 pub mod prefetch;
 pub mod read;
+pub(crate) mod replay;
 pub mod report;
 pub mod rules;
 pub mod scan;
 pub mod seal;
+mod store;
 pub mod tracker;
 pub mod tree;
 pub mod tree_cache;
@@ -47,15 +49,13 @@ use crate::error::{Error, Result};
 use crate::files::{Meta, Source};
 use crate::format::path_list::{summarize, summary_root};
 use crate::format::tree::{are_equal, lookup};
-use crate::format::{ChunkSource, Compression, Entry, Node, Pool, RepoConfig, SnapshotInfo, UnreadablePath};
+use crate::format::{ChunkSource, Compression, Entry, Node, RepoConfig, SnapshotInfo, UnreadablePath};
 use crate::progress::{Event, Progress};
 use crate::retention::GroupBy;
-use bundle::{Bundle, SparseBundles};
+use bundle::{Bundle, ParentFiles, SparseBundles};
 use checkpoint::Checkpoints;
 use chunker::Chunker;
-use commit::Commit;
-use dedup::Dedup;
-use farshore_core::catalogue::{PackKind, RepoRecord, SnapshotKind, SnapshotLabel, SnapshotRecord};
+use farshore_core::catalogue::{RepoRecord, Revision, SnapshotKind, SnapshotLabel, SnapshotRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::{Host, random};
@@ -67,15 +67,13 @@ use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
 use hardlinks::HardLinks;
 use lease::Lease;
-use pack::Fill;
 use parent::{ParentChoice, ParentSnapshot, Trust};
 use prefetch::Opener;
 use read::{Piece, Read};
 pub use report::Gaps;
 use report::Report;
 use rules::Rules;
-use scan::Scan;
-use seal::{Seal, SealedChunk};
+use scan::{Scan, Step};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, mpsc};
@@ -84,7 +82,6 @@ use tracker::ChunkTracker;
 use tree::Tree;
 use tree_cache::{TreeCache, TreeCacheWriter};
 use unchanged::KeepUnchanged;
-use upload::Upload;
 
 /// Least memory budget for plaintext chunks between reading and sealing, in bytes.
 const DATA_BUDGET_BYTES_MIN: usize = 8 << 20;
@@ -105,8 +102,6 @@ const PACKS_IN_FLIGHT: usize = 2;
 const STEPS_WAITING: usize = 1_024;
 /// Capacity of the channels for chunks. The memory budget bounds their bytes.
 const CHUNKS_WAITING: usize = 2_048;
-/// Capacity of the channels for sealed batches.
-const SEALED_WAITING: usize = 1;
 /// Attempts at a backup whose session expires or whose chunks are deleted while it runs.
 const ATTEMPTS: usize = 3;
 
@@ -245,6 +240,11 @@ pub struct Summary {
 /// Success means that the snapshot can be restored now. If data that it reuses is unreadable, the
 /// snapshot stays saved and an error is returned.
 pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
+    run_dated(ctx, options, None).await
+}
+
+/// Like [`run`]. The snapshot counts by `date_ms`, which needs an administrator.
+pub(crate) async fn run_dated(ctx: &Context, options: &Options, date_ms: Option<u64>) -> Result<Summary> {
     let root = [b"/".to_vec()];
     let targets = if ctx.source.is_snapshot() { &root[..] } else { &options.paths };
     let summarized =
@@ -254,14 +254,14 @@ pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
     // A stream can be read only once.
     let attempts = if ctx.source.is_stream() { 1 } else { ATTEMPTS };
     for _ in 1..attempts {
-        match attempt(ctx, options, targets).await {
+        match attempt(ctx, options, targets, date_ms).await {
             Err(error @ (Error::SessionEnded(_) | Error::ChunksGone(_))) => {
                 tracing::warn!(%error, "restarting the backup");
             }
             done => return done,
         }
     }
-    attempt(ctx, options, targets).await
+    attempt(ctx, options, targets, date_ms).await
 }
 
 /// Rejects options that would otherwise fail only after the upload, or silently save nothing.
@@ -280,28 +280,23 @@ fn check(ctx: &Context, options: &Options) -> Result<()> {
     info.seal(&ctx.keys, &SnapshotId([0; 32]), &*ctx.host.entropy).map(drop)
 }
 
-async fn attempt(ctx: &Context, options: &Options, targets: &[Vec<u8>]) -> Result<Summary> {
+async fn attempt(
+    ctx: &Context,
+    options: &Options,
+    targets: &[Vec<u8>],
+    date_ms: Option<u64>,
+) -> Result<Summary> {
     let group = ctx.keys.group(&options.host_name, &options.paths);
     let timed_topology = async {
         let asked = Instant::now();
         ctx.catalogue.topology().await.inspect(|_| ctx.health.link().record_round_trip(asked.elapsed()))
     };
-    let (topology, parent) = tokio::try_join!(timed_topology, parent::choose(ctx, options, group))?;
-    let scheme = compile_at(ctx.catalogue.feature_level(), &ctx.repo.policy, &topology.nodes)
-        .map_err(|e| Error::Policy(e.to_string()))?;
-    let lease = Lease::open(&ctx.catalogue, ctx.host.entropy.as_ref(), ctx.repo.id, topology.applied).await?;
-    let session = lease.id();
-    let coding = Coding { cluster: topology.cluster, repo: ctx.repo.id, session: Some(session), scheme };
-    let run = Run {
-        ctx,
-        options,
-        targets,
-        topology,
-        coding: Mutex::new(coding),
-        session,
-        report: Report::new(ctx.progress.clone(), options).for_targets(targets, ctx.source.is_snapshot()),
-    };
-    let done = run.snapshot(group, parent).await;
+    let (topology, parent) = tokio::try_join!(
+        timed_topology,
+        parent::choose_as_of(ctx, options, group, date_ms.unwrap_or(u64::MAX))
+    )?;
+    let (run, lease) = Run::open(ctx, options, targets, topology).await?;
+    let done = run.snapshot(group, parent, date_ms).await;
     lease.close().await;
     let mut summary = done?;
     // The parent stands for a snapshot that was skipped as unchanged.
@@ -326,8 +321,33 @@ struct Run<'a> {
     report: Report,
 }
 
-impl Run<'_> {
-    async fn snapshot(&self, group: [u8; 16], parent: ParentChoice) -> Result<Summary> {
+impl<'a> Run<'a> {
+    /// Opens a session. The caller must close its lease.
+    async fn open(
+        ctx: &'a Context,
+        options: &'a Options,
+        targets: &'a [Vec<u8>],
+        topology: Topology,
+    ) -> Result<(Self, Lease)> {
+        let scheme = compile_at(ctx.catalogue.feature_level(), &ctx.repo.policy, &topology.nodes)
+            .map_err(|e| Error::Policy(e.to_string()))?;
+        let lease =
+            Lease::open(&ctx.catalogue, ctx.host.entropy.as_ref(), ctx.repo.id, topology.applied).await?;
+        let session = lease.id();
+        let coding = Coding { cluster: topology.cluster, repo: ctx.repo.id, session: Some(session), scheme };
+        let run = Run {
+            ctx,
+            options,
+            targets,
+            topology,
+            coding: Mutex::new(coding),
+            session,
+            report: Report::new(ctx.progress.clone(), options).for_targets(targets, ctx.source.is_snapshot()),
+        };
+        Ok((run, lease))
+    }
+
+    async fn snapshot(&self, group: [u8; 16], parent: ParentChoice, date_ms: Option<u64>) -> Result<Summary> {
         let ParentChoice { base, checkpoints: earlier } = parent;
         let tracker = ChunkTracker::default();
         let scan_start_ms = self.ctx.host.clock.now_ms();
@@ -377,7 +397,9 @@ impl Run<'_> {
         if self.looks_encrypted(group, base, root).await {
             info.tags.push(ENCRYPTED_TAG.into());
         }
-        let committed = self.commit(id, &info, group, &tracker, checkpoints.last()).await?;
+        let revision = date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
+        let committed =
+            self.commit(record(self.ctx, id, &info)?, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;
         if let Some(list) = list {
             self.report_cache_error(list.finish(&id, &info).await);
@@ -421,23 +443,9 @@ impl Run<'_> {
         tracker: &ChunkTracker,
         list: Option<&mut TreeCacheWriter>,
     ) -> Result<ChunkId> {
-        let Run { ctx, report, session, .. } = self;
-        let (repo, keys, catalogue) = (ctx.repo.id, &ctx.keys, &*ctx.catalogue);
-        let room_bytes = data_budget(ctx);
-        let room = Arc::new(Semaphore::new(room_bytes));
-        let tree_budget = Arc::new(Semaphore::new(TREE_BUDGET_BYTES));
-        let slots = Arc::new(Semaphore::new(PACKS_IN_FLIGHT));
+        let Run { ctx, report, .. } = self;
         let (scanned_in, scanned) = mpsc::channel(STEPS_WAITING);
         let (sifted_in, sifted) = mpsc::channel(STEPS_WAITING);
-        let (kept_in, kept) = mpsc::channel(STEPS_WAITING);
-        let (pieces_in, pieces) = mpsc::channel(STEPS_WAITING);
-        let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
-        let (new_in, new) = mpsc::channel(CHUNKS_WAITING);
-        let (sealed_in, sealed) = mpsc::channel(SEALED_WAITING);
-        let (offered_in, offered) = mpsc::channel(SEALED_WAITING);
-        let (full_in, full) = mpsc::channel(PACKS_IN_FLIGHT);
-        let (uploaded_in, uploaded) = mpsc::channel(PACKS_IN_FLIGHT);
-
         let scan = Scan {
             source: &*ctx.source,
             chunks: ctx.chunks.clone(),
@@ -448,6 +456,31 @@ impl Run<'_> {
             report,
             out: scanned_in,
         };
+        let parent = ParentFiles::new(ctx, base.map(|base| &base.info));
+        let (_, _, root) = tokio::try_join!(
+            scan.run(self.targets),
+            SparseBundles::new(&parent).run(scanned, sifted_in),
+            self.save(sifted, &parent, tracker, list),
+        )?;
+        Ok(root)
+    }
+
+    /// Runs the stages after the scan.
+    async fn save(
+        &self,
+        steps: mpsc::Receiver<Step>,
+        parent: &ParentFiles<'_>,
+        tracker: &ChunkTracker,
+        list: Option<&mut TreeCacheWriter>,
+    ) -> Result<ChunkId> {
+        let Run { ctx, report, session, .. } = self;
+        let (repo, keys, catalogue) = (ctx.repo.id, &ctx.keys, &*ctx.catalogue);
+        let room_bytes = data_budget(ctx);
+        let room = Arc::new(Semaphore::new(room_bytes));
+        let tree_budget = Arc::new(Semaphore::new(TREE_BUDGET_BYTES));
+        let (kept_in, kept) = mpsc::channel(STEPS_WAITING);
+        let (pieces_in, pieces) = mpsc::channel(STEPS_WAITING);
+        let (chunks_in, chunks) = mpsc::channel(CHUNKS_WAITING);
         let keep =
             KeepUnchanged { catalogue, session: *session, repo, chunks: ctx.chunks.clone(), ledger: tracker };
         let read = Read {
@@ -469,50 +502,11 @@ impl Run<'_> {
             chunks: None,
         };
         let tree = Tree { keys: keys.clone(), room: tree_budget, report, list, out: chunks_in };
-        let dedup = Dedup {
-            catalogue,
-            session: *session,
-            repo,
-            ledger: tracker,
-            report,
-            room,
-            room_bytes,
-            out: new_in,
-        };
-        let compression = self.options.compression.unwrap_or(ctx.config.compression());
-        let padded = ctx.config.padded;
-        let seal = Seal { host: &ctx.host, keys: keys.clone(), compression, padded, out: sealed_in };
-        let memory = Arc::new(Pool::default());
-        if ctx.host.compute.width() > 2 || ctx.health.link().is_long() {
-            // Waiting for the buffer of an uploaded pack would leave processors or the link idle.
-            memory.give(Vec::new());
-        }
-        let fill = Fill {
-            target: ctx.config.pack_bytes as usize,
-            entropy: ctx.host.entropy.as_ref(),
-            slots,
-            memory: memory.clone(),
-            out: full_in,
-        };
-        let upload = Upload { ctx, topology: &self.topology, coding: &self.coding, memory, out: uploaded_in };
-        let commit = Commit { catalogue, session: *session, ledger: tracker, report };
-
-        let store = async {
-            if self.options.dry_run {
-                return count(sealed, report).await;
-            }
-            let offer = offer_trees(sealed, &*ctx.chunks, offered_in);
-            tokio::try_join!(offer, fill.run(offered), upload.run(full), commit.run(uploaded)).map(drop)
-        };
-        let (_, _, _, _, root, ..) = tokio::try_join!(
-            scan.run(self.targets),
-            SparseBundles::new().run(scanned, sifted_in),
-            keep.run(sifted, kept_in),
+        let (_, _, root, _) = tokio::try_join!(
+            keep.run(steps, kept_in),
             read.run(kept),
-            self.build_tree(tree, pieces, tracker),
-            dedup.run(chunks),
-            seal.run(new),
-            store,
+            self.build_tree(tree, pieces, parent, tracker),
+            self.store(chunks, tracker, room, room_bytes),
         )?;
         // In a dry run, new chunks are never committed and stay pending.
         let pending = if self.options.dry_run { 0 } else { tracker.pending() };
@@ -525,6 +519,7 @@ impl Run<'_> {
         &self,
         tree: Tree<'_>,
         pieces: mpsc::Receiver<Piece>,
+        parent: &ParentFiles<'_>,
         tracker: &ChunkTracker,
     ) -> Result<ChunkId> {
         let Context { catalogue, keys, config, .. } = self.ctx;
@@ -538,6 +533,7 @@ impl Run<'_> {
             tracker,
             keys: keys.clone(),
             config: *config,
+            parent,
             chunks: tree.out.clone(),
         };
         Ok(tokio::try_join!(bundle.run(pieces, items_in), tree.build(items))?.1)
@@ -595,41 +591,54 @@ impl Run<'_> {
 
     async fn commit(
         &self,
-        id: SnapshotId,
-        info: &SnapshotInfo,
-        group: [u8; 16],
+        record: SnapshotRecord,
         tracker: &ChunkTracker,
         replaces: Option<SnapshotId>,
+        revision: Option<Revision>,
     ) -> Result<SnapshotCommitted> {
-        let record = SnapshotRecord {
-            id,
-            repo: self.ctx.repo.id,
-            kind: info.kind,
-            parent: info.parent,
-            group,
-            committed_ms: 0,
-            label: SnapshotLabel {
-                time_ms: info.time_ms,
-                utc_offset_min: info.utc_offset_min,
-                bytes: info.stats.total_bytes,
-                tags: tag_hashes(&self.ctx.keys, &info.tags),
-                partial: false,
-            },
-            sealed: info.seal(&self.ctx.keys, &id, &*self.ctx.host.entropy)?,
-            live: tracker.take_live().encode_for(self.ctx.catalogue.feature_level())?,
+        let (catalogue, id) = (&self.ctx.catalogue, record.id);
+        let record =
+            &SnapshotRecord { live: tracker.take_live().encode_for(catalogue.feature_level())?, ..record };
+        let commit = |through: Arc<dyn CatalogueApi>| async move {
+            match revision {
+                None => through.commit_snapshot(self.session, record.clone(), replaces).await,
+                Some(revision) => {
+                    through.commit_revision(self.session, record.clone(), replaces, revision).await
+                }
+            }
         };
-        let catalogue = &self.ctx.catalogue;
-        let committed = catalogue.commit_snapshot(self.session, record.clone(), replaces).await?;
+        let committed = commit(catalogue.clone()).await?;
         // A single node could acknowledge the commit without replicating it, so confirm it through
         // another node. The commit is idempotent.
         let Some(others) = catalogue.elsewhere() else { return Ok(committed) };
-        match await_confirmation(others.commit_snapshot(self.session, record, replaces)).await {
+        match await_confirmation(commit(others)).await {
             Ok(again) => Ok(again.unwrap_or(committed)),
             // The commit is confirmed, but the stores have failed since the first export.
             Err(unexported @ Error::BelowFloor(_)) => Err(unexported),
             Err(denied) => Err(Error::Disputed { snapshot: id, why: denied.to_string() }),
         }
     }
+}
+
+/// A snapshot's record, without its live set.
+pub(crate) fn record(ctx: &Context, id: SnapshotId, info: &SnapshotInfo) -> Result<SnapshotRecord> {
+    Ok(SnapshotRecord {
+        id,
+        repo: ctx.repo.id,
+        kind: info.kind,
+        parent: info.parent,
+        group: ctx.keys.group(&info.host, &info.paths),
+        committed_ms: 0,
+        label: SnapshotLabel {
+            time_ms: info.time_ms,
+            utc_offset_min: info.utc_offset_min,
+            bytes: info.stats.total_bytes,
+            tags: tag_hashes(&ctx.keys, &info.tags),
+            partial: false,
+        },
+        sealed: info.seal(&ctx.keys, &id, &*ctx.host.entropy)?,
+        live: Vec::new(),
+    })
 }
 
 /// The memory budget for plaintext chunks, in bytes.
@@ -653,33 +662,6 @@ async fn entry_at(chunks: Arc<dyn ChunkSource>, mut root: ChunkId, path: &[u8]) 
         }
     }
     Ok(Some(Entry { name: Vec::new(), node: Node::Dir { root }, meta: Meta::default(), inconsistent: false }))
-}
-
-/// Passes sealed chunks on, and offers the tree chunks among them to the local cache.
-async fn offer_trees(
-    mut sealed: mpsc::Receiver<Vec<SealedChunk>>,
-    cache: &dyn ChunkSource,
-    out: mpsc::Sender<Vec<SealedChunk>>,
-) -> Result<()> {
-    while let Some(job) = sealed.recv().await {
-        let trees = job.iter().filter(|chunk| chunk.kind == PackKind::Tree);
-        let trees: Vec<_> = trees.map(|chunk| (chunk.id, chunk.sealed.clone())).collect();
-        // A closed channel means that a later stage failed. Its error ends this stage too.
-        let _ = out.send(job).await;
-        if !trees.is_empty() {
-            cache.offer(trees).await;
-        }
-    }
-    Ok(())
-}
-
-/// The last stage of a dry run: counts the sealed chunks and drops them.
-async fn count(mut sealed: mpsc::Receiver<Vec<SealedChunk>>, report: &Report) -> Result<()> {
-    while let Some(job) = sealed.recv().await {
-        let bytes: usize = job.iter().map(|chunk| chunk.sealed.len()).sum();
-        report.count(|stats| stats.bytes_packed += bytes as u64);
-    }
-    Ok(())
 }
 
 /// Keyed hashes of the tags. Nodes can compare them but not read them.

@@ -13,6 +13,9 @@ use std::collections::BTreeSet;
 /// Timestamps this close to the parent's scan are racy: the file may have changed after it was read
 /// without getting a new timestamp. Some file systems round to two seconds.
 const RACY_MS: i64 = 2_000;
+/// Whether a snapshot is no newer than the backup, its date, and its commit time. The highest wins.
+type Rank = (bool, u64, u64);
+
 /// The parent snapshot of a backup.
 #[derive(Clone, Debug)]
 pub struct ParentSnapshot {
@@ -44,6 +47,16 @@ pub struct ParentChoice {
 /// be decrypted is skipped. A put-only key cannot list snapshots, so it uses the last backup in its
 /// tree cache.
 pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result<ParentChoice> {
+    choose_as_of(ctx, options, group, u64::MAX).await
+}
+
+/// Like [`choose`], but prefers snapshots up to `date_ms`, so that imported history builds on itself.
+pub(super) async fn choose_as_of(
+    ctx: &Context,
+    options: &Options,
+    group: [u8; 16],
+    date_ms: u64,
+) -> Result<ParentChoice> {
     if let Some(own_list) = &ctx.own_list {
         let base = own_list.base().filter(|_| options.kind != SnapshotKind::Full);
         return Ok(ParentChoice { base, checkpoints: Vec::new() });
@@ -60,20 +73,24 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
         }
     };
     let mut checkpoints = Vec::new();
-    let (mut newest, mut broken) = (None::<(u64, ParentSnapshot)>, None::<(u64, Error)>);
-    let mut after = None;
-    loop {
-        let page = if options.parent == Parent::Newest(GroupBy::default()) {
-            ctx.catalogue.list_group(ctx.repo.id, after, group).await?
+    let (mut newest, mut broken) = (None::<(Rank, ParentSnapshot)>, None::<(Rank, Error)>);
+    let list = |after| {
+        if options.parent == Parent::Newest(GroupBy::default()) {
+            ctx.catalogue.list_group(ctx.repo.id, after, group)
         } else {
-            ctx.catalogue.list_snapshots(ctx.repo.id, after, false).await?
-        };
-        after = page.snapshots.last().map(|s| s.id);
+            ctx.catalogue.list_snapshots(ctx.repo.id, after, false)
+        }
+    };
+    // Concurrent, because a date that is missed costs only a worse parent.
+    let (mut page, dates) = tokio::try_join!(list(None), ctx.catalogue.dates(ctx.repo.id))?;
+    loop {
+        let after = page.snapshots.last().map(|s| s.id);
         for snapshot in page.snapshots {
             if snapshot.label.partial && snapshot.group == group {
                 checkpoints.push(snapshot.id);
             }
-            let (id, at) = (snapshot.id, snapshot.committed_ms);
+            let own_ms = dates.of(snapshot.id, snapshot.committed_ms);
+            let (id, at) = (snapshot.id, (own_ms <= date_ms, own_ms, snapshot.committed_ms));
             if !fits(&snapshot) || newest.as_ref().is_some_and(|(best, _)| *best >= at) {
                 continue;
             }
@@ -88,8 +105,9 @@ pub async fn choose(ctx: &Context, options: &Options, group: [u8; 16]) -> Result
         if !page.more || after.is_none() {
             break;
         }
+        page = list(after).await?;
     }
-    let since = newest.as_ref().map_or(0, |(at, _)| *at);
+    let since = newest.as_ref().map_or(Rank::default(), |(at, _)| *at);
     if let Some((_, error)) = broken.as_ref().filter(|(at, _)| *at > since) {
         ctx.progress
             .event(Event::Notice { text: &format!("skipped an unreadable parent snapshot: {error}") });

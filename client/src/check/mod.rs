@@ -10,6 +10,7 @@ mod report;
 mod snapshots;
 mod stores;
 mod subset;
+mod unneeded;
 
 pub use report::{BadShard, BrokenSnapshot, DamagedPack, Report, Trouble};
 pub use subset::{BadSubset, Share, Subset};
@@ -31,6 +32,7 @@ pub struct Options {
 }
 
 /// The inputs of a check.
+#[derive(Clone)]
 pub struct Context {
     /// Compute pool and randomness.
     pub host: Host,
@@ -49,7 +51,11 @@ pub async fn run(context: &Context, options: Options, progress: &dyn Progress) -
     let mut report = Report::default();
     // Packs come first, so that the walk can name every file that has a chunk in a lost pack.
     let facts = packs::check(context, options, &mut report, progress).await?;
-    snapshots::check(context, &facts, &mut report, progress).await?;
+    if facts.lost.is_empty() {
+        snapshots::check(context, &facts, &mut report, progress).await?;
+    } else {
+        unneeded::check(context, &facts, &mut report, progress).await?;
+    }
     Ok(report)
 }
 

@@ -33,7 +33,7 @@ const READ_AGAIN_MAX: usize = 3;
 #[derive(Default)]
 pub(super) struct PackFacts {
     /// Packs that cannot be read.
-    lost: BTreeMap<PackNo, PackId>,
+    pub lost: BTreeMap<PackNo, PackId>,
     lengths: Lengths,
 }
 

@@ -78,7 +78,7 @@ impl Client {
             .any(|(_, reply)| reply.is_some_and(|reply| reply.found)))
     }
 
-    fn peers(&self) -> Result<&Peers> {
+    pub(crate) fn peers(&self) -> Result<&Peers> {
         let peers = self.0.direct.as_ref().map(|direct| &*direct.peers);
         peers.ok_or_else(|| Error::Invalid("this needs a gRPC connection to the cluster".into()))
     }

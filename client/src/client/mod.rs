@@ -366,18 +366,12 @@ impl Client {
         self.0.api.get_repository(&parse_name(name)?).await.map(SealedRepository)
     }
 
-    /// When a repository's newest complete snapshot was committed, in Unix milliseconds. It needs no key.
+    /// The date of a repository's newest complete snapshot, in Unix milliseconds. It needs no key.
     pub async fn last_commit_ms(&self, repo: RepoId) -> Result<Option<u64>> {
-        let (mut newest, mut after) = (None, None);
-        loop {
-            let page = self.0.api.list_snapshots(repo, after, false).await?;
-            let complete = page.snapshots.iter().filter(|snapshot| !snapshot.label.partial);
-            newest = newest.max(complete.map(|snapshot| snapshot.committed_ms).max());
-            after = page.snapshots.last().filter(|_| page.more).map(|last| last.id);
-            if after.is_none() {
-                return Ok(newest);
-            }
-        }
+        let listed = crate::list::records(self.0.api.as_ref(), repo, false).await?;
+        let dates = self.0.api.dates(repo).await?;
+        let complete = listed.iter().filter(|(record, _)| !record.label.partial);
+        Ok(complete.map(|(record, _)| dates.of(record.id, record.committed_ms)).max())
     }
 
     /// Unlocks a repository with a passphrase.

@@ -1,7 +1,7 @@
 //! `Repository`: the operations on an unlocked repository. Key management is in `keys`.
 
 use super::Client;
-use crate::api::{CatalogueApi, GarbageReport};
+use crate::api::{CatalogueApi, Dates, GarbageReport};
 use crate::backup::rules::Exclude;
 use crate::bucket::BucketTarget;
 use crate::cache::Cache;
@@ -169,6 +169,11 @@ impl Repository {
         list::snapshots(self.catalogue(), &self.0.ring, filter).await
     }
 
+    /// Returns the dates by which the snapshots that were listed before are ordered and retained.
+    pub async fn dates(&self) -> Result<Dates> {
+        self.catalogue().dates(self.id()).await
+    }
+
     /// Resolves `latest`, an id or an id prefix among the snapshots that match the filter. Also
     /// returns the path after a colon, if any, which may be given as a bucket's URL.
     pub async fn resolve(&self, spec: &[u8], filter: &Filter) -> Result<(Snapshot, Option<Vec<u8>>)> {
@@ -250,7 +255,7 @@ impl Repository {
     pub async fn plan_forget(&self, keep: &Keep, filter: &Filter) -> Result<ForgetPlan> {
         let snapshots = self.snapshots(filter).await?;
         let (settings, now_ms) = self.expiry_settings().await?;
-        retention::plan(self.keys_of(), keep, snapshots, &settings, now_ms)
+        retention::plan_dated(self.keys_of(), keep, snapshots, &self.dates().await?, &settings, now_ms)
     }
 
     /// Stores or removes the retention policy that the cluster applies automatically, grouped by
@@ -355,6 +360,33 @@ impl Repository {
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
+        let (context, mut options) = (self.backup_context(source, progress).await?, options.clone());
+        // The cache changes with every run, and holds nothing that the repository lacks.
+        let cached =
+            self.0.client.0.cache.iter().filter(|_| !context.source.is_snapshot()).flat_map(Cache::own_dirs);
+        options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
+        backup::run(&context, &options).await
+    }
+
+    /// Like [`Self::backup`], for a source from the past. The snapshot counts by `date_ms` if
+    /// [`Dates::may_revise`] holds, and otherwise by its commit.
+    #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
+    pub async fn backup_dated(
+        &self,
+        date_ms: u64,
+        options: &backup::Options,
+        source: Arc<dyn Source>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Summary> {
+        let date_ms = self.dates().await?.may_revise.then_some(date_ms);
+        backup::run_dated(&self.backup_context(source, progress).await?, options, date_ms).await
+    }
+
+    pub(crate) async fn backup_context(
+        &self,
+        source: Arc<dyn Source>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Context> {
         let parts = &self.0.client.0;
         // Reload the record. The policy may have changed more than once since the repository was
         // opened, and packs encoded for an outdated one would be rejected. The reload also selects
@@ -363,7 +395,7 @@ impl Repository {
         if mutant(Mutant::StalePolicy) {
             repo.policy = self.policy();
         }
-        let context = backup::Context {
+        Ok(backup::Context {
             host: parts.host.clone(),
             catalogue: parts.api.clone(),
             shards: self.0.watch.clone(),
@@ -375,12 +407,7 @@ impl Repository {
             own_list: None,
             source,
             progress,
-        };
-        let mut options = options.clone();
-        // The cache changes with every run, and holds nothing that the repository lacks.
-        let cached = parts.cache.iter().filter(|_| !context.source.is_snapshot()).flat_map(Cache::own_dirs);
-        options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
-        backup::run(&context, &options).await
+        })
     }
 
     /// Restores a snapshot into a target; [`Restore`](crate::Restore) is the simpler interface.

@@ -2,9 +2,12 @@
 
 use super::*;
 use crate::format::{Content, ContentChunk, UnreadablePath};
+use crate::format::{DirIter, Entry, Node};
 use crate::progress::Silent;
 use crate::testing::{Planter, entry};
+use farshore_core::catalogue::PackKind;
 use farshore_core::host::task::splitmix;
+use farshore_core::id::ChunkId;
 
 /// An incomplete copy must not count as done.
 #[tokio::test]

@@ -11,17 +11,17 @@ use bytes::Bytes;
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::live_parts::{encode_manifest, part_id};
 use farshore_core::catalogue::{
-    Migration, PackCommit, PackRecord, RepoChange, RepoRecord, RepoSettings, SnapshotRecord,
+    Migration, PackCommit, PackRecord, RepoChange, RepoRecord, RepoSettings, Revision, SnapshotRecord,
 };
 use farshore_core::id::{
     ChunkId, ClusterId, NodeId, Ordinal, PackNo, RepoId, SessionId, SnapshotId, StripeId,
 };
-use farshore_core::level::{LEVEL_LIVE_PARTS, LEVEL_OPERATIONS};
+use farshore_core::level::{LEVEL_LIVE_PARTS, LEVEL_OPERATIONS, LEVEL_REWRITE};
 use farshore_core::limits::{
     COMMIT_PACKS_MAX, LOOKUP_CHUNKS_MAX, MIGRATIONS_MAX, NODES_LISTED_MAX, PAGE_ROWS_MAX,
 };
 use farshore_core::topology::{Name, NodeRecord};
-use farshore_proto::channel::{admin, catalogue};
+use farshore_proto::channel::{admin, catalogue, rewrite};
 use farshore_proto::convert::{common, list, required};
 use farshore_proto::peers::Peers;
 use farshore_proto::status::{ApiError, stale_request};
@@ -138,6 +138,57 @@ fn in_session(session: SessionId) -> impl Fn(Failure) -> Error {
 }
 
 impl GrpcCatalogue {
+    async fn has_level(&self, level: u32) -> Result<bool> {
+        if self.feature_level() < level {
+            // The level comes with the topology.
+            self.topology().await?;
+        }
+        Ok(self.feature_level() >= level)
+    }
+
+    /// Commits a snapshot, and sends the parts of its live set that the cluster lacks.
+    async fn commit(
+        &self,
+        session: SessionId,
+        mut snapshot: SnapshotRecord,
+        replaces: Option<SnapshotId>,
+        revision: Option<Revision>,
+    ) -> Result<SnapshotCommitted> {
+        let (repo, mut parts) = (snapshot.repo, Vec::new());
+        if snapshot.live.len() > self.part_sizes.whole_bytes_max && self.feature_level() >= LEVEL_LIVE_PARTS {
+            parts = split(&snapshot.live, self.part_sizes.ordinals)?;
+            snapshot.live = encode_manifest(parts.iter().map(|part| part_id(part)));
+        }
+        let replaces = replaces.map(|id| bytes(id.as_bytes())).unwrap_or_default();
+        let request = wire::CommitSnapshotRequest {
+            session: bytes(session.as_bytes()),
+            snapshot: Some(snapshot.into()),
+            replaces,
+        };
+        for _ in 0..PART_ROUNDS {
+            let reply = match revision {
+                None => ask!(self, catalogue.commit_snapshot, request.clone()).await,
+                Some(revision) => {
+                    ask!(self, rewrite.commit_revision, revision_request(&request, revision)?).await
+                }
+            };
+            let reply = reply.map_err(in_session(session))?;
+            if reply.missing_parts.is_empty() {
+                return Ok(SnapshotCommitted {
+                    committed_ms: reply.committed_ms,
+                    under_target: reply.under_target,
+                });
+            }
+            match self.send_parts(session, repo, &parts, reply.missing_parts).await {
+                // A delayed copy of the request may have committed the snapshot before the session
+                // ended. The next attempt tells.
+                Ok(()) | Err(Error::SessionEnded(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(Error::Protocol("the cluster keeps asking for parts of the live set".into()))
+    }
+
     /// Sends the parts of a live set that are at these positions.
     async fn send_parts(
         &self,
@@ -263,37 +314,37 @@ impl CatalogueApi for GrpcCatalogue {
     async fn commit_snapshot(
         &self,
         session: SessionId,
-        mut snapshot: SnapshotRecord,
+        snapshot: SnapshotRecord,
         replaces: Option<SnapshotId>,
     ) -> Result<SnapshotCommitted> {
-        let (repo, mut parts) = (snapshot.repo, Vec::new());
-        if snapshot.live.len() > self.part_sizes.whole_bytes_max && self.feature_level() >= LEVEL_LIVE_PARTS {
-            parts = split(&snapshot.live, self.part_sizes.ordinals)?;
-            snapshot.live = encode_manifest(parts.iter().map(|part| part_id(part)));
-        }
-        let replaces = replaces.map(|id| bytes(id.as_bytes())).unwrap_or_default();
-        let request = wire::CommitSnapshotRequest {
-            session: bytes(session.as_bytes()),
-            snapshot: Some(snapshot.into()),
-            replaces,
-        };
-        for _ in 0..PART_ROUNDS {
-            let reply =
-                ask!(self, catalogue.commit_snapshot, request.clone()).await.map_err(in_session(session))?;
-            if reply.missing_parts.is_empty() {
-                return Ok(SnapshotCommitted {
-                    committed_ms: reply.committed_ms,
-                    under_target: reply.under_target,
-                });
+        self.commit(session, snapshot, replaces, None).await
+    }
+
+    async fn commit_revision(
+        &self,
+        session: SessionId,
+        snapshot: SnapshotRecord,
+        replaces: Option<SnapshotId>,
+        revision: Revision,
+    ) -> Result<SnapshotCommitted> {
+        self.commit(session, snapshot, replaces, Some(revision)).await
+    }
+
+    async fn dates(&self, repo: RepoId) -> Result<Dates> {
+        let (mut dates, mut request) = (Dates::default(), wire::ListDatesRequest::default());
+        request.repo = bytes(repo.as_bytes());
+        let mut more = self.has_level(LEVEL_REWRITE).await?;
+        while more {
+            let reply = ask!(self, rewrite.list_dates, request.clone()).await?;
+            more = reply.more && reply.dates.last().is_some_and(|last| last.snapshot > request.after);
+            dates.may_revise = reply.may_revise;
+            for date in reply.dates {
+                let id = SnapshotId::from_slice(&date.snapshot).map_err(|why| protocol_error(why.into()))?;
+                dates.given.insert(id, date.date_ms);
+                request.after = date.snapshot;
             }
-            match self.send_parts(session, repo, &parts, reply.missing_parts).await {
-                // A delayed copy of the request may have committed the snapshot before the session
-                // ended. The next attempt tells.
-                Ok(()) | Err(Error::SessionEnded(_)) => {}
-                Err(error) => return Err(error),
-            }
         }
-        Err(Error::Protocol("the cluster keeps asking for parts of the live set".into()))
+        Ok(dates)
     }
 
     async fn probe_snapshot(&self, repo: RepoId, snapshot: SnapshotId) -> Result<Option<SnapshotProbe>> {
@@ -332,11 +383,7 @@ impl CatalogueApi for GrpcCatalogue {
     }
 
     async fn clock(&self) -> Result<Option<wire::ClockReply>> {
-        if self.feature_level() < LEVEL_OPERATIONS {
-            // The level comes with the topology.
-            self.topology().await?;
-        }
-        if self.feature_level() < LEVEL_OPERATIONS {
+        if !self.has_level(LEVEL_OPERATIONS).await? {
             return Ok(None);
         }
         Ok(Some(ask!(self, catalogue.get_clock, wire::GetClockRequest::default()).await?))
@@ -411,7 +458,24 @@ impl CatalogueApi for GrpcCatalogue {
     }
 }
 
-fn garbage_of(reply: wire::GarbageReport) -> GarbageReport {
+fn revision_request(
+    commit: &wire::CommitSnapshotRequest,
+    revision: Revision,
+) -> Result<wire::CommitRevisionRequest> {
+    let mut request = wire::CommitRevisionRequest::default();
+    request.commit = Some(commit.clone());
+    match revision {
+        Revision::Dated { date_ms, forget } => {
+            (request.date_ms, request.forget) =
+                (date_ms, forget.map(|id| bytes(id.as_bytes())).unwrap_or_default());
+        }
+        Revision::InPlace { expected } => request.expected = bytes(&expected),
+        _ => return Err(Error::Invalid(format!("this client cannot send {revision:?}"))),
+    }
+    Ok(request)
+}
+
+pub(super) fn garbage_of(reply: wire::GarbageReport) -> GarbageReport {
     GarbageReport {
         packs: reply.packs,
         bytes: reply.bytes,

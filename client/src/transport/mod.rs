@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod audit;
+pub(crate) mod erasure;
 pub mod export;
 pub mod failover;
 pub mod grpc;

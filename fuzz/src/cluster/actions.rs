@@ -17,6 +17,7 @@ use farshore_proto::{channel, wire};
 use farshore_sim::clock::EPOCH_MS;
 use farshore_sim::cluster::{is_shard, packs_of};
 use farshore_sim::tree::{SimTarget, differences};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A client may retry a tampered call for minutes, which covers no new code.
@@ -50,6 +51,7 @@ pub enum Action {
     Relearn,
     Recover,
     History,
+    Rewrite,
 }
 
 impl Action {
@@ -81,6 +83,7 @@ impl Action {
                 Action::CatchUp => harness.catch_up().await,
                 Action::Relearn => harness.relearn().await,
                 Action::History => harness.history().await,
+                Action::Rewrite => harness.rewrite().await,
                 Action::Recover => harness.recover().await,
             }
         };
@@ -115,6 +118,14 @@ impl Harness {
         let now_ms = self.client.clock().await?.map_or(0, |clock| clock.catalogue_ms);
         self.client.operator()?.confirm_time(now_ms).await?;
         self.client.operator()?.use_default_policy(self.repository.id()).await
+    }
+
+    async fn rewrite(&self) -> Result<()> {
+        let (snapshot, _) = self.repository.resolve(b"latest", &Filter::default()).await?;
+        let mut options = farshore_client::rewrite::Options::default();
+        options.host = Some(format!("h{}", self.actions));
+        self.repository.rewrite(&snapshot, &options, Arc::new(Silent)).await?;
+        self.repository.erase(false, Arc::new(Silent)).await.map(drop)
     }
 
     async fn renew(&self) -> Result<()> {

@@ -85,6 +85,10 @@ const OF_CLIENTS: Calls = &[
     ("History/GetHistory", Action::History),
     ("History/DiscardHistory", Action::History),
     ("Catalogue/ListStore", Action::Check),
+    ("Rewrite/ListDates", Action::Rewrite),
+    ("Rewrite/CommitRevision", Action::Rewrite),
+    ("Rewrite/CompactAll", Action::Rewrite),
+    ("Rewrite/FindRemnants", Action::Rewrite),
 ];
 
 const OF_NODES: Calls = &[

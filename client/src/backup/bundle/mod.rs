@@ -5,9 +5,11 @@
 //! no memory budget, except for the open bundle itself.
 
 mod join;
+mod parent_files;
 mod recent;
 mod sparse;
 
+pub use parent_files::ParentFiles;
 pub use sparse::SparseBundles;
 
 use super::lookups::Batching;
@@ -76,6 +78,7 @@ pub struct Bundle<'a> {
     pub tracker: &'a ChunkTracker,
     pub keys: RepoKeys,
     pub config: RepoConfig,
+    pub parent: &'a ParentFiles<'a>,
     /// Receives the bundles, and the chunks of larger files.
     pub chunks: Sender<BudgetedChunk>,
 }
@@ -127,17 +130,28 @@ impl Bundle<'_> {
         known
     }
 
-    /// Lets the files that equal their parent's keep its slice, if that still exists.
+    /// Lets the files that equal one of the parent's keep its slice, if that still exists.
     async fn reuse(&self, mut batch: Vec<Item<SmallFile>>) -> Result<Vec<Item<SmallFile>>> {
-        let wanted = batch.iter().filter_map(parent_slice).map(|slice| slice.bundle.id);
-        let missing = self.missing(wanted.collect()).await?;
-        for item in &mut batch {
-            let present = parent_slice(item).filter(|slice| !missing.contains(&slice.bundle.id));
+        let mut slices = Vec::with_capacity(batch.len());
+        for item in &batch {
+            slices.push(self.find_in_parent(item).await);
+        }
+        let missing = self.missing(slices.iter().flatten().map(|slice| slice.bundle.id).collect()).await?;
+        for (item, slice) in batch.iter_mut().zip(slices) {
+            let present = slice.filter(|slice| !missing.contains(&slice.bundle.id));
             if let (Item::Small { contents, .. }, Some(slice)) = (item, present) {
                 *contents = SmallFile::Stored(slice);
             }
         }
         Ok(batch)
+    }
+
+    async fn find_in_parent(&self, item: &Item<SmallFile>) -> Option<Slice> {
+        let Item::Small { file, contents: SmallFile::Read(held), .. } = item else { return None };
+        match parent_slice(file, held) {
+            None => self.parent.find(content_chunk(held), file.stat.meta.mtime).await,
+            same_name => same_name,
+        }
     }
 
     async fn missing(&self, ids: BTreeSet<ChunkId>) -> Result<BTreeSet<ChunkId>> {
@@ -151,8 +165,7 @@ impl Bundle<'_> {
 }
 
 /// Where the parent snapshot stores a small file, if it has the same contents there.
-fn parent_slice(item: &Item<SmallFile>) -> Option<Slice> {
-    let Item::Small { file, contents: SmallFile::Read(held), .. } = item else { return None };
+fn parent_slice(file: &Reread, held: &BudgetedChunk) -> Option<Slice> {
     let Node::File { content, .. } = &file.was.as_ref()?.node else { return None };
     Slice::of(content).filter(|slice| slice.chunk == content_chunk(held) && slice.is_sound())
 }

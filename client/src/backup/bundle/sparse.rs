@@ -1,9 +1,11 @@
 //! Finds the bundles that are mostly dead, and has their remaining files bundled again. Nodes cannot
 //! see waste inside a chunk, so only a backup can free it.
 //!
-//! A bundle's files are close together in the scan. A step is therefore held back until half of its
-//! bundle has been seen, or until the scan is a whole window ahead.
+//! A bundle's files are usually close together in the scan. A step is therefore held back until half of
+//! its bundle has been seen. If the scan gets a whole window ahead, the other files may have been renamed
+//! or moved, so the parent's use of the bundle decides. Waste thus counts one backup later.
 
+use super::parent_files::ParentFiles;
 use super::recent::Recent;
 use crate::backup::scan::Step;
 use crate::error::Result;
@@ -16,7 +18,8 @@ use tokio::sync::mpsc::{Receiver, Sender};
 pub const WINDOW_STEPS: usize = 4_096;
 
 /// The stage between the scan and the confirmation of unchanged files.
-pub struct SparseBundles {
+pub struct SparseBundles<'a> {
+    parent: &'a ParentFiles<'a>,
     window: VecDeque<Step>,
     /// What the window uses of each bundle without a verdict.
     counting: BTreeMap<ChunkId, Usage>,
@@ -30,9 +33,9 @@ struct Usage {
     bytes: u64,
 }
 
-impl SparseBundles {
-    pub fn new() -> Self {
-        SparseBundles { window: VecDeque::new(), counting: BTreeMap::new(), is_sparse: Recent::new() }
+impl<'a> SparseBundles<'a> {
+    pub fn new(parent: &'a ParentFiles<'a>) -> Self {
+        SparseBundles { parent, window: VecDeque::new(), counting: BTreeMap::new(), is_sparse: Recent::new() }
     }
 
     /// Runs until the scan ends.
@@ -41,7 +44,7 @@ impl SparseBundles {
             let step = steps.recv().await;
             let has_ended = step.is_none();
             step.into_iter().for_each(|step| self.push(step));
-            while let Some(step) = self.pop(has_ended) {
+            while let Some(step) = self.pop(has_ended).await {
                 // A closed channel means that a later stage failed. Its error ends this stage too.
                 let _ = out.send(step).await;
             }
@@ -68,13 +71,15 @@ impl SparseBundles {
     }
 
     /// Takes the first step, unless the verdict on its bundle depends on steps still to come.
-    fn pop(&mut self, has_ended: bool) -> Option<Step> {
+    async fn pop(&mut self, has_ended: bool) -> Option<Step> {
         let Some(Slice { bundle, .. }) = parent_slice(self.window.front()?) else {
             return self.window.pop_front();
         };
         let is_sparse = match self.is_sparse.get(&bundle.id) {
             Some(verdict) => verdict,
-            None if has_ended || self.window.len() >= WINDOW_STEPS => self.decide(bundle.id, true),
+            None if has_ended || self.window.len() >= WINDOW_STEPS => {
+                self.decide(bundle.id, !self.parent.is_dense(bundle.id).await)
+            }
             None => return None,
         };
         self.window.pop_front().map(|step| if is_sparse { without_bundle(step) } else { step })

@@ -117,6 +117,7 @@ async fn mostly_dead_bundles_are_rewritten_once() {
     bench.small_files(15_000, 10);
     bench.backup().await;
     (0..15_000).filter(|n| n % 3 != 0).for_each(|n| bench.remove(&name(n)));
+    assert_eq!(bench.backup().await.info.stats.data_added, 0, "the files may have been renamed");
     let second = bench.backup().await;
     assert!(bench.bundle_bytes(&second).await <= 2 * 50_000);
     assert_eq!((second.info.stats.files_unmodified, second.info.stats.files_changed), (5_000, 0));
@@ -153,4 +154,35 @@ async fn an_open_bundle_does_not_block_what_follows_it() {
     let slices = bench.slices(&done.expect("the pipeline does not deadlock")).await;
     assert_eq!(slices["/src/0"].bundle.len, 5, "too many entries follow to hold them back");
     assert!(slices.values().all(|slice| slice.bundle.len < (512 << 10) + 60_000));
+}
+
+#[tokio::test]
+async fn renamed_and_moved_files_are_not_stored_again_now_or_later() {
+    let bench = bundling();
+    bench.small_files(15_000, 10);
+    bench.backup().await;
+    // Each bundle is spread over three places that are more than a window apart.
+    for (dir, first) in [("/src/-before", 0), ("/src/after", 1)] {
+        bench.tree.dir(dir);
+        for n in (first..15_000).step_by(3) {
+            bench.remove(&name(n));
+            bench.tree.file(&format!("{dir}/{n}"), noise(10, n));
+        }
+    }
+    for _ in 0..2 {
+        let summary = bench.backup().await;
+        assert_eq!(summary.info.stats.data_added, 0);
+        bench.assert_matches_source(&summary).await;
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_file_whose_bundle_is_lost_is_stored_again() {
+    let bench = bundling();
+    bench.small_files(300, 100);
+    let lost = bench.slices(&bench.backup().await).await[&name(150)].bundle;
+    bench.cluster.state().chunks.remove(&(bench.ctx.repo.id, lost.id));
+    bench.remove(&name(150));
+    bench.tree.file("/src/renamed", noise(100, 150));
+    bench.assert_matches_source(&bench.backup().await).await;
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::backup::pack::FullPack;
+use crate::backup::upload::Upload;
 use farshore_core::catalogue::PackCommit;
 use farshore_core::id::NodeId;
 use farshore_core::pack::PackBuilder;

@@ -13,19 +13,31 @@ use farshore_core::limits::{PAGE_ROWS_MAX, UNEXPLAINED_KEEP_MS};
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
 use farshore_proto::wire::Remnants;
 
-/// Reads the store's index, and lists the old versions in an S3 bucket.
+/// Lists the store, and the old versions in an S3 bucket.
 pub(super) async fn find(ctx: &NodeContext, repo: RepoId) -> Result<Remnants, WorkFailed> {
-    let (view, mut found, mut after) = (ctx.confirmed_view().await?, Remnants::default(), None);
-    while let Some(last) = count_page(ctx, &view, repo, after, &mut found)? {
-        after = Some(last);
-        tokio::task::yield_now().await;
-    }
+    let view = ctx.confirmed_view().await?;
     // The caller polls until the sweep is done, and a listing costs requests.
-    if let Some(bucket) = ctx.store.object_locks.bucket.get().filter(|_| found.unswept == 0) {
+    let indexed = count(ctx, &view, repo).await?;
+    if indexed.unswept > 0 {
+        return Ok(indexed);
+    }
+    ctx.store.list_files().await?;
+    let mut found = count(ctx, &view, repo).await?;
+    if let Some(bucket) = ctx.store.object_locks.bucket.get() {
         // A server without versioning may reject the question.
         if bucket.period().is_some() || bucket.is_versioning_enabled().await.unwrap_or(false) {
             found.versions_until_ms = versions_until_ms(bucket, &view, repo).await?;
         }
+    }
+    Ok(found)
+}
+
+/// Counts the remnants in the store's index.
+async fn count(ctx: &NodeContext, view: &View, repo: RepoId) -> Result<Remnants, WorkFailed> {
+    let (mut found, mut after) = (Remnants::default(), None);
+    while let Some(last) = count_page(ctx, view, repo, after, &mut found)? {
+        after = Some(last);
+        tokio::task::yield_now().await;
     }
     Ok(found)
 }

@@ -1,0 +1,136 @@
+//! Erases everything that no snapshot contains: rebundle → purge → compact → inspect.
+//!
+//! Ordinary garbage collection leaves such bytes in the trash, in checkpoints, in bundles beside files
+//! that stay, and in packs that are not worth compacting. Each step can be interrupted and repeated.
+
+mod bundles;
+mod holders;
+mod rebundle;
+
+pub use holders::Holder;
+
+use crate::client::Repository;
+use crate::error::{Error, Result};
+use crate::list::{Filter, Snapshot, records};
+use crate::progress::Progress;
+use crate::retention::locked_until_ms;
+use bundles::DirtyBundles;
+use farshore_core::id::SnapshotId;
+use std::sync::Arc;
+
+/// Calls in a row that may find the leader busy, or waiting for an export.
+const IDLE_CALLS_MAX: u32 = 20;
+
+/// What an erasure did, or would do.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Erasure {
+    /// Snapshots that were purged from the trash.
+    pub purged: Vec<SnapshotId>,
+    /// Checkpoints of unfinished backups that were removed.
+    pub checkpoints: u64,
+    /// Snapshots whose small files moved to new bundles. Their ids and contents stay.
+    pub rebundled: u64,
+    /// Packs that were deleted, after their live chunks were copied.
+    pub packs_deleted: u64,
+    /// What still holds removed data. Except in a dry run, the erasure is complete if there is none.
+    pub holders: Vec<Holder>,
+    /// When the last lock of a snapshot ends, in Unix milliseconds. No file can be taken out of it before.
+    pub locked_until_ms: Option<u64>,
+}
+
+impl Repository {
+    /// Erases from all stores whatever no snapshot contains. This empties the trash, and cannot be
+    /// undone. It needs an administrator.
+    pub async fn erase(&self, dry_run: bool, progress: Arc<dyn Progress>) -> Result<Erasure> {
+        self.check_may_revise().await?;
+        let purged =
+            records(self.catalogue(), self.id(), true).await?.iter().map(|(record, _)| record.id).collect();
+        let mut done = Erasure { purged, ..Erasure::default() };
+        let snapshots = self.all_snapshots().await?;
+        let mut dirty = DirtyBundles::find(self.trees(), &snapshots).await?;
+        let users = self.unlocked_users(&snapshots, &mut dirty, &mut done).await?;
+        let checkpoints = self.unlocked_checkpoints(&mut done).await?;
+        done.holders.extend(holders::kept_originals(&snapshots));
+        (done.rebundled, done.checkpoints) = (users.len() as u64, checkpoints.len() as u64);
+        if dry_run {
+            return Ok(done);
+        }
+        done.rebundled = rebundle::run(self, &dirty, &users, progress).await?;
+        if done.rebundled < users.len() as u64 {
+            done.holders.push(Holder::new(
+                "bundles of small files, which are rewritten only while all stores work",
+                None,
+            ));
+        }
+        self.forget(&checkpoints, false).await?;
+        self.purge(&[&done.purged[..], &checkpoints].concat(), true).await?;
+        done.packs_deleted = self.compact_all().await?;
+        done.holders.extend(holders::inspect(self, &snapshots, &mut dirty).await?);
+        Ok(done)
+    }
+
+    async fn all_snapshots(&self) -> Result<Vec<Snapshot>> {
+        let listing = self.list(&Filter::default()).await?;
+        match listing.unreadable.first().map(|bad| bad.id.short()) {
+            Some(id) => Err(Error::Invalid(format!(
+                "snapshot {id} cannot be read, so nobody can tell what it holds; forget it first"
+            ))),
+            None => Ok(listing.snapshots),
+        }
+    }
+
+    /// The snapshots that use a dirty bundle and can be changed. Locked ones become holders.
+    async fn unlocked_users(
+        &self,
+        snapshots: &[Snapshot],
+        dirty: &mut DirtyBundles,
+        done: &mut Erasure,
+    ) -> Result<Vec<Snapshot>> {
+        let ((settings, now_ms), mut users) = (self.expiry_settings().await?, Vec::new());
+        for snapshot in snapshots {
+            let lock_ms = locked_until_ms(snapshot, &settings, false).filter(|ms| *ms > now_ms);
+            done.locked_until_ms = done.locked_until_ms.max(lock_ms);
+            match (dirty.is_used_by(snapshot).await?, lock_ms) {
+                (false, _) => {}
+                (true, None) => users.push(snapshot.clone()),
+                (true, until_ms) => {
+                    let what =
+                        format!("a bundle of small files in the locked snapshot {}", snapshot.id.short());
+                    done.holders.push(Holder::new(what, until_ms));
+                }
+            }
+        }
+        Ok(users)
+    }
+
+    /// The checkpoints that can be removed. Locked ones become holders.
+    async fn unlocked_checkpoints(&self, done: &mut Erasure) -> Result<Vec<SnapshotId>> {
+        let ((_, now_ms), mut unlocked) = (self.expiry_settings().await?, Vec::new());
+        let listed = records(self.catalogue(), self.id(), false).await?;
+        for (record, marks) in listed.iter().filter(|(record, _)| record.label.partial) {
+            match marks.lock.filter(|lock| lock.holds(now_ms)) {
+                Some(lock) => done.holders.push(Holder::new(
+                    format!("the locked checkpoint {}", record.id.short()),
+                    Some(lock.until_ms),
+                )),
+                None => unlocked.push(record.id),
+            }
+        }
+        Ok(unlocked)
+    }
+
+    /// Returns the number of deleted packs.
+    async fn compact_all(&self) -> Result<u64> {
+        let (mut deleted, mut idle_calls) = (0u64, 0);
+        while idle_calls < IDLE_CALLS_MAX {
+            let report = self.client().operator()?.compact_all(self.id()).await?;
+            deleted = deleted.saturating_add(report.dropped);
+            idle_calls = if report.dropped > 0 || report.compacted > 0 { 0 } else { idle_calls + 1 };
+            if !report.more {
+                break;
+            }
+        }
+        Ok(deleted)
+    }
+}

@@ -1,0 +1,221 @@
+//! Rewrites a snapshot without some of its paths, or with another host or time. The result is a new
+//! snapshot with the same date. [`crate::erase`] then removes the bytes from the stores.
+
+use crate::backup::replay::{Draft, Replay};
+use crate::backup::rules::{Exclude, Rules};
+use crate::backup::{self, Gaps};
+use crate::client::Repository;
+use crate::error::{Error, Result};
+use crate::format::{Entry, Node, SnapshotInfo, SnapshotStats};
+use crate::list::{Filter, Snapshot};
+use crate::pattern::names;
+use crate::progress::{Event, Progress};
+use crate::retention::locked_until_ms;
+use crate::snapshot_source::SnapshotSource;
+use farshore_core::catalogue::Revision;
+use farshore_core::host::random;
+use farshore_core::id::{PackNo, SnapshotId};
+use farshore_core::level::LEVEL_REWRITE;
+use farshore_core::units::rfc3339;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The tag of a rewritten snapshot whose original is kept, as in restic.
+pub(crate) const TAG: &str = "rewrite";
+/// The same for a repaired snapshot.
+const REPAIRED_TAG: &str = "repaired";
+
+/// What to change. The default changes nothing.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Leaves out the matching paths and everything below them.
+    pub exclude: Vec<Exclude>,
+    /// Leaves out files larger than this many bytes.
+    pub larger_than: Option<u64>,
+    /// The new host name.
+    pub host: Option<String>,
+    /// The new time and date, in Unix milliseconds.
+    pub time_ms: Option<u64>,
+    /// Moves the original to the trash in the same step.
+    pub forget: bool,
+    /// Only reports what would happen.
+    pub dry_run: bool,
+}
+
+/// What became of a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Rewritten {
+    /// Whether there was anything to change.
+    pub is_changed: bool,
+    /// Whether a repair found nothing to save.
+    pub is_lost: bool,
+    /// The new snapshot, or an equal one from an earlier run. `None` in a dry run.
+    pub snapshot: Option<SnapshotId>,
+    /// Files that the original has and the new snapshot lacks.
+    pub files_removed: u64,
+    /// Their size in bytes.
+    pub bytes_removed: u64,
+    /// Bytes of files that had to be read, because they were in a lost pack.
+    pub bytes_read: u64,
+}
+
+impl Repository {
+    /// Rewrites a snapshot, and reports each path that is left out as [`Event::Removed`]. It needs an
+    /// administrator. Fails if the snapshot is damaged, if nothing would remain of it, or if it is locked
+    /// and `options.forget` is set. Cancel-safe.
+    pub async fn rewrite(
+        &self,
+        snapshot: &Snapshot,
+        options: &Options,
+        progress: Arc<dyn Progress>,
+    ) -> Result<Rewritten> {
+        Rewrite { repository: self, original: snapshot, options, lost: None }.run(progress).await
+    }
+
+    /// Fails unless this client may date and rewrite snapshots.
+    pub async fn check_may_revise(&self) -> Result<()> {
+        if self.dates().await?.may_revise {
+            return Ok(());
+        }
+        Err(Error::Refused(if self.catalogue().feature_level() < LEVEL_REWRITE {
+            format!("this needs feature level {LEVEL_REWRITE}; update all nodes first")
+        } else {
+            format!("only an administrator of repository {} may change its history", self.name())
+        }))
+    }
+}
+
+/// Whether two snapshots come from the same run of a backup.
+pub(crate) fn have_same_origin(a: &SnapshotInfo, b: &SnapshotInfo) -> bool {
+    (a.scan_start_ms, a.scan_end_ms, &a.user, &a.paths) == (b.scan_start_ms, b.scan_end_ms, &b.user, &b.paths)
+}
+
+/// The rewrite of one snapshot.
+pub(crate) struct Rewrite<'a> {
+    pub repository: &'a Repository,
+    pub original: &'a Snapshot,
+    pub options: &'a Options,
+    /// The lost packs, if unreadable paths may be left out.
+    pub lost: Option<&'a BTreeSet<PackNo>>,
+}
+
+impl Rewrite<'_> {
+    pub async fn run(self, progress: Arc<dyn Progress>) -> Result<Rewritten> {
+        let (settings, now_ms) = self.repository.expiry_settings().await?;
+        let lock_ms =
+            locked_until_ms(self.original, &settings, false).filter(|ms| self.options.forget && *ms > now_ms);
+        let info = &self.original.info;
+        let options = backup::Options {
+            paths: info.paths.clone(),
+            gaps: Gaps { count: info.stats.unreadable, listed: info.unreadable.clone() },
+            dry_run: self.options.dry_run || lock_ms.is_some(),
+            ..backup::Options::default()
+        };
+        let (mut source, failures) = SnapshotSource::new(self.repository, self.original);
+        source.lost = self.lost.cloned().unwrap_or_default();
+        let ctx = self.repository.backup_context(Arc::new(source), progress).await?;
+        let replay = Replay::open(&ctx, &options).await?;
+        let done = failures.watch(self.save(&ctx, &replay, lock_ms)).await;
+        replay.close().await;
+        done
+    }
+
+    async fn save(
+        &self,
+        ctx: &backup::Context,
+        replay: &Replay<'_>,
+        lock_ms: Option<u64>,
+    ) -> Result<Rewritten> {
+        let Rewrite { repository, original, options, .. } = *self;
+        let draft = self.build(replay, &*ctx.progress).await?;
+        let (info, dates) = (self.describe(&draft), repository.dates().await?);
+        let was_ms = dates.of(original.id, original.committed_ms);
+        let date_ms = options.time_ms.unwrap_or(was_ms);
+        let mut outcome =
+            self.judge(&draft, info.host != original.info.host || date_ms != was_ms, lock_ms)?;
+        if !outcome.is_changed || options.dry_run {
+            return Ok(outcome);
+        }
+        let is_equal = |other: &&Snapshot| {
+            (other.info.root, &other.info.host, dates.of(other.id, other.committed_ms))
+                == (info.root, &info.host, date_ms)
+                && other.id != original.id
+                && have_same_origin(&other.info, &info)
+                && original.info.tags.iter().all(|tag| other.info.tags.contains(tag))
+        };
+        outcome.snapshot =
+            repository.list(&Filter::default()).await?.snapshots.iter().find(is_equal).map(|s| s.id);
+        let forget = options.forget.then_some(original.id);
+        if outcome.is_lost || outcome.snapshot.is_some() {
+            repository.forget(forget.as_slice(), false).await?;
+        } else {
+            let id = *outcome.snapshot.insert(SnapshotId(random(&*ctx.host.entropy)));
+            replay
+                .commit(&draft, backup::record(ctx, id, &info)?, Revision::Dated { date_ms, forget })
+                .await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn build(&self, replay: &Replay<'_>, progress: &dyn Progress) -> Result<Draft> {
+        let patterns = Rules { exclude: self.options.exclude.clone(), ..Rules::default() }.excludes();
+        let size_max = self.options.larger_than.unwrap_or(u64::MAX);
+        let edit = |path: &[u8], entry: Entry| {
+            let is_large = matches!(entry.node, Node::File { size, .. } if size > size_max);
+            if is_large || patterns.matches(&Vec::from_iter(names(path))) {
+                progress.event(Event::Removed { path });
+                return None;
+            }
+            Some(entry)
+        };
+        replay.build(self.original.info.root, &edit).await
+    }
+
+    /// Decides whether the draft may take the original's place.
+    fn judge(&self, draft: &Draft, is_relabelled: bool, lock_ms: Option<u64>) -> Result<Rewritten> {
+        let (was, now, id) = (&self.original.info.stats, &draft.stats, self.original.id.short());
+        let has_new_gaps = now.unreadable > was.unreadable;
+        let is_changed = is_relabelled || has_new_gaps || draft.root != self.original.info.root;
+        let is_emptied = now.total_files + now.others == 0 && was.total_files + was.others > 0;
+        if has_new_gaps && self.lost.is_none() {
+            return Err(Error::Invalid(format!(
+                "snapshot {id} cannot be read in full, and is left as it is; run `farshore check`"
+            )));
+        }
+        if is_emptied && !has_new_gaps {
+            return Err(Error::Invalid(format!(
+                "no file would remain of snapshot {id}; check the patterns, or run `farshore forget {id}`"
+            )));
+        }
+        if let Some(until) = lock_ms.filter(|_| is_changed).map(rfc3339) {
+            return Err(Error::Refused(format!(
+                "snapshot {id} is locked until {until}, and cannot be replaced before then"
+            )));
+        }
+        Ok(Rewritten {
+            is_changed,
+            is_lost: is_emptied,
+            snapshot: None,
+            files_removed: was.total_files.saturating_sub(now.total_files),
+            bytes_removed: was.total_bytes.saturating_sub(now.total_bytes),
+            bytes_read: now.bytes_read,
+        })
+    }
+
+    /// Keeps the times of the scan, by which `import` and `copy` know not to bring the original back.
+    fn describe(&self, draft: &Draft) -> SnapshotInfo {
+        let (mut info, options) = (self.original.info.clone(), self.options);
+        let SnapshotStats { total_files, total_bytes, others, unreadable, .. } = draft.stats;
+        info.stats = SnapshotStats { total_files, total_bytes, others, unreadable, ..info.stats };
+        (info.root, info.unreadable) = (draft.root, draft.gaps.clone());
+        info.host = options.host.clone().unwrap_or(info.host);
+        info.time_ms = options.time_ms.unwrap_or(info.time_ms);
+        let tag = String::from(if self.lost.is_some() { REPAIRED_TAG } else { TAG });
+        if !options.forget && !info.tags.contains(&tag) {
+            info.tags.push(tag);
+        }
+        info
+    }
+}
