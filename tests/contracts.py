@@ -34,6 +34,8 @@ START_S = 60
 UNSEEN = ["cluster-rebuild-catalogue summary", "cluster-history history", "stderr error 3", "http "]
 # They take restic; tests/restic_import.py checks them.
 UNSEEN += ["import-restic status", "import-restic imported", "import-restic summary"]
+# They take a loss, and are the same types as the lines of rewrite.
+UNSEEN += ["repair-snapshots removed", "repair-snapshots changed"]
 # It takes a versioned bucket; tests/ransomware/ runs it.
 UNSEEN += ["timeline object"]
 
@@ -187,7 +189,7 @@ class OnDemand(Cluster):
 
 def schema_of(words):
     """Whose lines a command prints."""
-    name = "-".join(words)
+    name = "-".join(word.lstrip("-") for word in words)
     same = {"cluster-remove": "cluster-drain", "key-add": "key", "key-passwd": "key", "key-remove": "key", "key-rotate": "key"}
     return same.get(name, name)
 
@@ -270,6 +272,9 @@ def use(run, home):
     run("undelete")
     run("undelete", two)
     run("prune")
+    run("rewrite", "--dry-run", "--exclude-larger-than", "1000")
+    run("repair snapshots")
+    run("prune --erase", "--dry-run")
     run("cache")
     run("policy")
     run("config", "--enable-bundles")

@@ -10,5 +10,6 @@ mod compat;
 mod daily;
 mod docs;
 mod harness;
+mod history;
 mod lint;
 mod ransomware;

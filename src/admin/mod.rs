@@ -6,5 +6,6 @@ pub mod grants;
 pub(crate) mod invitation;
 pub mod outage;
 pub(crate) mod repository;
+pub(crate) mod rewriting;
 pub mod topology;
 pub mod what_if;

@@ -1,4 +1,4 @@
-//! Exclude flags, shared by `backup` and `restore`.
+//! Exclude flags, shared by `backup`, `restore` and `rewrite`.
 
 use clap::Args;
 use std::ffi::OsString;

@@ -37,6 +37,7 @@ mod policy;
 mod prune;
 mod restic_ignored;
 mod restore;
+mod rewrite;
 mod schedule;
 mod snapshots;
 mod stats;
@@ -83,6 +84,7 @@ pub use plan::SitePlanArgs;
 pub use policy::*;
 pub use prune::*;
 pub use restore::*;
+pub(crate) use rewrite::*;
 pub(crate) use schedule::*;
 pub use snapshots::*;
 pub use stats::*;
@@ -423,6 +425,20 @@ pub enum Command {
     #[command(after_help = "Examples:
   farshore import restic --from-repo /srv/restic")]
     Import(ImportCommand),
+    /// Take files out of snapshots, or change their host or time
+    ///
+    /// Each changed snapshot gets a new id and keeps its date. The data stays in the stores until garbage
+    /// collection or `prune --erase` removes it. It needs an administrator.
+    #[command(after_help = "Examples:
+  farshore rewrite --exclude secret.key --dry-run
+  farshore rewrite --exclude secret.key --forget
+  farshore rewrite --host old --new-host new --forget")]
+    Rewrite(RewriteArgs),
+    /// Repair snapshots after a loss of data
+    #[command(subcommand)]
+    #[command(after_help = "Examples:
+  farshore repair snapshots --dry-run")]
+    Repair(RepairCommand),
     /// Remove snapshots by id or by a retention policy
     ///
     /// Removed snapshots go to the trash, from which `farshore undelete` can recover them until
@@ -447,10 +463,11 @@ pub enum Command {
     /// Delete unreferenced data now
     ///
     /// The cluster collects garbage in the background, so this command is optional. Data of
-    /// snapshots in the trash is kept.
+    /// snapshots in the trash is kept, except with --erase.
     #[command(after_help = "Examples:
   farshore prune --dry-run
-  farshore prune")]
+  farshore prune
+  farshore prune --erase")]
     Prune(PruneArgs),
     /// Show or change the failures that the repository survives
     ///

@@ -7,4 +7,7 @@ pub struct PruneArgs {
     /// Report the garbage without deleting it
     #[arg(short = 'n', long)]
     pub dry_run: bool,
+    /// Erase all that no snapshot contains from every store, or say what still holds it; this empties the trash
+    #[arg(long)]
+    pub erase: bool,
 }

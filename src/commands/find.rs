@@ -34,12 +34,12 @@ pub async fn run(args: FindArgs, global: &Global) -> Result<u8, Exit> {
     let all = repository.snapshots(&filter_with_default_host(args.filter, &args.snapshot)?).await?;
     let mut chosen = Vec::new();
     for name in &args.snapshot {
-        chosen.push(pick(&all, name)?.clone());
+        chosen.push(pick(&all, name)?.id);
     }
-    let mut snapshots = if args.snapshot.is_empty() { all } else { chosen };
+    let mut snapshots = all;
+    snapshots.retain(|snapshot| args.snapshot.is_empty() || chosen.contains(&snapshot.id));
     // Newest first by default.
-    snapshots.sort_by_key(|s| std::cmp::Reverse((s.committed_ms, s.id)));
-    if args.reverse {
+    if !args.reverse {
         snapshots.reverse();
     }
     let mut finder = repository.finder(wanted);

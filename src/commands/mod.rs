@@ -33,7 +33,9 @@ mod notify;
 pub mod plan;
 mod policy;
 mod prune;
+mod repair;
 mod restore;
+mod rewrite;
 mod schedule;
 mod setup;
 mod sim;
@@ -125,6 +127,8 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Tag(args) => tag::run(args, &global).await,
         Command::Copy(args) => copy::run(args, &global).await,
         Command::Import(command) => import::run(command, &global).await,
+        Command::Rewrite(args) => Box::pin(rewrite::run(args, &global)).await,
+        Command::Repair(command) => Box::pin(repair::run(command, &global)).await,
         Command::Forget(args) => forget::run(args, &global).await,
         Command::Undelete(args) => undelete::run(args, &global).await,
         Command::Timeline => timeline::run(&global).await,

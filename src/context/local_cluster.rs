@@ -77,6 +77,14 @@ pub(crate) async fn report(client: &Client, global: &Global) -> Result<Report, E
     Ok(report.on_machine(Machine { causes: causes(global), ..machine }))
 }
 
+/// Names a node for a person: by its store if it is on this machine.
+pub(crate) fn name_store(global: &Global, node: &str) -> String {
+    let machine = up(global).and_then(|dir| describe(&dir)).unwrap_or_default();
+    let store = machine.stores.iter().find(|store| store.nodes.iter().any(|name| name == node));
+    store
+        .map_or_else(|| format!("node {node}"), |store| format!("store {} at {}", store.label, store.address))
+}
+
 /// The part of `up.toml` that names the stores.
 #[derive(Deserialize)]
 struct UpFile {

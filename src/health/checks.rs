@@ -119,7 +119,7 @@ fn check_unreadable(status: &ClusterStatus, details: &StatusDetails) -> Option<F
         "no node is missing, but the locked buckets may have older versions: see docs/runbooks/after-ransomware.md"
     } else {
         "no node is missing: run a new backup, which uploads what the sources still have; farshore \
-         check lists the affected files, and farshore forget removes snapshots that stay damaged"
+         check lists the affected files, and farshore repair snapshots --forget saves the others"
     };
     let text = format!("too few good shards are reachable to read {}", count(status.unreadable, "pack"));
     (status.unreadable > 0).then(|| finding(Code::DataUnreadable, text, next))

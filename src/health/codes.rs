@@ -133,7 +133,7 @@ const TABLE: [Entry; 28] = [
         },
         advice: "Bring the missing nodes back before anything else. If no node is missing, run a \
             new backup, which uploads the data that its source still has. `farshore check` \
-            lists the affected files.",
+            lists the affected files, and `farshore repair snapshots` saves the others.",
     },
     Entry {
         code: Code::NoSpare,

@@ -12,6 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_secs(1);
+/// Polls in a row without repair work, after which a removal is reported as stuck.
+const STUCK_POLLS: u32 = 30;
 
 /// Returns once no store is leaving. A removal that the cluster refuses is reported and dropped.
 pub async fn remove_leaving(
@@ -20,6 +22,7 @@ pub async fn remove_leaving(
     client: &Client,
     supervisor: &Supervisor,
 ) -> Result<(), Exit> {
+    let mut idle_polls = 0;
     while let Some(at) = state.stores.iter().position(|member| member.leaving) {
         let Member { label, store, nodes, .. } = state.stores[at].clone();
         match step(&state.stores[at], client).await {
@@ -40,6 +43,14 @@ pub async fn remove_leaving(
             Ok(false) => tokio::time::sleep(POLL).await,
             Err(error) => {
                 tracing::info!(%error, %label, "removing a store");
+                let is_idle = client.status().await.is_ok_and(|status| status.repair.running == 0);
+                idle_polls = if is_idle { idle_polls + 1 } else { 0 };
+                if idle_polls == STUCK_POLLS {
+                    eprintln!(
+                        "warning: store {label} is not removed yet: {error}; if `farshore check` finds unreadable \
+                         packs, see docs/runbooks/damaged-snapshots.md"
+                    );
+                }
                 tokio::time::sleep(POLL).await;
             }
         }

@@ -154,6 +154,7 @@ fn damage_skips_a_snapshot_and_an_outage_stops_the_import() {
     // A restic whose `snapshots` fails if one of them is damaged.
     restic.write("hook", r#"[ "$1" != snapshots ] || exit 1"#);
     assert_eq!(counts(&restic.import("").ends(3, "")), [5, 2, 2]);
+    assert_eq!(s.ok("dump latest /d/f"), "last", "imports count by their own time");
 }
 
 #[test]

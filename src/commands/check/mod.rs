@@ -52,7 +52,7 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
             check_text(&report, options.read)
         );
     }
-    report.verdict()?;
+    report.verdict().map_err(|error| with_next_step(error.into(), &report, global))?;
     match against.map_or(0, |against| against.wrong()) {
         0 => Ok(exit::OK),
         wrong => Err(Exit::code(
@@ -62,6 +62,14 @@ pub async fn run(args: CheckArgs, global: &Global) -> Result<u8, Exit> {
             ),
         )),
     }
+}
+
+fn with_next_step(mut exit: Exit, report: &check::Report, global: &Global) -> Exit {
+    if global.stores.is_empty() && (report.unreadable > 0 || !report.broken.is_empty()) {
+        exit.message += "; bring back any missing store and back up again, then save what is left with \
+                         `farshore repair snapshots --forget`";
+    }
+    exit
 }
 
 /// Chooses the packs whose data is read.

@@ -34,7 +34,7 @@ pub fn print_group(plan: &ForgetPlan, group: &GroupPlan, args: &ForgetArgs) {
 /// Prints a line for each reason and each path, side by side, and the explanation below each row.
 fn print_rows(plan: &ForgetPlan, rows: &[&(Snapshot, Verdict)], args: &ForgetArgs) {
     let paths_heading = if args.compact { "" } else { "Paths" };
-    let mut table = Table::new(["ID", "Committed", "Host", "Tags", "Reasons", paths_heading].map(left));
+    let mut table = Table::new(["ID", "Date", "Host", "Tags", "Reasons", paths_heading].map(left));
     for (snapshot, verdict) in rows {
         let (info, reasons) = (&snapshot.info, plan.reasons(verdict));
         let (reasons, paths) = if args.compact {
@@ -42,7 +42,7 @@ fn print_rows(plan: &ForgetPlan, rows: &[&(Snapshot, Verdict)], args: &ForgetArg
         } else {
             (reasons.join("\n"), display_paths(&info.paths).join("\n"))
         };
-        let time = zone::time(snapshot.committed_ms);
+        let time = zone::time(verdict.committed_ms);
         table.row([snapshot.id.short(), time, info.host.clone(), info.tags.join(","), reasons, paths]);
     }
     let mut lines = table.lines().peekable();

@@ -34,9 +34,10 @@ use crate::output::zone;
 use blobs::Blobs;
 use failure::Failure;
 use farshore_client::backup::{self, Parent, parent::Trust};
-use farshore_client::client::Repository;
 use farshore_client::format::path_list::summarize;
 use farshore_client::list::{self, Filter};
+use farshore_client::retention::GroupBy;
+use farshore_client::{Error, Repository};
 use farshore_core::id::SnapshotId;
 use farshore_core::units::Bytes;
 use format::{Hash, Snapshot};
@@ -59,16 +60,16 @@ pub async fn run(ImportCommand::Restic(args): ImportCommand, global: &Global) ->
     unreadable.iter().for_each(|id| summary.add_damaged(*id, "its snapshot file cannot be read", global));
     let jobs = match_present(snapshots, &present, &mut summary, global);
     let pending = jobs.iter().filter(|job| job.state == State::Pending);
-    let pending: Vec<_> = pending.map(|job| (&job.snapshot, options(&job.snapshot))).collect();
-    if pending.iter().any(|(_, options)| present.iter().any(|there| supersedes(there, options))) {
+    let pending: Vec<_> = pending.map(|job| &job.snapshot).collect();
+    if !pending.is_empty() && !to.dates().await?.may_revise {
         warn(
             global,
-            "newer snapshots of the same host and paths exist; an imported one becomes `latest` until the next backup",
+            "only an administrator's import at feature level 11 keeps its dates; the last imported snapshot becomes `latest` until the next backup",
         );
     }
     if args.dry_run {
         summary.imported = pending.len() as u64;
-        pending.iter().for_each(|(snapshot, _)| print_snapshot(snapshot, None, global));
+        pending.iter().for_each(|snapshot| print_snapshot(snapshot, None, global));
     } else if !pending.is_empty() {
         let blobs = Arc::new(Blobs::open(restic, args.spool_size.0).await.map_err(Exit::failure)?);
         let planner = Planner::new(blobs.clone());
@@ -156,10 +157,6 @@ fn is_import(there: &list::Snapshot, options: &backup::Options) -> bool {
         && is_same_group(there, options)
 }
 
-fn supersedes(there: &list::Snapshot, options: &backup::Options) -> bool {
-    Some(there.info.time_ms) > options.time_ms && is_same_group(there, options)
-}
-
 struct Importer<'a> {
     to: &'a Repository,
     blobs: Arc<Blobs>,
@@ -199,7 +196,7 @@ impl Importer<'_> {
         jobs: &[Job],
         at: usize,
     ) -> Result<Result<(backup::Summary, Option<Undated>), Failure>, Exit> {
-        let (to, options) = (self.to, &options_with_parent(jobs, at));
+        let (to, options) = (self.to, options_with_parent(jobs, at));
         let (source, mut failures) = ResticSource::new(self.blobs.clone(), jobs[at].snapshot.tree);
         let (listed, meter) = (source.clone(), Arc::new(Meter::new(self.global, Work::Copy)));
         self.relay.attach(&meter);
@@ -208,7 +205,7 @@ impl Importer<'_> {
                 return Ok(Err(failure));
             }
             tokio::select! {
-                saved = to.backup(options, Arc::new(source), meter.clone()) => saved.map(Ok),
+                saved = save(to, jobs[at].snapshot.time_ms, options, Arc::new(source), meter.clone()) => saved.map(Ok),
                 Some(failure) = failures.recv() => {
                     self.planner.discard();
                     Ok(Err(failure))
@@ -216,6 +213,24 @@ impl Importer<'_> {
             }
         };
         Ok(run_with_progress(&meter, work).await?.map(|saved| (saved, listed.undated().take())))
+    }
+}
+
+/// A stored retention policy may have forgotten the planned parent, which costs only more reads.
+async fn save(
+    to: &Repository,
+    date_ms: u64,
+    mut options: backup::Options,
+    source: Arc<ResticSource>,
+    meter: Arc<Meter>,
+) -> Result<backup::Summary, Error> {
+    loop {
+        match (to.backup_dated(date_ms, &options, source.clone(), meter.clone()).await, options.parent) {
+            (Err(Error::SnapshotMissing(_)), Parent::Snapshot(_)) => {
+                options.parent = Parent::Newest(GroupBy::default())
+            }
+            (saved, _) => return saved,
+        }
     }
 }
 

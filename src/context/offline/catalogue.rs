@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use farshore_client::api::{
-    CatalogueApi, ChunkPlace, ClusterStatus, GarbageReport, Located, OpenedSession, PackPage,
+    CatalogueApi, ChunkPlace, ClusterStatus, Dates, GarbageReport, Located, OpenedSession, PackPage,
     SnapshotCommitted, SnapshotPage, Topology,
 };
 use farshore_client::{Error, Result};
@@ -96,6 +96,19 @@ impl CatalogueApi for ExportedCatalogue {
         rows.retain(|id, _| ends.first().is_none_or(|end| id <= end));
         let (snapshots, marks) = rows.into_values().unzip();
         Ok(SnapshotPage { marks, more: !ends.is_empty(), snapshots })
+    }
+
+    async fn dates(&self, repo: RepoId) -> Result<Dates> {
+        let mut dates = Dates::default();
+        for view in self.views() {
+            let mut next = Some(None);
+            while let Some(after) = next {
+                let page = view.dates(repo, after).map_err(corrupt)?;
+                dates.given.extend(page.rows);
+                next = page.next.map(Some);
+            }
+        }
+        Ok(dates)
     }
 
     async fn settings(&self, repo: RepoId) -> Result<(RepoSettings, u64)> {

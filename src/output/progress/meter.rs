@@ -35,6 +35,7 @@ pub enum Work {
     Restore,
     Check,
     Copy,
+    Rewrite,
 }
 
 impl Work {
@@ -44,6 +45,7 @@ impl Work {
             Work::Restore => "restore",
             Work::Check => "check",
             Work::Copy => "copy",
+            Work::Rewrite => "rewrite",
         }
     }
 
@@ -91,6 +93,11 @@ pub struct Meter {
 }
 
 impl Meter {
+    /// Hides the progress bar while `print` runs.
+    pub(crate) fn suspend(&self, print: impl FnOnce()) {
+        self.bar.suspend(print);
+    }
+
     /// Creates a meter and starts its clock.
     pub fn new(global: &Global, work: Work) -> Self {
         let bar = new_bar(global);
@@ -193,7 +200,9 @@ impl Meter {
     /// Shows the status if the interval has passed.
     fn update(&self) {
         // As in restic, `--progress-fps` overrides `--quiet`, and a check prints no JSON status.
-        if (self.quiet && !self.logs_status) || (self.json && self.work == Work::Check) {
+        if (self.quiet && !self.logs_status)
+            || (self.json && matches!(self.work, Work::Check | Work::Rewrite))
+        {
             return;
         }
         let mut last_update = self.last_update.lock().expect("lock poisoned");

@@ -1,5 +1,7 @@
 //! `farshore prune`: collects garbage now.
 
+mod erase;
+
 use crate::admin::garbage::collect;
 use crate::args::{Global, PruneArgs};
 use crate::context::profile;
@@ -7,6 +9,9 @@ use crate::exit::{self, Exit};
 
 /// Runs `farshore prune`.
 pub async fn run(args: PruneArgs, global: &Global) -> Result<u8, Exit> {
+    if args.erase {
+        return Box::pin(erase::run(args.dry_run, global)).await;
+    }
     let name = profile::repo_name(global)?;
     let client = profile::connect(global).await?;
     let repo = client.find_repository(name).await?.id();

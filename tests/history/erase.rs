@@ -1,0 +1,100 @@
+//! A file that was saved by mistake leaves the snapshots, and then the stores.
+
+use super::site::Site;
+use crate::harness::s3::S3;
+use crate::harness::up::failed;
+use crate::harness::{json_line, wait_up_to};
+use crate::ransomware::noise;
+use std::fs;
+
+/// Writes 100 secret bytes between small files. There are several such files, so that at least one
+/// shares its bundle whatever the key.
+fn write_secrets(site: &Site) -> Vec<u8> {
+    let secret = noise("secret", 100);
+    (0..200).for_each(|n| site.write(&format!("dir/{n:03}"), noise(&n.to_string(), 500)));
+    (1..4).for_each(|n| site.write(&format!("dir/0{n}5.secret"), [&secret[..], &[n]].concat()));
+    secret
+}
+
+/// A busy machine can make a store late, which postpones the erasure.
+fn erase(site: &Site) {
+    wait_up_to(300, "the erasure is complete", || site.up.run(&["prune", "--erase"]).status.success());
+}
+
+#[test]
+fn a_secret_leaves_every_store_and_nothing_else_changes() {
+    let site = Site::start();
+    let secret = write_secrets(&site);
+    site.write("large", noise("large", 3_000_000));
+    site.write("large.secret", [noise("padding", 100_000), secret.clone()].concat());
+    fs::hard_link(site.path("source/dir/016"), site.path("source/link")).unwrap();
+    std::os::unix::fs::symlink("large", site.path("source/symlink")).unwrap();
+    site.back_up(&[]);
+    site.ok(&["forget", &site.back_up(&[])]);
+    site.write("dir/014", "changed");
+    site.back_up(&["--tag", "kept"]);
+    // This snapshot has no secret file, but its files share their bundles with one.
+    let innocent = site.back_up(&["--exclude", "*.secret"]);
+    let all = || Vec::from_iter(site.column("id", &[]).iter().map(|id| site.contents(id)));
+    let (mut expected, times, ids) = (all(), site.column("time", &[]), site.column("id", &[]));
+    expected.iter_mut().for_each(|entries| entries.retain(|path, _| !path.ends_with(".secret")));
+
+    failed(site.up.run(&["rewrite", "--forget", "--exclude", "*"]), 1, "no file would remain");
+    assert!(site.ok(&["rewrite", "--forget", "--exclude", "*.typo"]).contains("0 snapshots changed"));
+    assert!(
+        site.ok(&["rewrite", "--forget", "--exclude", "*.secret", "--dry-run"]).contains("/dir/015.secret")
+    );
+    assert!(site.ok(&["prune", "--erase", "--dry-run"]).contains("1 snapshot would be purged"));
+    assert_eq!(site.column("id", &[]), ids);
+
+    let changed = json_line(&site.ok(&["--json", "rewrite", &ids[0], "--exclude", "*.secret"]), "changed");
+    assert_eq!((changed["files_removed"].as_u64(), changed["bytes_read"].as_u64()), (Some(4), Some(0)));
+    assert!(
+        site.ok(&["prune", "--erase", "--dry-run"])
+            .contains(&format!("snapshot {}, the original", &ids[0][..8]))
+    );
+    site.ok(&["rewrite", "--forget", "--exclude", "*.secret"]);
+    assert!(site.stores_contain(&secret) && site.stores_contain(b"015.secret"));
+
+    site.ok(&["lock", &innocent, "--for", "1h"]);
+    let held = site.up.run(&["prune", "--erase"]);
+    let holder = format!("locked snapshot {}, until 20", &innocent[..8]);
+    assert!(String::from_utf8_lossy(&held.stdout).contains(&holder), "{held:?}");
+    failed(held, 1, "may remain");
+    site.ok(&["lock", &innocent, "--lift", "--bypass-governance"]);
+
+    let (ids, committed) = (site.column("id", &[]), site.column("committed", &[]));
+    erase(&site);
+    assert!(!site.stores_contain(&secret) && !site.stores_contain(b"015.secret"));
+    assert_eq!(["id", "committed", "time"].map(|field| site.column(field, &[])), [ids, committed, times]);
+    assert!(all() == expected);
+    site.ok(&["check", "--read-data"]);
+    site.ok(&["check", "--read-data", "--store=./a", "--store=./b", "--store=./c"]);
+
+    fs::rename(site.path("c"), site.path("unmounted")).unwrap();
+    assert!(
+        String::from_utf8(site.up.run(&["prune", "--erase"]).stdout)
+            .unwrap()
+            .contains("still held in store c/x")
+    );
+}
+
+#[test]
+fn object_lock_is_named_with_its_end() {
+    let s3 = S3::start();
+    let site =
+        Site::with_third_store(&format!("c/x=s3://shards/x?endpoint={}&credentials=keys&lock=1h", s3.url));
+    write_secrets(&site);
+    site.back_up(&[]);
+    // Old catalogue exports are locked too, but hold no file.
+    site.ok(&["cluster", "export"]);
+    erase(&site);
+    site.ok(&["rewrite", "--forget", "--exclude", "*.secret"]);
+    wait_up_to(300, "only the lock holds the data", || {
+        let output = site.up.run(&["--json", "prune", "--erase"]);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let summary = json_line(&String::from_utf8_lossy(&output.stdout), "summary");
+        matches!(&summary["holders"].as_array().unwrap()[..], [only]
+            if only["until"].is_string() && only["store"].as_str().unwrap().starts_with("store c/x"))
+    });
+}

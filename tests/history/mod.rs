@@ -1,0 +1,6 @@
+//! History that is dated, rewritten, erased and repaired.
+
+mod dates;
+mod erase;
+mod repair;
+mod site;
