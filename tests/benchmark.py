@@ -16,6 +16,7 @@ Sections:
   neighbour  another repository's commands during a backup of a million files (only when named)
   catalogue  100 million synthetic chunks: lookups, garbage, export, rebuild (only when named)
   disaster  requests and memory of --store on 300,000 synthetic packs (only when named)
+  year     stored bytes after a year of daily backups, beside restic (only when named)
   data     only generate the source trees, for --keep-data
 
 Use release builds and an idle machine. Tables go to standard output, progress to standard error.

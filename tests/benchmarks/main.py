@@ -18,6 +18,7 @@ from . import (
     local,
     options,
     small,
+    year,
 )
 from .options import Options
 
@@ -34,6 +35,7 @@ SECTIONS = {
     "growth": small.growth,
     "neighbour": small.neighbour,
     "catalogue": catalogue.report,
+    "year": year.report,
 }
 
 
