@@ -18,6 +18,7 @@ from . import (
     local,
     options,
     small,
+    vm,
     year,
 )
 from .options import Options
@@ -36,6 +37,7 @@ SECTIONS = {
     "neighbour": small.neighbour,
     "catalogue": catalogue.report,
     "year": year.report,
+    "vm": vm.report,
 }
 
 

@@ -9,7 +9,7 @@ RELEASE = Path(__file__).resolve().parents[2] / "target/release"
 NETWORK_SECTIONS = ["aged", "distant", "link"]
 SECTIONS = ["data", "local", "cluster", "idle", "cold", *NETWORK_SECTIONS]
 # These need up to 60 GB of disk, and run only when named.
-LARGE_SECTIONS = ["growth", "neighbour", "catalogue", "disaster", "year"]
+LARGE_SECTIONS = ["growth", "neighbour", "catalogue", "disaster", "year", "vm"]
 SETS = ["mixed", "tiny", "dense"]
 PEERS = ["restic", "rustic", "borg", "vykar"]
 CURRENT, BASELINE = "Farshore", "baseline"
