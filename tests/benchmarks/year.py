@@ -98,7 +98,6 @@ def simulate(options, workload, days):
     ours, theirs = size(*(work / "farshore/repository" / store for store in STORES)), size(work / "restic/repository")
     sizes = {"source": size(source), "restic": theirs, "Farshore's packs": packs, "Farshore": ours}
     row = {f"{name}, MiB": f"{value / 2**20:.1f}" for name, value in sizes.items()}
-    print(row, file=sys.stderr)
     return {"data": workload.__name__.replace("_", " "), **row, "ratio": ratio(ours, theirs)}
 
 
