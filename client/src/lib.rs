@@ -91,6 +91,10 @@ mod builders;
 #[doc(hidden)]
 pub mod copy;
 
+pub mod vm;
+
+pub mod image;
+
 pub mod erase;
 
 pub mod repair;
@@ -159,6 +163,8 @@ pub mod format;
 
 #[doc(hidden)]
 pub mod crypto;
+
+pub mod nbd;
 
 pub mod files;
 

@@ -11,6 +11,8 @@ pub mod snapshot;
 
 pub mod store;
 
+mod nbd;
+
 pub mod command;
 
 pub mod client;
@@ -73,6 +75,7 @@ pub const TARGETS: &[&[Target]] = &[
     client::TARGETS,
     command::TARGETS,
     store::TARGETS,
+    nbd::TARGETS,
     snapshot::TARGETS,
     cluster::TARGETS,
 ];

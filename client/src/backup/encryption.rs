@@ -126,7 +126,11 @@ impl Run<'_> {
     }
 
     /// The parent that an incremental backup would have.
-    async fn newest(&self, group: [u8; 16], base: Option<ParentSnapshot>) -> Option<ParentSnapshot> {
+    pub(super) async fn newest(
+        &self,
+        group: [u8; 16],
+        base: Option<ParentSnapshot>,
+    ) -> Option<ParentSnapshot> {
         if self.options.kind == SnapshotKind::Incremental {
             return base;
         }

@@ -16,6 +16,7 @@ pub mod commit;
 mod confirm;
 mod cutter;
 pub mod dedup;
+pub(crate) mod disks;
 mod encryption;
 pub mod hardlinks;
 pub mod lease;
@@ -55,6 +56,7 @@ use crate::retention::GroupBy;
 use bundle::{Bundle, ParentFiles, SparseBundles};
 use checkpoint::Checkpoints;
 use chunker::Chunker;
+use disks::Disks;
 use farshore_core::catalogue::{RepoRecord, Revision, SnapshotKind, SnapshotLabel, SnapshotRecord};
 use farshore_core::erasure::Scheme;
 use farshore_core::health::NodeHealth;
@@ -240,11 +242,19 @@ pub struct Summary {
 /// Success means that the snapshot can be restored now. If data that it reuses is unreadable, the
 /// snapshot stays saved and an error is returned.
 pub async fn run(ctx: &Context, options: &Options) -> Result<Summary> {
-    run_dated(ctx, options, None).await
+    run_with(ctx, options, Extras::default()).await
 }
 
-/// Like [`run`]. The snapshot counts by `date_ms`, which needs an administrator.
-pub(crate) async fn run_dated(ctx: &Context, options: &Options, date_ms: Option<u64>) -> Result<Summary> {
+/// The inputs that only some kinds of backup have.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Extras<'a> {
+    /// The snapshot counts by this date, which needs an administrator.
+    pub date_ms: Option<u64>,
+    /// These are read in place of the source.
+    pub disks: Option<&'a Disks<'a>>,
+}
+
+pub(crate) async fn run_with(ctx: &Context, options: &Options, extras: Extras<'_>) -> Result<Summary> {
     let root = [b"/".to_vec()];
     let targets = if ctx.source.is_snapshot() { &root[..] } else { &options.paths };
     let summarized =
@@ -254,14 +264,14 @@ pub(crate) async fn run_dated(ctx: &Context, options: &Options, date_ms: Option<
     // A stream can be read only once.
     let attempts = if ctx.source.is_stream() { 1 } else { ATTEMPTS };
     for _ in 1..attempts {
-        match attempt(ctx, options, targets, date_ms).await {
+        match attempt(ctx, options, targets, extras).await {
             Err(error @ (Error::SessionEnded(_) | Error::ChunksGone(_))) => {
                 tracing::warn!(%error, "restarting the backup");
             }
             done => return done,
         }
     }
-    attempt(ctx, options, targets, date_ms).await
+    attempt(ctx, options, targets, extras).await
 }
 
 /// Rejects options that would otherwise fail only after the upload, or silently save nothing.
@@ -284,7 +294,7 @@ async fn attempt(
     ctx: &Context,
     options: &Options,
     targets: &[Vec<u8>],
-    date_ms: Option<u64>,
+    extras: Extras<'_>,
 ) -> Result<Summary> {
     let group = ctx.keys.group(&options.host_name, &options.paths);
     let timed_topology = async {
@@ -293,10 +303,10 @@ async fn attempt(
     };
     let (topology, parent) = tokio::try_join!(
         timed_topology,
-        parent::choose_as_of(ctx, options, group, date_ms.unwrap_or(u64::MAX))
+        parent::choose_as_of(ctx, options, group, extras.date_ms.unwrap_or(u64::MAX))
     )?;
     let (run, lease) = Run::open(ctx, options, targets, topology).await?;
-    let done = run.snapshot(group, parent, date_ms).await;
+    let done = run.snapshot(group, parent, extras).await;
     lease.close().await;
     let mut summary = done?;
     // The parent stands for a snapshot that was skipped as unchanged.
@@ -347,14 +357,22 @@ impl<'a> Run<'a> {
         Ok((run, lease))
     }
 
-    async fn snapshot(&self, group: [u8; 16], parent: ParentChoice, date_ms: Option<u64>) -> Result<Summary> {
+    async fn snapshot(&self, group: [u8; 16], parent: ParentChoice, extras: Extras<'_>) -> Result<Summary> {
         let ParentChoice { base, checkpoints: earlier } = parent;
         let tracker = ChunkTracker::default();
         let scan_start_ms = self.ctx.host.clock.now_ms();
         let checkpoints = Checkpoints::new(self.ctx, self.session, group, self.options);
         let mut list = self.begin_tree_cache().await;
+        let flow = async {
+            let Some(disks) = extras.disks else {
+                return self.flow(base.as_ref(), &tracker, list.as_mut()).await;
+            };
+            // A full backup has no parent, but checks the bitmaps against the newest snapshot.
+            let base = if base.is_some() { base.clone() } else { self.newest(group, None).await };
+            Box::pin(self.save_disks(disks, base.as_ref(), &tracker, list.as_mut())).await
+        };
         let root = tokio::select! {
-            root = self.flow(base.as_ref(), &tracker, list.as_mut()) => root?,
+            root = flow => root?,
             () = checkpoints.run(&tracker, &self.report), if !self.options.dry_run => unreachable!("checkpoints are made until the flow ends"),
         };
         // Files vanish all the time. If a requested path vanished with them, report it: the
@@ -397,7 +415,7 @@ impl<'a> Run<'a> {
         if self.looks_encrypted(group, base, root).await {
             info.tags.push(ENCRYPTED_TAG.into());
         }
-        let revision = date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
+        let revision = extras.date_ms.map(|date_ms| Revision::Dated { date_ms, forget: None });
         let committed =
             self.commit(record(self.ctx, id, &info)?, &tracker, checkpoints.last(), revision).await?;
         checkpoints.clear(&earlier).await;

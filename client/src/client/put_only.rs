@@ -57,6 +57,21 @@ impl PutOnly {
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
+        let context = self.backup_context(options, source, cache, progress).await?;
+        let mut options = options.clone();
+        // The cache changes with every run, and holds nothing that the repository lacks.
+        let cached = cache.into_iter().flat_map(|dir| Cache::new(dir).own_dirs());
+        options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
+        backup::run(&context, &options).await
+    }
+
+    pub(crate) async fn backup_context(
+        &self,
+        options: &backup::Options,
+        source: Arc<dyn Source>,
+        cache: Option<&Path>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Context> {
         let builds_on_last = options.parent == Parent::Newest(GroupBy::default());
         if options.kind == SnapshotKind::Differential || !builds_on_last {
             return Err(Error::Invalid(
@@ -80,11 +95,7 @@ impl PutOnly {
             progress.event(Event::Notice { text: &format!("{why}: everything is read once") });
         }
         let list = Arc::new(list);
-        let mut options = options.clone();
-        // The cache changes with every run, and holds nothing that the repository lacks.
-        let cached = cache.into_iter().flat_map(|dir| Cache::new(dir).own_dirs());
-        options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
-        let context = backup::Context {
+        Ok(backup::Context {
             host: parts.host.clone(),
             catalogue: parts.api.clone(),
             shards: parts.shards.clone(),
@@ -96,8 +107,7 @@ impl PutOnly {
             own_list: Some(list),
             source,
             progress,
-        };
-        backup::run(&context, &options).await
+        })
     }
 }
 

@@ -379,7 +379,8 @@ impl Repository {
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
         let date_ms = self.dates().await?.may_revise.then_some(date_ms);
-        backup::run_dated(&self.backup_context(source, progress).await?, options, date_ms).await
+        let extras = backup::Extras { date_ms, disks: None };
+        backup::run_with(&self.backup_context(source, progress).await?, options, extras).await
     }
 
     pub(crate) async fn backup_context(

@@ -4,7 +4,7 @@
 //! The top levels list snapshots by time, id, host and tag, and each snapshot's tree lies below.
 //! Data is read on demand, and memory is bounded by the chunk cache and the referenced inodes.
 
-mod chunks;
+pub(crate) mod chunks;
 mod inodes;
 mod layout;
 mod template;

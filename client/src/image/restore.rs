@@ -1,0 +1,110 @@
+//! Makes a disk equal to an image: compare → fetch → write. Only chunks that differ are fetched, and only
+//! their differing blocks are written, so running it again resumes it.
+
+use super::{BlockTarget, Image};
+use crate::error::{Error, Result};
+use crate::fetch::unknown;
+use crate::format::{ContentIter, Placed};
+use crate::progress::Event;
+use bytes::Bytes;
+use farshore_core::catalogue::PackKind;
+use farshore_core::host::compute;
+use farshore_core::limits::CHUNK_BYTES_MAX;
+use std::collections::BTreeMap;
+
+/// Bytes of differing chunks per batch. One batch is fetched while the next is compared.
+const BATCH_BYTES: u64 = 32 << 20;
+/// The unit of writing, which is qcow2's default cluster size.
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// What a restore to a disk has found and done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Written {
+    /// Bytes of the chunks that differed.
+    pub bytes_differing: u64,
+    /// Bytes written.
+    pub bytes_written: u64,
+}
+
+/// Chunks that differ, with the target's bytes in their place.
+type Batch = Vec<(Placed, Bytes)>;
+
+impl Image {
+    /// Writes the image to the start of a disk, and flushes it. A dry run only compares them. Fails
+    /// before any write if the disk is smaller. After an error the disk is partly old.
+    pub async fn restore(&self, target: &mut BlockTarget, dry_run: bool) -> Result<Written> {
+        if target.size < self.size {
+            let (name, has, needs) = (&target.name, target.size, self.size);
+            return Err(Error::Invalid(format!(
+                "{name} is smaller than the image, and was not changed: it has {has} of {needs} bytes"
+            )));
+        }
+        let (mut chunks, mut done) =
+            (ContentIter::new(self.cache.clone(), &self.content), Written::default());
+        let mut batch = self.compare(&mut chunks, target).await?;
+        while !batch.is_empty() {
+            done.bytes_differing += batch.iter().map(|(chunk, _)| u64::from(chunk.len)).sum::<u64>();
+            if dry_run {
+                batch.clear();
+            }
+            let (fetched, next) = tokio::try_join!(self.fetch(&batch), self.compare(&mut chunks, target))?;
+            for ((chunk, old), new) in std::mem::replace(&mut batch, next).into_iter().zip(fetched) {
+                done.bytes_written += write_differences(target, chunk.offset, &old, &new).await?;
+            }
+        }
+        target.flush().await.map(|()| done)
+    }
+
+    /// Returns an empty batch at the end of the image.
+    async fn compare(&self, chunks: &mut ContentIter, target: &mut BlockTarget) -> Result<Batch> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && let Some(chunk) = chunks.next_within(self.size).await?
+        {
+            if chunk.len as usize > CHUNK_BYTES_MAX {
+                return Err(Error::corrupt("file", "a chunk is too long"));
+            }
+            self.progress.event(Event::Bytes { bytes: chunk.len.into() });
+            if chunk.id == self.zeros && target.is_zero(chunk.offset, chunk.len) {
+                continue;
+            }
+            let (keys, old) = (self.reader.keys().clone(), target.read(chunk.offset, chunk.len).await?);
+            let (id, old) =
+                compute(self.reader.processors(), move || (keys.chunk_id(PackKind::Data, &old), old)).await;
+            if id != chunk.id {
+                bytes += u64::from(chunk.len);
+                batch.push((chunk, old));
+            }
+        }
+        Ok(batch)
+    }
+
+    async fn fetch(&self, batch: &Batch) -> Result<Vec<Bytes>> {
+        let ids = Vec::from_iter(batch.iter().map(|(chunk, _)| chunk.stored().id));
+        let read = BTreeMap::from_iter(self.reader.read(PackKind::Data, &ids).await?);
+        let extract = |(chunk, _): &(Placed, Bytes)| {
+            let stored = read.get(&chunk.stored().id).cloned().ok_or_else(|| unknown(&chunk.id))?;
+            chunk.extract(
+                &stored.map_err(|why| Error::at(&format!("the image at byte {}", chunk.offset), why))?,
+            )
+        };
+        batch.iter().map(extract).collect()
+    }
+}
+
+/// Returns the number of bytes written.
+async fn write_differences(target: &mut BlockTarget, offset: u64, old: &[u8], new: &Bytes) -> Result<u64> {
+    let differs =
+        Vec::from_iter(old.chunks(BLOCK_BYTES).zip(new.chunks(BLOCK_BYTES)).map(|(old, new)| old != new));
+    let (mut start, mut written) = (0, 0);
+    for run in Vec::from_iter(differs.chunk_by(PartialEq::eq)) {
+        let end = new.len().min(start + run.len() * BLOCK_BYTES);
+        if run[0] {
+            target.write(offset + start as u64, new.slice(start..end)).await?;
+            written += (end - start) as u64;
+        }
+        start = end;
+    }
+    Ok(written)
+}

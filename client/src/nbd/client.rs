@@ -1,0 +1,287 @@
+//! An NBD client with one request at a time. After an error, the connection is unusable.
+
+use super::url::NbdUrl;
+use super::wire::*;
+use bytes::{Buf, BufMut, Bytes};
+use farshore_core::host::ByteStream;
+use roaring::RoaringBitmap;
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+
+/// A server that takes one client at a time does not greet a second.
+const HANDSHAKE_WAIT: Duration = Duration::from_secs(30);
+const REQUEST_WAIT: Duration = Duration::from_secs(300);
+/// Bytes per request for block status.
+const STATUS_BYTES: u64 = 1 << 30;
+/// A larger export is refused, since its list of chunks alone would take hours.
+const EXPORT_BYTES_MAX: u64 = 1 << 46;
+/// Most replies to one option, or chunks of one reply.
+const PARTS_MAX: usize = 1 << 16;
+
+/// A connection to one export.
+#[non_exhaustive]
+pub struct NbdClient {
+    stream: BufReader<Box<dyn ByteStream>>,
+    /// The export's size in bytes.
+    pub size: u64,
+    flags: u16,
+    cookie: u64,
+    /// The ids of the metadata contexts that the server has agreed to.
+    allocation: Option<u32>,
+    bitmap: Option<u32>,
+}
+
+impl NbdClient {
+    /// Connects, and asks for the allocation map and for one of QEMU's dirty bitmaps.
+    pub(crate) async fn connect(url: &NbdUrl, bitmap: Option<&str>) -> io::Result<Self> {
+        let connect = async { Self::handshake(url.dial().await?, &url.export, bitmap).await };
+        let silent = |_| io::Error::other("the server does not answer; is another client connected?");
+        timeout(HANDSHAKE_WAIT, connect).await.map_err(silent)?
+    }
+
+    /// Negotiates on an open stream.
+    pub async fn handshake(
+        stream: Box<dyn ByteStream>,
+        export: &str,
+        bitmap: Option<&str>,
+    ) -> io::Result<Self> {
+        let mut stream = BufReader::new(stream);
+        ensure(stream.read_u64().await? == GREETING_MAGIC, "this is no NBD server")?;
+        let is_fixed =
+            stream.read_u64().await? == OPTION_MAGIC && stream.read_u16().await? & FIXED_NEWSTYLE != 0;
+        ensure(is_fixed, "the server lacks fixed newstyle negotiation")?;
+        stream.write_u32(FIXED_NEWSTYLE.into()).await?;
+        let mut client = NbdClient { stream, size: 0, flags: 0, cookie: 0, allocation: None, bitmap: None };
+        let mut name = Vec::new();
+        put_sized(&mut name, export.as_bytes());
+        if client.option(OPT_STRUCTURED_REPLY, &[], REP_ACK).await?.is_ok() {
+            client.select_contexts(name.clone(), bitmap).await?;
+        }
+        name.put_u16(0);
+        let mut infos = client.option(OPT_GO, &name, REP_INFO).await??.into_iter();
+        let info = infos.find_map(|mut info| (info.try_get_u16().ok()? == INFO_EXPORT).then_some(info));
+        let mut info = info.ok_or_else(|| violation("the export has no size"))?;
+        (client.size, client.flags) = (info.try_get_u64()?, info.try_get_u16()?);
+        if client.size > EXPORT_BYTES_MAX {
+            return Err(io::Error::other("the disk is larger than 64 TiB"));
+        }
+        Ok(client)
+    }
+
+    async fn select_contexts(&mut self, mut request: Vec<u8>, bitmap: Option<&str>) -> io::Result<()> {
+        let bitmap = bitmap.map(|name| format!("qemu:dirty-bitmap:{name}"));
+        request.put_u32(1 + u32::from(bitmap.is_some()));
+        bitmap
+            .as_deref()
+            .into_iter()
+            .chain([ALLOCATION])
+            .for_each(|name| put_sized(&mut request, name.as_bytes()));
+        for mut context in
+            self.option(OPT_SET_META_CONTEXT, &request, REP_META_CONTEXT).await?.unwrap_or_default()
+        {
+            let id = Some(context.try_get_u32()?);
+            if context == ALLOCATION {
+                self.allocation = id;
+            } else if bitmap.as_ref().is_some_and(|name| context == *name) {
+                self.bitmap = id;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the replies of the `wanted` kind. The inner error is the server's refusal.
+    async fn option(&mut self, option: u32, data: &[u8], wanted: u32) -> io::Result<io::Result<Vec<Bytes>>> {
+        let (mut request, mut replies) = (Vec::new(), Vec::new());
+        request.put_u64(OPTION_MAGIC);
+        request.put_u32(option);
+        put_sized(&mut request, data);
+        self.stream.write_all(&request).await?;
+        while replies.len() < PARTS_MAX {
+            let head = (self.stream.read_u64().await?, self.stream.read_u32().await?);
+            ensure(head == (OPTION_REPLY_MAGIC, option), "a reply does not match its option")?;
+            match (self.stream.read_u32().await?, read_sized(&mut self.stream, OPTION_BYTES_MAX).await?) {
+                (REP_ACK, _) => return Ok(Ok(replies)),
+                (kind @ REP_ERROR.., why) => {
+                    let (code, why) = (kind - REP_ERROR, String::from_utf8_lossy(&why));
+                    return Ok(Err(io::Error::other(format!("the server refuses with error {code}: {why}"))));
+                }
+                (kind, data) => replies.extend((kind == wanted).then_some(data)),
+            }
+        }
+        Err(violation("a reply does not end"))
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.flags & READ_ONLY != 0
+    }
+
+    /// Reads a range. The server must account for each of its bytes exactly once.
+    pub async fn read(&mut self, offset: u64, len: u32) -> io::Result<Bytes> {
+        let mut parts = Vec::new();
+        for (kind, mut part) in self.request(CMD_READ, offset, len, &[]).await? {
+            ensure(matches!(kind, REPLY_DATA | REPLY_HOLE), "a read has a reply of another kind")?;
+            let at = part.try_get_u64()?;
+            parts.push(if kind == REPLY_HOLE {
+                (at, part.try_get_u32()?, None)
+            } else {
+                (at, part.len() as u32, Some(part))
+            });
+        }
+        parts.sort_by_key(|(at, ..)| *at);
+        let end =
+            parts.iter().try_fold(offset, |end, (at, len, _)| (*at == end).then(|| end + u64::from(*len)));
+        ensure(end == Some(offset + u64::from(len)), "a reply does not cover the range that was read")?;
+        if let [(_, _, Some(whole))] = &parts[..] {
+            return Ok(whole.clone());
+        }
+        let mut bytes = vec![0; len as usize];
+        for (at, data) in parts.into_iter().filter_map(|(at, _, data)| Some((at, data?))) {
+            bytes[(at - offset) as usize..][..data.len()].copy_from_slice(&data);
+        }
+        Ok(bytes.into())
+    }
+
+    pub(crate) async fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.request(CMD_WRITE, offset, bytes.len() as u32, bytes).await.map(drop)
+    }
+
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        if self.flags & SEND_FLUSH != 0 {
+            self.request(CMD_FLUSH, 0, 0, &[]).await?;
+        }
+        Ok(())
+    }
+
+    /// The numbers of the blocks of `block_bytes` that are not known to read as zeros.
+    pub async fn data_blocks(&mut self, block_bytes: u32) -> io::Result<RoaringBitmap> {
+        let Some(context) = self.allocation else {
+            let mut all = RoaringBitmap::new();
+            all.insert_range(0..block_number(self.size.div_ceil(block_bytes.into()))?);
+            return Ok(all);
+        };
+        self.blocks(context, block_bytes, |state| state & STATE_ZERO == 0).await
+    }
+
+    /// The numbers of the blocks that the bitmap marks in any part, if the server has that bitmap.
+    pub(crate) async fn dirty_blocks(&mut self, block_bytes: u32) -> io::Result<Option<RoaringBitmap>> {
+        let Some(context) = self.bitmap else { return Ok(None) };
+        self.blocks(context, block_bytes, |state| state & STATE_DIRTY != 0).await.map(Some)
+    }
+
+    async fn blocks(
+        &mut self,
+        context: u32,
+        block_bytes: u32,
+        counts: fn(u32) -> bool,
+    ) -> io::Result<RoaringBitmap> {
+        let (mut blocks, mut offset, block_bytes) = (RoaringBitmap::new(), 0, u64::from(block_bytes));
+        while offset < self.size {
+            let replies = self
+                .request(CMD_BLOCK_STATUS, offset, STATUS_BYTES.min(self.size - offset) as u32, &[])
+                .await?;
+            let is_wanted = |(kind, reply): &(u16, Bytes)| {
+                *kind == REPLY_BLOCK_STATUS && reply.len() > 4 && reply[..4] == context.to_be_bytes()
+            };
+            let mut extents = replies
+                .into_iter()
+                .find(is_wanted)
+                .ok_or_else(|| violation("a block status is missing"))?
+                .1
+                .slice(4..);
+            while extents.has_remaining() {
+                let end = self.size.min(offset + u64::from(extents.try_get_u32()?));
+                ensure(end > offset, "an extent is empty")?;
+                if counts(extents.try_get_u32()?) {
+                    blocks.insert_range(
+                        block_number(offset / block_bytes)?..block_number(end.div_ceil(block_bytes))?,
+                    );
+                }
+                offset = end;
+            }
+        }
+        Ok(blocks)
+    }
+
+    /// Tells the server that the client is done, so that it logs no error.
+    pub(crate) async fn close(mut self) {
+        let _ = timeout(HANDSHAKE_WAIT, self.send(CMD_DISC, 0, 0)).await;
+    }
+
+    /// Returns the type and payload of each chunk of the reply.
+    async fn request(
+        &mut self,
+        command: u16,
+        offset: u64,
+        len: u32,
+        data: &[u8],
+    ) -> io::Result<Vec<(u16, Bytes)>> {
+        let exchange = async {
+            self.send(command, offset, len).await?;
+            self.stream.write_all(data).await?;
+            match self.stream.read_u32().await? {
+                SIMPLE_REPLY_MAGIC => self.simple_reply((command == CMD_READ).then_some((offset, len))).await,
+                magic => self.structured_reply(magic).await,
+            }
+        };
+        match timeout(REQUEST_WAIT, exchange).await? {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Err(io::Error::other("the server has closed the connection"))
+            }
+            reply => reply,
+        }
+    }
+
+    async fn send(&mut self, command: u16, offset: u64, len: u32) -> io::Result<()> {
+        self.cookie += 1;
+        let mut request = Vec::new();
+        request.put_u32(REQUEST_MAGIC);
+        request.put_u32(command.into());
+        request.put_u64(self.cookie);
+        request.put_u64(offset);
+        request.put_u32(len);
+        self.stream.write_all(&request).await
+    }
+
+    /// Presents the data of a `read` as a structured reply would.
+    async fn simple_reply(&mut self, read: Option<(u64, u32)>) -> io::Result<Vec<(u16, Bytes)>> {
+        if let code @ 1.. = self.stream.read_u32().await? {
+            return Err(io::Error::from_raw_os_error(code as i32));
+        }
+        self.check_cookie().await?;
+        let Some((offset, len)) = read else { return Ok(Vec::new()) };
+        let mut payload = offset.to_be_bytes().to_vec();
+        payload.resize(8 + len as usize, 0);
+        self.stream.read_exact(&mut payload[8..]).await?;
+        Ok(vec![(REPLY_DATA, payload.into())])
+    }
+
+    async fn structured_reply(&mut self, mut magic: u32) -> io::Result<Vec<(u16, Bytes)>> {
+        let (mut chunks, mut budget) = (Vec::new(), PAYLOAD_BYTES_MAX);
+        for _ in 0..PARTS_MAX {
+            ensure(magic == STRUCTURED_REPLY_MAGIC, "a reply has an unknown form")?;
+            let (flags, kind) = (self.stream.read_u16().await?, self.stream.read_u16().await?);
+            self.check_cookie().await?;
+            let mut payload = read_sized(&mut self.stream, budget).await?;
+            budget -= payload.len() as u32;
+            if kind & REPLY_ERROR_BIT != 0 {
+                return Err(io::Error::from_raw_os_error(payload.try_get_i32()?));
+            }
+            chunks.extend((kind != REPLY_NONE).then_some((kind, payload)));
+            if flags & REPLY_DONE != 0 {
+                return Ok(chunks);
+            }
+            magic = self.stream.read_u32().await?;
+        }
+        Err(violation("a reply does not end"))
+    }
+
+    async fn check_cookie(&mut self) -> io::Result<()> {
+        ensure(self.stream.read_u64().await? == self.cookie, "a reply does not match its request")
+    }
+}
+
+fn block_number(number: u64) -> io::Result<u32> {
+    number.try_into().map_err(|_| io::Error::other("the disk is too large for the repository's chunk size"))
+}

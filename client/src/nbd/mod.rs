@@ -1,0 +1,14 @@
+//! The Network Block Device protocol: a client with block status, and a read-only server. It follows
+//! <https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md>, without TLS.
+
+mod client;
+mod server;
+#[cfg(test)]
+mod tests;
+mod url;
+mod wire;
+
+#[doc(hidden)]
+pub use client::NbdClient;
+pub use server::{Export, serve};
+pub use url::NbdUrl;

@@ -1,0 +1,161 @@
+//! Backs up the disks of a running QEMU machine, or an NBD export, by their changed blocks.
+//!
+//! The flow for a machine: clean up → select the disks → prepare → freeze → back up → clean up.
+//! docs/explanation/changed-blocks.md says why a bitmap can be trusted.
+//!
+//! ```no_run
+//! # async fn run(repository: farshore_client::Repository) -> farshore_client::Result<()> {
+//! use farshore_client::vm::{DiskSource, Machine};
+//! use farshore_client::{backup::Options, client::Access, progress::Silent};
+//!
+//! let source = DiskSource::Machine(Machine::new("/run/vm.qmp"));
+//! let options = Options { host_name: "web".into(), ..Options::default() };
+//! let saved = source.back_up(&Access::Whole(repository), &options, None, std::sync::Arc::new(Silent)).await?;
+//! # Ok(()) }
+//! ```
+
+mod drives;
+mod export;
+mod fleecing;
+mod guest;
+mod qmp;
+
+pub use crate::backup::disks::{DiskReport, FullRead};
+pub use export::ExportSource;
+pub use fleecing::Machine;
+
+use crate::backup::disks::{Disk, Disks, FrozenView};
+use crate::backup::{self, Context, Extras, Options, Summary};
+use crate::client::Access;
+use crate::error::Result;
+use crate::files::RealSource;
+use crate::progress::{Event, Progress};
+use farshore_core::host::random;
+use farshore_core::id::hex;
+use fleecing::Fleecing;
+use futures_util::FutureExt;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Where disks come from.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum DiskSource {
+    /// A running QEMU machine.
+    Machine(Machine),
+    /// An export that nothing writes to meanwhile.
+    Export(ExportSource),
+}
+
+/// The result of a backup of disks.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DiskBackup {
+    /// The snapshot.
+    pub summary: Summary,
+    /// How each disk was read.
+    pub disks: Vec<DiskReport>,
+    /// Why the guest agent did not freeze or thaw the guest's file systems. The disks are then as after a
+    /// power cut.
+    pub freeze_error: Option<String>,
+}
+
+impl DiskSource {
+    /// A host name for the snapshots. Machines often have equal disk names, and would otherwise form one
+    /// group, of which retention keeps only one machine.
+    pub fn host_name(&self) -> String {
+        let address = match self {
+            DiskSource::Machine(machine) => machine.monitor().display().to_string(),
+            DiskSource::Export(export) => export.url.address(),
+        };
+        format!("{}:{}", crate::local::host_name(), address.trim_start_matches('/').replace('/', "-"))
+    }
+
+    /// Saves each disk as `/NAME`, whatever `options.paths` says. An empty host name stands for
+    /// [`Self::host_name`]. A put-only key remembers its last run in `cache`.
+    ///
+    /// If this is cancelled, the guest is thawed, but QEMU copies overwritten blocks to a scratch file
+    /// until [`Machine::clean_up`] or the next backup.
+    pub async fn back_up(
+        &self,
+        to: &Access,
+        options: &Options,
+        cache: Option<&Path>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<DiskBackup> {
+        let mut job = Job { to, options: Options { image: true, ..options.clone() }, cache, progress };
+        if options.host_name.is_empty() {
+            job.options.host_name = self.host_name();
+        }
+        // Ids stay exact in JSON, and are not 0.
+        let id = u64::from_le_bytes(random(&*to.client().host().entropy)) >> 12 | 1 << 52;
+        match self {
+            DiskSource::Machine(machine) => job.machine(machine, id).boxed().await,
+            DiskSource::Export(export) => job.export(export, id).boxed().await,
+        }
+    }
+}
+
+struct Job<'a> {
+    to: &'a Access,
+    options: Options,
+    cache: Option<&'a Path>,
+    progress: Arc<dyn Progress>,
+}
+
+impl Job<'_> {
+    async fn machine(&mut self, machine: &Machine, id: u64) -> Result<DiskBackup> {
+        let qmp = machine.connect().await?;
+        let guest = guest::connect(machine.guest_agent.as_deref(), &*self.progress).await;
+        fleecing::clean_up(&qmp, machine).await?;
+        let drives = drives::select(&qmp, &machine.disks).await?;
+        let ctx = self.context(drives.iter().map(|drive| drive.name.clone()).collect()).await?;
+        // Each repository and group has its own bitmaps, so that two jobs do not rotate each other's.
+        let chain = hex(&ctx.keys.group(&self.options.host_name, &self.options.paths)[..4]);
+        let fleecing = &Fleecing { qmp, machine, drives, chain, id };
+        let saved = async {
+            let disks = fleecing.prepare().await?;
+            let (frozen, freeze_error) = guest::while_frozen(guest, fleecing.freeze()).await;
+            freeze_error.iter().filter(|_| frozen.is_err()).for_each(|text| self.notify(text));
+            frozen?;
+            fleecing.export().await?;
+            Ok(DiskBackup { freeze_error, ..self.save(&ctx, &disks, Some(fleecing)).await? })
+        };
+        let saved: Result<DiskBackup> = saved.await;
+        if let Err(error) =
+            fleecing.finish(saved.as_ref().is_ok_and(|saved| saved.summary.snapshot.is_some())).await
+        {
+            self.notify(&format!("the next backup cleans up what is left in QEMU: {error}"));
+        }
+        saved
+    }
+
+    async fn export(&mut self, export: &ExportSource, id: u64) -> Result<DiskBackup> {
+        let disk = export.begin((!self.options.dry_run).then_some(id))?;
+        let ctx = self.context(vec![disk.name.clone()]).await?;
+        self.save(&ctx, &[disk], None).await
+    }
+
+    async fn context(&mut self, names: Vec<String>) -> Result<Context> {
+        self.options.paths = names.iter().map(|name| format!("/{name}").into()).collect();
+        let unused = Arc::new(RealSource::new(self.to.client().host().compute.clone()));
+        match self.to {
+            Access::Whole(repository) => repository.backup_context(unused, self.progress.clone()).await,
+            Access::PutOnly(put) => {
+                put.backup_context(&self.options, unused, self.cache, self.progress.clone()).await
+            }
+        }
+    }
+
+    async fn save(&self, ctx: &Context, disks: &[Disk], view: Option<&dyn FrozenView>) -> Result<DiskBackup> {
+        let disks = Disks { disks, view, reports: Default::default() };
+        let summary =
+            backup::run_with(ctx, &self.options, Extras { date_ms: None, disks: Some(&disks) }).await?;
+        let disks = disks.reports.lock().expect("lock poisoned").clone();
+        Ok(DiskBackup { summary, disks, freeze_error: None })
+    }
+
+    fn notify(&self, text: &str) {
+        self.progress.event(Event::Notice { text });
+    }
+}
