@@ -36,6 +36,8 @@ UNSEEN = ["cluster-rebuild-catalogue summary", "cluster-history history", "stder
 UNSEEN += ["import-restic status", "import-restic imported", "import-restic summary"]
 # They take a loss, and are the same types as the lines of rewrite.
 UNSEEN += ["repair-snapshots removed", "repair-snapshots changed"]
+# It takes QEMU; tests/vm/ runs it.
+UNSEEN += ["restore-image summary"]
 # It takes a versioned bucket; tests/ransomware/ runs it.
 UNSEEN += ["timeline object"]
 

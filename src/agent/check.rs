@@ -8,6 +8,7 @@ use crate::context::{profile, secret};
 use crate::exit::{self, Exit};
 use crate::output::text::span;
 use farshore_client::bucket::ObjectUrl;
+use farshore_client::nbd::NbdUrl;
 use rustix::fs::Access;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -80,8 +81,11 @@ fn credential_warnings(global: &Global) -> Vec<String> {
 }
 
 fn source_warnings(job: &Job) -> Vec<String> {
-    let paths =
-        job.paths.iter().filter(|path| !ObjectUrl::is_url(path)).filter_map(|path| unreadable("path", path));
+    let paths = job
+        .paths
+        .iter()
+        .filter(|path| !ObjectUrl::is_url(path) && !NbdUrl::is_url(path))
+        .filter_map(|path| unreadable("path", path));
     let lists = backup_input_files(backup_args(job, &[]));
     let all = paths.chain(lists.iter().filter_map(|list| unreadable("list", list)));
     let hook = if job.hooks.before.is_some() { "; that is fine if the before hook creates it" } else { "" };

@@ -8,6 +8,7 @@ use crate::context::files;
 use crate::exit::Exit;
 use crate::notify::{DEFAULT_HOLD, Target, parse_toml};
 use farshore_client::bucket::ObjectUrl;
+use farshore_client::nbd::NbdUrl;
 use farshore_core::id::hash_parts;
 use farshore_core::topology::Name;
 use farshore_core::units::parse_duration;
@@ -313,7 +314,7 @@ impl Job {
         if !urls.is_empty() && self.watch.is_some() {
             return Err(format!("job {name}: a bucket cannot be watched; give it a schedule"));
         }
-        if urls.is_empty() && self.paths.iter().any(|path| path.is_relative()) {
+        if urls.is_empty() && self.paths.iter().any(|path| path.is_relative() && !NbdUrl::is_url(path)) {
             return Err(format!("job {name}: paths must be absolute"));
         }
         self.plan()?;

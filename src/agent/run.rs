@@ -279,6 +279,7 @@ impl Runner {
             run.cause = match ended.code {
                 exit::OK => None,
                 exit::UNDER_TARGET => Some("its snapshot was left for repair to make fully redundant".into()),
+                _ if summary.freeze_error.is_some() => summary.freeze_error.clone(),
                 _ => Some(format!("{} could not be read", count(summary.files_unreadable, "path"))),
             };
         });

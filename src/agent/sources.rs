@@ -30,6 +30,7 @@ pub struct BackupSummary {
     pub data_added_packed: u64,
     pub files_unreadable: u64,
     pub looks_encrypted: bool,
+    pub freeze_error: Option<String>,
 }
 
 impl BackupSummary {

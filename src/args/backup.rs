@@ -2,6 +2,8 @@
 
 use super::Excludes;
 use clap::{Args, ValueEnum};
+use farshore_client::nbd::NbdUrl;
+use farshore_client::vm::{DiskSource, ExportSource, Machine};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -22,7 +24,7 @@ pub enum BackupKind {
 pub struct BackupArgs {
     /// Files and directories to back up, or buckets such as s3://bucket/prefix (also az:// and
     /// gs://); with --stdin-from-command, the command and its arguments
-    #[arg(required_unless_present_any = ["files_from", "files_from_verbatim", "files_from_raw", "stdin"])]
+    #[arg(required_unless_present_any = ["files_from", "files_from_verbatim", "files_from_raw", "stdin", "qmp"])]
     pub paths: Vec<OsString>,
     /// Record the one path to back up as this absolute path; exclude patterns and the choice of the
     /// parent use the recorded path
@@ -69,13 +71,15 @@ pub struct BackupArgs {
     /// Ignore inode numbers and ctime when detecting changed files, for network file systems
     #[arg(long)]
     pub ignore_inode: bool,
-    /// Treat the paths as block devices or disk images: read them in full, in fixed-size chunks
+    /// Treat the paths as block devices or disk images, or as one NBD address: read them in fixed-size chunks
     #[arg(long)]
     pub image: bool,
     #[command(flatten)]
     pub exclusions: BackupExclusions,
     #[command(flatten)]
     pub input: Input,
+    #[command(flatten)]
+    pub disks: DiskArgs,
 }
 
 /// Flags that exclude paths from a backup.
@@ -128,4 +132,43 @@ pub struct Input {
     /// File name under which to store standard input or the command's output
     #[arg(long, value_name = "NAME", default_value = "stdin")]
     pub stdin_filename: PathBuf,
+}
+
+/// Flags for the disks of virtual machines.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Virtual machines")]
+pub struct DiskArgs {
+    /// Back up the disks of the running QEMU machine with this QMP socket, by their changed blocks
+    #[arg(long, value_name = "SOCKET", conflicts_with_all = ["paths", "stdin", "files_from", "files_from_verbatim", "files_from_raw", "recorded_as"])]
+    pub qmp: Option<PathBuf>,
+    /// A drive id, device id or node name; may be repeated [default: all writable disks]
+    #[arg(long, value_name = "NAME", requires = "qmp", conflicts_with = "paths")]
+    pub disk: Vec<String>,
+    /// Freeze the guest's file systems through the guest agent with this socket
+    #[arg(long, value_name = "SOCKET", requires = "qmp", conflicts_with = "paths")]
+    pub guest_agent: Option<PathBuf>,
+    /// Where QEMU keeps the blocks that the guest overwrites meanwhile [default: /var/tmp]
+    #[arg(long, value_name = "DIR", requires = "qmp", conflicts_with = "paths")]
+    pub scratch_dir: Option<PathBuf>,
+    /// The socket of QEMU's NBD server, if it runs one already
+    #[arg(long, value_name = "SOCKET", requires = "qmp", conflicts_with = "paths")]
+    pub nbd_socket: Option<PathBuf>,
+    /// With an NBD address, read only what this dirty bitmap marks; it must cover every write since the last run
+    #[arg(long, value_name = "NAME", requires = "image", conflicts_with = "qmp")]
+    pub bitmap: Option<String>,
+}
+
+impl BackupArgs {
+    /// The machine or export that the flags name, without its bitmap.
+    pub(crate) fn disk_source(&self) -> Result<Option<DiskSource>, farshore_client::Error> {
+        let DiskArgs { qmp, disk, guest_agent, scratch_dir, nbd_socket, .. } = &self.disks;
+        if let Some(mut machine) = qmp.as_ref().map(Machine::new) {
+            (machine.disks, machine.guest_agent, machine.nbd_socket) =
+                (disk.clone(), guest_agent.clone(), nbd_socket.clone());
+            machine.scratch_dir = scratch_dir.clone().unwrap_or(machine.scratch_dir);
+            return Ok(Some(DiskSource::Machine(machine)));
+        }
+        let url = self.paths.iter().find(|path| !self.input.stdin_from_command && NbdUrl::is_url(path));
+        url.map(|url| Ok(DiskSource::Export(ExportSource::new(url.to_string_lossy().parse()?)))).transpose()
+    }
 }

@@ -31,6 +31,7 @@ mod key;
 mod lock;
 mod ls;
 mod mount;
+mod nbd;
 mod notify;
 mod plan;
 mod policy;
@@ -80,6 +81,7 @@ pub use key::*;
 pub use lock::*;
 pub use ls::*;
 pub use mount::*;
+pub(crate) use nbd::*;
 pub use plan::SitePlanArgs;
 pub use policy::*;
 pub use prune::*;
@@ -199,7 +201,11 @@ pub fn validate(args: impl IntoIterator<Item = OsString>) -> Result<(), String> 
 /// The host name that the arguments or the environment set for a backup.
 pub fn backup_host(args: impl IntoIterator<Item = OsString>) -> Option<String> {
     match parse_from(args).ok()?.command {
-        Command::Backup(args) => args.host.filter(|name| !name.is_empty()),
+        Command::Backup(args) => args
+            .host
+            .clone()
+            .filter(|name| !name.is_empty())
+            .or_else(|| Some(args.disk_source().ok()??.host_name())),
         _ => None,
     }
 }
@@ -385,6 +391,12 @@ pub enum Command {
     #[command(after_help = "Examples:
   farshore mount /mnt/backups")]
     Mount(MountArgs),
+    /// Serve a disk image of a snapshot read-only over NBD
+    ///
+    /// A machine can start at once on an overlay above it. Any export name is accepted.
+    #[command(after_help = "Examples:
+  farshore nbd latest:/drive0 --socket /run/restore.sock")]
+    Nbd(NbdArgs),
     /// Serve a web console on this machine
     ///
     /// Prints the console's URL and runs until Ctrl-C. The URL contains a secret token. The console

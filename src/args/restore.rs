@@ -23,7 +23,8 @@ pub enum OverwriteMode {
 pub struct RestoreArgs {
     /// Snapshot: `latest`, an id or an id prefix, optionally followed by `:PATH`
     pub snapshot: String,
-    /// Directory, or bucket such as s3://bucket/prefix, to restore into; each entry is placed at its absolute path below it
+    /// Directory, or bucket such as s3://bucket/prefix, to restore into; each entry is placed at its absolute path below it.
+    /// A block device or an NBD address takes the image SNAPSHOT:PATH
     #[arg(short, long, value_name = "DIR")]
     pub target: PathBuf,
     /// When to overwrite existing files [default: always; with --resume, if-changed]

@@ -28,6 +28,7 @@ mod lock;
 mod ls;
 mod maintain;
 mod mount;
+mod nbd;
 mod node;
 mod notify;
 pub mod plan;
@@ -81,7 +82,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
     {
         let flag = if is_offline { "--store" } else { "--stale" };
         return Err(Exit::failure(format!(
-            "{flag} can only be used with read-only commands: snapshots, ls, find, versions, diff, cat, dump, mount, ui, stats, restore, check"
+            "{flag} can only be used with read-only commands: snapshots, ls, find, versions, diff, cat, dump, mount, nbd, ui, stats, restore, check"
         )));
     }
     let reads_stores = match &cli.command {
@@ -122,6 +123,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
         Command::Cat(args) => cat::run(args, &global).await,
         Command::Dump(args) => dump::run(args, &global).await,
         Command::Mount(args) => mount::run(args, &global).await,
+        Command::Nbd(args) => nbd::run(args, &global).await,
         Command::Restore(args) => restore::run(args, &global).await,
         Command::Stats(args) => stats::run(args, &global).await,
         Command::Tag(args) => tag::run(args, &global).await,
@@ -165,7 +167,7 @@ pub async fn run(cli: Cli) -> Result<u8, Exit> {
 }
 
 fn is_read_only(command: &Command) -> bool {
-    use Command::{Cat, Check, Diff, Dump, Find, Ls, Mount, Restore, Snapshots, Stats, Ui, Versions};
+    use Command::{Cat, Check, Diff, Dump, Find, Ls, Mount, Nbd, Restore, Snapshots, Stats, Ui, Versions};
     matches!(
         command,
         Snapshots(_)
@@ -178,6 +180,7 @@ fn is_read_only(command: &Command) -> bool {
             | Cat(_)
             | Dump(_)
             | Mount(_)
+            | Nbd(_)
             | Restore(_)
             | Check(_)
     )

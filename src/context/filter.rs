@@ -5,6 +5,7 @@ use crate::context::paths::in_snapshot;
 use crate::exit::Exit;
 use farshore_client::Repository;
 use farshore_client::list::{Filter, LATEST, Snapshot, Spec, pick};
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
@@ -19,6 +20,39 @@ pub async fn select_snapshots(
         return Ok(all);
     }
     names.iter().map(|name| Ok(pick(&all, name)?.clone())).collect()
+}
+
+/// Resolves `SNAPSHOT:PATH` for a disk. `latest` is the newest backup of that path, and must not choose
+/// between machines.
+pub(crate) async fn select_image(
+    repository: &Repository,
+    spec: &str,
+    args: FilterArgs,
+) -> Result<(Snapshot, Vec<u8>), Exit> {
+    let mut filter = filter_with_default_host(args, &[spec])?;
+    let Spec { snapshot: name, path: Some(path) } = Spec::parse(spec.as_bytes()) else {
+        return Err(Exit::failure(format!(
+            "name the image as {spec}:PATH; `farshore ls {spec}` shows the paths"
+        )));
+    };
+    if name == LATEST {
+        let mut narrow = filter.clone();
+        narrow.paths.push([b"/", path.strip_prefix(b"/").unwrap_or(&path)].concat());
+        let hosts =
+            BTreeSet::from_iter(repository.snapshots(&narrow).await?.into_iter().map(|s| s.info.host));
+        match hosts.len() {
+            0 => {}
+            1 => filter = narrow,
+            _ => {
+                return Err(Exit::failure(format!(
+                    "several hosts have {spec}; choose one with --host: {}",
+                    Vec::from_iter(hosts).join(", ")
+                )));
+            }
+        }
+    }
+    let (snapshot, stored) = repository.resolve(spec.as_bytes(), &filter).await?;
+    Ok((snapshot, stored.unwrap_or(path)))
 }
 
 /// Converts the filter flags to the library's filter.

@@ -33,6 +33,11 @@ pub(crate) fn secrets_dir() -> Result<PathBuf, Exit> {
     Ok(base("XDG_DATA_HOME", ".local/share")?.join("farshore/secrets"))
 }
 
+/// The records of backups with `--bitmap`.
+pub(crate) fn bitmaps_dir() -> Result<PathBuf, Exit> {
+    Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/bitmaps"))
+}
+
 /// The state and the history of jobs. Backups leave it out.
 pub(crate) fn state_dir() -> Result<PathBuf, Exit> {
     Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/jobs"))

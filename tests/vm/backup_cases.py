@@ -2,6 +2,7 @@
 
 import json
 import signal
+import subprocess
 
 from account import running, wait_for
 
@@ -40,10 +41,15 @@ def case_resizes(_, vm):
 
 
 def case_internal_snapshot(_, vm):
+    """No bitmap would record a revert, so backups rely on QEMU to refuse it."""
     vm.qmp("blockdev-snapshot-internal-sync", device=DISK, name="old")
     vm.write(DISK, 2 * CHUNK)
     vm.back_up()
-    vm.expect_full("internal snapshot")
+    vm.stop()
+    revert = ["qemu-img", "snapshot", "-a", "old", vm.dir / DISK]
+    assert b"dirty bitmaps" in subprocess.run(revert, capture_output=True, check=False).stderr
+    vm.start()
+    vm.expect_incremental()
 
 
 def case_force(_, vm):
@@ -77,7 +83,7 @@ def case_interruptions(user, vm):
         with vm.held_backup() as (backup, _):
             backup.send_signal(number)
             finish(backup, 130)
-        vm.assert_clean()
+        assert not vm.qmp.leftovers()
     with vm.held_backup() as (backup, _):
         vm.write(DISK, 2 * CHUNK)
         backup.kill()
@@ -187,7 +193,7 @@ def case_scheduled_job(user, vm):
         keep = ["--keep-last", "1"]
     """)
     user.run("agent", "run", "--config", config, "--check")
-    user.run("agent", "run", "--config", config, "--once")
+    user.run("schedule", "run", "vm", "--config", config)
     (first,) = set(user.snapshots()) ^ before
     vm.write(DISK, CHUNK)
     user.run("schedule", "run", "vm", "--config", config)

@@ -1,5 +1,6 @@
-//! `farshore backup`: saves a snapshot of the given paths or of a stream.
+//! `farshore backup`: saves a snapshot of the given paths, of a stream or of a machine's disks.
 
+mod disks;
 mod own_files;
 mod path_lists;
 mod rename;
@@ -23,6 +24,7 @@ use farshore_client::bucket::{BucketSource, Environment, ObjectUrl};
 use farshore_client::files::{FileKind, RealSource, Source, StreamSource};
 use farshore_client::format::{Compression, SnapshotStats, UnreadablePath};
 use farshore_client::list::Filter;
+use farshore_client::vm::DiskSource;
 use farshore_client::{Client, local};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::Host;
@@ -42,7 +44,10 @@ use summary::Outcome;
 pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     // Validates the arguments before prompting or connecting.
     let is_stream = args.input.stdin || args.input.stdin_from_command;
-    let (paths, gaps, urls) = if is_stream {
+    let disks = disks::source(&args)?;
+    let (paths, gaps, urls) = if disks.is_some() {
+        Sources::default()
+    } else if is_stream {
         (
             vec![absolute(&Path::new("/").join(&args.input.stdin_filename).into_os_string())?],
             Gaps::default(),
@@ -61,7 +66,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         return Err(Exit::failure("--parent can only be used with --kind incremental"));
     }
     let mut rules = rules(&args.exclusions, global)?;
-    if !is_stream && urls.is_empty() {
+    if !is_stream && disks.is_none() && urls.is_empty() {
         let recorded = rename.as_ref().map_or(&paths[..], |rename| std::slice::from_ref(&rename.recorded));
         rules.exclude.extend(own_files::excludes(&paths, recorded, global));
     }
@@ -81,7 +86,11 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     let options = backup::Options {
         paths: rename.as_ref().map_or(paths, |rename| vec![rename.recorded.clone()]),
         kind,
-        host_name: args.host.clone().filter(|name| !name.is_empty()).unwrap_or_else(local::host_name),
+        host_name: args
+            .host
+            .clone()
+            .filter(|name| !name.is_empty())
+            .unwrap_or_else(|| disks.as_ref().map_or_else(local::host_name, DiskSource::host_name)),
         user: local::user_name(),
         tags: args
             .tag
@@ -110,9 +119,13 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     };
     let source = if let Some(rename) = &rename { rename.apply(source) } else { source };
     let meter = Arc::new(Meter::new(global, Work::Backup));
-    let summary =
-        run_with_progress(&meter, opened.backup(&options, source.clone(), cache.as_deref(), meter.clone()))
-            .await?;
+    let (summary, disks, freeze_error) = if let Some(disks) = &disks {
+        let saved = disks::back_up(disks, &opened, &options, cache.as_deref(), &meter, global).await?;
+        (saved.summary, saved.disks, saved.freeze_error)
+    } else {
+        let backup = opened.backup(&options, source.clone(), cache.as_deref(), meter.clone());
+        (run_with_progress(&meter, backup).await?, Vec::new(), None)
+    };
     for (what, objects) in buckets.unsaved() {
         terminal::warn(global, &format!("the {what} of {} cannot be saved", count(objects, "object")));
     }
@@ -131,6 +144,8 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     }
     let outcome = Outcome {
         summary: &summary,
+        disks: &disks,
+        freeze_error: freeze_error.as_deref(),
         policy,
         survives: match down[..] {
             [] => summary::survives(summary.under_target, summary.degraded_packs, policy, now.as_ref()),
@@ -160,6 +175,7 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     }
     // Unreadable files take precedence, because repair does not fix them.
     Ok(match (summary.info.stats.unreadable, summary.under_target) {
+        _ if freeze_error.is_some() => exit::SOURCE_UNREADABLE,
         (1.., _) => exit::SOURCE_UNREADABLE,
         (0, 1..) => exit::UNDER_TARGET,
         (0, 0) => exit::OK,

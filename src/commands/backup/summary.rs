@@ -1,10 +1,12 @@
 //! The summary of a backup, as JSON and as text. JSON fields follow restic, with additions.
 
+use super::disks::DiskJson;
 use crate::health::status::is_away;
 use crate::output::json::{Id, Time};
 use crate::output::snapshot::BackupStatsJson;
 use farshore_client::api::ClusterStatus;
 use farshore_client::backup;
+use farshore_client::vm::DiskReport;
 use farshore_core::policy::Policy;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::units::{Bytes, clock};
@@ -15,6 +17,8 @@ use std::time::Duration;
 /// The result of a backup.
 pub struct Outcome<'a> {
     pub summary: &'a backup::Summary,
+    pub disks: &'a [DiskReport],
+    pub freeze_error: Option<&'a str>,
     pub policy: Policy,
     /// The result of [`survives`].
     pub survives: String,
@@ -43,6 +47,10 @@ pub struct Summary {
     sources_missing: u64,
     /// Whether much of the source was replaced by files that look encrypted.
     looks_encrypted: bool,
+    /// The disks of a machine or an NBD export; empty for other sources.
+    disks: Vec<DiskJson>,
+    /// Why the guest agent did not freeze or thaw the guest; null if it did, or was not asked.
+    freeze_error: Option<String>,
     /// The kind of backup.
     #[schemars(extend("enum" = ["full", "incremental", "differential"]))]
     kind: &'static str,
@@ -84,6 +92,8 @@ impl Outcome<'_> {
             dry_run: self.dry_run,
             sources_missing,
             looks_encrypted: info.looks_encrypted(),
+            disks: self.disks.iter().map(DiskJson::from).collect(),
+            freeze_error: self.freeze_error.map(Into::into),
             kind: info.kind.as_str(),
             parent: info.parent.map(Id::new),
             base: info.base.map(Id::new),
@@ -120,7 +130,8 @@ impl Outcome<'_> {
             (Some(parent), bytes @ 1..) => {
                 let (bytes, all) = (Bytes(bytes), Bytes(s.total_bytes));
                 let parent = parent.short();
-                format!("{bytes} of {all} were not read: unchanged since {parent}, or hard links\n")
+                let other = if self.disks.is_empty() { "hard links" } else { "unallocated" };
+                format!("{bytes} of {all} were not read: unchanged since {parent}, or {other}\n")
             }
             _ => String::new(),
         };

@@ -1,5 +1,6 @@
-//! `farshore restore`: restores a snapshot, or part of one, into a directory or a bucket.
+//! `farshore restore`: restores a snapshot, or part of one, into a directory or a bucket, or onto a disk.
 
+mod image;
 mod summary;
 mod target;
 
@@ -43,6 +44,17 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     }
     let mut select =
         select(&args.selection, &Spec::parse(args.snapshot.as_bytes()).path.unwrap_or_default(), global)?;
+    if image::is_disk(&args.target) {
+        if select != Select::default()
+            || args.delete
+            || matches!(overwrite, Overwrite::IfNewer | Overwrite::Never)
+        {
+            return Err(Exit::failure(
+                "a disk is always overwritten, so patterns, --delete and --overwrite do not apply",
+            ));
+        }
+        return Box::pin(image::run(&open(&args, global).await?, &args, global)).await;
+    }
     let own = OwnFiles::find(global);
     if args.delete && !own.is_complete {
         return Err(Exit::failure(
