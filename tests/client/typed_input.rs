@@ -91,7 +91,7 @@ fn durations_and_times(s: &Scratch) {
     s.ok("backup src --tag dated --time 2020-03-04T05:06:07Z");
     assert!(s.ok("snapshots --json --tag dated").contains("2020-03-04T"));
     let plan = s.ok("forget --dry-run --tag dated --keep-within 1y2mo3w");
-    assert!(plan.contains(" Committed ") && !plan.contains(" Time "), "{plan}");
+    assert!(plan.contains(" Date ") && !plan.contains(" Time "), "{plan}");
     s.ok("cluster audit --since 2weeks");
     s.ok("cluster audit --since 2020-03-04T05:06:07Z");
     s.run("lock --for 6m").ends(0, "for months write 6mo");
