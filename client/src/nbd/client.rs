@@ -282,6 +282,18 @@ impl NbdClient {
     }
 }
 
+/// Ends a new connection so that the server logs no error.
+pub(crate) async fn abort(mut stream: impl ByteStream) {
+    let mut request = Vec::new();
+    request.put_u32(FIXED_NEWSTYLE.into());
+    request.put_u64(OPTION_MAGIC);
+    request.put_u32(OPT_ABORT);
+    put_sized(&mut request, &[]);
+    if stream.write_all(&request).await.is_ok() {
+        let _ = timeout(HANDSHAKE_WAIT, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+    }
+}
+
 fn block_number(number: u64) -> io::Result<u32> {
     number.try_into().map_err(|_| io::Error::other("the disk is too large for the repository's chunk size"))
 }

@@ -10,5 +10,6 @@ mod wire;
 
 #[doc(hidden)]
 pub use client::NbdClient;
+pub(crate) use client::abort;
 pub use server::{Export, serve};
 pub use url::NbdUrl;

@@ -100,7 +100,7 @@ impl Device {
         let id = self.qdev.trim_start_matches("/machine/peripheral/").trim_end_matches("/virtio-backend");
         let mut names = vec![self.device, node.node_name.clone(), id.into()];
         names.retain(|name| !name.is_empty());
-        // QEMU and libvirt number their nodes anew at each start.
+        // QEMU and libvirt renumber their nodes at each start.
         names.sort_by_key(|name| name.starts_with('#') || name.starts_with("libvirt-"));
         (!names.is_empty()).then_some((names, node))
     }

@@ -7,7 +7,7 @@ use super::drives::{Bitmap, Drive, nodes};
 use super::qmp::{COMMAND_WAIT, Qmp};
 use crate::backup::disks::{Disk, FrozenView, FullRead};
 use crate::error::{Error, Result};
-use crate::nbd::NbdUrl;
+use crate::nbd::{self, NbdUrl};
 use async_trait::async_trait;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -288,7 +288,8 @@ pub(super) async fn clean_up(qmp: &Qmp, machine: &Machine) -> Result<()> {
         }
     }
     // QEMU cannot be asked where its server listens, and another program's server must stay.
-    if UnixStream::connect(machine.own_socket()).await.is_ok() {
+    if let Ok(probe) = UnixStream::connect(machine.own_socket()).await {
+        nbd::abort(probe).await;
         qmp.execute("nbd-server-stop", json!({})).await?;
     }
     Ok(())
