@@ -16,8 +16,6 @@ use toml::{Table, Value};
 
 /// The capacity of a store that states none. A directory is also limited by its free space.
 const CAPACITY_BYTES: u64 = 100 << 40;
-/// `timing.compact_below` if all stores are directories, where compaction pays for no download.
-const LOCAL_COMPACT_BELOW: i64 = 90;
 /// What a cluster keeps in its directory beside `up.toml`.
 pub const CLUSTER_FILES: [&str; 3] = ["pki", "nodes", "profile.toml"];
 const WITNESS_REGION: &str = "local/witness";
@@ -215,9 +213,6 @@ pub fn settings(state: &State, has_bucket: bool) -> Result<String, Exit> {
     if let Some(Value::Table(timing)) = tables.get_mut("timing").filter(|_| !has_bucket) {
         timing.remove("scrub_period");
         timing.remove("store_poll");
-        if state.stores.iter().all(|member| member.store.is_directory()) {
-            timing.insert("compact_below".into(), LOCAL_COMPACT_BELOW.into());
-        }
     }
     for (path, text) in &state.settings {
         let (table, key) = path.split_once('.').unwrap_or((path, ""));
@@ -229,19 +224,4 @@ pub fn settings(state: &State, has_bucket: bool) -> Result<String, Exit> {
         table.as_table_mut().map(|table| table.insert(key.into(), value));
     }
     Ok(tables.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn compaction_is_eager_only_without_buckets() {
-        let threshold = |text: &str| {
-            let settings = settings(&toml::from_str(text).unwrap(), false).unwrap();
-            farshore_node::config::parse_timing(&settings).unwrap().0.compact_below
-        };
-        let mixed = include_str!("version-1.toml").replace("s3://", "/");
-        assert_eq!([threshold(&mixed), threshold(&mixed.replace("az://", "/"))], [30, 90]);
-    }
 }

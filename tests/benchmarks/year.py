@@ -90,9 +90,6 @@ def simulate(options, workload, days):
             restic.run("backup", f"--tag={day}", f"--time={today + timedelta(day):%F %T}", source)
             if day % 7 == 0 or day == days:
                 forget_and_prune(farshore, restic)
-            # Once a real day, a full export replaces the increments. Only the last two are kept.
-            if day >= days - 1:
-                farshore.run("cluster", "export")
         farshore.check()
         wait_for("the garbage is deleted", lambda: query(farshore, "prune")["unswept"] == 0)
         packs = query(farshore, "prune", "--dry-run")["bytes"]
