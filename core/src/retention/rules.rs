@@ -1,8 +1,8 @@
 //! restic's retention rules for one group.
 //!
 //! Snapshots are visited newest first. Each rule keeps the newest of each bucket and uses up one
-//! count per bucket. A rule with counts left also keeps the oldest snapshot, so history grows to
-//! its full length. Spans are measured from the newest snapshot, so a group that is no longer
+//! count per bucket. A rule with counts or span left also keeps the oldest snapshot, so history grows
+//! to its full length. Spans are measured from the newest snapshot, so a group that is no longer
 //! backed up does not expire.
 
 use super::Candidate;
@@ -74,9 +74,13 @@ struct View<'a> {
 }
 
 impl View<'_> {
+    fn is_oldest(&self) -> bool {
+        self.position + 1 == self.list.len()
+    }
+
     fn within(&self, progress: &mut Progress, span: Span) -> Option<Reason> {
         let inside = self.newest.is_none_or(|newest| i128::from(self.moment.ms) > newest.minus(span));
-        if span == Span::ZERO || !inside || !progress.opens(self.moment) {
+        if span == Span::ZERO || !inside || !(progress.opens(self.moment) || self.is_oldest()) {
             return None;
         }
         let rule = progress.rule;
@@ -86,8 +90,7 @@ impl View<'_> {
     }
 
     fn counted(&self, progress: &mut Progress, count: &mut Count) -> Option<Reason> {
-        let oldest = self.position + 1 == self.list.len();
-        if *count == Count::NONE || !(progress.opens(self.moment) || oldest) {
+        if *count == Count::NONE || !(progress.opens(self.moment) || self.is_oldest()) {
             return None;
         }
         let (rule, newer) = (progress.rule, count.limit());

@@ -111,6 +111,7 @@ fn model(policy: &Policy, now_ms: u64, list: &[&Candidate]) -> BTreeSet<usize> {
         let part: Vec<&Candidate> = inside.iter().map(|at| list[*at]).collect();
         assert_eq!(inside, (first..first + part.len()).collect::<Vec<_>>(), "a span has no holes");
         kept.extend(heads(rule, &part).into_iter().map(|at| at + first));
+        kept.extend(inside.contains(&oldest).then_some(oldest));
     }
     for tags in &policy.keep_tags {
         let fits = |c: &Candidate| {
@@ -239,12 +240,12 @@ fn spans_go_back_from_the_newest_by_the_calendar() {
     assert_eq!(keep("within=1y", &all), [2, 1]);
     // Nothing came for years: what was within a week of the newest stays.
     assert_eq!(keep("within=7d", &at(&["2001-1-1T0:0", "2001-1-5T0:0", "2001-1-9T0:0"])), [2, 1]);
-    // Periods inside a span: no oldest is kept there.
+    // Periods inside a span: the oldest stays too if it is inside.
     let all = at(&["2026-1-1T1:0", "2026-1-1T2:0", "2026-1-2T1:0", "2026-1-2T2:0", "2026-1-3T1:0"]);
-    assert_eq!(keep("within-daily=1y", &all), [4, 3, 1]);
+    assert_eq!(keep("within-daily=1y", &all), [4, 3, 1, 0]);
     assert_eq!(keep("within-daily=1d", &all), [4, 3], "two in the morning is inside, and heads its day");
     assert_eq!(keep("within-daily=2d", &all), [4, 3, 1]);
-    assert_eq!(keep("within-monthly=1m within-hourly=25h", &all), [4, 3, 2]);
+    assert_eq!(keep("within-monthly=1m within-hourly=25h", &all), [4, 3, 2, 0]);
 }
 
 #[test]
@@ -274,7 +275,10 @@ fn every_rule_that_matches_is_named() {
         "last verified of its group",
     ];
     assert_eq!(words(&policy, &verdicts[0]), expected);
-    assert_eq!(words(&policy, &verdicts[1]), ["monthly snapshot", "locked until 2150-01-01T00:00:00.000Z"]);
+    assert_eq!(
+        words(&policy, &verdicts[1]),
+        ["monthly snapshot", "yearly within 2y", "locked until 2150-01-01T00:00:00.000Z"]
+    );
     assert_eq!(words(&Policy::default(), &evaluate(&Policy::default(), 0, &all)[0])[1], "policy is empty");
 }
 
