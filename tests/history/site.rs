@@ -100,9 +100,14 @@ impl Site {
     }
 
     /// Decrypts every chunk in the stores. Panics at a stray shard, which could hide a part of `needle`.
+    #[track_caller]
     pub fn stores_contain(&self, needle: &[u8]) -> bool {
-        let keys = self.keys();
-        self.packs().values().any(|shards| {
+        let (keys, packs) = (self.keys(), self.packs());
+        for shards in packs.values() {
+            let k = shards.values().next().unwrap().1.scheme.k() as u8;
+            assert!((0..k).all(|index| shards.contains_key(&index)), "stray shards: {shards:?}");
+        }
+        packs.values().any(|shards| {
             let header = &shards[&0].1;
             let payload = |index| {
                 fs::read(&shards[&index].0).unwrap()[SHARD_HEADER_BYTES..][..header.payload_len as usize]
