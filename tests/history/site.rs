@@ -99,30 +99,26 @@ impl Site {
         packs
     }
 
-    /// Decrypts every chunk in the stores. Panics at a stray shard, which could hide a part of `needle`.
+    /// Decrypts every chunk in the stores. Unless it finds `needle`, it panics at a stray shard, which could
+    /// hide a part of it.
     #[track_caller]
     pub fn stores_contain(&self, needle: &[u8]) -> bool {
-        let (keys, packs) = (self.keys(), self.packs());
-        for shards in packs.values() {
-            let k = shards.values().next().unwrap().1.scheme.k() as u8;
-            assert!((0..k).all(|index| shards.contains_key(&index)), "stray shards: {shards:?}");
-        }
-        packs.values().any(|shards| {
-            let header = &shards[&0].1;
-            let payload = |index| {
-                fs::read(&shards[&index].0).unwrap()[SHARD_HEADER_BYTES..][..header.payload_len as usize]
-                    .to_vec()
+        let (keys, mut strays) = (self.keys(), Vec::new());
+        let found = self.packs().into_values().any(|shards| {
+            let Some(pack) = read_pack(&shards) else {
+                strays.push(shards);
+                return false;
             };
-            let pack =
-                Vec::from_iter((0..header.scheme.k() as u8).flat_map(payload).take(header.pack_len as usize));
-            let table = read_table(&pack, header.pack_len).unwrap();
+            let table = read_table(&pack, pack.len() as u64).unwrap();
             table.chunks.iter().any(|span| {
                 let plain =
                     unseal(&keys, table.kind, &span.id, &pack[span.offset as usize..][..span.len as usize])
                         .unwrap();
                 plain.windows(needle.len()).any(|window| window == needle)
             })
-        })
+        });
+        assert!(found || strays.is_empty(), "stray shards: {strays:?}");
+        found
     }
 
     fn keys(&self) -> RepoKeys {
@@ -135,4 +131,16 @@ impl Site {
         let unlocked = open_slots(record.id, &record.key_slots, &Secret::passphrase("test")).ok().unwrap();
         RepoKeys::of(record.id, &epochs_of(&record, &unlocked).unwrap())
     }
+}
+
+/// Returns `None` if a data shard is missing, as while garbage collection deletes the pack.
+fn read_pack(shards: &Shards) -> Option<Vec<u8>> {
+    let (header, mut pack) = (&shards.get(&0)?.1, Vec::new());
+    for index in 0..header.scheme.k() as u8 {
+        pack.extend(
+            &fs::read(&shards.get(&index)?.0).ok()?[SHARD_HEADER_BYTES..][..header.payload_len as usize],
+        );
+    }
+    pack.truncate(header.pack_len as usize);
+    Some(pack)
 }
