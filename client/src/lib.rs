@@ -180,7 +180,7 @@ pub mod local;
 #[doc(hidden)]
 pub mod error;
 
-pub use builders::{Backup, Restore, RestorePlan, RestoreSource};
+pub use builders::{Backup, BackupReport, OpenRestore, Restore, RestorePlan, RestoreSource};
 #[doc(inline)]
 pub use client::{Client, Repository, SealedRepository};
 pub use crypto::{KdfParams, Secret};

@@ -10,7 +10,6 @@ use super::watch::Changes;
 use crate::context::paths::cache_dir;
 use crate::exit::{self, Exit};
 use crate::notify::Notifier;
-use crate::up::local::OwnFiles;
 use farshore_client::cache::Cache;
 use farshore_core::host::{WallClock, real::SystemClock};
 use std::path::PathBuf;
@@ -82,7 +81,7 @@ impl Scheduler {
     pub async fn run_job(&self, job: &Job) {
         // Both schedules were validated when the file was read.
         let (plan, drill) = (job.plan().unwrap_or(None), job.drill_plan().unwrap_or(None));
-        let watched = |watch| Changes::new(&job.paths, self.own_files(job), watch, job.rescan_interval());
+        let watched = |watch| Changes::new(&job.paths, self.own_files(), watch, job.rescan_interval());
         let mut changes = job.watch.as_ref().filter(|_| self.scope == Scope::Service).map(watched);
         let found = self.runner.store.get(&job.name);
         if found.running {
@@ -187,14 +186,11 @@ impl Scheduler {
     }
 
     /// The files that every backup writes itself. They must not trigger another backup.
-    fn own_files(&self, job: &Job) -> Vec<PathBuf> {
+    fn own_files(&self) -> Vec<PathBuf> {
         let state = std::path::absolute(&self.runner.config.state).into_iter();
         let notes = state.flat_map(|dir| state::FILES.map(|name| dir.join(name)));
         let cache = cache_dir(self.runner.global.cache_dir.as_deref()).ok().flatten();
-        let cluster = OwnFiles::find(&self.runner.global(job));
-        let cluster =
-            job.paths.iter().flat_map(|path| cluster.below(path).into_iter().map(|below| path.join(below)));
-        notes.chain(cluster).chain(cache.into_iter().flat_map(|dir| Cache::new(dir).own_dirs())).collect()
+        notes.chain(cache.into_iter().flat_map(|dir| Cache::new(dir).own_dirs())).collect()
     }
 
     /// Waits for a permit under the `at_once` limit. `None` if the agent is stopping.

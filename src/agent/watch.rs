@@ -1,6 +1,7 @@
 //! Detects changes below a set of paths. The only user of the `notify` crate.
 
 use super::config::Watch;
+use farshore_client::files::own;
 use notify::{ErrorKind, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -37,9 +38,11 @@ struct Notifications {
 impl Notifications {
     /// Registers watches, which walks every directory.
     fn of(paths: &[PathBuf], ignored: Vec<PathBuf>) -> Option<Self> {
-        let (sender, changes) = mpsc::channel(1);
+        let ((sender, changes), sources) = (mpsc::channel(1), paths.to_vec());
         let notice = move |event: notify::Result<notify::Event>| {
-            let is_ignored = |path: &PathBuf| ignored.iter().any(|dir| path.starts_with(dir));
+            let is_ignored = |path: &PathBuf| {
+                ignored.iter().any(|dir| path.starts_with(dir)) || is_left_out(path, &sources)
+            };
             // Ignore reads, which every backup causes. An error, or an event without a path, means
             // that events were lost.
             let is_nothing = event.is_ok_and(|event| {
@@ -64,6 +67,14 @@ impl Notifications {
         });
         Some(Notifications { changes, _watcher: watcher.ok()? })
     }
+}
+
+/// Whether a path lies in a store or a cluster's state, which every backup writes to.
+fn is_left_out(path: &Path, sources: &[PathBuf]) -> bool {
+    let nearest = sources.iter().filter(|source| path.starts_with(source)).max();
+    nearest.is_some_and(|source| {
+        path.ancestors().take_while(|inner| inner != source).any(|inner| own::is_left_out(inner, source))
+    })
 }
 
 /// Watches a directory recursively. An unreadable or vanished subdirectory aborts the walk of

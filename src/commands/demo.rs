@@ -9,17 +9,14 @@ use crate::sandbox::dataset;
 use crate::sandbox::scratch::Scratch;
 use farshore_client::api::ClusterStatus;
 use farshore_client::crypto::KdfParams;
-use farshore_client::files::{RealSource, RealTarget, WriteMode};
 use farshore_client::progress::Silent;
-use farshore_client::{Client, Repository, backup, check, restore};
+use farshore_client::{Backup, Client, Repository, Restore, backup, check};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::policy::Policy;
 use farshore_core::topology::NodeState;
 use farshore_core::units::Bytes;
 use std::fmt::Display;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -180,15 +177,7 @@ async fn wait_until(client: &Client, done: impl Fn(&ClusterStatus) -> bool) -> R
 }
 
 async fn save(repository: &Repository, tree: &Path, kind: SnapshotKind) -> Result<backup::Summary, Exit> {
-    let options = backup::Options {
-        paths: vec![tree.as_os_str().as_bytes().to_vec()],
-        kind,
-        host_name: "demo".into(),
-        user: "demo".into(),
-        ..backup::Options::default()
-    };
-    let source = Arc::new(RealSource::new(repository.host().compute.clone()));
-    Ok(repository.backup(&options, source, Arc::new(Silent)).await?)
+    Ok(Backup::new(repository, [tree]).kind(kind).run().await?)
 }
 
 /// Restores a snapshot and compares it with the tree it was made from.
@@ -204,11 +193,7 @@ async fn restore_and_compare(
     std::fs::create_dir_all(&into).map_err(Exit::failure)?;
     let id = saved.snapshot.ok_or_else(|| Exit::failure("no snapshot was saved"))?;
     let snapshot = repository.resolve(id.to_string().as_bytes(), &Default::default()).await?.0;
-    let options =
-        restore::Options { root: Some(tree.as_os_str().as_bytes().to_vec()), ..restore::Options::default() };
-    let target =
-        RealTarget::open(repository.host(), &into, WriteMode::default()).await.map_err(Exit::failure)?;
-    let summary = repository.restore(&snapshot, &options, &target, &Silent).await?;
+    let summary = Restore::new(repository, &snapshot, &into).path(tree).run().await?;
     steps.step(what, format!("{} files, {}", summary.files, Bytes(summary.bytes)), summary.problems == 0);
     let differences = dataset::differences(tree, &into, 5)?;
     differences.iter().for_each(|line| println!("     {line}"));

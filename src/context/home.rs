@@ -3,6 +3,7 @@
 use super::{files, secret};
 use crate::args::Global;
 use crate::exit::Exit;
+use farshore_client::files::own::{JOBS, SECRETS};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -30,7 +31,7 @@ pub(crate) fn cluster_dir() -> Result<PathBuf, Exit> {
 
 /// Passphrases of jobs, and the keys of a machine that has joined. Backups leave it out.
 pub(crate) fn secrets_dir() -> Result<PathBuf, Exit> {
-    Ok(base("XDG_DATA_HOME", ".local/share")?.join("farshore/secrets"))
+    Ok(base(SECRETS.variable, SECRETS.in_home)?.join(SECRETS.name))
 }
 
 /// The records of backups with `--bitmap`.
@@ -40,7 +41,7 @@ pub(crate) fn bitmaps_dir() -> Result<PathBuf, Exit> {
 
 /// The state and the history of jobs. Backups leave it out.
 pub(crate) fn state_dir() -> Result<PathBuf, Exit> {
-    Ok(base("XDG_STATE_HOME", ".local/state")?.join("farshore/jobs"))
+    Ok(base(JOBS.variable, JOBS.in_home)?.join(JOBS.name))
 }
 
 /// The contents of `defaults.toml`.

@@ -264,7 +264,8 @@ fn validity() -> Validity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::files::{own_dir, own_or_given_dir};
+    use crate::context::files::own_dir;
+    use farshore_client::files::trusted_dir;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
     use std::process::Command;
@@ -305,8 +306,8 @@ mod tests {
         }
         assert!(own_dir(&dir).is_err() && own_dir(&inner).is_err());
         // A directory that an earlier restore gave to its original owner.
-        own_or_given_dir(&dir, Some(1)).unwrap();
-        assert!(own_or_given_dir(&dir, Some(2)).is_err() && own_or_given_dir(&inner, Some(1)).is_err());
+        trusted_dir::create(&dir, Some(1)).unwrap();
+        assert!(trusted_dir::create(&dir, Some(2)).is_err() && trusted_dir::create(&inner, Some(1)).is_err());
         // A bind mount, as a container has for directories of its host.
         let mounted = Command::new("mount").arg("--bind").args([&dir, &dir]).output();
         if mounted.is_ok_and(|done| done.status.success()) {

@@ -111,10 +111,9 @@ fn stores_on_one_disk_are_named_left_out_of_backups_and_can_move() {
     let restore = ["restore", "latest:/h", "--target", "home", "--delete"];
     let state = fs::read(up.dir.join("up.toml")).unwrap();
     fs::write(up.dir.join("up.toml"), "typo").unwrap();
-    failed(up.run(&restore), 1, "could remove");
-    fs::write(up.dir.join("up.toml"), state).unwrap();
     passed(up.run(&restore));
-    passed(from_stores(work, &["home/a"]).args(restore).arg("--exclude=/shore").output().unwrap());
+    fs::write(up.dir.join("up.toml"), state).unwrap();
+    passed(from_stores(work, &["home/a"]).args(restore).output().unwrap());
     assert!(work.join("home/a/node1/shards/here").exists() && up.dir.join("up.toml").exists());
     up.stop();
 

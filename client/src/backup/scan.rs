@@ -6,6 +6,7 @@ use super::parent::{ParentSnapshot, Trust, is_same};
 use super::report::Report;
 use super::rules::{Inherited, Rules};
 use crate::error::{Error, Result};
+use crate::files::own::Sightings;
 use crate::files::source::join;
 use crate::files::{FileKind, Listed, Listing, Meta, Source, Stat};
 use crate::format::tree::name_is_sound;
@@ -176,17 +177,20 @@ impl Scan<'_> {
     /// Walks the given absolute paths. Fails only if `stat` fails for all of them.
     pub async fn run(self, paths: &[Vec<u8>]) -> Result<()> {
         self.require_any(paths).await?;
-        let excludes = self.rules.excludes();
+        let (excludes, mut own) = (self.rules.excludes(), Sightings::default());
         let mut open: Vec<OpenDir> = Vec::new();
         self.enter_root(Wanted::of(paths), &mut open).await;
         while let Some(top) = open.last_mut() {
             match self.next_name(top).await {
-                Some((listed, asked)) => self.visit(listed, asked, &excludes, &mut open).await,
+                Some((listed, asked)) => self.visit(listed, asked, &excludes, &mut own, &mut open).await,
                 None => {
                     open.pop();
                     self.send(Step::Leave).await;
                 }
             }
+        }
+        if let Some(own) = own.describe() {
+            self.report.event(Event::Notice { text: &format!("leaving out {own}") });
         }
         self.report.event(Event::ScanDone);
         Ok(())
@@ -265,7 +269,14 @@ impl Scan<'_> {
         }
     }
 
-    async fn visit(&self, listed: Listed, asked: Wanted, excludes: &PatternList, open: &mut Vec<OpenDir>) {
+    async fn visit(
+        &self,
+        listed: Listed,
+        asked: Wanted,
+        excludes: &PatternList,
+        own: &mut Sightings,
+        open: &mut Vec<OpenDir>,
+    ) {
         let Listed { name, stat } = listed;
         let Wanted { whole: is_target, below } = asked;
         // Readers refuse trees that are deeper than this.
@@ -275,7 +286,11 @@ impl Scan<'_> {
         // A requested path is never excluded. An excluded directory is still traversed if it leads
         // to one.
         let in_target = matches!(top.names, Names::Listing(..));
-        let whole = is_target || (in_target && !is_excluded(excludes, &path, top.target_depth));
+        let mut whole = is_target || (in_target && !is_excluded(excludes, &path, top.target_depth));
+        if whole && !is_target && self.source.is_own(&path, depth - top.target_depth).await {
+            own.add(&path);
+            whole = false;
+        }
         let attribute_error = self.source.take_attribute_error(&path);
         if !whole && below.is_empty() {
             return;

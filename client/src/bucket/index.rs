@@ -5,6 +5,7 @@
 
 use super::attributes::inode_of;
 use super::url::ObjectUrl;
+use crate::files::own::is_shard;
 use crate::spool::{Cursor, Spool};
 use farshore_bucket::listing::Listed;
 use farshore_bucket::objects::Bucket;
@@ -58,7 +59,10 @@ impl Index {
         loop {
             let page = bucket.list(&prefix, token.clone(), None).await?;
             for object in page.objects.iter().filter(|object| object.key.starts_with(&prefix)) {
-                if object.key == NODE_MARKER || object.key.ends_with(&format!("/{NODE_MARKER}")) {
+                if object.key == NODE_MARKER
+                    || object.key.ends_with(&format!("/{NODE_MARKER}"))
+                    || is_shard(&object.key)
+                {
                     return Err(holds_shards(&object.key));
                 }
                 sorter.push(record(object))?;

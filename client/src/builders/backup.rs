@@ -1,19 +1,22 @@
 //! The [`Backup`] builder.
 
+use super::rename::Rename;
 use crate::backup::rules::Exclude;
 use crate::backup::{Options, Summary};
 use crate::bucket::{BucketSource, Environment, ObjectUrl};
-use crate::client::Repository;
+use crate::cache::Cache;
+use crate::client::{Access, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
 use crate::files::real_source::absolute;
-use crate::files::{RealSource, Source};
+use crate::files::{FileKind, RealSource, Source};
 use crate::local;
 use crate::pattern::Case;
 use crate::progress::{Progress, Silent};
+use crate::vm::{DiskBackup, DiskReport, DiskSource};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::real::Processors;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -22,6 +25,8 @@ use std::sync::Arc;
 /// It is incremental by default: files that are unchanged since the newest snapshot of the same
 /// host and paths are not read. Every snapshot is still complete, so any one can be removed without
 /// affecting the others.
+///
+/// The stores and the state of any Farshore cluster below the paths are left out.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -38,19 +43,45 @@ use std::sync::Arc;
 #[derive(Clone)]
 #[must_use = "nothing is backed up before `run`"]
 pub struct Backup {
-    repository: Repository,
+    access: Access,
     paths: Vec<PathBuf>,
     exclude: Vec<String>,
     options: Options,
     source: Option<Arc<dyn Source>>,
+    disks: Option<DiskSource>,
+    recorded_as: Option<PathBuf>,
+    saves_atime: bool,
+    shares_threads: bool,
     progress: Arc<dyn Progress>,
+}
+
+/// A backup's summary, and what it has found out about its sources.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BackupReport {
+    /// The snapshot.
+    pub summary: Summary,
+    /// The requested paths that yielded nothing, because they are missing or unreadable.
+    pub missing_sources: u64,
+    /// What objects have and a snapshot cannot keep, such as `tags`, with the number of those objects.
+    pub unsaved: BTreeMap<String, u64>,
+    /// How each disk was read.
+    pub disks: Vec<DiskReport>,
+    /// Why the guest's file systems were not frozen or thawed.
+    pub freeze_error: Option<String>,
 }
 
 impl Backup {
     /// Prepares a backup of these paths. Relative paths start at the current directory. Instead
     /// of paths, give URLs such as `s3://bucket/prefix` to back up [buckets](crate::bucket).
     pub fn new<P: Into<PathBuf>>(repository: &Repository, paths: impl IntoIterator<Item = P>) -> Self {
-        let now_ms = repository.host().clock.now_ms();
+        Self::with_access(&Access::Whole(repository.clone()), paths)
+    }
+
+    /// Like [`Backup::new`], with any kind of key. A put-only key remembers its last run in the
+    /// [client's cache](crate::Client::with_cache).
+    pub fn with_access<P: Into<PathBuf>>(access: &Access, paths: impl IntoIterator<Item = P>) -> Self {
+        let now_ms = access.client().host().clock.now_ms();
         let options = Options {
             host_name: local::host_name(),
             user: local::user_name(),
@@ -58,13 +89,24 @@ impl Backup {
             ..Options::default()
         };
         Backup {
-            repository: repository.clone(),
+            access: access.clone(),
             paths: paths.into_iter().map(Into::into).collect(),
             exclude: Vec::new(),
             options,
             source: None,
+            disks: None,
+            recorded_as: None,
+            saves_atime: false,
+            shares_threads: false,
             progress: Arc::new(Silent),
         }
+    }
+
+    /// Prepares a backup of a machine's disks or of an NBD export; see [`DiskSource::back_up`].
+    pub fn of_disks(access: &Access, disks: DiskSource) -> Self {
+        let backup =
+            Self::with_access::<PathBuf>(access, []).options(|options| options.host_name = disks.host_name());
+        Backup { disks: Some(disks), ..backup }
     }
 
     /// Sets the kind. A full backup reads every byte; a differential one builds on the newest full
@@ -100,6 +142,25 @@ impl Backup {
         self
     }
 
+    /// Records the only path under this absolute one, as for a file system's snapshot.
+    pub fn recorded_as(mut self, path: impl Into<PathBuf>) -> Self {
+        self.recorded_as = Some(path.into());
+        self
+    }
+
+    /// Sets whether access times are saved.
+    pub fn atime(mut self, is_saved: bool) -> Self {
+        self.saves_atime = is_saved;
+        self
+    }
+
+    /// Reads files on the client's threads instead of its own. A hung file server then blocks the
+    /// client's other work, so this suits a process that has none.
+    pub fn share_threads(mut self) -> Self {
+        self.shares_threads = true;
+        self
+    }
+
     /// Sends every event to `progress`.
     pub fn progress(mut self, progress: Arc<dyn Progress>) -> Self {
         self.progress = progress;
@@ -119,29 +180,84 @@ impl Backup {
     /// checkpoint every three minutes keeps that data for a month; data after the last checkpoint
     /// is kept for at least two minutes.
     pub async fn run(self) -> Result<Summary> {
-        let Backup { repository, paths, exclude, mut options, mut source, progress } = self;
-        let urls = if source.is_some() { Vec::new() } else { ObjectUrl::parse_all(&paths)? };
-        if !urls.is_empty() {
-            options.paths.extend(urls.iter().map(|url| url.path().into_bytes()));
-            source = Some(Arc::new(BucketSource::connect(&urls, &Environment::of_process()).await?));
+        Ok(self.run_with_report().await?.summary)
+    }
+
+    /// Like [`Backup::run`], and also returns what was found out about the sources.
+    pub async fn run_with_report(self) -> Result<BackupReport> {
+        let (cache, progress) = (self.access.client().cache().map(Cache::dir), self.progress.clone());
+        if let Some(disks) = &self.disks {
+            let DiskBackup { summary, disks, freeze_error } =
+                disks.back_up(&self.access, &self.options, cache, progress).await?;
+            return Ok(BackupReport {
+                summary,
+                missing_sources: 0,
+                unsaved: BTreeMap::new(),
+                disks,
+                freeze_error,
+            });
         }
-        for path in paths.iter().filter(|_| urls.is_empty()) {
+        let urls = if self.source.is_some() { Vec::new() } else { ObjectUrl::parse_all(&self.paths)? };
+        let mut options = self.resolve(&urls)?;
+        let buckets = Arc::new(BucketSource::connect(&urls, &Environment::of_process()).await?);
+        let mut source = match &self.source {
+            Some(source) => source.clone(),
+            None if urls.is_empty() => Arc::new(self.file_system(&options)),
+            None => buckets.clone(),
+        };
+        if let Some(recorded) = &self.recorded_as {
+            let rename = Rename::new(&options.paths, recorded)?;
+            (source, options.paths) = (rename.apply(source), vec![rename.recorded]);
+        }
+        let summary = self.access.backup(&options, source.clone(), cache, progress).await?;
+        let missing_sources = count_missing(&options, &summary, &*source).await;
+        Ok(BackupReport {
+            summary,
+            missing_sources,
+            unsaved: buckets.unsaved(),
+            disks: Vec::new(),
+            freeze_error: None,
+        })
+    }
+
+    /// The options with the distinct absolute paths, and with the parsed patterns.
+    fn resolve(&self, urls: &[ObjectUrl]) -> Result<Options> {
+        let (mut options, mut known) = (self.options.clone(), BTreeSet::new());
+        options.paths.extend(BTreeSet::from_iter(urls.iter().map(|url| url.path().into_bytes())));
+        for path in self.paths.iter().filter(|_| urls.is_empty()) {
             let path = absolute(path.as_os_str()).map_err(|e| Error::local(path.display().to_string(), e))?;
             options.paths.push(path);
         }
-        let mut known = BTreeSet::new();
         options.paths.retain(|path| known.insert(path.clone()));
-        for pattern in &exclude {
+        for pattern in &self.exclude {
             let exclude = Exclude::parse(&ObjectUrl::stored_pattern(pattern.as_bytes(), b"")?, Case::Kept);
             options.rules.exclude.push(exclude.map_err(|e| Error::Invalid(e.to_string()))?);
         }
-        let source = source.unwrap_or_else(|| {
-            // Use separate threads, so that a hung file server cannot block the threads that a
-            // restore needs.
-            Arc::new(RealSource::new(Arc::new(Processors::new())).for_backup(&options.paths, options.image))
-        });
-        repository.backup(&options, source, progress).await
+        Ok(options)
     }
+
+    fn file_system(&self, options: &Options) -> RealSource {
+        let source = RealSource::new(match self.shares_threads {
+            true => self.access.client().host().compute.clone(),
+            false => Arc::new(Processors::new()),
+        });
+        if self.saves_atime { source.with_atime() } else { source }.for_backup(&options.paths, options.image)
+    }
+}
+
+async fn count_missing(options: &Options, summary: &Summary, source: &dyn Source) -> u64 {
+    let has_gaps = summary.info.stats.unreadable > 0;
+    if !has_gaps || source.is_stream() {
+        return has_gaps.into();
+    }
+    let mut missing = options.gaps.count;
+    for path in &options.paths {
+        missing += u64::from(match source.stat(path).await {
+            Ok(found) => found.kind == FileKind::Dir && source.list(path).await.is_err(),
+            Err(_) => true,
+        });
+    }
+    missing
 }
 
 #[cfg(test)]

@@ -1,8 +1,11 @@
-//! The `Backup` and `Restore` builders, with the same defaults as the `farshore` command. The work
-//! is done in `backup` and `restore`.
+//! The `Backup` and `Restore` builders, through which the `farshore` command works too. The work is
+//! done in `backup` and `restore`.
 
 mod backup;
+mod open_restore;
+mod rename;
 mod restore;
 
-pub use backup::Backup;
+pub use backup::{Backup, BackupReport};
+pub use open_restore::OpenRestore;
 pub use restore::{Restore, RestorePlan, RestoreSource};

@@ -1,19 +1,21 @@
 //! The [`Restore`] builder, and the plan of what it would read from each region.
 
+use super::open_restore::{Destination, OpenRestore};
 use crate::bucket::{BucketTarget, Environment, ObjectUrl};
 use crate::client::{Client, Repository};
 use crate::error::{Error, Result};
 use crate::events::{Events, events};
-use crate::files::{RealTarget, WriteMode};
+use crate::files::{RealTarget, TargetOptions, WriteMode, trusted_dir};
+use crate::image::BlockTarget;
 use crate::list::{Filter, Snapshot};
 use crate::pattern::{Case, Pattern};
 use crate::progress::{Progress, Silent};
 use crate::restore::{Options, Overwrite, Summary};
 use farshore_core::catalogue::Upkeep;
-use farshore_core::host::{Host, real};
+use farshore_core::host::{compute, real};
 use farshore_core::topology::Region;
 use std::collections::BTreeMap;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,6 +25,9 @@ use std::sync::Arc;
 /// The snapshot's absolute paths are recreated below the directory. Every chunk is verified against
 /// its id. Existing files are updated to match the snapshot, and their matching parts are not
 /// downloaded.
+///
+/// The stores and the state of any Farshore cluster in the directory are neither deleted nor
+/// overwritten.
 ///
 /// ```no_run
 /// # async fn example(repository: farshore_client::Repository) -> farshore_client::Result<()> {
@@ -46,6 +51,8 @@ pub struct Restore {
     exclude: Vec<String>,
     options: Options,
     how: WriteMode,
+    target_options: TargetOptions,
+    shares_threads: bool,
     progress: Arc<dyn Progress>,
 }
 
@@ -61,6 +68,8 @@ impl Restore {
             exclude: Vec::new(),
             options: Options::default(),
             how: WriteMode::default(),
+            target_options: TargetOptions::default(),
+            shares_threads: false,
             progress: Arc::new(Silent),
         }
     }
@@ -103,6 +112,18 @@ impl Restore {
         self
     }
 
+    /// Sets the options that only a directory takes.
+    pub fn target_options(mut self, options: TargetOptions) -> Self {
+        self.target_options = options;
+        self
+    }
+
+    /// Writes files on the client's threads; see [`Backup::share_threads`](crate::Backup::share_threads).
+    pub fn share_threads(mut self) -> Self {
+        self.shares_threads = true;
+        self
+    }
+
     /// Sends every event to `progress`.
     pub fn progress(mut self, progress: Arc<dyn Progress>) -> Self {
         self.progress = progress;
@@ -129,21 +150,51 @@ impl Restore {
     /// Cancel-safe: a dropped restore leaves only complete files and never changes the repository.
     /// The next run downloads only what is missing.
     pub async fn run(self) -> Result<Summary> {
-        let Restore { repository, snapshot, dir, path, include, exclude, mut options, how, progress } = self;
-        options.root = path.map(|path| path.into_os_string().into_vec()).or(options.root);
+        self.open().await?.run().await
+    }
+
+    /// Checks and opens the target, for a restore that is also to be verified. Refuses a device, and a
+    /// directory that another user has put into a shared one such as `/tmp`.
+    pub async fn open(self) -> Result<OpenRestore> {
+        let mut options = self.options.clone();
+        options.root = self.path.as_ref().map(|path| path.as_os_str().as_bytes().into()).or(options.root);
         options.root = options.root.map(|root| ObjectUrl::stored_path(&root).unwrap_or(root));
         let root = options.root.as_deref().unwrap_or_default();
-        options.select.include.extend(patterns(&include, root)?);
-        options.select.exclude.extend(patterns(&exclude, root)?);
-        if ObjectUrl::is_url(&dir) {
-            let target = BucketTarget::connect(&ObjectUrl::parse(&dir)?, &Environment::of_process()).await?;
-            return repository.restore_to_bucket(&snapshot, &options, &target, &*progress).await;
+        options.select.include.extend(patterns(&self.include, root)?);
+        options.select.exclude.extend(patterns(&self.exclude, root)?);
+        let target = match ObjectUrl::is_url(&self.dir) {
+            true => Destination::Bucket(self.open_bucket().await?.into()),
+            false => Destination::Directory(self.open_dir(root).await?),
+        };
+        let Restore { repository, snapshot, progress, .. } = self;
+        Ok(OpenRestore { repository, snapshot, options, target, progress })
+    }
+
+    async fn open_bucket(&self) -> Result<BucketTarget> {
+        if self.target_options.in_place || self.target_options.xattr_filter.is_some() {
+            return Err(Error::Invalid(
+                "--in-place, --include-xattr and --exclude-xattr do not apply to a bucket".into(),
+            ));
         }
-        // Use separate threads, so that a hung file server cannot block the shared compute pool.
-        let host = Host { compute: Arc::new(real::Processors::new()), ..repository.host().clone() };
-        let target = RealTarget::open(&host, &dir, how).await;
-        let target = target.map_err(|e| Error::local(format!("cannot use {}", dir.display()), e))?;
-        repository.restore(&snapshot, &options, &target, &*progress).await
+        BucketTarget::connect(&ObjectUrl::parse(&self.dir)?, &Environment::of_process()).await
+    }
+
+    async fn open_dir(&self, root: &[u8]) -> Result<RealTarget> {
+        let (mut host, dir) = (self.repository.host().clone(), self.dir.clone());
+        if !self.shares_threads {
+            host.compute = Arc::new(real::Processors::new());
+        }
+        // Restoring a subtree gives the target to the subtree's owner. Restoring it there again is allowed.
+        let owner = self.repository.entry(&self.snapshot, root).await?.map(|entry| entry.meta.uid);
+        compute(&*host.compute, move || match BlockTarget::is_disk(&dir) {
+            true => {
+                Err(Error::Invalid(format!("{} names a device, which takes only an image", dir.display())))
+            }
+            false => trusted_dir::create(&dir, owner),
+        })
+        .await?;
+        let target = RealTarget::open_with(&host, &self.dir, self.how, self.target_options.clone()).await;
+        target.map_err(|e| Error::local(format!("cannot use {}", self.dir.display()), e))
     }
 }
 

@@ -206,6 +206,10 @@ impl Client {
         Client(Arc::new(Parts { notices, ..self.0.as_ref().clone() }))
     }
 
+    pub(crate) fn cache(&self) -> Option<&Cache> {
+        self.0.cache.as_ref()
+    }
+
     /// Returns a client that keeps tree chunks in a local cache. Repositories opened earlier are not
     /// affected.
     #[must_use]

@@ -13,6 +13,12 @@ pub mod source;
 
 pub mod xattr;
 
+#[doc(hidden)]
+pub mod own;
+
+#[doc(hidden)]
+pub mod trusted_dir;
+
 mod syscalls;
 
 pub mod nowhere;

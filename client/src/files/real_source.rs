@@ -6,6 +6,7 @@ mod attributes;
 mod file;
 
 use super::meta::{FileKind, FileTime, Fingerprint, Meta, Stat};
+use super::own;
 use super::source::{Listed, Listing, Opened, Source, join};
 use super::syscalls::{self, is_native, retry};
 use async_trait::async_trait;
@@ -246,6 +247,14 @@ impl Source for RealSource {
             Ok(if is_known { seen.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) } else { is_dir })
         };
         self.at(path, is_mounted).await.unwrap_or(false)
+    }
+
+    async fn is_own(&self, path: &[u8], depth: usize) -> bool {
+        let is_left_out = move |path: &[u8]| {
+            let path = Path::new(OsStr::from_bytes(path));
+            Ok(path.ancestors().nth(depth).is_some_and(|source| own::is_left_out(path, source)))
+        };
+        own::is_candidate(path) && self.at(path, is_left_out).await.unwrap_or(false)
     }
 
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {

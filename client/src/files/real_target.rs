@@ -6,6 +6,7 @@
 mod file;
 
 use super::meta::{FileKind, FileTime, Meta, Xattr};
+use super::own;
 use super::real_source::accounts;
 use super::syscalls::{names, reopen_dir, without_atime};
 use super::target::{ExistingEntry, MetaOutcome, ReadAt, RelPath, Target, TargetFile, WholeFile};
@@ -26,7 +27,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -42,6 +43,8 @@ pub struct RealTarget {
 
 struct Root {
     fd: Arc<OwnedFd>,
+    /// Without symbolic links. Nothing is written through it.
+    path: PathBuf,
     /// Open directories by path.
     dirs: Mutex<BTreeMap<RelPath, Arc<OwnedFd>>>,
     /// A random part of temporary names, so that concurrent restores into one directory do not
@@ -124,6 +127,8 @@ impl RealTarget {
             let fd = open_dir(|flags| fs::open(&path, flags, Mode::empty()))?;
             io::Result::Ok(Root {
                 fd: Arc::new(fd),
+                // That fails below a directory that this user cannot search.
+                path: path.canonicalize().unwrap_or(path),
                 dirs: Mutex::default(),
                 run,
                 next: AtomicU64::new(0),
@@ -227,6 +232,16 @@ impl Target for RealTarget {
     async fn is_elsewhere(&self, dir: &RelPath) -> io::Result<bool> {
         let dir = dir.clone();
         self.run(move |root| Ok(mount(&*root.dir(&dir)?)? != mount(&*root.fd)?)).await
+    }
+    async fn is_protected(&self, path: &RelPath) -> io::Result<bool> {
+        match path.as_bytes() {
+            b"" => self.run(|root| own::is_within_own(&root.path)).await,
+            path if own::is_candidate(path) => {
+                let path = self.root.path.join(OsStr::from_bytes(path));
+                self.run(move |_| own::is_protected(&path)).await
+            }
+            _ => Ok(false),
+        }
     }
     async fn remove(&self, path: &RelPath) -> io::Result<()> {
         let path = path.clone();

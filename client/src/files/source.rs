@@ -85,6 +85,11 @@ pub trait Source: Send + Sync {
     async fn is_mount_point(&self, _path: &[u8]) -> bool {
         true
     }
+    /// Whether an entry, `depth` levels below the path that is backed up, belongs to a Farshore store
+    /// or cluster and is left out. A wrapper must pass this call on.
+    async fn is_own(&self, _path: &[u8], _depth: usize) -> bool {
+        false
+    }
     /// Like [`Self::open`], but follows a symbolic link. Used for marker and ignore files.
     async fn open_following(&self, path: &[u8], want: usize) -> io::Result<Opened> {
         self.open(path, want).await

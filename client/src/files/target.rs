@@ -163,6 +163,11 @@ pub trait Target: Send + Sync {
     }
     /// Whether a directory is on a different file system from the root.
     async fn is_elsewhere(&self, dir: &RelPath) -> io::Result<bool>;
+    /// Whether an existing entry belongs to a Farshore store or cluster, so that a restore must leave it
+    /// as it is. For the root, whether it lies in such an entry. A wrapper must pass this call on.
+    async fn is_protected(&self, _path: &RelPath) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Removes an entry recursively. Follows no link and does not enter other file systems.
     async fn remove(&self, path: &RelPath) -> io::Result<()>;
     /// Creates a symbolic link.

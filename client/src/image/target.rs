@@ -9,7 +9,7 @@ use roaring::RoaringBitmap;
 use rustix::fs::{Advice, FlockOperation, OFlags, fadvise, fcntl_lock};
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
-use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,6 +31,19 @@ enum Disk {
 }
 
 impl BlockTarget {
+    /// Whether a target is a block device or an NBD address. A mistyped device counts too.
+    /// It would otherwise become a directory in `/dev`, which is in memory.
+    pub fn is_disk(target: &Path) -> bool {
+        let device = |path: &Path| path.metadata().ok().map(|file| file.dev());
+        let is_in_dev = || {
+            target.starts_with("/dev")
+                && !target.starts_with("/dev/shm")
+                && target.ancestors().find_map(device) == device("/dev".as_ref())
+        };
+        NbdUrl::is_url(target)
+            || target.metadata().map_or_else(|_| is_in_dev(), |file| file.file_type().is_block_device())
+    }
+
     /// Opens a block device. Fails if it or a partition is mounted or otherwise claimed, or if QEMU uses it.
     pub fn device(host: &Host, path: &Path) -> Result<Self> {
         let name = path.display().to_string();

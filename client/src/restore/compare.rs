@@ -2,6 +2,7 @@
 //! from the cluster.
 
 use super::delete::{Deleter, saved_paths};
+use super::guard::Guard;
 use super::plan::{After, Before, PlannedFile};
 use super::{Context, Options, begin, reuse};
 use crate::error::Result;
@@ -49,9 +50,9 @@ pub async fn run(
 ) -> Result<Compared> {
     let (mut planner, top) = begin(context, snapshot, options).await?;
     let root = options.root.as_deref().unwrap_or_default();
-    let (trees, select) = (&context.trees, &*planner.selector());
+    let (trees, select, guard) = (&context.trees, &*planner.selector(), &Guard::new(target));
     let deleter =
-        Deleter { target, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
+        Deleter { target, guard, trees, select, saved: saved_paths(snapshot), snapshot, root, dry_run: true };
     let mut compared = Compared::default();
     let wrong = |path: &RelPath, why: &str| progress.event(Event::Problem { path: path.as_bytes(), why });
     // A file that spans several windows is counted once.

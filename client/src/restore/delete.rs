@@ -1,6 +1,7 @@
 //! `restore --delete`: removes entries of restored directories that the snapshot lacks, or has with
 //! another type.
 
+use super::guard::Guard;
 use super::plan::{After, Before, Window};
 use super::write::Writer;
 use crate::error::{Error, Result};
@@ -18,6 +19,8 @@ use std::sync::Arc;
 pub struct Deleter<'a> {
     /// The tree being restored into.
     pub target: &'a dyn Target,
+    /// Knows the entries that belong to a store or a cluster.
+    pub(super) guard: &'a Guard<'a>,
     /// Reads the snapshot's tree chunks.
     pub trees: &'a Arc<dyn ChunkSource>,
     /// The paths selected for the restore. Nothing else is deleted.
@@ -58,18 +61,22 @@ impl Deleter<'_> {
             Err(error) => return writer.problem(dir, &format!("nothing was removed from it: {error}")),
         };
         while let Some(path) = extra.pop() {
-            let removed = match self.holds_excluded(&path).await {
-                Ok(false) => self.remove(&path, writer).await,
-                // Keep the excluded entries and delete the rest.
-                Ok(true) => self.inside(&path).await.map(|inside| {
-                    extra.extend(inside.into_iter().filter(|path| self.select.admits(path)));
-                }),
-                Err(error) => Err(error),
-            };
-            if let Err(error) = removed {
-                writer.problem(&path, &format!("remove: {error}"));
+            match self.remove_or_list(&path, writer).await {
+                Ok(inside) => extra.extend(inside),
+                Err(error) => writer.problem(&path, &format!("remove: {error}")),
             }
         }
+    }
+
+    /// Deletes an extra entry. If something below it must stay, returns its entries instead.
+    async fn remove_or_list(&self, path: &RelPath, writer: &mut Writer<'_>) -> io::Result<Vec<RelPath>> {
+        if self.must_stay(path).await? {
+            return Ok(Vec::new());
+        }
+        if self.holds_staying(path).await? {
+            return self.inside(path).await;
+        }
+        self.remove(path, writer).await.map(|()| Vec::new())
     }
 
     /// Deletes directories where the window has a non-directory, and vice versa. An entry that must
@@ -105,7 +112,7 @@ impl Deleter<'_> {
             && !self.snapshot.info.has_unlisted_gaps()
             && self.may_delete(path)
             && matches!(self.target.is_elsewhere(&dir).await, Ok(false))
-            && matches!(self.holds_excluded(path).await, Ok(false))
+            && matches!(self.holds_staying(path).await, Ok(false))
     }
 
     async fn remove(&self, path: &RelPath, writer: &mut Writer<'_>) -> io::Result<()> {
@@ -116,21 +123,36 @@ impl Deleter<'_> {
         Ok(())
     }
 
-    /// Whether any existing entry below a path is excluded from the restore.
-    async fn holds_excluded(&self, path: &RelPath) -> io::Result<bool> {
+    async fn must_stay(&self, path: &RelPath) -> io::Result<bool> {
+        Ok(!self.select.admits(path) || self.guard.spares(path).await?)
+    }
+
+    /// Whether any existing entry below a path must stay.
+    async fn holds_staying(&self, path: &RelPath) -> io::Result<bool> {
         let mut open = vec![path.clone()];
         while let Some(path) = open.pop() {
-            if !self.select.may_exclude_below(&path) {
-                continue;
-            }
-            for inner in self.inside(&path).await? {
-                if !self.select.admits(&inner) {
+            let inside = self.inside(&path).await?;
+            for (existing, inner) in self.target.look(&inside).await.into_iter().zip(inside) {
+                if self.must_stay(&inner).await? {
                     return Ok(true);
                 }
-                open.push(inner);
+                open.extend(existing?.is_some_and(|existing| existing.is_dir).then_some(inner));
             }
         }
         Ok(false)
+    }
+
+    /// Lists a directory that is to be deleted, even if it is closed to its owner.
+    async fn names(&self, dir: &RelPath) -> io::Result<Vec<Vec<u8>>> {
+        match self.target.names(dir).await {
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
+            Err(_) if self.dry_run => Ok(Vec::new()),
+            Err(_) => {
+                self.target.make_dir(dir).await?;
+                self.target.names(dir).await
+            }
+            names => names,
+        }
     }
 
     /// Lists a directory of the target. Returns nothing for a non-directory, or for a mount point,
@@ -141,7 +163,7 @@ impl Deleter<'_> {
         }
         match self.target.is_elsewhere(dir).await {
             Ok(false) => {
-                let names = self.target.names(dir).await?;
+                let names = self.names(dir).await?;
                 Ok(names.iter().filter_map(|name| dir.join(name).ok()).collect())
             }
             Err(error) if !is_no_dir(&error) => Err(error),

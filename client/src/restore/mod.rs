@@ -8,6 +8,7 @@
 mod ahead;
 pub mod compare;
 pub(crate) mod delete;
+mod guard;
 pub mod plan;
 pub mod reuse;
 pub mod verify;
@@ -37,6 +38,7 @@ use ahead::Ahead;
 use delete::{Deleter, saved_paths};
 use farshore_core::catalogue::PackKind;
 use farshore_core::id::{ChunkId, NodeId, PackNo};
+use guard::Guard;
 use plan::{After, Planner};
 use reuse::Reuse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,6 +115,8 @@ pub async fn run(
     target: &dyn Target,
     progress: &dyn Progress,
 ) -> Result<Summary> {
+    let guard = &Guard::new(target);
+    guard.check_root().await?;
     let (mut planner, top) = begin(context, snapshot, options).await?;
     let mut writer = Writer::new(target, progress);
     let (mut packs, mut unreadable) = (BTreeSet::new(), BTreeSet::new());
@@ -120,7 +124,7 @@ pub async fn run(
     let reuse = Reuse { target, reader: &context.reader, trees: &context.trees, overwrite, dry_run };
     let root = options.root.as_deref().unwrap_or_default();
     let (select, saved) = (&*planner.selector(), saved_paths(snapshot));
-    let deleter = Deleter { target, trees: &context.trees, select, saved, snapshot, root, dry_run };
+    let deleter = Deleter { target, guard, trees: &context.trees, select, saved, snapshot, root, dry_run };
     if options.delete && snapshot.info.paths.iter().any(|path| summary_root(path).is_some()) {
         writer.notice("nothing is removed: the snapshot's list of paths was too long to record");
     }
@@ -140,7 +144,7 @@ pub async fn run(
         // resumed after a crash no longer finds it empty. Failures are reported at the end.
         let _ = target.set_dir_meta(&RelPath::root(), meta).await;
     }
-    let mut next = planner.next().await.map(|window| (window, Ahead::default()));
+    let mut next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
     while let Some((mut plan, ahead)) = next {
         for (path, error) in std::mem::take(&mut plan.problems) {
             writer.problem(&path, &error.to_string());
@@ -164,12 +168,12 @@ pub async fn run(
             writer.summary.unreadable_packs = unreadable.len() as u64;
             writer.count_dry_run(&plan, &files, &fetch.missing);
             plan.after.retain(|step| matches!(step, After::Prune(..)));
-            next = planner.next().await.map(|window| (window, Ahead::default()));
+            next = planner.next_guarded(guard).await.map(|window| (window, Ahead::default()));
         } else {
             let mut reading = started.unwrap_or_else(|| context.reader.start(PackKind::Data, fetch));
             let turn = reading.turn();
             let look_ahead = async {
-                let window = planner.next().await?;
+                let window = planner.next_guarded(guard).await?;
                 // Work ahead is wasted on files that are in place already.
                 let ahead = if reused {
                     Ahead::default()
@@ -199,6 +203,7 @@ pub async fn run(
     if let Some(meta) = own {
         writer.after(After::DirMeta(RelPath::root(), meta), overwrite).await;
     }
+    guard.notice().iter().for_each(|text| writer.notice(text));
     Ok(writer.summary)
 }
 

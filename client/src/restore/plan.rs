@@ -1,7 +1,9 @@
 //! Splits a restore into windows: bounded lists of entries to create, chunks to write and
 //! attributes to set. Planning only walks the tree, so a dry run shares it.
 
+use super::guard::Guard;
 use crate::error::Error;
+use crate::files::nowhere::Nowhere;
 use crate::files::{FileKind, Meta, RelPath};
 use crate::format::content::ContentIter;
 use crate::format::{ChunkSource, Content, Entry, Node, Placed};
@@ -170,6 +172,11 @@ impl Planner {
 
     /// Plans the next window. Returns `None` at the end.
     pub async fn next(&mut self) -> Option<Window> {
+        self.next_guarded(&Guard::new(&Nowhere)).await
+    }
+
+    /// Like [`Self::next`], without the entries that `guard` spares.
+    pub(super) async fn next_guarded(&mut self, guard: &Guard<'_>) -> Option<Window> {
         let mut plan = Window::default();
         let mut filled = Filled { uses: 0, bytes: 0, small_bytes: 0 };
         if let Some(unfinished) = self.unfinished.take() {
@@ -180,9 +187,28 @@ impl Planner {
                 let empty = plan.uses() == 0 && plan.problems.is_empty();
                 return (!empty).then_some(plan);
             };
-            self.step(step, &mut plan, &mut filled).await;
+            if !self.skip_spared(&step, guard, &mut plan).await {
+                self.step(step, &mut plan, &mut filled).await;
+            }
         }
         Some(plan)
+    }
+
+    /// Returns whether the entry is skipped, with all below it.
+    async fn skip_spared(&mut self, step: &Step, guard: &Guard<'_>, plan: &mut Window) -> bool {
+        let Step::Entry(path, entry) = step else { return false };
+        let is_dir = matches!(entry.node, Node::Dir { .. });
+        let is_selected = if is_dir { self.select.may_contain(path) } else { self.select.admits(path) };
+        let is_spared = is_selected
+            && guard.spares(path).await.unwrap_or_else(|error| {
+                plan.problems
+                    .push((path.clone(), Error::local("cannot tell whether it is part of a store", error)));
+                true
+            });
+        if is_spared && is_dir {
+            self.walk.skip();
+        }
+        is_spared
     }
 
     fn has_capacity(&self, plan: &Window, filled: &Filled) -> bool {

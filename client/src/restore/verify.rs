@@ -1,6 +1,7 @@
 //! Verifies a restored tree by reading it back and checking every chunk against its id in the
 //! snapshot.
 
+use super::guard::Guard;
 use super::plan::PlannedFile;
 use super::{Context, Options, begin, reuse};
 use crate::error::Result;
@@ -32,7 +33,8 @@ pub async fn run(
     let problem = |path: &RelPath, why: &str| {
         progress.event(Event::Problem { path: path.as_bytes(), why });
     };
-    while let Some(plan) = planner.next().await {
+    let guard = Guard::new(target);
+    while let Some(plan) = planner.next_guarded(&guard).await {
         for (path, error) in &plan.problems {
             verified.wrong += 1;
             problem(path, &error.to_string());

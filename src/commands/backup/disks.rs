@@ -2,17 +2,13 @@
 
 use crate::args::{BackupArgs, Global};
 use crate::context::home;
-use crate::context::signals::{interruptible, run_with_progress};
-use crate::exit::{self, Exit};
-use crate::output::progress::Meter;
+use crate::context::signals::interruptible;
+use crate::exit::Exit;
 use crate::output::terminal::warn;
-use farshore_client::backup::Options;
-use farshore_client::client::Access;
-use farshore_client::vm::{DiskBackup, DiskReport, DiskSource};
+use farshore_client::BackupReport;
+use farshore_client::vm::{DiskReport, DiskSource};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::path::Path;
-use std::sync::Arc;
 
 /// The disks that the flags name, if any.
 pub(super) fn source(args: &BackupArgs) -> Result<Option<DiskSource>, Exit> {
@@ -35,22 +31,17 @@ pub(super) fn source(args: &BackupArgs) -> Result<Option<DiskSource>, Exit> {
     }
 }
 
-/// Runs the backup, and warns of what it has found.
-pub(super) async fn back_up(
-    source: &DiskSource,
-    to: &Access,
-    options: &Options,
-    cache: Option<&Path>,
-    meter: &Arc<Meter>,
-    global: &Global,
-) -> Result<DiskBackup, Exit> {
-    let saved = run_with_progress(meter, source.back_up(to, options, cache, meter.clone())).await;
-    if let (Err(Exit { code: exit::INTERRUPTED, .. }), DiskSource::Machine(machine)) = (&saved, source)
+/// Removes what an interrupted backup has left in QEMU.
+pub(super) async fn clean_up(source: &DiskSource, global: &Global) {
+    if let DiskSource::Machine(machine) = source
         && let Err(left) = interruptible(machine.clean_up()).await
     {
         warn(global, &format!("the next backup cleans up what is left in QEMU: {}", left.message));
     }
-    let saved = saved?;
+}
+
+/// Warns of a failed freeze, and of changes that a bitmap has missed.
+pub(super) fn warn_of_findings(saved: &BackupReport, global: &Global) {
     saved.freeze_error.iter().for_each(|why| warn(global, why));
     for DiskReport { path, missed, .. } in saved.disks.iter().filter(|disk| !disk.missed.is_empty()) {
         for range in missed {
@@ -65,7 +56,6 @@ pub(super) async fn back_up(
         }
         warn(global, &format!("earlier snapshots of {path} since its last full read may lack these changes"));
     }
-    Ok(saved)
 }
 
 /// How a disk was read.

@@ -1,13 +1,10 @@
 //! `farshore backup`: saves a snapshot of the given paths, of a stream or of a machine's disks.
 
 mod disks;
-mod own_files;
 mod path_lists;
-mod rename;
 mod summary;
 
 use crate::args::{BackupArgs, BackupExclusions, BackupKind, Global};
-use crate::context::cache;
 use crate::context::paths::absolute;
 use crate::context::signals::run_with_progress;
 use crate::context::{local_cluster, patterns, profile};
@@ -19,19 +16,17 @@ use crate::output::{json, terminal, zone};
 use farshore_client::api::ClusterStatus;
 use farshore_client::backup::parent::Trust;
 use farshore_client::backup::rules::{Exclude, MARKER_BYTES_MAX, Marker, Rules};
-use farshore_client::backup::{self, Gaps, Parent};
-use farshore_client::bucket::{BucketSource, Environment, ObjectUrl};
-use farshore_client::files::{FileKind, RealSource, Source, StreamSource};
-use farshore_client::format::{Compression, SnapshotStats, UnreadablePath};
+use farshore_client::backup::{Gaps, Options, Parent};
+use farshore_client::bucket::ObjectUrl;
+use farshore_client::client::Access;
+use farshore_client::files::{Source, StreamSource};
+use farshore_client::format::{Compression, UnreadablePath};
 use farshore_client::list::Filter;
-use farshore_client::vm::DiskSource;
-use farshore_client::{Client, local};
+use farshore_client::{Backup, BackupReport, Client, local};
 use farshore_core::catalogue::SnapshotKind;
 use farshore_core::host::Host;
 use farshore_core::units::Bytes;
 use path_lists::Expanded;
-use rename::Rename;
-use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;
@@ -43,20 +38,33 @@ use summary::Outcome;
 /// Runs `farshore backup`.
 pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     // Validates the arguments before prompting or connecting.
-    let is_stream = args.input.stdin || args.input.stdin_from_command;
     let disks = disks::source(&args)?;
-    let (paths, gaps, urls) = if disks.is_some() {
-        Sources::default()
-    } else if is_stream {
-        (
-            vec![absolute(&Path::new("/").join(&args.input.stdin_filename).into_os_string())?],
-            Gaps::default(),
-            Vec::new(),
-        )
-    } else {
-        all_paths(&args, global)?
+    let (paths, gaps) = if disks.is_some() { Default::default() } else { all_paths(&args, global)? };
+    let mut options = Options { gaps, ..options(&args, global)? };
+    let opened = profile::open_any_key(global).await?;
+    if let Some(name) = &args.parent {
+        options.parent =
+            Parent::Snapshot(opened.whole()?.resolve(name.as_bytes(), &Filter::default()).await?.0.id);
+    }
+    let began_ms = opened.client().host().clock.now_ms();
+    options.utc_offset_min = zone::utc_offset_min(options.time_ms.unwrap_or(began_ms));
+    let backup = match &disks {
+        Some(disks) => Backup::of_disks(&opened, disks.clone()),
+        None => of_paths(&opened, paths, &args)?,
     };
-    let rename = args.recorded_as.as_deref().map(|path| Rename::new(&paths, path)).transpose()?;
+    let host_name = args.host.clone().filter(|name| !name.is_empty());
+    let backup = backup
+        .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
+    let meter = Arc::new(Meter::new(global, Work::Backup));
+    let saved = run_with_progress(&meter, backup.progress(meter.clone()).run_with_report()).await;
+    if let (Err(Exit { code: exit::INTERRUPTED, .. }), Some(disks)) = (&saved, &disks) {
+        disks::clean_up(disks, global).await;
+    }
+    Ok(report(saved?, &opened, began_ms, &meter, args.dry_run, global).await)
+}
+
+/// The options that follow from the flags alone.
+fn options(args: &BackupArgs, global: &Global) -> Result<Options, Exit> {
     let kind = match (args.kind, args.force) {
         (BackupKind::Full, _) | (_, true) => SnapshotKind::Full,
         (BackupKind::Incremental, _) => SnapshotKind::Incremental,
@@ -65,78 +73,57 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     if args.parent.is_some() && kind != SnapshotKind::Incremental {
         return Err(Exit::failure("--parent can only be used with --kind incremental"));
     }
-    let mut rules = rules(&args.exclusions, global)?;
-    if !is_stream && disks.is_none() && urls.is_empty() {
-        let recorded = rename.as_ref().map_or(&paths[..], |rename| std::slice::from_ref(&rename.recorded));
-        rules.exclude.extend(own_files::excludes(&paths, recorded, global));
-    }
-    let compression = args.compression.as_deref().map(parse_compression).transpose()?;
-    let group_by = args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?;
-    let time_ms = args.time.as_deref().map(parse_snapshot_time).transpose()?.flatten();
-    let opened = profile::open_any_key(global).await?;
-    let (client, policy) = (opened.client(), opened.policy());
-    let parent = match &args.parent {
-        Some(name) => {
-            Parent::Snapshot(opened.whole()?.resolve(name.as_bytes(), &Filter::default()).await?.0.id)
-        }
-        None => Parent::Newest(group_by),
-    };
-    let cache = cache::selected(global)?.map(|cache| cache.dir().to_owned());
-    let now_ms = client.host().clock.now_ms();
-    let options = backup::Options {
-        paths: rename.as_ref().map_or(paths, |rename| vec![rename.recorded.clone()]),
+    Ok(Options {
         kind,
-        host_name: args
-            .host
-            .clone()
-            .filter(|name| !name.is_empty())
-            .unwrap_or_else(|| disks.as_ref().map_or_else(local::host_name, DiskSource::host_name)),
         user: local::user_name(),
-        tags: args
-            .tag
-            .iter()
-            .map(|tag| tag.trim())
-            .filter(|tag| !tag.is_empty())
-            .map(str::to_owned)
-            .collect(),
-        utc_offset_min: zone::utc_offset_min(time_ms.unwrap_or(now_ms)),
-        compression,
-        rules,
-        parent,
+        tags: args.tag.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty()).map(Into::into).collect(),
+        rules: rules(&args.exclusions, global)?,
+        compression: args.compression.as_deref().map(parse_compression).transpose()?,
+        parent: Parent::Newest(args.group_by.parse().map_err(|e| Exit::failure(format!("--group-by: {e}")))?),
         trust: Trust { ctime: !args.ignore_ctime && !args.ignore_inode, inode: !args.ignore_inode },
-        time_ms,
-        gaps,
+        time_ms: args.time.as_deref().map(parse_snapshot_time).transpose()?.flatten(),
         skip_if_unchanged: args.skip_if_unchanged,
         image: args.image,
         dry_run: args.dry_run,
-        ..backup::Options::default()
-    };
-    let read = rename.as_ref().map_or(&options.paths[..], |rename| std::slice::from_ref(&rename.read));
-    let buckets = Arc::new(BucketSource::connect(&urls, &Environment::of_process()).await?);
-    let source: Arc<dyn Source> = match urls[..] {
-        [] => source(&args, client.host(), read)?,
-        _ => buckets.clone(),
-    };
-    let source = if let Some(rename) = &rename { rename.apply(source) } else { source };
-    let meter = Arc::new(Meter::new(global, Work::Backup));
-    let (summary, disks, freeze_error) = if let Some(disks) = &disks {
-        let saved = disks::back_up(disks, &opened, &options, cache.as_deref(), &meter, global).await?;
-        (saved.summary, saved.disks, saved.freeze_error)
-    } else {
-        let backup = opened.backup(&options, source.clone(), cache.as_deref(), meter.clone());
-        (run_with_progress(&meter, backup).await?, Vec::new(), None)
-    };
-    for (what, objects) in buckets.unsaved() {
+        ..Options::default()
+    })
+}
+
+/// A backup of files, buckets or a stream.
+fn of_paths(opened: &Access, paths: Vec<OsString>, args: &BackupArgs) -> Result<Backup, Exit> {
+    let mut backup = Backup::with_access(opened, paths).atime(args.with_atime).share_threads();
+    if let Some(path) = &args.recorded_as {
+        backup = backup.recorded_as(path);
+    }
+    if let Some(stream) = stream(args, opened.client().host())? {
+        backup = backup.source(stream);
+    }
+    Ok(backup)
+}
+
+/// Prints the outcome, and returns the exit code.
+async fn report(
+    saved: BackupReport,
+    opened: &Access,
+    began_ms: u64,
+    meter: &Meter,
+    dry_run: bool,
+    global: &Global,
+) -> u8 {
+    disks::warn_of_findings(&saved, global);
+    let BackupReport { summary, missing_sources, unsaved, disks, freeze_error, .. } = saved;
+    for (what, objects) in unsaved {
         terminal::warn(global, &format!("the {what} of {} cannot be saved", count(objects, "object")));
     }
-    let end = client.host().clock.now_ms();
+    let (client, policy) = (opened.client(), opened.policy());
+    let ended_ms = client.host().clock.now_ms();
     // The failures that the snapshot survives depend on which nodes are up now. The snapshot is
     // already saved, so an error is ignored. A put-only key does not query the status.
     let now = if opened.whole().is_ok() { client.status().await.ok() } else { None };
 
     let down = stores_down(client, now.as_ref(), summary.under_target, global).await;
     let stats = &summary.info.stats;
-    if stats.total_files + stats.others + stats.unreadable == 0 && !args.dry_run {
+    if stats.total_files + stats.others + stats.unreadable == 0 && !dry_run {
         terminal::warn(
             global,
             "the backup has no file: its paths are empty, or everything in them is excluded",
@@ -152,10 +139,10 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
             _ => format!("fewer losses than it should without {}", down.join(" and ")),
         },
         elapsed: meter.elapsed(),
-        dry_run: args.dry_run,
+        dry_run,
     };
     if global.json {
-        json::print(&outcome.json((now_ms, end), missing_sources(&options, stats, source.as_ref()).await));
+        json::print(&outcome.json((began_ms, ended_ms), missing_sources));
     } else if !global.quiet {
         print!("{}", outcome.text());
     }
@@ -174,12 +161,12 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
         terminal::warn(global, &text);
     }
     // Unreadable files take precedence, because repair does not fix them.
-    Ok(match (summary.info.stats.unreadable, summary.under_target) {
+    match (summary.info.stats.unreadable, summary.under_target) {
         _ if freeze_error.is_some() => exit::SOURCE_UNREADABLE,
         (1.., _) => exit::SOURCE_UNREADABLE,
         (0, 1..) => exit::UNDER_TARGET,
         (0, 0) => exit::OK,
-    })
+    }
 }
 
 /// The addresses of the stores that a backup had to do without, if the cluster is on this machine.
@@ -199,21 +186,6 @@ async fn stores_down(
     report.stores().iter().filter(|store| store.is_down()).map(|store| store.info.address.clone()).collect()
 }
 
-/// Counts the requested paths that yielded nothing, because they are missing or unreadable.
-async fn missing_sources(options: &backup::Options, stats: &SnapshotStats, source: &dyn Source) -> u64 {
-    if stats.unreadable == 0 || source.is_stream() {
-        return u64::from(stats.unreadable > 0);
-    }
-    let mut missing = options.gaps.count;
-    for path in &options.paths {
-        missing += u64::from(match source.stat(path).await {
-            Ok(found) => found.kind == FileKind::Dir && source.list(path).await.is_err(),
-            Err(_) => true,
-        });
-    }
-    missing
-}
-
 /// Expands the lists with wildcards. A directory that cannot be listed is recorded as a gap.
 fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Gaps), Exit> {
     let (mut expanded, mut gaps) = (Expanded::default(), Gaps::default());
@@ -229,12 +201,12 @@ fn expand_lists(files: &[PathBuf], global: &Global) -> Result<(Vec<OsString>, Ga
     Ok((expanded.paths, gaps))
 }
 
-/// The distinct paths of a backup, the gaps that are already known, and the URLs if they are buckets.
-type Sources = (Vec<Vec<u8>>, Gaps, Vec<ObjectUrl>);
-
-/// Collects the sources of the arguments and lists.
-fn all_paths(args: &BackupArgs, global: &Global) -> Result<Sources, Exit> {
+/// Collects the sources of the arguments and lists, with the gaps that are already known.
+fn all_paths(args: &BackupArgs, global: &Global) -> Result<(Vec<OsString>, Gaps), Exit> {
     let input = &args.input;
+    if input.stdin || input.stdin_from_command {
+        return Ok((vec![stream_path(args)], Gaps::default()));
+    }
     let (listed, gaps) = expand_lists(&input.files_from, global)?;
     let mut all = [args.paths.clone(), listed].concat();
     for file in &input.files_from_verbatim {
@@ -246,15 +218,17 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<Sources, Exit> {
     if all.is_empty() {
         return Err(Exit::failure("nothing to back up: no path in the lists exists"));
     }
-    let urls = ObjectUrl::parse_all(&all)?;
-    if !urls.is_empty() {
-        let paths: BTreeSet<Vec<u8>> = urls.iter().map(|url| url.path().into_bytes()).collect();
-        return Ok((paths.into_iter().collect(), gaps, urls));
+    if ObjectUrl::parse_all(&all)?.is_empty() {
+        warn_of_links_and_devices(
+            &all.iter().map(|path| absolute(path)).collect::<Result<Vec<_>, _>>()?,
+            args,
+            global,
+        );
     }
-    let mut paths = Vec::with_capacity(all.len());
-    for path in all {
-        paths.push(absolute(&path)?);
-    }
+    Ok((all, gaps))
+}
+
+fn warn_of_links_and_devices(paths: &[Vec<u8>], args: &BackupArgs, global: &Global) {
     let asked = || paths.iter().map(|path| Path::new(OsStr::from_bytes(path)));
     // A symlink that is an ancestor of another source path is followed.
     let is_ancestor = |link: &Path| asked().any(|path| path != link && path.starts_with(link));
@@ -276,9 +250,6 @@ fn all_paths(args: &BackupArgs, global: &Global) -> Result<Sources, Exit> {
             &format!("{} is a block device; give --image to back up its contents", device.display()),
         );
     }
-    let mut known = BTreeSet::new();
-    paths.retain(|path| known.insert(path.clone()));
-    Ok((paths, gaps, urls))
 }
 
 fn rules(args: &BackupExclusions, global: &Global) -> Result<Rules, Exit> {
@@ -334,11 +305,15 @@ fn parse_snapshot_time(text: &str) -> Result<Option<u64>, Exit> {
     }
 }
 
-/// Opens the source: the file system, standard input, or the output of a command.
-fn source(args: &BackupArgs, host: &Host, paths: &[Vec<u8>]) -> Result<Arc<dyn Source>, Exit> {
-    let stream = |stream, verdict| {
-        let path = paths.first().cloned().unwrap_or_default();
-        Arc::new(StreamSource::new(path, host.clock.now_ms(), stream, verdict))
+fn stream_path(args: &BackupArgs) -> OsString {
+    Path::new("/").join(&args.input.stdin_filename).into()
+}
+
+/// Opens standard input or the output of a command, if that is the source.
+fn stream(args: &BackupArgs, host: &Host) -> Result<Option<Arc<dyn Source>>, Exit> {
+    let path = absolute(&stream_path(args))?;
+    let stream = |stream, verdict| -> Option<Arc<dyn Source>> {
+        Some(Arc::new(StreamSource::new(path, host.clock.now_ms(), stream, verdict)))
     };
     if args.input.stdin {
         use std::os::fd::AsFd as _;
@@ -363,7 +338,5 @@ fn source(args: &BackupArgs, host: &Host, paths: &[Vec<u8>]) -> Result<Arc<dyn S
         };
         return Ok(stream(Box::pin(output), Box::pin(verdict)));
     }
-    let source = RealSource::new(host.compute.clone());
-    let source = if args.with_atime { source.with_atime() } else { source };
-    Ok(Arc::new(source.for_backup(paths, args.image)))
+    Ok(None)
 }

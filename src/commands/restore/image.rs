@@ -13,21 +13,7 @@ use farshore_client::nbd::{Export, NbdUrl};
 use farshore_core::units::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
 use std::sync::Arc;
-
-/// A mistyped device counts too. It would otherwise become a directory in `/dev`, which is in memory.
-pub(super) fn is_disk(target: &Path) -> bool {
-    let device = |path: &Path| path.metadata().ok().map(|file| file.dev());
-    let is_in_dev = || {
-        target.starts_with("/dev")
-            && !target.starts_with("/dev/shm")
-            && target.ancestors().find_map(device) == device("/dev".as_ref())
-    };
-    NbdUrl::is_url(target)
-        || target.metadata().map_or_else(|_| is_in_dev(), |file| file.file_type().is_block_device())
-}
 
 pub(super) async fn run(repository: &Repository, args: &RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let (snapshot, path) = select_image(repository, &args.snapshot, args.filter.clone()).await?;

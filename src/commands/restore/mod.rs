@@ -2,7 +2,6 @@
 
 mod image;
 mod summary;
-mod target;
 
 use crate::args::{Global, OverwriteMode, PathSelection, RestoreArgs};
 use crate::context::filter::filter_with_default_host;
@@ -12,19 +11,16 @@ use crate::exit::{self, Exit};
 use crate::output::entry::size;
 use crate::output::json;
 use crate::output::progress::{Meter, Work};
-use crate::output::terminal::warn;
 use crate::output::text::count;
-use crate::up::local::OwnFiles;
-use farshore_client::files::TargetOptions;
+use farshore_client::files::{TargetOptions, WriteMode};
+use farshore_client::image::BlockTarget;
 use farshore_client::list::{ListedEntry, Snapshot, Spec};
 use farshore_client::pattern::Pattern;
 use farshore_client::restore::{Options, Overwrite, Select, Verified};
-use farshore_client::{Repository, RestorePlan};
-use std::path::Path;
+use farshore_client::{Repository, Restore, RestorePlan};
 use std::pin::pin;
 use std::sync::Arc;
 use summary::Outcome;
-use target::Target;
 
 /// Runs `farshore restore`.
 pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
@@ -42,9 +38,9 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
             "--verify requires --overwrite always or if-changed: files that are kept may differ from the snapshot",
         ));
     }
-    let mut select =
+    let select =
         select(&args.selection, &Spec::parse(args.snapshot.as_bytes()).path.unwrap_or_default(), global)?;
-    if image::is_disk(&args.target) {
+    if BlockTarget::is_disk(&args.target) {
         if select != Select::default()
             || args.delete
             || matches!(overwrite, Overwrite::IfNewer | Overwrite::Never)
@@ -55,14 +51,6 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         }
         return Box::pin(image::run(&open(&args, global).await?, &args, global)).await;
     }
-    let own = OwnFiles::find(global);
-    if args.delete && !own.is_complete {
-        return Err(Exit::failure(
-            "--delete could remove the cluster's own stores, because up.toml cannot be read or a store does not \
-             answer; restore without it",
-        ));
-    }
-    select.exclude.extend(own_files(&own, &args.target, global));
     let mut target_options = TargetOptions::default();
     target_options.in_place = args.in_place;
     target_options.xattr_filter = patterns::xattr_filter(&args.selection)?;
@@ -72,18 +60,21 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
     let dry_run = args.dry_run;
     let delete = args.delete;
     let options = Options { root, select, overwrite, delete, dry_run, ..Options::default() };
-    let target = Target::open(&args, target_options, &repository, &snapshot, &options).await?;
+    let mode =
+        WriteMode { sparse: args.sparse, keep_begun: args.resume, owners_by_name: args.ownership_by_name };
     let meter = Arc::new(Meter::new(global, Work::Restore));
+    let restore = Restore::new(&repository, &snapshot, &args.target)
+        .options(|all, how| (*all, *how) = (options.clone(), mode))
+        .target_options(target_options)
+        .share_threads()
+        .progress(meter.clone());
+    let restore = restore.open().await.inspect_err(|_| meter.finish())?;
     if options.root.is_none() && options.select == Select::default() {
         meter.set_snapshot_totals(&snapshot.info.stats);
     }
     let work = async {
-        let summary = target.restore(&repository, &snapshot, &options, &*meter).await?;
-        let verified = if args.verify && !dry_run {
-            Some(target.verify(&repository, &snapshot, &options, &*meter).await?)
-        } else {
-            None
-        };
+        let summary = restore.run().await?;
+        let verified = if args.verify && !dry_run { Some(restore.verify().await?) } else { None };
         Ok((summary, verified))
     };
     let counted = async {
@@ -94,7 +85,7 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         }
     };
     let result = run_with_progress(&meter, counted).await;
-    target.clean_up().await;
+    restore.clean_up().await;
     let (summary, verified) = result?;
     let plan =
         if dry_run { Some(RestorePlan::new(repository.client(), summary.clone()).await?) } else { None };
@@ -160,21 +151,6 @@ async fn open(args: &RestoreArgs, global: &Global) -> Result<Repository, Exit> {
             profile::open_with(global, profile::connect(global).await?.avoiding(regions).await?).await
         }
     }
-}
-
-/// Patterns for the cluster's own files in the target. A snapshot lacks them, so `--delete` would
-/// otherwise remove the backups themselves.
-fn own_files(own: &OwnFiles, target: &Path, global: &Global) -> Vec<Pattern> {
-    let own = own.in_target(target);
-    if !own.is_empty() && !global.quiet {
-        warn(
-            global,
-            &format!("the cluster's own stores and state in {} are left as they are", target.display()),
-        );
-    }
-    own.iter()
-        .map(|path| Pattern::exactly(Path::new("/").join(path).as_os_str().as_encoded_bytes()))
-        .collect()
 }
 
 fn select(selection: &PathSelection, root: &[u8], global: &Global) -> Result<Select, Exit> {

@@ -1,7 +1,6 @@
 //! Restores to a directory on this machine, after a preview of what that would overwrite.
 
 use super::location::Location;
-use crate::context::files::own_or_given_dir;
 use crate::output::entry::file_name;
 use crate::ui::console::Console;
 use crate::ui::failure::{Failure, Result};
@@ -40,7 +39,6 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
 
 pub async fn start(console: &Console, form: &Query) -> Result<Link> {
     let (at, target) = (Location::resolve(console, form).await?, target(form)?);
-    own_or_given_dir(&target, at.entry.as_ref().map(|entry| entry.meta.uid))?;
     let subject = format!("{} to {}", visible(at.path()), visible(target.as_os_str().as_bytes()));
     let restore = restore(&at, &target, form);
     let work = |task: Arc<Task>| async move { restore.progress(task).run().await.map(Outcome::Restored) };

@@ -1,32 +1,34 @@
-//! `--as`: a source that shows the tree at one path under another.
+//! A source that shows the tree at one path under another.
 
-use crate::context::paths::absolute;
-use crate::exit::Exit;
-use crate::output::terminal::display_path;
+use crate::error::{Error, Result};
+use crate::files::real_source::absolute;
+use crate::files::source::join;
+use crate::files::{FileKind, Listed, Listing, Meta, Opened, Source, Stat};
 use async_trait::async_trait;
-use farshore_client::files::source::join;
-use farshore_client::files::{FileKind, Listed, Listing, Meta, Opened, Source, Stat};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 /// The path that a backup reads, and the one that it records.
 #[derive(Clone)]
-pub struct Rename {
-    pub read: Vec<u8>,
+pub(super) struct Rename {
+    read: Vec<u8>,
     pub recorded: Vec<u8>,
 }
 
 impl Rename {
-    /// Checks `--as` against the paths to back up.
-    pub fn new(paths: &[Vec<u8>], recorded: &Path) -> Result<Self, Exit> {
+    /// Checks `recorded` against the paths to back up.
+    pub fn new(paths: &[Vec<u8>], recorded: &Path) -> Result<Self> {
         let [read] = paths else {
-            return Err(Exit::failure("--as needs exactly one path to back up; run a backup for each"));
+            return Err(Error::Invalid(
+                "--as needs exactly one path to back up; run a backup for each".into(),
+            ));
         };
         if !recorded.is_absolute() {
-            return Err(Exit::failure(format!("--as must be an absolute path: {}", recorded.display())));
+            return Err(Error::Invalid(format!("--as must be an absolute path: {}", recorded.display())));
         }
-        Ok(Rename { read: read.clone(), recorded: absolute(recorded.as_os_str())? })
+        let failed = |error| Error::local(recorded.display().to_string(), error);
+        Ok(Rename { read: read.clone(), recorded: absolute(recorded.as_os_str()).map_err(failed)? })
     }
 
     /// Wraps a source that has the path to read.
@@ -77,7 +79,9 @@ impl Renamed {
             _ if recorded == b"/" => Err(io::Error::other("only a directory can be recorded as /")),
             _ => Ok(stat),
         });
-        let named = |e: io::Error| io::Error::new(e.kind(), format!("read from {}: {e}", display_path(read)));
+        let named = |e: io::Error| {
+            io::Error::new(e.kind(), format!("read from {}: {e}", String::from_utf8_lossy(read)))
+        };
         stat.inspect(|stat| _ = self.dev.set(stat.meta.dev)).map_err(named)
     }
 }
@@ -127,6 +131,11 @@ impl Source for Renamed {
     async fn is_mount_point(&self, path: &[u8]) -> bool {
         let Ok(path) = self.rename.to_read(path) else { return false };
         self.inner.is_mount_point(&path).await
+    }
+
+    async fn is_own(&self, path: &[u8], depth: usize) -> bool {
+        let Ok(path) = self.rename.to_read(path) else { return false };
+        self.inner.is_own(&path, depth).await
     }
 
     async fn stat(&self, path: &[u8]) -> io::Result<Stat> {

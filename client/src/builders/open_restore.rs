@@ -1,0 +1,63 @@
+//! A restore whose directory or bucket is open.
+
+use crate::bucket::BucketTarget;
+use crate::client::Repository;
+use crate::error::Result;
+use crate::files::RealTarget;
+use crate::list::Snapshot;
+use crate::progress::Progress;
+use crate::restore::{Options, Summary, Verified};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long an interrupted restore tries to abort its upload.
+const CLEAN_UP_WAIT: Duration = Duration::from_secs(10);
+
+/// A restore that can be run, verified and cleaned up after; see [`Restore::open`](crate::Restore::open).
+#[non_exhaustive]
+pub struct OpenRestore {
+    pub(super) repository: Repository,
+    pub(super) snapshot: Snapshot,
+    pub(super) options: Options,
+    pub(super) target: Destination,
+    pub(super) progress: Arc<dyn Progress>,
+}
+
+pub(super) enum Destination {
+    Directory(RealTarget),
+    Bucket(Box<BucketTarget>),
+}
+
+impl OpenRestore {
+    /// Restores as [`Restore::run`](crate::Restore::run) does.
+    pub async fn run(&self) -> Result<Summary> {
+        let OpenRestore { repository, snapshot, options, target, progress } = self;
+        match target {
+            Destination::Directory(target) => {
+                repository.restore(snapshot, options, target, &**progress).await
+            }
+            Destination::Bucket(target) => {
+                repository.restore_to_bucket(snapshot, options, target, &**progress).await
+            }
+        }
+    }
+
+    /// Reads the restored files back, and compares them with the snapshot.
+    pub async fn verify(&self) -> Result<Verified> {
+        let OpenRestore { repository, snapshot, options, target, progress } = self;
+        match target {
+            Destination::Directory(target) => repository.verify(snapshot, options, target, &**progress).await,
+            Destination::Bucket(target) => {
+                repository.verify_bucket(snapshot, options, target, &**progress).await
+            }
+        }
+    }
+
+    /// Removes what a cancelled run has left in a bucket.
+    pub async fn clean_up(&self) {
+        if let Destination::Bucket(target) = &self.target {
+            // The next restore of that object removes what is left.
+            let _ = tokio::time::timeout(CLEAN_UP_WAIT, target.abort_upload()).await;
+        }
+    }
+}
