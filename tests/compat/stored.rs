@@ -12,8 +12,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Where the cluster was when it was recorded.
 const RECORDED_HOME: &str = "/tmp/farshore-compat";
+const SETUP_DIR: &str = ".local/share/farshore/cluster";
 
-/// The first release recorded a `dev` cluster. Later ones record `up` with its stores.
+/// The first release recorded a `dev` cluster, and the second `up` with its stores. Later ones record
+/// the home of `setup`. `up` runs that too, because a start on demand would not get the shifted clock.
 enum Cluster {
     Dev(Dev),
     Up(Up),
@@ -36,9 +38,10 @@ impl Stored {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
         let (library, shift) = (bad_machine(home), (recorded + 60 - now).to_string());
         let vars = [("LD_PRELOAD", library.as_str()), ("BAD_CLOCK_S", shift.as_str())];
-        let (cluster, dir) = if home.join("up").exists() {
-            relocate_up(home);
-            (Cluster::Up(Up::start_where(home, "up", &[], &vars)), home.join("up"))
+        let up = ["up", SETUP_DIR].into_iter().find(|name| home.join(name).exists());
+        let (cluster, dir) = if let Some(name) = up {
+            relocate_up(home, &home.join(name));
+            (Cluster::Up(Up::start_where(home, name, &[], &vars)), home.join(name))
         } else {
             relocate_dev(home);
             (Cluster::Dev(Dev::start_where(&home.join("dev"), &[], &vars)), home.join("dev"))
@@ -96,6 +99,22 @@ impl Stored {
         }
     }
 
+    /// Runs the recorded jobs with nothing but the home: its defaults, passphrase and history.
+    fn runs_jobs(&self) {
+        for path in entries(&self.home.join(".config/farshore")) {
+            let text = fs::read_to_string(&path).unwrap();
+            fs::write(path, text.replace(RECORDED_HOME, self.home.to_str().unwrap())).unwrap();
+        }
+        for job in ["notes", "many"] {
+            let mut command = farshore();
+            command.env_clear().env("HOME", &self.home).envs(self.env[..2].to_vec());
+            passed(command.args(["schedule", "run", job]).output().unwrap());
+        }
+        assert!(self.home.join(".local/state/farshore/jobs/agent/runs/notes/2.json").exists());
+        let found = self.ok(&["-r", "jobs", "find", "notes/*"]);
+        assert!(found.matches("notes/kept").count() == 2 && !found.contains("draft.tmp"), "{found}");
+    }
+
     /// A copy of the last recorded tree with one more file, and without the pipe, which `diff` rejects.
     fn new_tree(&self, name: &str) -> String {
         let tree = self.home.join("trees").join(name);
@@ -151,8 +170,8 @@ fn relocate_dev(home: &Path) {
 }
 
 /// Like [`relocate_dev`]. `up` generates the rest of the configuration from `up.toml`.
-fn relocate_up(home: &Path) {
-    let (path, mut ports) = (home.join("up/up.toml"), Vec::new());
+fn relocate_up(home: &Path, dir: &Path) {
+    let (path, mut ports) = (dir.join("up.toml"), Vec::new());
     let text = fs::read_to_string(&path).unwrap().replace(RECORDED_HOME, home.to_str().unwrap());
     let moved = |line: &str| match line.split_once(" = ") {
         Some((key @ ("port" | "http_port"), _)) => {
@@ -162,7 +181,7 @@ fn relocate_up(home: &Path) {
         _ => format!("{line}\n"),
     };
     fs::write(path, text.lines().map(moved).collect::<String>()).unwrap();
-    for link in entries(&home.join("up/nodes")).iter().map(|node| node.join("data/shards")) {
+    for link in entries(&dir.join("nodes")).iter().map(|node| node.join("data/shards")) {
         let target = home.join(fs::read_link(&link).unwrap().strip_prefix(RECORDED_HOME).unwrap());
         fs::remove_file(&link).unwrap();
         std::os::unix::fs::symlink(target, link).unwrap();
@@ -176,7 +195,9 @@ fn what_a_release_stored_opens_whole_and_takes_new_backups() {
         let stored = Stored::open(&release, work.path());
         stored.restores(&["first", "locked", "put-only"]);
         failed(stored.command().args(["forget", &stored.snapshots()[1].0]).output().unwrap(), 16, "locked");
-        let trash: Vec<Value> = serde_json::from_str(&stored.ok(&["undelete", "--json"])).unwrap();
+        let mut trash: Vec<Value> = serde_json::from_str(&stored.ok(&["undelete", "--json"])).unwrap();
+        // The original of a rewritten snapshot is there too.
+        trash.retain(|snapshot| snapshot["tags"][0] != "first");
         assert_eq!(trash.len(), 1, "{trash:?}");
         stored.ok(&["undelete", trash[0]["id"].as_str().unwrap()]);
 
@@ -192,6 +213,9 @@ fn what_a_release_stored_opens_whole_and_takes_new_backups() {
         assert!(added.status.success(), "{added:?}");
         assert_eq!(put_only(&["snapshots"]).status.code(), Some(16));
 
+        if work.path().join(SETUP_DIR).exists() {
+            stored.runs_jobs();
+        }
         stored.ok(&["prune"]);
         stored.restores(&["first", "locked", "forgotten", "put-only", "new", "new-put-only"]);
         stored.ok(&["check", "--read-data"]);
