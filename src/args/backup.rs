@@ -156,6 +156,9 @@ pub struct DiskArgs {
     /// With an NBD address, read only what this dirty bitmap marks; it must cover every write since the last run
     #[arg(long, value_name = "NAME", requires = "image", conflicts_with = "qmp")]
     pub bitmap: Option<String>,
+    /// Use the bitmap even if it may belong to a backing file, as with libvirt or a remote server
+    #[arg(long, requires = "bitmap", conflicts_with = "qmp")]
+    pub trust_bitmap: bool,
 }
 
 impl BackupArgs {

@@ -44,6 +44,9 @@ pub struct RestoreArgs {
     /// copy. An interrupted restore leaves such a file partly old
     #[arg(long)]
     pub in_place: bool,
+    /// Write an image to a disk although only one of them is in a format such as qcow2
+    #[arg(long)]
+    pub ignore_format: bool,
     /// Restore runs of zeros as holes
     #[arg(long)]
     pub sparse: bool,

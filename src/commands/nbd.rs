@@ -34,6 +34,12 @@ pub async fn run(args: NbdArgs, global: &Global) -> Result<u8, Exit> {
     let repository = profile::open_for_transfer(global).await?;
     let (snapshot, path) = select_image(&repository, &args.image, args.filter.clone()).await?;
     let image = repository.open_image(&snapshot, &path, Arc::new(Notices(global.clone()))).await?;
+    if let Ok(Some(format)) = image.container_format().await {
+        warn(
+            global,
+            &format!("this is a file in {format} format, and is served as such; do not use it as a raw disk"),
+        );
+    }
     let serving = async {
         let (listener, url) = Listener::bind(&args).await?;
         let (id, time, size) = (snapshot.id.short(), zone::time(snapshot.info.time_ms), Bytes(image.size()));

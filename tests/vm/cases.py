@@ -12,13 +12,13 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from vm import backup_cases, restore_cases
+from vm import backup_cases, harm_cases, restore_cases
 from vm.machine import Machine
 from vm.user import new_user
 
 CASES = {
     name.removeprefix("case_"): case
-    for module in [backup_cases, restore_cases]
+    for module in [backup_cases, harm_cases, restore_cases]
     for name, case in inspect.getmembers(module)
     if name.startswith("case_")
 }

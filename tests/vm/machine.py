@@ -39,9 +39,9 @@ class Machine(Daemon):
         assert_incremental(self.back_up(*flags))
 
     @contextlib.contextmanager
-    def held_backup(self):
+    def held_backup(self, *flags):
         """Yields a backup that has its frozen view but has read nothing, and its relay."""
-        command = ["backup", "--qmp", self.qmp_socket, "--nbd-socket"]
+        command = ["backup", *flags, "--qmp", self.qmp_socket, "--nbd-socket"]
         with Relay(self.nbd_socket, 0) as relay, self.user.start(*command, relay.path) as backup:
             relay.wait_until_holding(backup)
             yield backup, relay

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import socket
 import socketserver
 import threading
@@ -66,6 +67,15 @@ class Relay(Peer):
         for stream in [client, server]:
             with contextlib.suppress(OSError):
                 stream.shutdown(socket.SHUT_RDWR)
+
+
+class OldMonitor(Relay):
+    """Relays to a monitor, and presents its QEMU as version 7."""
+
+    def relay_replies(self, server, client):
+        with contextlib.suppress(OSError):
+            for line in server.makefile("rb"):
+                client.sendall(re.sub(rb'"major": \d+', b'"major": 7', line))
 
 
 class GuestAgent(Peer):

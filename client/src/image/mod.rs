@@ -1,5 +1,6 @@
 //! A file of a snapshot as a disk: served over NBD, or written to a block device.
 
+pub(crate) mod format;
 mod restore;
 mod target;
 
@@ -67,6 +68,12 @@ impl Repository {
 }
 
 impl Image {
+    /// The name of its format, such as `qcow2`, unless it is a raw disk.
+    pub async fn container_format(&self) -> Result<Option<&'static str>> {
+        let end = self.size.min(format::HEAD_BYTES);
+        Ok(format::container_of(&self.cache.read(&self.content, self.size, 0..end, end).await?.concat()))
+    }
+
     async fn extent(&self, range: &Range<u64>) -> Result<(u64, bool)> {
         let mut chunks = ContentIter::at(self.cache.clone(), &self.content, range.start).await?;
         let is_zero = chunks.next().await?.is_some_and(|chunk| chunk.id == self.zeros);

@@ -1,6 +1,7 @@
 //! Makes a disk equal to an image: compare → fetch → write. Only chunks that differ are fetched, and only
 //! their differing blocks are written, so running it again resumes it.
 
+use super::format::{HEAD_BYTES, container_of};
 use super::{BlockTarget, Image};
 use crate::error::{Error, Result};
 use crate::fetch::unknown;
@@ -32,13 +33,17 @@ type Batch = Vec<(Placed, Bytes)>;
 
 impl Image {
     /// Writes the image to the start of a disk, and flushes it. A dry run only compares them. Fails
-    /// before any write if the disk is smaller. After an error the disk is partly old.
+    /// before any write if the disk is smaller, or if only one of them is in a format such as qcow2; see
+    /// [`BlockTarget::ignore_format`]. After an error the disk is partly old.
     pub async fn restore(&self, target: &mut BlockTarget, dry_run: bool) -> Result<Written> {
         if target.size < self.size {
             let (name, has, needs) = (&target.name, target.size, self.size);
             return Err(Error::Invalid(format!(
                 "{name} is smaller than the image, and was not changed: it has {has} of {needs} bytes"
             )));
+        }
+        if target.checks_format && self.size > 0 {
+            self.check_format(target).await?;
         }
         let (mut chunks, mut done) =
             (ContentIter::new(self.cache.clone(), &self.content), Written::default());
@@ -54,6 +59,22 @@ impl Image {
             }
         }
         target.flush().await.map(|()| done)
+    }
+
+    /// A guest cannot use a qcow2 file that is written to its disk, nor QEMU a raw disk in place of one.
+    async fn check_format(&self, target: &mut BlockTarget) -> Result<()> {
+        let found = container_of(&target.read(0, target.size.min(HEAD_BYTES) as u32).await?);
+        let (saved, next) = match self.container_format().await? {
+            saved if saved == found => return Ok(()),
+            Some(saved) => (saved, "restore the image as a file, into a directory"),
+            None => ("raw", "export the disk inside the target with qemu-nbd"),
+        };
+        Err(Error::Invalid(format!(
+            "{} was not changed, because the saved image's format is {saved} and the target's is {}; {next}, or give \
+             --ignore-format to write its bytes as they are",
+            target.name,
+            found.unwrap_or("raw")
+        )))
     }
 
     /// Returns an empty batch at the end of the image.

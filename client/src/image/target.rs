@@ -21,6 +21,7 @@ const MAP_BLOCK_BYTES: u32 = 1 << 20;
 pub struct BlockTarget {
     pub(super) name: String,
     pub(super) size: u64,
+    pub(super) checks_format: bool,
     disk: Disk,
 }
 
@@ -53,7 +54,7 @@ impl BlockTarget {
             )),
             _ => Error::local(format!("open {name}"), error),
         })?;
-        Ok(BlockTarget { name, size, disk: Disk::Device(Arc::new(file), host.clone()) })
+        Ok(BlockTarget { name, size, checks_format: true, disk: Disk::Device(Arc::new(file), host.clone()) })
     }
 
     /// Connects to a writable export.
@@ -64,7 +65,17 @@ impl BlockTarget {
             return Err(Error::Invalid(format!("{url} is read-only")));
         }
         let data = nbd.data_blocks(MAP_BLOCK_BYTES).await.map_err(failed)?;
-        Ok(BlockTarget { name: url.to_string(), size: nbd.size, disk: Disk::Export(nbd, data) })
+        Ok(BlockTarget {
+            name: url.to_string(),
+            size: nbd.size,
+            checks_format: true,
+            disk: Disk::Export(nbd, data),
+        })
+    }
+
+    /// Lets it take an image in any format, as an empty logical volume that is to hold a qcow2 image must.
+    pub fn ignore_format(&mut self) {
+        self.checks_format = false;
     }
 
     /// Disconnects.

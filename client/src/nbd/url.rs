@@ -28,6 +28,11 @@ enum Server {
 }
 
 impl NbdUrl {
+    /// The server's Unix socket, if it has one.
+    pub(crate) fn socket(&self) -> Option<&PathBuf> {
+        if let Server::Unix(socket) = &self.server { Some(socket) } else { None }
+    }
+
     /// Whether a text is meant as such a URL, even if it is not a valid one.
     pub fn is_url(text: impl AsRef<OsStr>) -> bool {
         let text = text.as_ref().to_string_lossy().trim_start().to_ascii_lowercase();

@@ -5,19 +5,18 @@
 
 use super::drives::{Bitmap, Drive, nodes};
 use super::qmp::{COMMAND_WAIT, Qmp};
+use super::scratch::{self, Scratch};
+use super::{handover, watchdog};
 use crate::backup::disks::{Disk, FrozenView, FullRead};
 use crate::error::{Error, Result};
-use crate::nbd::{self, NbdUrl};
+use crate::nbd::NbdUrl;
 use async_trait::async_trait;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::PathBuf;
 use std::time::Duration;
-use tempfile::TempPath;
-use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
 
 const PREFIX: &str = "farshore-";
@@ -32,8 +31,8 @@ pub struct Machine {
     pub disks: Vec<String>,
     /// The socket of the guest agent, which then freezes the guest's file systems.
     pub guest_agent: Option<PathBuf>,
-    /// Where QEMU keeps the blocks that the guest overwrites during the backup. If it fills up, the
-    /// guest's writes fail. The default is `/var/tmp`.
+    /// Where QEMU keeps the blocks that the guest overwrites during the backup. The backup fails
+    /// before it is full. The default is `/var/tmp`.
     pub scratch_dir: PathBuf,
     /// The socket of QEMU's NBD server, if it runs one already.
     pub nbd_socket: Option<PathBuf>,
@@ -98,10 +97,10 @@ fn node_name(role: &str, number: usize) -> String {
 
 impl Fleecing<'_> {
     /// Does all that can be done before the guest is frozen.
-    pub async fn prepare(&self) -> Result<Vec<Disk>> {
-        let (socket, mut disks) = (self.start_server().await?, Vec::new());
+    pub async fn prepare(&self) -> Result<(Vec<Disk>, Vec<Scratch>)> {
+        let (socket, mut disks, mut files) = (self.start_server().await?, Vec::new(), Vec::new());
         for (number, drive) in self.drives.iter().enumerate() {
-            self.add_overlay(number, drive).await?;
+            files.push(self.add_overlay(number, drive).await?);
             let url = NbdUrl::unix(socket.clone(), self.object_id(number));
             disks.push(Disk {
                 name: drive.name.clone(),
@@ -110,7 +109,34 @@ impl Fleecing<'_> {
                 next_bitmap: self.id,
             });
         }
-        Ok(disks)
+        scratch::reserve(&mut files).map_err(|error| self.out_of_space(error))?;
+        Ok((disks, files))
+    }
+
+    /// Runs `work`, which starts the jobs, and then removes them. A watchdog cancels them at once if the
+    /// scratch space runs short, or if this future or process ends early.
+    pub async fn guarded<T>(&self, files: Vec<Scratch>, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let cancel = |number| json!({"execute": "job-cancel", "arguments": {"id": self.object_id(number)}});
+        let mut watchdog =
+            watchdog::start(self.qmp.socket().await?, &Vec::from_iter((0..files.len()).map(cancel)))?;
+        let mut shortage = scratch::monitor(files, watchdog.stdin.take());
+        let done = tokio::select! {
+            biased;
+            error = &mut shortage => Err(self.out_of_space(error.unwrap_or_else(io::Error::other))),
+            done = work => done,
+        };
+        if clean_up(&self.qmp, self.machine).await.is_ok() {
+            let _ = watchdog.kill().await;
+        }
+        done
+    }
+
+    fn out_of_space(&self, error: io::Error) -> Error {
+        let dir = self.machine.scratch_dir.display();
+        let what = format!(
+            "the backup was stopped before the guest's writes could fail; give a --scratch-dir with more free space than {dir}"
+        );
+        Error::local(what, error)
     }
 
     /// Starts the new bitmaps and the jobs of all disks at one instant. The old bitmaps are copied and
@@ -178,49 +204,24 @@ impl Fleecing<'_> {
             return Ok(socket.clone());
         }
         let path = self.machine.own_socket();
-        let started = self
-            .qmp
-            .execute("nbd-server-start", json!({"addr": {"type": "unix", "data": {"path": path}}}))
-            .await;
-        started.map_err(|why| {
-            Error::Invalid(format!(
-                "{why}; if it runs an NBD server already, give its socket with --nbd-socket"
-            ))
-        })?;
-        Ok(path.into())
+        handover::start_server(&self.qmp, &path).await.map(|()| path.into())
     }
 
-    async fn add_overlay(&self, number: usize, drive: &Drive) -> Result<()> {
-        let (file, job) = (node_name("file", number), node_name("create", number));
-        let failed = |error| {
-            Error::local(format!("create a file for QEMU in {}", self.machine.scratch_dir.display()), error)
-        };
-        // It is unlinked once QEMU has it open, so its space is freed however QEMU ends.
-        let scratch = self.scratch_file().map_err(failed)?;
-        self.qmp
-            .execute(
-                "blockdev-add",
-                json!({"driver": "file", "node-name": file, "filename": scratch.to_string_lossy()}),
-            )
-            .await?;
-        drop(scratch);
+    async fn add_overlay(&self, number: usize, drive: &Drive) -> Result<Scratch> {
+        let (file, job, dir) =
+            (node_name("file", number), node_name("create", number), &self.machine.scratch_dir);
+        let scratch = handover::add_file(&self.qmp, dir, &file).await?;
         let options = json!({"driver": "qcow2", "file": file, "size": drive.node.image.virtual_size});
         self.qmp.execute("blockdev-create", json!({"job-id": job, "options": options})).await?;
         if let Some(why) = end_jobs(&self.qmp).await? {
-            return Err(failed(io::Error::other(why)));
+            return Err(Error::local(
+                format!("create a file for QEMU in {}", dir.display()),
+                io::Error::other(why),
+            ));
         }
         let view = json!({"driver": "qcow2", "node-name": node_name("view", number), "file": file, "backing": drive.node.node_name});
-        self.qmp.execute("blockdev-add", view).await
-    }
-
-    fn scratch_file(&self) -> io::Result<TempPath> {
-        let file = tempfile::Builder::new()
-            .prefix(PREFIX)
-            .tempfile_in(std::path::absolute(&self.machine.scratch_dir)?)?;
-        if self.qmp.uid != 0 && self.qmp.uid != file.as_file().metadata()?.uid() {
-            fchown(&file, Some(self.qmp.uid), None)?;
-        }
-        Ok(file.into_temp_path())
+        self.qmp.execute("blockdev-add", view).await?;
+        Ok(Scratch::new(scratch, drive.node.image.virtual_size))
     }
 
     /// This chain's bitmaps on a disk. A run that was killed leaves one more.
@@ -287,12 +288,7 @@ pub(super) async fn clean_up(qmp: &Qmp, machine: &Machine) -> Result<()> {
             wait.after(qmp.execute("blockdev-del", json!({"node-name": node.node_name})).await).await?;
         }
     }
-    // QEMU cannot be asked where its server listens, and another program's server must stay.
-    if let Ok(probe) = UnixStream::connect(machine.own_socket()).await {
-        nbd::abort(probe).await;
-        qmp.execute("nbd-server-stop", json!({})).await?;
-    }
-    Ok(())
+    handover::stop_server(qmp, &machine.own_socket()).await
 }
 
 /// Waits until no job is left, and returns the error of one that has failed.

@@ -1,23 +1,19 @@
 //! Freezes the guest's file systems through its agent, and makes sure that they are thawed.
 
 use super::qmp::{GREETING_WAIT, Qmp};
+use super::watchdog;
 use crate::error::{Error, Result};
 use crate::progress::{Event, Progress};
 use serde_json::json;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
-use std::process::Stdio;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::time::timeout;
 
 const THAW: &str = "guest-fsfreeze-thaw";
-/// Thaws the guest once its input closes, as it does when this process is killed. Its output is the
-/// agent's socket, which it keeps open until QEMU has passed the command on.
-const WATCHDOG: &str =
-    r#"trap '' HUP INT TERM; read -r _; echo '{"execute":"guest-fsfreeze-thaw"}'; sleep 5"#;
 
 /// A connection to a guest agent.
 pub(super) struct Guest {
@@ -71,15 +67,8 @@ impl Guest {
         Ok(Guest { socket: stream.as_fd().try_clone_to_owned()?, agent: Qmp::new(stream, peer)? })
     }
 
-    /// Starts the watchdog in a process group of its own. Dropping it thaws the guest too.
+    /// Starts a watchdog that thaws the guest.
     fn guard(self) -> Result<(Qmp, Child)> {
-        let mut command = Command::new("/bin/sh");
-        command
-            .args(["-c", WATCHDOG])
-            .stdin(Stdio::piped())
-            .stdout(self.socket)
-            .stderr(Stdio::null())
-            .process_group(0);
-        Ok((self.agent, command.spawn().map_err(|error| Error::local("start /bin/sh as a watchdog", error))?))
+        Ok((self.agent, watchdog::start(self.socket, &[json!({"execute": THAW})])?))
     }
 }

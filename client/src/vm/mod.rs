@@ -18,7 +18,11 @@ mod drives;
 mod export;
 mod fleecing;
 mod guest;
+mod handover;
+mod hazards;
 mod qmp;
+mod scratch;
+mod watchdog;
 
 pub use crate::backup::disks::{DiskReport, FullRead};
 pub use export::ExportSource;
@@ -74,8 +78,8 @@ impl DiskSource {
     /// Saves each disk as `/NAME`, whatever `options.paths` says. An empty host name stands for
     /// [`Self::host_name`]. A put-only key remembers its last run in `cache`.
     ///
-    /// If this is cancelled, the guest is thawed, but QEMU copies overwritten blocks to a scratch file
-    /// until [`Machine::clean_up`] or the next backup.
+    /// If this is cancelled, the guest is thawed and QEMU stops copying its blocks. The scratch files
+    /// stay until [`Machine::clean_up`] or the next backup.
     pub async fn back_up(
         &self,
         to: &Access,
@@ -108,18 +112,27 @@ impl Job<'_> {
         let qmp = machine.connect().await?;
         let guest = guest::connect(machine.guest_agent.as_deref(), &*self.progress).await;
         fleecing::clean_up(&qmp, machine).await?;
+        hazards::check_io_threads(&qmp).await?;
+        if hazards::has_tpm(&qmp).await {
+            self.notify(
+                "the state of the machine's TPM is not saved; keep the recovery keys of its encrypted disks",
+            );
+        }
         let drives = drives::select(&qmp, &machine.disks).await?;
         let ctx = self.context(drives.iter().map(|drive| drive.name.clone()).collect()).await?;
         // Each repository and group has its own bitmaps, so that two jobs do not rotate each other's.
         let chain = hex(&ctx.keys.group(&self.options.host_name, &self.options.paths)[..4]);
         let fleecing = &Fleecing { qmp, machine, drives, chain, id };
         let saved = async {
-            let disks = fleecing.prepare().await?;
-            let (frozen, freeze_error) = guest::while_frozen(guest, fleecing.freeze()).await;
-            freeze_error.iter().filter(|_| frozen.is_err()).for_each(|text| self.notify(text));
-            frozen?;
-            fleecing.export().await?;
-            Ok(DiskBackup { freeze_error, ..self.save(&ctx, &disks, Some(fleecing)).await? })
+            let (disks, scratch) = fleecing.prepare().await?;
+            let work = async {
+                let (frozen, freeze_error) = guest::while_frozen(guest, fleecing.freeze()).await;
+                freeze_error.iter().filter(|_| frozen.is_err()).for_each(|text| self.notify(text));
+                frozen?;
+                fleecing.export().await?;
+                Ok(DiskBackup { freeze_error, ..self.save(&ctx, &disks, Some(fleecing)).await? })
+            };
+            fleecing.guarded(scratch, work.boxed()).await
         };
         let saved: Result<DiskBackup> = saved.await;
         if let Err(error) =
@@ -131,7 +144,7 @@ impl Job<'_> {
     }
 
     async fn export(&mut self, export: &ExportSource, id: u64) -> Result<DiskBackup> {
-        let disk = export.begin((!self.options.dry_run).then_some(id))?;
+        let disk = export.begin((!self.options.dry_run).then_some(id)).await?;
         let ctx = self.context(vec![disk.name.clone()]).await?;
         self.save(&ctx, &[disk], None).await
     }

@@ -1,12 +1,15 @@
 //! Commands to QEMU's monitor and to its guest agent, which both speak JSON, one message a line.
 
 use crate::error::{Error, Result};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Interest};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -54,10 +57,29 @@ impl Qmp {
     }
 
     pub async fn query<T: DeserializeOwned>(&self, command: &str, arguments: Value) -> Result<T> {
+        self.query_with_file(command, arguments, None).await
+    }
+
+    /// Another handle of the connection.
+    pub async fn socket(&self) -> Result<OwnedFd> {
+        let copy = self.stream.lock().await.0.get_ref().as_fd().try_clone_to_owned();
+        copy.map_err(|error| Error::local(&self.peer, error))
+    }
+
+    /// Passes an open file along, which QEMU can use whatever its user and root directory are.
+    pub async fn query_with_file<T: DeserializeOwned>(
+        &self,
+        command: &str,
+        arguments: Value,
+        file: Option<BorrowedFd<'_>>,
+    ) -> Result<T> {
         let exchange = async {
             let (stream, id) = &mut *self.stream.lock().await;
             *id += 1;
             let request = json!({"execute": command, "arguments": arguments, "id": id});
+            if let Some(file) = file {
+                stream.get_ref().async_io(Interest::WRITABLE, || send_file(stream.get_ref(), file)).await?;
+            }
             stream.write_all(format!("{request}\n").as_bytes()).await?;
             loop {
                 let reply = receive(stream).await?;
@@ -75,6 +97,14 @@ impl Qmp {
         let reply = timeout(COMMAND_WAIT, exchange).await.unwrap_or_else(|late| Err(late.into()));
         reply.map_err(|error| Error::local(format!("{}: {command}", self.peer), error))
     }
+}
+
+/// QEMU keeps the file for the command that follows.
+fn send_file(stream: &UnixStream, file: BorrowedFd<'_>) -> io::Result<usize> {
+    let (files, mut space) = ([file], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&files));
+    Ok(sendmsg(stream, &[io::IoSlice::new(b" ")], &mut control, SendFlags::NOSIGNAL)?)
 }
 
 /// The next message. A line that is no JSON is the rest of a reply to an earlier client, and gives null.

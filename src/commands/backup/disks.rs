@@ -22,7 +22,8 @@ pub(super) fn source(args: &BackupArgs) -> Result<Option<DiskSource>, Exit> {
             Exit::failure("an NBD address needs --image, and cannot be combined with other paths or --as"),
         ),
         (Some(DiskSource::Export(export)), Some(name)) => {
-            Ok(Some(DiskSource::Export(export.with_bitmap(name.clone(), home::bitmaps_dir()?))))
+            let export = export.with_bitmap(name.clone(), home::bitmaps_dir()?);
+            Ok(Some(DiskSource::Export(export.trust_bitmap(args.disks.trust_bitmap))))
         }
         (None, Some(_)) => {
             Err(Exit::failure("--bitmap needs an NBD address, such as 'nbd+unix:///disk?socket=PATH'"))

@@ -26,6 +26,9 @@ pub(super) async fn run(repository: &Repository, args: &RestoreArgs, global: &Gl
             true => BlockTarget::export(&args.target.to_string_lossy().parse()?).await?,
             false => BlockTarget::device(repository.host(), &args.target)?,
         };
+        if args.ignore_format {
+            target.ignore_format();
+        }
         let written = image.restore(&mut target, dry_run).await?;
         let wrong = if verifies { image.restore(&mut target, true).await?.bytes_differing } else { 0 };
         target.close().await;

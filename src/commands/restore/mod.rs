@@ -51,6 +51,9 @@ pub async fn run(args: RestoreArgs, global: &Global) -> Result<u8, Exit> {
         }
         return Box::pin(image::run(&open(&args, global).await?, &args, global)).await;
     }
+    if args.ignore_format {
+        return Err(Exit::failure("--ignore-format applies only to a block device or an NBD address"));
+    }
     let mut target_options = TargetOptions::default();
     target_options.in_place = args.in_place;
     target_options.xattr_filter = patterns::xattr_filter(&args.selection)?;

@@ -32,6 +32,10 @@ pub enum FullRead {
     OtherChunks,
     #[error("a chunk that the bitmap calls clean has changed")]
     Contradicted,
+    #[error(
+        "its bitmap may belong to a backing file; if it is sure to cover every write, give --trust-bitmap"
+    )]
+    UnknownOwner,
 }
 
 /// What to read of one disk. Chunks are numbered from 0.
