@@ -38,11 +38,10 @@ const ENTRIES: [&str; 5] = ["Contents", "Blob", "Upload", "Version", "DeleteMark
 /// Parses the XML that S3, Google or Azure returns. Fails if it is incomplete.
 pub fn parse(xml: &[u8]) -> Result<Page, String> {
     let (page, entries) = read_fields(xml).map_err(|why| format!("a listing is not valid: {why}"))?;
-    let is_encoded = page.get("EncodingType").is_some_and(|kind| kind == "url");
     // With a hierarchical namespace, Azure lists its directories too.
     let objects =
         entries.iter().filter(|entry| entry.get("ResourceType").is_none_or(|kind| kind != "directory"));
-    let objects = objects.map(|entry| listed(entry, is_encoded)).collect::<Option<_>>();
+    let objects = objects.map(|entry| listed(entry, Encoding::of(&page))).collect::<Option<_>>();
     let next = page.get("NextContinuationToken").or(page.get("NextMarker")).filter(|token| !token.is_empty());
     let next = next.filter(|_| page.get("IsTruncated").is_none_or(|flag| flag != "false"));
     let is_cut =
@@ -77,10 +76,51 @@ pub fn next_marker(xml: &[u8]) -> Result<Option<String>, String> {
 
 /// Undoes the encoding that a page declares for its keys.
 pub(crate) fn decoded(page: &Fields, key: &str) -> String {
-    match page.get("EncodingType") {
-        Some(kind) if kind == "url" => percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into(),
-        _ => key.into(),
+    String::from_utf8_lossy(&Encoding::of(page).decode(key)).into()
+}
+
+/// How a page spells its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Encoding {
+    /// Percent-encoded with `+` for a space, as at Amazon.
+    Form,
+    /// Percent-encoded, where `+` stands for itself.
+    Percent,
+    Plain,
+}
+
+impl Encoding {
+    pub const ALL: [Encoding; 3] = [Encoding::Form, Encoding::Percent, Encoding::Plain];
+
+    /// The text of `EncodingType`. Servers know only the first; the transport corrects it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Encoding::Form => "url",
+            Encoding::Percent => "percent",
+            Encoding::Plain => "plain",
+        }
     }
+
+    /// The one that a page declares.
+    pub fn of(page: &Fields) -> Self {
+        let is_declared =
+            |encoding: &Self| page.get("EncodingType").is_some_and(|name| name == encoding.name());
+        Self::ALL.into_iter().find(is_declared).unwrap_or(Encoding::Plain)
+    }
+
+    pub fn decode(self, key: &str) -> Vec<u8> {
+        match self {
+            Encoding::Form => percent_decode_str(&key.replace('+', " ")).collect(),
+            Encoding::Percent => percent_decode_str(key).collect(),
+            Encoding::Plain => key.into(),
+        }
+    }
+}
+
+/// Adds an element to the end of a page, where it overrides an earlier one.
+pub(crate) fn with_element(xml: &[u8], name: &str, text: &str) -> Vec<u8> {
+    let (entries, end) = xml.split_at(xml.windows(2).rposition(|pair| pair == b"</").unwrap_or_default());
+    [entries, format!("<{name}>{text}</{name}>").as_bytes(), end].concat()
 }
 
 pub(crate) fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn std::error::Error>> {
@@ -141,14 +181,11 @@ pub(crate) fn read_fields(xml: &[u8]) -> Result<(Fields, Vec<Fields>), Box<dyn s
     }
 }
 
-fn listed(entry: &Fields, is_encoded: bool) -> Option<Listed> {
+fn listed(entry: &Fields, encoding: Encoding) -> Option<Listed> {
     let field = |names: &[&str]| names.iter().find_map(|name| entry.get(*name));
     let key = field(&["Key", "Name"])?;
-    let key = match (is_encoded, field(&["Encoded"]).is_some_and(|flag| flag == "true")) {
-        (true, _) => percent_decode_str(&key.replace('+', " ")).decode_utf8().ok()?.into_owned(),
-        (_, true) => percent_decode_str(key).decode_utf8().ok()?.into_owned(),
-        _ => key.clone(),
-    };
+    let is_marked = field(&["Encoded"]).is_some_and(|flag| flag == "true");
+    let key = String::from_utf8(if is_marked { Encoding::Percent } else { encoding }.decode(key)).ok()?;
     if let Some(upload) = field(&["UploadId"]) {
         return Some(Listed { key, tag: upload.clone(), ..Listed::default() });
     }

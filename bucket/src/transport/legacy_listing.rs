@@ -1,7 +1,7 @@
 //! Lists with the first version of `ListObjects` where a server lacks the second. Such a server
 //! refuses the call, or answers in the old form, whose first page the library would take for all.
 
-use super::{ESCAPED, Layer, edit_query, parameter};
+use super::{ESCAPED, Layer, edit_query, key_encoding, parameter};
 use crate::failure::{permanent, transient};
 use crate::{hex, listing};
 use object_store::client::{HttpError, HttpRequest, HttpResponse};
@@ -19,11 +19,11 @@ pub(super) async fn list(layer: &Layer, request: HttpRequest) -> Result<HttpResp
     let added = marker.as_ref().map(|marker| format!("marker={}", percent_encode(marker, ESCAPED)));
     edit_query(&mut old, |name| !["list-type", "continuation-token"].contains(&name), added)?;
     if marker.is_some() || (token.is_none() && layer.server.lists_v1.load(Ordering::Relaxed)) {
-        return with_token(layer.send(old).await?, marker).await;
+        return with_token(key_encoding::list(layer, old).await?, marker).await;
     }
-    let mut response = layer.send(request.clone()).await?;
+    let mut response = key_encoding::list(layer, request.clone()).await?;
     if token.is_none() && matches!(response.status().as_u16(), 400 | 405) {
-        response = layer.send(old).await?;
+        response = key_encoding::list(layer, old).await?;
         layer.server.lists_v1.store(response.status().is_success(), Ordering::Relaxed);
     }
     with_token(response, None).await
@@ -42,8 +42,6 @@ async fn with_token(response: HttpResponse, previous: Option<Vec<u8>>) -> Result
     if previous.is_some_and(|previous| previous == marker.as_bytes()) {
         return Err(permanent("its listing does not advance"));
     }
-    let token =
-        format!("<NextContinuationToken>{TOKEN}{}</NextContinuationToken>", hex::encode(marker.as_bytes()));
-    let (entries, end) = xml.split_at(xml.windows(2).rposition(|pair| pair == b"</").unwrap_or_default());
-    Ok(HttpResponse::from_parts(head, [entries, token.as_bytes(), end].concat().into()))
+    let token = format!("{TOKEN}{}", hex::encode(marker.as_bytes()));
+    Ok(HttpResponse::from_parts(head, listing::with_element(&xml, "NextContinuationToken", &token).into()))
 }

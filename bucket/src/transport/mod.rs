@@ -6,6 +6,8 @@ mod downloads;
 
 mod legacy_listing;
 
+mod key_encoding;
+
 mod object_lock;
 
 mod sigv4;
@@ -16,6 +18,7 @@ mod timeouts;
 mod tests;
 
 use crate::failure::{self, Answer, permanent};
+use crate::listing::Encoding;
 use async_trait::async_trait;
 use farshore_core::limits::{BUCKET_RETRY_MS, BUCKET_UNREACHABLE_MS};
 use futures_util::StreamExt;
@@ -55,6 +58,8 @@ pub(crate) struct Server {
     pub region: Mutex<Option<String>>,
     /// The server refuses `ListObjectsV2`.
     pub lists_v1: AtomicBool,
+    /// The encodings of keys that its listings have not ruled out, once that has mattered.
+    pub encodings: Mutex<Option<Vec<Encoding>>>,
     /// Uploads may get a lock.
     pub needs_checksums: AtomicBool,
     /// The `Date` of an S3 bucket's last response in Unix milliseconds, and when it arrived.
@@ -116,6 +121,9 @@ impl HttpService for Layer {
         }
         if parameter(&request, "list-type").is_some() {
             return legacy_listing::list(self, request).await;
+        }
+        if parameter(&request, "versions").is_some() {
+            return key_encoding::list(self, request).await;
         }
         if request.method().is_safe() && self.names_object(&request) {
             return downloads::download(self, request).await;

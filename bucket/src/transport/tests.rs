@@ -5,6 +5,7 @@ use crate::environment::Environment;
 use crate::failure;
 use crate::objects::Bucket;
 use crate::provider::{BucketOptions, Connected, connect};
+use crate::versioned::VersionedBucket;
 use futures_util::TryStreamExt;
 use object_store::aws::AmazonS3;
 use object_store::{ObjectStore, ObjectStoreExt};
@@ -183,4 +184,57 @@ async fn failures_are_told_apart_by_type() {
         kind(serve(|_| reply(403, &[], "<Code>QuotaExceeded</Code>")).await, "Quota").await,
         (false, true)
     );
+}
+
+#[tokio::test]
+async fn keys_are_exact_however_a_listing_encodes_them() {
+    const KEYS: [&str; 3] = ["50%25", "c  ", "c++"];
+    const DECLARED: &str = "<EncodingType>url</EncodingType>";
+    for style @ (encoded, declared) in [
+        (["50%2525", "c++", "c%2B%2B"], DECLARED),
+        (["50%2525", "c%20%20", "c++"], DECLARED),
+        (["50%2525", "c++", "c%2B%2B"], ""),
+        (KEYS, DECLARED),
+        (KEYS, ""),
+    ] {
+        for shown in [0..3, 0..1, 1..2, 2..3] {
+            let wanted = &KEYS[shown.clone()];
+            let bucket = client(move |head| {
+                let (keys, declared) =
+                    if head.contains("encoding-type=url") { (encoded, declared) } else { (KEYS, "") };
+                let rest = "<Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified>";
+                let rows = keys.map(|key| format!("<Contents><Key>{key}</Key>{rest}</Contents>"))
+                    [shown.clone()]
+                .concat();
+                reply(200, &[], &format!("<ListBucketResult>{declared}{rows}</ListBucketResult>"))
+            })
+            .await;
+            let listed = bucket.list("", None, None).await.unwrap().objects;
+            assert_eq!(Vec::from_iter(listed.iter().map(|object| &object.key)), wanted, "{style:?}");
+        }
+    }
+}
+
+/// MinIO adds to the key in its marker. A page may also be empty.
+#[tokio::test]
+async fn the_versions_of_a_key_stay_together_whatever_the_marker_is() {
+    let options = serve(|head| {
+        let page = (1..4).find(|page| head.contains(&format!("version-id-marker={page}"))).unwrap_or(0);
+        let entry = |kind: &str| {
+            let time = format!("<LastModified>2020-01-01T00:00:0{}Z</LastModified>", 9 - page);
+            format!("<{kind}><Key>k</Key><VersionId>{page}</VersionId><Size>1</Size>{time}</{kind}>")
+        };
+        let entry = [entry("DeleteMarker"), String::new(), entry("Version"), entry("Version")][page].clone();
+        let next = format!(
+            "<IsTruncated>{}</IsTruncated><NextKeyMarker>k[minio_cache:v2,return:]</NextKeyMarker>\
+             <NextVersionIdMarker>{}</NextVersionIdMarker>",
+            page < 3,
+            page + 1
+        );
+        reply(200, &[], &format!("<ListVersionsResult>{entry}{next}</ListVersionsResult>"))
+    })
+    .await;
+    let bucket = VersionedBucket::connect(&options, Default::default(), &keys()).await.unwrap();
+    let versions = bucket.list("").collect().await.unwrap();
+    assert_eq!(Vec::from_iter(versions["k"].iter().map(|version| version.size)), [Some(1), Some(1), None]);
 }

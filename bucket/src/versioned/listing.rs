@@ -53,7 +53,7 @@ pub struct VersionListing<'a> {
     prefix: String,
     /// `None` at the end, and empty at the start.
     next: Option<Marker>,
-    /// The entries of the key at which the last page was cut.
+    /// The entries of the keys at which the last page may have been cut.
     unfinished: Vec<(String, Version)>,
 }
 
@@ -80,8 +80,15 @@ impl VersionListing<'_> {
         if next == Some(marker) {
             return Err(self.bucket.error(&io::Error::other("its listing of versions does not advance")));
         }
-        let entries = self.unfinished.drain(..).chain(listed);
-        let (cut, whole) = entries.partition(|(key, _)| next.as_ref().is_some_and(|(last, _)| last == key));
+        let entries = Vec::from_iter(self.unfinished.drain(..).chain(listed));
+        // The marker need not be a key: MinIO adds to it. The cut is at the greatest key, or at the
+        // last one if the server has an order of its own.
+        let keys = || entries.iter().map(|(key, _)| key);
+        let open = [keys().max(), keys().next_back(), next.as_ref().map(|(key, _)| key)]
+            .map(Option::<&String>::cloned);
+        let (cut, whole) = entries
+            .into_iter()
+            .partition(|(key, _)| next.is_some() && open.iter().flatten().any(|open| open == key));
         (self.next, self.unfinished) = (next, cut);
         Ok(Some(by_name(whole, &self.bucket.key(""))))
     }
