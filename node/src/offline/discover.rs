@@ -23,30 +23,72 @@ pub struct NodeDir {
     pub prefix: String,
 }
 
-/// The prefixes of the nodes in a store: the store itself if it is a node's, otherwise those of its
-/// subdirectories that are.
+/// What a store's folders have turned out to be.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The prefixes of the nodes: the store itself if it is a node's, otherwise those of its
+    /// subdirectories that are.
+    pub nodes: Vec<String>,
+    /// The subdirectories that cannot be listed, such as another user's trash.
+    pub unreadable: Vec<(String, io::Error)>,
+}
+
+/// Looks for the nodes in a store, which may hold other folders too.
+pub async fn survey(disk: &dyn Disk) -> io::Result<Survey> {
+    let mut survey = Survey::default();
+    match holds_shards(disk, "").await {
+        Ok(true) => return Ok(Survey { nodes: vec![String::new()], ..survey }),
+        Ok(false) => {}
+        Err(why) if why.kind() == ErrorKind::PermissionDenied => {
+            survey.unreadable.push((format!("{SHARDS_DIR}/"), why))
+        }
+        Err(why) => return Err(why),
+    }
+    let mut prefixes = disk.list("").await?;
+    prefixes.retain(|name| name.ends_with('/') && name != "lost+found/");
+    prefixes.sort_by_key(|prefix| !is_usual_name(prefix));
+    for prefix in prefixes.into_iter().take(NODES_MAX) {
+        match holds_shards(disk, &prefix).await {
+            Ok(is_node) => survey.nodes.extend(is_node.then_some(prefix)),
+            Err(why) => survey.unreadable.push((prefix, why)),
+        }
+    }
+    Ok(survey)
+}
+
+/// The prefixes of all nodes in a store. Fails if an unreadable folder may be a node's.
 pub async fn find_nodes(disk: &dyn Disk) -> io::Result<Vec<String>> {
-    for name in disk.list(SHARDS_DIR).await? {
-        // Some servers still list a directory whose objects all have delete markers.
-        let is_file_or_filled = match name.strip_suffix('/') {
-            Some(dir) => !disk.list(&format!("{SHARDS_DIR}/{dir}")).await.is_ok_and(|names| names.is_empty()),
-            None => true,
-        };
-        if is_file_or_filled {
-            return Ok(vec![String::new()]);
+    let Survey { nodes, unreadable } = survey(disk).await?;
+    let has_usual_names = nodes.iter().any(|prefix| is_usual_name(prefix));
+    let may_be_node = |(prefix, why): &(String, io::Error)| {
+        let is_foreign =
+            why.kind() == ErrorKind::PermissionDenied && prefix.trim_end_matches('/') != SHARDS_DIR;
+        is_usual_name(prefix) || !(has_usual_names || is_foreign)
+    };
+    unreadable.into_iter().find(may_be_node).map_or(Ok(nodes), |(_, why)| Err(why))
+}
+
+/// Whether `setup` would name a node's directory so.
+fn is_usual_name(prefix: &str) -> bool {
+    prefix.strip_prefix("node").is_some_and(|rest| rest.trim_end_matches('/').parse::<u16>().is_ok())
+}
+
+async fn holds_shards(disk: &dyn Disk, prefix: &str) -> io::Result<bool> {
+    let names = match disk.list(&format!("{prefix}{SHARDS_DIR}")).await {
+        Err(why) if why.kind() == ErrorKind::NotADirectory => return Ok(false),
+        names => names?,
+    };
+    if names.iter().any(|name| name == "here") || (is_usual_name(prefix) && !names.is_empty()) {
+        return Ok(true);
+    }
+    // Some servers still list a directory whose objects all have delete markers.
+    for dir in dirs_among(&names, prefix) {
+        if !disk.list(&dir).await.is_ok_and(|names| names.iter().all(|name| id_of_name(name).is_none())) {
+            return Ok(true);
         }
     }
-    let mut found = Vec::new();
-    for prefix in disk.list("").await?.into_iter().filter(|name| name.ends_with('/')).take(NODES_MAX) {
-        match disk.list(&format!("{prefix}{SHARDS_DIR}")).await {
-            Ok(names) if names.is_empty() => {}
-            Ok(_) => found.push(prefix),
-            // A file system's `lost+found` is closed to users.
-            Err(why) if why.kind() == ErrorKind::PermissionDenied && prefix == "lost+found/" => {}
-            Err(why) => return Err(why),
-        }
-    }
-    Ok(found)
+    Ok(false)
 }
 
 /// The clusters that the first few readable shards below `prefix` belong to.
@@ -67,10 +109,13 @@ pub async fn clusters_in(disk: &dyn Disk, prefix: &str) -> io::Result<BTreeSet<C
 
 /// The directories that hold a node's shards.
 pub(super) async fn shard_dirs(disk: &dyn Disk, prefix: &str) -> io::Result<Vec<String>> {
-    let names = disk.list(&format!("{prefix}{SHARDS_DIR}")).await?;
+    Ok(dirs_among(&disk.list(&format!("{prefix}{SHARDS_DIR}")).await?, prefix))
+}
+
+fn dirs_among(names: &[String], prefix: &str) -> Vec<String> {
     let names = names.iter().filter_map(|name| name.strip_suffix('/'));
     let hex = names.filter(|name| name.len() == 2 && u8::from_str_radix(name, 16).is_ok());
-    Ok(hex.map(|name| format!("{prefix}{SHARDS_DIR}/{name}")).collect())
+    hex.map(|name| format!("{prefix}{SHARDS_DIR}/{name}")).collect()
 }
 
 pub(super) fn path_of(prefix: &str, id: ShardId) -> String {

@@ -12,7 +12,7 @@ mod shards;
 
 mod discover;
 
-pub use discover::{NodeDir, clusters_in, find_nodes};
+pub use discover::{NodeDir, Survey, clusters_in, find_nodes, survey};
 pub use shards::StoredShards;
 pub use shortfall::Shortfall;
 

@@ -114,12 +114,22 @@ fn prices_by_node(offline: &Offline, repo: RepoId, prices: &[u64]) -> Result<BTr
 /// the rest may suffice.
 async fn reachable_nodes(stores: &[Store], global: &Global) -> Result<Vec<(NodeDir, u64)>, Exit> {
     let (mut nodes, mut failures) = (Vec::new(), Vec::new());
-    for (store, found) in stores.iter().zip(join_all(stores.iter().map(nodes_of)).await) {
-        match found {
-            Ok(found) if found.is_empty() => failures.push(no_shards(store)),
-            Ok(found) => nodes.extend(found.into_iter().map(|node| (node, store.read_price()))),
-            Err(exit) => failures.push(exit.message),
-        }
+    let surveys = stores.iter().map(async |store| {
+        let disk = store.open().await?;
+        Ok::<_, Exit>((offline::survey(&*disk).await.map_err(|why| unreadable(store, &why))?, disk))
+    });
+    for (store, found) in stores.iter().zip(join_all(surveys).await) {
+        let Ok((survey, disk)) = found.map_err(|exit| failures.push(exit.message)) else { continue };
+        failures.extend(
+            survey
+                .unreadable
+                .iter()
+                .map(|(dir, why)| format!("cannot read the folder {dir} of {store}: {why}")),
+        );
+        failures.extend((survey.nodes.is_empty() && survey.unreadable.is_empty()).then(|| no_shards(store)));
+        let node =
+            |prefix| (NodeDir { store: store.to_string(), disk: disk.clone(), prefix }, store.read_price());
+        nodes.extend(survey.nodes.into_iter().map(node));
     }
     report_failures(&failures, nodes.is_empty(), global)?;
     Ok(nodes)
