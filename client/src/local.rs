@@ -13,9 +13,11 @@ use farshore_core::units::Bytes;
 use farshore_proto::profile::{Profile, up_dir};
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, reset_system_time_zone_cache};
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Reads a profile, which `farshore dev` and `farshore cluster init` write.
@@ -62,6 +64,22 @@ pub fn host_name() -> String {
 /// Returns the current user's name.
 pub fn user_name() -> String {
     std::env::var("USER").or_else(|_| std::env::var("LOGNAME")).unwrap_or_else(|_| "root".into())
+}
+
+/// Splits `~/REST` or `~USER/REST` into that home directory and `/REST`. `None` for any other text,
+/// such as the name of an editor's temporary file. The directory is `None` if this user has none.
+pub fn split_home(text: &[u8]) -> Option<(Option<PathBuf>, &[u8])> {
+    let text = text.strip_prefix(b"~")?;
+    let (user, rest) = text.split_at(text.iter().position(|byte| *byte == b'/')?);
+    if user.is_empty() {
+        return Some((std::env::home_dir().filter(|home| home.is_absolute()), rest));
+    }
+    let accounts = std::fs::read("/etc/passwd").ok()?;
+    let home = accounts.split(|byte| *byte == b'\n').find_map(|line| {
+        let mut fields = line.split(|byte| *byte == b':');
+        fields.next().filter(|name| *name == user).and(fields.nth(4))
+    });
+    Some((Some(OsStr::from_bytes(home?).into()), rest))
 }
 
 /// Returns the local time zone's UTC offset at an instant, in minutes. An unknown zone counts as

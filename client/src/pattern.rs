@@ -1,13 +1,15 @@
 //! Path patterns with restic's syntax: `*`, `?`, `[a-z]`, `[^a-z]` and `\` within a name, `**` for
 //! any number of names. A leading slash anchors a pattern at the root; without one it matches at
-//! any depth. A match includes everything below it.
+//! any depth. A match includes everything below it. A leading `~/` is the home directory.
 
 mod glob;
 mod list;
 
 pub use list::PatternList;
 
+use crate::local::split_home;
 use glob::Glob;
+use std::os::unix::ffi::OsStrExt;
 
 /// Text that is not a valid pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,6 +41,8 @@ impl Pattern {
     /// Parses a pattern. A leading `!` is an ordinary character.
     pub fn parse(text: &[u8], case: Case) -> Result<Pattern, BadPattern> {
         let bad = |why| BadPattern { text: String::from_utf8_lossy(text).into_owned(), why };
+        let expanded = expand_home(text)?;
+        let text = expanded.as_deref().unwrap_or(text);
         let folded = glob::fold(text, case);
         let mut parts = clean(&folded).map_err(bad)?;
         parts.iter().try_for_each(|part| Glob::parse(part).map(drop)).map_err(bad)?;
@@ -87,6 +91,26 @@ impl Pattern {
 /// The names of a path, outermost first.
 pub(crate) fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     path.split(|byte| *byte == b'/').filter(|name| !name.is_empty())
+}
+
+/// Replaces a leading `~/` or `~USER/`, which no shell does in `--exclude=~/x` or in a file.
+pub(crate) fn expand_home(text: &[u8]) -> Result<Option<Vec<u8>>, BadPattern> {
+    let Some((home, rest)) = split_home(text) else { return Ok(None) };
+    let why = "this user has no home directory; set HOME";
+    let home = home.ok_or_else(|| BadPattern { text: String::from_utf8_lossy(text).into(), why })?;
+    Ok(Some([&glob::escape(home.as_os_str().as_bytes()), rest].concat()))
+}
+
+/// Makes an anchored pattern start at `root`. `None` if it names nothing there.
+pub(crate) fn relative_to(text: &[u8], root: &[u8]) -> Option<Vec<u8>> {
+    let mut parts = names(text).peekable();
+    for name in names(root) {
+        let Some(part) = parts.next_if(|part| *part != b"**") else { break };
+        if part != name && !Pattern::parse(part, Case::Kept).ok()?.matches(&[name]) {
+            return None;
+        }
+    }
+    Some([&b"/"[..], &parts.collect::<Vec<_>>().join(&b'/')].concat())
 }
 
 /// Resolves `.` and `..` textually.

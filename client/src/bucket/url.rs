@@ -2,6 +2,7 @@
 
 use super::names;
 use crate::error::{Error, Result};
+use crate::pattern::{expand_home, relative_to};
 use farshore_bucket::address::{Access, Address, split_known_options};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::objects::Bucket;
@@ -87,20 +88,18 @@ impl ObjectUrl {
         Some(format!("/{scheme}/{}", names::path_of(rest.strip_suffix('/').unwrap_or(rest))).into())
     }
 
-    /// Rewrites a pattern that is a bucket's URL to match the stored paths below `root`, which is
-    /// the `PATH` of `SNAPSHOT:PATH`. Other patterns stay as they are.
+    /// Rewrites a pattern that is a bucket's URL, or starts with `~/`, to match the stored paths below
+    /// `root`, which is the `PATH` of `SNAPSHOT:PATH`. Other patterns stay as they are.
     pub fn stored_pattern(pattern: &[u8], root: &[u8]) -> Result<Vec<u8>> {
         let (negation, text) = pattern.split_at(pattern.starts_with(b"!").into());
-        let Some(path) = Self::stored_path(text) else { return Ok(pattern.into()) };
-        let (root, mut rest) =
-            (Self::stored_path(root).unwrap_or_else(|| root.into()), crate::pattern::names(&path));
-        if !crate::pattern::names(&root).all(|name| rest.next() == Some(name)) {
+        let in_home = expand_home(text).map_err(|why| Error::Invalid(why.to_string()))?;
+        let Some(path) = in_home.or_else(|| Self::stored_path(text)) else { return Ok(pattern.into()) };
+        let root = Self::stored_path(root).unwrap_or_else(|| root.into());
+        let below = relative_to(&path, &root).ok_or_else(|| {
             let [path, root] = [&path, &root].map(|path| String::from_utf8_lossy(path));
-            return Err(Error::Invalid(format!(
-                "the pattern for {path} is not below {root}, so it cannot match"
-            )));
-        }
-        Ok([negation, b"/", &rest.collect::<Vec<_>>().join(&b'/')].concat())
+            Error::Invalid(format!("the pattern for {path} is not below {root}, so it cannot match"))
+        })?;
+        Ok([negation, &below].concat())
     }
 
     /// Parses the sources of a backup if they are URLs. Returns none if they are paths.

@@ -4,6 +4,7 @@ use crate::context::paths::{entries, list_bytes, list_text};
 use crate::exit::Exit;
 use farshore_client::bucket::ObjectUrl;
 use farshore_client::files::real_source::list_names;
+use farshore_client::local::split_home;
 use farshore_client::pattern::{Case, Pattern, PatternList};
 use farshore_core::text;
 use std::ffi::{OsStr, OsString};
@@ -34,13 +35,18 @@ impl Expanded {
             self.paths.push(literal.to_owned());
             return Ok(());
         }
+        let in_home =
+            split_home(line).filter(|_| !exists(literal)).and_then(|(home, rest)| Some((home?, rest)));
+        let (home, line) = in_home.unwrap_or((PathBuf::new(), line));
+        let literal = [home.as_os_str().as_bytes(), line].concat();
+        let literal = OsStr::from_bytes(&literal);
         // A name such as `photo [1].jpg` is also taken literally if that file exists.
         let is_literal = !has_wildcard(line) || exists(literal);
         let before = (self.paths.len(), self.unlisted.len());
         if is_literal {
             self.paths.push(literal.to_owned());
         }
-        match has_wildcard(line).then(|| self.expand(line)) {
+        match has_wildcard(line).then(|| self.expand(&home, line)) {
             Some(Err(bad)) if !is_literal => return Err(bad),
             _ if before == (self.paths.len(), self.unlisted.len()) => self.unmatched.push(literal.to_owned()),
             _ => {}
@@ -48,9 +54,10 @@ impl Expanded {
         Ok(())
     }
 
-    /// Adds every existing path that matches, in order of name.
-    fn expand(&mut self, pattern: &[u8]) -> Result<(), Exit> {
-        let mut places = vec![PathBuf::from(if pattern.starts_with(b"/") { "/" } else { "." })];
+    /// Adds every existing path that matches, in order of name. An anchored pattern starts at `home`,
+    /// unless that is empty.
+    fn expand(&mut self, home: &Path, pattern: &[u8]) -> Result<(), Exit> {
+        let mut places = vec![if pattern.starts_with(b"/") { Path::new("/").join(home) } else { ".".into() }];
         let mut is_named = true;
         for part in pattern.split(|byte| *byte == b'/').filter(|part| !part.is_empty()) {
             if !has_wildcard(part) {

@@ -46,10 +46,10 @@ pub async fn page(console: &Console, query: &Query) -> Result<Page> {
     Ok(Page::new("files", "Search", body))
 }
 
-/// Text without `*` or `?` matches any name that contains it.
+/// Text without `*`, `?` or a leading `~/` matches any name that contains it.
 fn pattern(text: &str) -> Result<Pattern> {
     let glob = match text.trim() {
-        glob if glob.contains(['*', '?']) => glob.into(),
+        glob if glob.contains(['*', '?']) || glob.starts_with("~/") => glob.into(),
         part => format!("*{}*", part.replace('\\', r"\\").replace('[', r"\[")),
     };
     Pattern::parse(glob.as_bytes(), Case::Ignored).map_err(Failure::invalid)
