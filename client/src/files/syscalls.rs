@@ -1,8 +1,8 @@
 //! System calls that reading a source and writing a target have in common.
 
 use farshore_core::limits::SOURCE_RETRY_MS;
-use rustix::fd::{AsFd, OwnedFd};
-use rustix::fs::{Dir, Mode, OFlags, SeekFrom};
+use rustix::fd::{AsFd, AsRawFd, OwnedFd};
+use rustix::fs::{Advice, Dir, Mode, OFlags, SeekFrom};
 use rustix::io::{Errno, Result};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ const NETWORK: [u32; 6] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x0102_1997
 /// Magic numbers of other file systems that may synthesize inode numbers: FUSE, aufs and VirtualBox
 /// shares.
 const VIRTUAL: [u32; 3] = [0x6573_5546, 0x6175_6673, 0x786f_4256];
+const OVERLAY: u32 = 0x794c_7630;
 
 /// Whether an open file is on a network file system.
 pub fn is_on_network(fd: impl AsFd) -> bool {
@@ -21,6 +22,21 @@ pub fn is_on_network(fd: impl AsFd) -> bool {
 pub fn is_native(fd: impl AsFd) -> bool {
     rustix::fs::fstatfs(fd)
         .is_ok_and(|on| !NETWORK.iter().chain(&VIRTUAL).any(|magic| *magic == on.f_type as u32))
+}
+
+/// Starts to write a file's dirty pages back, without waiting for them. A write through `mmap`
+/// updates a file's times only if its page is clean, so it would otherwise go unnoticed.
+///
+/// Waiting would also consume a write error that the file's owner has yet to see.
+#[expect(unsafe_code, reason = "rustix lacks sync_file_range")]
+pub fn start_writeback(fd: &OwnedFd) {
+    if rustix::fs::fstatfs(fd).is_ok_and(|on| on.f_type as u32 == OVERLAY) {
+        // Of the two calls, an overlay passes on only this one, which also empties the cache.
+        let _ = rustix::fs::fadvise(fd, 0, None, Advice::DontNeed);
+    } else {
+        // SAFETY: the descriptor is open, and the call takes no pointer.
+        unsafe { libc::sync_file_range(fd.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    }
 }
 
 /// Retries a call a few times while it fails with a transient error.

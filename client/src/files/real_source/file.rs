@@ -1,7 +1,7 @@
 //! Opening and reading one regular file or block device.
 
 use super::{Requested, open};
-use crate::files::syscalls::{hole_at, retry, without_atime};
+use crate::files::syscalls::{hole_at, retry, start_writeback, without_atime};
 use crate::files::{FileTime, Fingerprint, Opened, SourceFile};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,11 +10,15 @@ use rustix::buffer::spare_capacity;
 use rustix::fd::{AsFd, OwnedFd};
 use rustix::fs::{FileType, OFlags, SeekFrom};
 use rustix::io::Errno;
+use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::sync::Arc;
 
 /// A shorter hole is read like data, in one call with what follows it.
 const HOLE_BYTES_MIN: u64 = 1 << 20;
+/// A file that changed longer ago has no dirty page. Linux writes pages back after half a minute, or
+/// after some minutes in laptop mode.
+const DIRTY_SECS_MAX: i64 = 3_600;
 
 pub(super) fn open_file(
     path: &[u8],
@@ -30,6 +34,9 @@ pub(super) fn open_file(
         FileType::BlockDevice if is_image => device_size(&fd)?,
         _ => return Err(io::Error::other("it is no longer a regular file")),
     };
+    if !is_image && stat.st_ctime > clock_gettime(ClockId::Realtime).tv_sec - DIRTY_SECS_MAX {
+        start_writeback(&fd);
+    }
     // Read one byte more than the file's size, to detect the end without another buffer.
     let capacity = want.min(usize::try_from(size).unwrap_or(usize::MAX).saturating_add(1));
     let (head, ended) = fill(&fd, capacity)?;
@@ -133,5 +140,35 @@ impl SourceFile for RealFile {
     async fn fingerprint(&mut self) -> io::Result<Fingerprint> {
         let (fd, device_mtime) = (self.fd.clone(), self.device_mtime);
         compute(&*self.compute, move || fingerprint(&fd, device_mtime)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farshore_core::host::real::Processors;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::ffi::OsStrExt;
+
+    #[test]
+    #[expect(unsafe_code, reason = "only a mapping shows this")]
+    fn a_write_through_a_mapping_after_a_read_changes_the_fingerprint() {
+        // The temporary directory is often in memory, where no page is ever written back.
+        let file =
+            tempfile::NamedTempFile::new_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        file.as_file().set_len(1).unwrap();
+        // SAFETY: a new mapping, which nothing else uses.
+        let page = unsafe {
+            libc::mmap(std::ptr::null_mut(), 1, libc::PROT_WRITE, libc::MAP_SHARED, file.as_raw_fd(), 0)
+        };
+        assert_ne!(page, libc::MAP_FAILED);
+        // SAFETY: the byte is mapped until the process ends.
+        let write = |byte: u8| unsafe { page.cast::<u8>().write_volatile(byte) };
+        write(1);
+        file.as_file().set_modified(std::time::UNIX_EPOCH).unwrap();
+        let path = file.path().as_os_str().as_bytes();
+        let read = open_file(path, 9, Arc::new(Processors::new()), &Requested::default()).unwrap();
+        write(2);
+        assert_ne!(fingerprint(&file, FileTime::default()).unwrap().mtime, read.seen.mtime);
     }
 }
