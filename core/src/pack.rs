@@ -46,6 +46,11 @@ pub struct Pack {
 }
 
 impl Pack {
+    /// The id and the bytes of each chunk. A chunk that lies outside the pack has no bytes.
+    pub fn sealed_chunks(&self) -> impl Iterator<Item = (ChunkId, &[u8])> {
+        let bytes = |span: &ChunkSpan| self.bytes.get(span.offset as usize..)?.get(..span.len as usize);
+        self.chunks.iter().map(move |span| (span.id, bytes(span).unwrap_or_default()))
+    }
     /// Returns the buffer for reuse, unless it is still shared.
     pub fn into_memory(self) -> Option<Vec<u8>> {
         let mut bytes = self.bytes.try_into_mut().ok()?;

@@ -38,6 +38,7 @@ pub mod tree;
 pub mod tree_cache;
 pub mod unchanged;
 pub mod upload;
+mod verify;
 
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,10 @@
-//! Compresses and encrypts new chunks in parallel, preserving their order. Each sealed chunk is
-//! decrypted again and verified against its id, so that faulty memory is detected now and not at
-//! restore time.
+//! Compresses and encrypts new chunks in parallel, preserving their order. They are verified later,
+//! in their pack.
 
 use super::read::BudgetedChunk;
 use crate::crypto::RepoKeys;
-use crate::error::{Error, Result};
-use crate::format::{Compression, Opener, Pool, Sealer};
+use crate::error::Result;
+use crate::format::{Compression, Pool, Sealer};
 use farshore_core::catalogue::PackKind;
 use farshore_core::host::Host;
 use farshore_core::id::ChunkId;
@@ -48,20 +47,20 @@ pub struct Seal<'a> {
     pub out: Sender<Vec<SealedChunk>>,
 }
 
-type Running = Pin<Box<dyn Future<Output = Result<Vec<SealedChunk>>> + Send>>;
+type Running = Pin<Box<dyn Future<Output = Vec<SealedChunk>> + Send>>;
 
 impl Seal<'_> {
     /// Runs until deduplication ends.
     pub async fn run(self, mut chunks: Receiver<BudgetedChunk>) -> Result<()> {
         let jobs_max = JOBS_MAX.min(self.host.compute.width() + 1);
-        let codecs = Arc::new(Pool::default());
+        let sealers = Arc::new(Pool::default());
         let mut running: FuturesOrdered<Running> = FuturesOrdered::new();
         let mut waiting: Vec<BudgetedChunk> = Vec::with_capacity(JOB_CHUNKS);
         let mut open = true;
         while open || !waiting.is_empty() || !running.is_empty() {
             while !waiting.is_empty() && running.len() < jobs_max {
                 let job = cut_job(&mut waiting);
-                running.push_back(self.start(job, codecs.clone()));
+                running.push_back(self.start(job, sealers.clone()));
             }
             tokio::select! {
                 biased;
@@ -70,7 +69,7 @@ impl Seal<'_> {
                     // A closed channel means that a later stage failed. Its error ends this stage
                     // too.
                     if let Some(done) = done {
-                        let _ = self.out.send(done?).await;
+                        let _ = self.out.send(done).await;
                     }
                 }
             }
@@ -79,15 +78,15 @@ impl Seal<'_> {
     }
 
     /// Submits a job immediately. The returned future only waits for its result.
-    fn start(&self, job: Vec<BudgetedChunk>, codecs: Arc<Pool<Codecs>>) -> Running {
+    fn start(&self, job: Vec<BudgetedChunk>, sealers: Arc<Pool<Sealer>>) -> Running {
         // Generate the salts here, in order, to keep simulated runs deterministic.
         let mut salts = vec![[0; 16]; job.len()];
         self.host.entropy.fill(salts.as_flattened_mut());
         let (keys, compression, padded) = (self.keys.clone(), self.compression, self.padded);
         let (send, receive) = tokio::sync::oneshot::channel();
         self.host.compute.submit(Box::new(move || {
-            let make = || Codecs { sealer: Sealer::new(compression).padding(padded), opener: Opener::new() };
-            let _ = send.send(codecs.lend(make, |codecs| seal_all(codecs, &keys, job, salts)));
+            let make = || Sealer::new(compression).padding(padded);
+            let _ = send.send(sealers.lend(make, |sealer| seal_all(sealer, &keys, job, salts)));
         }));
         Box::pin(
             async move { receive.await.expect("a compute job ends by sending its value unless it panicked") },
@@ -107,30 +106,15 @@ fn cut_job(waiting: &mut Vec<BudgetedChunk>) -> Vec<BudgetedChunk> {
     waiting.drain(..count).collect()
 }
 
-/// Compression state that is reused across jobs.
-struct Codecs {
-    sealer: Sealer,
-    opener: Opener,
-}
-
 fn seal_all(
-    codecs: &mut Codecs,
+    sealer: &mut Sealer,
     keys: &RepoKeys,
     job: Vec<BudgetedChunk>,
     salts: Vec<[u8; 16]>,
-) -> Result<Vec<SealedChunk>> {
-    let Codecs { sealer, opener } = codecs;
-    let mut done = Vec::with_capacity(job.len());
-    for (held, salt) in job.into_iter().zip(salts) {
+) -> Vec<SealedChunk> {
+    let seal = |(held, salt): (BudgetedChunk, [u8; 16])| {
         let (id, kind) = (held.chunk.id, held.chunk.kind);
-        let sealed = sealer.seal(keys, kind, &id, &held.chunk.plain, salt);
-        opener.check(keys, kind, &id, &sealed).map_err(|error| {
-            Error::corrupt(
-                format!("chunk {} right after sealing", id.short()),
-                format!("{error}: the memory or processor of this machine is failing"),
-            )
-        })?;
-        done.push(SealedChunk { id, kind, sealed });
-    }
-    Ok(done)
+        SealedChunk { id, kind, sealed: sealer.seal(keys, kind, &id, &held.chunk.plain, salt) }
+    };
+    job.into_iter().zip(salts).map(seal).collect()
 }

@@ -5,6 +5,7 @@
 use super::Context;
 use super::pack::FullPack;
 use super::parity::ParityBuffers;
+use super::verify::Verifier;
 use crate::api::Topology;
 use crate::error::{Error, Result};
 use crate::format::Pool;
@@ -115,6 +116,7 @@ impl Upload<'_> {
         let mut nodes = ClusterView::of(self.topology.clone(), self.ctx.repo.policy);
         let mut refresh = pin!(self.refresh_topology(nodes.policy));
         let buffers = ParityBuffers::new(self.ctx.host.compute.width());
+        let verifier = Verifier::default();
         let mut in_flight = FuturesUnordered::new();
         let (mut open, mut extra_slots) = (true, 0);
         while open || !in_flight.is_empty() {
@@ -136,7 +138,7 @@ impl Upload<'_> {
                         let more = self.extra_slots().saturating_sub(extra_slots);
                         pack.slot.semaphore().add_permits(more);
                         extra_slots += more;
-                        in_flight.push(self.upload(pack, nodes.clone(), &buffers, began));
+                        in_flight.push(self.upload(pack, nodes.clone(), &buffers, &verifier, began));
                     }
                     None => open = false,
                 },
@@ -187,6 +189,7 @@ impl Upload<'_> {
         full: FullPack,
         nodes: Arc<ClusterView>,
         buffers: &ParityBuffers,
+        verifier: &Verifier,
         began: Instant,
     ) -> Result<Uploaded> {
         let FullPack { pack, slot } = full;
@@ -194,6 +197,7 @@ impl Upload<'_> {
         let mut coding = *self.coding.lock().expect("lock poisoned");
         let stripe = compute(&*self.ctx.host.compute, move || encode_in(coding, pack, parity)).await;
         let (mut stripe, parity) = stripe.map_err(|e| Error::corrupt("stripe", e))?;
+        verifier.verify(self.ctx, &stripe.pack).await?;
         let sending = Instant::now();
         let scattered = loop {
             let scattered = self.send(&nodes, coding.scheme, &stripe.puts, began).await;

@@ -3,6 +3,7 @@
 use super::*;
 use crate::backup::pack::FullPack;
 use crate::backup::upload::Upload;
+use crate::format::Sealer;
 use farshore_core::catalogue::PackCommit;
 use farshore_core::id::NodeId;
 use farshore_core::pack::PackBuilder;
@@ -98,6 +99,16 @@ async fn sent_late(bench: &Bench, topology: &Topology) -> PackCommit {
 }
 
 async fn sent_after(bench: &Bench, topology: &Topology, delay: Duration) -> PackCommit {
+    upload_altered(bench, topology, delay, |_, _| {}).await.unwrap()
+}
+
+/// Uploads a pack of several chunks, after `alter` has had the id and the sealed bytes of the last.
+async fn upload_altered(
+    bench: &Bench,
+    topology: &Topology,
+    delay: Duration,
+    alter: fn(&mut ChunkId, &mut [u8]),
+) -> Result<PackCommit> {
     let scheme = Scheme::new(4, 2, 2).unwrap();
     let coding = Coding { cluster: topology.cluster, repo: bench.ctx.repo.id, session: None, scheme };
     let (packs_in, packs) = mpsc::channel(1);
@@ -107,13 +118,33 @@ async fn sent_after(bench: &Bench, topology: &Topology, delay: Duration) -> Pack
     let later = async move {
         tokio::time::sleep(delay).await;
         let mut pack = PackBuilder::new(PackKind::Data, 1 << 20);
-        pack.add(ChunkId([1; 32]), &[7; 1_000]);
+        for number in 0..5 {
+            let (keys, plain) = (&bench.ctx.keys, [number; 200]);
+            let mut id = keys.chunk_id(PackKind::Data, &plain);
+            let mut sealed =
+                Sealer::new(Compression::Off).seal(keys, PackKind::Data, &id, &plain, [number; 16]);
+            if number == 4 {
+                alter(&mut id, &mut sealed);
+            }
+            pack.add(id, &sealed);
+        }
         let slot = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
         assert!(packs_in.send(FullPack { pack, slot }).await.is_ok());
     };
     let (done, ()) = tokio::join!(upload.run(packs), later);
-    done.unwrap();
-    uploaded.recv().await.unwrap().pack
+    done?;
+    Ok(uploaded.recv().await.unwrap().pack)
+}
+
+#[tokio::test]
+async fn a_bit_that_flips_in_an_open_pack_fails_the_upload() {
+    let bench = bench();
+    let topology = bench.cluster.topology().await.unwrap();
+    let flips: [fn(&mut ChunkId, &mut [u8]); 2] = [|_, sealed| sealed[100] ^= 1, |id, _| id.0[31] ^= 1];
+    for flip in flips {
+        let uploaded = upload_altered(&bench, &topology, Duration::ZERO, flip).await;
+        assert!(matches!(uploaded, Err(Error::Corrupt { .. })), "{uploaded:?}");
+    }
 }
 
 /// A long backup must pick up changes to the topology, the policy and the list of slow nodes.

@@ -19,7 +19,7 @@ use farshore_core::erasure::Scheme;
 use farshore_core::gather::{PackRange, gather_ranges};
 use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::{compute, random};
-use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId};
+use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId, sum_parts};
 use farshore_core::limits::{
     COMMIT_CHUNKS, COMPACTIONS_PER_ROUND, GARBAGE_PACKS_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX,
 };
@@ -30,7 +30,7 @@ use farshore_core::placement::{Candidate, Level, assign, candidates};
 use farshore_core::policy::{self, Policy};
 use farshore_core::scatter::{floor_holds, narrower_scheme, scatter};
 use farshore_core::shard::file_len;
-use farshore_core::stripe::{Coding, encode};
+use farshore_core::stripe::{Coding, Miscoded, Stripe, encode};
 use farshore_core::topology::NodeRecord;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
@@ -116,7 +116,7 @@ impl Compactor<'_> {
         let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
         let free = self.health.free_space(self.ctx, Instant::now())?;
         let mut new: Option<PackBuilder> = None;
-        let mut from = Vec::new();
+        let (mut from, mut sums) = (Vec::new(), Vec::new());
         for no in group {
             let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
             let pack = view.with_suspects(pack)?;
@@ -136,6 +136,7 @@ impl Compactor<'_> {
                 continue;
             }
             for ((id, _), sealed) in needed.iter().zip(self.read(&pack, &needed).await?) {
+                sums.push(checksum((*id, &sealed)));
                 builder.add(*id, &sealed);
             }
             from.push(*no);
@@ -150,7 +151,8 @@ impl Compactor<'_> {
         new.set_salt(u32::from_le_bytes(random(self.ctx.host.entropy.as_ref())));
         let scheme = scheme_for(&repo.policy, &nodes, &free, scheme, new.len() as u64);
         let coding = Coding { cluster: self.ctx.cluster, repo: repo.id, session: None, scheme };
-        let stripe = compute(self.ctx.host.compute.as_ref(), move || encode(coding, new)).await?;
+        let stripe =
+            compute(self.ctx.host.compute.as_ref(), move || encode_unchanged(coding, new, &sums)).await?;
         // The claim makes the shards ordinary orphans if the pack is never committed.
         let claim = stripe.puts.first().map(|put| Claim::Stripe(put.header.id.stripe));
         self.ctx.propose_leading(Claim::command(claim)).await?;
@@ -211,6 +213,18 @@ impl Compactor<'_> {
         .await?;
         Ok(gathered.bytes)
     }
+}
+
+fn checksum((id, sealed): (ChunkId, &[u8])) -> [u8; 8] {
+    sum_parts(&[id.as_bytes(), sealed])
+}
+
+/// Encodes a pack whose chunks had these checksums when they were read. A bit that has flipped since
+/// would get valid hashes and parity, and the good pack would be deleted.
+fn encode_unchanged(coding: Coding, pack: PackBuilder, sums: &[[u8; 8]]) -> Result<Stripe, Miscoded> {
+    let stripe = encode(coding, pack)?;
+    let is_unchanged = stripe.pack.sealed_chunks().map(checksum).eq(sums.iter().copied());
+    if is_unchanged { Ok(stripe) } else { Err(Miscoded(stripe.pack.id)) }
 }
 
 /// The results of a round's compactions so far.
@@ -349,6 +363,19 @@ mod tests {
     use std::time::Duration;
 
     /// An operator must not wait for extra compactions that start after the request.
+    #[test]
+    fn a_chunk_that_changed_in_the_open_pack_is_not_stored() {
+        let (cluster, scheme) = (farshore_core::id::ClusterId([1; 16]), Scheme::new(4, 2, 2).unwrap());
+        let (coding, id) =
+            (Coding { cluster, repo: RepoId([2; 16]), session: None, scheme }, ChunkId([3; 32]));
+        let is_stored = [b"read", b"reae"].map(|held| {
+            let mut pack = PackBuilder::new(farshore_core::catalogue::PackKind::Data, 1_000);
+            pack.add(id, held);
+            encode_unchanged(coding, pack, &[checksum((id, b"read"))]).is_ok()
+        });
+        assert_eq!(is_stored, [true, false]);
+    }
+
     #[test]
     fn compaction_is_extended_only_while_no_request_is_queued() {
         let past = Instant::now();
