@@ -23,6 +23,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::time::Duration;
 
 /// Size limit for journals whose contents are not yet in tables. This is the engine's minimum.
 const JOURNALS_BYTES: u64 = 64 << 20;
@@ -36,6 +37,10 @@ const MEMTABLE_BYTES: u64 = 8 << 20;
 /// The engine's background threads for flushes and compaction. With more than one, the first spins
 /// for as long as a compaction is queued, because it keeps passing that on.
 const WORKERS: usize = 1;
+/// A batch waits while one of its tables has this many memtables to flush. With one more, the engine
+/// would wait inside the commit, which blocks all readers and never ends if the worker has failed.
+const SEALED_MEMTABLES_MAX: usize = 3;
+const FLUSH_POLL: Duration = Duration::from_millis(5);
 
 /// An open database.
 pub struct FjallStore {
@@ -126,6 +131,16 @@ impl FjallStore {
         batch.commit().map_err(engine)
     }
 
+    /// Waits until the worker has caught up with these tables.
+    fn wait_for_flushes(&self, tables: &BTreeMap<Table, Keyspace>) -> Result<(), KvError> {
+        while tables.values().any(|table| table.tree.sealed_memtable_count() >= SEALED_MEMTABLES_MAX) {
+            // This fails once the worker has.
+            self.db.persist(PersistMode::Buffer).map_err(engine)?;
+            std::thread::sleep(FLUSH_POLL);
+        }
+        Ok(())
+    }
+
     /// Lets the engine remove old journals when they pile up. It keeps a journal until each table
     /// has a row on disk that is as new, and a table that was emptied and compacted has none. So
     /// every table gets a new row and is flushed.
@@ -159,6 +174,16 @@ impl FjallStore {
         self.tables.write().unwrap_or_else(PoisonError::into_inner).insert(table, keyspace.clone());
         Ok(keyspace)
     }
+}
+
+/// Each batch into a full memtable asks the worker to rotate it. Those requests would fill the queue
+/// of a busy worker, which then blocks forever when it sends itself the flush
+/// (<https://github.com/fjall-rs/fjall/pull/323>).
+fn rotate_if_full(table: &Keyspace) -> Result<(), KvError> {
+    if table.tree.active_memtable().size() > MEMTABLE_BYTES {
+        table.rotate_memtable().map_err(engine)?;
+    }
+    Ok(())
 }
 
 /// Opens the database, retrying briefly while a closing store still holds the lock.
@@ -264,7 +289,7 @@ impl KvRead for FjallStore {
 #[async_trait]
 impl Kv for FjallStore {
     fn write(&self, batch: Vec<KvOp>) -> Result<(), KvError> {
-        let (mut writes, mut bytes) = (self.db.batch(), 0);
+        let (mut writes, mut bytes, mut tables) = (self.db.batch(), 0, BTreeMap::new());
         for ((table, key), value) in coalesce(batch)? {
             let keyspace = self.table_for_write(table)?;
             bytes += key.len() + value.as_ref().map_or(0, Vec::len);
@@ -272,8 +297,11 @@ impl Kv for FjallStore {
                 Some(value) => writes.insert(&keyspace, key, value),
                 None => writes.remove(&keyspace, key),
             }
+            tables.insert(table, keyspace);
         }
+        self.wait_for_flushes(&tables)?;
         self.commit(writes)?;
+        tables.values().try_for_each(rotate_if_full)?;
         self.views().count_write(bytes as u64);
         self.release_journals()
     }

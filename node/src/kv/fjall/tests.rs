@@ -292,3 +292,33 @@ fn flushed_and_compacted_files_have_partitioned_filters_and_indexes() {
     table.major_compact().unwrap();
     assert_eq!(partitioned(), [true]);
 }
+
+/// Each batch into a full memtable puts a request into the worker's queue, which holds a thousand.
+#[test]
+fn many_batches_beside_a_busy_worker_do_not_deadlock_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = FjallStore::open_own(&dir.path().join("db"), 1 << 20).unwrap();
+    let write =
+        |table, key: u64, len| store.write(vec![put(table, key.to_be_bytes(), 1, &vec![0; len])]).unwrap();
+    write(0, 0, 1);
+    let (slow, full) = (store.table(0).unwrap(), store.table_for_write(1).unwrap());
+    let busy = slow.tree.get_flush_lock();
+    slow.rotate_memtable().unwrap();
+    (0..9).for_each(|key| write(1, key, 1 << 20));
+    (9..1_200).for_each(|key| write(1, key, 1));
+    let wait_for = |what: &str, condition: &dyn Fn() -> bool| {
+        let began = std::time::Instant::now();
+        while !condition() {
+            assert!(began.elapsed().as_secs() < 30, "{what}");
+            std::thread::yield_now();
+        }
+    };
+    // One more message waits, and takes the first place that the worker frees.
+    write(0, 1, 1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| slow.rotate_memtable().unwrap());
+        wait_for("the rotation begins", &|| slow.tree.sealed_memtable_count() == 2);
+        drop(busy);
+    });
+    wait_for("the full memtable is flushed", &|| full.table_count() > 0);
+}
