@@ -80,6 +80,13 @@ impl GrpcCatalogue {
         }
     }
 
+    /// A client that only polls the status must also outlive the nodes of its profile.
+    fn learn_from_status(&self, status: &ClusterStatus) {
+        let ClusterStatus { cluster, leader, applied, stale: false, .. } = *status else { return };
+        let nodes = status.nodes.iter().map(|known| known.node.clone()).collect();
+        self.learn(&Topology { cluster, nodes, leader, applied, slow: Vec::new() });
+    }
+
     fn learn(&self, topology: &Topology) {
         self.connection.learn(topology);
         for node in &topology.nodes {
@@ -430,7 +437,7 @@ impl CatalogueApi for GrpcCatalogue {
 
     async fn status(&self) -> Result<ClusterStatus> {
         let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
-        status_of(reply).map_err(protocol_error)
+        status_of(reply).map_err(protocol_error).inspect(|status| self.learn_from_status(status))
     }
 
     async fn detailed_status(&self) -> Result<(ClusterStatus, StatusDetails)> {
@@ -438,6 +445,7 @@ impl CatalogueApi for GrpcCatalogue {
         let facts = observer::facts(&self.connection, self.feature_level()).await?;
         let reply = ask!(self, admin.status, wire::StatusRequest {}).await?;
         let (status, details) = detailed_status_of(reply).map_err(protocol_error)?;
+        self.learn_from_status(&status);
         Ok((status, StatusDetails { facts, ..details }))
     }
 

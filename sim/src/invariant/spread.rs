@@ -6,7 +6,7 @@
 //! policy. At the end all packs must follow the last one.
 
 use super::{Invariant, Moment, Scene};
-use farshore_core::catalogue::PackRecord;
+use farshore_core::catalogue::{Act, AuditRecord, PackRecord, RepoAct};
 use farshore_core::id::{NodeId, RepoId};
 use farshore_core::limits::PAGE_ROWS_MAX;
 use farshore_core::policy::Policy;
@@ -25,6 +25,15 @@ impl Spread {
             let known = self.policies.entry(repo.id).or_insert((BTreeSet::new(), repo.policy));
             known.0.insert(repo.policy);
             known.1 = repo.policy;
+        }
+        // A backup can start under a policy that holds only between two checks.
+        for (seq, stored) in scene.view.audit(1, PAGE_ROWS_MAX).map_err(|e| e.to_string())? {
+            if let Ok(record) = AuditRecord::open(seq, &stored)
+                && let Act::ChangeRepository { repo, act: RepoAct::SetPolicy { policy, .. }, .. } =
+                    record.entry.act
+            {
+                self.policies.entry(repo).and_modify(|known| _ = known.0.insert(policy));
+            }
         }
         Ok(())
     }
