@@ -36,8 +36,11 @@ def main(program, directory):
                 for _ in range(2):
                     user.verify(user.json("backup", "--qmp", qmp)["snapshot_id"], {"d": image})
                 assert not any(fdset["fds"] for fdset in monitor("query-fdsets"))
-        with machine("-object iothread,id=io -device virtio-blk,drive=d,iothread=io"):
-            assert "I/O thread" in user.run("backup", "--qmp", qmp, codes=[1])
+        for devices in ["virtio-blk,drive=d{}", "virtio-scsi{} -device scsi-hd,drive=d,id=x"]:
+            with machine("-object iothread,id=io -device " + devices.format(",iothread=io")):
+                assert "I/O thread" in user.run("backup", "--qmp", qmp, codes=[1])
+            with machine("-object iothread,id=io -device " + devices.format("")):
+                user.run("backup", "--qmp", qmp)
         with running(f"swtpm socket --tpm2 --tpmstate dir={user.root} --ctrl type=unixio,path={tpm}".split()):
             wait_for("swtpm listens", tpm.exists)
             with machine(f"-chardev socket,id=c,path={tpm} -tpmdev emulator,id=t,chardev=c -device tpm-tis,tpmdev=t"):

@@ -112,13 +112,13 @@ impl Job<'_> {
         let qmp = machine.connect().await?;
         let guest = guest::connect(machine.guest_agent.as_deref(), &*self.progress).await;
         fleecing::clean_up(&qmp, machine).await?;
-        hazards::check_io_threads(&qmp).await?;
+        let drives = drives::select(&qmp, &machine.disks).await?;
+        hazards::check_io_threads(&qmp, &drives).await?;
         if hazards::has_tpm(&qmp).await {
             self.notify(
                 "the state of the machine's TPM is not saved; keep the recovery keys of its encrypted disks",
             );
         }
-        let drives = drives::select(&qmp, &machine.disks).await?;
         let ctx = self.context(drives.iter().map(|drive| drive.name.clone()).collect()).await?;
         // Each repository and group has its own bitmaps, so that two jobs do not rotate each other's.
         let chain = hex(&ctx.keys.group(&self.options.host_name, &self.options.paths)[..4]);
