@@ -94,8 +94,8 @@ fn every_legal_key_comes_back_from_a_flaky_server() {
     assert_eq!(again["files_unmodified"], wanted.len());
     assert_eq!(
         setup.take_requests(Method::GET),
-        vec![""; wanted.len().div_ceil(PAGE_KEYS) + 1],
-        "only listings"
+        vec![""; wanted.len().div_ceil(PAGE_KEYS) + 2],
+        "only listings: the pages, a check of access, and one that tells how keys are encoded"
     );
 
     setup.server.bucket().is_flaky = true;

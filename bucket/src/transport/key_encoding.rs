@@ -28,24 +28,34 @@ pub(super) async fn list(layer: &Layer, request: HttpRequest) -> Result<HttpResp
     let is_ambiguous =
         |key: &String| possible.windows(2).any(|pair| pair[0].decode(key) != pair[1].decode(key));
     if keys.iter().any(is_ambiguous) {
-        let plain = plain_keys(layer, request).await?;
-        let matches = |encoding: &Encoding| {
-            keys.iter().map(|key| encoding.decode(key)).collect::<BTreeSet<_>>().intersection(&plain).count()
-        };
-        let most = possible.iter().map(matches).max();
-        possible.retain(|encoding| Some(matches(encoding)) == most);
+        match unencoded_keys(layer, request).await? {
+            Some((Encoding::Plain, plain)) => {
+                let plain = BTreeSet::from_iter(plain.into_iter().map(String::into_bytes));
+                let matches = |encoding: &Encoding| {
+                    BTreeSet::from_iter(keys.iter().map(|key| encoding.decode(key)))
+                        .intersection(&plain)
+                        .count()
+                };
+                let most = possible.iter().map(matches).max();
+                possible.retain(|encoding| Some(matches(encoding)) == most);
+            }
+            // The server always encodes, so another comparison would tell nothing.
+            Some(_) => possible = vec![declared],
+            None => {}
+        }
         *known() = Some(possible.clone());
     }
     let encoding = if possible.contains(&declared) { declared } else { possible[0] };
     Ok(HttpResponse::from_parts(head, listing::with_element(&xml, "EncodingType", encoding.name()).into()))
 }
 
-/// Empty if the server cannot list them without encoding.
-async fn plain_keys(layer: &Layer, mut request: HttpRequest) -> Result<BTreeSet<Vec<u8>>, HttpError> {
+/// `None` if the server refuses to list them without encoding.
+async fn unencoded_keys(
+    layer: &Layer,
+    mut request: HttpRequest,
+) -> Result<Option<(Encoding, Vec<String>)>, HttpError> {
     edit_query(&mut request, |name| name != PARAMETER, None)?;
-    let xml = layer.send(request).await?.into_body().bytes().await.map_err(transient)?;
-    let plain = keys_of(&xml).filter(|(declared, _)| *declared == Encoding::Plain);
-    Ok(plain.into_iter().flat_map(|(_, keys)| keys).map(String::into_bytes).collect())
+    Ok(keys_of(&layer.send(request).await?.into_body().bytes().await.map_err(transient)?))
 }
 
 fn keys_of(xml: &[u8]) -> Option<(Encoding, Vec<String>)> {
