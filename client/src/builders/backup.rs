@@ -180,7 +180,7 @@ impl Backup {
     /// checkpoint every three minutes keeps that data for a month; data after the last checkpoint
     /// is kept for at least two minutes.
     pub async fn run(self) -> Result<Summary> {
-        Ok(self.run_with_report().await?.summary)
+        Ok(Box::pin(self.run_with_report()).await?.summary)
     }
 
     /// Like [`Backup::run`], and also returns what was found out about the sources.
@@ -209,7 +209,7 @@ impl Backup {
             let rename = Rename::new(&options.paths, recorded)?;
             (source, options.paths) = (rename.apply(source), vec![rename.recorded]);
         }
-        let summary = self.access.backup(&options, source.clone(), cache, progress).await?;
+        let summary = Box::pin(self.access.backup(&options, source.clone(), cache, progress)).await?;
         let missing_sources = count_missing(&options, &summary, &*source).await;
         Ok(BackupReport {
             summary,

@@ -150,7 +150,7 @@ impl Restore {
     /// Cancel-safe: a dropped restore leaves only complete files and never changes the repository.
     /// The next run downloads only what is missing.
     pub async fn run(self) -> Result<Summary> {
-        self.open().await?.run().await
+        Box::pin(Box::pin(self.open()).await?.run()).await
     }
 
     /// Checks and opens the target, for a restore that is also to be verified. Refuses a device, and a
