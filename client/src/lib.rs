@@ -91,6 +91,9 @@ mod builders;
 #[doc(hidden)]
 pub mod copy;
 
+#[doc(hidden)]
+pub mod removal;
+
 pub mod vm;
 
 pub mod image;

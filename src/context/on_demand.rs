@@ -1,4 +1,4 @@
-//! Starts the cluster of `farshore setup` when a command needs it. `up/idle.rs` stops it again.
+//! Starts the cluster of `farshore setup` when a command needs it. It stops by itself once it is idle.
 
 use super::control::{Connection, Maintenance, Reply, Request};
 use super::{files, spawn};

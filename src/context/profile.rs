@@ -19,7 +19,7 @@ use std::time::Duration;
 /// A certificate that expires in fewer days than this causes a warning.
 pub const DAYS_FEW: u64 = 30;
 
-/// Timeout for what a command can do without: prices, and node names for an error message.
+/// Timeout for what a command can do without: node names for an error message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl From<farshore_client::Error> for Exit {
@@ -208,8 +208,7 @@ async fn with_read_prices(client: Client, global: &Global) -> Client {
     if global.stale {
         return client;
     }
-    let priced = tokio::time::timeout(LOOKUP_TIMEOUT, client.preferring_cheap_stores()).await;
-    priced.ok().and_then(Result::ok).unwrap_or(client)
+    client.preferring_cheap_stores().await.unwrap_or(client)
 }
 
 /// Tries each interpretation of the secret until one is not rejected as wrong.

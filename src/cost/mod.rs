@@ -21,19 +21,7 @@ use std::fmt;
 use std::time::Duration;
 use traffic::{Layout, Model};
 
-/// The `[timing]` table for the nodes of a machine that reaches its buckets over the internet.
-pub const REMOTE_TIMING: &str = r#"[timing]
-# A backup succeeds only once the stores alone can restore it.
-wait_for_export = true
-export_every = "5m"
-# Repair downloads from the other stores, so wait out a provider's outage.
-grace = "7d"
-# Scrub downloads each shard after half of this period: once a year.
-scrub_period = "730d"
-# Compaction downloads what is live in a pack.
-compact_below = 30
-store_poll = "15m"
-"#;
+pub use farshore_node::cohort::REMOTE_TIMING;
 
 /// A place that holds shards.
 #[derive(Clone, Debug)]

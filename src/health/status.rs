@@ -2,6 +2,7 @@
 
 use crate::output::text::period;
 use farshore_client::api::{ClusterStatus, NodeStatus};
+pub use farshore_client::removal::is_away;
 use farshore_core::id::NodeId;
 use farshore_core::limits::{DISK_RESERVE_BYTES, SHARD_BYTES_MAX};
 use farshore_core::topology::NodeState;
@@ -9,9 +10,6 @@ use farshore_core::topology::NodeState;
 /// A node without a heartbeat for this long is probably unreachable, even if its state has not
 /// changed yet or cannot change without a quorum.
 pub const HEARTBEAT_OVERDUE_MS: u64 = 3_000;
-
-/// A draining node keeps its state when it goes down, so it counts as down after this long.
-const DRAINING_DOWN_MS: u64 = 10_000;
 
 /// A node with less free space than this is reported as full: one large shard would fill it.
 const FULL_BELOW_BYTES: u64 = SHARD_BYTES_MAX as u64;
@@ -39,14 +37,6 @@ pub fn until_full(status: &ClusterStatus) -> String {
                 .into()
         }
         None => wait.into(),
-    }
-}
-
-/// Whether a node is unreachable, given its state and the time since its last heartbeat.
-pub fn is_away(state: NodeState, silent_ms: u64) -> bool {
-    match state {
-        NodeState::Draining => silent_ms > DRAINING_DOWN_MS,
-        state => !state.answers() && state != NodeState::Retired,
     }
 }
 

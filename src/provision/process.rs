@@ -7,8 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long nodes get to shut down, and how often they are polled meanwhile.
-pub(crate) const STOP_WAIT: Duration = Duration::from_secs(10);
+pub(crate) use farshore_node::cohort::STOP_WAIT;
 const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// One node process and the directory it lives in.

@@ -1,13 +1,15 @@
 //! What a running cluster does for the commands on its machine, and its notifications.
 
 use super::state::State;
-use super::supervisor::Supervisor;
+use super::supervisor::{Supervisor, stalled};
 use crate::args::Global;
 use crate::context::control::{Connection, Maintenance, Reply, Request};
 use crate::context::on_demand;
 use crate::exit::Exit;
 use crate::notify::{Cluster, Target, report_cluster, watch_cluster};
 use crate::provision::directory::POLL;
+use async_trait::async_trait;
+use farshore_node::cohort::{ShortRun, wait_until_idle};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::path::Path;
@@ -17,21 +19,18 @@ use tokio::net::UnixListener;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-/// How long half of the nodes must fail before a waiting command gives up. It allows for two restarts.
-const STALL_WAIT: Duration = Duration::from_secs(6);
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 const NOTIFY_FILE: &str = "notify.json";
 
 pub(super) struct Host<'a> {
-    pub dir: &'a Path,
-    pub supervisor: &'a Supervisor,
+    dir: &'a Path,
+    supervisor: &'a Supervisor,
     /// The number of commands that are connected.
-    pub clients: watch::Sender<usize>,
+    clients: watch::Sender<usize>,
     /// Whether a store was being removed at the start.
-    pub is_draining: bool,
+    is_draining: bool,
     is_on_demand: bool,
     global: Global,
-    is_ready: watch::Sender<bool>,
     targets: watch::Sender<Vec<Target>>,
     displaced: Notify,
 }
@@ -51,32 +50,19 @@ impl<'a> Host<'a> {
             is_draining: state.stores.iter().any(|member| member.leaving),
             is_on_demand,
             global: Global { profile: Some(dir.join("profile.toml")), is_passive: true, ..global.clone() },
-            is_ready: watch::Sender::new(false),
             targets: watch::Sender::new(state.notify.clone()),
             displaced: Notify::new(),
         }
     }
 
-    pub fn set_ready(&self) {
-        self.is_ready.send_replace(true);
-    }
-
-    pub async fn ready(&self) {
-        // This host owns the sender.
-        let _ = self.is_ready.subscribe().wait_for(|is_ready| *is_ready).await;
-    }
-
-    /// Resolves with the cause if too many stores fail for the cluster to get ready.
-    pub async fn stalled(&self) -> String {
-        loop {
-            while !self.supervisor.is_failing() {
-                sleep(POLL).await;
-            }
-            sleep(STALL_WAIT).await;
-            if let failed @ [_, ..] = &self.supervisor.failed_stores()[..] {
-                return format!("too few stores work: {}", failed.join("; "));
-            }
+    /// Returns when a cluster that was started on demand is to stop.
+    pub async fn idle(&self) -> Result<(), Exit> {
+        let linger = Duration::from_secs(on_demand::Settings::load(self.dir)?.linger_seconds.into());
+        if on_demand::maintained_ms(self.dir).is_none() {
+            on_demand::note_maintained(self.dir)?;
         }
+        wait_until_idle(self.supervisor, self, linger).await;
+        Ok(())
     }
 
     /// Answers on the control socket. Returns if another `up` is to take this one's place.
@@ -102,8 +88,8 @@ impl<'a> Host<'a> {
         let reply = match connection.receive().await {
             Some(Request::Hold) => tokio::select! {
                 biased;
-                () = self.ready() => Reply::Done,
-                why = self.stalled() => Reply::Refused(why),
+                () = self.supervisor.ready() => Reply::Done,
+                why = stalled(self.supervisor) => Reply::Refused(why),
                 () = connection.closed() => return,
             },
             Some(Request::Maintain) => return self.maintain(connection).await,
@@ -141,34 +127,33 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Does the due maintenance, and returns what has failed. Cancel-safe.
-    pub async fn catch_up(&self) -> Vec<String> {
-        self.ready().await;
-        let (supervisor, cohort) = (self.supervisor, self.supervisor.cohort());
-        // A store that hangs must not hold up the work on the others for long.
-        let began = tokio::time::Instant::now();
-        while supervisor.is_starting() && began.elapsed() < STALL_WAIT {
-            sleep(POLL).await;
-        }
-        if self.is_on_demand {
-            cohort.count_downtime(&supervisor.failed_nodes());
-        }
-        let mut errors = Vec::from_iter(cohort.catch_up().await);
-        if errors.is_empty() && self.is_on_demand {
-            errors.extend(on_demand::note_maintained(self.dir).err().map(|exit| exit.message));
-        }
-        errors
-    }
-
     fn set_targets(&self, texts: &[String]) -> Result<(), Exit> {
         let targets =
             texts.iter().map(|text| text.parse().map_err(Exit::failure)).collect::<Result<_, _>>()?;
         self.targets.send_replace(State::change(self.dir, |state| state.notify = targets)?.notify);
         Ok(())
     }
+}
 
-    /// Watches the cluster and sends notifications. Never returns.
-    pub async fn notify(&self) {
+#[async_trait(?Send)]
+impl ShortRun for Host<'_> {
+    fn clients(&self) -> watch::Receiver<usize> {
+        self.clients.subscribe()
+    }
+
+    fn is_draining(&self) -> bool {
+        self.is_draining
+    }
+
+    async fn catch_up(&self) -> Vec<String> {
+        let mut errors = self.supervisor.catch_up(self.is_on_demand).await;
+        if errors.is_empty() && self.is_on_demand {
+            errors.extend(on_demand::note_maintained(self.dir).err().map(|exit| exit.message));
+        }
+        errors
+    }
+
+    async fn notify(&self) {
         let mut changes = self.targets.subscribe();
         loop {
             let (cluster, targets) =
@@ -181,8 +166,7 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Reports the cluster's present state, before it stops.
-    pub async fn notify_once(&self) {
+    async fn notify_once(&self) {
         let targets = self.targets.borrow().clone();
         report_cluster(Cluster::of_profile(self.global.clone()), targets, self.dir.join(NOTIFY_FILE)).await;
     }

@@ -2,12 +2,12 @@
 
 use super::state::{Member, Node, State};
 use crate::context::files::{self, make_dir};
-use crate::cost::REMOTE_TIMING;
 use crate::exit::Exit;
 use crate::provision::local_node::move_away;
 use crate::provision::setup::{self, Layout, NewNode, Storage, node_dir};
 use farshore_core::id::{ClusterId, NodeId};
 use farshore_core::topology::Name;
+use farshore_node::cohort::default_settings;
 use farshore_node::config::Config;
 use farshore_node::disk::SHARDS_DIR;
 use farshore_proto::profile::{Profile, UP_DIR_KEY};
@@ -206,14 +206,9 @@ fn storage(member: &Member, node: &Node) -> Result<Storage, Exit> {
     Ok(Storage::Shards { capacity: capacity.to_string(), bucket })
 }
 
-/// A node's tables: the default timing, overridden by `--set`. The leader's timing applies to all
-/// stores, so only scrubbing differs: it is free in a directory.
+/// A node's tables: the default timing, overridden by `--set`.
 pub fn settings(state: &State, has_bucket: bool) -> Result<String, Exit> {
-    let mut tables: Table = REMOTE_TIMING.parse().map_err(Exit::failure)?;
-    if let Some(Value::Table(timing)) = tables.get_mut("timing").filter(|_| !has_bucket) {
-        timing.remove("scrub_period");
-        timing.remove("store_poll");
-    }
+    let mut tables = default_settings(has_bucket);
     for (path, text) in &state.settings {
         let (table, key) = path.split_once('.').unwrap_or((path, ""));
         if !["timing", "raft", "cache"].contains(&table) {

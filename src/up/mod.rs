@@ -2,8 +2,6 @@
 
 pub(crate) mod run;
 
-mod idle;
-
 mod host;
 
 pub mod drain;

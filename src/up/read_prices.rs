@@ -2,6 +2,7 @@
 
 use super::state::State;
 use crate::exit::Exit;
+use crate::provision::directory::POLL;
 use farshore_client::Client;
 use farshore_core::catalogue::{LinkBudget, Upkeep};
 use farshore_core::topology::Region;
@@ -13,11 +14,12 @@ pub async fn publish(state: &State, client: &Client) -> Result<(), Exit> {
     let prices: BTreeMap<&Region, u64> =
         state.staying().map(|member| (&member.label, member.store.read_price())).collect();
     let mut upkeep = operator.upkeep().await?;
-    if prices.iter().all(|(label, price)| upkeep.read_price(label) == *price) {
+    let is_current = |upkeep: &Upkeep| prices.iter().all(|(label, price)| upkeep.read_price(label) == *price);
+    if is_current(&upkeep) {
         return Ok(());
     }
     upkeep.links.retain(|link| link.to != to || !prices.contains_key(&link.from));
-    for (label, micros_gib) in prices.into_iter().filter(|(_, price)| *price > 0) {
+    for (&label, &micros_gib) in prices.iter().filter(|(_, price)| **price > 0) {
         upkeep.links.push(LinkBudget {
             from: label.clone(),
             to: to.clone(),
@@ -26,5 +28,15 @@ pub async fn publish(state: &State, client: &Client) -> Result<(), Exit> {
             micros_gib,
         });
     }
-    Ok(operator.set_upkeep(upkeep).await.map(drop)?)
+    // The reply waits for an export, which a slow store delays long after the commit.
+    let committed = async {
+        while !operator.upkeep().await.is_ok_and(|upkeep| is_current(&upkeep)) {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        set = operator.set_upkeep(upkeep) => Ok(set.map(drop)?),
+        () = committed => Ok(()),
+    }
 }

@@ -14,11 +14,15 @@ use crate::output::table::{Table, left};
 use crate::output::terminal::{print_info, warn};
 use crate::provision::directory::{self, POLL, shell_quoted};
 use crate::provision::setup::node_dir;
+use crate::resources::release_free_memory;
 use crate::up::host::Host;
 use crate::up::state::{Member, State};
-use crate::up::supervisor::Supervisor;
-use crate::up::{change, drain, idle, layout, local, probe, read_prices, recover, sheet, update};
+use crate::up::supervisor::{self, Supervisor};
+use crate::up::{change, drain, layout, local, probe, read_prices, recover, sheet, update};
 use farshore_client::Client;
+use farshore_client::api::ClusterStatus;
+use farshore_node::cohort::ShortRun;
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -27,12 +31,6 @@ use tokio::time::Instant;
 
 /// How long `--recover` lets an existing cluster try to start.
 const RESUME_WAIT: Duration = Duration::from_secs(60);
-
-/// How long a start waits to record the stores' prices.
-const PRICES_WAIT: Duration = Duration::from_secs(10);
-
-/// How long a start waits for a store that was down, so that the next backup can use it.
-const RETURN_WAIT: Duration = Duration::from_secs(5);
 
 const AFTER_RECOVERY: &str = "The stores hold no settings of the lost machine. Set up again what you had:
   notifications       --notify
@@ -221,18 +219,23 @@ async fn supervise(
             listener.inspect_err(|error| tracing::warn!(%error, "cannot create the control socket")).ok()
         }
     };
-    let supervisor = Supervisor::start(dir, state)?;
+    let (supervisor, first_status) = (supervisor::start(dir, state)?, OnceCell::new());
+    let publish =
+        || first_status.get().map_or(Ok(()), |status| supervisor::publish(dir, &supervisor, status));
+    let republish = || publish().unwrap_or_else(|exit| eprintln!("warning: {}", exit.message));
     let host = Host::new(dir, state, &supervisor, mode == Mode::OnDemand, global);
     let ready_then_serve = async {
-        let client = tokio::select! {
+        let (client, status) = tokio::select! {
             biased;
-            client = wait_until_ready(dir, state, &supervisor, global) => client?,
+            ready = wait_until_ready(dir, state, &supervisor, global) => ready?,
             why = cannot_start(state, &supervisor, is_trial) => return Ok(Ended::NeedsRecovery(why)),
-            why = host.stalled(), if matches!(mode, Mode::OnDemand | Mode::Setup) && !is_trial => {
+            why = supervisor::stalled(&supervisor), if matches!(mode, Mode::OnDemand | Mode::Setup) && !is_trial => {
                 return Err(Exit::code(exit::UNAVAILABLE, why));
             }
         };
-        host.set_ready();
+        first_status.get_or_init(|| status);
+        publish()?;
+        supervisor.set_ready();
         if is_trial && !matches!(mode, Mode::Prepare { .. }) {
             print_info(
                 global,
@@ -247,15 +250,16 @@ async fn supervise(
             Mode::Setup => Err(Exit::code(exit::INTERRUPTED, "interrupted; run `farshore setup` to continue")),
             _ => Ok(Ended::Stopped),
         }),
-        why = supervisor.run() => Ok(Ended::NeedsRecovery(format!("this directory is older than its stores: {why}"))),
+        why = supervisor.run(republish, release_free_memory) => Ok(Ended::NeedsRecovery(format!("this directory is older than its stores: {why}"))),
         () = host.answer(listener) => Ok(Ended::Stopped),
         () = host.notify(), if mode == Mode::Serve => Ok(Ended::Stopped),
-        idle = idle::wait(&host), if mode == Mode::OnDemand => idle.map(|()| Ended::Stopped),
+        idle = host.idle(), if mode == Mode::OnDemand => idle.map(|()| Ended::Stopped),
         ended = ready_then_serve => ended,
     };
     if mode == Mode::Serve {
         print_info(global, "Stopping.");
     }
+    let _ = std::fs::remove_file(dir.join("cluster.json"));
     supervisor.stop().await;
     ended
 }
@@ -399,33 +403,24 @@ async fn serve(
     if mode == Mode::Setup { Ok(()) } else { std::future::pending().await }
 }
 
-/// Waits for a quorum, however long the stores are away. Then writes `env` and `cluster.json`.
+/// Waits for a quorum, however long the stores are away. Then writes `env`.
 async fn wait_until_ready(
     dir: &Path,
     state: &State,
     supervisor: &Supervisor,
     global: &Global,
-) -> Result<Client, Exit> {
-    supervisor.started().await;
-    let began = Instant::now();
-    loop {
-        if let Ok(client) = Client::from_profile(dir.join("profile.toml")).await
-            && let Ok(status) = client.status().await
-            && supervisor.is_settled(&status, on_demand::is_enabled(dir) && began.elapsed() < RETURN_WAIT)
-            && supervisor.outdated().is_none()
-        {
-            // The change is committed long before a slow store has its export.
-            if let Ok(Err(exit)) =
-                tokio::time::timeout(PRICES_WAIT, read_prices::publish(state, &client)).await
-            {
-                warn(global, &format!("cannot set the stores' read prices: {}", exit.message));
-            }
-            directory::write_env(dir, "export FARSHORE_REPOSITORY=\"${FARSHORE_REPOSITORY:-main}\"\n")?;
-            supervisor.publish(status)?;
-            return Ok(client);
-        }
-        tokio::time::sleep((began.elapsed() / 2).clamp(POLL / 4, 2 * POLL)).await;
+) -> Result<(Client, ClusterStatus), Exit> {
+    let ask = async || {
+        let client = Client::from_profile(dir.join("profile.toml")).await.ok()?;
+        let status = client.status().await.ok().filter(|status| !status.stale)?;
+        Some((status.nodes.iter().map(|known| (known.node.clone(), known.heard)).collect(), (client, status)))
+    };
+    let (client, status) = supervisor.settle(on_demand::is_enabled(dir), ask).await;
+    if let Err(exit) = read_prices::publish(state, &client).await {
+        warn(global, &format!("cannot set the stores' read prices: {}", exit.message));
     }
+    directory::write_env(dir, "export FARSHORE_REPOSITORY=\"${FARSHORE_REPOSITORY:-main}\"\n")?;
+    Ok((client, status))
 }
 
 fn next_steps(dir: &Path, is_empty: bool) -> String {

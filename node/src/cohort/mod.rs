@@ -5,9 +5,18 @@
 //! guarantee of Raft depends on those timers.
 
 mod catch_up;
+mod defaults;
 mod downtime;
+mod idle;
+mod supervisor;
 
 pub use catch_up::Maintenance;
+#[doc(hidden)]
+pub use {
+    defaults::{REMOTE_TIMING, default_settings},
+    idle::{ShortRun, wait_until_idle},
+    supervisor::{Launcher, STOP_WAIT, Supervised, Supervisor},
+};
 
 use crate::maintain::Shared;
 use crate::maintain::membership::heartbeat;

@@ -74,6 +74,13 @@ impl BucketDisk {
         Ok(Self::new(connect(remote, env).await.map_err(failed)?, place))
     }
 
+    /// Like [`BucketDisk::unclaimed`], for a simulated bucket that takes each object in one request.
+    #[doc(hidden)]
+    pub fn over(store: Arc<dyn ObjectStore>) -> Self {
+        let place = Place { name: store.to_string(), prefix: String::new() };
+        Self::new(Connection { part_bytes: usize::MAX, ..Connection::to(store) }, place)
+    }
+
     /// Makes `owner` the owner of the prefix. The previous owner can no longer start.
     pub async fn take_over(&self, owner: String) -> io::Result<()> {
         self.store.put(&self.key(OWNER)?, owner.into()).await.map(drop).map_err(|e| self.to_io_error(e))

@@ -1,11 +1,12 @@
 //! Decides when a cluster that was started on demand stops. With the shutdown, the bounds here add up to
 //! less than a minute.
 
-use super::host::Host;
-use crate::context::on_demand::{self, Settings};
-use crate::exit::Exit;
+use super::Cohort;
+use super::supervisor::{Launcher, Supervisor};
+use async_trait::async_trait;
 use futures_util::future::join;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// How long the command that started the cluster may take to connect.
@@ -16,13 +17,24 @@ const NOTIFICATIONS_MAX: Duration = Duration::from_secs(10);
 const SESSION_SILENCE: Duration = Duration::from_secs(25);
 const CALLS_POLL: Duration = Duration::from_millis(250);
 
-/// Returns once no client is left, and this run's share of maintenance is done.
-pub(super) async fn wait(host: &Host<'_>) -> Result<(), Exit> {
-    let linger = Duration::from_secs(Settings::load(host.dir)?.linger_seconds.into());
-    if on_demand::maintained_ms(host.dir).is_none() {
-        on_demand::note_maintained(host.dir)?;
-    }
-    let mut clients = host.clients.subscribe();
+/// The process that runs a cluster on demand.
+#[async_trait(?Send)]
+pub trait ShortRun {
+    /// The number of commands that are connected.
+    fn clients(&self) -> watch::Receiver<usize>;
+    /// Whether a store is being removed.
+    fn is_draining(&self) -> bool;
+    /// Calls [`Supervisor::catch_up`], and records its success.
+    async fn catch_up(&self) -> Vec<String>;
+    /// Watches the cluster and sends notifications. Never returns.
+    async fn notify(&self);
+    /// Reports the cluster's present state, before it stops.
+    async fn notify_once(&self);
+}
+
+/// Returns once no client has come for `linger`, and this run's share of maintenance is done.
+pub async fn wait_until_idle(supervisor: &Supervisor<impl Launcher>, host: &dyn ShortRun, linger: Duration) {
+    let mut clients = host.clients();
     let _ = timeout(FIRST_CLIENT_WAIT, clients.changed()).await;
     loop {
         tokio::select! {
@@ -34,34 +46,33 @@ pub(super) async fn wait(host: &Host<'_>) -> Result<(), Exit> {
             biased;
             _ = clients.changed() => continue,
             // A drain polls the cluster as a client.
-            () = next_call(host), if !host.is_draining => {
+            () = next_call(supervisor.cohort()), if !host.is_draining() => {
                 sleep(4 * CALLS_POLL).await;
                 continue;
             }
-            _ = join(timeout(MAINTENANCE_MAX, maintain(host)), sleep(linger)) => {}
+            _ = join(timeout(MAINTENANCE_MAX, maintain(supervisor, host)), sleep(linger)) => {}
         }
         let _ = timeout(NOTIFICATIONS_MAX, host.notify_once()).await;
         if clients.has_changed().is_ok_and(|has_changed| !has_changed) {
-            return Ok(());
+            return;
         }
     }
 }
 
 /// Resolves at a call of a client without the control socket: a library, or another machine.
-async fn next_call(host: &Host<'_>) {
-    let cohort = host.supervisor.cohort();
+async fn next_call(cohort: &Cohort) {
     let calls = cohort.client_calls();
     while cohort.client_calls() <= calls {
         sleep(CALLS_POLL).await;
     }
 }
 
-async fn maintain(host: &Host<'_>) {
-    let cohort = host.supervisor.cohort();
+async fn maintain(supervisor: &Supervisor<impl Launcher>, host: &dyn ShortRun) {
+    let cohort = supervisor.cohort();
     // Each start gives the session of a killed backup a new lease, and it blocks garbage collection.
     let end_sessions = async {
-        host.ready().await;
-        if cohort.has_sessions() && !host.is_draining {
+        supervisor.ready().await;
+        if cohort.has_sessions() && !host.is_draining() {
             sleep(SESSION_SILENCE).await;
             match cohort.end_sessions().await {
                 Ok(()) => drop(host.catch_up().await),
@@ -71,7 +82,7 @@ async fn maintain(host: &Host<'_>) {
     };
     let (errors, ()) = join(host.catch_up(), end_sessions).await;
     errors.iter().for_each(|error| tracing::warn!(error, "maintenance is incomplete"));
-    if host.is_draining {
+    if host.is_draining() {
         sleep(MAINTENANCE_MAX).await;
     }
 }

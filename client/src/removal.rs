@@ -1,0 +1,78 @@
+//! Takes the nodes of a store out of a cluster, one change at a time.
+
+use crate::api::NodeStatus;
+use crate::client::Client;
+use crate::error::Error;
+use farshore_core::id::NodeId;
+use farshore_core::topology::{Change, NodeState};
+
+/// A draining node keeps its state when it goes down, so it counts as down after this long.
+const DRAINING_DOWN_MS: u64 = 10_000;
+
+/// How far a removal is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Removal {
+    /// This step has started to move the shards.
+    Begun,
+    /// The cluster is at work.
+    Waiting,
+    /// All nodes are retired.
+    Done,
+}
+
+/// Applies the next change to these nodes. [`Error::Policy`] means that they must stay; after any
+/// other error, call it again.
+pub async fn step(client: &Client, nodes: &[NodeId]) -> Result<Removal, Error> {
+    let status = client.status().await?;
+    let is_own = |known: &&NodeStatus| nodes.contains(&known.node.id);
+    let own = status.nodes.iter().filter(is_own).filter(|known| known.node.state != NodeState::Retired);
+    let own: Vec<&NodeStatus> = own.collect();
+    let changes: Vec<Change> = own.iter().copied().filter_map(next_change).collect();
+    if status.stale || changes.is_empty() {
+        return Ok(if own.is_empty() && !status.stale { Removal::Done } else { Removal::Waiting });
+    }
+    // A drain moves only the shards of this history.
+    if !client.histories().await?.others.is_empty() {
+        return Err(Error::Policy(
+            "another history may need its shards; see `farshore cluster history`".into(),
+        ));
+    }
+    let operator = client.operator()?;
+    let plan = operator.plan(&changes, true, &[]).await?;
+    if changes.iter().all(|change| matches!(change, Change::Remove(_))) {
+        // This is refused until the shards are rebuilt elsewhere, and is then tried again.
+        operator.apply(plan.epoch, Some(&changes), false, false).await?;
+        return Ok(Removal::Waiting);
+    }
+    // With fewer stores the packs may need another code.
+    match operator.apply(plan.epoch, Some(&changes), false, !plan.refused.is_empty()).await {
+        Ok(_) => Ok(Removal::Begun),
+        Err(error) if plan.refused.is_empty() => Err(error),
+        // A node that missed a few heartbeats is no reason to give the removal up.
+        Err(error) if has_suspect(&status.nodes) || has_suspect(&client.status().await?.nodes) => Err(error),
+        Err(Error::Invalid(why) | Error::Refused(why)) => Err(Error::Policy(why)),
+        Err(error) => Err(error),
+    }
+}
+
+fn has_suspect(nodes: &[NodeStatus]) -> bool {
+    nodes.iter().any(|known| known.node.state == NodeState::Suspect)
+}
+
+/// A draining node retires by itself, unless it cannot run to delete its old copies.
+fn next_change(known: &NodeStatus) -> Option<Change> {
+    match known.node.state {
+        NodeState::Draining if !is_away(known.node.state, known.silent_ms) => None,
+        NodeState::Draining | NodeState::Lost => Some(Change::Remove(known.node.id)),
+        _ => Some(Change::Drain(known.node.id)),
+    }
+}
+
+/// Whether a node is unreachable, given its state and the time since its last heartbeat.
+pub fn is_away(state: NodeState, silent_ms: u64) -> bool {
+    match state {
+        NodeState::Draining => silent_ms > DRAINING_DOWN_MS,
+        state => !state.answers() && state != NodeState::Retired,
+    }
+}
