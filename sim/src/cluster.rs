@@ -71,8 +71,8 @@ pub struct Machine {
     pub clock: Arc<SimClock>,
     /// Its Raft log, catalogue and shard index. They share the disk's space and faults.
     pub stores: Arc<SimStores>,
-    credentials: Credentials,
-    config: Config,
+    pub(crate) credentials: Credentials,
+    pub(crate) config: Config,
     incarnation: u64,
     process: Option<Process>,
     /// The cluster has retired its node. It stays off unless a new node replaces it.

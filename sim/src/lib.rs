@@ -5,6 +5,9 @@
 //! Each module uses only those listed below it. The `farshore-sim` binary (`src/bin`) also replaces
 //! the process's clock and randomness, which a library must not do.
 
+#[cfg(test)]
+mod story;
+
 pub mod fleet;
 
 pub mod scenario;

@@ -28,7 +28,7 @@ const HOMES: [(&str, &[&str]); 37] = [
     ("lsm_tree", &["node/src/kv/"]),
     ("xxhash_rust", &["node/src/kv/journal.rs", "fuzz/src/node.rs"]),
     ("sled", &["node/src/kv/"]),
-    ("object_store", &["bucket/", "node/src/disk/"]),
+    ("object_store", &["bucket/", "node/src/disk/", "sim/src/story/bucket.rs"]),
     ("reqwest", &["src/notify/", "bucket/src/rclone/", "bucket/src/address.rs"]),
     ("openraft", &["node/src/raft/", "node/src/rpc/raft.rs", "src/trace.rs", "fuzz/src/node.rs"]),
     // The simulator and the fuzzer play unauthenticated peers with their own TLS setup.

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 
 /// Files by name. As a [`Disk`] it is read-only and has no latency or faults.
 #[derive(Clone, Default)]
-pub(crate) struct DiskImage(BTreeMap<String, Bytes>);
+pub(crate) struct DiskImage(pub BTreeMap<String, Bytes>);
 
 impl SimDisk {
     /// Copies the durable files that `which` accepts.

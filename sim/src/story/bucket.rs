@@ -1,0 +1,120 @@
+//! One node's part of a bucket behind a line. The node's own bucket code runs above it, so each call here
+//! stands for one request. HTTP, with its retries and timeouts, is not simulated.
+
+use super::line::Line;
+use async_trait::async_trait;
+use farshore_node::disk::bucket::BucketDisk;
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The entries of a listing's page, and the bytes of each.
+const PAGE_ENTRIES: usize = 1_000;
+const ENTRY_BYTES: u64 = 300;
+
+/// Clones share its state.
+#[derive(Clone)]
+pub struct SimBucket {
+    objects: Arc<InMemory>,
+    line: Arc<Line>,
+    is_away: Arc<AtomicBool>,
+}
+
+impl SimBucket {
+    pub fn behind(line: Arc<Line>) -> Self {
+        SimBucket { objects: Arc::default(), line, is_away: Arc::default() }
+    }
+
+    /// While it is away, every request fails.
+    pub fn set_away(&self, is_away: bool) {
+        self.is_away.store(is_away, Ordering::Relaxed);
+    }
+
+    /// Its objects without the line, for checks and for damage.
+    pub fn direct(&self) -> BucketDisk {
+        BucketDisk::over(self.objects.clone())
+    }
+
+    async fn request(&self, bytes: u64) -> Result<()> {
+        let is_away = self.is_away.load(Ordering::Relaxed);
+        self.line.request(if is_away { 0 } else { bytes }).await;
+        if is_away { Err(failure("connection refused")) } else { Ok(()) }
+    }
+
+    async fn send_listing(&self, entries: usize) -> Result<()> {
+        for first in (0..entries.max(1)).step_by(PAGE_ENTRIES) {
+            self.request(0).await?;
+            self.line.receive(PAGE_ENTRIES.min(entries - first) as u64 * ENTRY_BYTES).await;
+        }
+        Ok(())
+    }
+}
+
+fn failure(why: &str) -> Error {
+    Error::Generic { store: "simulated", source: why.into() }
+}
+
+#[async_trait]
+impl ObjectStore for SimBucket {
+    async fn put_opts(&self, key: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        self.request(payload.content_length() as u64).await?;
+        self.objects.put_opts(key, payload, options).await
+    }
+
+    async fn put_multipart_opts(&self, _: &Path, _: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
+        Err(failure("it takes each object in one request"))
+    }
+
+    async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
+        self.request(0).await?;
+        let (is_head, found) = (options.head, self.objects.get_opts(key, options).await?);
+        self.line.receive(if is_head { 0 } else { found.range.end - found.range.start }).await;
+        Ok(found)
+    }
+
+    fn delete_stream(&self, keys: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        let delete = async |(key, bucket): (Result<Path>, Self)| {
+            let key = bucket.request(0).await.and(key)?;
+            bucket.objects.delete(&key).await.map(|()| key)
+        };
+        keys.zip(stream::repeat(self.clone())).then(delete).boxed()
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (bucket, objects) = (self.clone(), self.objects.list(prefix));
+        let listed = async move {
+            let objects: Vec<_> = objects.collect().await;
+            bucket.send_listing(objects.len()).await.map(|()| stream::iter(objects))
+        };
+        stream::once(listed).try_flatten().boxed()
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        let found = self.objects.list_with_delimiter(prefix).await?;
+        self.send_listing(found.objects.len() + found.common_prefixes.len()).await.map(|()| found)
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.request(0).await?;
+        self.objects.copy_opts(from, to, options).await
+    }
+}
+
+impl fmt::Display for SimBucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the simulated bucket")
+    }
+}
+
+impl fmt::Debug for SimBucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

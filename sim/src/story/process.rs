@@ -1,0 +1,186 @@
+//! The process of `farshore up --on-demand`, on simulated disks. The shipped supervisor takes every decision.
+
+use super::bucket::SimBucket;
+use crate::cluster::{Cluster, connect};
+use crate::disk::SimDisk;
+use async_trait::async_trait;
+use farshore_core::host::Host;
+use farshore_core::id::NodeId;
+use farshore_core::topology::{Name, NodeRecord};
+use farshore_node::cohort::{Cohort, Launcher, ShortRun, Supervisor, wait_until_idle};
+use farshore_node::config::{Config, Options};
+use farshore_node::disk::bucket::BucketDisk;
+use farshore_node::disk::mount::Mount;
+use farshore_node::recovery::OUTDATED_FILE;
+use farshore_node::store::{SHARDS_DIR, TEMP_DIR};
+use farshore_node::{Node, StartError};
+use farshore_proto::profile::Profile;
+use farshore_proto::tls::Credentials;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The files of one node.
+pub struct SimNode {
+    id: NodeId,
+    host: Host,
+    disk: SimDisk,
+    bucket: Option<SimBucket>,
+    config: Config,
+    options: Options,
+    credentials: Credentials,
+    /// Closes what the node's last run has left open.
+    close: Box<dyn Fn() + Send + Sync>,
+}
+
+impl SimNode {
+    pub fn of(cluster: &mut Cluster, at: usize, bucket: Option<SimBucket>) -> Self {
+        let (.., host) = cluster.client_host();
+        let (machine, hub) = (&cluster.machines[at], cluster.hub.clone());
+        let (label, disk, stores) = (machine.label, machine.disk.clone(), machine.stores.clone());
+        SimNode {
+            id: machine.id,
+            host: Host {
+                disk: Arc::new(disk.clone()),
+                kv: stores.clone(),
+                net: Arc::new(hub.of(label)),
+                ..host
+            },
+            disk,
+            bucket,
+            config: machine.config.clone(),
+            options: cluster.options,
+            credentials: machine.credentials.clone(),
+            close: Box::new(move || {
+                hub.crash(label, false);
+                stores.release();
+            }),
+        }
+    }
+
+    /// Returns `None` if the node is retired.
+    async fn start(&self, cohort: &Cohort) -> anyhow::Result<Option<Node>> {
+        let (mut host, mut options) = (self.host.clone(), self.options);
+        if let Some(bucket) = self.bucket.clone() {
+            let bucket = BucketDisk::over(Arc::new(bucket)).claimed_by(self.id.to_string()).await?;
+            host.disk = Arc::new(Mount::new(host.disk, Arc::new(bucket), SHARDS_DIR, TEMP_DIR));
+        }
+        options.starts_with_peers = !cohort.knows_leader();
+        match Node::start_with_options(host, self.config.clone(), options, self.credentials.clone()).await {
+            Err(StartError::Retired) => Ok(None),
+            started => Ok(Some(started?)),
+        }
+    }
+}
+
+#[async_trait]
+impl Launcher for SimNode {
+    fn id(&self) -> NodeId {
+        self.id
+    }
+
+    fn name(&self) -> &Name {
+        &self.config.name
+    }
+
+    fn is_described_by(&self, record: &NodeRecord) -> bool {
+        record.addr == self.config.listen
+    }
+
+    async fn run(&self, cohort: &Arc<Cohort>, mut stop: BoxFuture<'_, ()>) -> Result<(), String> {
+        (self.close)();
+        let started = tokio::select! {
+            biased;
+            () = &mut stop => None,
+            started = self.start(cohort) => started.map_err(|why| why.to_string())?,
+        };
+        let Some(node) = started else { return Ok(()) };
+        let membership = cohort.join(&node);
+        tokio::select! {
+            biased;
+            () = stop => {}
+            why = node.failed() => if !node.is_retired() { return Err(why) },
+        }
+        drop(membership);
+        node.stop().await;
+        Ok(())
+    }
+
+    fn outdated(&self) -> Option<String> {
+        self.disk.visible(OUTDATED_FILE).map(|why| String::from_utf8_lossy(&why).into())
+    }
+
+    fn report_failure(&self, _: u32, why: &str) {
+        println!("{} has failed: {why}", self.config.name);
+    }
+}
+
+struct Process {
+    supervisor: Supervisor<SimNode>,
+    clients: watch::Sender<usize>,
+}
+
+/// Starts the nodes for one command, and returns once they have stopped again. The error says why they
+/// did not get ready.
+pub async fn run<T>(
+    nodes: Vec<SimNode>,
+    (host, profile): (Host, Profile),
+    linger: Duration,
+    command: impl Future<Output = T>,
+) -> Result<T, String> {
+    let process = Process {
+        supervisor: Supervisor::start(nodes, host.entropy.clone()),
+        clients: watch::Sender::new(0),
+    };
+    let Process { supervisor, clients } = &process;
+    let ask = async || {
+        let status = connect(host.clone(), profile.clone()).await.ok()?.status().await.ok()?;
+        (!status.stale)
+            .then(|| (status.nodes.into_iter().map(|known| (known.node, known.heard)).collect(), ()))
+    };
+    let serve = async {
+        clients.send_replace(1);
+        tokio::select! {
+            biased;
+            () = supervisor.settle(true, ask) => supervisor.set_ready(),
+            () = supervisor.stalled() => return Err("too few stores work".into()),
+        }
+        let done = command.await;
+        clients.send_replace(0);
+        Ok(done)
+    };
+    let idle = async {
+        wait_until_idle(supervisor, &process, linger).await;
+        Ok(())
+    };
+    let ended = tokio::select! {
+        biased;
+        why = supervisor.run(|| {}, || {}) => Err(why),
+        ended = futures_util::future::try_join(idle, serve) => ended.map(|((), done)| done),
+    };
+    supervisor.stop().await;
+    ended
+}
+
+#[async_trait(?Send)]
+impl ShortRun for Process {
+    fn clients(&self) -> watch::Receiver<usize> {
+        self.clients.subscribe()
+    }
+
+    /// A story waits for a removal within its command, as `setup` does.
+    fn is_draining(&self) -> bool {
+        false
+    }
+
+    async fn catch_up(&self) -> Vec<String> {
+        self.supervisor.catch_up(true).await
+    }
+
+    async fn notify(&self) {
+        std::future::pending().await
+    }
+
+    async fn notify_once(&self) {}
+}
