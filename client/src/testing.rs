@@ -1,6 +1,10 @@
 //! An in-memory cluster for unit tests and the fuzzer. It implements the real catalogue and shard
 //! traits, and tests can stop nodes and corrupt shards. Never part of a release build.
 
+mod skip;
+
+pub use skip::skip;
+
 use crate::api::*;
 use crate::crypto::{KdfParams, MasterKey, RepoKeys, Secret, SlotNote, wrap};
 use crate::error::{Error, Result};

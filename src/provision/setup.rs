@@ -302,7 +302,7 @@ mod tests {
         let (dir, inner) = (tmp.path().join("restored"), tmp.path().join("restored/inner/"));
         own_dir(&inner).unwrap();
         if std::os::unix::fs::chown(&dir, Some(1), None).is_err() {
-            return eprintln!("SKIPPED: only root can give directories away");
+            return farshore_client::testing::skip("only root can give directories away");
         }
         assert!(own_dir(&dir).is_err() && own_dir(&inner).is_err());
         // A directory that an earlier restore gave to its original owner.

@@ -1,6 +1,7 @@
 //! Browsing a snapshot with `dump` and `mount`, checked by external programs.
 
 use crate::harness::{Dev, Mounted, compare, farshore, json_line, send_signal, tree_differences};
+use farshore_client::testing::skip;
 use rustix::fs::{FileType, Mode, XattrFlags, getxattr, lgetxattr, mknodat, setxattr};
 use rustix::process::Signal;
 use std::ffi::OsStr;
@@ -220,9 +221,14 @@ fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
 
     // Both `umount` and Ctrl-C end the mount.
     drop(big);
-    good(Command::new("umount").arg(&at).output().unwrap());
+    assert!(crate::harness::unmount(&at));
     mounted.ends_well();
-    let args = ["--tag", "one", "--time-template", "%Y", "--owner-root", "--allow-other"];
+    let mut args = vec!["--tag", "one", "--time-template", "%Y"];
+    if rustix::process::geteuid().is_root() {
+        args.extend(["--owner-root", "--allow-other"]);
+    } else {
+        skip("only root may open a mount to other users");
+    }
     let mounted = Mounted::start(dev, &at, &args).unwrap();
     let year = &times[0][..4];
     assert_eq!(names(&at.join("snapshots")), [year, "latest"], "one of them has the tag");

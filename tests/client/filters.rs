@@ -2,6 +2,7 @@
 
 use crate::harness::compare::walk;
 use crate::harness::scratch::Scratch;
+use farshore_client::testing::skip;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use serde_json::Value;
 use std::fs;
@@ -88,7 +89,7 @@ fn attributes_are_filtered(s: &Scratch) {
     s.write("labelled/f", "");
     for name in ["user.keep", "user.drop"] {
         if let Err(error) = setxattr(s.path("labelled/f"), name, b"1", XattrFlags::empty()) {
-            return eprintln!("SKIPPED: no user attributes here: {error}");
+            return skip(format!("no user attributes here: {error}"));
         }
     }
     s.ok("backup labelled");

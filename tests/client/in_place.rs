@@ -2,6 +2,7 @@
 
 use crate::harness::attributes::random_bytes;
 use crate::harness::scratch::{Mount, Ran, Scratch};
+use farshore_client::testing::skip;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, chown};
 
@@ -66,7 +67,7 @@ fn ancestors_need_only_search_permission(s: &Scratch) {
     let user = ["setpriv", "--reuid=4242", "--regid=4242", "--clear-groups"];
     let ran = Ran::of(&mut s.command_under(&user, "restore latest --target root --profile profile"));
     if ran.err.contains("setpriv") {
-        return eprintln!("SKIPPED: another user cannot run the binary: {}", ran.err);
+        return skip(format!("another user cannot run the binary: {}", ran.err));
     }
     assert_eq!(fs::read_to_string(format!("{own}/f")).unwrap_or_default(), "mine", "{ran:?}");
 }

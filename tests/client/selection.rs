@@ -2,6 +2,7 @@
 //! programs.
 
 use crate::harness::{Dev, farshore, json_line, tree_differences};
+use farshore_client::testing::skip;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -370,7 +371,7 @@ fn shared(dev: &Dev, dir: &Path) {
     fs::create_dir_all(&foreign).unwrap();
     fs::set_permissions(&open, fs::Permissions::from_mode(0o1777)).unwrap();
     if chown(&foreign, Some(1), None).is_err() {
-        return eprintln!("only root can give directories away: that was not tried");
+        return skip("only root can give directories away");
     }
     let spec = format!("latest:{}", tree.display());
     let restore = ["restore", &spec, "--target", foreign.to_str().unwrap()];

@@ -4,6 +4,7 @@
 use crate::harness::attributes::random_bytes;
 use crate::harness::scratch::{Ran, Scratch};
 use crate::harness::{json_line, odd_fs};
+use farshore_client::testing::skip;
 use rustix::fs::{Timespec, Timestamps, XattrFlags, futimens, setxattr};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
@@ -81,7 +82,7 @@ fn a_lease_is_waited_out(s: &Scratch) {
     let Ok(mut holder) =
         python.args(["-c", hold]).arg(s.path("leased/open.ods")).stdout(Stdio::piped()).spawn()
     else {
-        return eprintln!("SKIPPED: no python3 to hold a lease");
+        return skip("no python3 to hold a lease");
     };
     BufReader::new(holder.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
     let ran = s.run("backup leased");
@@ -141,7 +142,7 @@ fn lost_attributes_are_named(s: &Scratch) {
         let set =
             |n| setxattr(s.path(name), format!("user.{n:0digits$}"), &vec![1; size], XattrFlags::empty());
         if let Err(error) = (0..count).try_for_each(set) {
-            return eprintln!("SKIPPED: tmpfs takes no user attributes here: {error}");
+            return skip(format!("tmpfs takes no user attributes here: {error}"));
         }
         s.run(&format!("backup {name}")).ends(3, "extended attribute");
         assert_eq!(s.saved(), name["mem/".len()..]);

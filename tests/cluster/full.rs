@@ -2,6 +2,7 @@
 //! full nodes, and every acknowledged snapshot restores.
 
 use crate::harness::{Dev, alerts, farshore, json_line};
+use farshore_client::testing::skip;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -114,7 +115,7 @@ fn said(node: Child) -> String {
 
 #[test]
 fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
-    let Some(apart) = apart() else { return eprintln!("skipped: no file systems of one's own here") };
+    let Some(apart) = apart() else { return skip("no file systems of one's own here") };
     let work = tempfile::tempdir().unwrap();
     let args = ["--regions", "3", "--nodes-per-region", "1", "--grace", "5m"];
     let mut dev = Dev::start_with(&work.path().join("dev"), &args);

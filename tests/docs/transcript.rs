@@ -3,6 +3,7 @@
 use crate::harness::home::Home;
 use crate::harness::up::passed;
 use crate::ransomware::noise;
+use farshore_client::testing::skip;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -64,7 +65,7 @@ fn check(page: &str) {
     let old = fs::read_to_string(&path).unwrap();
     assert!(old.contains("```console\n$ farshore setup"));
     for tries_left in (0..3).rev() {
-        let Some(new) = regenerate(&old) else { return eprintln!("skipped: no user namespaces") };
+        let Some(new) = regenerate(&old) else { return skip("no user namespaces") };
         if std::env::var_os("FARSHORE_BLESS").is_some() {
             return fs::write(path, new).unwrap();
         }

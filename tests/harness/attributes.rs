@@ -1,6 +1,7 @@
 //! Builds a tree with every attribute that a backup keeps, using only system calls.
 
 use super::compare::walk;
+use farshore_client::testing::skip;
 use farshore_core::host::Entropy;
 use farshore_core::host::real::OsEntropy;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
@@ -31,7 +32,7 @@ pub fn make(dir: &Path) {
     if is_root() {
         make_privileged(&wide)
     } else {
-        eprintln!("SKIPPED: only root may set owners, devices, capabilities and trusted xattrs")
+        skip("only root may set owners, devices, capabilities and trusted xattrs")
     }
     make_deep(&dir.join("deep"), &large[..1_500_000]);
     walk(dir, &mut |_, path| set_time(path, 981_173_106, 123_456_789));

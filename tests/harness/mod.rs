@@ -18,6 +18,7 @@ pub mod up;
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
+use farshore_client::testing::skip;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
@@ -427,6 +428,15 @@ fn spawn(program: &Path, dir: &Path, args: &[String], vars: &[(String, String)])
     child
 }
 
+/// Unmounts as root does, or else as the owner of a FUSE mount does. Returns whether either worked.
+pub fn unmount(at: &Path) -> bool {
+    let works =
+        |program| Command::new(program).arg("-uz").arg(at).output().is_ok_and(|ran| ran.status.success());
+    rustix::mount::unmount(at, rustix::mount::UnmountFlags::DETACH).is_ok()
+        || works("fusermount3")
+        || works("fusermount")
+}
+
 /// A running `farshore mount`. It is unmounted on drop.
 pub struct Mounted {
     pub process: Child,
@@ -437,7 +447,7 @@ impl Mounted {
     /// Mounts the repository. Returns `None`, and prints why, where mounting is not possible.
     pub fn start(dev: &Dev, at: &Path, args: &[&str]) -> Option<Mounted> {
         if let Err(error) = fs::File::options().read(true).write(true).open("/dev/fuse") {
-            eprintln!("SKIPPED: cannot open /dev/fuse, so mount was not tested: {error}");
+            skip(format!("cannot open /dev/fuse, so mount was not tested: {error}"));
             return None;
         }
         fs::create_dir_all(at).unwrap();
@@ -453,7 +463,7 @@ impl Mounted {
                 mounted.process.stderr.as_mut().unwrap().read_to_string(&mut said).unwrap();
                 let forbidden = said.contains("not permitted") || said.contains("fusermount");
                 assert!(forbidden, "{said}");
-                eprintln!("SKIPPED: mounting is not permitted here, so mount was not tested: {said}");
+                skip(format!("mounting is not permitted here, so mount was not tested: {said}"));
                 return None;
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -475,7 +485,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.at).stderr(Stdio::null()).status();
+        unmount(&self.at);
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

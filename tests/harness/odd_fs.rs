@@ -1,6 +1,7 @@
 //! A FUSE file system whose metadata is wrong: every file claims the same length and inode number.
 
 use super::scratch::Mount;
+use farshore_client::testing::skip;
 use fuser::{
     Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
     OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEntry, ReplyOpen, Request, Session,
@@ -19,7 +20,7 @@ struct OddFs(Vec<(&'static str, Vec<u8>)>);
 pub fn mount(at: &Path, files: Vec<(&'static str, Vec<u8>)>) -> Option<Mount> {
     std::fs::create_dir_all(at).unwrap();
     let session = Session::new(OddFs(files), at, &Config::default());
-    let session = session.inspect_err(|error| eprintln!("SKIPPED: cannot mount FUSE: {error}")).ok()?;
+    let session = session.inspect_err(|error| skip(format!("cannot mount FUSE: {error}"))).ok()?;
     std::thread::spawn(move || session.run());
     Some(Mount(at.into()))
 }

@@ -1,7 +1,8 @@
 //! A repository and a scratch directory, for tests of single commands.
 
 use super::{Dev, farshore};
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use farshore_client::testing::skip;
+use rustix::mount::{MountFlags, mount};
 use serde_json::Value;
 use std::ffi::CString;
 use std::fs;
@@ -105,7 +106,7 @@ impl Scratch {
         let (at, options) = (self.path(name), CString::new(self.expand(options)).unwrap());
         fs::create_dir_all(&at).unwrap();
         let mounted = mount("none", &at, kind, MountFlags::empty(), &*options);
-        mounted.inspect_err(|error| eprintln!("SKIPPED: cannot mount {kind}: {error}")).ok()?;
+        mounted.inspect_err(|error| skip(format!("cannot mount {kind}: {error}"))).ok()?;
         Some(Mount(at))
     }
 }
@@ -115,6 +116,6 @@ pub struct Mount(pub PathBuf);
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        let _ = unmount(&self.0, UnmountFlags::DETACH);
+        super::unmount(&self.0);
     }
 }

@@ -613,7 +613,7 @@ mod tests {
         // A revision 2 capability set with `CAP_CHOWN`.
         let value = [&[0, 0, 0, 2, 1][..], &[0; 15]].concat();
         if rustix::fs::setxattr(&program, CAPABILITY, &value, XattrFlags::empty()).is_err() {
-            return eprintln!("SKIPPED: only root can give capabilities");
+            return crate::testing::skip("only root can give capabilities");
         }
         let ino = rustix::fs::stat(&program).unwrap().st_ino;
         let dir = OpenDir::new(dir.path().as_os_str().as_bytes()).unwrap();
@@ -651,7 +651,7 @@ mod tests {
         let images = || self::source().with_images(&[at("data/shop/volume")]);
         assert_eq!(images().open(&at("data/shop/volume"), 10).await.unwrap().head, "sold");
         if std::os::unix::fs::lchown(dir.path().join("disk/inner"), Some(1), None).is_err() {
-            return eprintln!("SKIPPED: only root can change link owners");
+            return crate::testing::skip("only root can change link owners");
         }
         let refused = images().stat(&at("data/shop/volume")).await.unwrap_err();
         assert!(refused.to_string().contains("another user's"), "{refused}");

@@ -154,8 +154,7 @@ mod tests {
     #[expect(unsafe_code, reason = "only a mapping shows this")]
     fn a_write_through_a_mapping_after_a_read_changes_the_fingerprint() {
         // The temporary directory is often in memory, where no page is ever written back.
-        let file =
-            tempfile::NamedTempFile::new_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let file = tempfile::NamedTempFile::new_in("/var/tmp").unwrap();
         file.as_file().set_len(1).unwrap();
         // SAFETY: a new mapping, which nothing else uses.
         let page = unsafe {

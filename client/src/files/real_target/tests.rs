@@ -75,7 +75,7 @@ async fn a_hard_link_across_file_systems_becomes_a_copy() {
     let here = tempfile::tempdir().unwrap();
     let device = |dir: &tempfile::TempDir| fs::stat(dir.path()).unwrap().st_dev;
     let there = tempfile::tempdir_in("/dev/shm").ok().filter(|there| device(there) != device(&here));
-    let Some(there) = there else { return eprintln!("SKIPPED: /dev/shm is no other file system") };
+    let Some(there) = there else { return crate::testing::skip("/dev/shm is no other file system") };
     std::fs::write(here.path().join("first"), b"its bytes").unwrap();
     let at = |path: &Path| RelPath::from_path(path.as_os_str().as_bytes()).unwrap();
     let (first, second) = (here.path().join("first"), there.path().join("second"));
@@ -169,7 +169,7 @@ async fn another_users_unfinished_file_is_not_resumed() {
     let planted = dir.path().join(begun_name(b"file"));
     std::fs::write(&planted, b"half").unwrap();
     if std::os::unix::fs::chown(&planted, Some(1), None).is_err() {
-        return eprintln!("SKIPPED: only root can change file owners");
+        return crate::testing::skip("only root can change file owners");
     }
     let target = target(dir.path(), WriteMode::default()).await;
     assert!(target.begun_file(&RelPath::root().join(b"file").unwrap(), 4).await.unwrap().is_none());
@@ -178,7 +178,7 @@ async fn another_users_unfinished_file_is_not_resumed() {
 #[tokio::test]
 async fn owners_are_found_by_their_names_if_there_are_such() {
     if !rustix::process::geteuid().is_root() {
-        return eprintln!("SKIPPED: only root can change file owners");
+        return crate::testing::skip("only root can change file owners");
     }
     let (dir, path) = (tempfile::tempdir().unwrap(), RelPath::root().join(b"file").unwrap());
     for (name, owners_by_name, owner) in [("root", false, 1), ("root", true, 0), ("no such user", true, 1)] {
