@@ -6,6 +6,9 @@ export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none
 export CARGO_TARGET_DIR=$PWD/target
 export PATH=$PWD/target/tools/bin:$PATH
 
+# shellcheck disable=SC2034
+as_nobody=(setpriv --reuid=nobody --regid=nogroup --clear-groups)
+
 step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 
 # need PROGRAM PACKAGE…: installs the Debian packages unless the program, or file, is there.
