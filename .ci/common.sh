@@ -1,8 +1,6 @@
 # shellcheck shell=bash
 # What the scripts of .ci share. They source it from the repository's root.
 
-# Nobody edits and rebuilds here, and nobody opens a debugger.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none
 export CARGO_TARGET_DIR=$PWD/target
 export PATH=$PWD/target/tools/bin:$PATH
 
