@@ -103,7 +103,7 @@ use std::path::PathBuf;
 
 /// Backups erasure-coded across clouds by a self-repairing cluster
 #[derive(Parser, Debug)]
-#[command(name = "farshore", version, max_term_width = 100, args_override_self = true)]
+#[command(name = "farshore", version = env!("VERSION_WITH_COMMIT"), max_term_width = 100, args_override_self = true)]
 #[command(after_help = "Examples:
   farshore setup aws/eu=s3://bucket/x b2/eu=rclone:b2:x home/nas=/mnt/nas/x
   farshore backup /home
