@@ -43,6 +43,14 @@ fn lose_the_machine(work: &Path, [a, b]: [&str; 2], only_reads: impl Fn(&dyn Fn(
     let up = Up::start(work, "first", &[a, b, "home/nas=nas"]);
     assert!(up.log().contains("List prices in US dollars"), "{}", up.log());
     up.init();
+    // The first export leaves out a node that is still starting, which the policy allows.
+    wait_for("one store alone has an export", || {
+        let has_export = from_stores(work, &[a]).arg("snapshots").output().unwrap().status.success();
+        if !has_export {
+            passed(up.run(&["cluster", "export"]));
+        }
+        has_export
+    });
     passed(up.run(&["backup", "source"]));
     drop(up);
     fs::remove_dir_all(work.join("first")).unwrap();
