@@ -1,4 +1,4 @@
-//! Short runs alone keep the stores in order.
+//! Short runs alone keep the stores in order. What waits for a timer is in `sim/src/story/`.
 
 use crate::harness::home::{Home, STORES};
 use crate::harness::s3::S3;
@@ -34,31 +34,6 @@ fn run_until(home: &Home, what: &str, condition: impl Fn() -> bool) {
 }
 
 #[test]
-fn a_corrupt_shard_is_rebuilt_and_forgotten_data_is_freed() {
-    let home = Home::set_up(
-        &[&STORES[..], &["--set=timing.scrub_period=10s", "--set=timing.collect_every=1s"]].concat(),
-    );
-    let shards = || data_shards(&home.path("a"));
-    home.write("source/large", noise("large", 1_000_000));
-    run_until(&home, "the data is stored", || shards().len() == 2);
-    let (path, good) = (shards().remove(0), fs::read(shards().remove(0)).unwrap());
-    let mut corrupt = good.clone();
-    corrupt[good.len() / 2] ^= 1;
-    fs::write(&path, corrupt).unwrap();
-    run_until(&home, "the shard is rebuilt", || fs::read(&path).is_ok_and(|bytes| bytes == good));
-    fs::remove_file(&path).unwrap();
-    run_until(&home, "the missing shard is rebuilt", || path.exists());
-
-    fs::remove_file(home.path("source/large")).unwrap();
-    let snapshots = home.json(&["snapshots"]);
-    let ids = snapshots.as_array().unwrap().iter().map(|snapshot| snapshot["id"].as_str().unwrap());
-    home.ok(&Vec::from_iter(["forget", "--purge"].into_iter().chain(ids)));
-    run_until(&home, "the data is freed", || shards().is_empty());
-    assert!(home.ok(&["maintain"]).contains("No more maintenance is due"));
-    assert_restores(&mut home.command(), &home.path("source"));
-}
-
-#[test]
 fn a_lost_store_is_rebuilt_on_its_replacement() {
     let home = Home::set_up(&STORES);
     home.write("source/large", noise("large", 1_000_000));
@@ -66,25 +41,9 @@ fn a_lost_store_is_rebuilt_on_its_replacement() {
     fs::remove_dir_all(home.path("c")).unwrap();
     home.run_setup(&["--remove", "c/x", "d/x=./d"]);
     run_until(&home, "the shards are rebuilt", || data_shards(&home.path("d")).len() == 2);
-    home.ok(&["maintain"]);
+    assert!(home.ok(&["maintain"]).contains("No more maintenance is due"));
     home.wait_until_stopped();
     assert_restores(home.command().args(["-r", "main", "--store=./b", "--store=./d"]), &home.path("source"));
-}
-
-#[test]
-fn a_store_that_stays_away_is_rebuilt_on_a_spare_after_the_grace_period() {
-    let home = Home::set_up(&STORES);
-    home.write("source/large", noise("large", 1_000_000));
-    run_until(&home, "the data is stored", || data_shards(&home.path("c")).len() == 2);
-    home.run_setup(&["d/x=./d", "--set=timing.grace=20s"]);
-    fs::remove_dir_all(home.path("c")).unwrap();
-    let left = || ["a", "b", "d"].iter().flat_map(|store| data_shards(&home.path(store))).count();
-    run_until(&home, "the shards are rebuilt", || {
-        // The pauses between runs use up the grace period, at most a third each. Very short ones are
-        // not recorded.
-        std::thread::sleep(Duration::from_secs(7));
-        left() >= 6
-    });
 }
 
 #[test]
