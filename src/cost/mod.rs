@@ -21,7 +21,8 @@ use std::fmt;
 use std::time::Duration;
 use traffic::{Layout, Model};
 
-pub use farshore_node::cohort::REMOTE_TIMING;
+/// The `[timing]` table for the nodes of a machine that reaches its buckets over the internet.
+pub const REMOTE_TIMING: &str = farshore_node::cohort::REMOTE_TIMING;
 
 /// A place that holds shards.
 #[derive(Clone, Debug)]
