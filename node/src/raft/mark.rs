@@ -152,7 +152,7 @@ pub fn encode(slot: u64, sequence: u64, promise: Promise) -> Vec<u8> {
         body.extend_from_slice(&number.to_le_bytes());
     }
     let mut sealed = seal_record(SLOT_TABLE, &[slot as u8], SLOT_VERSION, &body);
-    debug_assert!(sealed.len() <= SLOT_BYTES);
+    assert!(sealed.len() <= SLOT_BYTES);
     sealed.resize(SLOT_BYTES, 0);
     sealed
 }

@@ -45,7 +45,7 @@ impl<E> Default for Queue<E> {
 impl<E> Queue<E> {
     /// Schedules an event.
     pub fn push(&mut self, at: f64, event: E) {
-        debug_assert!(at.is_finite(), "event times are finite");
+        assert!(at.is_finite(), "event times are finite");
         self.heap.push(Due { at, number: self.count, event });
         self.count += 1;
     }

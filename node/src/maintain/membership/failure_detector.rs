@@ -466,7 +466,7 @@ fn next_state(
         NodeState::Down | NodeState::Draining if lost => NodeState::Lost,
         _ => return None,
     };
-    debug_assert!(state.may_become(next), "{state:?} to {next:?} is not in the table");
+    assert!(state.may_become(next), "{state:?} to {next:?} is not in the table");
     Some(next)
 }
 
