@@ -62,8 +62,8 @@ use farshore_proto::status::ApiError;
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::LinkBytes;
 use heartbeats::Heartbeats;
-use std::sync::Arc;
-pub use tonic::service::Routes;
+use std::sync::{Arc, LazyLock};
+pub use tonic::service::{Routes, RoutesBuilder};
 use tonic::{Response, Status};
 
 #[doc(hidden)]
@@ -83,6 +83,9 @@ pub(crate) fn routes_with_side_channels(shared: &Arc<Shared>) -> Routes {
     routes_with(shared, side.ok().flatten())
 }
 
+/// Indexing the descriptors is a large part of a node's start, so the nodes of a process share the result.
+static REFLECTION: LazyLock<Routes> = LazyLock::new(|| Routes::new(serve::reflection()));
+
 fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
     let ctx = shared.context();
     let heartbeats =
@@ -95,7 +98,7 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
     let history = history::HistoryService { ctx: ctx.clone(), gate, exports: shared.exports.clone() };
     let gate = Gate::from_parts(&ctx, shared.refused.clone());
     let rewrite = rewrite::RewriteService { ctx: ctx.clone(), gate, gc_requests: shared.collecting.clone() };
-    let mut routes = Routes::builder();
+    let mut routes = RoutesBuilder::from(REFLECTION.clone());
     routes
         .add_service(serve::raft(Arc::new(raft)))
         .add_service(serve::shards(Arc::new(shard_service(shared).with_side_channels(side))))
@@ -105,8 +108,7 @@ fn routes_with(shared: &Arc<Shared>, side: Option<SideListener>) -> Routes {
         .add_service(serve::admin(Arc::new(admin_service(shared))))
         .add_service(serve::history(Arc::new(history)))
         .add_service(serve::rewrite(Arc::new(rewrite)))
-        .add_service(serve::health(Arc::new(health::HealthService::from_parts(ctx))))
-        .add_service(serve::reflection());
+        .add_service(serve::health(Arc::new(health::HealthService::from_parts(ctx))));
     routes.routes()
 }
 
