@@ -273,7 +273,7 @@ impl Schedule {
 
     fn has_day(&self, day: i64) -> bool {
         let (year, month, date) = civil(day);
-        debug_assert!(first_of_month(year, month) <= day);
+        assert!(first_of_month(year, month) <= day);
         let date = if self.from_end { first_of_month(year + month / 12, month % 12 + 1) - day } else { date };
         // 1970-01-01 was a Thursday.
         let (on_date, on_weekday) =
@@ -287,8 +287,9 @@ impl Schedule {
         if !self.has_day(day) {
             return Vec::new();
         }
-        let minutes =
-            (0..DAY_MIN).filter(|m| self.hours >> (m / 60) & 1 == 1 && self.minutes >> (m % 60) & 1 == 1);
+        let of_hour = Vec::from_iter((0..60).filter(|minute| self.minutes >> minute & 1 == 1));
+        let hours = (0..24).filter(|hour| self.hours >> hour & 1 == 1);
+        let minutes = hours.flat_map(|hour: i64| of_hour.iter().map(move |minute: &i64| hour * 60 + minute));
         // Looking up the local zone is slow, and most days are far from a change of offset.
         let [first, others @ ..] =
             [-1, 0, 1, 2].map(|days| offset(((day + days).max(0) * DAY_MIN * 60_000) as u64));
