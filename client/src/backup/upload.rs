@@ -66,10 +66,10 @@ pub struct Upload<'a> {
 struct ClusterView {
     topology: Topology,
     candidates: Vec<Candidate>,
-    /// The candidates, and the nodes that are suspect or down but may be back.
-    with_suspects: Vec<Candidate>,
+    /// The candidates, and the nodes that are down but may be back.
+    with_down: Vec<Candidate>,
     /// Set once the candidates alone have missed the write floor.
-    needs_suspects: AtomicBool,
+    needs_down: AtomicBool,
     policy: Policy,
 }
 
@@ -77,11 +77,11 @@ impl ClusterView {
     fn of(topology: Topology, policy: Policy) -> Arc<Self> {
         let mut hoped = topology.nodes.clone();
         assume_back(&mut hoped);
-        let (with_suspects, needs_suspects) = (candidates(&hoped), AtomicBool::new(false));
+        let (with_down, needs_down) = (candidates(&hoped), AtomicBool::new(false));
         Arc::new(ClusterView {
             candidates: candidates(&topology.nodes),
-            with_suspects,
-            needs_suspects,
+            with_down,
+            needs_down,
             topology,
             policy,
         })
@@ -113,7 +113,7 @@ impl Upload<'_> {
     pub async fn run(self, mut packs: Receiver<FullPack>) -> Result<()> {
         let began = Instant::now();
         self.ctx.health.reset_backoffs();
-        let mut nodes = ClusterView::of(self.topology.clone(), self.ctx.repo.policy);
+        let mut nodes = self.first_view();
         let mut refresh = pin!(self.refresh_topology(nodes.policy));
         let buffers = ParityBuffers::new(self.ctx.host.compute.width());
         let verifier = Verifier::default();
@@ -145,6 +145,21 @@ impl Upload<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A busy machine makes nodes suspect, so they count as slow: a pack avoids them only if it stays fully
+    /// redundant.
+    fn first_view(&self) -> Arc<ClusterView> {
+        let mut topology = self.topology.clone();
+        let mut slow = Vec::new();
+        for node in topology.nodes.iter_mut().filter(|node| node.state == NodeState::Suspect) {
+            node.state = NodeState::Up;
+            slow.push(node.id);
+        }
+        if !slow.is_empty() {
+            self.ctx.health.set_reported_slow(topology.slow.iter().copied().chain(slow));
+        }
+        ClusterView::of(topology, self.ctx.repo.policy)
     }
 
     /// The additional packs in flight that keep the link busy during round trips.
@@ -245,18 +260,15 @@ impl Upload<'_> {
         let per_node = nodes.policy.per_node(scheme);
         let mut budget = None;
         loop {
-            let tried = if nodes.needs_suspects.load(Ordering::Relaxed) {
-                &nodes.with_suspects
-            } else {
-                &nodes.candidates
-            };
+            let tried =
+                if nodes.needs_down.load(Ordering::Relaxed) { &nodes.with_down } else { &nodes.candidates };
             let attempted = Instant::now();
             let mut scattered = scatter(&*self.ctx.shards, &self.ctx.health, per_node, tried, puts).await;
             if nodes.meets_floor(&scattered, scheme) {
                 return scattered;
             }
-            if tried.len() < nodes.with_suspects.len() {
-                nodes.needs_suspects.store(true, Ordering::Relaxed);
+            if tried.len() < nodes.with_down.len() {
+                nodes.needs_down.store(true, Ordering::Relaxed);
                 continue;
             }
             // A node that was known to be away is not waited for, unless it stalls as on a throttled bucket.

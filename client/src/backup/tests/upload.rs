@@ -182,10 +182,10 @@ async fn a_run_that_has_worked_for_a_while_waits_for_several_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn suspect_nodes_are_tried_before_a_backup_is_refused() {
+async fn nodes_that_are_down_are_tried_before_a_backup_is_refused() {
     let bench = bench();
     let mut topology = bench.cluster.topology().await.unwrap();
-    topology.nodes[1..].iter_mut().for_each(|node| node.state = NodeState::Suspect);
+    topology.nodes[1..].iter_mut().for_each(|node| node.state = NodeState::Down);
     let pack = sent_after(&bench, &topology, Duration::ZERO).await;
     let holders: BTreeSet<_> = pack.shards.iter().filter_map(|shard| shard.node).collect();
     assert_eq!(holders.len(), 6, "{pack:?}");
