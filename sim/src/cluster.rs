@@ -221,6 +221,8 @@ pub struct Cluster {
     authority: Authority,
     settings: Settings,
     layout: Layout,
+    /// Gives a node its address.
+    addr: fn(Label) -> String,
     clients: Label,
     exits: Exits,
     /// Enough clocks were wrong at once that catalogue time may be wrong.
@@ -260,6 +262,16 @@ impl Cluster {
     /// Creates the machines of a layout without starting them. The first of each region is an
     /// initial voter.
     pub fn new(world: World, layout: &Layout, settings: Settings) -> Result<Self, Violation> {
+        Cluster::with_addresses(world, layout, settings, |label| format!("node{label}:7400"))
+    }
+
+    /// Like [`Cluster::new`]. The leader takes nodes with the same host name for one machine.
+    pub(crate) fn with_addresses(
+        world: World,
+        layout: &Layout,
+        settings: Settings,
+        addr: fn(Label) -> String,
+    ) -> Result<Self, Violation> {
         let mut rng = Rng::new(world.seed(), 0x434c);
         let mut id = [0u8; 16];
         rng.fill(&mut id);
@@ -281,6 +293,7 @@ impl Cluster {
             authority,
             settings,
             layout: layout.clone(),
+            addr,
             clients,
             exits,
             time_unreliable: false,
@@ -316,7 +329,7 @@ impl Cluster {
             disk,
             clock: Arc::new(SimClock::new(self.world.clone(), 0)),
             credentials,
-            config: config(self.authority.cluster(), label, name, &self.settings)?,
+            config: config(self.authority.cluster(), label, (self.addr)(label), name, &self.settings)?,
             incarnation: 0,
             process: None,
             retired: false,
@@ -367,7 +380,8 @@ impl Cluster {
 
     fn set_peers(&mut self, at: usize) {
         let seeds = self.machines.iter().filter(|m| m.label != self.machines[at].label);
-        self.machines[at].config.peers = seeds.map(|m| Seed { id: m.id, addr: addr(m.label) }).collect();
+        self.machines[at].config.peers =
+            seeds.map(|m| Seed { id: m.id, addr: m.config.listen.clone() }).collect();
     }
 
     /// Starts a machine. Its node is restarted whenever it exits, as under a service manager.
@@ -576,7 +590,7 @@ impl Cluster {
         let issued = self.authority.issue_client(&name, validity()).map_err(|e| e.to_string())?;
         Ok(Profile {
             cluster: self.authority.cluster(),
-            endpoints: self.machines.iter().map(|m| addr(m.label)).collect(),
+            endpoints: self.machines.iter().map(|m| m.config.listen.clone()).collect(),
             ca_cert: self.authority.ca_cert_pem().into(),
             cert: issued.cert_pem,
             key: issued.key_pem,
@@ -810,10 +824,6 @@ pub(crate) async fn connect_with(
     connected.map_err(|e| format!("client cannot connect: {e}"))
 }
 
-fn addr(label: Label) -> String {
-    format!("node{label}:7400")
-}
-
 /// A certificate validity that covers any simulated clock skew.
 fn validity() -> Validity {
     const TWENTY_YEARS_MS: u64 = 20 * 366 * 86_400_000;
@@ -823,6 +833,7 @@ fn validity() -> Validity {
 fn config(
     cluster: ClusterId,
     label: Label,
+    addr: String,
     region: Region,
     settings: &Settings,
 ) -> Result<Config, Violation> {
@@ -831,8 +842,8 @@ fn config(
         name: format!("node{label}").parse().map_err(|_| "node name")?,
         region,
         zone: None,
-        listen: addr(label),
-        advertise: Some(addr(label)),
+        listen: addr.clone(),
+        advertise: Some(addr),
         data_dir: "data".into(),
         feature_level_max: farshore_core::level::FEATURE_LEVEL,
         capacity: settings.capacity,

@@ -8,6 +8,9 @@
 #[cfg(test)]
 mod story;
 
+#[doc(hidden)]
+pub mod site;
+
 pub mod fleet;
 
 pub mod scenario;

@@ -30,6 +30,14 @@ pub type Tree = BTreeMap<Vec<u8>, Entry>;
 const FILE_BYTES_USUAL: u64 = 20_000;
 const FILE_BYTES_LARGE: u64 = 3_000_000;
 
+/// Fills a file below `src` with random bytes.
+pub(crate) fn write_random(tree: &mut Tree, name: &str, len: usize, rng: &mut Rng, secs: i64) {
+    let (mut bytes, mut stat) = (vec![0; len], tree[&b"src"[..]].stat.clone());
+    rng.fill(&mut bytes);
+    (stat.kind, stat.meta.mtime) = (FileKind::File { size: len as u64 }, FileTime { secs, nanos: 0 });
+    tree.insert(format!("src/{name}").into(), Entry { stat, bytes: bytes.into() });
+}
+
 /// Generates a tree below `src/` with directories, files of many sizes, links and odd names. No
 /// timestamp is later than `now_secs`.
 pub fn grow(rng: &mut Rng, files: u64, now_secs: i64) -> Tree {

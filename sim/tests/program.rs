@@ -33,6 +33,7 @@ fn a_batch_is_reported_in_order_with_a_summary() {
     let lines = lines(&output);
     let seeds: Vec<_> = lines.iter().filter_map(|line| line["seed"].as_u64()).collect();
     assert_eq!(seeds, [5, 6, 7]);
+    assert_ne!(lines[0]["hash"], lines[1]["hash"]);
     let summary = lines.last().unwrap();
     assert_eq!((&summary["message_type"], &summary["seeds"]), (&"summary".into(), &3.into()));
     let events: u64 = lines.iter().take(3).map(|line| line["events"].as_u64().unwrap()).sum();

@@ -4,6 +4,8 @@
 //! Each route calls the node's own gRPC services as the HTTP caller, so HTTP grants nothing that
 //! gRPC would not. It never serves backup data.
 
+#[cfg(test)]
+mod alerts_test;
 mod api;
 pub mod json;
 mod metrics;

@@ -166,7 +166,11 @@ fn crates_know_only_what_lies_below() {
         let allowed = DEPENDENCIES.iter().find(|(f, _)| *f == folder).unwrap().1;
         for (other, _) in DEPENDENCIES {
             let word = format!("farshore_{other}");
-            if other == folder || other == "src" || allowed.contains(&other) {
+            if other == folder
+                || other == "src"
+                || allowed.contains(&other)
+                || (other == "sim" && is_test(&name))
+            {
                 continue;
             }
             for (at, line) in code_lines(&text).filter(|(_, line)| names(line, &word)) {
@@ -182,7 +186,7 @@ fn foreign_crates_stay_at_home() {
     let mut faults = Vec::new();
     for (name, text) in sources().into_iter().filter(|(name, _)| !is_test(name) && !is_alias(name)) {
         for (word, homes) in HOMES {
-            if homes.iter().any(|home| name.starts_with(home)) {
+            if !text.contains(word) || homes.iter().any(|home| name.starts_with(home)) {
                 continue;
             }
             for (at, line) in code_lines(&text).filter(|(_, line)| names(line, word)) {

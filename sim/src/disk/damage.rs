@@ -49,6 +49,10 @@ impl SimDisk {
     pub(crate) fn reveal(&self, names: &BTreeSet<String>) {
         self.lock().hidden.retain(|name| !names.contains(name));
     }
+    /// Makes renames to these names fail, as if directories were in the way. An empty set ends the fault.
+    pub fn set_blocked(&self, names: BTreeSet<String>) {
+        self.lock().blocked = names;
+    }
     /// Reattaches the shard volume.
     pub fn attach(&self) {
         self.lock().detached = None;

@@ -54,6 +54,8 @@ struct State {
     detached: Option<i32>,
     /// Files that processes do not find for the moment.
     hidden: BTreeSet<String>,
+    /// Names that no file can be given.
+    blocked: BTreeSet<String>,
     removed: VecDeque<String>,
     named: VecDeque<String>,
     /// When each file was last read, in virtual microseconds.
@@ -69,6 +71,7 @@ impl SimDisk {
             drops_syncs: Vec::new(),
             detached: None,
             hidden: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             removed: VecDeque::new(),
             named: VecDeque::new(),
             read_us: BTreeMap::new(),
@@ -234,7 +237,10 @@ impl Disk for SimDisk {
         let ticket = self.begin(from, Call::Rename, Ops::Write, OPERATION_US).await?;
         let renamed = {
             let mut state = self.lock();
-            let renamed = state.files.rename(from, to);
+            let renamed = match state.blocked.contains(to) {
+                true => Err(io::ErrorKind::IsADirectory.into()),
+                false => state.files.rename(from, to),
+            };
             if renamed.is_ok() {
                 state.hidden.remove(to);
                 remember(&mut state.named, to);

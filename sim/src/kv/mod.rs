@@ -17,6 +17,7 @@ use async_trait::async_trait;
 use farshore_core::host::kv::{Changes, KvPair, coalesce};
 use farshore_core::host::{Kv, KvError, KvFactory, KvOp, KvRead, KvRole, Table};
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
@@ -381,9 +382,24 @@ fn apply(tables: &mut Tables, changes: &Changes) -> i64 {
     more
 }
 
-fn scan(tables: &Tables, table: Table, from: &[u8], to: &[u8], limit: usize) -> Vec<KvPair> {
+fn scan(
+    tables: &Tables,
+    table: Table,
+    from: &[u8],
+    to: &[u8],
+    limit: usize,
+    bytes_max: usize,
+) -> Vec<KvPair> {
     let Some(rows) = tables.get(&table).filter(|_| from < to) else { return Vec::new() };
-    rows.range(from.to_vec()..to.to_vec()).take(limit).map(|(k, v)| (k.clone(), v.clone())).collect()
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    for (key, value) in rows.range::<[u8], _>((Included(from), Excluded(to))) {
+        if found.len() == limit || bytes >= bytes_max {
+            break;
+        }
+        bytes += key.len() + value.len();
+        found.push((key.clone(), value.clone()));
+    }
+    found
 }
 
 fn last(tables: &Tables, table: Table, from: &[u8], to: &[u8]) -> Option<KvPair> {
@@ -396,7 +412,17 @@ impl KvRead for SimKv {
         Ok(self.lock().visible.get(&table).and_then(|rows| rows.get(key).cloned()))
     }
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<KvPair>, KvError> {
-        Ok(scan(&self.lock().visible, table, from, to, limit))
+        self.scan_some(table, from, to, limit, usize::MAX)
+    }
+    fn scan_some(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KvPair>, KvError> {
+        Ok(scan(&self.lock().visible, table, from, to, limit, bytes_max))
     }
     fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError> {
         Ok(last(&self.lock().visible, table, from, to))
@@ -458,7 +484,17 @@ impl KvRead for Frozen {
         Ok(self.0.get(&table).and_then(|rows| rows.get(key).cloned()))
     }
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<KvPair>, KvError> {
-        Ok(scan(&self.0, table, from, to, limit))
+        self.scan_some(table, from, to, limit, usize::MAX)
+    }
+    fn scan_some(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KvPair>, KvError> {
+        Ok(scan(&self.0, table, from, to, limit, bytes_max))
     }
     fn last(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Option<KvPair>, KvError> {
         Ok(last(&self.0, table, from, to))

@@ -1,10 +1,13 @@
 //! A scripted cluster on virtual time, as `farshore setup` makes it. Each command of a [`Home`] starts the
-//! nodes, and returns once they have done their maintenance and stopped. The stories are in `tests`.
+//! nodes, and returns once they have done their maintenance and stopped. Nodes that keep running on
+//! machines of their own are a [`Site`](crate::site::Site). The stories of both are in the `*_test` files.
 
 mod bucket;
 mod line;
+mod outages_test;
 mod process;
-mod tests;
+mod repair_test;
+mod short_runs_test;
 
 use crate::agent::{Agent, PASSPHRASE, Promise};
 use crate::clock::now_secs;
@@ -17,7 +20,6 @@ use crate::tree::{self, Tree};
 use crate::world::World;
 use bucket::SimBucket;
 use farshore_client::api::ClusterStatus;
-use farshore_client::files::{FileKind, FileTime};
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Error, KdfParams};
 use farshore_core::host::Disk;
@@ -75,7 +77,9 @@ impl Home {
         let (timing, options) = parse_timing(&default_settings(line.is_some()).to_string()).unwrap();
         let files = tree::grow(&mut rng, 0, now_secs(&world));
         let layout = Layout { regions: vec![NODES_PER_STORE; stores], providers: (0..STORES_MAX).collect() };
-        let mut cluster = Cluster::new(world, &layout, Settings { timing, ..Settings::default() }).unwrap();
+        let settings = Settings { timing, ..Settings::default() };
+        let mut cluster =
+            Cluster::with_addresses(world, &layout, settings, |label| format!("home:{label}")).unwrap();
         cluster.options = options;
         cluster.hub.set_latency(20, 60);
         let home = Home {
@@ -144,11 +148,8 @@ impl Home {
 
     /// Fills a file with random bytes.
     fn write(&self, name: &str, len: usize) {
-        let (mut bytes, mut files) = (vec![0; len], self.files.borrow_mut());
-        self.rng.borrow_mut().fill(&mut bytes);
-        let (mut stat, secs) = (files[&b"src"[..]].stat.clone(), now_secs(&self.cluster.borrow().world));
-        (stat.kind, stat.meta.mtime) = (FileKind::File { size: len as u64 }, FileTime { secs, nanos: 0 });
-        files.insert(format!("src/{name}").into(), tree::Entry { stat, bytes: bytes.into() });
+        let now = now_secs(&self.cluster.borrow().world);
+        tree::write_random(&mut self.files.borrow_mut(), name, len, &mut self.rng.borrow_mut(), now);
     }
 
     async fn back_up(&self) -> Saved {
@@ -276,4 +277,15 @@ impl Home {
 
 fn nodes_of(store: usize) -> std::ops::Range<usize> {
     store * NODES_PER_STORE..(store + 1) * NODES_PER_STORE
+}
+
+fn office_line() -> Arc<Line> {
+    Line::new(50, Duration::from_millis(30)).into()
+}
+
+async fn with_data(home: Home) -> (Home, Saved) {
+    home.write("large", 600_000);
+    let saved = home.back_up().await;
+    assert_eq!(saved.degraded_packs, 0);
+    (home, saved)
 }

@@ -1,19 +1,8 @@
-//! Stories of one machine, with the timing that users get.
+//! Cold starts and short runs on one machine, with the timing that users get.
 
 use super::*;
 use std::ops::RangeInclusive;
 use tokio::time::Instant;
-
-fn office_line() -> Arc<Line> {
-    Line::new(50, Duration::from_millis(30)).into()
-}
-
-async fn with_data(home: Home) -> (Home, Saved) {
-    home.write("large", 600_000);
-    let saved = home.back_up().await;
-    assert_eq!(saved.degraded_packs, 0);
-    (home, saved)
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_backup_restores_after_eight_days_without_a_store() {
