@@ -3,6 +3,9 @@
 #![expect(clippy::disallowed_methods, reason = "tests drive processes and files from outside")]
 
 mod accidents;
+// Tests start in the order of their names, and these wait longest.
+#[path = "ransomware/mod.rs"]
+mod against_ransomware;
 mod buckets;
 mod client;
 mod cluster;
@@ -12,4 +15,3 @@ mod docs;
 mod harness;
 mod history;
 mod lint;
-mod ransomware;

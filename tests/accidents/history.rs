@@ -3,7 +3,7 @@
 use crate::cluster::up::{bucket, from_stores};
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
-use crate::harness::{json_line, wait_for};
+use crate::harness::{json_line, temp_dir, wait_for};
 use axum::http::StatusCode;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -16,9 +16,13 @@ fn sh(work: &Path, script: &str) -> String {
 
 /// Backs up a new directory, and returns the snapshot's short id.
 fn save(up: &Up, work: &Path, name: &str) -> String {
+    save_with_code(up, work, name, 0)
+}
+
+fn save_with_code(up: &Up, work: &Path, name: &str, code: i32) -> String {
     sh(work, &format!("mkdir {name}; head -c 600k /dev/urandom >{name}/file"));
     let output = up.run(&["backup", name, "--json"]);
-    assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
     json_line(&String::from_utf8_lossy(&output.stdout), "summary")["snapshot_id"].as_str().unwrap()[..8]
         .into()
 }
@@ -43,7 +47,7 @@ fn status(up: &Up) -> String {
 
 #[test]
 fn an_old_copy_of_the_directory_stops_and_is_recovered_in_place() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let up = Up::start(work, "shore", &THREE);
     up.init();
@@ -80,7 +84,7 @@ fn an_old_copy_of_the_directory_stops_and_is_recovered_in_place() {
 
 #[test]
 fn full_stores_still_take_the_export_of_a_forget() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let up = Up::start(work, "shore", &["a/x=a"]);
     passed(up.run(&["init"]));
@@ -94,7 +98,7 @@ fn full_stores_still_take_the_export_of_a_forget() {
 
 #[test]
 fn a_bucket_is_up_only_while_it_takes_writes_and_outranks_an_old_copy() {
-    let (work, server) = (tempfile::tempdir().unwrap(), S3::start());
+    let (work, server) = (temp_dir(), S3::start());
     let work = work.path();
     let up =
         Up::start(work, "shore", &[&bucket(work, "a/x", &server), "b/x=b", "--set", "timing.store_poll=1s"]);
@@ -121,13 +125,13 @@ fn a_bucket_is_up_only_while_it_takes_writes_and_outranks_an_old_copy() {
 
 #[test]
 fn a_recovery_with_a_mistyped_store_hides_no_backup() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let up = Up::start(work, "lost", &["a/x=a", "b/x=b"]);
     up.init();
     let one = save(&up, work, "one");
     sh(work, "mv b b.away");
-    let two = save(&up, work, "two");
+    let two = save_with_code(&up, work, "two", 14);
     drop(up);
     sh(work, "mv b.away b");
 
@@ -177,7 +181,7 @@ fn a_recovery_with_a_mistyped_store_hides_no_backup() {
 
 #[test]
 fn acknowledged_changes_are_in_the_stores_and_a_clean_stop_exports_the_rest() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let is_listed =
         |id: &str| passed(from_stores(work, &["a"]).arg("snapshots").output().unwrap()).contains(id);

@@ -1,6 +1,7 @@
 //! Stores and a cluster's state lie in the tree that is backed up or restored.
 
 use crate::harness::home::{Home, STORES};
+use crate::harness::temp_dir;
 use crate::harness::up::{Up, failed, passed};
 use farshore_client::{Backup, Client, Restore};
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ fn files(dir: &Path) -> BTreeSet<PathBuf> {
 
 #[tokio::test]
 async fn the_library_neither_saves_nor_deletes_the_files_of_any_cluster() {
-    let (home, work) = (Home::set_up(&STORES), tempfile::tempdir().unwrap());
+    let (home, work) = (Home::set_up(&STORES), temp_dir());
     home.back_up();
     home.ok(&["schedule", "source", "--no-timer"]);
     home.wait_until_stopped();

@@ -2,7 +2,7 @@
 
 use crate::harness::attributes::random_bytes;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
-use crate::harness::{succeed, wait_for};
+use crate::harness::{succeed, temp_dir, wait_for};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -37,7 +37,7 @@ fn damage(shard: &Path, block: u64) {
 
 #[test]
 fn the_first_status_is_not_ok_after_a_start_without_a_store() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (up, work) = (backed_up(work.path()), work.path());
     up.wait_until_healthy();
     up.stop();
@@ -48,7 +48,7 @@ fn the_first_status_is_not_ok_after_a_start_without_a_store() {
 
 #[test]
 fn an_unchanged_backup_notices_stores_that_have_just_vanished() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (up, work) = (backed_up(work.path()), work.path());
     // Nothing on this path changes, and its trees are cached, so the backups move no shard.
     let backup = |flags: &[&str]| {
@@ -69,7 +69,7 @@ fn an_unchanged_backup_notices_stores_that_have_just_vanished() {
 
 #[test]
 fn a_backup_fails_while_reused_shards_are_gone_and_a_later_one_replaces_them() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (up, work) = (backed_up(work.path()), work.path());
     for store in ["A", "B"] {
         data_shards(&work.join(store)).iter().for_each(|shard| fs::remove_file(shard).unwrap());
@@ -82,7 +82,7 @@ fn a_backup_fails_while_reused_shards_are_gone_and_a_later_one_replaces_them() {
 
 #[test]
 fn damage_stays_within_its_block() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (up, work) = (backed_up(work.path()), work.path());
     up.stop();
     let (source, shards) = (work.join("src"), data_shards(work));
@@ -105,7 +105,7 @@ fn damage_stays_within_its_block() {
 
 #[test]
 fn shards_that_are_all_bad_in_different_blocks_are_restored_and_repaired() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (up, work) = (backed_up(work.path()), work.path());
     let shards = data_shards(work);
     (0..).zip(&shards).for_each(|(block, shard)| damage(shard, block));
@@ -116,7 +116,7 @@ fn shards_that_are_all_bad_in_different_blocks_are_restored_and_repaired() {
 
 #[test]
 fn the_status_is_ok_only_once_the_data_survives_the_loss_of_an_added_provider() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let up = Up::start(work.path(), "up", &["a/x=A", "--set", "timing.collect_every=2s"]);
     passed(up.run(&["init"]));
     passed(up.run(&["backup", "/etc/passwd"]));

@@ -2,7 +2,7 @@
 
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
-use crate::harness::wait_for;
+use crate::harness::{temp_dir, wait_for};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -43,7 +43,7 @@ fn from_stores(work: &Path, [a, b]: [&str; 2]) -> std::process::Command {
 
 #[test]
 fn files_that_were_reported_missing_are_read_and_taken_back_when_they_return() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let work = dir.path();
     let (up, source) = back_up(work, &["a/x=A"]);
     let [lost, absent] = ["A", "B"].map(|store| shards(&work.join(store), DATA_SHARD_BYTES));
@@ -61,7 +61,7 @@ fn files_that_were_reported_missing_are_read_and_taken_back_when_they_return() {
 
 #[test]
 fn a_check_finds_deleted_objects_and_truncated_files_and_they_are_rebuilt() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), S3::start());
+    let (dir, server) = (temp_dir(), S3::start());
     let work = dir.path();
     fs::write(work.join("keys"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
     let bucket = format!("a/x=s3://shards/x?endpoint={}&credentials=keys", server.url);
@@ -86,7 +86,7 @@ fn a_check_finds_deleted_objects_and_truncated_files_and_they_are_rebuilt() {
 
 #[test]
 fn an_emptied_store_gets_its_shards_and_exports_back_without_a_command() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let work = dir.path();
     let (up, source) = back_up(work, &["a/x=A", "--set", "timing.scrub_period=4s"]);
     // Only the listing can find the loss.
@@ -105,7 +105,7 @@ fn an_emptied_store_gets_its_shards_and_exports_back_without_a_command() {
 /// A move leaves such a copy behind, and so does a store that is rolled back.
 #[test]
 fn an_old_copy_is_not_deleted_on_the_word_of_a_corrupt_replacement() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let work = dir.path();
     let (up, source) = back_up(work, &["a/x=A", "--set", "timing.collect_every=500ms"]);
     up.stop();

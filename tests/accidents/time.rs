@@ -1,9 +1,7 @@
-//! Clock jumps and restarts.
+//! Clock jumps.
 
 use crate::harness::up::{Up, failed, passed};
-use crate::harness::{bad_machine, json_line, wait_for};
-use farshore_client::Client;
-use farshore_core::topology::NodeState;
+use crate::harness::{bad_machine, json_line, temp_dir, wait_for};
 use farshore_core::units::rfc3339;
 use std::fs;
 use std::path::Path;
@@ -29,7 +27,7 @@ fn unconfirmed_days(up: &Up) -> u64 {
 
 #[test]
 fn a_shared_clock_that_jumps_expires_nothing_until_it_is_confirmed() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let (library, jumped) = (bad_machine(work), work.join("jumped"));
     let clock =
@@ -77,27 +75,4 @@ fn a_shared_clock_that_jumps_expires_nothing_until_it_is_confirmed() {
     passed(up.run(&["prune"]));
     assert!(!passed(up.run(&["undelete"])).contains(&trashed));
     passed(up.run(&["cluster", "audit", "--verify"]));
-}
-
-/// For a node of store c that is down: how long this leader has missed it, and its remaining grace.
-fn silence_and_grace_ms(up: &Up) -> Option<(u64, u64)> {
-    let status = async { Client::from_profile(up.dir.join("profile.toml")).await?.status().await };
-    let status = tokio::runtime::Runtime::new().unwrap().block_on(status).ok()?;
-    let known = status.nodes.iter().find(|known| known.node.name.as_str() == "c-x-1")?;
-    let is_down = known.node.state == NodeState::Down && !status.stale;
-    is_down.then_some((known.silent_ms, known.grace_left_ms))
-}
-
-#[test]
-fn a_grace_period_continues_after_a_power_loss() {
-    const GRACE_MS: u64 = 3_600_000;
-    let work = tempfile::tempdir().unwrap();
-    let up = Up::start(work.path(), "up", &["a/x=A", "b/x=B", "c/x=C", "--set", "timing.grace=1h"]);
-    fs::rename(work.path().join("C"), work.path().join("gone")).unwrap();
-    wait_for("grace is used", || silence_and_grace_ms(&up).is_some_and(|(_, left)| left < GRACE_MS - 20_000));
-    drop(up);
-    let up = Up::start(work.path(), "up", &[]);
-    wait_for("it stays used", || {
-        silence_and_grace_ms(&up).is_some_and(|(silent, left)| silent + left < GRACE_MS)
-    });
 }

@@ -1,7 +1,7 @@
 //! Stores are added, replaced and removed, and default policies follow.
 
 use crate::harness::up::{Up, assert_restores, bare, passed};
-use crate::harness::{json_line, wait_for};
+use crate::harness::{json_line, temp_dir, wait_for};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -36,7 +36,7 @@ fn assert_enough(work: &Path, stores: &[&str], tree: &Path) {
 
 #[test]
 fn old_and_new_data_spread_over_added_stores_and_a_chosen_policy_stays() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let up = one_store(work);
     passed(
@@ -78,7 +78,7 @@ fn old_and_new_data_spread_over_added_stores_and_a_chosen_policy_stays() {
 
 #[test]
 fn the_only_store_can_be_replaced_by_another_providers() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let up = one_store(work.path());
     let tree = back_up(&up, work.path(), "old");
     up.stop();

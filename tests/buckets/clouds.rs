@@ -2,7 +2,7 @@
 
 use crate::harness::objects::{Object, Objects, PAGE_KEYS};
 use crate::harness::up::{failed, passed};
-use crate::harness::{Dev, farshore, json_line, succeed, wait_for};
+use crate::harness::{Repo, farshore, json_line, noise, succeed, temp_dir, wait_for};
 use axum::http::Method;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -10,22 +10,21 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 struct Setup {
-    dev: Dev,
+    repo: Repo,
     server: Objects,
     work: tempfile::TempDir,
 }
 
 impl Setup {
     fn new() -> Self {
-        let work = tempfile::tempdir().unwrap();
-        let dev = Dev::start_with(&work.path().join("dev"), &["--nodes-per-region", "1"]);
-        dev.init();
-        Setup { dev, server: Objects::start(), work }
+        let work = temp_dir();
+        let repo = Repo::shared();
+        Setup { repo, server: Objects::start(), work }
     }
 
     fn command(&self) -> Command {
         let mut command = farshore();
-        command.envs(self.dev.env()).envs(self.server.variables()).current_dir(self.work.path());
+        command.envs(self.repo.env()).envs(self.server.variables()).current_dir(self.work.path());
         command
     }
 
@@ -42,12 +41,6 @@ impl Setup {
         let all = std::mem::take(&mut self.server.bucket().requests);
         all.into_iter().filter(|(other, _)| *other == method).map(|(_, key)| key).collect()
     }
-}
-
-fn noise(len: usize) -> Vec<u8> {
-    let mut bytes = vec![0; len];
-    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
-    bytes
 }
 
 #[test]
@@ -82,7 +75,7 @@ fn every_legal_key_comes_back_from_a_flaky_server() {
         ("x-amz-meta-a-b", "c é"),
     ];
     let headers = headers.map(|(name, value)| (name.into(), value.into())).into();
-    setup.put("src/large", Object { bytes: noise(11 << 20).into(), headers });
+    setup.put("src/large", Object { bytes: noise(0, 11 << 20).into(), headers });
     let wanted = setup.server.below("src");
     setup.put("src2", Object::of("a neighbour"));
 
@@ -115,7 +108,7 @@ fn objects_that_cannot_be_read_are_named_and_shard_stores_refused() {
     for key in ["src/good", "src/cold", "src/secret", "src/ghost", "src/skipped.tmp", "node/shards/here"] {
         setup.put(key, Object::of(key));
     }
-    setup.put("src/busy", Object::of(noise(3 << 20)));
+    setup.put("src/busy", Object::of(noise(0, 3 << 20)));
     setup.server.bucket().changing.insert("src/busy".into());
     setup.server.bucket().refused = [
         ("src/cold".into(), "InvalidObjectState"),
@@ -154,7 +147,7 @@ fn files_are_restored_into_a_bucket_that_is_in_use() {
     for name in ["same", "differs", "%%literal"] {
         fs::write(tree.join(name), "1234").unwrap();
     }
-    fs::write(tree.join("large"), noise(9 << 20)).unwrap();
+    fs::write(tree.join("large"), noise(0, 9 << 20)).unwrap();
     fs::write(tree.join(std::ffi::OsStr::from_bytes(b"odd\xff")), "").unwrap();
     std::os::unix::fs::symlink(Path::new("same"), tree.join("link")).unwrap();
     passed(setup.run(&["backup", "tree"]));
@@ -197,7 +190,7 @@ fn files_are_restored_into_a_bucket_that_is_in_use() {
         Vec::from_iter(after.keys()),
         ["t", "t/%%literal", "t/differs", "t/large", "t/odd-extra", "t/same", "u"]
     );
-    assert!(after["t/large"].bytes == noise(9 << 20) && after["t/differs"].bytes == "1234");
+    assert!(after["t/large"].bytes == noise(0, 9 << 20) && after["t/differs"].bytes == "1234");
 
     // The object changes once the restore has compared it.
     setup.server.bucket().changing.insert("t/same".into());

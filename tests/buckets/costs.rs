@@ -2,6 +2,7 @@
 
 use crate::harness::proxy::Proxy;
 use crate::harness::stores::Stores;
+use crate::harness::temp_dir;
 use farshore::cost::{REMOTE_TIMING, Store, Traffic, Usage, estimate};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -50,7 +51,7 @@ fn idle_hours_a_backup_and_a_scrub_cost_what_was_estimated() {
     // An hour of polling takes 12 seconds.
     let timing = REMOTE_TIMING.replace("\"15m\"", "\"3s\"").replace("\"5m\"", "\"10s\"")
         + "heartbeat = \"200ms\"\nmaintain_every = \"200ms\"\n";
-    let (work, bucket) = (tempfile::tempdir().unwrap(), format!("{bucket}/costs-{}", std::process::id()));
+    let (work, bucket) = (temp_dir(), format!("{bucket}/costs-{}", std::process::id()));
     let stores = Stores::start(work.path(), server, &bucket, &timing, &vars);
     let link = &stores.links[0];
     sleep(EXPORT_EVERY * 2);

@@ -1,7 +1,7 @@
 //! A cluster in which one region stores its shards in buckets, on servers that tests/buckets.py
 //! starts. It must survive a region outage, a corrupt object and a missing object.
 
-use crate::harness::{Dev, farshore, json_line};
+use crate::harness::{Dev, farshore, json_line, temp_dir};
 use farshore_core::host::Disk;
 use farshore_node::config::Config;
 use farshore_node::disk::bucket::BucketDisk;
@@ -143,7 +143,7 @@ fn refuses_the_other_prefix(dev: &mut Dev, work: &Path) {
 #[test]
 #[ignore = "needs servers: tests/buckets.py"]
 fn a_region_of_bucket_nodes_beside_regions_of_directories() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let source = work.join("source");
     make_tree(&source);

@@ -4,6 +4,7 @@
 use crate::cluster::up::{bucket, from_stores};
 use crate::harness::objects::{Object, Objects};
 use crate::harness::s3::S3;
+use crate::harness::temp_dir;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ fn tree(work: &Path, name: &str, len: usize) -> PathBuf {
 
 #[test]
 fn restores_read_the_cheapest_stores_and_only_data_gets_the_class() {
-    let (work, paid, free) = (tempfile::tempdir().unwrap(), S3::start(), S3::start());
+    let (work, paid, free) = (temp_dir(), S3::start(), S3::start());
     let (work, len) = (work.path(), 20 << 20);
     // What "Create folder" leaves in a bucket.
     paid.contents().objects.insert("x/node1/".into(), vec![(0, Some("".into()))]);
@@ -60,7 +61,7 @@ fn restores_read_the_cheapest_stores_and_only_data_gets_the_class() {
 
 #[test]
 fn thirty_seconds_of_503_fail_no_backup() {
-    let (work, store, source) = (tempfile::tempdir().unwrap(), S3::start(), Objects::start());
+    let (work, store, source) = (temp_dir(), S3::start(), Objects::start());
     let work = work.path();
     let up = Up::start(work, "shore", &[&bucket(work, "a/x", &store), "--set", "timing.store_poll=1s"]);
     passed(up.run(&["init"]));
@@ -88,7 +89,7 @@ fn thirty_seconds_of_503_fail_no_backup() {
 
 #[test]
 fn stores_on_one_disk_are_named_left_out_of_backups_and_can_move() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     tree(work, "home/a/mine", 1_000);
     std::os::unix::fs::symlink("home", work.join("link")).unwrap();
@@ -133,7 +134,7 @@ fn stores_on_one_disk_are_named_left_out_of_backups_and_can_move() {
 
 #[test]
 fn a_place_is_used_once_and_keeps_its_keys() {
-    let (work, server) = (tempfile::tempdir().unwrap(), S3::start());
+    let (work, server) = (temp_dir(), S3::start());
     let work = work.path();
     let set_up = |stores: &[&str], variables: &[(&str, &str)]| {
         let mut command = bare(work);

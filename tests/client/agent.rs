@@ -2,7 +2,7 @@
 //! backups.
 
 use crate::harness::scratch::Scratch;
-use crate::harness::{Dev, alerts, farshore, send_signal, wait_for};
+use crate::harness::{Dev, Repo, alerts, farshore, send_signal, temp_dir, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-pub fn agent(dev: &Dev, config: &Path) -> Child {
+pub fn agent(dev: &Repo, config: &Path) -> Child {
     let log = fs::File::options().create(true).append(true).open(config.with_extension("log")).unwrap();
     let mut command = farshore();
     command.envs(dev.env()).args(["agent", "run", "--config"]).arg(config);
@@ -22,7 +22,7 @@ pub fn stop(mut agent: Child) {
     assert!(agent.wait().unwrap().success());
 }
 
-pub fn job(dev: &Dev, name: &str) -> Value {
+pub fn job(dev: &Repo, name: &str) -> Value {
     let jobs: Value = serde_json::from_str(&dev.ok(&["agent", "status", "--json"])).unwrap();
     jobs.as_array().unwrap().iter().find(|job| job["job"] == name).cloned().unwrap_or_default()
 }
@@ -33,7 +33,7 @@ fn snapshots(dev: &Dev) -> usize {
 
 #[test]
 fn jobs_run_when_it_is_time_or_something_changes() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let path = |name: &str| work.path().join(name);
     for dir in ["docs", "db"] {
         fs::create_dir_all(path(dir)).unwrap();
@@ -115,7 +115,7 @@ promised = "2s"
 
 #[test]
 fn two_machines_take_turns_and_a_stop_thaws_what_was_frozen() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let here = work.path().display().to_string();
     fs::create_dir_all(work.path().join("data")).unwrap();
     let dev = Dev::start(&work.path().join("dev"));
@@ -157,7 +157,7 @@ fn two_machines_take_turns_and_a_stop_thaws_what_was_frozen() {
 
 #[test]
 fn a_job_whose_source_gives_nothing_has_failed_for_all_to_see() {
-    let s = Scratch::start();
+    let (s, dev) = Scratch::with_own_cluster();
     s.write("etc/a", "1");
     s.write("share/b", "2");
     let watch = "watch = { quiet = '200ms', at_most = '2s' }\npromised = '1h'";
@@ -167,26 +167,26 @@ fn a_job_whose_source_gives_nothing_has_failed_for_all_to_see() {
          [[job]]\nname = 'emptied'\npaths = ['@/share']\n{watch}\n"
     );
     s.write("agent.toml", s.expand(&text));
-    let running = agent(&s.dev, &s.path("agent.toml"));
-    wait_for("the share is saved", || job(&s.dev, "emptied")["saved"].is_object());
+    let running = agent(&dev, &s.path("agent.toml"));
+    wait_for("the share is saved", || job(&dev, "emptied")["saved"].is_object());
     send_signal(running.id(), Signal::HUP).unwrap();
     fs::remove_file(s.path("share/b")).unwrap();
     wait_for("both have failed", || {
-        s.dev.status()["jobs"]["failed"].as_array().is_some_and(|all| all.len() == 2)
+        dev.status()["jobs"]["failed"].as_array().is_some_and(|all| all.len() == 2)
     });
-    assert!(job(&s.dev, "gappy")["saved"].is_null());
+    assert!(job(&dev, "gappy")["saved"].is_null());
     assert!(s.path("failed").exists() && !s.path("after").exists());
     for command in ["cluster status", "doctor"] {
         let said = s.run(command).out;
         assert!(said.contains("job gappy") && said.contains("job emptied"), "{command}: {said}");
     }
-    alerts::fire(&s.dev, &["JOB_FAILED"]);
+    alerts::fire(&dev, &["JOB_FAILED"]);
     stop(running);
 }
 
 #[test]
 fn a_check_warns_of_what_cannot_work() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let text = "state = '@/state'\npassword_file = '@/none'\n[[job]]\nname = 'j'\npaths = ['@/typo']\n\
                 flags = ['--exclude-file', '@/lost']\nschedule = '0 0 31 2 *'\n\
                 [[job]]\nname = 'k'\npaths = ['@']\nschedule = 'weekly'\npromised = '1 day'\n";

@@ -1,6 +1,8 @@
 //! Browsing a snapshot with `dump` and `mount`, checked by external programs.
 
-use crate::harness::{Dev, Mounted, compare, farshore, json_line, send_signal, tree_differences};
+use crate::harness::{
+    Mounted, Repo, compare, farshore, json_line, noise, send_signal, temp_dir, tree_differences,
+};
 use farshore_client::testing::skip;
 use rustix::fs::{FileType, Mode, XattrFlags, getxattr, lgetxattr, mknodat, setxattr};
 use rustix::process::Signal;
@@ -13,15 +15,6 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-fn noise(len: usize) -> Vec<u8> {
-    let mut state = 0x10_0c_u64;
-    let mut next = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 56) as u8
-    };
-    (0..len).map(|_| next()).collect()
-}
-
 /// Creates a tree with every entry type, and a file large enough for an indirect chunk list.
 fn make_tree(root: &Path) {
     fs::create_dir_all(root.join("a/b")).unwrap();
@@ -29,7 +22,7 @@ fn make_tree(root: &Path) {
     for number in 0..3_000 {
         fs::write(root.join(format!("many/{number}")), format!("number {number}\n")).unwrap();
     }
-    fs::write(root.join("a/big"), noise(90_000_000)).unwrap();
+    fs::write(root.join("a/big"), noise(0, 90_000_000)).unwrap();
     fs::hard_link(root.join("a/big"), root.join("a/b/second")).unwrap();
     fs::write(root.join("a").join("n".repeat(180)), b"long name").unwrap();
     fs::write(root.join(OsStr::from_bytes(b"\xff\xfe")), b"odd name").unwrap();
@@ -58,29 +51,27 @@ fn good(output: Output) -> Output {
 
 #[test]
 fn dump_and_mount_show_what_was_backed_up() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     make_tree(&source);
-    let mut dev = Dev::start(&work.path().join("dev"));
-    dev.init();
+    let repo = Repo::shared();
     let done =
-        dev.ok(&["backup", source.to_str().unwrap(), "--json", "--host", "here", "--tag", "one,two/2"]);
+        repo.ok(&["backup", source.to_str().unwrap(), "--json", "--host", "here", "--tag", "one,two/2"]);
     let id = json_line(&done, "summary")["snapshot_id"].as_str().unwrap().to_owned();
-    dumps(&dev, &source, work.path());
-    mounts(&mut dev, &source, work.path(), &id);
-    dev.stop();
+    dumps(&repo, &source, work.path());
+    mounts(&repo, &source, work.path(), &id);
 }
 
-fn dumps(dev: &Dev, source: &Path, work: &Path) {
+fn dumps(repo: &Repo, source: &Path, work: &Path) {
     let path = source.to_str().unwrap();
     // A file is dumped as its contents.
-    let file = good(dev.run(&["dump", "latest", &format!("{path}/a/big"), "--host", "here"]));
+    let file = good(repo.run(&["dump", "latest", &format!("{path}/a/big"), "--host", "here"]));
     assert!(file.stdout == fs::read(source.join("a/big")).unwrap());
-    let file = good(dev.run(&["--stale", "dump", &format!("latest:{path}"), "a/b/second", "-a", "zip"]));
+    let file = good(repo.run(&["--stale", "dump", &format!("latest:{path}"), "a/b/second", "-a", "zip"]));
     assert!(file.stdout == fs::read(source.join("a/big")).unwrap());
 
     // A directory is dumped as an archive with full paths, as in restic.
-    let tar = good(dev.run(&["dump", "latest", path]));
+    let tar = good(repo.run(&["dump", "latest", path]));
     assert!(String::from_utf8_lossy(&tar.stderr).contains("socket: skipped"), "said, and no failure");
     let (archive, out) = (work.join("all.tar"), work.join("untarred"));
     fs::write(&archive, &tar.stdout).unwrap();
@@ -106,7 +97,7 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
     fs::create_dir(&out).unwrap();
     fs::write(&archive, b"private").unwrap();
     fs::set_permissions(&archive, fs::Permissions::from_mode(0o600)).unwrap();
-    let said = good(dev.run(&["dump", &format!("latest:{path}/a"), "/", "-t", archive.to_str().unwrap()]));
+    let said = good(repo.run(&["dump", &format!("latest:{path}/a"), "/", "-t", archive.to_str().unwrap()]));
     assert!(said.stdout.is_empty());
     assert_eq!(fs::metadata(&archive).unwrap().mode() & 0o777, 0o600, "as private as what it replaces");
     untar(&archive, &out);
@@ -114,7 +105,7 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
 
     let (archive, out) = (work.join("many.zip"), work.join("unzipped"));
     let many = format!("{path}/many");
-    good(dev.run(&["dump", "latest", &many, "-a", "zip", "--target", archive.to_str().unwrap()]));
+    good(repo.run(&["dump", "latest", &many, "-a", "zip", "--target", archive.to_str().unwrap()]));
     if compare::second_opinions() {
         _ = good(Command::new("unzip").arg("-q").arg(&archive).arg("-d").arg(&out).output().unwrap());
     } else {
@@ -124,15 +115,15 @@ fn dumps(dev: &Dev, source: &Path, work: &Path) {
     assert!(good(diff.unwrap()).stdout.is_empty());
 
     // Errors are reported, and no partial file remains.
-    dev.fails(&["dump", "latest", &format!("{path}/link")], 1, "neither a file nor a directory");
-    dev.fails(&["dump", "latest", "/no/such"], 1, "has no");
+    repo.fails(&["dump", "latest", &format!("{path}/link")], 1, "neither a file nor a directory");
+    repo.fails(&["dump", "latest", "/no/such"], 1, "has no");
     let left: Vec<_> = fs::read_dir(work).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert!(!left.iter().any(|name| name.to_string_lossy().ends_with(".part")), "{left:?}");
 
     // A closed pipe is not a failure, but an interrupted dump is reported as incomplete.
     let begin = || {
         let mut dump = farshore();
-        dump.envs(dev.env()).args(["dump", "latest", path]);
+        dump.envs(repo.env()).args(["dump", "latest", path]);
         let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         dump.stdout.as_mut().unwrap().read_exact(&mut [0; 1_024]).unwrap();
         dump
@@ -161,9 +152,9 @@ fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
+fn mounts(repo: &Repo, source: &Path, work: &Path, id: &str) {
     let at = work.join("mounted");
-    let Some(mounted) = Mounted::start(dev, &at, &[]) else { return };
+    let Some(mounted) = Mounted::start(repo, &at, &[]) else { return };
     let below = source.strip_prefix("/").unwrap();
     assert_eq!(names(&at), ["hosts", "ids", "snapshots", "tags"]);
     let times = names(&at.join("snapshots"));
@@ -210,7 +201,7 @@ fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
 
     // A snapshot saved while mounted appears and becomes `latest`.
     fs::write(source.join("later"), b"new").unwrap();
-    dev.ok(&["backup", source.to_str().unwrap(), "--host", "here"]);
+    repo.ok(&["backup", source.to_str().unwrap(), "--host", "here"]);
     let deadline = Instant::now() + Duration::from_secs(20);
     while !at.join("snapshots/latest").join(below).join("later").exists() {
         assert!(Instant::now() < deadline, "the new snapshot does not appear");
@@ -229,12 +220,12 @@ fn mounts(dev: &mut Dev, source: &Path, work: &Path, id: &str) {
     } else {
         skip("only root may open a mount to other users");
     }
-    let mounted = Mounted::start(dev, &at, &args).unwrap();
+    let mounted = Mounted::start(repo, &at, &args).unwrap();
     let year = &times[0][..4];
     assert_eq!(names(&at.join("snapshots")), [year, "latest"], "one of them has the tag");
     assert_eq!(fs::read(at.join("snapshots").join(year).join(below).join("set")).unwrap(), b"mode");
     interrupt(&mounted.process);
     mounted.ends_well();
-    dev.fails(&["mount", work.join("no such").to_str().unwrap()], 1, "cannot mount");
-    dev.fails(&["mount", at.to_str().unwrap(), "--time-template", "a/b"], 1, "slash");
+    repo.fails(&["mount", work.join("no such").to_str().unwrap()], 1, "cannot mount");
+    repo.fails(&["mount", at.to_str().unwrap(), "--time-template", "a/b"], 1, "slash");
 }

@@ -1,6 +1,6 @@
 //! The local cache, from the command line.
 
-use crate::harness::{Dev, farshore, json_line, succeed};
+use crate::harness::{Dev, farshore, json_line, succeed, temp_dir};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ fn cached(dev: &Dev, cache: &Path, args: &[&str]) -> Command {
 
 #[test]
 fn listings_use_the_cache_and_checks_read_the_cluster() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     fs::create_dir_all(source.join("dir")).unwrap();
     fs::write(source.join("dir/empty-file"), "").unwrap();

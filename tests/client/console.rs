@@ -1,7 +1,7 @@
 //! The web console's guards and downloads over plain HTTP, and `farshore versions`. The tests in a
 //! browser are in `tests/console/`.
 
-use crate::harness::{Dev, farshore};
+use crate::harness::{Dev, farshore, temp_dir};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -64,7 +64,7 @@ impl Drop for Console {
 
 #[test]
 fn the_console_serves_only_its_own_pages_and_versions_are_folded() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let dev = Dev::start_with(&work.path().join("dev"), &["--nodes-per-region", "1"]);
     dev.init();
     let file = work.path().join("a\"\r\nX-Injected: <b>");

@@ -1,13 +1,13 @@
 //! Restore drills against a real cluster: lost nodes are not read, and missing data fails the
 //! drill.
 
-use crate::harness::{Dev, json_line, tree_differences};
+use crate::harness::{Dev, json_line, temp_dir, tree_differences};
 use serde_json::Value;
 use std::fs;
 
 #[test]
 fn a_drill_says_what_would_come_back() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     for n in 0..200_u32 {
         let path = source.join(format!("{}/{n}", n % 7));

@@ -2,6 +2,7 @@
 
 use crate::harness::compare::walk;
 use crate::harness::scratch::Scratch;
+use crate::harness::temp_dir;
 use farshore_client::testing::skip;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use serde_json::Value;
@@ -23,7 +24,7 @@ fn patterns_and_lists_select_what_restic_selects() {
 }
 
 fn restored(s: &Scratch, flags: &str) -> String {
-    let target = tempfile::tempdir().unwrap();
+    let target = temp_dir();
     s.ok(&format!("restore latest --target {} {flags}", target.path().display()));
     let mut names = Vec::new();
     walk(target.path(), &mut |path, _| {

@@ -63,7 +63,7 @@ fn ancestors_need_only_search_permission(s: &Scratch) {
     fs::create_dir_all(&own).unwrap();
     chown(&own, Some(4242), Some(4242)).unwrap();
     fs::set_permissions(&home, Permissions::from_mode(0o711)).unwrap();
-    s.write("profile", fs::read(&s.dev.env()["FARSHORE_PROFILE"]).unwrap());
+    s.write("profile", fs::read(&s.repo.env()["FARSHORE_PROFILE"]).unwrap());
     let user = ["setpriv", "--reuid=4242", "--regid=4242", "--clear-groups"];
     let ran = Ran::of(&mut s.command_under(&user, "restore latest --target root --profile profile"));
     if ran.err.contains("setpriv") {

@@ -1,7 +1,7 @@
 //! Repository keys in a real cluster: every kind opens the repository, concurrent changes are not
 //! lost, and a removed key opens nothing.
 
-use crate::harness::{Dev, farshore, json_line, tree_differences};
+use crate::harness::{Dev, farshore, json_line, noise, temp_dir, tree_differences};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -28,18 +28,13 @@ fn fails(output: &Output, code: i32, says: &str) {
     assert!(err.contains(says), "{err}");
 }
 
-/// Bytes that neither compress nor deduplicate.
-fn noise(len: u32, seed: u32) -> Vec<u8> {
-    (0..len).map(|n| ((n ^ (seed << 27)).wrapping_mul(2_654_435_761) >> 13) as u8).collect()
-}
-
 fn list(text: &str) -> Vec<Value> {
     serde_json::from_str::<Value>(text).unwrap().as_array().unwrap().clone()
 }
 
 #[test]
 fn every_kind_of_key_opens_and_none_that_was_removed() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let path = |name: &str| work.path().join(name);
     let source = path("source");
     fs::create_dir_all(source.join("dir")).unwrap();
@@ -146,9 +141,9 @@ fn every_kind_of_key_opens_and_none_that_was_removed() {
     let by_new = |args: &[&str]| ok(with(&dev, &[("PASSWORD_FILE", &new)], args));
     let rotated = json_line(&by_new(&["key", "rotate", "--json"]), "keys_rotated");
     assert_eq!((&rotated["epoch"], rotated["keys"].as_array().unwrap().len()), (&json!(1), 3));
-    fs::write(source.join("dir/later"), noise(3_000_000, 1)).unwrap();
+    fs::write(source.join("dir/later"), noise(1, 3_000_000)).unwrap();
     by_new(&["backup", source.to_str().unwrap()]);
-    fs::write(source.join("dir/much"), noise(60_000_000, 2)).unwrap();
+    fs::write(source.join("dir/much"), noise(2, 60_000_000)).unwrap();
     let mut running = farshore();
     running.envs(dev.env()).env_remove("FARSHORE_PASSWORD").env("FARSHORE_PASSWORD_FILE", &second);
     let running = running.args(["backup", source.to_str().unwrap()]).stdout(Stdio::piped()).spawn().unwrap();

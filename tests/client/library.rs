@@ -11,7 +11,7 @@ mod restore;
 #[path = "../../client/examples/watch_progress.rs"]
 mod watch_progress;
 
-use crate::harness::{Dev, farshore, send_signal, tree_differences};
+use crate::harness::{Dev, farshore, send_signal, temp_dir, tree_differences};
 use farshore_client::progress::{Event, Progress};
 use farshore_client::{Backup, Client, Error, Repository, Restore};
 use rustix::process::Signal;
@@ -74,7 +74,7 @@ async fn snapshots(repository: &Repository) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examples_work_and_cancelled_work_resumes() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (source, back) = (work.path().join("source"), work.path().join("back"));
     make_tree(&source, 160);
     let dev = Dev::start(&work.path().join("dev"));

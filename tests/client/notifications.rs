@@ -1,9 +1,11 @@
 //! End-to-end tests of notifications, against a receiver on loopback.
 
 use crate::client::agent::{agent, job, stop};
+use crate::harness::home::STORES;
 use crate::harness::scratch::{Ran, Scratch};
-use crate::harness::{farshore, free_port, wait_for};
-use crate::ransomware::noise;
+use crate::harness::smtp::Mailbox;
+use crate::harness::up::{Up, bare, failed, passed};
+use crate::harness::{farshore, free_port, noise, temp_dir, wait_for};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -78,7 +80,7 @@ fn serve(stream: TcpStream, requests: &Mutex<Vec<(String, String)>>) -> std::io:
 
 #[test]
 fn the_test_command_reports_each_target_and_no_secret() {
-    let (hook, dir) = (Receiver::start(), tempfile::tempdir().unwrap());
+    let (hook, dir) = (Receiver::start(), temp_dir());
     let test = |words: &str| {
         let mut command = farshore();
         command.current_dir(dir.path()).env("FARSHORE_LOG", "trace").args(["notify", "test"]);
@@ -117,7 +119,7 @@ fn the_test_command_reports_each_target_and_no_secret() {
 
 #[test]
 fn an_agent_reports_a_failure_once_and_then_its_end() {
-    let (s, hook) = (Scratch::start(), Receiver::start());
+    let ((s, _dev), hook) = (Scratch::with_own_cluster(), Receiver::start());
     // It accepts connections and never answers.
     let listener = free_port();
     let (url, silent) = (&hook.url, listener.local_addr().unwrap());
@@ -131,7 +133,7 @@ fn an_agent_reports_a_failure_once_and_then_its_end() {
     // Starts an agent whose job is due, and returns when the job has run.
     let run = |number: u64| {
         s.write("state/agent.json", r#"{"docs": {"served_ms": 1000000000000}}"#);
-        let running = agent(&s.dev, &s.path("agent.toml"));
+        let running = agent(&s.repo, &s.path("agent.toml"));
         wait_for("the job has run", || {
             fs::metadata(s.path("runs")).is_ok_and(|runs| runs.len() >= number)
                 && fs::read_to_string(s.path("state/agent.json")).unwrap().contains(r#""running": false"#)
@@ -158,7 +160,7 @@ fn an_agent_reports_a_failure_once_and_then_its_end() {
     wait_for_sent(7);
     stop(still_well);
 
-    let subject = format!("job docs of repository {}", job(&s.dev, "docs")["repo"].as_str().unwrap());
+    let subject = format!("job docs of repository {}", job(&s.repo, "docs")["repo"].as_str().unwrap());
     assert_eq!(hook.changes("JOB_FAILED"), [format!("new {subject}"), format!("resolved {subject}")]);
     assert_eq!(["/json", "/ping/fail", "/ping"].map(|path| hook.bodies(path).len()), [2, 1, 2]);
     assert!(hook.bodies("/shaky")[2].contains("all is well\nResolved: JOB_FAILED"));
@@ -169,7 +171,7 @@ fn an_agent_reports_a_failure_once_and_then_its_end() {
 
 #[test]
 fn an_agent_reports_promises_drills_and_health() {
-    let (mut s, hook) = (Scratch::start(), Receiver::start());
+    let ((s, mut dev), hook) = (Scratch::with_own_cluster(), Receiver::start());
     s.write("docs/a", "1");
     let text = format!(
         "state = '@/state'\nnotify = ['{}/json']\nnotify_after = '1s'\n\
@@ -184,16 +186,16 @@ fn an_agent_reports_promises_drills_and_health() {
         "state/agent.json",
         format!(r#"{{"docs": {{"served_ms": {now_ms}, "drilled_ms": 1000000000000}}}}"#),
     );
-    let running = agent(&s.dev, &s.path("agent.toml"));
+    let running = agent(&s.repo, &s.path("agent.toml"));
     hook.wait_for("DRILL_FAILED", "new job docs");
     hook.wait_for("RPO_MISSED", "new job docs");
 
-    let node = s.dev.nodes().last().unwrap()["name"].as_str().unwrap().to_owned();
-    s.dev.kill_nodes(&[&node]);
+    let node = dev.nodes().last().unwrap()["name"].as_str().unwrap().to_owned();
+    dev.kill_nodes(&[&node]);
     hook.wait_for("NODE_DOWN", &format!("new node {node}"));
-    s.dev.start_node(&node);
+    dev.start_node(&node);
     hook.wait_for("NODE_DOWN", &format!("resolved node {node}"));
-    s.dev.kill_all();
+    dev.kill_all();
     hook.wait_for("CLUSTER_UNREACHABLE", "new");
     stop(running);
     assert_eq!(hook.changes("RPO_MISSED").len(), 1);
@@ -201,16 +203,29 @@ fn an_agent_reports_promises_drills_and_health() {
 
 #[test]
 fn an_agent_reports_an_encrypted_source_and_its_good_backup_does_not_end_that() {
-    let (s, hook) = (Scratch::start(), Receiver::start());
+    let ((s, _dev), hook) = (Scratch::with_own_cluster(), Receiver::start());
     (0..10).for_each(|number| s.write(&format!("docs/{number}"), "text ".repeat(100)));
-    s.dev.ok(&["backup", &s.expand("@/docs")]);
+    s.repo.ok(&["backup", &s.expand("@/docs")]);
     (0..10).map(|number| format!("docs/{number}")).for_each(|name| s.write(&name, noise(&name, 500)));
     let job = "[[job]]\nname = 'docs'\npaths = ['@/docs']\nschedule = 'yearly'";
     s.write("agent.toml", s.expand(&format!("state = '@/state'\nnotify = ['{}/json']\n{job}", hook.url)));
     s.write("state/agent.json", r#"{"docs": {"served_ms": 1000000000000}}"#);
-    let running = agent(&s.dev, &s.path("agent.toml"));
+    let running = agent(&s.repo, &s.path("agent.toml"));
     hook.wait_for("SOURCE_ENCRYPTED", "new job docs");
     stop(running);
     let state: Value = serde_json::from_slice(&fs::read(s.path("state/notify.json")).unwrap()).unwrap();
     assert!(state["problems"].to_string().contains("SOURCE_ENCRYPTED"), "{state}");
+}
+
+#[test]
+fn notifications_change_while_up_runs_and_a_stopped_up_is_named() {
+    let (work, mailbox) = (temp_dir(), Mailbox::start());
+    let up = Up::start(work.path(), "shore", &STORES);
+    passed(bare(work.path()).args(["up", "--dir=shore", "--notify", &mailbox.target]).output().unwrap());
+    up.init();
+    std::fs::rename(work.path().join("c"), work.path().join("unplugged")).unwrap();
+    mailbox.wait_for("--remove c/x");
+    let mut command = up.command();
+    up.stop();
+    failed(command.arg("snapshots").output().unwrap(), 13, "start it with: farshore up --dir");
 }

@@ -1,15 +1,14 @@
 //! Backups with a put-only key in a real cluster. The server reads only changed files and cannot
 //! open what it stored, and the owner can restore it.
 
-use crate::harness::{Dev, farshore, json_line};
+use crate::harness::{Repo, farshore, json_line, let_files_age, temp_dir};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 use std::process::Output;
-use std::time::Duration;
 
 struct Server<'a> {
-    dev: &'a Dev,
+    repo: &'a Repo,
     key: &'a Path,
     cache: &'a Path,
 }
@@ -17,7 +16,7 @@ struct Server<'a> {
 impl Server<'_> {
     fn run(&self, args: &[&str]) -> Output {
         let mut command = farshore();
-        command.envs(self.dev.env()).env_remove("FARSHORE_PASSWORD").env_remove("FARSHORE_NO_CACHE");
+        command.envs(self.repo.env()).env_remove("FARSHORE_PASSWORD").env_remove("FARSHORE_NO_CACHE");
         command.env("FARSHORE_KEY_FILE", self.key).env("FARSHORE_CACHE_DIR", self.cache);
         command.args(args).output().unwrap()
     }
@@ -40,27 +39,26 @@ impl Server<'_> {
 
 #[test]
 fn a_server_adds_and_its_owner_reads() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let path = |name: &str| work.path().join(name);
     let source = path("source");
     fs::create_dir_all(source.join("dir")).unwrap();
     (0..50).for_each(|n| fs::write(source.join(format!("dir/{n}")), vec![n; 3_000]).unwrap());
     let noise = |n: u32| (n.wrapping_mul(2_654_435_761) >> 13) as u8;
     fs::write(source.join("much"), (0..9_000_000).map(noise).collect::<Vec<u8>>()).unwrap();
-    let dev = Dev::start(&path("dev"));
-    dev.init();
-    dev.fails(&["key", "add", "--put-only", "--recovery"], 1, "cannot be used with");
+    let repo = Repo::shared();
+    repo.fails(&["key", "add", "--put-only", "--recovery"], 1, "cannot be used with");
     let (key, cache) = (path("server.key"), path("cache"));
-    let added = dev.ok(&["key", "add", "--json", "--put-only", "--new-key-file", key.to_str().unwrap()]);
+    let added = repo.ok(&["key", "add", "--json", "--put-only", "--new-key-file", key.to_str().unwrap()]);
     assert_eq!(json_line(&added, "key_added")["put_only"], true);
-    let listed: Value = serde_json::from_str(&dev.ok(&["key", "list", "--json"])).unwrap();
+    let listed: Value = serde_json::from_str(&repo.ok(&["key", "list", "--json"])).unwrap();
     assert_eq!((&listed[0]["put_only"], &listed[1]["put_only"]), (&json!(false), &json!(true)));
-    assert!(dev.ok(&["key", "list"]).lines().last().unwrap().contains("put-only"));
-    let server = Server { dev: &dev, key: &key, cache: &cache };
+    assert!(repo.ok(&["key", "list"]).lines().last().unwrap().contains("put-only"));
+    let server = Server { repo: &repo, key: &key, cache: &cache };
 
     // Files written within two seconds of a scan are read again, because their times are
     // unreliable.
-    std::thread::sleep(Duration::from_millis(2_100));
+    let_files_age();
     let (out, err) = server.ok(&["backup", source.to_str().unwrap()]);
     assert!(out.contains("full snapshot") && err.contains("everything is read once"), "{out}{err}");
     let second = server.backup(&source);
@@ -85,7 +83,7 @@ fn a_server_adds_and_its_owner_reads() {
         &["check"],
         &["stats"],
         &["tag", "--add", "x", id],
-        &["copy", "--from-repo", "dev"],
+        &["copy", "--from-repo", &repo.env()["FARSHORE_REPOSITORY"]],
         &["forget", id],
         &["key", "list"],
         &["key", "rotate"],
@@ -94,24 +92,23 @@ fn a_server_adds_and_its_owner_reads() {
     ] {
         server.fails(args, 16, only);
     }
-    dev.restores("latest", &source, &source);
-    dev.ok(&["check", "--read-data"]);
+    repo.restores("latest", &source, &source);
+    repo.ok(&["check", "--read-data"]);
 
     // The key keeps working after a rotation, and the owner can read its new snapshots.
-    let rotated = json_line(&dev.ok(&["key", "rotate", "--json"]), "keys_rotated");
+    let rotated = json_line(&repo.ok(&["key", "rotate", "--json"]), "keys_rotated");
     assert_eq!(rotated["keys"].as_array().unwrap().len(), 2);
     fs::write(source.join("dir/7"), b"changed").unwrap();
     assert_eq!(server.backup(&source)["bytes_read"], 7);
-    dev.restores("latest", &source, &source);
-    dev.ok(&["check", "--read-data"]);
+    repo.restores("latest", &source, &source);
+    repo.ok(&["check", "--read-data"]);
 
     // A backup with a full key uses the put-only snapshot as its parent.
-    let ordinary = json_line(&dev.ok(&["backup", "--json", source.to_str().unwrap()]), "summary");
+    let ordinary = json_line(&repo.ok(&["backup", "--json", source.to_str().unwrap()]), "summary");
     // Ancestor directories may have changed meanwhile, but they are tree chunks, not data.
     assert_eq!((&ordinary["kind"], &ordinary["data_blobs"]), (&json!("incremental"), &json!(0)));
 
     let id = listed[1]["id"].as_str().unwrap();
-    dev.ok(&["key", "remove", id]);
+    repo.ok(&["key", "remove", id]);
     server.fails(&["backup", source.to_str().unwrap()], 12, "no key slot opens");
-    dev.stop();
 }

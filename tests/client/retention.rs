@@ -1,7 +1,7 @@
 //! Retention with the real binary: policies, the trash, locks, stored policies and garbage
 //! collection.
 
-use crate::harness::{Dev, farshore, json_line};
+use crate::harness::{Dev, farshore, json_line, noise, temp_dir};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -29,25 +29,16 @@ fn ids(list: &Value) -> Vec<String> {
     list.as_array().unwrap().iter().map(|s| s["id"].as_str().unwrap().to_owned()).collect()
 }
 
-fn noise(len: usize, seed: u64) -> Vec<u8> {
-    let mut state = seed;
-    let mut next = move || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 56) as u8
-    };
-    (0..len).map(|_| next()).collect()
-}
-
 #[test]
 fn what_is_kept_and_why_and_the_way_back() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
     let mut made = Vec::new();
     for n in 0..4 {
-        fs::write(source.join("file"), noise(3_000_000 + n, n as u64)).unwrap();
+        fs::write(source.join("file"), noise(n, 3_000_000 + n)).unwrap();
         made.push(backup(&dev, &source, &["--tag", if n == 0 { "first" } else { "later" }, "--host", "h"]));
     }
 
@@ -97,7 +88,7 @@ fn what_is_kept_and_why_and_the_way_back() {
     let target = work.path().join("back");
     dev.ok(&["restore", &made[1], "--target", target.to_str().unwrap()]);
     let back = fs::read(target.join(source.strip_prefix("/").unwrap()).join("file")).unwrap();
-    assert!(back == noise(3_000_001, 1), "other bytes came back");
+    assert!(back == noise(1, 3_000_001), "other bytes came back");
     dev.fails(&["undelete", &made[3]], 1, "no snapshot in the trash matches");
 
     // Empty snapshots, as of an unmounted source, are flagged and do not displace the last good
@@ -118,11 +109,11 @@ fn what_is_kept_and_why_and_the_way_back() {
 
 #[test]
 fn locks_hold_policies_run_and_garbage_goes() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (source, other) = (work.path().join("source"), work.path().join("other"));
     for (dir, seed) in [(&source, 1), (&other, 2)] {
         fs::create_dir_all(dir).unwrap();
-        fs::write(dir.join("file"), noise(4_000_000, seed)).unwrap();
+        fs::write(dir.join("file"), noise(seed, 4_000_000)).unwrap();
     }
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
@@ -212,9 +203,9 @@ fn locks_hold_policies_run_and_garbage_goes() {
 
     // Garbage in a mostly live pack is reported too, because a user who erases data must know when
     // it is gone.
-    fs::write(other.join("file"), noise(16_000_000, 3)).unwrap();
+    fs::write(other.join("file"), noise(3, 16_000_000)).unwrap();
     let whole = backup(&dev, &other, &[]);
-    fs::write(other.join("file"), noise(14_000_000, 3)).unwrap();
+    fs::write(other.join("file"), noise(3, 14_000_000)).unwrap();
     backup(&dev, &other, &[]);
     dev.ok(&["forget", &whole, "--purge"]);
     let report = value(&dev, &["prune", "--dry-run"]);

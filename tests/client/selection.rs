@@ -1,7 +1,7 @@
 //! Selecting what to back up and restore: the real binary against a real cluster, checked by other
 //! programs.
 
-use crate::harness::{Dev, farshore, json_line, tree_differences};
+use crate::harness::{Dev, Repo, farshore, json_line, let_files_age, noise, temp_dir, tree_differences};
 use farshore_client::testing::skip;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -12,79 +12,50 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-fn noise(len: usize, seed: u32) -> Vec<u8> {
-    let mut state = u64::from(seed) + 1;
-    let mut next = || {
-        // xorshift64, Marsaglia 2003.
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()
-    };
-    (0..len.div_ceil(8)).flat_map(|_| next()).take(len).collect()
-}
-
 fn put(path: &Path, bytes: &[u8]) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, bytes).unwrap();
 }
 
-fn backup(dev: &Dev, args: &[&str]) -> Value {
-    json_line(&dev.ok(&[&["backup", "--json"], args].concat()), "summary")
+fn backup(repo: &Repo, args: &[&str]) -> Value {
+    json_line(&repo.ok(&[&["backup", "--json"], args].concat()), "summary")
 }
 
 /// The paths in a snapshot below a directory, relative to it.
-fn names(dev: &Dev, snapshot: &Value, root: &Path) -> BTreeSet<String> {
+fn names(repo: &Repo, snapshot: &Value, root: &Path) -> BTreeSet<String> {
     let prefix = format!("{}/", root.display());
-    let listed = dev.ok(&["ls", snapshot["snapshot_id"].as_str().unwrap()]);
+    let listed = repo.ok(&["ls", snapshot["snapshot_id"].as_str().unwrap()]);
     listed.lines().filter_map(|line| Some(line.strip_prefix(&prefix)?.to_owned())).collect()
 }
 
-fn with_input(dev: &Dev, args: &[&str], input: &[u8]) -> Output {
+fn with_input(repo: &Repo, args: &[&str], input: &[u8]) -> Output {
     let mut command = farshore();
-    command.envs(dev.env()).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.envs(repo.env()).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
     child.wait_with_output().unwrap()
 }
 
 #[test]
-fn flags_select_what_is_backed_up_and_restored() {
-    let work = tempfile::tempdir().unwrap();
-    let dev = Dev::start(&work.path().join("dev"));
-    dev.init();
-    exclusions(&dev, &work.path().join("tree"));
-    lists(&dev, &work.path().join("lists"));
-    streams(&dev, work.path());
-    parents(&dev, &work.path().join("parents"));
-    links(&dev, &work.path().join("links"));
-    images(&dev, &work.path().join("images"));
-    restores(&dev, work.path());
-    shared(&dev, &work.path().join("shared"));
-    interrupted(&dev, work.path());
-    counting(&dev, work.path());
-    against(&dev, work.path());
-    copies(&dev, work.path());
-    tags(&dev);
-}
-
-fn exclusions(dev: &Dev, tree: &Path) {
+fn exclusions_leave_out_what_they_name() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let tree = &work.path().join("tree");
     for name in ["a.log", "keep.log", "b.txt", "sub/c.LOG", "sub/d.txt", "build/x", "cache/y", "marked/z"] {
         put(&tree.join(name), name.as_bytes());
     }
     put(&tree.join("cache/CACHEDIR.TAG"), b"Signature: 8a477f597d28d172789f06886806bc55\n# more");
     put(&tree.join("marked/.nobackup"), b"");
-    put(&tree.join("big"), &noise(30_000, 1));
+    put(&tree.join("big"), &noise(1, 30_000));
     put(&tree.join(".gitignore"), b"build/\n!sub/d.txt\n");
     put(&tree.join("sub/.gitignore"), b"d.*\n");
     let path = tree.to_str().unwrap();
     let list = tree.parent().unwrap().join("patterns");
     fs::write(&list, "# logs\n*.log\n\n!keep.log\n").unwrap();
-    let all = names(dev, &backup(dev, &[path]), tree);
-    let listed = |args: &[&str]| dev.ok(&[&["ls", "latest", path], args].concat()).lines().count();
+    let all = names(repo, &backup(repo, &[path]), tree);
+    let listed = |args: &[&str]| repo.ok(&[&["ls", "latest", path], args].concat()).lines().count();
     assert!(listed(&["--recursive"]) == all.len() && listed(&[]) < all.len());
     let without = |args: &[&str]| {
-        let left = names(dev, &backup(dev, &[&[path], args].concat()), tree);
+        let left = names(repo, &backup(repo, &[&[path], args].concat()), tree);
         all.difference(&left).map(String::clone).collect::<Vec<_>>()
     };
     assert_eq!(without(&["--exclude", "*.log"]), ["a.log", "keep.log"]);
@@ -97,8 +68,8 @@ fn exclusions(dev: &Dev, tree: &Path) {
     assert_eq!(without(&["--exclude-larger-than", "20K"]), ["big"]);
     assert_eq!(without(&["--git-ignore"]), ["build", "build/x", "sub/d.txt"]);
     assert_eq!(without(&["--custom-ignorefile", "nothing"]), Vec::<String>::new());
-    dev.fails(&["backup", path, "--exclude", "[x"], 1, "no pattern");
-    dev.fails(&["backup", path, "--exclude-larger-than", "much"], 1, "--exclude-larger-than");
+    repo.fails(&["backup", path, "--exclude", "[x"], 1, "no pattern");
+    repo.fails(&["backup", path, "--exclude-larger-than", "much"], 1, "--exclude-larger-than");
 
     // With -x, another file system is saved as an empty directory. This needs permission to mount.
     let mount = tree.join("mounted");
@@ -106,7 +77,7 @@ fn exclusions(dev: &Dev, tree: &Path) {
     let mounted = Command::new("mount").args(["-t", "tmpfs", "none"]).arg(&mount).output();
     if mounted.is_ok_and(|output| output.status.success()) {
         fs::write(mount.join("elsewhere"), b"x").unwrap();
-        let taken = |args: &[&str]| names(dev, &backup(dev, args), tree);
+        let taken = |args: &[&str]| names(repo, &backup(repo, args), tree);
         let named = taken(&[path, mount.to_str().unwrap(), "-x"]);
         let (with, without) = (taken(&[path]), taken(&[path, "-x"]));
         let gone: Vec<_> = with.difference(&without).collect();
@@ -118,7 +89,7 @@ fn exclusions(dev: &Dev, tree: &Path) {
         let into = tree.parent().unwrap().join("back");
         let restore = || {
             let spec = format!("latest:{path}");
-            dev.ok(&["restore", &spec, "--target", into.to_str().unwrap(), "--delete"])
+            repo.ok(&["restore", &spec, "--target", into.to_str().unwrap(), "--delete"])
         };
         restore();
         put(&into.join("extra"), b"");
@@ -130,18 +101,21 @@ fn exclusions(dev: &Dev, tree: &Path) {
             assert!(Command::new("umount").arg(into.join("mounted")).status().unwrap().success());
         }
     } else {
-        eprintln!("this test may not mount: -x was not tried");
+        skip("this test may not mount: -x was not tried");
     }
 }
 
-fn lists(dev: &Dev, dir: &Path) {
+#[test]
+fn lists_name_what_is_saved() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let dir = &work.path().join("dir");
     for name in ["one", "two", "odd\nname", " spaced "] {
         put(&dir.join(name), name.as_bytes());
     }
     let (list, root) = (dir.join("list"), dir.display());
     let take = |flag: &str, text: String| {
         fs::write(&list, text).unwrap();
-        names(dev, &backup(dev, &[flag, list.to_str().unwrap()]), dir)
+        names(repo, &backup(repo, &[flag, list.to_str().unwrap()]), dir)
     };
     let set = |names: &[&str]| names.iter().map(|name| (*name).into()).collect::<BTreeSet<String>>();
     assert_eq!(take("--files-from", format!("# all\n{root}/[ot]*o\n{root}/nothing*\n")), set(&["two"]));
@@ -154,20 +128,23 @@ fn lists(dev: &Dev, dir: &Path) {
     // JSON keeps control characters, because programs look files up by the printed name.
     let gone = dir.join("gone \u{85}");
     let there = dir.join("one");
-    let said = dev.run(&["backup", "--json", "-n", there.to_str().unwrap(), gone.to_str().unwrap()]);
+    let said = repo.run(&["backup", "--json", "-n", there.to_str().unwrap(), gone.to_str().unwrap()]);
     assert!(String::from_utf8_lossy(&said.stderr).contains("gone \u{85}\""), "{said:?}");
     let piped =
-        with_input(dev, &["backup", "--json", "--files-from", "-"], format!("{root}/one\n").as_bytes());
+        with_input(repo, &["backup", "--json", "--files-from", "-"], format!("{root}/one\n").as_bytes());
     let piped = json_line(&String::from_utf8_lossy(&piped.stdout), "summary");
-    assert_eq!(names(dev, &piped, dir), set(&["one"]));
+    assert_eq!(names(repo, &piped, dir), set(&["one"]));
     fs::write(&list, b"# nothing\n").unwrap();
-    dev.fails(&["backup", "--files-from", list.to_str().unwrap()], 1, "nothing to back up");
+    repo.fails(&["backup", "--files-from", list.to_str().unwrap()], 1, "nothing to back up");
 }
 
-fn streams(dev: &Dev, work: &Path) {
-    let bytes = noise(3_000_000, 5);
+#[test]
+fn a_stream_is_saved_only_if_its_command_succeeds() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let work = work.path();
+    let bytes = noise(5, 3_000_000);
     let args = ["backup", "--json", "--stdin", "--stdin-filename", "dir/dump.sql", "--tag", "dump"];
-    let output = with_input(dev, &args, &bytes);
+    let output = with_input(repo, &args, &bytes);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let summary = json_line(&String::from_utf8_lossy(&output.stdout), "summary");
     assert_eq!(
@@ -175,27 +152,30 @@ fn streams(dev: &Dev, work: &Path) {
         (&3_000_000.into(), &1.into())
     );
     let into = work.join("stream");
-    dev.ok(&["restore", "latest", "--tag", "dump", "--target", into.to_str().unwrap()]);
+    repo.ok(&["restore", "latest", "--tag", "dump", "--target", into.to_str().unwrap()]);
     assert!(fs::read(into.join("dir/dump.sql")).unwrap() == bytes);
 
-    let count = || dev.ok(&["snapshots"]).lines().count();
+    let count = || repo.ok(&["snapshots"]).lines().count();
     let before = count();
     let failing = ["backup", "--stdin-from-command", "--", "sh", "-c", "echo half; exit 3"];
-    dev.fails(&failing, 1, "exit status: 3");
-    dev.fails(&["backup", "--stdin-from-command", "--", "/no/such/program"], 1, "cannot start");
-    dev.fails(&["backup", "--stdin", "--stdin-filename", "/"], 1, "give another --stdin-filename");
+    repo.fails(&failing, 1, "exit status: 3");
+    repo.fails(&["backup", "--stdin-from-command", "--", "/no/such/program"], 1, "cannot start");
+    repo.fails(&["backup", "--stdin", "--stdin-filename", "/"], 1, "give another --stdin-filename");
     assert_eq!(count(), before, "a command that fails leaves no snapshot");
     let good = ["--stdin-from-command", "--stdin-filename", "said", "--", "sh", "-c", "echo whole"];
-    let saved = backup(dev, &good);
+    let saved = backup(repo, &good);
     assert_eq!(saved["total_bytes_processed"], 6);
     assert_eq!(count(), before + 1);
 }
 
-fn parents(dev: &Dev, dir: &Path) {
-    put(&dir.join("file"), &noise(200_000, 9));
+#[test]
+fn flags_choose_the_parent_and_a_dry_run_predicts_the_size() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let dir = &work.path().join("dir");
+    put(&dir.join("file"), &noise(9, 200_000));
     let path = dir.to_str().unwrap();
     let text = |value: &Value| value["snapshot_id"].as_str().unwrap_or_default().to_owned();
-    let dry = backup(dev, &[path, "--dry-run"]);
+    let dry = backup(repo, &[path, "--dry-run"]);
     assert_eq!(
         (&dry["snapshot_id"], &dry["dry_run"], &dry["bytes_sent"]),
         (&Value::Null, &true.into(), &0.into())
@@ -204,66 +184,72 @@ fn parents(dev: &Dev, dir: &Path) {
         dry["data_added"].as_u64().unwrap() >= 200_000
             && dry["data_added_packed"].as_u64().unwrap() >= 190_000
     );
-    let logged = dev.run(&["backup", path, "--dry-run", "--quiet", "--progress-fps", "60"]);
+    let logged = repo.run(&["backup", path, "--dry-run", "--quiet", "--progress-fps", "60"]);
     assert!(String::from_utf8_lossy(&logged.stderr).contains("[0:0"), "{logged:?}");
-    let first = backup(dev, &[path, "--host", "one"]);
+    let first = backup(repo, &[path, "--host", "one"]);
     let added = |summary: &Value| summary["data_added"].as_u64().unwrap();
     // The times of ancestor directories change, and with them a byte or two of their entries.
     assert!(added(&dry).abs_diff(added(&first)) < 100, "a dry run predicts the size: {dry} {first}");
-    let unchanged = backup(dev, &[path, "--host", "one", "--skip-if-unchanged"]);
+    let unchanged = backup(repo, &[path, "--host", "one", "--skip-if-unchanged"]);
     assert_eq!(unchanged["snapshot_id"], Value::Null);
-    let other = backup(dev, &[path, "--host", "two"]);
+    let other = backup(repo, &[path, "--host", "two"]);
     assert_eq!(other["parent"], Value::Null, "another host has another parent");
-    let grouped = backup(dev, &[path, "--host", "three", "--group-by", "paths", "--compression", "fastest"]);
+    let grouped = backup(repo, &[path, "--host", "three", "--group-by", "paths", "--compression", "fastest"]);
     assert_eq!(grouped["parent"].as_str(), Some(&*text(&other)));
-    let named = backup(dev, &[path, "--host", "three", "--parent", &text(&first)[..8]]);
+    let named = backup(repo, &[path, "--host", "three", "--parent", &text(&first)[..8]]);
     assert_eq!(named["parent"].as_str(), Some(&*text(&first)));
-    dev.fails(&["backup", path, "--parent", "abcdabcd"], 1, "abcdabcd");
-    std::thread::sleep(Duration::from_millis(2_100));
-    put(&dir.join("file"), &noise(200_000, 10));
+    repo.fails(&["backup", path, "--parent", "abcdabcd"], 1, "abcdabcd");
+    let_files_age();
+    put(&dir.join("file"), &noise(10, 200_000));
     let changed =
-        backup(dev, &[path, "--host", "three", "--skip-if-unchanged", "--time", "2026-01-31 10:00:00"]);
+        backup(repo, &[path, "--host", "three", "--skip-if-unchanged", "--time", "2026-01-31 10:00:00"]);
     assert_eq!(changed["files_changed"], 1);
-    let listed = dev.ok(&["snapshots", &text(&changed)[..8], "--json"]);
+    let listed = repo.ok(&["snapshots", &text(&changed)[..8], "--json"]);
     assert!(listed.contains("2026-01-31T") || listed.contains("2026-01-30T"), "{listed}");
 }
 
-fn links(dev: &Dev, dir: &Path) {
+#[test]
+fn a_path_through_a_link_is_saved_where_it_was_asked_for() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let dir = &work.path().join("dir");
     put(&dir.join("disk/shop/file"), b"sold");
     std::os::unix::fs::symlink("disk", dir.join("data")).unwrap();
     let (whole, shop) = (dir.to_str().unwrap(), dir.join("data/shop"));
-    let saved = backup(dev, &[shop.to_str().unwrap()]);
-    assert_eq!(names(dev, &saved, &shop), BTreeSet::from(["file".into()]), "where it was asked for");
+    let saved = backup(repo, &[shop.to_str().unwrap()]);
+    assert_eq!(names(repo, &saved, &shop), BTreeSet::from(["file".into()]), "where it was asked for");
     // The warning is for typed paths, not for generated lists.
     let (link, list) = (dir.join("data"), dir.with_extension("list"));
     fs::write(&list, link.to_str().unwrap()).unwrap();
     let warns = |args: &[&str]| {
-        let said = dev.run(&[&["backup", "--dry-run"], args].concat());
+        let said = repo.run(&[&["backup", "--dry-run"], args].concat());
         String::from_utf8_lossy(&said.stderr).contains("is a symbolic link")
     };
     assert!(warns(&[link.to_str().unwrap()]) && !warns(&["--files-from-verbatim", list.to_str().unwrap()]));
     assert!(!warns(&[link.to_str().unwrap(), shop.to_str().unwrap()]), "it is followed");
     // One path cannot be saved as both a symlink and a directory.
-    dev.fails(&["backup", whole, shop.to_str().unwrap()], 3, "leads through it");
+    repo.fails(&["backup", whole, shop.to_str().unwrap()], 3, "leads through it");
 }
 
-fn images(dev: &Dev, dir: &Path) {
+#[test]
+fn an_image_is_always_read_and_only_its_bytes_count() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let dir = &work.path().join("dir");
     // An image has fixed-size chunks, so one changed block makes one new chunk.
-    let mut bytes = noise(9 << 20, 3);
+    let mut bytes = noise(3, 9 << 20);
     bytes[..4 << 20].fill(0);
     put(&dir.join("disk.img"), &bytes);
     let path = dir.join("disk.img");
     let path = path.to_str().unwrap();
-    let first = backup(dev, &[path, "--image"]);
+    let first = backup(repo, &[path, "--image"]);
     assert_eq!(first["data_blobs"], 3, "pieces of 4 MiB");
     std::os::unix::fs::symlink("disk.img", dir.join("volume")).unwrap();
-    let led = backup(dev, &[dir.join("volume").to_str().unwrap(), "--image"]);
+    let led = backup(repo, &[dir.join("volume").to_str().unwrap(), "--image"]);
     assert_eq!(led["total_bytes_processed"], 9 << 20, "the names of volumes are links");
     bytes[5 << 20] ^= 1;
     let times = fs::metadata(path).unwrap().modified().unwrap();
     fs::write(path, &bytes).unwrap();
     fs::File::options().write(true).open(path).unwrap().set_modified(times).unwrap();
-    let second = backup(dev, &[path, "--image", "--ignore-ctime"]);
+    let second = backup(repo, &[path, "--image", "--ignore-ctime"]);
     assert_eq!(
         (&second["data_blobs"], &second["bytes_read"]),
         (&1.into(), &(9 << 20).into()),
@@ -271,27 +257,27 @@ fn images(dev: &Dev, dir: &Path) {
     );
     let later = times + Duration::from_secs(9);
     fs::File::options().write(true).open(path).unwrap().set_modified(later).unwrap();
-    let touched = backup(dev, &[path, "--image", "--skip-if-unchanged"]);
+    let touched = backup(repo, &[path, "--image", "--skip-if-unchanged"]);
     assert_eq!(touched["snapshot_id"], Value::Null, "only its bytes count");
     let spec = format!("{}:{}", second["snapshot_id"].as_str().unwrap(), dir.display());
     let back = dir.with_extension("back");
-    dev.ok(&["restore", &spec, "--target", back.to_str().unwrap(), "--sparse"]);
+    repo.ok(&["restore", &spec, "--target", back.to_str().unwrap(), "--sparse"]);
     assert!(fs::read(back.join("disk.img")).unwrap() == bytes);
     let taken = fs::metadata(back.join("disk.img")).unwrap().blocks() * 512;
     assert!(taken < 6 << 20, "{taken} bytes, though 4 MiB are zeros");
     let attached = Command::new("losetup").args(["--find", "--show", path]).output();
     let Some(device) = attached.ok().filter(|o| o.status.success()) else {
-        return eprintln!("this test may not attach a loop device: that was not tried");
+        return skip("this test may not attach a loop device: that was not tried");
     };
     let device = String::from_utf8(device.stdout).unwrap().trim().to_owned();
-    let image = || dev.run(&["backup", "--json", &device, "--image"]);
+    let image = || repo.run(&["backup", "--json", &device, "--image"]);
     let saved = image();
     // Writes as a file system on the device would: the device node's times do not change.
     bytes[0] = 1;
     fs::File::options().write(true).open(path).unwrap().write_all(&bytes[..1]).unwrap();
     let changed = image();
-    let dumped = dev.run(&["dump", "latest", &device, "--target", &device]);
-    let plain = dev.run(&["backup", "--json", &device]);
+    let dumped = repo.run(&["dump", "latest", &device, "--target", &device]);
+    let plain = repo.run(&["backup", "--json", &device]);
     assert!(Command::new("losetup").args(["-d", &device]).status().unwrap().success());
     assert!(dumped.status.success() && fs::read(path).unwrap() == bytes, "{dumped:?}");
     let saved = json_line(&String::from_utf8_lossy(&saved.stdout), "summary");
@@ -299,7 +285,7 @@ fn images(dev: &Dev, dir: &Path) {
     let changed = json_line(&String::from_utf8_lossy(&changed.stdout), "summary");
     for summary in [saved, changed] {
         let spec = format!("{}:/dev", summary["snapshot_id"].as_str().unwrap());
-        dev.ok(&["restore", &spec, "--target", back.to_str().unwrap(), "--overwrite", "if-changed"]);
+        repo.ok(&["restore", &spec, "--target", back.to_str().unwrap(), "--overwrite", "if-changed"]);
     }
     let restored = fs::read(back.join(device.trim_start_matches("/dev/"))).unwrap();
     assert!(restored == bytes, "the second image was taken for unchanged");
@@ -307,18 +293,21 @@ fn images(dev: &Dev, dir: &Path) {
     assert_eq!(plain["total_bytes_processed"], 0, "without --image it is a device");
 }
 
-fn restores(dev: &Dev, work: &Path) {
+#[test]
+fn flags_choose_what_a_restore_fetches_overwrites_and_deletes() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let work = work.path();
     let source = work.join("source");
     for n in 0..40 {
-        put(&source.join(format!("d{}/f{n}", n % 4)), &noise(10_000 + n * 100, n as u32));
+        put(&source.join(format!("d{}/f{n}", n % 4)), &noise(n, 10_000 + n * 100));
     }
-    put(&source.join("large"), &noise(20_000_000, 77));
+    put(&source.join("large"), &noise(77, 20_000_000));
     std::os::unix::fs::symlink("large", source.join("link")).unwrap();
-    let id = backup(dev, &[source.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
+    let id = backup(repo, &[source.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
     let (spec, into) = (format!("{id}:{}", source.display()), work.join("into"));
     let target = into.to_str().unwrap();
     let restore = |args: &[&str]| {
-        json_line(&dev.ok(&[&["restore", &spec, "--target", target, "--json"], args].concat()), "summary")
+        json_line(&repo.ok(&[&["restore", &spec, "--target", target, "--json"], args].concat()), "summary")
     };
     let plan = restore(&["--dry-run"]);
     assert_eq!(fs::read_dir(&into).map_or(0, Iterator::count), 0, "a dry run writes nothing");
@@ -329,13 +318,13 @@ fn restores(dev: &Dev, work: &Path) {
     let south =
         avoided["plan"]["regions"].as_array().unwrap().iter().find(|r| r["region"] == "cloud-b/south");
     assert_eq!(south.unwrap()["bytes"], 0);
-    dev.ok(&["cluster", "budget", "--link", "cloud-b/south,cloud-a/north,price=0.09"]);
+    repo.ok(&["cluster", "budget", "--link", "cloud-b/south,cloud-a/north,price=0.09"]);
     let priced = restore(&["--dry-run", "--near", "cloud-a/north"]);
     assert!(priced["plan"]["price"].is_number(), "{priced}");
-    dev.fails(&["restore", &spec, "--target", target, "--avoid-region", "no/where"], 1, "cloud-a/north");
+    repo.fails(&["restore", &spec, "--target", target, "--avoid-region", "no/where"], 1, "cloud-a/north");
 
     let said = ["restore", &spec, "--target", target, "--json", "--progress-fps", "60"];
-    let said = dev.ok(&[&said[..], &["--verify", "--avoid-region", "cloud-c/west", "--sparse"]].concat());
+    let said = repo.ok(&[&said[..], &["--verify", "--avoid-region", "cloud-c/west", "--sparse"]].concat());
     let total = |line: Value| line["message_type"] == "status" && line["total_files"] == 46;
     let mut lines = said.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     assert!(lines.any(total), "a part is counted on the way: {said}");
@@ -358,13 +347,16 @@ fn restores(dev: &Dev, work: &Path) {
     assert_eq!(fs::read(into.join("d1/f1")).unwrap(), b"mine");
     restore(&["--overwrite", "if-changed", "--include", "d1", "--exclude", "f5"]);
     assert_eq!(tree_differences(&source, &into), "");
-    dev.fails(&["restore", &spec, "--target", target, "--include", "no [such] file"], 1, "matches");
-    dev.fails(&["restore", &spec, "--target", target, "--verify", "--overwrite", "never"], 1, "--verify");
+    repo.fails(&["restore", &spec, "--target", target, "--include", "no [such] file"], 1, "matches");
+    repo.fails(&["restore", &spec, "--target", target, "--verify", "--overwrite", "never"], 1, "--verify");
 }
 
 /// In a shared directory such as `/tmp`, a restore accepts only a target that belongs to root, to
 /// the current user, or to the owner of the restored subtree.
-fn shared(dev: &Dev, dir: &Path) {
+#[test]
+fn a_foreign_target_in_a_shared_directory_is_refused() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let dir = &work.path().join("dir");
     let (tree, open) = (dir.join("tree"), dir.join("open"));
     let foreign = open.join("foreign");
     put(&tree.join("file"), b"foreign");
@@ -375,64 +367,73 @@ fn shared(dev: &Dev, dir: &Path) {
     }
     let spec = format!("latest:{}", tree.display());
     let restore = ["restore", &spec, "--target", foreign.to_str().unwrap()];
-    backup(dev, &[tree.to_str().unwrap()]);
-    dev.fails(&restore, 1, "belongs to another user");
+    backup(repo, &[tree.to_str().unwrap()]);
+    repo.fails(&restore, 1, "belongs to another user");
     chown(&tree, Some(1), None).unwrap();
-    backup(dev, &[tree.to_str().unwrap()]);
-    dev.ok(&restore);
+    backup(repo, &[tree.to_str().unwrap()]);
+    repo.ok(&restore);
 }
 
-/// A restore resumes after each of several kills.
-fn interrupted(dev: &Dev, work: &Path) {
+#[test]
+fn a_restore_resumes_after_each_of_several_kills() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let work = work.path();
     let source = work.join("large");
-    put(&source.join("one"), &noise(60_000_000, 123));
+    put(&source.join("one"), &noise(123, 60_000_000));
     for n in 0..300 {
-        put(&source.join(format!("many/{n}")), &noise(20_000, 1_000 + n));
+        put(&source.join(format!("many/{n}")), &noise(1_000 + n, 20_000));
     }
-    let id = backup(dev, &[source.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
+    let id = backup(repo, &[source.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
     let (spec, into) = (format!("{id}:{}", source.display()), work.join("again"));
     let args = ["restore", &spec, "--target", into.to_str().unwrap(), "--resume", "--json"];
     for n in 1..=10u64 {
-        let mut child = farshore().envs(dev.env()).args(args).stdout(Stdio::null()).spawn().unwrap();
+        let mut child = farshore().envs(repo.env()).args(args).stdout(Stdio::null()).spawn().unwrap();
         std::thread::sleep(Duration::from_millis(100 + n * 37 % 300));
         let _ = child.kill();
         child.wait().unwrap();
     }
-    let last = json_line(&dev.ok(&args), "summary");
+    let last = json_line(&repo.ok(&args), "summary");
     assert_eq!(tree_differences(&source, &into), "");
-    let again = json_line(&dev.ok(&args), "summary");
+    let again = json_line(&repo.ok(&args), "summary");
     assert_eq!((&again["bytes_fetched"], &again["files_skipped"]), (&0.into(), &301.into()), "after {last}");
     let left = Command::new("find").arg(&into).args(["-name", ".farshore-*"]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&left.stdout), "", "nothing unfinished is left");
 }
 
-fn counting(dev: &Dev, work: &Path) {
+#[test]
+fn statistics_and_subsets_add_up() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let work = work.path();
     let tree = work.join("counted");
-    put(&tree.join("a"), &noise(5_000, 1));
-    put(&tree.join("same as a"), &noise(5_000, 1));
-    put(&tree.join("b"), &noise(7_000, 2));
+    for round in 3..6 {
+        put(&work.join("other"), &noise(round, 20_000));
+        backup(repo, &[work.join("other").to_str().unwrap()]);
+    }
+    put(&tree.join("a"), &noise(1, 5_000));
+    put(&tree.join("same as a"), &noise(1, 5_000));
+    put(&tree.join("b"), &noise(2, 7_000));
     fs::hard_link(tree.join("b"), tree.join("b too")).unwrap();
-    let id = backup(dev, &[tree.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
+    let id = backup(repo, &[tree.to_str().unwrap()])["snapshot_id"].as_str().unwrap().to_owned();
     let stats = |mode: &str| {
-        let text = dev.ok(&["stats", &id, "--mode", mode, "--json"]);
+        let text = repo.ok(&["stats", &id, "--mode", mode, "--json"]);
         serde_json::from_str::<Value>(&text).unwrap()
     };
     assert_eq!(stats("restore-size")["total_size"], 17_000, "a hard link is counted once");
     let once = stats("files-by-contents");
     assert_eq!((&once["total_size"], &once["total_file_count"]), (&12_000.into(), &2.into()));
     assert_eq!(stats("blobs-per-file")["total_blob_count"], 2);
-    let all = || serde_json::from_str::<Value>(&dev.ok(&["stats", "--mode", "raw-data", "--json"])).unwrap();
+    let all = || serde_json::from_str::<Value>(&repo.ok(&["stats", "--mode", "raw-data", "--json"])).unwrap();
     let stored = all();
     let (packs, shards) = (stored["total_size"].as_u64().unwrap(), stored["shard_bytes"].as_u64().unwrap());
     assert!(shards >= packs * 3 / 2, "4+2: {stored}");
     let of_one: Value =
-        serde_json::from_str(&dev.ok(&["stats", &id, "--mode", "raw-data", "--json"])).unwrap();
+        serde_json::from_str(&repo.ok(&["stats", &id, "--mode", "raw-data", "--json"])).unwrap();
     assert!(of_one["total_size"].as_u64().unwrap() < packs, "{of_one}");
 
     let packs = || all()["packs"].as_u64().unwrap();
     let read = |args: &[&str]| {
         let line =
-            json_line(&dev.ok(&[&["check", "--json", "--read-data-subset"], args].concat()), "summary");
+            json_line(&repo.ok(&[&["check", "--json", "--read-data-subset"], args].concat()), "summary");
         line["packs_read"].as_u64().unwrap()
     };
     // Garbage collection may remove packs meanwhile.
@@ -445,21 +446,24 @@ fn counting(dev: &Dev, work: &Path) {
         sum += read(&["34%", "--cursor", cursor]);
     }
     assert!(sum >= packs(), "{sum} in three runs");
-    dev.fails(&["check", "--read-data-subset", "1/3", "--cursor", cursor], 1, "--cursor");
-    dev.fails(&["check", "--read-data-subset", "much"], 1, "is not a valid subset");
+    repo.fails(&["check", "--read-data-subset", "1/3", "--cursor", cursor], 1, "--cursor");
+    repo.fails(&["check", "--read-data-subset", "much"], 1, "is not a valid subset");
 }
 
 /// `--against` detects a changed byte in a file whose size and time are unchanged.
-fn against(dev: &Dev, work: &Path) {
+#[test]
+fn a_comparison_finds_a_changed_byte() {
+    let (repo, work) = (&Repo::shared(), temp_dir());
+    let work = work.path();
     let tree = work.join("compared");
     for name in ["same", "sub/changed", "sub/gone", "sub/rotten", "sub/deep/same"] {
-        put(&tree.join(name), &noise(6_000, name.len() as u32));
+        put(&tree.join(name), &noise(name.len(), 6_000));
     }
     put(&tree.join("left out"), b"x");
     let path = tree.to_str().unwrap();
-    backup(dev, &[path, "--exclude", "left out"]);
+    backup(repo, &[path, "--exclude", "left out"]);
     let compare = |path: &str, code| {
-        let output = dev.run(&["check", "--json", "--against", path]);
+        let output = repo.run(&["check", "--json", "--against", path]);
         assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
         json_line(&String::from_utf8(output.stdout).unwrap(), "summary")["against"].clone()
     };
@@ -481,80 +485,84 @@ fn against(dev: &Dev, work: &Path) {
     // A subdirectory of the backup, and a single file.
     assert_eq!(counts(&compare(tree.join("sub/deep").to_str().unwrap(), 0)), [1, 0, 0, 0, 0]);
     assert_eq!(counts(&compare(rotten.to_str().unwrap(), 15)), [0, 0, 0, 0, 1]);
-    dev.fails(&["check", "--against", "/proc"], 1, "no snapshot of");
-    dev.fails(&["check", "--against", work.join("nothing").to_str().unwrap()], 1, "No such file");
+    repo.fails(&["check", "--against", "/proc"], 1, "no snapshot of");
+    repo.fails(&["check", "--against", work.join("nothing").to_str().unwrap()], 1, "No such file");
 
     // File names are untrusted, so their escape sequences must not reach a terminal.
     let odd = work.join("odd \u{1b}[8m");
     put(&odd.join("file"), b"x");
     let odd = odd.to_str().unwrap();
-    backup(dev, &[odd]);
+    backup(repo, &[odd]);
     let command = format!("'{}' check --against '{odd}'", env!("CARGO_BIN_EXE_farshore"));
     // `script` runs its command on a pseudo-terminal.
-    match Command::new("script").args(["-qec", &command, "/dev/null"]).envs(dev.env()).output() {
+    match Command::new("script").args(["-qec", &command, "/dev/null"]).envs(repo.env()).output() {
         Ok(shown) => {
             let text = String::from_utf8_lossy(&shown.stdout);
             assert!(text.contains("against snapshot") && !text.contains("odd \u{1b}"), "{text}");
         }
-        Err(_) => eprintln!("there is no `script` here: what a terminal shows was not checked"),
+        Err(_) => skip("there is no `script` here: what a terminal shows was not checked"),
     }
 }
 
-fn copies(dev: &Dev, work: &Path) {
+#[test]
+fn snapshots_are_copied_once_and_can_be_tagged() {
+    // A copy reads everything below /dev again, so the tree cannot be in memory.
+    let (repo, work) = (&Repo::shared(), tempfile::tempdir().unwrap());
+    let work = work.path();
     let tree = work.join("copied");
     for n in 0..30 {
-        put(&tree.join(format!("d{}/f{n}", n % 3)), &noise(3_000 * n, n as u32));
+        put(&tree.join(format!("d{}/f{n}", n % 3)), &noise(n, 3_000 * n));
     }
-    put(&tree.join("large"), &noise(9_000_000, 40));
+    put(&tree.join("large"), &noise(40, 9_000_000));
     std::os::unix::fs::symlink("large", tree.join("link")).unwrap();
     let path = tree.to_str().unwrap();
-    // A file changed within two seconds of a scan is read again, by a copy too.
-    std::thread::sleep(Duration::from_millis(2_100));
-    backup(dev, &[path, "--host", "copied", "--tag", "x", "--time", "2026-01-02 03:04:05"]);
-    put(&tree.join("d1/more"), &noise(100_000, 41));
-    backup(dev, &[path, "--host", "copied", "--tag", "y"]);
-    dev.ok(&["-r", "second", "init"]);
-    let own = dev.env()["FARSHORE_REPOSITORY"].clone();
-    let copy = ["-r", "second", "copy", "--from-repo", &own, "--host", "copied", "--json"];
-    let said = dev.ok(&copy);
+    let_files_age();
+    backup(repo, &[path, "--host", "copied", "--tag", "x", "--time", "2026-01-02 03:04:05"]);
+    put(&tree.join("d1/more"), &noise(41, 100_000));
+    backup(repo, &[path, "--host", "copied", "--tag", "y"]);
+    repo.ok(&["-r", "copies", "init"]);
+    let own = repo.env()["FARSHORE_REPOSITORY"].clone();
+    let copy = ["-r", "copies", "copy", "--from-repo", &own, "--host", "copied", "--json"];
+    let said = repo.ok(&copy);
     let lines: Vec<Value> = said.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let read: Vec<u64> = lines.iter().filter_map(|line| line["bytes_read"].as_u64()).collect();
     assert_eq!(read.len(), 2, "{said}");
     assert_eq!(read[1], 100_000, "what the first copy brought is not read again");
-    assert_eq!(json_line(&dev.ok(&copy), "summary")["skipped"], 2, "nothing is copied twice");
-    let list = dev.ok(&["-r", "second", "snapshots", "--json"]);
+    assert_eq!(json_line(&repo.ok(&copy), "summary")["skipped"], 2, "nothing is copied twice");
+    let list = repo.ok(&["-r", "copies", "snapshots", "--json"]);
     let list: Value = serde_json::from_str(&list).unwrap();
     assert_eq!((&list[0]["tags"][0], &list[1]["tags"][0]), (&"x".into(), &"y".into()));
     assert!(list[0]["time"].as_str().unwrap().starts_with("2026-01-0"), "{list}");
     let into = work.join("from the copy");
     let spec = format!("latest:{path}");
-    dev.ok(&["-r", "second", "restore", &spec, "--target", into.to_str().unwrap()]);
+    repo.ok(&["-r", "copies", "restore", &spec, "--target", into.to_str().unwrap()]);
     assert_eq!(tree_differences(&tree, &into), "");
-    dev.ok(&["-r", "second", "check", "--read-data"]);
-    dev.fails(&["copy", "--from-repo", &own], 1, "into itself");
+    repo.ok(&["-r", "copies", "check", "--read-data"]);
+    repo.fails(&["copy", "--from-repo", &own], 1, "into itself");
 
     // Copies into another cluster, with --near naming a region that the source does not have.
     let other = Dev::start_with(&work.join("elsewhere"), &["--regions", "4", "--nodes-per-region", "1"]);
     other.init();
-    let profile = dev.env()["FARSHORE_PROFILE"].clone();
+    let profile = repo.env()["FARSHORE_PROFILE"].clone();
     let copy = ["copy", "--from-repo", &own, "--from-profile", &profile, "--host", "copied"];
     other.ok(&[&copy[..], &["--near", "cloud-d/east"]].concat());
     let into = work.join("from elsewhere");
     other.ok(&["restore", &spec, "--target", into.to_str().unwrap()]);
     assert_eq!(tree_differences(&tree, &into), "");
     other.stop();
+    tags(repo);
 }
 
-/// Runs after `copies`, which leaves two snapshots with one tag each.
-fn tags(dev: &Dev) {
+/// The repository has two snapshots with one tag each.
+fn tags(repo: &Repo) {
     let list = || -> Vec<Value> {
-        let text = dev.ok(&["-r", "second", "snapshots", "--json"]);
+        let text = repo.ok(&["-r", "copies", "snapshots", "--json"]);
         serde_json::from_str::<Value>(&text).unwrap().as_array().unwrap().clone()
     };
     let before = list();
     let id = before[0]["id"].as_str().unwrap();
     let tag =
-        |args: &[&str]| json_line(&dev.ok(&[&["-r", "second", "--json", "tag"], args].concat()), "summary");
+        |args: &[&str]| json_line(&repo.ok(&[&["-r", "copies", "--json", "tag"], args].concat()), "summary");
     assert_eq!(tag(&["--add", "kept,x", "--remove", "nothing", &id[..8]])["changed_snapshots"], 1);
     assert_eq!(tag(&["--add", "kept", &id[..8]])["changed_snapshots"], 0, "it has it already");
     let after = list();
@@ -562,11 +570,15 @@ fn tags(dev: &Dev) {
     for same in ["id", "time", "tree", "committed"] {
         assert_eq!(after[0][same], before[0][same], "{same} stays");
     }
-    dev.ok(&["-r", "second", "lock", id, "--for", "1d", "--mode", "compliance"]);
-    dev.fails(&["-r", "second", "tag", "--add", "late", id], 16, "nobody can remove or label it before then");
+    repo.ok(&["-r", "copies", "lock", id, "--for", "1d", "--mode", "compliance"]);
+    repo.fails(
+        &["-r", "copies", "tag", "--add", "late", id],
+        16,
+        "nobody can remove or label it before then",
+    );
     assert_eq!(tag(&["--set", "", "--tag", "y"])["changed_snapshots"], 1, "a filter names snapshots");
     assert_eq!(list()[1]["tags"], serde_json::json!([]));
-    dev.fails(&["-r", "second", "tag", id], 1, "--set");
-    let audit = dev.ok(&["cluster", "audit"]);
+    repo.fails(&["-r", "copies", "tag", id], 1, "--set");
+    let audit = repo.ok(&["cluster", "audit", "--limit", "1000"]);
     assert!(audit.contains("metadata"), "{audit}");
 }

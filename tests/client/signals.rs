@@ -1,7 +1,7 @@
 //! Behaviour on SIGHUP and on a full standard output.
 
 use crate::harness::scratch::{Ran, Scratch};
-use crate::harness::{json_line, send_signal, wait_for};
+use crate::harness::{Dev, json_line, send_signal, wait_for};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -9,10 +9,10 @@ use std::process::{Child, Stdio};
 
 #[test]
 fn a_hangup_or_lost_output_ends_nothing_uncleanly() {
-    let s = Scratch::start();
+    let (s, dev) = Scratch::with_own_cluster();
     s.write("src/f", "1");
     lost_output_is_an_error(&s);
-    a_node_reloads_its_certificates(&s);
+    a_node_reloads_its_certificates(&dev);
     a_backup_stops_cleanly_unless_under_nohup(&s);
 }
 
@@ -24,11 +24,11 @@ fn lost_output_is_an_error(s: &Scratch) {
     assert_eq!(s.saved(), "f", "the backup is saved all the same");
 }
 
-fn a_node_reloads_its_certificates(s: &Scratch) {
-    s.dev.signal("a1", Signal::HUP);
-    let log = || fs::read_to_string(s.dev.dir().join("nodes/a1/log")).unwrap();
+fn a_node_reloads_its_certificates(dev: &Dev) {
+    dev.signal("a1", Signal::HUP);
+    let log = || fs::read_to_string(dev.dir().join("nodes/a1/log")).unwrap();
     wait_for("the node takes the signal", || log().contains("reloading certificates"));
-    s.dev.listens("a1");
+    dev.listens("a1");
 }
 
 fn a_backup_stops_cleanly_unless_under_nohup(s: &Scratch) {

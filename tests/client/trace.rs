@@ -1,6 +1,6 @@
 //! A backup is one OpenTelemetry trace, from the client through the nodes and Raft to the disk.
 
-use crate::harness::{Dev, farshore, wait_for};
+use crate::harness::{Dev, farshore, temp_dir, wait_for};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +53,7 @@ fn a_backup_is_one_trace_from_the_client_to_the_disks() {
         }
     });
 
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let vars = [("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()), ("OTEL_BSP_SCHEDULE_DELAY", "200")];
     let dev = Dev::start_where(&work.path().join("dev"), &["--grace", "5m"], &vars);
     dev.init();

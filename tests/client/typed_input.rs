@@ -46,7 +46,7 @@ fn lists_and_rules(s: &Scratch) {
 }
 
 fn passphrases(s: &Scratch) {
-    for saved in as_saved(&format!("{}\n", s.dev.env()["FARSHORE_PASSWORD"])) {
+    for saved in as_saved(&format!("{}\n", s.repo.env()["FARSHORE_PASSWORD"])) {
         s.write("passphrase", saved);
         s.ok("snapshots --password-file passphrase");
     }
@@ -57,7 +57,7 @@ fn passphrases(s: &Scratch) {
 
 fn a_passphrase_that_an_earlier_release_took_literally(s: &Scratch) {
     let create = async {
-        let client = Client::from_profile(&s.dev.env()["FARSHORE_PROFILE"]).await?;
+        let client = Client::from_profile(&s.repo.env()["FARSHORE_PROFILE"]).await?;
         let (policy, config) = ("1 region".parse().unwrap(), RepoConfig::default());
         client.create_repository_as("old", policy, "\u{feff}hunter2 ", KdfParams::CHEAPEST, config).await
     };
@@ -76,7 +76,7 @@ fn recovery_keys(s: &Scratch) {
 }
 
 fn configurations(s: &Scratch) {
-    let profile = std::fs::read_to_string(&s.dev.env()["FARSHORE_PROFILE"]).unwrap();
+    let profile = std::fs::read_to_string(&s.repo.env()["FARSHORE_PROFILE"]).unwrap();
     let agent =
         s.expand("state = '@/state'\n[[job]]\nname = 'j'\npaths = ['@/src']\nschedule = 'quarterly'\n");
     for (profile, agent) in as_saved(&profile).into_iter().zip(as_saved(&agent)) {

@@ -1,7 +1,7 @@
 //! Corrupts a voter's replica on disk. The node must give up its vote and resync, and never serve
 //! wrong data. `node rejoin` does the same by hand.
 
-use crate::harness::{Dev, farshore, json_line, tree_differences};
+use crate::harness::{Dev, farshore, json_line, temp_dir, tree_differences};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,11 +36,6 @@ fn forget_peers(config: &Path) {
     fs::write(config, format!("{before}[timing]{timing}")).unwrap();
 }
 
-fn status(dev: &Dev) -> Option<Value> {
-    let output = dev.run(&["cluster", "status", "--json"]);
-    serde_json::from_slice(&output.stdout).ok()
-}
-
 fn voters(status: &Value) -> Vec<String> {
     let nodes = status["nodes"].as_array().unwrap().iter().filter(|node| node["voter"] == true);
     nodes.map(|node| node["name"].as_str().unwrap().to_owned()).collect()
@@ -48,32 +43,22 @@ fn voters(status: &Value) -> Vec<String> {
 
 fn all_well(status: &Value) -> bool {
     let nodes = status["nodes"].as_array().unwrap();
-    nodes.len() == 6 && nodes.iter().all(|node| node["state"] == "up") && voters(status).len() == 3
-}
-
-fn eventually(dev: &Dev, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let now = status(dev);
-        match now.filter(|status| holds(status)) {
-            Some(status) => return status,
-            None => assert!(Instant::now() < deadline, "never came true: {what}: {:?}", status(dev)),
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    nodes.len() == 6
+        && nodes.iter().all(|node| node["state"] == "up" && node["heard"] == true)
+        && voters(status).len() == 3
 }
 
 fn backup(dev: &Dev, source: &Path, round: u8) -> String {
     fs::write(source.join("file"), vec![round; 200_000]).unwrap();
     let output = dev.run(&["backup", source.to_str().unwrap(), "--json"]);
-    assert!(matches!(output.status.code(), Some(0 | 14)), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let summary = json_line(&String::from_utf8_lossy(&output.stdout), "summary");
     summary["snapshot_id"].as_str().unwrap().to_owned()
 }
 
 #[test]
 fn a_voter_with_a_corrupt_replica_gives_up_its_vote_and_resyncs() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
@@ -82,7 +67,7 @@ fn a_voter_with_a_corrupt_replica_gives_up_its_vote_and_resyncs() {
 
     let mut last = String::new();
     for round in 1..=4u8 {
-        let now = eventually(&dev, "all nodes are up, three of them vote", all_well);
+        let now = dev.until("all nodes are up, three of them vote", all_well);
         // Round 2 picks the leader.
         let leads = dev.leader().unwrap();
         let voter = voters(&now).into_iter().find(|name| (*name == leads) == (round == 2)).unwrap();
@@ -122,7 +107,8 @@ fn a_voter_with_a_corrupt_replica_gives_up_its_vote_and_resyncs() {
             dev.revive(&voter);
             std::thread::sleep(Duration::from_millis(200));
         }
-        eventually(&dev, &format!("round {round}: {voter} is back"), all_well);
+        dev.listens(&voter);
+        dev.until(&format!("round {round}: {voter} is back"), all_well);
         ids.push(backup(&dev, &source, round));
         last = voter;
     }
@@ -131,7 +117,7 @@ fn a_voter_with_a_corrupt_replica_gives_up_its_vote_and_resyncs() {
     let target = work.path().join("back");
     let others: Vec<String> = dev.nodes().iter().map(|n| n["name"].as_str().unwrap().to_owned()).collect();
     let others: Vec<&str> = others.iter().map(String::as_str).filter(|name| *name != last).collect();
-    eventually(&dev, "the last of them has caught up", all_well);
+    dev.until("the last of them has caught up", all_well);
     dev.ok(&["restore", &ids[4], "--target", target.to_str().unwrap()]);
     assert_eq!(tree_differences(&source, &target.join(source.strip_prefix("/").unwrap())), "");
     dev.kill_nodes(&others);

@@ -1,7 +1,7 @@
 //! Disaster recovery with real processes: losing every catalogue replica, and losing a majority of
 //! the voters.
 
-use crate::harness::{Dev, farshore, json_line, succeed, tree_differences, wait_for};
+use crate::harness::{Dev, farshore, json_line, noise, succeed, temp_dir, tree_differences, wait_for};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,17 +9,6 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 const NODES: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
-
-fn noise(seed: u64, len: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut draw = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state as u8
-    };
-    (0..len).map(|_| draw()).collect()
-}
 
 /// Backs the source up after changing it, and keeps a copy of what was acknowledged.
 fn backup(dev: &Dev, work: &Path, round: u64) -> (String, PathBuf) {
@@ -29,17 +18,14 @@ fn backup(dev: &Dev, work: &Path, round: u64) -> (String, PathBuf) {
         fs::write(source.join(format!("{file}")), noise(round * 10 + file, 300_000)).unwrap();
     }
     fs::write(source.join("sub").join(format!("only-{round}")), noise(round, 100_000)).unwrap();
-    let output = dev.run(&["backup", source.to_str().unwrap(), "--json"]);
-    // Exit code 14: saved, but degraded because a node is down or has lost shards.
-    assert!(matches!(output.status.code(), Some(0 | 14)), "{}", said(&output));
-    let summary = json_line(&String::from_utf8_lossy(&output.stdout), "summary");
+    let summary = json_line(&dev.ok(&["backup", source.to_str().unwrap(), "--json"]), "summary");
     let copy = work.join(format!("copy-{round}"));
     assert!(Command::new("cp").arg("-a").args([&source, &copy]).status().unwrap().success());
     (summary["snapshot_id"].as_str().unwrap().to_owned(), copy)
 }
 
 fn restores(dev: &Dev, work: &Path, id: &str, copy: &Path, flags: &[&str]) {
-    let target = tempfile::tempdir().unwrap();
+    let target = temp_dir();
     let args = [&["restore", id, "--target", target.path().to_str().unwrap()], flags].concat();
     dev.ok(&args);
     let back = target.path().join(work.join("source").strip_prefix("/").unwrap());
@@ -117,7 +103,7 @@ fn cluster_id(work: &Path) -> String {
 
 #[test]
 fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let mut dev = Dev::start(&work.join("dev"));
     dev.init();
@@ -126,7 +112,9 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     assert_eq!((&made["k"], &made["n"]), (&Value::from(2), &Value::from(6)));
     // Later changes go into incremental exports, which happen automatically.
     kept.extend([backup(&dev, work, 3), backup(&dev, work, 4)]);
-    std::thread::sleep(Duration::from_secs(16));
+    let stores = NODES.map(|name| format!("--store={}", node_dir(work, name).join("data").display()));
+    let offline = [&stores.each_ref().map(String::as_str)[..], &["snapshots"]].concat();
+    wait_for("the increment is exported", || said(&dev.run(&offline)).contains(&kept[3].0[..8]));
     let listed = ids(&dev.ok(&["snapshots", "--json"]));
     assert_eq!(listed.len(), 4);
     // Everything dies right after a commit, which may not be in any export.
@@ -251,25 +239,18 @@ fn a_catalogue_that_every_node_has_lost_is_rebuilt_from_shards() {
     assert_eq!(summary["data_blobs"], 0, "nothing of it is sent again: {}", said(&again));
     restores(&dev, work, summary["snapshot_id"].as_str().unwrap(), &last_copy, &[]);
     // The cluster returns to normal: full redundancy, three voters and a new backup.
+    dev.ok(&["cluster", "status", "--wait", "90s"]);
     let (id, copy) = backup(&dev, work, 6);
     restores(&dev, work, &id, &copy, &[]);
-    dev.ok(&["cluster", "status", "--wait", "90s"]);
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let status = dev.status();
-        let voters = status["nodes"].as_array().unwrap().iter().filter(|n| n["voter"] == true).count();
-        if voters == 3 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{voters} voters: {status}");
-        std::thread::sleep(Duration::from_millis(500));
-    }
+    dev.until("three voters", |status| {
+        status["nodes"].as_array().unwrap().iter().filter(|n| n["voter"] == true).count() == 3
+    });
     dev.ok(&["check", "--read-data"]);
 }
 
 #[test]
 fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let mut dev = Dev::start(&work.join("dev"));
     dev.init();
@@ -301,11 +282,7 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     for name in ["a1", "a2", "b2", "c2"] {
         dev.start_node(name);
     }
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !dev.run(&["snapshots", "--stale"]).status.success() {
-        assert!(Instant::now() < deadline, "no replica answers");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    wait_for("a replica answers", || dev.run(&["snapshots", "--stale"]).status.success());
     // A surviving replica is enough for a restore, with a warning that it may be stale.
     dev.kill_nodes(&["a2"]);
     let listing = dev.run(&["snapshots", "--stale", "--json"]);
@@ -357,14 +334,14 @@ fn one_voter_of_three_goes_on_alone_and_not_by_accident() {
     let source = work.join("source");
     fs::write(source.join("new"), noise(77, 200_000)).unwrap();
     let output = dev.run(&["backup", source.to_str().unwrap(), "--json"]);
-    assert!(matches!(output.status.code(), Some(0 | 14)), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(14), "two nodes are destroyed: {}", said(&output));
     let status = dev.status();
     assert_eq!(status["nodes"].as_array().unwrap().len(), 6, "{status}");
 }
 
 #[test]
 fn nodes_that_were_all_rolled_back_stop_and_are_recovered_from_their_stores() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let work = work.path();
     let on_every_node = |script: &str| {
         for name in NODES {

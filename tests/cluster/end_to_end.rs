@@ -1,6 +1,9 @@
 //! An operator's workflow and its failures, with the real binary, processes and files.
 
-use crate::harness::{Dev, farshore, json_line, tree_differences, wait_for};
+use crate::harness::{
+    Dev, cheapen_key, farshore, json_line, let_files_age, noise, quiet_dir, temp_dir, tree_differences,
+    wait_for,
+};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -12,19 +15,13 @@ use std::time::Duration;
 /// boundaries.
 fn make_tree(root: &Path, files: u32) {
     fs::create_dir_all(root.join("a/b")).unwrap();
-    let mut state = 0x5eed_u64;
-    let mut noise = move || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 56) as u8
-    };
     for number in 0..files {
         let len = (number as usize * 7_919) % 60_000;
         let text = b"tide and shore\n".iter().copied().cycle();
-        let bytes: Vec<u8> =
-            if number % 2 == 0 { (0..len).map(|_| noise()).collect() } else { text.take(len).collect() };
+        let bytes: Vec<u8> = if number % 2 == 0 { noise(number, len) } else { text.take(len).collect() };
         fs::write(root.join(format!("a/file {number}")), bytes).unwrap();
     }
-    fs::write(root.join("a/b/big"), (0..6_000_000).map(|_| noise()).collect::<Vec<u8>>()).unwrap();
+    fs::write(root.join("a/b/big"), noise("big", 6_000_000)).unwrap();
     fs::write(root.join("empty"), b"").unwrap();
     symlink("a/b/big", root.join("link")).unwrap();
     fs::hard_link(root.join("a/b/big"), root.join("a/b/hard")).unwrap();
@@ -58,7 +55,7 @@ fn flip_byte(path: &Path) {
 
 #[test]
 fn data_survives_corruption_crashes_and_a_lost_region() {
-    let work = tempfile::tempdir().unwrap();
+    let work = quiet_dir();
     let source = work.path().join("source");
     make_tree(&source, 60);
     let path = source.to_str().unwrap();
@@ -67,6 +64,7 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
     // A missing repository, a duplicate one and a wrong passphrase are errors.
     dev.fails(&["snapshots"], 10, "does not exist");
     dev.ok(&["init"]);
+    cheapen_key(&dev.dir().join("profile.toml"), "dev", "dev");
     dev.fails(&["init"], 1, "already exists");
     let wrong =
         farshore().envs(dev.env()).env("FARSHORE_PASSWORD", "wrong").arg("snapshots").output().unwrap();
@@ -78,11 +76,8 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
     assert!(first["bytes_sent"].as_u64().unwrap() > 6_000_000);
     assert_eq!(first["kind"], "full", "with nothing to build on, everything is read");
     assert!(first["durability"].is_object());
-    // Files written within two seconds of a scan are read again, because their times are
-    // unreliable.
-    std::thread::sleep(Duration::from_millis(2_100));
-    // A snapshot records the times of its ancestor directories, and other tests modify the
-    // temporary one.
+    let_files_age();
+    // A snapshot records the times of its ancestor directories, which other programs may change.
     let above =
         || -> Vec<_> { source.ancestors().map(|dir| dir.metadata().unwrap().modified().unwrap()).collect() };
     wait_for("two backups with no change above their source", || {
@@ -99,7 +94,7 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
     // Lists and restores a subtree.
     let listing = dev.ok(&["ls", "latest", &format!("{path}/a/b")]);
     assert!(listing.lines().any(|l| l.ends_with("/a/b/big")), "{listing}");
-    let target = tempfile::tempdir().unwrap();
+    let target = temp_dir();
     let subtree = format!("latest:{path}/a");
     let listing = dev.ok(&["ls", &subtree, "/b"]);
     assert!(listing.lines().any(|line| line == "/b/big"), "its path is the root: {listing}");
@@ -198,7 +193,7 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
 
 #[test]
 fn wrong_input_is_one_line_and_the_right_code() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let say = |args: &[&str], code: i32| {
         let output = farshore().args(args).env("FARSHORE_PASSWORD", "x").output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -221,7 +216,7 @@ fn wrong_input_is_one_line_and_the_right_code() {
 
 #[test]
 fn an_unreachable_cluster_exits_with_13() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     // Nothing listens on this port.
     let alone = work.path().join("alone");
     let node = "a1=cloud-a/north=127.0.0.1:1";
@@ -239,9 +234,9 @@ fn an_unreachable_cluster_exits_with_13() {
 #[test]
 fn foreign_clients_garbage_and_foreign_data_change_nothing() {
     use std::io::{Read as _, Write as _};
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let mut dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init"]);
+    dev.init();
 
     // A client of another cluster connects.
     let other = work.path().join("other");

@@ -1,39 +1,23 @@
 //! Full nodes and a full region. Backups continue while the policy can be met, the status names the
 //! full nodes, and every acknowledged snapshot restores.
 
-use crate::harness::{Dev, alerts, farshore, json_line};
+use crate::harness::{Dev, alerts, farshore, json_line, noise, temp_dir};
 use farshore_client::testing::skip;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A capacity that leaves less free space than one large shard needs.
 const LITTLE: &str = "24M";
 
 /// Waits until the status reports these nodes as full. A new leader needs their heartbeats first.
 fn wait_for_full(dev: &Dev, names: &[String]) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let seen = dev.status();
-        let codes = seen["codes"].as_array().unwrap();
-        let full = codes.iter().find(|code| code["code"] == "NODE_FULL");
-        let said = full.map_or("", |code| code["text"].as_str().unwrap());
-        if names.iter().all(|name| said.contains(name.as_str())) {
-            return alerts::fire(dev, &["NODE_FULL"]);
-        }
-        assert!(Instant::now() < deadline, "{names:?} are not called full: {seen}");
-        std::thread::sleep(Duration::from_millis(250));
-    }
-}
-
-fn noise(seed: u32, bytes: usize) -> Vec<u8> {
-    let mut state = seed;
-    let next = |_| {
-        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        (state >> 24) as u8
-    };
-    (0..bytes).map(next).collect()
+    dev.until(&format!("{names:?} are full"), |seen| {
+        let full = seen["codes"].as_array().unwrap().iter().find(|code| code["code"] == "NODE_FULL");
+        full.is_some_and(|code| names.iter().all(|name| code["text"].as_str().unwrap().contains(name)))
+    });
+    alerts::fire(dev, &["NODE_FULL"]);
 }
 
 /// Backs up a tree. If the backup is acknowledged, returns its id and a copy of the tree.
@@ -53,7 +37,7 @@ fn back_up(dev: &Dev, work: &Path, source: &Path, round: u32) -> Option<(String,
 
 #[test]
 fn a_full_node_and_a_full_region_lose_nothing_that_was_acknowledged() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let args = ["--regions", "3", "--nodes-per-region", "3", "--grace", "5m"];
@@ -116,7 +100,7 @@ fn said(node: Child) -> String {
 #[test]
 fn a_node_without_a_byte_left_says_what_is_full_and_what_to_do() {
     let Some(apart) = apart() else { return skip("no file systems of one's own here") };
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let args = ["--regions", "3", "--nodes-per-region", "1", "--grace", "5m"];
     let mut dev = Dev::start_with(&work.path().join("dev"), &args);
     dev.init();

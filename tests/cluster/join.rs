@@ -1,7 +1,8 @@
 //! Enrolment with one-time codes, roles, certificate renewal on a running cluster, and the HTTP
 //! interface.
 
-use crate::harness::{Dev, farshore, get, wait_for};
+use crate::harness::{Dev, farshore, get, temp_dir, wait_for};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
@@ -36,7 +37,7 @@ fn with(profile: &Path, dev: &Dev, args: &[&str]) -> std::process::Output {
 
 #[test]
 fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let dir = work.path().join("dev");
     let dev = Dev::start(&dir);
     dev.init();
@@ -123,6 +124,7 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
     renew(&["--authority"]);
     taken(1);
     renew(&["--days", "825"]);
+    dev.nodes().iter().for_each(|node| dev.signal(node["name"].as_str().unwrap(), Signal::HUP));
     taken(2);
     let said = dev.ok(&["doctor"]);
     assert!(said.contains("valid for 8"), "{said}");
@@ -140,7 +142,12 @@ fn a_code_lets_one_machine_in_and_certificates_change_while_it_runs() {
 
 #[test]
 fn a_node_answers_http() {
-    let work = tempfile::tempdir().unwrap();
+    check_routes_and_scrape();
+}
+
+/// Returns the leader's metrics.
+fn check_routes_and_scrape() -> String {
+    let work = temp_dir();
     let dev = Dev::start(&work.path().join("dev"));
     dev.init();
     fs::write(work.path().join("x"), "x").unwrap();
@@ -174,18 +181,22 @@ fn a_node_answers_http() {
     let leader = nodes.iter().find(leads).unwrap();
     let text = get(leader["http"].as_str().unwrap(), "GET /metrics").1;
     assert!(text.contains("farshore_node_up{node=\"") && text.contains("farshore_health{code=\"NODE_DOWN\""));
-    // Where promtool is installed, it checks the metrics and the alert rules.
-    if Command::new("promtool").arg("--version").output().is_ok() {
-        let file = work.path().join("metrics");
-        fs::write(&file, text).unwrap();
-        let judged =
-            Command::new("promtool").args(["check", "metrics"]).stdin(fs::File::open(file).unwrap()).output();
-        let judged = judged.unwrap();
-        assert!(judged.status.success(), "{}", String::from_utf8_lossy(&judged.stderr));
-        let alerts = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring/alerts.yaml");
-        assert!(Command::new("promtool").args(["check", "rules", alerts]).status().unwrap().success());
-        let fired = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/alerts.yaml");
-        assert!(Command::new("promtool").args(["test", "rules", fired]).status().unwrap().success());
-    }
     dev.stop();
+    text
+}
+
+#[test]
+#[ignore = "needs promtool: .ci/long slow"]
+fn promtool_accepts_the_metrics_and_the_alerts() {
+    let (work, text) = (temp_dir(), check_routes_and_scrape());
+    let file = work.path().join("metrics");
+    fs::write(&file, text).unwrap();
+    let judged =
+        Command::new("promtool").args(["check", "metrics"]).stdin(fs::File::open(file).unwrap()).output();
+    let judged = judged.unwrap();
+    assert!(judged.status.success(), "{}", String::from_utf8_lossy(&judged.stderr));
+    let alerts = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring/alerts.yaml");
+    assert!(Command::new("promtool").args(["check", "rules", alerts]).status().unwrap().success());
+    let fired = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/alerts.yaml");
+    assert!(Command::new("promtool").args(["test", "rules", fired]).status().unwrap().success());
 }

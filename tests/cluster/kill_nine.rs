@@ -3,7 +3,7 @@
 //!
 //! `FARSHORE_ROUNDS` sets the number of rounds, and `FARSHORE_SEED` the random seed.
 
-use crate::harness::{Dev, farshore, json_line, wait_for};
+use crate::harness::{Dev, farshore, json_line, noise, wait_for};
 use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -14,9 +14,6 @@ impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
-    }
-    fn noise(&mut self, len: usize) -> Vec<u8> {
-        (0..len).map(|_| self.below(256) as u8).collect()
     }
 }
 
@@ -37,7 +34,8 @@ fn nothing_acknowledged_is_lost_by_sigkill() {
     for round in 0..rounds {
         for file in 0..20 {
             let len = 400_000 + rng.below(400_000) as usize;
-            fs::write(source.join(format!("{}", (round * 7 + file) % 60)), rng.noise(len)).unwrap();
+            fs::write(source.join(format!("{}", (round * 7 + file) % 60)), noise(rng.below(1 << 30), len))
+                .unwrap();
         }
         // The victim is the leader in every third round, and otherwise a random node.
         let victim = match (round % 3, dev.leader()) {
@@ -93,8 +91,9 @@ fn a_node_waits_for_the_one_before_it() {
     let dir = work.path().join("dev");
     let mut dev = Dev::start(&dir);
     dev.start_node("a2");
-    // Longer than the store's own timeout for its lock.
-    std::thread::sleep(Duration::from_secs(3));
+    wait_for("it waits", || {
+        fs::read_to_string(dir.join("a2.log")).unwrap().contains("waiting for it to exit")
+    });
     dev.kill_nodes(&["a2"]);
     wait_for("the first has ended", || {
         fs::read_to_string(dir.join("dev.log")).unwrap().contains("node a2 ended")

@@ -1,10 +1,10 @@
 //! What nodes log.
 
-use crate::harness::{Dev, wait_for};
+use crate::harness::{Dev, temp_dir, wait_for};
 
 #[test]
 fn a_peer_that_is_down_does_not_flood_the_log() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let mut dev = Dev::start_with(&work.path().join("dev"), &["--nodes-per-region", "1"]);
     let names: Vec<String> = dev.nodes().iter().map(|node| node["name"].as_str().unwrap().into()).collect();
     dev.kill_nodes(&[&names[2]]);

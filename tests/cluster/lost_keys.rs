@@ -3,7 +3,7 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::up::{failed, passed};
-use crate::harness::wait_for;
+use crate::harness::{temp_dir, wait_for};
 use farshore_core::level::FEATURE_LEVEL;
 use farshore_proto::profile::Profile;
 use std::fs;
@@ -13,7 +13,7 @@ const NODES: [&str; 3] = ["a=a/x", "b=b/x", "c=c/x"];
 
 #[test]
 fn nodes_with_new_keys_take_over_the_shards() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (work, source) = (work.path(), work.path().join("source"));
     fs::create_dir(&source).unwrap();
     fs::write(source.join("file"), "first").unwrap();
@@ -63,7 +63,7 @@ fn nodes_with_new_keys_take_over_the_shards() {
 
 #[test]
 fn nodes_on_one_machine_get_directories_of_their_own() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let nodes = ["--node=a=p/a=one:1", "--node=b=p/b=one:2", "--node=c=p/c=two:1"];
     let mut init = crate::harness::up::bare(work.path());
     init.args(["cluster", "init", "--dir", "c", "--store", "c=s3://b/c?region=eu&capacity=1G"]).args(nodes);

@@ -1,13 +1,12 @@
 //! Drains and region migrations under load: hot, cold, cancelled and resumed. No data is lost, no
 //! shard is left behind, and the verification records confirm it.
 
-use crate::harness::{self, Dev, alerts, farshore, json_line};
+use crate::harness::{self, Dev, alerts, farshore, json_line, noise, temp_dir};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 /// A growing tree, with the id and a copy of each of its snapshots.
 struct Work {
@@ -24,13 +23,9 @@ impl Work {
         Work { source, copies, kept: Vec::new() }
     }
     /// Adds a file to the tree and starts a backup.
-    fn begin(&mut self, dev: &Dev, bytes: u32) -> Child {
-        let mut state = self.kept.len() as u32 * 7_919 + 1;
-        let noise = (0..bytes).map(|_| {
-            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            (state >> 24) as u8
-        });
-        fs::write(self.source.join(format!("file-{}", self.kept.len())), noise.collect::<Vec<_>>()).unwrap();
+    fn begin(&mut self, dev: &Dev, bytes: usize) -> Child {
+        fs::write(self.source.join(format!("file-{}", self.kept.len())), noise(self.kept.len(), bytes))
+            .unwrap();
         let args = ["backup", self.source.to_str().unwrap(), "--json"];
         farshore().envs(dev.env()).args(args).stdout(Stdio::piped()).spawn().unwrap()
     }
@@ -43,7 +38,7 @@ impl Work {
         assert!(copied.unwrap().success());
         self.kept.push((said["snapshot_id"].as_str().unwrap().into(), copy));
     }
-    fn backup(&mut self, dev: &Dev, bytes: u32) {
+    fn backup(&mut self, dev: &Dev, bytes: usize) {
         let child = self.begin(dev, bytes);
         self.end(child);
     }
@@ -58,15 +53,7 @@ fn cluster(dev: &Dev, args: &[&str], message: &str) -> Value {
     json_line(&dev.ok(&[&["--json", "cluster"], args].concat()), message)
 }
 fn wait_for(dev: &Dev, what: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(180);
-    loop {
-        let status = dev.status();
-        if what(&status) {
-            return status;
-        }
-        assert!(Instant::now() < deadline, "{status}");
-        std::thread::sleep(Duration::from_millis(300));
-    }
+    dev.until("the expected status", what)
 }
 fn state_of(status: &Value, name: &str) -> String {
     let nodes = status["nodes"].as_array().unwrap();
@@ -88,7 +75,7 @@ fn shard_files(dev: &Dev, name: &str) -> u64 {
 
 #[test]
 fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let mut work = Work::new(dir.path());
     let args = ["--regions", "4", "--nodes-per-region", "2", "--grace", "6s"];
     let mut dev = Dev::start_with(&dir.path().join("dev"), &args);
@@ -210,7 +197,7 @@ fn with_spares_away(dir: &Path, offered: Option<&str>) -> (Dev, Vec<String>) {
 
 #[test]
 fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let mut work = Work::new(dir.path());
     let (mut dev, names) = with_spares_away(dir.path(), None);
     for _ in 0..4 {
@@ -269,7 +256,7 @@ fn a_drain_is_cancelled_at_half_and_taken_up_again_under_load() {
 
 #[test]
 fn a_node_that_is_added_takes_its_share_of_its_region() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let mut work = Work::new(dir.path());
     // The capacity is so small that this backup fills a fifth of it.
     let (mut dev, names) = with_spares_away(dir.path(), Some("96M"));

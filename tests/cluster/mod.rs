@@ -1,6 +1,5 @@
 //! Running clusters: their failures, changes and recoveries.
 
-mod alarms;
 mod damage;
 mod disaster;
 mod end_to_end;
@@ -15,7 +14,6 @@ mod outages;
 mod predictions;
 mod providers;
 mod recode;
-mod repair;
 mod sessions;
 pub mod up;
 mod upgrade;

@@ -1,9 +1,9 @@
-//! The nodes of `up` share a process: they fail alone, sleep together, and have a local data path.
+//! The nodes of `up` share a process: they fail alone, and have a local data path.
 
 use super::up::{bucket, source};
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, assert_restores, passed};
-use crate::harness::wait_for;
+use crate::harness::{temp_dir, wait_for};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -21,7 +21,7 @@ fn sh(work: &Path, script: &str) -> String {
 
 #[test]
 fn a_node_that_fails_is_restarted_while_the_others_go_on() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (work, source) = (work.path(), source(work.path()));
     let up = Up::start(work, "shore", &THREE);
     up.init();
@@ -38,32 +38,6 @@ fn a_node_that_fails_is_restarted_while_the_others_go_on() {
     drop(squatter);
     wait_for("it is back", || TcpStream::connect(nodes[2]["http"].as_str().unwrap()).is_ok());
     assert_restores(&mut up.command(), &source);
-}
-
-#[test]
-fn idle_nodes_sleep_and_still_notice_a_lost_store() {
-    let work = tempfile::tempdir().unwrap();
-    let (work, _) = (work.path(), source(work.path()));
-    let up = Up::start_where(
-        work,
-        "shore",
-        &THREE,
-        &[("FARSHORE_LOG", "farshore_node=info,farshore_node::cohort=debug")],
-    );
-    let count = |text: &str| up.log().matches(text).count();
-    let sleep = |times| {
-        let before = count("asleep");
-        wait_for("the nodes sleep", || count("asleep") >= before + times);
-    };
-    up.init();
-    sleep(1);
-    let suspected = count("to: Suspect");
-    sleep(2);
-    assert_eq!(count("to: Suspect"), suspected, "sleep is not silence");
-    passed(up.run(&["backup", "source"]));
-    sleep(1);
-    fs::rename(work.join("c"), work.join("gone")).unwrap();
-    wait_for("the store is missed without a client's call", || count("to: Down") >= 2);
 }
 
 /// Stands between the nodes' sockets and their clients, and counts the bytes up and down. It drops

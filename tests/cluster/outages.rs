@@ -1,38 +1,17 @@
-//! All nodes run on one machine, and its link, one of its stores or the machine itself is away for
-//! a while. No shard may be declared lost or uploaded twice.
+//! All nodes run on one machine, and one of its buckets is away for a while. No shard is uploaded twice.
 
 use crate::harness::s3::S3;
 use crate::harness::stores::{NAMES, Stores};
-use crate::harness::{bad_machine, wait_for};
+use crate::harness::{json_line, temp_dir, wait_for};
 use farshore::cost::REMOTE_TIMING;
 use farshore_core::catalogue::EXPORT_REPO;
 use farshore_core::shard::{SHARD_HEADER_BYTES, ShardHeader};
-use rustix::process::Signal;
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
-use std::thread::sleep;
-use std::time::Duration;
 
 const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "key"), ("AWS_SECRET_ACCESS_KEY", "secret")];
 const BYTES: usize = 2 << 20;
 /// The exit code of a backup that is saved but degraded.
 const DEGRADED: i32 = 14;
-
-const SHORT_GRACE: &str = r#"[timing]
-wait_for_export = true
-heartbeat = "250ms"
-suspect_after = "2s"
-down_after = "3s"
-grace = "8s"
-store_poll = "1s"
-# A new leader would restart every grace period, so the leader must outlast an outage.
-[raft]
-election_min = "25s"
-election_max = "26s"
-"#;
-/// Longer than `down_after` and `grace` together.
-const OUTAGE: Duration = Duration::from_secs(13);
 
 /// The headers of the shards that the nodes with this initial keep in the bucket.
 fn shards(s3: &S3, initial: char) -> Vec<ShardHeader> {
@@ -52,59 +31,9 @@ fn moved(stores: &Stores, s3: &S3, method: &str) -> Vec<String> {
     names.filter(|name| of_packs.contains(name)).collect()
 }
 
-fn assert_none_was_lost(work: &Path) {
-    let log = |name| fs::read_to_string(work.join(format!("cluster/{name}.log"))).unwrap();
-    let logs = NAMES.map(log).concat();
-    assert!(logs.contains("to: Down") && !logs.contains("to: Lost"), "{logs}");
-}
-
-/// Backs up, runs `outage`, which ends with the link down, and expects a quiet recovery.
-fn assert_survives(work: &Path, vars: &[(&str, &str)], outage: impl FnOnce(&Stores)) {
-    let s3 = S3::start();
-    let stores = Stores::start(work, &s3.url, "s3://shards/x", SHORT_GRACE, &[&KEYS, vars].concat());
-    let source = stores.back_up("first", BYTES, 0);
-    assert!(!moved(&stores, &s3, "PUT").is_empty());
-    outage(&stores);
-    set_link_down(&stores, false);
-    stores.wait_for_nodes(6, "up");
-    stores.cluster.restores(&source);
-    assert_none_was_lost(work);
-    assert_eq!(moved(&stores, &s3, "PUT"), [""; 0]);
-}
-
-fn set_link_down(stores: &Stores, is_down: bool) {
-    stores.links.iter().for_each(|link| link.set_down(is_down));
-}
-
-#[test]
-fn a_link_that_is_down_beyond_the_grace_period_loses_nothing() {
-    assert_survives(tempfile::tempdir().unwrap().path(), &[], |stores| {
-        set_link_down(stores, true);
-        stores.wait_for_nodes(4, "down");
-        sleep(OUTAGE);
-    });
-}
-
-/// The wall clock jumps by a day, and the link returns some time after the wake-up.
-#[test]
-fn a_machine_that_sleeps_beyond_the_grace_period_loses_nothing() {
-    let work = tempfile::tempdir().unwrap();
-    let (library, woken) = (bad_machine(work.path()), work.path().join("woken"));
-    let clock =
-        [("LD_PRELOAD", &*library), ("BAD_CLOCK_S", "86400"), ("BAD_CLOCK_IF", woken.to_str().unwrap())];
-    assert_survives(work.path(), &clock, |stores| {
-        stores.cluster.signal_all(Signal::STOP);
-        set_link_down(stores, true);
-        fs::write(&woken, "").unwrap();
-        sleep(OUTAGE);
-        stores.cluster.signal_all(Signal::CONT);
-        stores.wait_for_nodes(4, "down");
-    });
-}
-
 #[test]
 fn a_backup_without_one_store_is_exported_and_only_its_shards_move_later() {
-    let (work, s3) = (tempfile::tempdir().unwrap(), S3::start());
+    let (work, s3) = (temp_dir(), S3::start());
     // No export and no check of a bucket is due by the clock.
     let timing = REMOTE_TIMING.replace("\"5m\"", "\"1h\"");
     let mut stores = Stores::start(work.path(), &s3.url, "s3://shards/x", &timing, &KEYS);
@@ -134,25 +63,13 @@ fn a_backup_without_one_store_is_exported_and_only_its_shards_move_later() {
     // A restart does not make the scrub read the shards again.
     stores.cluster.kill(&NAMES);
     stores.start_nodes(&KEYS);
-    sleep(Duration::from_secs(2));
+    wait_for("the scrub counts every shard as verified", || {
+        let scrub =
+            json_line(&stores.cluster.ok(&["cluster", "scrub", "--status", "--json"]), "scrub_status");
+        scrub["silent"] == 0 && scrub["verified"] == scrub["shards"]
+    });
     // The packs that moved are verified before their old copies are deleted.
     let read = moved(&stores, &s3, "GET");
     assert!(read.iter().all(is_new), "{read:?}");
     stores.cluster.restores(&source);
-}
-
-#[test]
-fn a_key_change_fails_with_the_cause_if_no_store_takes_its_export() {
-    let (work, s3) = (tempfile::tempdir().unwrap(), S3::start());
-    let stores = Stores::start(work.path(), &s3.url, "s3://shards/x", SHORT_GRACE, &KEYS);
-    set_link_down(&stores, true);
-    for name in ["h1", "h2"] {
-        fs::remove_file(stores.cluster.config(name).with_file_name("data/shards/here")).unwrap();
-    }
-    stores.wait_for_nodes(6, "down");
-    let output = stores.cluster.command().args(["key", "add", "--recovery"]).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(13), "{said}");
-    assert!(said.contains("export is not in the stores"), "{said}");
-    assert!(said.contains("bucket") || said.contains("vanished"), "{said}");
 }

@@ -1,12 +1,11 @@
 //! Tests `what-if`, `explain` and `repair` on a real cluster, and checks that the predictions hold.
 
-use crate::harness::{Dev, alerts, farshore, json_line};
+use crate::harness::{Dev, alerts, farshore, json_line, noise, temp_dir};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 fn ask(dev: &Dev, args: &[&str], message: &str) -> Value {
     json_line(&dev.ok(&[&["--json", "cluster"], args].concat()), message)
@@ -14,16 +13,9 @@ fn ask(dev: &Dev, args: &[&str], message: &str) -> Value {
 
 /// Waits until this many nodes are down.
 fn wait_for_down(dev: &Dev, count: usize) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let seen = dev.status();
-        let down = seen["nodes"].as_array().unwrap().iter().filter(|n| n["state"] == "down").count();
-        if down == count {
-            return seen;
-        }
-        assert!(Instant::now() < deadline, "{count} nodes are not called down: {seen}");
-        std::thread::sleep(Duration::from_millis(250));
-    }
+    dev.until(&format!("{count} nodes are down"), |seen| {
+        seen["nodes"].as_array().unwrap().iter().filter(|n| n["state"] == "down").count() == count
+    })
 }
 
 /// The stripes of which the first node has a shard.
@@ -43,11 +35,10 @@ fn stripes(dev: &Dev) -> Vec<String> {
 
 #[test]
 fn predictions_match_a_real_outage() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
-    let noise: Vec<u8> = (0..9_000_000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
-    fs::write(source.join("noise"), noise).unwrap();
+    fs::write(source.join("noise"), noise(0, 1_000_000)).unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
     dev.init();
     let backup = |dev: &Dev| {
@@ -132,6 +123,12 @@ fn predictions_match_a_real_outage() {
     assert_eq!((&scrub["verified"], &scrub["silent"]), (&scrub["shards"], &json!(0)), "{scrub}");
     assert!(scrub["shards"].as_u64().unwrap() >= 6 * packs, "{scrub}");
     watching_appends(&dev);
+
+    // The command of an alert ends it.
+    dev.ok(&["cluster", "scrub", "--pause"]);
+    alerts::fire(&dev, &["SCRUB_PAUSED"]);
+    dev.ok(&Vec::from_iter(alerts::known()["SCRUB_PAUSED"].split(' ').skip(1)));
+    alerts::end(&dev);
 
     // The region fails, and the prediction holds.
     dev.kill_region("cloud-b/south");

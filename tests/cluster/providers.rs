@@ -1,7 +1,7 @@
 //! A cluster in which one provider has most of the regions must survive the loss of that provider.
 
 use crate::harness::cluster::Cluster;
-use crate::harness::json_line;
+use crate::harness::{json_line, temp_dir};
 use farshore_core::host::task::splitmix;
 use farshore_core::level::{FEATURE_LEVEL, LEVEL_PROVIDERS};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn used(status: &Value) -> f64 {
 
 #[test]
 fn with_defaults_alone_a_whole_cloud_can_be_lost() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     let mut cluster = Cluster::create(&work.path().join("cluster"), &NODES);
     cluster.start_all(FEATURE_LEVEL);
@@ -57,7 +57,7 @@ fn with_defaults_alone_a_whole_cloud_can_be_lost() {
 
 #[test]
 fn packs_from_before_the_provider_limit_stay_readable_and_are_re_encoded() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     let mut cluster = Cluster::create(&work.path().join("cluster"), &NODES);
     let held_back = format!("feature_level_max = {}\n", LEVEL_PROVIDERS - 1);

@@ -1,18 +1,18 @@
 //! Changes a repository's policy under load. Backups and restores continue, and afterwards the
 //! packs survive the losses that the new policy names.
 
-use crate::harness::{Dev, farshore, json_line};
+use crate::harness::{Dev, farshore, json_line, noise, temp_dir};
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
 #[test]
 fn a_policy_is_changed_while_the_repository_is_in_use() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let mut dev = Dev::start(&work.path().join("dev"));
-    dev.ok(&["init", "--survive", "1 node"]);
+    dev.init_with("1 node", Default::default());
     let mut kept = Vec::new();
     for round in 0..3u8 {
         write_files(&source, round);
@@ -66,14 +66,9 @@ fn a_policy_is_changed_while_the_repository_is_in_use() {
 
 fn write_files(source: &Path, round: u8) {
     for file in 0..12u8 {
-        let seed = u32::from(round) * 1_000 + u32::from(file) + 1;
-        let mut state = seed;
-        let noise = (0..300_000).map(|_| {
-            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            (state >> 24) as u8
-        });
         if file % 3 == round % 3 {
-            fs::write(source.join(format!("file-{file}")), noise.collect::<Vec<_>>()).unwrap();
+            fs::write(source.join(format!("file-{file}")), noise(format!("{round}/{file}"), 300_000))
+                .unwrap();
         }
     }
 }

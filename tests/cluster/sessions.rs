@@ -1,7 +1,7 @@
 //! The session limit on real nodes: thousands of sessions are opened, renewed, used and closed, and
 //! one more is refused.
 
-use crate::harness::Dev;
+use crate::harness::{Dev, temp_dir};
 use farshore_client::api::CatalogueApi;
 use farshore_client::transport::GrpcCatalogue;
 use farshore_client::transport::failover::FailoverConnection;
@@ -21,8 +21,8 @@ const TOGETHER: usize = 512;
 
 #[test]
 fn four_thousand_sessions_are_open_at_once() {
-    let work = tempfile::tempdir().unwrap();
-    let dev = Dev::start(work.path());
+    let work = temp_dir();
+    let dev = Dev::start_with(work.path(), &["--nodes-per-region", "1"]);
     dev.init();
     let profile = dev.env()["FARSHORE_PROFILE"].clone();
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -2,7 +2,7 @@
 
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
-use crate::harness::wait_for;
+use crate::harness::{temp_dir, wait_for};
 use axum::http::StatusCode;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -87,7 +87,7 @@ fn lose_the_machine(work: &Path, [a, b]: [&str; 2], only_reads: impl Fn(&dyn Fn(
 
 #[test]
 fn the_stores_and_the_passphrase_are_enough() {
-    let (work, servers) = (tempfile::tempdir().unwrap(), [S3::start(), S3::start()]);
+    let (work, servers) = (temp_dir(), [S3::start(), S3::start()]);
     let stores = [bucket(work.path(), "a/eu", &servers[0]), bucket(work.path(), "b/eu", &servers[1])];
     lose_the_machine(work.path(), [&stores[0], &stores[1]], |read| {
         let objects = || servers.each_ref().map(|server| server.contents().objects.clone());
@@ -102,7 +102,7 @@ fn the_stores_and_the_passphrase_are_enough() {
 #[test]
 #[ignore = "needs the servers of tests/buckets.py or tests/garage"]
 fn the_stores_are_enough_on_real_servers() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let variables = std::env::vars().filter(|(name, _)| name.starts_with("AWS_"));
     let variables = variables.chain([("AZURE_STORAGE_ACCOUNT_KEY".into(), AZURITE_KEY.into())]);
     fs::write(work.path().join("keys"), String::from_iter(variables.map(|(k, v)| format!("{k}={v}\n"))))
@@ -126,7 +126,7 @@ fn the_stores_are_enough_on_real_servers() {
 
 #[test]
 fn a_recovery_fences_off_the_original() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (work, source) = (work.path(), source(work.path()));
     let original = Up::start(work, "original", &["a/x=a", "b/x=b", "c/x=c"]);
     original.init();
@@ -161,7 +161,7 @@ fn a_recovery_fences_off_the_original() {
 
 #[test]
 fn a_store_that_is_down_is_replaced() {
-    let (work, server) = (tempfile::tempdir().unwrap(), S3::start());
+    let (work, server) = (temp_dir(), S3::start());
     let (work, source) = (work.path(), source(work.path()));
     let up = Up::start(work, "shore", &[&bucket(work, "a/x", &server), "b/x=b", "c/x=c"]);
     up.init();
@@ -188,7 +188,7 @@ fn a_store_that_is_down_is_replaced() {
 
 #[test]
 fn a_single_store_works_with_a_warning() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (work, source) = (work.path(), source(work.path()));
     let up = Up::start(work, "it's here", &["home/nas=nas"]);
     assert!(up.log().contains("its loss is not survived"), "{}", up.log());
@@ -213,7 +213,7 @@ fn a_single_store_works_with_a_warning() {
 
 #[test]
 fn nothing_is_written_unless_every_store_passes_its_test() {
-    let (work, good, bad) = (tempfile::tempdir().unwrap(), S3::start(), S3::start());
+    let (work, good, bad) = (temp_dir(), S3::start(), S3::start());
     let work = work.path();
     bad.contents().fails_with = Some(StatusCode::FORBIDDEN);
     fs::write(work.join("file"), "").unwrap();
@@ -233,7 +233,7 @@ fn nothing_is_written_unless_every_store_passes_its_test() {
 /// The last export still lists the packs that were deleted after it.
 #[test]
 fn deleted_garbage_is_not_taken_for_lost_data() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (work, _) = (work.path(), source(work.path()));
     let up = Up::start(work, "shore", &["a/x=a", "b/x=b"]);
     up.init();

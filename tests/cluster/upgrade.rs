@@ -2,7 +2,7 @@
 //! by one under load. The cluster's level rises with the last node, and a capped node cannot start
 //! afterwards.
 
-use crate::harness::{farshore, free_port, send_signal, tree_differences};
+use crate::harness::{farshore, free_port, send_signal, temp_dir, tree_differences};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -74,12 +74,7 @@ impl Cluster {
     fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        // Exit code 14: backups are degraded while a node is down.
-        assert!(
-            matches!(output.status.code(), Some(0 | 14)),
-            "{args:?} ended with {}: {out}{err}",
-            output.status
-        );
+        assert!(output.status.success(), "{args:?} ended with {}: {out}{err}", output.status);
         out.into_owned()
     }
     fn status(&self) -> Value {
@@ -100,7 +95,9 @@ impl Cluster {
     fn wait_up(&self) {
         self.wait_for("three nodes up", |status| {
             let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
-            nodes.len() == 3 && nodes.iter().all(|n| n["state"] == "up") && status["stale"] == false
+            nodes.len() == 3
+                && nodes.iter().all(|n| n["state"] == "up" && n["heard"] == true)
+                && status["stale"] == false
         });
     }
     /// Backs up, and restores what was backed up.
@@ -129,7 +126,7 @@ impl Drop for Cluster {
 
 #[test]
 fn the_feature_level_rises_with_the_last_upgraded_node() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let source = work.path().join("source");
     fs::create_dir_all(&source).unwrap();
     let mut cluster = Cluster::init(work.path().join("cluster"));

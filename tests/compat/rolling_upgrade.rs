@@ -1,7 +1,7 @@
 //! A cluster of the released binary is upgraded node by node while the released client keeps working.
 
 use crate::harness::compare::assert_same;
-use crate::harness::{Dev, attributes, farshore, json_line, wait_for};
+use crate::harness::{Dev, attributes, farshore, json_line, temp_dir, wait_for};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::fs;
@@ -42,7 +42,7 @@ fn upgrade(dev: &mut Dev, name: &str) {
 #[ignore = "needs the released binary in FARSHORE_RELEASED: .ci/long upgrade"]
 fn the_released_client_works_throughout() {
     let released = fs::canonicalize(std::env::var_os("FARSHORE_RELEASED").unwrap()).unwrap();
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     attributes::make(&work.path().join("first"));
     let first = work.path().join("first/wide");
     fs::create_dir(work.path().join("source")).unwrap();

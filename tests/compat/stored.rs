@@ -3,7 +3,7 @@
 use super::released::releases;
 use crate::harness::compare::assert_same;
 use crate::harness::up::{Up, assert_restores, failed, passed};
-use crate::harness::{Dev, bad_machine, farshore, free_port, json_line, succeed, wait_for};
+use crate::harness::{Dev, bad_machine, farshore, free_port, json_line, succeed, temp_dir, wait_for};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -190,43 +190,49 @@ fn relocate_up(home: &Path, dir: &Path) {
 
 #[test]
 fn what_a_release_stored_opens_whole_and_takes_new_backups() {
-    for release in releases() {
-        let work = tempfile::tempdir().unwrap();
-        let stored = Stored::open(&release, work.path());
-        stored.restores(&["first", "locked", "put-only"]);
-        failed(stored.command().args(["forget", &stored.snapshots()[1].0]).output().unwrap(), 16, "locked");
-        let mut trash: Vec<Value> = serde_json::from_str(&stored.ok(&["undelete", "--json"])).unwrap();
-        // The original of a rewritten snapshot is there too.
-        trash.retain(|snapshot| snapshot["tags"][0] != "first");
-        assert_eq!(trash.len(), 1, "{trash:?}");
-        stored.ok(&["undelete", trash[0]["id"].as_str().unwrap()]);
-
-        let saved =
-            json_line(&stored.ok(&["backup", "--json", "--tag", "new", &stored.new_tree("new")]), "summary");
-        assert!(saved["data_blobs"].as_u64().unwrap() <= 1, "the stored chunks are not found: {saved}");
-        let put_only = |args: &[&str]| {
-            let mut command = stored.command();
-            command.env_remove("FARSHORE_PASSWORD").env_remove("FARSHORE_NO_CACHE");
-            command.args(["--key-file", "put-only.key", "--cache-dir", "cache"]).args(args).output().unwrap()
-        };
-        let added = put_only(&["backup", "--tag", "new-put-only", &stored.new_tree("new-put-only")]);
-        assert!(added.status.success(), "{added:?}");
-        assert_eq!(put_only(&["snapshots"]).status.code(), Some(16));
-
-        if work.path().join(SETUP_DIR).exists() {
-            stored.runs_jobs();
+    std::thread::scope(|scope| {
+        for release in releases() {
+            scope.spawn(move || open_and_back_up(&release));
         }
-        stored.ok(&["prune"]);
-        stored.restores(&["first", "locked", "forgotten", "put-only", "new", "new-put-only"]);
-        stored.ok(&["check", "--read-data"]);
-        stored.ok(&["cluster", "audit", "--verify"]);
-        match stored.cluster {
-            Cluster::Dev(dev) => dev.stop(),
-            Cluster::Up(up) => {
-                up.stop();
-                let newest = work.path().join("trees/new-put-only");
-                assert_restores(client(work.path()).args(store_flags(work.path())), &newest);
-            }
+    });
+}
+
+fn open_and_back_up(release: &Path) {
+    let work = temp_dir();
+    let stored = Stored::open(release, work.path());
+    stored.restores(&["first", "locked", "put-only"]);
+    failed(stored.command().args(["forget", &stored.snapshots()[1].0]).output().unwrap(), 16, "locked");
+    let mut trash: Vec<Value> = serde_json::from_str(&stored.ok(&["undelete", "--json"])).unwrap();
+    // The original of a rewritten snapshot is there too.
+    trash.retain(|snapshot| snapshot["tags"][0] != "first");
+    assert_eq!(trash.len(), 1, "{trash:?}");
+    stored.ok(&["undelete", trash[0]["id"].as_str().unwrap()]);
+
+    let saved =
+        json_line(&stored.ok(&["backup", "--json", "--tag", "new", &stored.new_tree("new")]), "summary");
+    assert!(saved["data_blobs"].as_u64().unwrap() <= 1, "the stored chunks are not found: {saved}");
+    let put_only = |args: &[&str]| {
+        let mut command = stored.command();
+        command.env_remove("FARSHORE_PASSWORD").env_remove("FARSHORE_NO_CACHE");
+        command.args(["--key-file", "put-only.key", "--cache-dir", "cache"]).args(args).output().unwrap()
+    };
+    let added = put_only(&["backup", "--tag", "new-put-only", &stored.new_tree("new-put-only")]);
+    assert!(added.status.success(), "{added:?}");
+    assert_eq!(put_only(&["snapshots"]).status.code(), Some(16));
+
+    if work.path().join(SETUP_DIR).exists() {
+        stored.runs_jobs();
+    }
+    stored.ok(&["prune"]);
+    stored.restores(&["first", "locked", "forgotten", "put-only", "new", "new-put-only"]);
+    stored.ok(&["check", "--read-data"]);
+    stored.ok(&["cluster", "audit", "--verify"]);
+    match stored.cluster {
+        Cluster::Dev(dev) => dev.stop(),
+        Cluster::Up(up) => {
+            up.stop();
+            let newest = work.path().join("trees/new-put-only");
+            assert_restores(client(work.path()).args(store_flags(work.path())), &newest);
         }
     }
 }
@@ -234,7 +240,7 @@ fn what_a_release_stored_opens_whole_and_takes_new_backups() {
 #[test]
 fn what_a_release_stored_restores_without_a_cluster() {
     for release in releases() {
-        let work = tempfile::tempdir().unwrap();
+        let work = temp_dir();
         let work = work.path();
         unpack(&release, work);
         let stores = store_flags(work);

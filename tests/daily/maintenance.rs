@@ -1,9 +1,9 @@
 //! Short runs alone keep the stores in order. What waits for a timer is in `sim/src/story/`.
 
 use crate::harness::home::{Home, STORES};
+use crate::harness::noise;
 use crate::harness::s3::S3;
 use crate::harness::up::assert_restores;
-use crate::ransomware::noise;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -2,8 +2,7 @@
 
 use crate::harness::home::{Home, STORES};
 use crate::harness::up::{assert_restores, failed, passed};
-use crate::harness::{tree_differences, wait_for};
-use crate::ransomware::noise;
+use crate::harness::{noise, tree_differences, wait_for};
 use rustix::process::Signal;
 use std::fs;
 use std::io::Write;
@@ -13,7 +12,7 @@ use std::process::{Command, Stdio};
 fn thirty_backups_leave_no_process_and_the_recovery_sheet_restores_the_last() {
     let home = Home::set_up(&STORES);
     for round in 0..15 {
-        home.write("source/file", noise(&round.to_string(), 20_000));
+        home.write("source/file", noise(round, 20_000));
         std::thread::scope(|scope| (0..1 + round % 3).for_each(|_| _ = scope.spawn(|| home.back_up())));
         match round {
             4 => home.stop_cluster(Signal::KILL),

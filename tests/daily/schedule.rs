@@ -1,10 +1,10 @@
 //! Jobs, their timer, and the causes of their failures.
 
 use crate::client::console::Console;
+use crate::harness::bad_machine;
 use crate::harness::home::{Home, STORES};
 use crate::harness::smtp::Mailbox;
 use crate::harness::up::{failed, passed};
-use crate::harness::wait_up_to;
 use std::fs;
 use std::process::Command;
 
@@ -44,14 +44,16 @@ fn the_crontab_line_runs_a_job_once_its_condition_holds() {
     let home = Home::set_up(&STORES);
     let printed = home.ok(&["schedule", ".", "--name=all", "--at=* * * * *", "--only-if=test -e ~/ready"]);
     let line = printed.lines().find_map(|line| line.trim().strip_prefix("*/1 * * * * ")).unwrap();
+    let (library, later) = (bad_machine(&home.path("bin")), home.path("a minute later"));
     let tick = || {
-        assert_eq!(passed(home.enter(Command::new("sh")).args(["-c", line]).output().unwrap()), "");
+        let mut cron = home.enter(Command::new("sh"));
+        cron.env("LD_PRELOAD", &library).env("BAD_CLOCK_S", "61").env("BAD_CLOCK_IF", &later);
+        assert_eq!(passed(cron.args(["-c", line]).output().unwrap()), "");
         home.json(&["schedule", "list"])[0].take()
     };
-    wait_up_to(180, "the job is due", || {
-        std::thread::sleep(std::time::Duration::from_secs(2));
-        tick()["waits_for"] == "its condition"
-    });
+    tick();
+    fs::write(&later, "").unwrap();
+    assert_eq!(tick()["waits_for"], "its condition");
     assert!(tick()["last_run"].is_null());
     home.write("ready", "");
     assert_eq!(tick()["last_run"]["exit_code"], 0);

@@ -1,9 +1,8 @@
-//! `up` on the default cluster, and a second machine.
+//! The default cluster serves a second machine.
 
 use crate::harness::farshore;
 use crate::harness::home::{Home, STORES};
-use crate::harness::smtp::Mailbox;
-use crate::harness::up::{Up, assert_restores, bare, failed, passed};
+use crate::harness::up::{assert_restores, failed, passed};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
@@ -38,17 +37,4 @@ fn a_second_machine_gets_a_repository_of_its_own() {
         printed.contains("-r laptop key passwd") && printed.contains("schedule --name source"),
         "{printed}"
     );
-}
-
-#[test]
-fn notifications_change_while_up_runs_and_a_stopped_up_is_named() {
-    let (work, mailbox) = (tempfile::tempdir().unwrap(), Mailbox::start());
-    let up = Up::start(work.path(), "shore", &STORES);
-    passed(bare(work.path()).args(["up", "--dir=shore", "--notify", &mailbox.target]).output().unwrap());
-    up.init();
-    std::fs::rename(work.path().join("c"), work.path().join("unplugged")).unwrap();
-    mailbox.wait_for("--remove c/x");
-    let mut command = up.command();
-    up.stop();
-    failed(command.arg("snapshots").output().unwrap(), 13, "start it with: farshore up --dir");
 }

@@ -1,6 +1,6 @@
 //! Checks that the commands and scripts in `deploy/` work with this binary.
 
-use crate::harness::{farshore, succeed};
+use crate::harness::{farshore, succeed, temp_dir};
 use farshore_node::config::Config;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -47,7 +47,7 @@ impl Machine {
     ];
 
     fn boot(cloud: &str, code: &str) -> Self {
-        let machine = Machine(tempfile::tempdir().unwrap());
+        let machine = Machine(temp_dir());
         for dir in ["stubs", "etc/systemd/system", "usr/local/bin", "usr/local/sbin"] {
             fs::create_dir_all(machine.path(dir)).unwrap();
         }
@@ -153,7 +153,7 @@ fn nothing_asks_for_a_static_glibc() {
 /// Google Cloud runs the script at every boot, which must not undo an upgrade.
 #[test]
 fn a_machine_that_is_set_up_is_left_alone_when_it_starts_again() {
-    let units = tempfile::tempdir().unwrap();
+    let units = temp_dir();
     let script = read("terraform/start.sh").replace("/etc/systemd/system", units.path().to_str().unwrap());
     // With an empty PATH the script fails as soon as it runs a program.
     let starts = || {
@@ -195,7 +195,7 @@ fn the_image_and_the_compose_file_start_nodes() {
 
 #[test]
 fn the_compose_files_setup_command_works() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir();
     let compose = read("compose.yaml");
     let setup: String = compose
         .lines()
@@ -249,7 +249,7 @@ fn a_kubernetes_node_that_is_stopped_can_be_given_a_command() {
 /// expects them.
 #[test]
 fn a_kubernetes_pod_finds_its_configuration_and_may_start_again() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let here = |path: &str| work.path().join(path).display().to_string();
     let head = read("kubernetes/kustomization.yaml");
     let setup = head

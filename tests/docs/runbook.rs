@@ -1,7 +1,7 @@
 //! Runs the commands of the recovery runbooks and the upgrade guide as written, against clusters
 //! that were damaged for the purpose.
 
-use crate::harness::Dev;
+use crate::harness::{Dev, temp_dir};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -29,7 +29,7 @@ struct Scenario {
 impl Scenario {
     /// Starts the cluster and makes three backups of a growing tree.
     fn new(nodes_per_region: &str) -> Self {
-        let work = tempfile::tempdir().unwrap();
+        let work = temp_dir();
         let args = ["--nodes-per-region", nodes_per_region, "--grace", "5m"];
         let dev = Dev::start_with(&work.path().join("dev"), &args);
         dev.init();

@@ -1,8 +1,8 @@
 //! Runs the `console` blocks of a page, and compares their output. `FARSHORE_BLESS=1` rewrites it.
 
 use crate::harness::home::Home;
+use crate::harness::noise;
 use crate::harness::up::passed;
-use crate::ransomware::noise;
 use farshore_client::testing::skip;
 use std::fs;
 use std::path::Path;
@@ -20,8 +20,7 @@ exec unshare --map-user=1000 --map-group=1000 sh -c \"$0\"";
 /// The page with fresh output, or `None` where user namespaces are not allowed.
 fn regenerate(page: &str) -> Option<String> {
     let home = Home::empty();
-    (0..28)
-        .for_each(|at| home.write(&format!("documents/{}/{at}.pdf", at % 4), noise(&at.to_string(), 90_000)));
+    (0..28).for_each(|at| home.write(&format!("documents/{}/{at}.pdf", at % 4), noise(at, 90_000)));
     home.install("systemctl", "echo Version=257");
     home.install("loginctl", "echo yes");
     fs::copy(env!("CARGO_BIN_EXE_farshore"), home.path("bin/farshore")).unwrap();
@@ -59,21 +58,15 @@ fn wording(text: &str) -> Vec<&str> {
         .collect()
 }
 
-/// A busy machine can add a warning about a slow store, so a difference must repeat.
 fn check(page: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
     let old = fs::read_to_string(&path).unwrap();
     assert!(old.contains("```console\n$ farshore setup"));
-    for tries_left in (0..3).rev() {
-        let Some(new) = regenerate(&old) else { return skip("no user namespaces") };
-        if std::env::var_os("FARSHORE_BLESS").is_some() {
-            return fs::write(path, new).unwrap();
-        }
-        if wording(&new) == wording(&old) {
-            return;
-        }
-        assert!(tries_left > 0, "{page} should read:\n{new}");
+    let Some(new) = regenerate(&old) else { return skip("no user namespaces") };
+    if std::env::var_os("FARSHORE_BLESS").is_some() {
+        return fs::write(path, new).unwrap();
     }
+    assert!(wording(&new) == wording(&old), "{page} should read:\n{new}");
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! Evaluates the alerts of deploy/monitoring against the metrics of a running cluster.
 
-use super::{Dev, try_get};
+use super::{Dev, poll, try_get};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::time::{Duration, Instant};
 
 /// Maps each health code to the command that its alert recommends.
 pub fn known() -> BTreeMap<String, String> {
@@ -45,24 +44,14 @@ pub fn fire(dev: &Dev, codes: &[&str]) {
     let known = known();
     for code in codes {
         assert!(known.contains_key(*code), "{code} has no alert");
-        let deadline = Instant::now() + Duration::from_secs(90);
-        while !firing(dev).contains(*code) {
-            assert!(Instant::now() < deadline, "no {code} in {:?}: {}", firing(dev), dev.status());
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        poll(90, || {
+            let all = firing(dev);
+            all.contains(*code).then_some(()).ok_or(format!("no {code} in {all:?}"))
+        });
     }
 }
 
-/// Waits until no alert fires, except `NODE_FLAPPING`, which lasts ten minutes.
+/// Waits until no alert fires.
 pub fn end(dev: &Dev) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let mut left = firing(dev);
-        left.remove("NODE_FLAPPING");
-        if left.is_empty() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "still firing: {left:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    poll(90, || firing(dev).first().map_or(Ok(()), |code| Err(format!("{code} still fires"))));
 }

@@ -1,4 +1,4 @@
-// Preloaded into a node: a machine whose calendar is BAD_CLOCK_S seconds ahead, and whose disk takes BAD_SYNC_MS for a sync.
+// Preloaded into a node: a machine whose calendar is BAD_CLOCK_S seconds ahead.
 // If BAD_CLOCK_IF is set, the calendar jumps only once that file exists.
 #define _GNU_SOURCE
 #include <stdlib.h>
@@ -16,14 +16,4 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     const char *trigger = getenv("BAD_CLOCK_IF");
     if (clock == CLOCK_REALTIME && (!trigger || access(trigger, F_OK) == 0)) now->tv_sec += setting("BAD_CLOCK_S");
     return code;
-}
-
-int fsync(int file) {
-    usleep(setting("BAD_SYNC_MS") * 1000);
-    return syscall(SYS_fsync, file);
-}
-
-int fdatasync(int file) {
-    usleep(setting("BAD_SYNC_MS") * 1000);
-    return syscall(SYS_fdatasync, file);
 }

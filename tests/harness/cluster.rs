@@ -1,7 +1,6 @@
 //! A cluster of any shape, set up with `farshore cluster init` as an operator would.
 
-use super::{farshore, free_port, send_signal, succeed, tree_differences, wait_for};
-use rustix::process::Signal;
+use super::{farshore, free_port, succeed, temp_dir, tree_differences, wait_for};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -97,10 +96,6 @@ impl Cluster {
         }
     }
 
-    pub fn signal_all(&self, signal: Signal) {
-        self.running.values().for_each(|child| send_signal(child.id(), signal).unwrap());
-    }
-
     /// The program with this cluster's profile, and with none of this machine's cloud settings.
     pub fn command(&self) -> Command {
         let mut command = farshore();
@@ -128,7 +123,7 @@ impl Cluster {
 
     /// Expects the latest snapshot to restore as `source` is.
     pub fn restores(&self, source: &Path) {
-        let target = tempfile::tempdir().unwrap();
+        let target = temp_dir();
         self.ok(&["restore", "latest", "--target", target.path().to_str().unwrap()]);
         assert_eq!(tree_differences(source, &target.path().join(source.strip_prefix("/").unwrap())), "");
     }

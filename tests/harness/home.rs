@@ -1,7 +1,7 @@
 //! A user with an empty home and the environment of cron, whose cluster starts on demand.
 
 use super::up::passed;
-use super::{farshore, reserve_ports, send_signal, wait_up_to};
+use super::{cheapen_key, farshore, reserve_ports, send_signal, temp_dir, wait_up_to};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -10,13 +10,14 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 pub const STORES: [&str; 3] = ["a/x=./a", "b/x=./b", "c/x=./c"];
+const PASSPHRASE: &str = "a long passphrase";
 
 pub struct Home(tempfile::TempDir);
 
 impl Home {
     /// A home with a directory `source`, on a machine without systemd.
     pub fn empty() -> Self {
-        let home = Home(tempfile::tempdir().unwrap());
+        let home = Home(temp_dir());
         home.write("source/file", "first");
         home.install("systemctl", "exit 1");
         home
@@ -25,18 +26,24 @@ impl Home {
     /// Runs `setup`, and has the cluster stop as soon as it is idle.
     pub fn set_up(args: &[&str]) -> Self {
         let home = Home::empty();
-        home.run_setup(args);
+        home.ok(&[&["setup"], args].concat());
+        cheapen_key(&home.cluster().join("profile.toml"), "main", PASSPHRASE);
+        home.stop_lingering();
         home
     }
 
     pub fn run_setup(&self, args: &[&str]) -> String {
         let printed = self.ok(&[&["setup"], args].concat());
+        self.stop_lingering();
+        printed
+    }
+
+    fn stop_lingering(&self) {
         self.stop_cluster(Signal::TERM);
         let path = self.cluster().join("on-demand.toml");
         let settings =
             fs::read_to_string(&path).unwrap().replace("linger_seconds = 15", "linger_seconds = 0");
         fs::write(path, settings).unwrap();
-        printed
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -68,7 +75,7 @@ impl Home {
 
     pub fn command(&self) -> Command {
         let mut command = self.enter(farshore());
-        command.env("FARSHORE_PASSWORD", "a long passphrase");
+        command.env("FARSHORE_PASSWORD", PASSPHRASE);
         command
     }
 
@@ -92,11 +99,9 @@ impl Home {
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
     }
 
-    /// Accepts exit code 14, because a busy machine can make a store late.
     #[track_caller]
     pub fn back_up(&self) {
-        let output = self.run(&["backup", "source"]);
-        assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
+        self.ok(&["backup", "source"]);
     }
 
     /// The processes that were started with this home.

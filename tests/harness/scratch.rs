@@ -1,6 +1,6 @@
 //! A repository and a scratch directory, for tests of single commands.
 
-use super::{Dev, farshore};
+use super::{Dev, Repo, farshore, temp_dir};
 use farshore_client::testing::skip;
 use rustix::mount::{MountFlags, mount};
 use serde_json::Value;
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 pub struct Scratch {
-    pub dev: Dev,
+    pub repo: Repo,
     dir: tempfile::TempDir,
 }
 
@@ -40,12 +40,22 @@ impl Ran {
 }
 
 impl Scratch {
+    /// Uses the shared cluster.
     pub fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        Scratch::new(Repo::shared(), temp_dir())
+    }
+
+    /// For a test that changes the cluster's health, or depends on it.
+    pub fn with_own_cluster() -> (Self, Dev) {
+        let dir = temp_dir();
         let dev = Dev::start(&dir.path().join("dev"));
         dev.init();
-        Scratch { dev, dir }
+        (Scratch::new(Repo::clone(&dev), dir), dev)
+    }
+
+    fn new(repo: Repo, dir: tempfile::TempDir) -> Self {
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        Scratch { repo, dir }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -66,7 +76,7 @@ impl Scratch {
     /// The command with these words, [expanded](Self::expand), run in the directory.
     pub fn command(&self, words: &str) -> Command {
         let mut command = farshore();
-        command.envs(self.dev.env()).current_dir(self.dir.path());
+        command.envs(self.repo.env()).current_dir(self.dir.path());
         command.args(words.split_whitespace().map(|word| self.expand(word)));
         command
     }
@@ -75,7 +85,7 @@ impl Scratch {
     pub fn command_under(&self, wrapper: &[&str], words: &str) -> Command {
         let (inner, mut command) = (self.command(words), Command::new(wrapper[0]));
         command.args(&wrapper[1..]).arg(inner.get_program()).args(inner.get_args());
-        command.envs(self.dev.env()).current_dir(self.dir.path()).stdin(Stdio::null());
+        command.envs(self.repo.env()).current_dir(self.dir.path()).stdin(Stdio::null());
         command
     }
 

@@ -1,6 +1,7 @@
 //! Six nodes on this machine over three stores: two buckets behind proxies, and a directory.
 
 use super::cluster::Cluster;
+use super::noise;
 use super::proxy::Proxy;
 use farshore_core::level::FEATURE_LEVEL;
 use std::fs;
@@ -39,10 +40,9 @@ impl Stores {
 
     /// Backs up a new directory with `bytes` that do not compress. Returns the directory.
     pub fn back_up(&self, name: &str, bytes: usize, exit_code: i32) -> PathBuf {
-        let (source, mut noise) = (self.source.join(name), vec![0; bytes]);
-        blake3::Hasher::new().update(name.as_bytes()).finalize_xof().fill(&mut noise);
+        let source = self.source.join(name);
         fs::create_dir_all(&source).unwrap();
-        fs::write(source.join("file"), noise).unwrap();
+        fs::write(source.join("file"), noise(name, bytes)).unwrap();
         let output = self.cluster.command().arg("backup").arg(&source).output().unwrap();
         assert_eq!(output.status.code(), Some(exit_code), "{}", String::from_utf8_lossy(&output.stderr));
         source

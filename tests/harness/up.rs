@@ -1,6 +1,6 @@
 //! A running `farshore up`, and commands with none of this machine's cloud settings.
 
-use super::{farshore, reserve_ports, send_signal, tree_differences};
+use super::{farshore, reserve_ports, send_signal, temp_dir, tree_differences};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -36,7 +36,7 @@ pub fn failed(output: Output, code: i32, says: &str) {
 
 /// Runs a `restore` command, and expects the tree to equal `source`.
 pub fn assert_restores(command: &mut Command, source: &Path) {
-    let target = tempfile::tempdir().unwrap();
+    let target = temp_dir();
     passed(command.args(["restore", "latest", "--target"]).arg(target.path()).output().unwrap());
     assert_eq!(tree_differences(source, &target.path().join(source.strip_prefix("/").unwrap())), "");
 }

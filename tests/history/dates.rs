@@ -21,7 +21,7 @@ fn dated_snapshots_count_by_their_date_everywhere_but_in_locks() {
     site.ok(&["-r", "copy", "init"]);
     for id in site.column("id", &[]).iter().rev() {
         let copied = site.up.run(&["-r", "copy", "copy", "--from-repo", "main", id]);
-        assert!(matches!(copied.status.code(), Some(0 | 14)), "{copied:?}");
+        assert!(copied.status.success(), "{copied:?}");
     }
     for flags in [&[][..], &["-r", "copy"], &["--store=./a", "--store=./b", "--store=./c"]] {
         assert_eq!(days(flags), "01-15 02-15 03-10 03-20 now", "{flags:?}");

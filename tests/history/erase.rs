@@ -3,15 +3,14 @@
 use super::site::Site;
 use crate::harness::s3::S3;
 use crate::harness::up::failed;
-use crate::harness::{json_line, wait_up_to};
-use crate::ransomware::noise;
+use crate::harness::{json_line, noise, wait_up_to};
 use std::fs;
 
 /// Writes 100 secret bytes between small files. There are several such files, so that at least one
 /// shares its bundle whatever the key.
 fn write_secrets(site: &Site) -> Vec<u8> {
     let secret = noise("secret", 100);
-    (0..200).for_each(|n| site.write(&format!("dir/{n:03}"), noise(&n.to_string(), 500)));
+    (0..200).for_each(|n| site.write(&format!("dir/{n:03}"), noise(n, 500)));
     (1..4).for_each(|n| site.write(&format!("dir/0{n}5.secret"), [&secret[..], &[n]].concat()));
     secret
 }

@@ -2,8 +2,7 @@
 
 use super::site::{Shards, Site};
 use crate::harness::up::failed;
-use crate::harness::wait_up_to;
-use crate::ransomware::noise;
+use crate::harness::{noise, wait_up_to};
 use std::fs;
 
 /// Backs up, and returns the snapshot with its tree pack and its data pack.
@@ -26,7 +25,7 @@ fn lose(shards: &Shards) {
 fn every_other_file_is_saved_and_the_check_passes() {
     let site = Site::start();
     let write = |dir: &str| {
-        (0..20).for_each(|n| site.write(&format!("{dir}/{n:02}"), noise(&format!("{dir}{n}"), 50_000)))
+        (0..20).for_each(|n| site.write(&format!("{dir}/{n:02}"), noise(format!("{dir}{n}"), 50_000)))
     };
     write("first");
     let (intact, _) = back_up(&site);

@@ -1,7 +1,7 @@
 //! `up` over three directories, with a source and a view of the stores that does not use the catalogue.
 
-use crate::harness::json_line;
 use crate::harness::up::{Up, passed};
+use crate::harness::{json_line, temp_dir};
 use farshore_client::crypto::{RepoKeys, open_slots};
 use farshore_client::format::unseal;
 use farshore_client::keyring::epochs_of;
@@ -29,7 +29,7 @@ impl Site {
     }
 
     pub fn with_third_store(store: &str) -> Self {
-        let work = tempfile::tempdir().unwrap();
+        let work = temp_dir();
         fs::write(work.path().join("keys"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret").unwrap();
         let up = Up::start(
             work.path(),
@@ -74,7 +74,7 @@ impl Site {
 
     /// The metadata and contents of each entry, by its path.
     pub fn contents(&self, snapshot: &str) -> BTreeMap<String, (Value, Option<Vec<u8>>)> {
-        let target = tempfile::tempdir().unwrap();
+        let target = temp_dir();
         self.ok(&["restore", snapshot, "--target", target.path().to_str().unwrap()]);
         let entry = |line: &str| {
             let node: Value = serde_json::from_str(line).unwrap();

@@ -1,9 +1,8 @@
 //! Everything that the nodes' keys allow is done to the buckets, and the runbook undoes it.
 
-use super::noise;
 use super::site::{Site, purge, snapshot_ids, wait_for_status};
 use crate::harness::up::{Up, assert_restores, bare, failed, passed};
-use crate::harness::{tree_differences, wait_for};
+use crate::harness::{noise, tree_differences, wait_for};
 use jiff::Timestamp;
 use std::fs;
 use std::process::Command;
@@ -24,7 +23,7 @@ fn attack_and_recover(site: &Site) {
     up.init();
     site.back_up(&up, "first", 300_000);
     site.back_up(&up, "second", 300_000);
-    std::thread::sleep(3 * site.period);
+    site.outlive_present_locks();
     wait_for_status(&up, "protected until");
     let (snapshots, saved_at) = (snapshot_ids(&mut up.command()), Timestamp::now().to_string());
 
@@ -138,9 +137,7 @@ fn follow_runbook(site: &Site) -> (Up, Command) {
     passed(shell(restore, when).output().unwrap());
     let up = Up::of_command(site.work(), "new", shell(recover, when));
     eprintln!("{}", up.log());
-    // On a busy machine, the backup at its end may leave a slow store to the repair.
-    let output = shell(back_up, when).output().unwrap();
-    assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
+    passed(shell(back_up, when).output().unwrap());
     (up, shell(recover, when))
 }
 

@@ -1,14 +1,13 @@
 //! A backup notices that its source was encrypted, and retention keeps the snapshot before that.
 
-use super::noise;
 use super::site::snapshot_ids;
 use crate::harness::up::{Up, passed};
-use crate::harness::wait_for;
+use crate::harness::{noise, temp_dir, wait_for};
 use std::fs;
 
 #[test]
 fn encryption_is_told_from_other_changes_and_displaces_no_snapshot() {
-    let work = tempfile::tempdir().unwrap();
+    let work = temp_dir();
     let (up, source) = (Up::start(work.path(), "shore", &["a/x=./a", "b/x=./b"]), work.path().join("source"));
     up.init();
     let fill = |dir: &str, start: &[u8], seed: &str| {
@@ -17,14 +16,14 @@ fn encryption_is_told_from_other_changes_and_displaces_no_snapshot() {
             let rest = if seed.is_empty() {
                 format!("line {number}\n").repeat(200).into()
             } else {
-                noise(&format!("{seed}{number}"), 1_500)
+                noise(format!("{seed}{number}"), 1_500)
             };
             fs::write(source.join(format!("{dir}/{number}")), [start, &rest].concat()).unwrap();
         }
     };
     let warns = |flags: &[&str]| {
         let output = up.run(&[&["backup", "--quiet", "source"], flags].concat());
-        assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
+        assert!(output.status.success(), "{output:?}");
         String::from_utf8_lossy(&output.stderr).contains("no longer compresses")
     };
     fill("text", b"", "");

@@ -1,11 +1,10 @@
 //! Setting, extending and ending locks.
 
-use super::noise;
 use super::site::{Site, purge, wait_for_status};
 use crate::harness::proxy::Proxy;
 use crate::harness::s3::locks::Flaw;
 use crate::harness::up::{Up, bare, failed};
-use crate::harness::wait_for;
+use crate::harness::{noise, wait_for};
 use farshore::cost::{REMOTE_TIMING, Store, Usage, estimate};
 use jiff::SignedDuration;
 use std::thread::sleep;
@@ -82,7 +81,7 @@ fn existing_data_is_locked_while_it_is_needed_and_no_longer() {
     site.runtime.block_on(site.client(1).copy(&copied.0, &site.versions(1)[&copied.0][0])).unwrap();
     hidden.push((1, copied));
     wait_for_status(&up, "DATA_UNREADABLE");
-    sleep(site.period * 3 / 2);
+    site.outlive_present_locks();
     for (at, (_, id, _)) in &hidden {
         wait_for("the original is locked", || site.mocks[*at].contents().locks.holds(id.parse().unwrap()));
     }
@@ -120,10 +119,7 @@ fn wait_until_garbage_is_gone(site: &Site) {
     for at in 0..2 {
         let is_plain =
             || site.versions(at).values().all(|all| matches!(&all[..], [only] if only.size.is_some()));
-        wait_for("the garbage is gone", || {
-            sleep(site.period / 12);
-            data_versions(site, at).is_empty() && is_plain()
-        });
+        wait_for("the garbage is gone", || data_versions(site, at).is_empty() && is_plain());
     }
 }
 

@@ -1,11 +1,12 @@
 //! A working directory and two buckets, on mocks or on the server that `tests/stores.py` has started.
 
-use super::noise;
 use crate::harness::s3::S3;
 use crate::harness::up::{Up, bare, passed};
+use crate::harness::{noise, temp_dir, wait_up_to};
 use farshore_bucket::address::Access;
 use farshore_bucket::environment::Environment;
 use farshore_bucket::versioned::{VersionedBucket, Versions};
+use jiff::Timestamp;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +40,7 @@ impl Site {
     }
 
     fn new(mocks: Vec<S3>, buckets: [(String, String); 2], period_s: u64, keys: String) -> Self {
-        let work = tempfile::tempdir().unwrap();
+        let work = temp_dir();
         fs::write(work.path().join("keys"), keys).unwrap();
         fs::create_dir(work.path().join("source")).unwrap();
         Site { work, mocks, buckets, period: Duration::from_secs(period_s), runtime: Runtime::new().unwrap() }
@@ -76,8 +77,15 @@ impl Site {
         fs::write(self.source().join(name), noise(name, len)).unwrap();
         up.wait_until_healthy();
         let output = up.run(&["backup", "source"]);
-        assert!(matches!(output.status.code(), Some(0 | 14)), "{output:?}");
+        assert!(output.status.success(), "{output:?}");
         up.wait_until_healthy();
+    }
+
+    /// Waits until only the locks hold that the nodes set or extend from now on.
+    pub fn outlive_present_locks(&self) {
+        let ends = self.mocks.iter().filter_map(|mock| mock.contents().locks.until.values().max().copied());
+        let end = ends.max().unwrap_or(Timestamp::now() + 3 * self.period);
+        wait_up_to(4 * self.period.as_secs(), "the locks end", || Timestamp::now() > end);
     }
 
     /// A command that reads both buckets directly.

@@ -62,7 +62,7 @@ fn documented_commands_are_understood() {
     files(&Path::new(ROOT).join("deploy"), &mut paths);
     // The format pages quote hash contexts that start with "farshore ".
     paths.retain(|path| !path.ends_with("format.md") && !path.parent().unwrap().ends_with("format"));
-    let (mut count, mut wrong) = (0, Vec::new());
+    let (mut count, mut wrong, mut parser) = (0, Vec::new(), crate::args::command());
     for path in paths {
         for command in commands(&std::fs::read_to_string(&path).unwrap()) {
             let words = words(&command);
@@ -71,8 +71,7 @@ fn documented_commands_are_understood() {
                 continue;
             }
             count += 1;
-            let parse_from =
-                crate::args::command().try_get_matches_from(std::iter::once("farshore".into()).chain(words));
+            let parse_from = parser.try_get_matches_from_mut(std::iter::once("farshore".into()).chain(words));
             // Other errors are expected: the docs use placeholders and omit required arguments.
             if let Err(error) = parse_from
                 && matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)

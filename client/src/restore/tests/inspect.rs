@@ -28,7 +28,7 @@ async fn listing_goes_down_only_if_asked() {
     assert_eq!(one, [b"/home/x/big".to_vec()]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_check_names_what_is_bad_and_where() {
     let (p, _) = plant(200_000).await;
     let (repo, deep) = (p.repository().await, check::Options { read: Subset::All });
