@@ -60,6 +60,8 @@ fn dump_and_mount_show_what_was_backed_up() {
     let id = json_line(&done, "summary")["snapshot_id"].as_str().unwrap().to_owned();
     dumps(&repo, &source, work.path());
     mounts(&repo, &source, work.path(), &id);
+    // A read-only directory would keep the large file from being removed.
+    good(Command::new("chmod").args(["-R", "u+w"]).arg(work.path()).output().unwrap());
 }
 
 fn dumps(repo: &Repo, source: &Path, work: &Path) {

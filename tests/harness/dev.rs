@@ -182,8 +182,11 @@ impl Drop for Dev {
             );
         }
         self.end_single();
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        // It waits for its nodes, which would otherwise write to the directory during its removal.
+        if let Ok(None) = self.process.try_wait() {
+            let _ = send_signal(self.process.id(), Signal::INT);
+            let _ = self.process.wait();
+        }
     }
 }
 

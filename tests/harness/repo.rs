@@ -1,6 +1,6 @@
 //! A repository on a development cluster, and commands against it.
 
-use super::{Dev, clean_command, poll, temp_dir, tree_differences};
+use super::{Dev, block_on, clean_command, poll, temp_dir, tree_differences};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -57,7 +57,7 @@ impl Repo {
     pub fn init(&self) {
         self.init_with("1 region", RepoConfig::default());
     }
-    /// Like [`Dev::init`], with another policy or format.
+    /// Like [`Repo::init`], with another policy or format.
     pub fn init_with(&self, survive: &str, config: RepoConfig) {
         let env = self.env();
         let create = async {
@@ -67,9 +67,7 @@ impl Repo {
                 .create_repository_as(name, survive.parse().unwrap(), password, KdfParams::CHEAPEST, config)
                 .await
         };
-        // Uses its own thread, because the caller may be inside a runtime.
-        let run = || tokio::runtime::Runtime::new().unwrap().block_on(create).map(drop);
-        std::thread::scope(|scope| scope.spawn(run).join()).unwrap().unwrap();
+        block_on(create).unwrap();
     }
     /// Runs a command against the cluster.
     pub fn run(&self, args: &[&str]) -> Output {

@@ -2,7 +2,7 @@
 //! they are in memory where that has the space and the features, unless `TMPDIR` is set.
 
 use rustix::fs::{StatVfsMountFlags, XattrFlags, fsetxattr, statvfs};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::{env, fs};
@@ -19,6 +19,8 @@ static ROOT: LazyLock<PathBuf> = LazyLock::new(|| {
     let root = base.join(format!("farshore-{user}"));
     fs::create_dir_all(&root).unwrap();
     assert_eq!(root.symlink_metadata().unwrap().uid(), user, "the owner of {root:?}");
+    // Root runs some commands as another user.
+    fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
     root
 });
 

@@ -1,6 +1,6 @@
 //! A running `farshore up`, and commands with none of this machine's cloud settings.
 
-use super::{farshore, reserve_ports, send_signal, temp_dir, tree_differences};
+use super::{block_on, farshore, reserve_ports, send_signal, temp_dir, tree_differences};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
 use farshore_client::format::RepoConfig;
@@ -97,7 +97,7 @@ impl Up {
             let (policy, config) = ("1 provider".parse().unwrap(), RepoConfig::default());
             client.create_repository_as("main", policy, "test", KdfParams::CHEAPEST, config).await
         };
-        tokio::runtime::Runtime::new().unwrap().block_on(create).unwrap();
+        block_on(create).unwrap();
     }
 
     pub fn pid(&self) -> u32 {

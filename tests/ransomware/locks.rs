@@ -4,7 +4,7 @@ use super::site::{Site, purge, wait_for_status};
 use crate::harness::proxy::Proxy;
 use crate::harness::s3::locks::Flaw;
 use crate::harness::up::{Up, bare, failed};
-use crate::harness::{noise, wait_for};
+use crate::harness::{noise, poll, wait_for};
 use farshore::cost::{REMOTE_TIMING, Store, Usage, estimate};
 use jiff::SignedDuration;
 use std::thread::sleep;
@@ -117,9 +117,11 @@ fn data_versions(site: &Site, at: usize) -> Vec<(String, String, u64)> {
 /// The buckets have no data, no old version and no marker.
 fn wait_until_garbage_is_gone(site: &Site) {
     for at in 0..2 {
-        let is_plain =
-            || site.versions(at).values().all(|all| matches!(&all[..], [only] if only.size.is_some()));
-        wait_for("the garbage is gone", || data_versions(site, at).is_empty() && is_plain());
+        poll(90, || {
+            let mut left = site.versions(at);
+            left.retain(|_, all| !matches!(&all[..], [only] if only.size.is_some_and(|size| size < DATA_SHARD_BYTES_MIN)));
+            left.is_empty().then_some(()).ok_or(format!("garbage stays in bucket {at}: {:?}", left.keys()))
+        });
     }
 }
 
