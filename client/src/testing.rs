@@ -53,6 +53,8 @@ impl Progress for Notices {
 pub struct MemoryCluster {
     nodes: Vec<NodeRecord>,
     state: Mutex<State>,
+    /// Commits of snapshots wait while a test holds this.
+    pub(crate) commit_gate: tokio::sync::Mutex<()>,
 }
 
 /// The cluster's state, which tests may inspect and corrupt.
@@ -104,14 +106,18 @@ impl MemoryCluster {
                 state: NodeState::Up,
             })
             .collect();
-        Arc::new(MemoryCluster { nodes, state: Mutex::default() })
+        Arc::new(MemoryCluster { nodes, state: Mutex::default(), commit_gate: Default::default() })
     }
 
     /// Returns a compromised node: a copy of the current state that neither receives nor replicates
     /// later changes.
     pub fn compromised(self: &Arc<Self>) -> Arc<Self> {
         let state = State { elsewhere: Some(self.clone()), ..self.state().clone() };
-        Arc::new(MemoryCluster { nodes: self.nodes.clone(), state: Mutex::new(state) })
+        Arc::new(MemoryCluster {
+            nodes: self.nodes.clone(),
+            state: Mutex::new(state),
+            commit_gate: Default::default(),
+        })
     }
 
     /// Locks the state. Do not hold the guard across an await.
@@ -273,6 +279,7 @@ impl CatalogueApi for MemoryCluster {
         mut snapshot: SnapshotRecord,
         replaces: Option<SnapshotId>,
     ) -> Result<SnapshotCommitted> {
+        drop(self.commit_gate.lock().await);
         let mut state = self.state();
         state.alive(session)?;
         let live = roaring::RoaringTreemap::deserialize_from(&snapshot.live[..]).unwrap();

@@ -119,7 +119,9 @@ fn wait_until_garbage_is_gone(site: &Site) {
     for at in 0..2 {
         poll(90, || {
             let mut left = site.versions(at);
-            left.retain(|_, all| !matches!(&all[..], [only] if only.size.is_some_and(|size| size < DATA_SHARD_BYTES_MIN)));
+            left.retain(|_, all| {
+                all.len() > 1 || all[0].size.is_none_or(|size| size >= DATA_SHARD_BYTES_MIN)
+            });
             left.is_empty().then_some(()).ok_or(format!("garbage stays in bucket {at}: {:?}", left.keys()))
         });
     }

@@ -14,6 +14,7 @@ use farshore_core::catalogue::{RepoChange, SnapshotKind, SnapshotLabel, Snapshot
 use farshore_core::host::random;
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::limits::CHECKPOINT_MS;
+use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -32,12 +33,32 @@ pub struct Checkpoints<'a> {
     options: &'a super::Options,
     /// This backup's checkpoints that may exist in the catalogue, newest last.
     own: Mutex<Vec<SnapshotId>>,
+    in_flight: tokio::sync::Mutex<()>,
 }
 
 impl<'a> Checkpoints<'a> {
     /// Starts with no checkpoint.
     pub fn new(ctx: &'a Context, session: SessionId, group: [u8; 16], options: &'a super::Options) -> Self {
-        Checkpoints { ctx, session, group, options, own: Mutex::default() }
+        Checkpoints { ctx, session, group, options, own: Mutex::default(), in_flight: Default::default() }
+    }
+
+    /// Writes checkpoints while `work` runs, and completes the last one. If it were cancelled, it could
+    /// be committed after the snapshot that replaces it, and would keep its data until it expires.
+    pub(super) async fn during<T>(
+        &self,
+        work: Pin<&mut impl Future<Output = Result<T>>>,
+        tracker: &ChunkTracker,
+        report: &Report,
+    ) -> Result<T> {
+        let work = async {
+            let done = work.await?;
+            drop(self.in_flight.lock().await);
+            Ok(done)
+        };
+        tokio::select! {
+            done = work => done,
+            () = self.run(tracker, report), if !self.options.dry_run => unreachable!("it never ends"),
+        }
     }
 
     /// Writes checkpoints until it is dropped.
@@ -78,7 +99,7 @@ impl<'a> Checkpoints<'a> {
 
     /// Commits one checkpoint.
     pub(super) async fn make(&self, tracker: &ChunkTracker) -> Result<()> {
-        let ctx = self.ctx;
+        let (ctx, _in_flight) = (self.ctx, self.in_flight.lock().await);
         let live = tracker.live_so_far().encode_for(ctx.catalogue.feature_level())?;
         let id = SnapshotId(random(&*ctx.host.entropy));
         let before = self.last();
@@ -103,7 +124,7 @@ impl<'a> Checkpoints<'a> {
             live,
         };
         ctx.catalogue.commit_snapshot(self.session, record, before).await?;
-        self.own().retain(|known| *known == id);
+        self.own().retain(|known| Some(*known) != before);
         tracing::debug!(checkpoint = %id.short(), "checkpoint made");
         Ok(())
     }

@@ -372,10 +372,7 @@ impl<'a> Run<'a> {
             let base = if base.is_some() { base.clone() } else { self.newest(group, None).await };
             Box::pin(self.save_disks(disks, base.as_ref(), &tracker, list.as_mut())).await
         };
-        let root = tokio::select! {
-            root = flow => root?,
-            () = checkpoints.run(&tracker, &self.report), if !self.options.dry_run => unreachable!("checkpoints are made until the flow ends"),
-        };
+        let root = checkpoints.during(std::pin::pin!(flow), &tracker, &self.report).await?;
         // Files vanish all the time. If a requested path vanished with them, report it: the
         // snapshot is incomplete.
         for path in self.report.take_shrunk_paths() {

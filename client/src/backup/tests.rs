@@ -687,6 +687,41 @@ async fn a_long_run_makes_checkpoints_and_its_snapshot_replaces_the_last() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_checkpoint_is_in_flight_when_the_snapshot_is_committed() {
+    let bench = bench();
+    let (ctx, session) = (&bench.ctx, SessionId([9; 16]));
+    ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
+    let options = bench.options(SnapshotKind::Full, &["/src"]);
+    let (tracker, report) = (ChunkTracker::default(), Report::new(ctx.progress.clone(), &options));
+    report.stored(1, 1, false);
+    let (checkpoints, gate) =
+        (Checkpoints::new(ctx, session, [0; 16], &options), bench.cluster.commit_gate.lock().await);
+    let work = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        drop(gate);
+        Ok(())
+    };
+    checkpoints.during(std::pin::pin!(work), &tracker, &report).await.unwrap();
+    assert_eq!(bench.cluster.state().partial_commits, 1);
+}
+
+#[tokio::test]
+async fn a_checkpoint_whose_successor_failed_is_removed() {
+    let bench = bench();
+    let (ctx, session) = (&bench.ctx, SessionId([9; 16]));
+    ctx.catalogue.open_session(session, ctx.repo.id, 0).await.unwrap();
+    let options = bench.options(SnapshotKind::Full, &["/src"]);
+    let (good, refused) = (ChunkTracker::default(), ChunkTracker::default());
+    refused.present(ChunkId([1; 32]), Ordinal(7));
+    let checkpoints = Checkpoints::new(ctx, session, [0; 16], &options);
+    checkpoints.make(&good).await.unwrap();
+    checkpoints.make(&refused).await.unwrap_err();
+    checkpoints.make(&good).await.unwrap();
+    checkpoints.give_up().await;
+    assert!(bench.cluster.state().snapshots.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_checkpoint_is_not_made_again_at_once() {
     let bench = bench();
     let (ctx, session) = (&bench.ctx, SessionId([9; 16]));
