@@ -25,7 +25,7 @@ pub struct Site {
     pub agent: Agent,
     files: Tree,
     rng: Rng,
-    saved: Vec<Arc<Promise>>,
+    pub(crate) saved: Vec<Arc<Promise>>,
 }
 
 impl Site {

@@ -8,6 +8,7 @@ mod outages_test;
 mod process;
 mod repair_test;
 mod short_runs_test;
+mod sweep_test;
 
 use crate::agent::{Agent, PASSPHRASE, Promise};
 use crate::clock::now_secs;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause after a pass that kept copies is this multiple of its duration.
+/// The pause after a pass that kept copies is this multiple of its scan time.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 
 /// Reclaimable copies are kept for this many grace periods. Repair starts at once; copies that it
@@ -36,7 +36,8 @@ pub struct Sweeper {
     ctx: Arc<NodeContext>,
     /// Cursor of the current pass.
     after: Option<ShardId>,
-    began: Instant,
+    /// The time that this pass has spent scanning. Waits for other nodes or the store do not count.
+    scanned: Duration,
     /// Reclaimable copies kept in this pass.
     kept: usize,
     /// Copies kept in this pass because they have no verified replacement.
@@ -51,17 +52,16 @@ pub struct Sweeper {
 
 impl Sweeper {
     pub(crate) fn from_parts(ctx: Arc<NodeContext>) -> Self {
-        let (began, renew_every) = (Instant::now(), MARKER_RENEW_EVERY);
         Sweeper {
             ctx,
             after: None,
-            began,
+            scanned: Duration::ZERO,
             kept: 0,
             spared: 0,
             verifier: ReplacementVerifier::default(),
             keeping: None,
             marker_renewed: None,
-            renew_every,
+            renew_every: MARKER_RENEW_EVERY,
         }
     }
 
@@ -83,11 +83,11 @@ impl Sweeper {
     fn end_pass(&mut self) -> Pace {
         self.after = None;
         let (kept, spared) = (std::mem::take(&mut self.kept), std::mem::take(&mut self.spared));
-        self.keeping = (kept > 0).then(|| self.keeping.unwrap_or(self.began));
+        self.keeping = (kept > 0).then(|| self.keeping.unwrap_or_else(Instant::now));
         if kept + spared == 0 {
             return Pace::Idle;
         }
-        Pace::Throttled((self.began.elapsed() * SCAN_PAUSE_FACTOR).max(self.ctx.timing.maintain_every))
+        Pace::Throttled((self.scanned * SCAN_PAUSE_FACTOR).max(self.ctx.timing.maintain_every))
     }
 }
 
@@ -114,8 +114,9 @@ impl Worker for Sweeper {
             return Ok(Pace::Idle);
         }
         if self.after.is_none() {
-            self.began = Instant::now();
+            self.scanned = Duration::ZERO;
         }
+        let began = Instant::now();
         // Read the local replica first. Ask the leader to confirm only if there is something to
         // delete.
         let view = ctx.view()?;
@@ -137,11 +138,9 @@ impl Worker for Sweeper {
         }
         drop(view);
         self.after = page.next;
-        let verifying = Instant::now();
+        self.scanned += began.elapsed();
         let answers = |node| classifier.reachable.contains_key(&node);
         let verified = self.verifier.verify(&ctx, &replaced, &answers).await;
-        // Waiting for other nodes must not lengthen the pause after the pass.
-        self.began += verifying.elapsed();
         seen.extend(verified.keys().map(|shard| Condemned { node: ctx.own.id, shard: *shard }));
         if seen.is_empty() {
             return Ok(if self.after.is_some() { Pace::Busy } else { self.end_pass() });
