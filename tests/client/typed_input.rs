@@ -1,5 +1,6 @@
 //! Files as editors save them, and values as people type them.
 
+use crate::harness::block_on;
 use crate::harness::scratch::{Ran, Scratch};
 use farshore_client::Client;
 use farshore_client::crypto::KdfParams;
@@ -61,7 +62,7 @@ fn a_passphrase_that_an_earlier_release_took_literally(s: &Scratch) {
         let (policy, config) = ("1 region".parse().unwrap(), RepoConfig::default());
         client.create_repository_as("old", policy, "\u{feff}hunter2 ", KdfParams::CHEAPEST, config).await
     };
-    tokio::runtime::Runtime::new().unwrap().block_on(create).unwrap();
+    block_on(create).unwrap();
     s.ok("-r old snapshots --password-file passphrase");
 }
 

@@ -132,9 +132,17 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     cluster(&dev, &both, "migration");
     let beside = work.begin(&dev, 3_000_000);
     work.end(beside);
-    // Garbage is collected only once a minute, so speed it up.
-    dev.ok(&["prune"]);
-    let done = cluster(&dev, &["migrate", "--from", from, "--wait", "2m"], "migration");
+    // Re-encoding takes several rounds of garbage collection, which are a minute apart. One `prune` is not
+    // enough, because it leaves the packs that it cannot copy at that moment.
+    let done = std::thread::scope(|scope| {
+        let waiting =
+            scope.spawn(|| cluster(&dev, &["migrate", "--from", from, "--wait", "2m"], "migration"));
+        harness::wait_up_to(150, "the migration ends", || {
+            dev.ok(&["prune"]);
+            waiting.is_finished()
+        });
+        waiting.join().unwrap()
+    });
     assert_eq!(done["state"], "done");
     dev.ok(&["cluster", "status", "--wait", "1m"]);
     assert!(all_in(&dev.status(), from, "retired"));

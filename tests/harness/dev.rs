@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Deref;
 use std::path::Path;
-use std::process::Child;
+use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
 /// A running `farshore dev`.
@@ -156,10 +156,21 @@ impl Dev {
     }
     /// Stops the cluster as Ctrl-C does, and expects a clean exit.
     pub fn stop(mut self) {
-        self.end_single();
-        let _ = send_signal(self.process.id(), Signal::INT);
-        let status = self.process.wait().unwrap();
+        let status = self.interrupt();
         assert!(status.success(), "dev ended with {status}");
+    }
+    /// Ends every process, by force if `dev` takes over two minutes.
+    fn interrupt(&mut self) -> ExitStatus {
+        self.end_single();
+        if let Ok(None) = self.process.try_wait() {
+            let _ = send_signal(self.process.id(), Signal::INT);
+        }
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        let _ = self.process.kill();
+        self.process.wait().unwrap()
     }
 }
 
@@ -181,12 +192,8 @@ impl Drop for Dev {
                 log.lines().rev().take(10).collect::<Vec<_>>()
             );
         }
-        self.end_single();
-        // It waits for its nodes, which would otherwise write to the directory during its removal.
-        if let Ok(None) = self.process.try_wait() {
-            let _ = send_signal(self.process.id(), Signal::INT);
-            let _ = self.process.wait();
-        }
+        // Nodes that still ran would write to the directory during its removal.
+        self.interrupt();
     }
 }
 

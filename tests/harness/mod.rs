@@ -180,7 +180,7 @@ pub fn cheapen_key(profile: &Path, repository: &str, passphrase: &str) {
 }
 
 /// Uses a thread of its own, because the caller may be inside a runtime.
-fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> T {
+pub fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> T {
     let run = || tokio::runtime::Runtime::new().unwrap().block_on(work);
     std::thread::scope(|scope| scope.spawn(run).join()).unwrap()
 }

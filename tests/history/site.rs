@@ -1,7 +1,7 @@
 //! `up` over three directories, with a source and a view of the stores that does not use the catalogue.
 
 use crate::harness::up::{Up, passed};
-use crate::harness::{json_line, temp_dir};
+use crate::harness::{block_on, json_line, temp_dir};
 use farshore_client::crypto::{RepoKeys, open_slots};
 use farshore_client::format::unseal;
 use farshore_client::keyring::epochs_of;
@@ -127,7 +127,7 @@ impl Site {
             drop(client.with_catalogue(|inner| api.insert(inner).clone()));
             api.unwrap().get_repository(&"main".parse().unwrap()).await
         };
-        let record = tokio::runtime::Runtime::new().unwrap().block_on(load).unwrap();
+        let record = block_on(load).unwrap();
         let unlocked = open_slots(record.id, &record.key_slots, &Secret::passphrase("test")).ok().unwrap();
         RepoKeys::of(record.id, &epochs_of(&record, &unlocked).unwrap())
     }
