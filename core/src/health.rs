@@ -140,9 +140,15 @@ impl NodeHealth {
 
     /// How far the node is deprioritised for reads.
     pub fn read_penalty(&self, node: NodeId) -> ReadPenalty {
+        let is_reported = self.nodes().get(&node).is_some_and(|s| !has_expired(s.reported_slow_until));
+        self.observed_penalty(node).max(if is_reported { ReadPenalty::Slow } else { ReadPenalty::None })
+    }
+
+    /// Like [`Self::read_penalty`], but without the cluster's reports.
+    pub(crate) fn observed_penalty(&self, node: NodeId) -> ReadPenalty {
         match self.nodes().get(&node) {
             Some(s) if !has_expired(s.unreachable_until) => ReadPenalty::Unreachable,
-            Some(s) if !has_expired(s.slow_until) || !has_expired(s.reported_slow_until) => ReadPenalty::Slow,
+            Some(s) if !has_expired(s.slow_until) => ReadPenalty::Slow,
             _ => ReadPenalty::None,
         }
     }

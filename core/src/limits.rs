@@ -266,6 +266,11 @@ pub const PUT_RETRY_MS: u64 = 200;
 /// A shard read that takes longer than this plus its transfer time is hedged by decoding from other
 /// shards.
 pub const HEDGE_MS: u64 = 500;
+/// Added to the hedge delay of a read whose hedge would cost money.
+pub(crate) const HEDGE_PAID_MS: u64 = 10_000;
+/// The least difference between read costs, in millionths per GiB, that is money. Smaller ones only
+/// rank free sources.
+pub(crate) const PRICE_STEP_MICROS: u64 = 1_000;
 /// Round trips added to the hedge delay. A new connection and TCP slow start take several.
 pub const HEDGE_ROUND_TRIPS: u32 = 3;
 /// A call that locates chunks is also sent to a second node after this long. A cut connection takes

@@ -44,18 +44,13 @@ fn restores_read_the_cheapest_stores_and_only_data_gets_the_class() {
     drop(contents);
 
     for has_cluster in [true, false] {
-        let restore = |_| {
-            (paid.contents().bytes_sent, free.contents().bytes_sent) = (0, 0);
-            assert_restores(
-                &mut if has_cluster { up.command() } else { from_stores(work, &stores) },
-                &source,
-            );
-            let shares = [&paid, &free].map(|server| server.contents().bytes_sent as f64 / len as f64);
-            println!("with a cluster: {has_cluster}; shares from the paid and the free bucket: {shares:.3?}");
-            shares
-        };
-        // On a busy machine a slow read is hedged, which costs a further shard.
-        assert!((0..5).map(restore).any(|[paid, free]| paid < 0.02 && paid + free <= 0.55));
+        (paid.contents().bytes_sent, free.contents().bytes_sent) = (0, 0);
+        assert_restores(&mut if has_cluster { up.command() } else { from_stores(work, &stores) }, &source);
+        let [paid, free] = [&paid, &free].map(|server| server.contents().bytes_sent as f64 / len as f64);
+        assert!(
+            paid < 0.02 && paid + free <= 0.55,
+            "paid {paid}, free {free}, with a cluster: {has_cluster}"
+        );
     }
 }
 

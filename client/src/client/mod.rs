@@ -155,7 +155,7 @@ impl Client {
         ))
     }
 
-    /// Like [`Client::preferring_cheap_stores`], with a price for each node in any unit.
+    /// Like [`Client::preferring_cheap_stores`], with a price for each node in millionths per GiB.
     #[must_use]
     pub fn with_read_prices(&self, prices: BTreeMap<NodeId, u64>) -> Client {
         Client(Arc::new(Parts { costs: Arc::new(self.0.costs.priced(prices)), ..self.0.as_ref().clone() }))

@@ -26,7 +26,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 pub use sums::{BuildOrder, Built, RegionSum, plan_sums};
 
-/// The cost of reading from a node, in any unit. Cheaper nodes are tried first.
+/// The cost of reading from a node, as a small rank or in millionths of the currency unit per GiB.
+/// Cheaper nodes are tried first.
 pub type Prefer<'a> = &'a (dyn Fn(NodeId) -> u64 + Send + Sync);
 
 /// A byte range of a pack, before padding and coding.

@@ -11,7 +11,8 @@ use crate::erasure::Codec;
 use crate::health::{NodeHealth, ReadPenalty};
 use crate::id::{NodeId, RepoId};
 use crate::limits::{
-    HEDGE_MS, HEDGE_QUEUED_BYTES, SALVAGE_READS_IN_FLIGHT, SHARD_BLOCK_BYTES, SHARD_RANGES_MAX,
+    HEDGE_MS, HEDGE_PAID_MS, HEDGE_QUEUED_BYTES, PRICE_STEP_MICROS, SALVAGE_READS_IN_FLIGHT,
+    SHARD_BLOCK_BYTES, SHARD_RANGES_MAX,
 };
 use crate::peer::{ShardError, ShardIo};
 use crate::shard::{ShardRange, block_span};
@@ -41,6 +42,9 @@ struct Source {
     /// Read only for decoding, or when too few other shards remain. Its node failed recently, or
     /// cheaper shards suffice.
     fallback: bool,
+    /// The shard that would replace this one has a higher price. A busy moment must not run up a bill,
+    /// so the reader ignores reports that the node is slow, and hedges late.
+    saves_money: bool,
     /// The shard failed or has no holder.
     dead: bool,
     /// The shard may have good blocks, and has not been read block by block yet.
@@ -90,11 +94,19 @@ impl<'a> Pool<'a> {
         prefer: Prefer<'_>,
         health: &'a NodeHealth,
     ) -> Self {
+        let mut prices: Vec<u64> = stripe.shards.iter().filter_map(|shard| shard.node).map(prefer).collect();
+        prices.sort_unstable();
+        let spare_price = prices.get(stripe.scheme.k()).copied().unwrap_or(0);
         let source = |(index, node): (usize, Option<NodeId>)| {
-            let penalty = node.map_or(ReadPenalty::None, |node| health.read_penalty(node));
+            let price = node.map_or(u64::MAX, prefer);
+            let saves_money = spare_price.saturating_sub(price) >= PRICE_STEP_MICROS;
+            let penalty_of =
+                if saves_money { NodeHealth::observed_penalty } else { NodeHealth::read_penalty };
+            let penalty = node.map_or(ReadPenalty::None, |node| penalty_of(health, node));
             Source {
                 node,
-                cost: (penalty, node.map_or(u64::MAX, prefer), index as u8),
+                cost: (penalty, price, index as u8),
+                saves_money,
                 fallback: penalty > ReadPenalty::None,
                 dead: node.is_none(),
                 salvageable: false,
@@ -274,6 +286,7 @@ impl<'a> Pool<'a> {
         let (Some(node), Some(shard)) = (source.node, self.stripe.shard(self.repo, index)) else { return };
         let lacking = subtract(&source.got.lacking(ranges), &source.asked);
         source.asked = merge(source.asked.iter().chain(&lacking).copied().collect());
+        let extra_delay = Duration::from_millis(if source.saves_money { HEDGE_PAID_MS } else { 0 });
         for ranges in lacking.chunks(SHARD_RANGES_MAX).map(<[ShardRange]>::to_vec) {
             let read_no = self.reads_made;
             self.reads_made += 1;
@@ -293,7 +306,7 @@ impl<'a> Pool<'a> {
                 // The estimates may change while waiting.
                 loop {
                     let (due, silent) = hedge_time(health, began, hedge_bytes, io.last_heard(node));
-                    let Some(left) = due.checked_duration_since(Instant::now()) else {
+                    let Some(left) = (due + extra_delay).checked_duration_since(Instant::now()) else {
                         return Event::Slow { index, read_no, silent };
                     };
                     tokio::time::sleep(left.clamp(STEP_MIN, Duration::from_millis(HEDGE_MS))).await;

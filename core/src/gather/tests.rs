@@ -203,6 +203,20 @@ async fn a_slow_link_causes_no_hedging() {
     assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_paid_store_replaces_a_stalled_free_one_but_not_a_busy_one() {
+    for (is_reported, delay, paid_reads) in [(true, 0, 0), (false, 5, 0), (false, 60, 1)] {
+        let s = setup(10_000);
+        s.health.set_reported_slow(is_reported.then_some(holder(2)));
+        s.io.set(holder(2), Fault::Slow(Duration::from_secs(delay)));
+        let price = |node| if node <= holder(1) { 90_000 } else { 1 };
+        let whole = [PackRange { offset: 0, len: 10_000 }];
+        let read = gather_ranges(&s.io, &s.stripe, REPO, 10_000, &whole, &price, &s.health).await;
+        assert_eq!(read.unwrap().bytes[0], s.pack);
+        assert_eq!(s.io.calls(holder(0)) + s.io.calls(holder(1)), paid_reads, "{is_reported}, {delay} s");
+    }
+}
+
 /// The hedge delay of a large read is many seconds, during which the link would be idle.
 #[tokio::test(start_paused = true)]
 async fn a_silent_node_is_hedged_early_and_then_avoided() {
