@@ -153,14 +153,20 @@ impl Dev {
                 let _ = child.wait();
             }
         }
+        // `dev` ends with its last node, and its port reservations with it.
+        if self.pids.is_empty() {
+            let _ = self.process.kill();
+            let _ = self.process.wait();
+            reserve_ports(&self.dir);
+        }
     }
     /// Stops the cluster as Ctrl-C does, and expects a clean exit.
     pub fn stop(mut self) {
-        let status = self.interrupt();
+        let status = self.interrupt().unwrap();
         assert!(status.success(), "dev ended with {status}");
     }
     /// Ends every process, by force if `dev` takes over two minutes.
-    fn interrupt(&mut self) -> ExitStatus {
+    fn interrupt(&mut self) -> std::io::Result<ExitStatus> {
         self.end_single();
         if let Ok(None) = self.process.try_wait() {
             let _ = send_signal(self.process.id(), Signal::INT);
@@ -170,7 +176,9 @@ impl Dev {
             std::thread::sleep(Duration::from_millis(20));
         }
         let _ = self.process.kill();
-        self.process.wait().unwrap()
+        let status = self.process.wait();
+        reserve_ports(&self.dir);
+        status
     }
 }
 
@@ -193,7 +201,7 @@ impl Drop for Dev {
             );
         }
         // Nodes that still ran would write to the directory during its removal.
-        self.interrupt();
+        let _ = self.interrupt();
     }
 }
 

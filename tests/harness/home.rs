@@ -80,7 +80,9 @@ impl Home {
     }
 
     pub fn run(&self, args: &[&str]) -> Output {
-        self.command().args(args).output().unwrap()
+        let output = self.command().args(args).output().unwrap();
+        reserve_ports(&self.cluster());
+        output
     }
 
     #[track_caller]

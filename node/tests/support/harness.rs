@@ -2,13 +2,16 @@
 //! TCP and TLS on loopback.
 #![expect(clippy::disallowed_methods, reason = "a test owns its tasks and inspects files")]
 
+#[path = "../../src/test_ports.rs"]
+mod test_ports;
+
 use super::slow::Delay;
 use bytes::Bytes;
 use farshore_core::catalogue::{ChunkSpan, PackCommit, PackKind, PackRecord, RepoRecord, ShardRecord};
 use farshore_core::erasure::{Codec, Scheme};
 use farshore_core::host::real::{OsEntropy, Processors, SystemClock, TcpNet};
 use farshore_core::host::task::Scope;
-use farshore_core::host::{Entropy, Host, WallClock};
+use farshore_core::host::{Host, WallClock};
 use farshore_core::id::{ChunkId, ClusterId, NodeId, PackId, RepoId, SessionId, ShardId};
 use farshore_core::peer::{ShardIo, ShardPut};
 use farshore_core::policy::Policy;
@@ -248,13 +251,11 @@ fn validity() -> Validity {
     Validity::ten_years(SystemClock.now_ms())
 }
 
+/// An address that stays reserved until the tests end.
 fn free_addr() -> String {
-    // Stay below the ephemeral ports, or an outgoing connection could take the port of a stopped
-    // node.
-    let random_port = || 12_000 + OsEntropy.below(20_000) as u16;
-    let free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).ok();
-    let listener = (0..200).find_map(|_| free(random_port())).unwrap();
-    listener.local_addr().unwrap().to_string()
+    let (addr, reservation) = test_ports::reserve_port();
+    std::mem::forget(reservation);
+    addr
 }
 
 fn host(dir: &Path, delay: &Delay) -> Host {
