@@ -132,8 +132,7 @@ fn a_region_moves_while_it_is_in_use_and_cold_writes_wait() {
     cluster(&dev, &both, "migration");
     let beside = work.begin(&dev, 3_000_000);
     work.end(beside);
-    // Re-encoding takes several rounds of garbage collection, which are a minute apart. One `prune` is not
-    // enough, because it leaves the packs that it cannot copy at that moment.
+    // Re-encoding can take several rounds of garbage collection, which are a minute apart.
     let done = std::thread::scope(|scope| {
         let waiting =
             scope.spawn(|| cluster(&dev, &["migrate", "--from", from, "--wait", "2m"], "migration"));

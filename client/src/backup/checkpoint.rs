@@ -33,6 +33,7 @@ pub struct Checkpoints<'a> {
     options: &'a super::Options,
     /// This backup's checkpoints that may exist in the catalogue, newest last.
     own: Mutex<Vec<SnapshotId>>,
+    /// Held while a checkpoint is being committed.
     in_flight: tokio::sync::Mutex<()>,
 }
 
