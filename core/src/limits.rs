@@ -580,6 +580,13 @@ pub const EXPORT_HEADROOM_BYTES: u64 = 64 << 20;
 /// the background.
 pub const STATUS_PACKS_AT_ONCE_MAX: u64 = 10_000;
 
+/// A node whose store has not answered within this time starts without it.
+pub const STORE_START_MS: u64 = 3_000;
+/// Shortest pause before a node looks for its store again.
+pub const ATTACH_PAUSE_MIN_MS: u64 = 500;
+/// Longest such pause for a bucket, whose requests cost money.
+pub const ATTACH_PAUSE_MAX_MS: u64 = 15_000;
+
 /// A leader that cannot confirm itself within this time answers a status as unconfirmed.
 pub const STATUS_CONFIRM_MS: u64 = 2_000;
 /// How long a node that is up may take to look for its shards of one page of a snapshot's packs.

@@ -16,6 +16,8 @@ pub mod listen;
 
 pub mod bootstrap;
 
+mod attach;
+
 mod history;
 
 pub mod rpc;

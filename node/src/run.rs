@@ -1,11 +1,12 @@
 //! Starts and stops a node. Read [`Node::start`] first: each step relies on the earlier ones, and
 //! [`Node::stop`] undoes them in reverse order.
 
+use crate::attach;
 use crate::bootstrap;
 use crate::catalogue::{Catalogue, CatalogueError, View};
 use crate::catalogue_rebuild;
 use crate::config::{Config, Options};
-use crate::history::{self, HistoryChecker};
+use crate::history::HistoryChecker;
 use crate::identity::{Identity, IdentityError};
 use crate::listen::{Listening, listen};
 use crate::maintain::Shared;
@@ -26,14 +27,15 @@ use crate::raft::{Consensus, RaftStoreError};
 use crate::raft::{damage, force_new_cluster};
 use crate::replica_reset::{self, ResetError};
 use crate::rpc;
-use crate::store::{ReconcileReport, ShardStore, StoreError, StoreOptions, is_ahead};
+use crate::store::attachment::Attachment;
+use crate::store::{ShardStore, StoreError};
 use crate::worker::{Pacer, WorkerStatus, Workers};
 use farshore_bucket::versioned::VersionedBucket;
 use farshore_core::health::NodeHealth;
 use farshore_core::host::task::Owned;
 use farshore_core::host::{Host, Kv, KvError, KvRole, WallClock};
 use farshore_core::id::NodeId;
-use farshore_core::limits::{DISK_RESERVE_BYTES, WORKER_STOP_MS};
+use farshore_core::limits::WORKER_STOP_MS;
 use farshore_core::peer::SumIo;
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::peers::Peers;
@@ -133,6 +135,7 @@ pub struct Node {
     listening: Listening,
     tls: Arc<Tls>,
     _bootstrap: Option<Owned>,
+    attaching: Option<Owned>,
 }
 
 impl Node {
@@ -214,14 +217,11 @@ impl Node {
             return Err(StartError::Retired);
         }
 
-        let space = StoreOptions { capacity: config.capacity, reserve: DISK_RESERVE_BYTES };
-        let (store, audit) = open_store(&host, &config, space).await?;
-        history::check_at_start(&store, &catalogue.view()?, id)
-            .map_err(|why| StoreError::Io(io::Error::other(why.0)))?;
+        let (store, audit) = attach::open_store(&host, &config, catalogue.applied() > 0).await?;
         let reports = Arc::new(Reports::default());
-        audit.missing.iter().chain(&audit.bad).for_each(|shard| reports.suspect(*shard));
-        tracing::info!(?audit, "shards audited");
-
+        if store.is_attached() {
+            attach::report_findings(&store, &catalogue.view()?, id, &audit, &reports)?;
+        }
         refuse_without_replica(&host, &state, &catalogue, audit.shards).await?;
 
         let listener = host.net.listen(&config.listen).await;
@@ -290,7 +290,15 @@ impl Node {
         shared.start_workers_with(&mut workers, options);
         workers.start(HistoryChecker::new(shared.context()));
         tracing::info!("workers started");
-        Ok(Node { shared, addr, workers, listening, tls, _bootstrap: bootstrap })
+        let attaching = (!shared.store.is_attached())
+            .then(|| Owned::spawn(attach::attach_later(shared.context(), shared.reports.clone())));
+        Ok(Node { shared, addr, workers, listening, tls, _bootstrap: bootstrap, attaching })
+    }
+
+    /// Returns once the node has its store, which may have been away at the start. Cancel-safe.
+    pub async fn store_attached(&self) {
+        // The store owns the sender.
+        let _ = self.shared.store.attachment.subscribe().wait_for(|now| *now == Attachment::Attached).await;
     }
 
     /// Starts to maintain the locks in the node's bucket, if it has the `lock` option.
@@ -304,6 +312,7 @@ impl Node {
     /// Has the catalogue exported, in case the whole cluster stops. Then stops the workers, the
     /// listener and consensus.
     pub async fn stop(self) {
+        drop(self.attaching);
         flush_before_stop(self.shared.context()).await;
         self.workers.stop(Duration::from_millis(WORKER_STOP_MS)).await;
         tracing::info!("workers stopped");
@@ -399,22 +408,6 @@ async fn open_state(host: &Host) -> Result<Arc<dyn Kv>, KvError> {
             opened => return opened,
         }
     }
-}
-
-/// Opens the shard store, and notes in the data directory if the store is ahead of it.
-async fn open_store(
-    host: &Host,
-    config: &Config,
-    space: StoreOptions,
-) -> Result<(Arc<ShardStore>, ReconcileReport), StoreError> {
-    let disk = host.disk.as_ref();
-    disk.remove(history::OUTDATED_FILE).await?;
-    let opened = ShardStore::open(host, config.cluster, space).await;
-    if matches!(opened, Err(StoreError::Strange)) && is_ahead(disk).await? {
-        history::note_outdated(disk, &format!("a later copy of node {} has used its bucket", config.name))
-            .await;
-    }
-    opened
 }
 
 /// Returns the node id in the certificate, after checking that it belongs to this cluster.

@@ -64,7 +64,10 @@ pub(super) fn run(status: &ClusterStatus, details: &StatusDetails, machine: &Mac
     findings.extend(check_margin(status));
     for node in &status.nodes {
         let of_node = [
-            check_store(details, node).or_else(|| check_reachable(status, node)),
+            check_store(details, node),
+            check_reachable(status, node).filter(|found| {
+                found.code == Code::NodeLost || !details.store_errors.contains_key(&node.node.id)
+            }),
             check_observed(status, details, node),
             check_missing(details, node),
             check_listing(details, node),

@@ -44,6 +44,15 @@ impl Report {
         self.stores().iter().any(StoreStatus::is_down)
     }
 
+    /// Whether the counts of packs still include the shards of a store that is down.
+    pub(super) fn has_uncounted_outage(&self) -> bool {
+        let is_counted = |node: &&NodeStatus| node.node.state.answers() && self.store_error(node).is_none();
+        let is_scan_old = self.status().promised_fatal.is_none();
+        self.stores()
+            .iter()
+            .any(|store| store.is_down() && (is_scan_old || store.nodes.iter().any(is_counted)))
+    }
+
     /// `2 of 3 stores work`, if the report is about stores.
     pub(crate) fn stores_working(&self) -> Option<String> {
         let stores = Some(self.stores()).filter(|stores| !stores.is_empty())?;

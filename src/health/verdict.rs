@@ -26,6 +26,8 @@ impl Report {
             (Severity::Warn, "Your data may be at risk: shards are missing from a store.".into())
         } else if status.packs == 0 {
             (Severity::Warn, "Nothing is backed up yet.".into())
+        } else if self.has_uncounted_outage() {
+            (Severity::Warn, "Your data may be at risk: a store does not work.".into())
         } else if status.endangered > 0 {
             (
                 Severity::Warn,

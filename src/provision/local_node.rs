@@ -5,8 +5,7 @@ use crate::exit::Exit;
 use crate::provision::setup::{BOOTSTRAP, InitialVoter};
 use farshore_bucket::environment::Environment;
 use farshore_bucket::remote::Remote;
-use farshore_bucket::versioned::VersionedBucket;
-use farshore_core::host::{Host, WallClock, real};
+use farshore_core::host::{Disk, Host, WallClock, real};
 use farshore_node::config::{Config, Options, Seed, parse_store};
 use farshore_node::disk::RealDisk;
 use farshore_node::disk::bucket::BucketDisk;
@@ -27,17 +26,33 @@ pub struct Prepared {
     pub credentials: Credentials,
     /// Path of `bootstrap.json`, which exists only on the node that bootstraps the cluster.
     pub bootstrap_file: PathBuf,
-    /// The versions and locks of the node's bucket, if that is in S3.
-    pub versioned: Option<Arc<VersionedBucket>>,
 }
 
 /// Loads the node's configuration and credentials, and opens its storage.
 pub async fn prepare(path: &Path) -> Result<Prepared, Exit> {
-    prepare_with(path, &Environment::of_process()).await
+    let mut prepared = prepare_local(path)?;
+    if let Some(bucket) = open_store(path, &Environment::of_process()).await? {
+        let bucket = bucket.claimed_by(prepared.owner()?).await.map_err(Exit::failure)?;
+        prepared.mount(Arc::new(bucket));
+    }
+    Ok(prepared)
 }
 
-/// Like [`prepare`], with the variables for the node's store.
-pub(crate) async fn prepare_with(path: &Path, env: &Environment) -> Result<Prepared, Exit> {
+impl Prepared {
+    /// The name under which the node claims its bucket.
+    pub(crate) fn owner(&self) -> Result<String, Exit> {
+        let owner = farshore_node::run::owner(&self.config, &self.credentials, self.host.clock.clone());
+        Ok(owner.map_err(Exit::failure)?.to_string())
+    }
+
+    /// Puts the node's shards in a bucket.
+    pub(crate) fn mount(&mut self, bucket: Arc<dyn Disk>) {
+        self.host.disk = Arc::new(Mount::new(self.host.disk.clone(), bucket, SHARDS_DIR, TEMP_DIR));
+    }
+}
+
+/// Like [`prepare`], without the node's bucket.
+pub(crate) fn prepare_local(path: &Path) -> Result<Prepared, Exit> {
     let mut config = read_config(path)?;
     let beside = path.parent().unwrap_or(Path::new("."));
     let bootstrap_file = beside.join(BOOTSTRAP);
@@ -45,15 +60,7 @@ pub(crate) async fn prepare_with(path: &Path, env: &Environment) -> Result<Prepa
         config.bootstrap = Some(read_initial_voters(&bootstrap_file)?);
     }
     let credentials = credentials(path, &config)?;
-    let (mut host, mut versioned) = (host(&config)?, None);
-    if let Some(bucket) = open_store(path, env).await? {
-        let owner = farshore_node::run::owner(&config, &credentials, host.clock.clone());
-        let bucket = bucket.claimed_by(owner.map_err(Exit::failure)?.to_string());
-        let bucket = Arc::new(bucket.await.map_err(Exit::failure)?);
-        versioned = bucket.versioned();
-        host.disk = Arc::new(Mount::new(host.disk, bucket, SHARDS_DIR, TEMP_DIR));
-    }
-    Ok(Prepared { host, config, credentials, bootstrap_file, versioned })
+    Ok(Prepared { host: host(&config)?, config, credentials, bootstrap_file })
 }
 
 /// Reads and parses a `node.toml`.

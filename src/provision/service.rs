@@ -1,16 +1,22 @@
 //! Runs a node from its `node.toml`, in a process of its own or beside others.
 
-use super::local_node::{Prepared, credentials, prepare_with, read_config, read_options};
+use super::local_node::{Prepared, credentials, prepare_local, read_config, read_options, read_store};
 use super::object_lock;
 use crate::exit::Exit;
 use farshore_bucket::environment::Environment;
-use farshore_core::host::Net;
+use farshore_bucket::remote::Remote;
+use farshore_bucket::versioned::VersionedBucket;
+use farshore_core::host::{Disk, Net};
 use farshore_node::cohort::Cohort;
+use farshore_node::config::Config;
+use farshore_node::disk::bucket::BucketDisk;
+use farshore_node::disk::lazy::LazyDisk;
 use farshore_node::{Node, StartError};
 use farshore_proto::tls::Credentials;
 use futures_util::future::BoxFuture;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::signal::unix::Signal;
 
 /// How often the certificate files are reloaded. SIGHUP reloads them at once.
@@ -34,6 +40,29 @@ struct Started {
     http: Option<String>,
     credentials: Credentials,
     bootstrap_file: PathBuf,
+    bucket: Option<Arc<Bucket>>,
+}
+
+/// A node's bucket, which may be out of reach at the start.
+struct Bucket {
+    remote: Remote,
+    env: Environment,
+    config: Config,
+    owner: String,
+    /// Its versions and locks, once it is connected, if it is in S3.
+    versioned: OnceLock<Arc<VersionedBucket>>,
+}
+
+impl Bucket {
+    async fn connect(self: Arc<Self>) -> io::Result<Arc<dyn Disk>> {
+        let disk = BucketDisk::connect(&self.remote, &self.env).await?.claimed_by(self.owner.clone()).await?;
+        if let Some((versioned, options)) = disk.versioned().zip(self.config.bucket.as_ref()) {
+            let proven = object_lock::prove_once(&versioned, options, &self.env, &self.config.data_dir).await;
+            proven.map_err(|exit| io::Error::other(exit.message))?;
+            self.versioned.get_or_init(|| versioned);
+        }
+        Ok(Arc::new(disk))
+    }
 }
 
 /// Runs a node until `stop` resolves. `env` has the credentials of its store.
@@ -48,24 +77,30 @@ pub(crate) async fn serve(
         stopped = &mut stop => return stopped.map(|()| Ended::Stopped),
         started = start(path, env, &hosting) => started?,
     };
-    let Some(Started { node, http, credentials, bootstrap_file }) = started else {
+    let Some(Started { mut node, http, mut credentials, bootstrap_file, mut bucket }) = started else {
         return Ok(Ended::Retired(StartError::Retired.to_string()));
     };
     let _answering = match &http {
         Some(addr) => Some(crate::http::listen(&node, addr).await?),
         None => None,
     };
-    let (hangup, cohort) = match hosting {
+    let (mut hangup, cohort) = match hosting {
         Hosting::Alone { hangup } => (Some(hangup), None),
         Hosting::Shared { cohort, .. } => (None, Some(cohort)),
     };
     let membership = cohort.as_ref().map(|cohort| cohort.join(&node));
-    let ended = tokio::select! {
-        biased;
-        () = keep_renewing(&node, path, credentials, hangup) => unreachable!("the reload loop never ends"),
-        stopped = stop => stopped.map(|()| Ended::Stopped),
-        Err(failed) = retire_bootstrap_file(&node, &bootstrap_file) => Err(failed),
-        why = node.failed() => if node.is_retired() { Ok(Ended::Retired(why)) } else { Err(Exit::failure(why)) },
+    let ended = loop {
+        tokio::select! {
+            biased;
+            () = node.store_attached(), if bucket.is_some() => {}
+            () = keep_renewing(&node, path, &mut credentials, &mut hangup) => unreachable!("the reload loop never ends"),
+            stopped = &mut stop => break stopped.map(|()| Ended::Stopped),
+            Err(failed) = retire_bootstrap_file(&node, &bootstrap_file) => break Err(failed),
+            why = node.failed() => break if node.is_retired() { Ok(Ended::Retired(why)) } else { Err(Exit::failure(why)) },
+        }
+        if let Some(versioned) = bucket.take().and_then(|bucket| bucket.versioned.get().cloned()) {
+            node.maintain_locks(versioned);
+        }
     }?;
     drop(membership);
     node.stop().await;
@@ -74,31 +109,34 @@ pub(crate) async fn serve(
 
 /// Returns `None` if the node is retired.
 async fn start(path: &Path, env: &Environment, hosting: &Hosting) -> Result<Option<Started>, Exit> {
-    let Prepared { mut host, config, credentials, bootstrap_file, versioned } =
-        prepare_with(path, env).await?;
-    if let Some((bucket, options)) = versioned.as_ref().zip(config.bucket.as_ref()) {
-        object_lock::prove_once(bucket, options, env, &config.data_dir).await?;
+    let mut prepared = prepare_local(path)?;
+    let (owner, config) = (prepared.owner()?, prepared.config.clone());
+    let bucket = read_store(path)?.map(|remote| {
+        Arc::new(Bucket { remote, env: env.clone(), config, owner, versioned: OnceLock::new() })
+    });
+    if let Some(bucket) = bucket.clone() {
+        prepared.mount(Arc::new(LazyDisk::new(false, move || Box::pin(bucket.clone().connect()))));
     }
+    let Prepared { mut host, config, credentials, bootstrap_file } = prepared;
     let (mut options, http) = (read_options(path)?, config.http.clone());
     if let Hosting::Shared { net, cohort } = hosting {
         (host.net, options.starts_with_peers) = (net.clone(), !cohort.knows_leader());
     }
-    let mut node = match Node::start_with_options(host, config, options, credentials.clone()).await {
+    let node = match Node::start_with_options(host, config, options, credentials.clone()).await {
         Err(StartError::Retired) => return Ok(None),
         started => started.map_err(Exit::failure)?,
     };
-    versioned.into_iter().for_each(|bucket| node.maintain_locks(bucket));
-    Ok(Some(Started { node, http, credentials, bootstrap_file }))
+    Ok(Some(Started { node, http, credentials, bootstrap_file, bucket }))
 }
 
-async fn keep_renewing(node: &Node, path: &Path, mut known: Credentials, mut hangup: Option<Signal>) {
+async fn keep_renewing(node: &Node, path: &Path, known: &mut Credentials, hangup: &mut Option<Signal>) {
     loop {
         tokio::select! {
             biased;
             Some(()) = async { hangup.as_mut()?.recv().await } => tracing::info!("SIGHUP: reloading certificates"),
             () = tokio::time::sleep(CERTIFICATES_EVERY) => {}
         }
-        renew(node, path, &mut known);
+        renew(node, path, known);
     }
 }
 

@@ -145,8 +145,8 @@ impl State {
         Ok(())
     }
 
-    /// Adds a witness if the stores are in two failure domains. A node cannot start while its store
-    /// is down, so one of them would take the majority of the voters with it. A single store with
+    /// Adds a witness if the stores are in two failure domains. A node stops if it finds a foreign
+    /// store, so one of them could take the majority of the voters with it. A single store with
     /// two nodes needs one as well, or the store that it replaces could not give up the third vote.
     pub fn add_witness_if_needed(&mut self) -> Result<(), Exit> {
         let providers: BTreeSet<&str> = self.staying().map(|member| member.label.provider()).collect();

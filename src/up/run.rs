@@ -395,6 +395,12 @@ async fn serve(
         Mode::Prepare { .. } => return Ok(()),
         Mode::Serve => {
             let _ = std::fs::remove_file(dir.join(on_demand::MAINTAINED_FILE));
+            let absent = supervisor::absent_stores(supervisor);
+            for store in state.stores.iter().map(|member| &member.store) {
+                if let Some(why) = absent.get(&store.address()) {
+                    eprintln!("cannot use the store {}: {}", store.address(), store.absence().unwrap_or(why));
+                }
+            }
             print_info(global, &next_steps(dir, client.status().await.is_ok_and(|status| status.packs == 0)));
         }
         Mode::OnDemand | Mode::Setup => {}

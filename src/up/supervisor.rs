@@ -88,6 +88,15 @@ pub async fn stalled(supervisor: &Supervisor) -> String {
     }
 }
 
+/// The stores that the running nodes cannot use, by address, with the cause.
+pub fn absent_stores(supervisor: &Supervisor) -> BTreeMap<String, String> {
+    BTreeMap::from_iter(supervisor.nodes().iter().filter_map(|node| {
+        let (store, error) =
+            (node.launcher.store.as_ref()?, supervisor.cohort().store_error(node.launcher.id)?);
+        Some((store.address(), error))
+    }))
+}
+
 /// Writes `cluster.json`.
 pub fn publish(dir: &Path, supervisor: &Supervisor, status: &ClusterStatus) -> Result<(), Exit> {
     let nodes = supervisor.nodes();

@@ -43,7 +43,7 @@ fn the_first_status_is_not_ok_after_a_start_without_a_store() {
     up.stop();
     fs::rename(work.join("C"), work.join("unmounted")).unwrap();
     let status = passed(Up::start(work, "up", &[]).run(&["cluster", "status"]));
-    assert!(status.contains("NODE_DOWN: store c/x"), "{status}");
+    assert!(status.contains("STORE_DOWN: store c/x"), "{status}");
 }
 
 #[test]

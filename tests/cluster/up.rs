@@ -170,11 +170,7 @@ fn a_store_that_is_down_is_replaced() {
 
     server.contents().fails_with = Some(StatusCode::FORBIDDEN);
     let up = Up::start(work, "shore", &[]);
-    assert!(
-        up.log().contains("node a-x-1 ended and will be restarted: bucket s3://shards/x/node1"),
-        "{}",
-        up.log()
-    );
+    assert!(up.log().contains("cannot use the store s3://shards/x: "), "{}", up.log());
     fs::write(source.join("note"), "second").unwrap();
     failed(up.run(&["backup", "source"]), 14, "");
     up.stop();

@@ -23,6 +23,10 @@ const ROUND: [&str; 9] = [
     gc::sweep::NAME,
     export::schedule::NAME,
 ];
+/// The workers that do not use their own node's store.
+const OF_LEADER: [&str; 4] =
+    [repair::scheduler::NAME, repair::verify::NAME, gc::schedule::NAME, export::schedule::NAME];
+
 /// Rounds without a change that end the work. An orphan is condemned only when it is seen again.
 const QUIET_ROUNDS: u32 = 2;
 /// The pause between rounds, in which the followers apply the last one.
@@ -103,7 +107,10 @@ impl Cohort {
 
     /// Has this worker catch up on every node, and returns the errors.
     async fn run_worker(&self, worker: &'static str) -> Vec<String> {
-        let members: Vec<Member> = self.members().0.values().cloned().collect();
+        let mut members: Vec<Member> = self.members().0.values().cloned().collect();
+        members.retain(|Member { node, .. }| {
+            node.store.is_attached() || (node.consensus.is_leader() && OF_LEADER.contains(&worker))
+        });
         let run = |Member { node, pacer }| async move {
             let done = tokio::select! {
                 biased;

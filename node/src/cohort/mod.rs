@@ -22,6 +22,7 @@ use crate::maintain::Shared;
 use crate::maintain::membership::heartbeat;
 use crate::raft::ReplicaStatus;
 use crate::run::Node;
+use crate::store::attachment::Attachment;
 use crate::store::standing::Standing;
 use crate::worker::Pacer;
 use farshore_core::id::NodeId;
@@ -94,6 +95,26 @@ impl Cohort {
     /// Whether this node has started and still runs.
     pub fn contains(&self, node: NodeId) -> bool {
         self.members().0.contains_key(&node)
+    }
+
+    /// Why a running node cannot use its store, once the leader has heard of it.
+    pub fn store_error(&self, node: NodeId) -> Option<String> {
+        self.leader()?.node.health.store_error(node, Instant::now())
+    }
+
+    /// Has the leader record the absent stores as down now, so that no command counts on them.
+    fn record_absences(&self) {
+        let Some(leader) = self.leader() else { return };
+        for (id, Member { node, pacer }) in &self.members().0 {
+            if matches!(*node.store.attachment.borrow(), Attachment::Absent(_)) {
+                leader.node.health.presume_down(*id);
+                [pacer, &leader.pacer].into_iter().for_each(|pacer| pacer.hurry(heartbeat::NAME));
+            }
+        }
+    }
+
+    fn attachment(&self, node: NodeId) -> Option<Attachment> {
+        Some(self.members().0.get(&node)?.node.store.attachment.borrow().clone())
     }
 
     /// A number that changes whenever a client calls one of these nodes.

@@ -1,6 +1,7 @@
 //! Runs the nodes of a cohort, restarts those that fail, and decides when the cluster is ready.
 
 use super::Cohort;
+use crate::store::attachment::Attachment;
 use async_trait::async_trait;
 use farshore_core::host::task::{self, Scope};
 use farshore_core::host::{Entropy, random};
@@ -26,6 +27,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(120);
 const STALL_WAIT: Duration = Duration::from_secs(6);
 /// How long a start waits for a store that was down, so that the next backup can use it.
 const RETURN_WAIT: Duration = Duration::from_secs(5);
+/// How long a start waits if half of the stores are missing, and some may only be slow to connect.
+const SILENT_WAIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(100);
 
 /// Starts one node from its files, which are real or simulated.
@@ -157,19 +160,39 @@ impl<L: Launcher> Supervisor<L> {
         ask: impl AsyncFn() -> Option<(Vec<(NodeRecord, bool)>, T)>,
     ) -> T {
         self.cohort().started().await;
-        let began = Instant::now();
+        let mut began = Instant::now();
+        let first = began;
         loop {
+            // Stores that attach late get the usual time to come up.
+            while self.awaits_stores(first.elapsed()) {
+                sleep(POLL).await;
+                began = Instant::now();
+            }
+            if self.outdated().is_none() {
+                self.cohort().record_absences();
+            }
             if let Some((known, value)) = ask().await
-                && self
-                    .nodes()
-                    .iter()
-                    .all(|node| node.is_settled(&known, awaits_returning && began.elapsed() < RETURN_WAIT))
+                && self.nodes().iter().all(|node| {
+                    node.is_settled(
+                        &known,
+                        (awaits_returning || began > first) && began.elapsed() < RETURN_WAIT,
+                    )
+                })
+                && !self.awaits_stores(first.elapsed())
                 && self.outdated().is_none()
             {
                 return value;
             }
             sleep((began.elapsed() / 2).clamp(POLL / 4, 2 * POLL)).await;
         }
+    }
+
+    /// Whether too few stores are attached to be of much use, and another may be soon.
+    fn awaits_stores(&self, waited: Duration) -> bool {
+        let all = Vec::from_iter(self.nodes().iter().map(|node| node.attachment()));
+        let count = |state: Attachment| all.iter().flatten().filter(|now| **now == state).count();
+        count(Attachment::Attached) * 2 <= all.len()
+            && (count(Attachment::Listing) > 0 || (count(Attachment::Silent) > 0 && waited < SILENT_WAIT))
     }
 
     /// Lets commands and maintenance begin.
@@ -237,15 +260,25 @@ impl<L: Launcher> Supervised<L> {
         self.shared.cohort.contains(self.launcher.id())
     }
 
-    /// Whether it is still in its first attempt to start.
+    fn attachment(&self) -> Option<Attachment> {
+        self.shared.cohort.attachment(self.launcher.id())
+    }
+
+    /// Whether it is still in its first attempt to start, or to attach its store.
     fn is_starting(&self) -> bool {
-        self.is_running() && !self.has_failed() && !self.has_started()
+        let is_pending = matches!(self.attachment(), None | Some(Attachment::Silent | Attachment::Listing));
+        self.is_running() && !self.has_failed() && is_pending
     }
 
     fn is_settled(&self, known: &[(NodeRecord, bool)], awaits_returning: bool) -> bool {
+        let attachment = self.attachment();
+        let is_absent = matches!(attachment, Some(Attachment::Absent(_)));
+        let is_reported = self.shared.cohort.store_error(self.launcher.id()).is_some();
         let is_in = |(record, is_heard): &(NodeRecord, bool)| match record.state {
             NodeState::Retired => true,
+            state if is_absent && is_reported => !matches!(state, NodeState::Up | NodeState::Suspect),
             NodeState::Down | NodeState::Lost => !awaits_returning,
+            NodeState::Draining if attachment == Some(Attachment::Silent) && is_reported => true,
             state => *is_heard && state.answers() && self.launcher.is_described_by(record),
         };
         self.has_failed()

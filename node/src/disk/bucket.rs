@@ -37,6 +37,11 @@ use tokio::time::Instant;
 /// The object that names the prefix's owner. It is outside the shard directories.
 pub(crate) const OWNER: &str = "owner";
 
+/// The prefix belongs to another node.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct ForeignOwner(String);
+
 /// A bucket prefix that this node owns.
 pub struct BucketDisk {
     store: Arc<dyn ObjectStore>,
@@ -186,8 +191,8 @@ impl BucketDisk {
         match found? {
             Some(_) if is_ours => Ok(()),
             Some(found) => {
-                let why = format!("belongs to {found}, and this is {}", self.owner);
-                Err(self.fail(ErrorKind::PermissionDenied, &why))
+                let why = format!("{} belongs to {found}, and this is {}", self.place.name, self.owner);
+                Err(io::Error::new(ErrorKind::PermissionDenied, ForeignOwner(why)))
             }
             None => Err(self.fail(ErrorKind::Other, &format!("is gone, or its `{OWNER}` object is missing"))),
         }

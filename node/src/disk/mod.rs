@@ -8,6 +8,9 @@ pub mod conformance;
 
 pub mod mount;
 
+#[doc(hidden)]
+pub mod lazy;
+
 pub mod bucket;
 
 pub mod provider;

@@ -336,9 +336,11 @@ impl CatalogueService {
             let found = view.lookup(repo, &ids)?;
             let numbers: BTreeSet<PackNo> = found.iter().flatten().map(|chunk| chunk.pack).collect();
             let mut packs = Vec::with_capacity(numbers.len());
+            let answering =
+                view.nodes()?.iter().filter(|node| node.state.answers()).map(|node| node.id).collect();
             for no in numbers {
                 let Some(pack) = view.pack(no)? else { continue };
-                packs.push(view.with_suspects(pack)?.into());
+                packs.push(view.with_old_copies(pack, &answering)?.into());
             }
             Ok(wire::LocateChunksReply { places: found.into_iter().map(place).collect(), packs })
         })

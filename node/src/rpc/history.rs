@@ -29,6 +29,7 @@ impl HistoryService {
     fn get(&self) -> Result<GetHistoryReply, ApiError> {
         let (standing, mut reply) = (self.ctx.store.standing(), GetHistoryReply::default());
         reply.current = standing == Standing::Current;
+        reply.detached = !self.ctx.store.is_attached();
         reply.others = standing.forks().iter().cloned().map(to_wire).collect();
         reply.hold_until_ms = recovery_hold(&self.ctx).map_err(internal)?.unwrap_or(0);
         if let Standing::Outdated(why) = standing {

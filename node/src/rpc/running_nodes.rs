@@ -34,7 +34,7 @@ impl RunningNodes<'_> {
         let (mut answering, mut silent) = (Vec::new(), 0);
         for (node, reply) in nodes.iter().zip(replies) {
             match reply {
-                Some(Ok(_)) => answering.push(node.id),
+                Some(Ok(reply)) if !reply.get_ref().detached => answering.push(node.id),
                 Some(Err(status)) if status.code() == Code::Unimplemented => {}
                 _ => silent += usize::from(node.state.counts()),
             }

@@ -4,6 +4,7 @@
 //! - `get`: verify the header, the checksums and each block before returning it.
 //! - `presence`: look for shards without reading them.
 //! - `listing`: match the index to the files while the node runs.
+//! - `attachment`: run without the store until it is there.
 //! - `reconcile`: match the index to the files at startup.
 //! - `probe`, `standing`: decide whether the store is up, and whether it may change.
 //! - `ownership`: check that the disk or bucket belongs to this node.
@@ -27,6 +28,8 @@ pub(crate) mod standing;
 pub(crate) mod orphans;
 
 pub(crate) mod object_locks;
+
+pub(crate) mod attachment;
 
 mod reconcile;
 
@@ -57,6 +60,7 @@ pub use reconcile::ReconcileReport;
 pub use space::Stats;
 
 use crate::kv::record::Records;
+use attachment::Attachment;
 use farshore_core::host::{DiskFull, Host, KvError, KvRole, dir_of, task};
 use farshore_core::id::{ClusterId, ShardHash, ShardId};
 use farshore_core::limits::{PAGE_ROWS_MAX, READERS_AHEAD_MAX, READS_IN_FLIGHT_MAX};
@@ -70,7 +74,7 @@ use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 #[doc(hidden)]
 pub use crate::aliases::storage::store::*;
@@ -177,6 +181,7 @@ pub struct ShardStore {
     account: Account,
     lease: Lease,
     write_failed: AtomicBool,
+    pub(crate) attachment: watch::Sender<Attachment>,
     pub(crate) history: standing::HistoryState,
     pub(crate) orphans: orphans::OrphanNotes,
     pub(crate) object_locks: object_locks::ObjectLocks,
@@ -204,17 +209,29 @@ impl ShardStore {
         cluster: ClusterId,
         options: StoreOptions,
     ) -> Result<(Arc<Self>, ReconcileReport), StoreError> {
-        let (index, report) = match open_index(host, cluster).await {
+        Self::open_with(host, cluster, options, false).await
+    }
+
+    /// Like [`ShardStore::open`]. A store that `may_be_away` is left detached if it is.
+    pub(crate) async fn open_with(
+        host: &Host,
+        cluster: ClusterId,
+        options: StoreOptions,
+        may_be_away: bool,
+    ) -> Result<(Arc<Self>, ReconcileReport), StoreError> {
+        let (index, attachment, report) = match open_index(host, cluster, may_be_away).await {
             Err(StoreError::Index(why)) if !matches!(why, KvError::InUse | KvError::Full(_)) => {
                 tracing::warn!(%why, "shard index is unreadable and is rebuilt from the shard files");
                 host.kv.discard(KvRole::Index).await?;
-                let (index, report) = open_index(host, cluster).await?;
-                (index, ReconcileReport { rebuilt: true, ..report })
+                let (index, attachment, report) = open_index(host, cluster, may_be_away).await?;
+                (index, attachment, ReconcileReport { rebuilt: true, ..report })
             }
             other => other?,
         };
+        let (attachment, gate) = watch::channel(attachment);
         let store = ShardStore {
-            host: host.clone(),
+            host: Host { disk: attachment::gate(host.disk.clone(), gate), ..host.clone() },
+            attachment,
             cluster,
             options,
             orphans: orphans::OrphanNotes::new(index.records.clone()),
@@ -415,13 +432,18 @@ impl Default for Removed {
 /// Unused locks are dropped once the lock table has this many entries.
 const LOCK_TABLE_PRUNE_AT: usize = 1024;
 
-async fn open_index(host: &Host, cluster: ClusterId) -> Result<(Index, ReconcileReport), StoreError> {
+async fn open_index(
+    host: &Host,
+    cluster: ClusterId,
+    may_be_away: bool,
+) -> Result<(Index, Attachment, ReconcileReport), StoreError> {
     let index = Index::new(Records::new(host.kv.open(KvRole::Index).await?));
-    if !check_not_vanished(host, &index).await? {
-        ownership::claim(host).await?;
-    }
-    let report = reconcile::reconcile(host, cluster, &index).await?;
-    Ok((index, report))
+    let (attachment, report) = if may_be_away {
+        attachment::attach_if_present(host, cluster, &index).await?
+    } else {
+        (Attachment::Attached, attachment::claim_and_reconcile(host, cluster, &index, || {}).await?)
+    };
+    Ok((index, attachment, report))
 }
 
 /// Runs `steps` to completion even if the caller is cancelled. The steps are short and finite, so

@@ -25,6 +25,11 @@ impl Account {
     fn lock(&self) -> MutexGuard<'_, Stats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+    /// Replaces the counts with those of a listing.
+    pub(super) fn reset(&self, shards: u64, used: u64) {
+        let mut stats = self.lock();
+        (stats.shards, stats.used) = (shards, used);
+    }
     pub(super) fn stats(&self) -> Stats {
         *self.lock()
     }

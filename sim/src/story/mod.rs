@@ -2,6 +2,7 @@
 //! nodes, and returns once they have done their maintenance and stopped. Nodes that keep running on
 //! machines of their own are a [`Site`](crate::site::Site). The stories of both are in the `*_test` files.
 
+mod away_test;
 mod bucket;
 mod line;
 mod outages_test;

@@ -10,6 +10,7 @@ use farshore_core::topology::{Name, NodeRecord};
 use farshore_node::cohort::{Cohort, Launcher, ShortRun, Supervisor, wait_until_idle};
 use farshore_node::config::{Config, Options};
 use farshore_node::disk::bucket::BucketDisk;
+use farshore_node::disk::lazy::LazyDisk;
 use farshore_node::disk::mount::Mount;
 use farshore_node::recovery::OUTDATED_FILE;
 use farshore_node::store::{SHARDS_DIR, TEMP_DIR};
@@ -63,7 +64,11 @@ impl SimNode {
     async fn start(&self, cohort: &Cohort) -> anyhow::Result<Option<Node>> {
         let (mut host, mut options) = (self.host.clone(), self.options);
         if let Some(bucket) = self.bucket.clone() {
-            let bucket = BucketDisk::over(Arc::new(bucket)).claimed_by(self.id.to_string()).await?;
+            let owner = self.id;
+            let bucket = LazyDisk::new(false, move || {
+                let claimed = BucketDisk::over(Arc::new(bucket.clone())).claimed_by(owner.to_string());
+                Box::pin(async move { Ok(Arc::new(claimed.await?) as _) })
+            });
             host.disk = Arc::new(Mount::new(host.disk, Arc::new(bucket), SHARDS_DIR, TEMP_DIR));
         }
         options.starts_with_peers = !cohort.knows_leader();

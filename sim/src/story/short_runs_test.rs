@@ -85,15 +85,6 @@ async fn the_cluster_lingers_and_stops_within_a_minute_of_a_killed_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_two_of_three_buckets_a_command_fails_within_seconds() {
-    let home = Home::with_buckets(3, &office_line()).await;
-    [1, 2].into_iter().for_each(|store| home.unplug(store));
-    let began = Instant::now();
-    assert_eq!(home.keep_running(async {}).await, Err("too few stores work".into()));
-    assert!(began.elapsed().as_secs() < 20, "{:?}", began.elapsed());
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_backup_sends_one_and_a_half_times_its_size_at_the_rate_of_the_line() {
     let line = Arc::new(Line::new(24, Duration::from_millis(30)));
     let home = Home::with_buckets(3, &line).await;

@@ -220,7 +220,9 @@ impl Worker for OrphanScanner {
     }
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
-        if self.ctx.view()?.cluster().is_none() || !self.ctx.store.standing().permits_writes() {
+        let store = &self.ctx.store;
+        if self.ctx.view()?.cluster().is_none() || !store.is_attached() || !store.standing().permits_writes()
+        {
             return Ok(Pace::Idle);
         }
         let began = Instant::now();

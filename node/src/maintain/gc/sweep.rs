@@ -102,6 +102,9 @@ impl Worker for Sweeper {
 
     async fn work(&mut self) -> Result<Pace, WorkFailed> {
         let ctx = self.ctx.clone();
+        if !ctx.store.is_attached() {
+            return Ok(Pace::Idle);
+        }
         // If a clone of this machine uses the same store, each would treat the other's shards as
         // garbage.
         let is_due = self.marker_renewed.is_none_or(|at| at.elapsed() >= self.renew_every);

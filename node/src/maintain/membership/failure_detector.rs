@@ -71,6 +71,8 @@ struct Table {
     store_errors: BTreeMap<NodeId, (Instant, String)>,
     /// The part of each node's silence that does not count towards its grace period.
     excused: BTreeMap<NodeId, Duration>,
+    /// Silence that is added for nodes whose stores are known to be away, until their first heartbeat.
+    presumed: BTreeMap<NodeId, Duration>,
     /// When [`FailureDetector::extend_grace`] last ran.
     extended: Instant,
     /// The grace that each node had used under earlier leaders; `None` until it is loaded.
@@ -156,6 +158,7 @@ impl FailureDetector {
         let now = table.asleep_since.unwrap_or(now);
         table.store_errors.remove(&record.id);
         table.excused.remove(&record.id);
+        table.presumed.remove(&record.id);
         let (mut since, mut flaps) = (table.since, VecDeque::new());
         match table.nodes.remove(&record.id) {
             Some(last) => {
@@ -182,6 +185,11 @@ impl FailureDetector {
         if table.store_errors.len() < NODES_MAX || table.store_errors.contains_key(&node) {
             table.store_errors.insert(node, (now, error.chars().take(ERROR_TEXT_BYTES_MAX).collect()));
         }
+    }
+
+    /// Skips the timeouts for a node that has started without its store.
+    pub(crate) fn presume_down(&self, node: NodeId) {
+        self.table().presumed.insert(node, self.timing.down_after);
     }
 
     /// Why a node's store does not work, as long as the node keeps reporting it.
@@ -355,7 +363,7 @@ impl FailureDetector {
     }
 
     /// The node records, corrected by what the leader observes: an unreachable draining node counts
-    /// as down, which its record cannot express.
+    /// as down, which its record cannot express. So does a node whose store has just failed.
     pub(crate) fn observed_nodes(
         &self,
         ctx: &NodeContext,
@@ -363,8 +371,9 @@ impl FailureDetector {
     ) -> Result<Vec<NodeRecord>, CatalogueError> {
         let (mut nodes, now) = (view.nodes()?, Instant::now());
         let is_tracking = ctx.leading().is_some_and(|term| self.tracks_term(term));
-        for node in nodes.iter_mut().filter(|node| node.state == NodeState::Draining) {
-            if is_tracking && self.of(node.id, node.state, now).silent >= ctx.timing.down_after {
+        for node in nodes.iter_mut().filter(|node| is_tracking && node.state.answers()) {
+            let is_silent = self.of(node.id, node.state, now).silent >= ctx.timing.down_after;
+            if (node.state == NodeState::Draining && is_silent) || self.store_error(node.id, now).is_some() {
                 node.state = NodeState::Down;
             }
         }
@@ -406,6 +415,7 @@ impl Table {
             nodes: BTreeMap::new(),
             store_errors: BTreeMap::new(),
             excused: BTreeMap::new(),
+            presumed: BTreeMap::new(),
             extended: since,
             inherited: None,
             asleep_since: None,
@@ -425,6 +435,7 @@ impl Table {
     fn silent(&self, node: NodeId, now: Instant) -> Duration {
         let last = self.nodes.get(&node).map_or(self.since, |h| h.at);
         self.asleep_since.unwrap_or(now).saturating_duration_since(last)
+            + self.presumed.get(&node).copied().unwrap_or_default()
     }
 }
 

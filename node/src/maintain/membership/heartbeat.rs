@@ -119,7 +119,9 @@ impl HeartbeatWorker {
     }
 
     async fn load(&mut self) -> Result<Load, WorkFailed> {
-        let is_due = self.store_poll.start_check(Instant::now())
+        // The check of a detached store is free, and the first after that is always due.
+        let is_due = !self.ctx.store.is_attached()
+            || self.store_poll.start_check(Instant::now())
             || (self.store_error.is_empty() && self.ctx.store.needs_probe());
         if !is_due && !self.store_error.is_empty() && self.disk.0.is_none() {
             return Err(WorkFailed(self.store_error.clone()));
