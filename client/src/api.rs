@@ -457,6 +457,15 @@ pub trait CatalogueApi: Send + Sync {
     async fn dates(&self, _repo: RepoId) -> Result<Dates> {
         Ok(Dates::default())
     }
+    /// Returns those of the snapshots that survive a loss which their successors do not, each with such a
+    /// provider or region. Nodes of an earlier release find none.
+    async fn check_removal(
+        &self,
+        _repo: RepoId,
+        _snapshots: &[SnapshotId],
+    ) -> Result<BTreeMap<SnapshotId, String>> {
+        Ok(BTreeMap::new())
+    }
     /// Has the nodes look for every shard that a snapshot needs. Returns `None` if they cannot, as in
     /// an earlier release.
     async fn probe_snapshot(&self, _repo: RepoId, _snapshot: SnapshotId) -> Result<Option<SnapshotProbe>> {

@@ -116,6 +116,8 @@ pub struct ForgetPlan {
     /// The groups, sorted by key.
     pub groups: Vec<GroupPlan>,
     names: BTreeMap<TagHash, String>,
+    /// The snapshots that stay only because their successors would not survive this loss.
+    stronger: BTreeMap<SnapshotId, String>,
 }
 
 impl ForgetPlan {
@@ -130,11 +132,26 @@ impl ForgetPlan {
     }
     /// Returns the reasons for keeping a snapshot, worded as in restic.
     pub fn reasons(&self, verdict: &Verdict) -> Vec<String> {
+        if let Some(domain) = self.stronger.get(&verdict.id).filter(|_| verdict.kept()) {
+            return vec![format!("last to survive the loss of {domain}")];
+        }
         let describe = |reason: &Reason| match reason {
             Reason::Suspect { .. } if verdict.suspicion.is_none() => "around a suspected encryption".into(),
             reason => reason.describe(&self.policy, &|tag| self.tag(tag)),
         };
         verdict.reasons.iter().map(describe).collect()
+    }
+    /// Describes until when one of a verdict's reasons applies.
+    pub fn until(&self, verdict: &Verdict, reason: &Reason) -> String {
+        if self.stronger.contains_key(&verdict.id) { "a newer one does too".into() } else { reason.until() }
+    }
+    /// [`Reason`] cannot grow, so these snapshots count as kept by the repository.
+    pub(crate) fn keep_stronger(&mut self, stronger: BTreeMap<SnapshotId, String>) {
+        let end = End { ends: true, by_newer: true, not_before_ms: None };
+        for (_, verdict) in self.groups.iter_mut().flat_map(|group| &mut group.rows) {
+            verdict.reasons.extend(stronger.contains_key(&verdict.id).then_some(Reason::OwnPolicy { end }));
+        }
+        self.stronger = stronger;
     }
     /// A tag's name if some snapshot or the caller has it, else its hash.
     fn tag(&self, tag: TagHash) -> String {
@@ -222,7 +239,7 @@ pub(crate) fn plan_dated(
         snapshots.sort_by_key(|s| (Reverse(dates.of(s.id, s.committed_ms)), s.id));
         groups.push(GroupPlan { key, rows: snapshots.into_iter().zip(verdicts).collect(), emptied });
     }
-    Ok(ForgetPlan { policy, now_ms, groups, names })
+    Ok(ForgetPlan { policy, now_ms, groups, names, stronger: BTreeMap::new() })
 }
 
 /// Returns the snapshots that the stored policy keeps, and when each expires. Evaluating a filtered

@@ -1,5 +1,6 @@
 //! `setup`, `schedule` and `status` on one machine, with no daemon.
 
+mod away;
 mod maintenance;
 mod on_demand;
 mod schedule;

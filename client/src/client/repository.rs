@@ -25,7 +25,7 @@ use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::policy::Policy;
 use farshore_core::topology::Name;
 use futures_util::FutureExt as _;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
@@ -255,7 +255,18 @@ impl Repository {
     pub async fn plan_forget(&self, keep: &Keep, filter: &Filter) -> Result<ForgetPlan> {
         let snapshots = self.snapshots(filter).await?;
         let (settings, now_ms) = self.expiry_settings().await?;
-        retention::plan_dated(self.keys_of(), keep, snapshots, &self.dates().await?, &settings, now_ms)
+        let mut plan =
+            retention::plan_dated(self.keys_of(), keep, snapshots, &self.dates().await?, &settings, now_ms)?;
+        plan.keep_stronger(self.stronger_than_successors(&plan.removed()).await?);
+        Ok(plan)
+    }
+    /// Returns those of the snapshots that survive a loss which their successors do not, as while a store
+    /// is away. Each comes with such a provider or region. Retention and [`Self::purge`] keep them.
+    pub async fn stronger_than_successors(
+        &self,
+        snapshots: &[SnapshotId],
+    ) -> Result<BTreeMap<SnapshotId, String>> {
+        self.catalogue().check_removal(self.id(), snapshots).await
     }
 
     /// Stores or removes the retention policy that the cluster applies automatically, grouped by
@@ -280,8 +291,10 @@ impl Repository {
     }
 
     /// Permanently removes snapshots from the trash. `early` includes those whose trash period has
-    /// not ended.
+    /// not ended. It skips those that are [stronger than their successors](Self::stronger_than_successors).
     pub async fn purge(&self, snapshots: &[SnapshotId], early: bool) -> Result<u32> {
+        let stronger = self.stronger_than_successors(snapshots).await?;
+        let snapshots = &Vec::from_iter(snapshots.iter().copied().filter(|id| !stronger.contains_key(id)));
         let change = |snapshots| RepoChange::Purge { snapshots, early };
         self.0.client.change_each(self.id(), snapshots, change).await
     }

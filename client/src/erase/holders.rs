@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::list::{Filter, Snapshot};
 use crate::rewrite::{TAG, have_same_origin};
 use crate::transport::erasure::find_remnants;
-use farshore_core::id::RepoId;
+use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use farshore_proto::peers::Peers;
 use farshore_proto::wire::Remnants;
@@ -51,13 +51,27 @@ pub(super) fn kept_originals(snapshots: &[Snapshot]) -> Vec<Holder> {
     snapshots.iter().filter_map(holder).collect()
 }
 
-/// Asks the catalogue and every store. `known` are the snapshots that the erasure has dealt with.
+pub(super) fn stronger(id: SnapshotId, domain: &str) -> Holder {
+    Holder::new(
+        format!(
+            "snapshot {} in the trash, until its successor survives the loss of {domain} too",
+            id.short()
+        ),
+        None,
+    )
+}
+
+/// Asks the catalogue and every store. `known` are the snapshots that the erasure has dealt with, and
+/// `known_trash` is how many it has left in the trash.
 pub(super) async fn inspect(
     repository: &Repository,
     known: &[Snapshot],
+    known_trash: u64,
     dirty: &mut DirtyBundles,
 ) -> Result<Vec<Holder>> {
-    let mut holders = in_catalogue(repository, repository.prune(true).await?).await;
+    let mut left = repository.prune(true).await?;
+    left.trash = left.trash.saturating_sub(known_trash);
+    let mut holders = in_catalogue(repository, left).await;
     for snapshot in repository.list(&Filter::default()).await?.snapshots {
         if known.iter().all(|known| known.id != snapshot.id) && dirty.is_used_by(&snapshot).await? {
             let what = format!(
@@ -102,7 +116,8 @@ async fn in_store(peers: &Peers, node: NodeRecord, repo: RepoId) -> Vec<Holder> 
         Ok(Remnants { unswept, uncommitted, unexplained_until_ms, versions_until_ms, .. }) => holders([
             (
                 unswept > 0,
-                "shards that are not deleted yet; deletion pauses for a day after a recovery",
+                "shards that are not deleted yet; deletion pauses while a pack is unreadable or this store \
+                 awaits repair, and for a day after a recovery",
                 None,
             ),
             (uncommitted > 0, "shards of an unfinished upload, until some minutes after its end", None),

@@ -47,6 +47,9 @@ impl Repository {
         let purged =
             records(self.catalogue(), self.id(), true).await?.iter().map(|(record, _)| record.id).collect();
         let mut done = Erasure { purged, ..Erasure::default() };
+        let stronger = self.stronger_than_successors(&done.purged).await?;
+        done.purged.retain(|id| !stronger.contains_key(id));
+        done.holders.extend(stronger.iter().map(|(id, domain)| holders::stronger(*id, domain)));
         let snapshots = self.all_snapshots().await?;
         let mut dirty = DirtyBundles::find(self.trees(), &snapshots).await?;
         let users = self.unlocked_users(&snapshots, &mut dirty, &mut done).await?;
@@ -66,7 +69,7 @@ impl Repository {
         self.forget(&checkpoints, false).await?;
         self.purge(&[&done.purged[..], &checkpoints].concat(), true).await?;
         done.packs_deleted = self.compact_all().await?;
-        done.holders.extend(holders::inspect(self, &snapshots, &mut dirty).await?);
+        done.holders.extend(holders::inspect(self, &snapshots, stronger.len() as u64, &mut dirty).await?);
         Ok(done)
     }
 

@@ -19,6 +19,7 @@ use farshore_core::id::{
 use farshore_core::level::{LEVEL_LIVE_PARTS, LEVEL_OPERATIONS, LEVEL_REWRITE};
 use farshore_core::limits::{
     COMMIT_PACKS_MAX, LOOKUP_CHUNKS_MAX, MIGRATIONS_MAX, NODES_LISTED_MAX, PAGE_ROWS_MAX,
+    SNAPSHOTS_PER_COMMAND_MAX,
 };
 use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::channel::{admin, catalogue, rewrite};
@@ -27,6 +28,7 @@ use farshore_proto::peers::Peers;
 use farshore_proto::status::{ApiError, stale_request};
 use farshore_proto::wire;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -352,6 +354,32 @@ impl CatalogueApi for GrpcCatalogue {
             }
         }
         Ok(dates)
+    }
+
+    async fn check_removal(
+        &self,
+        repo: RepoId,
+        snapshots: &[SnapshotId],
+    ) -> Result<BTreeMap<SnapshotId, String>> {
+        let mut stronger = BTreeMap::new();
+        for ids in snapshots.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
+            let reply = self.connection.call_patiently(|channel| async move {
+                let mut request = wire::CheckRemovalRequest::default();
+                request.repo = bytes(repo.as_bytes());
+                request.snapshots = ids.iter().map(|id| bytes(id.as_bytes())).collect();
+                match rewrite(channel).check_removal(Self::ask(request, self.freshness)).await {
+                    Err(status) if status.code() == tonic::Code::Unimplemented => {
+                        Ok(tonic::Response::new(Default::default()))
+                    }
+                    reply => reply,
+                }
+            });
+            for found in reply.await?.stronger {
+                let id = SnapshotId::from_slice(&found.snapshot).map_err(|why| protocol_error(why.into()))?;
+                stronger.insert(id, found.domain);
+            }
+        }
+        Ok(stronger)
     }
 
     async fn probe_snapshot(&self, repo: RepoId, snapshot: SnapshotId) -> Result<Option<SnapshotProbe>> {

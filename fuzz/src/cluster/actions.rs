@@ -156,6 +156,7 @@ impl Harness {
         let keep = Keep { policy, ..Keep::default() };
         repository.plan_forget(&keep, &Filter::default()).await?;
         repository.store_policy(Some(&keep)).await?;
+        repository.stronger_than_successors(&[id]).await?;
         repository.forget(&[id], true).await?;
         repository.undelete(&[id]).await?;
         let lock = Lock { mode: LockMode::Governance, until_ms: EPOCH_MS + 60_000 };

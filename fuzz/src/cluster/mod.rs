@@ -89,6 +89,7 @@ const OF_CLIENTS: Calls = &[
     ("Rewrite/CommitRevision", Action::Rewrite),
     ("Rewrite/CompactAll", Action::Rewrite),
     ("Rewrite/FindRemnants", Action::Rewrite),
+    ("Rewrite/CheckRemoval", Action::Retain),
 ];
 
 const OF_NODES: Calls = &[

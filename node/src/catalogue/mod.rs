@@ -16,6 +16,8 @@ mod size;
 
 pub(crate) mod history;
 
+mod exposure;
+
 mod policy_source;
 
 mod suspects;

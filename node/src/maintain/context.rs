@@ -14,7 +14,9 @@ use farshore_core::id::ClusterId;
 use farshore_core::limits::RECOVERY_GRACE_MS;
 use farshore_core::peer::ShardIo;
 use farshore_core::topology::{Name, NodeRecord};
+use farshore_proto::channel;
 use farshore_proto::peers::Peers;
+use farshore_proto::wire::{StatusReply, StatusRequest};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +73,12 @@ impl NodeContext {
         leadership.own.then_some(leadership.term)
     }
 
+    /// The status as the leader observes it, if it answers in time.
+    pub async fn leader_status(&self, timeout_ms: u64) -> Option<StatusReply> {
+        let mut leader = channel::admin(self.peers.channel(self.consensus.leader()?)?);
+        let call = tokio::time::timeout(Duration::from_millis(timeout_ms), leader.status(StatusRequest {}));
+        Some(call.await.ok()?.ok()?.into_inner())
+    }
     /// Whether automatic deletion is paused because the catalogue was recovered recently, or does
     /// not explain the exports in this store.
     pub fn is_deletion_paused(&self) -> bool {

@@ -97,6 +97,7 @@ pub const RULES: &[(&str, Who)] = &[
     ("Rewrite/ListDates", Clients(List)),
     ("Rewrite/CommitRevision", Asked),
     ("Rewrite/CompactAll", Both(Govern)),
+    ("Rewrite/CheckRemoval", Clients(List)),
     ("Rewrite/FindRemnants", Clients(Govern)),
     ("Raft/Append", Nodes),
     ("Raft/Vote", Nodes),

@@ -11,9 +11,8 @@ use crate::plan::export::is_chain_durable;
 use farshore_core::catalogue::Reply;
 use farshore_core::catalogue::audit::AuditRecord;
 use farshore_core::limits::{BUCKET_RETRY_MS, CATALOGUE_CALL_MS, STATUS_CONFIRM_MS};
-use farshore_proto::channel;
 use farshore_proto::status::ApiError;
-use farshore_proto::wire::{StatusReply, StatusRequest};
+use farshore_proto::wire::StatusReply;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -73,7 +72,7 @@ fn is_exported(ctx: &NodeContext, index: u64, committed_ms: Option<u64>) -> Resu
 /// The error for a missing export. It is final if no store has worked for longer than one may be
 /// throttled.
 async fn not_exported(ctx: &NodeContext) -> Result<ApiError, ApiError> {
-    let status = ask_leader(ctx).await.unwrap_or_default();
+    let status = ctx.leader_status(STATUS_CONFIRM_MS).await.unwrap_or_default();
     let mut storing =
         status.nodes.iter().filter(|known| known.node.as_ref().is_some_and(|node| node.capacity > 0));
     let may_return = storing.any(|known| known.silent_ms < BUCKET_RETRY_MS);
@@ -82,13 +81,6 @@ async fn not_exported(ctx: &NodeContext) -> Result<ApiError, ApiError> {
     let nodes = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
     let has_store = nodes.iter().any(|node| node.takes_shards());
     Ok(if has_store || may_return { ApiError::TooBusy(why) } else { ApiError::BelowFloor(why) })
-}
-
-async fn ask_leader(ctx: &NodeContext) -> Option<StatusReply> {
-    let mut leader = channel::admin(ctx.peers.channel(ctx.consensus.leader()?)?);
-    let call =
-        tokio::time::timeout(Duration::from_millis(STATUS_CONFIRM_MS), leader.status(StatusRequest {}));
-    Some(call.await.ok()?.ok()?.into_inner())
 }
 
 /// The error of the last export and of a failing store.

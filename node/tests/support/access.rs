@@ -207,6 +207,11 @@ async fn is_refused(client: &Client, call: &str, world: &World) -> bool {
             request.repo = repo;
             refused(rewrite.list_dates(request).await)
         }
+        "Rewrite/CheckRemoval" => {
+            let mut request = wire::CheckRemovalRequest::default();
+            request.repo = repo;
+            refused(rewrite.check_removal(request).await)
+        }
         "Rewrite/CommitRevision" => {
             let mut request = wire::CommitRevisionRequest::default();
             request.commit = Some(snapshot(world.repo, &[]));

@@ -425,6 +425,14 @@ impl CatalogueApi for Recorder {
         result
     }
 
+    async fn check_removal(
+        &self,
+        repo: RepoId,
+        snapshots: &[SnapshotId],
+    ) -> Result<BTreeMap<SnapshotId, String>> {
+        self.api.check_removal(repo, snapshots).await
+    }
+
     async fn probe_snapshot(&self, repo: RepoId, snapshot: SnapshotId) -> Result<Option<SnapshotProbe>> {
         self.api.probe_snapshot(repo, snapshot).await
     }

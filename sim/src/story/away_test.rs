@@ -44,3 +44,91 @@ async fn stay_away_until_lost(home: &Home, store: usize) {
     }
     assert_eq!(home.status().await.nodes.iter().filter(|known| !known.node.state.counts()).count(), 2);
 }
+
+/// Two stores, of which the second is in a drawer with the first backup. The second backup replaces that.
+async fn with_disk_in_drawer() -> (Home, Saved, Saved) {
+    let (home, old) = with_data(Home::with_directories(2).await).await;
+    home.unplug(1);
+    home.write("large", 600_000);
+    let new = home.back_up().await;
+    (home, old, new)
+}
+
+async fn counts(home: &Home) -> (usize, usize) {
+    let all = Default::default();
+    home.command(async |agent| {
+        let repository = agent.repository(0);
+        (
+            repository.snapshots(&all).await.unwrap().len(),
+            repository.trash(&all).await.unwrap().snapshots.len(),
+        )
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_keeps_the_last_snapshot_that_the_absent_store_has() {
+    let (home, old, _) = with_disk_in_drawer().await;
+    home.command(async |agent| agent.repository(0).set_retention(Some("last=1".into())).await.unwrap()).await;
+    let last = home.nights(10).await;
+    assert_eq!(counts(&home).await.0, 2);
+
+    home.unplug(0);
+    home.plug_in(1);
+    home.restore(&old).await;
+    home.restore_from(&[1], &old).await.unwrap();
+
+    home.plug_in(0);
+    home.status().await;
+    assert_eq!(counts(&home).await.0, 1);
+    home.restore_from(&[1], &last).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_trash_keeps_a_snapshot_until_its_successor_is_as_strong() {
+    let (home, old, _) = with_disk_in_drawer().await;
+    home.forget(&old).await;
+    let ids = [old.snapshot.id.parse().unwrap()];
+    assert_eq!(home.command(async |agent| agent.repository(0).purge(&ids, true).await.unwrap()).await, 0);
+    home.nights(10).await;
+    assert_eq!(counts(&home).await.1, 1);
+    home.plug_in(1);
+    home.status().await;
+    assert_eq!(counts(&home).await.1, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returned_store_is_swept_only_once_it_has_caught_up() {
+    let (home, old) = with_data(Home::with_directories(2).await).await;
+    let had = home.data_shards(2).await;
+    home.unplug(1);
+    home.forget(&old).await;
+    let ids = [old.snapshot.id.parse().unwrap()];
+    assert_eq!(home.command(async |agent| agent.repository(0).purge(&ids, true).await.unwrap()).await, 1);
+    home.write("large", 600_000);
+    let new = home.back_up().await;
+
+    home.unplug(0);
+    home.plug_in(1);
+    home.keep_running(sleep(Duration::from_secs(60))).await.unwrap();
+    assert!(home.data_shards(2).await == had);
+
+    home.plug_in(0);
+    home.status().await;
+    assert!(!home.data_shards(2).await.contains(&had[0]));
+    home.restore_from(&[1], &new).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_store_frees_its_space_before_it_catches_up() {
+    let (home, old, new) = with_disk_in_drawer().await;
+    home.forget(&old).await;
+    nodes_of(1).for_each(|node| home.cluster.borrow_mut().machines[node].config.capacity = 550_000);
+    home.plug_in(1);
+    home.status().await;
+    assert_ne!(home.status().await.under_target, 0);
+    let ids = [old.snapshot.id.parse().unwrap()];
+    assert_eq!(home.command(async |agent| agent.repository(0).purge(&ids, true).await.unwrap()).await, 1);
+    home.status().await;
+    home.restore_from(&[1], &new).await.unwrap();
+}

@@ -167,6 +167,15 @@ async fn remove(
         print_info(global, "there is nothing to forget");
         return Ok(exit::OK);
     }
+    if args.purge
+        && let Some((id, domain)) = repository.stronger_than_successors(ids).await?.pop_first()
+    {
+        return Err(Exit::failure(format!(
+            "snapshot {} is the last to survive the loss of {domain}, so nothing was removed; repeat this when \
+             all stores are back and repaired, or without --purge",
+            id.short()
+        )));
+    }
     if args.dry_run {
         print_info(
             global,

@@ -13,6 +13,7 @@ use crate::maintain::gc::requests::{GcRequests, work_time};
 use crate::maintain::membership::failure_detector::FailureDetector;
 
 use crate::maintain::gc::retention::forget;
+use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{GarbagePlan, Totals, plan_garbage};
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, CondemnedPack, Reply, RepoChange, SnapshotRecord};
@@ -258,7 +259,9 @@ async fn purge_due(ctx: &NodeContext, view: &View, repo: RepoId) -> Result<bool,
     let trash_ms = view.settings(repo)?.trash_ms();
     let now_ms = ctx.consensus.time_ms().unwrap_or(0).saturating_sub(view.unconfirmed_ms()?);
     let due = trash_of(view, repo)?.into_iter().filter(|(_, since)| now_ms >= since.saturating_add(trash_ms));
-    let due: Vec<SnapshotId> = due.map(|(id, _)| id).collect();
+    let mut due: Vec<SnapshotId> = due.map(|(id, _)| id).collect();
+    let kept = snapshots_to_keep(ctx, repo, &due).await?;
+    due.retain(|id| !kept.contains_key(id));
     let mut purged = 0;
     for snapshots in due.chunks(SNAPSHOTS_PER_COMMAND_MAX) {
         let change = RepoChange::Purge { snapshots: snapshots.to_vec(), early: false };

@@ -3,7 +3,7 @@
 //! On the leader, `schedule` alternates between operators' `requests` and a background pass. For
 //! each repository, `retention` forgets snapshots, `collect` condemns and drops unreferenced packs,
 //! and `compact` rewrites sparse ones. On every node, `orphans` finds shards that were never
-//! committed, and `sweep` deletes condemned shards.
+//! committed, and `sweep` deletes condemned shards. `hold` and `stronger` tell them when to wait.
 
 pub mod collect;
 pub mod compact;
@@ -14,6 +14,7 @@ pub mod report;
 pub mod requests;
 pub mod retention;
 pub mod schedule;
+pub(crate) mod stronger;
 pub mod sweep;
 
 #[cfg(test)]

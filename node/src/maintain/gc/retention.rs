@@ -4,13 +4,14 @@
 
 use crate::catalogue::View;
 use crate::maintain::context::NodeContext;
+use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{candidate, plan_retention};
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::{Command, RepoChange, RepoSettings};
 use farshore_core::id::{RepoId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, RETENTION_RECHECK_MS, SNAPSHOTS_PER_COMMAND_MAX};
 use farshore_core::retention::Candidate;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Applies retention policies. It remembers the settings and catalogue time of each repository's
 /// last evaluation and skips unchanged repositories, so an operator has time to lock an undeleted
@@ -18,6 +19,8 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub struct RetentionEnforcer {
     evaluated: BTreeMap<RepoId, (RepoSettings, u64)>,
+    /// The repositories in which a snapshot waits for the repair of its successors.
+    waiting: BTreeSet<RepoId>,
 }
 
 impl RetentionEnforcer {
@@ -32,7 +35,8 @@ impl RetentionEnforcer {
         let is_due = self.evaluated.get(&repo).is_none_or(|(before, at_ms)| {
             *before != settings || now_ms >= at_ms.saturating_add(RETENTION_RECHECK_MS)
         });
-        if !is_due {
+        let is_repaired = view.counts().under_target == 0 && self.waiting.contains(&repo);
+        if !is_due && !is_repaired {
             return Ok(());
         }
         let mut candidates = candidates(&view, repo, &settings)?;
@@ -41,7 +45,13 @@ impl RetentionEnforcer {
             candidates.retain(|candidate| candidate.committed_ms <= now_ms);
         }
         match plan_retention(policy, now_ms, &candidates) {
-            Ok(due) => forget(ctx, repo, &due).await?,
+            Ok(mut due) => {
+                let kept = snapshots_to_keep(ctx, repo, &due).await?;
+                due.retain(|id| !kept.contains_key(id));
+                forget(ctx, repo, &due).await?;
+                self.waiting.remove(&repo);
+                self.waiting.extend((!kept.is_empty()).then_some(repo));
+            }
             // A newer release stored the policy. Forget nothing under a policy that cannot be
             // parsed.
             Err(why) => tracing::error!(%repo, %why, "the retention policy is not understood"),

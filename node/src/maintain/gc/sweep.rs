@@ -8,6 +8,7 @@ use crate::catalogue::View;
 use crate::config::MARKER_RENEW_EVERY;
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::replacement::{Replaced, ReplacementVerifier};
+use crate::maintain::gc::stronger::reason_to_keep_garbage;
 use crate::store::Removed;
 use crate::worker::{Pace, WorkFailed, Worker};
 use async_trait::async_trait;
@@ -31,6 +32,9 @@ const KEPT_GRACES: u32 = 2;
 /// Copies whose replacements are verified at the same time, and then deleted.
 const VERIFIED_PER_STEP: usize = 8;
 
+/// The decision whether garbage may go is renewed after this many maintenance intervals.
+const RECHECK_INTERVALS: u32 = 5;
+
 /// The worker that deletes condemned copies.
 pub struct Sweeper {
     ctx: Arc<NodeContext>,
@@ -42,6 +46,8 @@ pub struct Sweeper {
     kept: usize,
     /// Copies kept in this pass because they have no verified replacement.
     spared: usize,
+    /// When this pass last decided whether garbage must stay, and the result.
+    keeps_garbage: Option<(Instant, bool)>,
     verifier: ReplacementVerifier,
     /// Since when every pass has kept a reclaimable copy.
     keeping: Option<Instant>,
@@ -58,6 +64,7 @@ impl Sweeper {
             scanned: Duration::ZERO,
             kept: 0,
             spared: 0,
+            keeps_garbage: None,
             verifier: ReplacementVerifier::default(),
             keeping: None,
             marker_renewed: None,
@@ -79,15 +86,27 @@ impl Sweeper {
         Ok(!late && view.node(ctx.own.id)?.is_some_and(may_hold))
     }
 
+    async fn keeps_garbage(&mut self) -> Result<bool, WorkFailed> {
+        let valid = self.ctx.timing.maintain_every * RECHECK_INTERVALS;
+        if let Some((_, keeps)) = self.keeps_garbage.filter(|(at, _)| at.elapsed() < valid) {
+            return Ok(keeps);
+        }
+        let reason = reason_to_keep_garbage(&self.ctx).await?;
+        reason.inspect(|reason| tracing::debug!(reason, "garbage is kept"));
+        Ok(self.keeps_garbage.insert((Instant::now(), reason.is_some())).1)
+    }
+
     /// Ends the pass and returns the pause before the next.
     fn end_pass(&mut self) -> Pace {
         self.after = None;
         let (kept, spared) = (std::mem::take(&mut self.kept), std::mem::take(&mut self.spared));
         self.keeping = (kept > 0).then(|| self.keeping.unwrap_or_else(Instant::now));
-        if kept + spared == 0 {
-            return Pace::Idle;
-        }
-        Pace::Throttled((self.scanned * SCAN_PAUSE_FACTOR).max(self.ctx.timing.maintain_every))
+        let intervals = match self.keeps_garbage.take() {
+            Some((_, true)) => RECHECK_INTERVALS,
+            _ if kept + spared == 0 => return Pace::Idle,
+            _ => 1,
+        };
+        Pace::Throttled((self.scanned * SCAN_PAUSE_FACTOR).max(self.ctx.timing.maintain_every * intervals))
     }
 }
 
@@ -142,6 +161,10 @@ impl Worker for Sweeper {
         drop(view);
         self.after = page.next;
         self.scanned += began.elapsed();
+        let unconfirmed = mutant(Mutant::SweepUnconfirmed) || mutant(Mutant::SweepFirstLook);
+        if !seen.is_empty() && !unconfirmed && self.keeps_garbage().await? {
+            seen.clear();
+        }
         let answers = |node| classifier.reachable.contains_key(&node);
         let verified = self.verifier.verify(&ctx, &replaced, &answers).await;
         seen.extend(verified.keys().map(|shard| Condemned { node: ctx.own.id, shard: *shard }));
@@ -152,7 +175,6 @@ impl Worker for Sweeper {
         // stored earlier and still condemned was not recorded, since that would have raised its
         // stripe's generation.
         let mut held = ctx.store.hold(seen.iter().map(|copy| copy.shard)).await;
-        let unconfirmed = mutant(Mutant::SweepUnconfirmed) || mutant(Mutant::SweepFirstLook);
         let view = if unconfirmed { ctx.view()? } else { ctx.confirmed_view().await? };
         // What was garbage in a stale view may be the last copy by now.
         let classifier = Classifier::of(&view, self.keeps_reclaimable(&view)?)?;

@@ -9,12 +9,14 @@ use super::{answer, internal, leader_channel};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::collect::request_collection;
 use crate::maintain::gc::requests::GcRequests;
+use crate::maintain::gc::stronger::{only_space_is_lacking, snapshots_to_keep};
 use farshore_core::catalogue::{Operation, OperationReply, Reach, Revision, Right, SnapshotRecord};
-use farshore_core::id::{RepoId, SessionId};
+use farshore_core::id::{RepoId, SessionId, SnapshotId};
 use farshore_core::level::LEVEL_REWRITE;
+use farshore_core::limits::SNAPSHOTS_PER_COMMAND_MAX;
 use farshore_proto::channel;
 use farshore_proto::convert::catalogue::opt_snapshot_id;
-use farshore_proto::convert::required;
+use farshore_proto::convert::{list, required};
 use farshore_proto::status::{ApiError, allows_stale};
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::{self, rewrite_server};
@@ -59,7 +61,9 @@ impl RewriteService {
         request: wire::CommitRevisionRequest,
     ) -> Result<wire::CommitSnapshotReply, ApiError> {
         let is_new = request.expected.is_empty();
-        match self.gate.operate(&self.ctx, caller, operation(request)?).await? {
+        let operation = operation(request)?;
+        self.refuse_weaker(&operation).await?;
+        match self.gate.operate(&self.ctx, caller, operation).await? {
             OperationReply::SnapshotCommitted { committed_ms, under_target } => {
                 if self.ctx.waits_for_export {
                     wait_for_export(&self.ctx, is_new.then_some(committed_ms)).await?;
@@ -71,6 +75,46 @@ impl RewriteService {
             }
             reply => Err(ApiError::Internal(format!("unexpected reply from the catalogue: {reply:?}"))),
         }
+    }
+
+    /// Refuses a revision that would survive fewer losses than the snapshot which it replaces.
+    async fn refuse_weaker(&self, operation: &Operation) -> Result<(), ApiError> {
+        let Operation::CommitRevision { snapshot, revision, .. } = operation else { return Ok(()) };
+        let old = match revision {
+            Revision::Dated { forget: None, .. } => return Ok(()),
+            Revision::Dated { forget: Some(old), .. } => *old,
+            _ => snapshot.id,
+        };
+        self.ctx.consensus.read_index().await?;
+        match self.ctx.view().and_then(|view| view.weakened_by(old, snapshot)).map_err(internal)? {
+            Some(domain) if !only_space_is_lacking(&self.ctx).await => Err(ApiError::Invalid(format!(
+                "snapshot {} is left as it is, because its replacement would not survive the loss of {domain}; \
+                 repeat this when all stores are back and repaired",
+                old.short()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn stronger(
+        &self,
+        request: Request<wire::CheckRemovalRequest>,
+    ) -> Result<wire::CheckRemovalReply, ApiError> {
+        if !allows_stale(&request) {
+            self.ctx.consensus.read_index().await?;
+        }
+        let (request, mut reply) = (request.into_inner(), wire::CheckRemovalReply::default());
+        let ids = list(request.snapshots, SNAPSHOTS_PER_COMMAND_MAX, "snapshots", |id| {
+            Ok(SnapshotId::from_slice(&id)?)
+        })?;
+        for (id, domain) in
+            snapshots_to_keep(&self.ctx, repo_id(&request.repo)?, &ids).await.map_err(internal)?
+        {
+            let mut stronger = wire::StrongerSnapshot::default();
+            (stronger.snapshot, stronger.domain) = (id.as_bytes().to_vec().into(), domain);
+            reply.stronger.push(stronger);
+        }
+        Ok(reply)
     }
 
     async fn compact(&self, repo: RepoId) -> Result<wire::GarbageReport, ApiError> {
@@ -121,6 +165,14 @@ impl rewrite_server::Rewrite for RewriteService {
     ) -> Result<Response<wire::CommitSnapshotReply>, Status> {
         let caller = self.gate.allow(&request, Reach::Anywhere).await?;
         answer(self.commit(caller, request.into_inner()).await)
+    }
+
+    async fn check_removal(
+        &self,
+        request: Request<wire::CheckRemovalRequest>,
+    ) -> Result<Response<wire::CheckRemovalReply>, Status> {
+        self.gate.allow(&request, Reach::Repo(repo_id(&request.get_ref().repo)?)).await?;
+        answer(self.stronger(request).await)
     }
 
     async fn compact_all(
