@@ -68,6 +68,7 @@ use farshore_core::peer::ShardIo;
 use farshore_core::policy::compile_at;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
+use farshore_core::topology::NodeState;
 use hardlinks::HardLinks;
 use lease::Lease;
 use parent::{ParentChoice, ParentSnapshot, Trust};
@@ -340,8 +341,7 @@ impl<'a> Run<'a> {
         targets: &'a [Vec<u8>],
         topology: Topology,
     ) -> Result<(Self, Lease)> {
-        let scheme = compile_at(ctx.catalogue.feature_level(), &ctx.repo.policy, &topology.nodes)
-            .map_err(|e| Error::Policy(e.to_string()))?;
+        let scheme = choose_scheme(ctx, &topology)?;
         let lease =
             Lease::open(&ctx.catalogue, ctx.host.entropy.as_ref(), ctx.repo.id, topology.applied).await?;
         let session = lease.id();
@@ -634,6 +634,17 @@ impl<'a> Run<'a> {
             Err(denied) => Err(Error::Disputed { snapshot: id, why: denied.to_string() }),
         }
     }
+}
+
+/// If the policy needs the lost nodes, packs are coded for them too. They are degraded until those return.
+fn choose_scheme(ctx: &Context, topology: &Topology) -> Result<Scheme> {
+    let compile = |nodes| compile_at(ctx.catalogue.feature_level(), &ctx.repo.policy, nodes);
+    let mut members = topology.nodes.clone();
+    members
+        .iter_mut()
+        .filter(|node| node.state == NodeState::Lost)
+        .for_each(|node| node.state = NodeState::Down);
+    compile(&topology.nodes).or_else(|_| compile(&members)).map_err(|why| Error::Policy(why.to_string()))
 }
 
 /// A snapshot's record, without its live set.
