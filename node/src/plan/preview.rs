@@ -44,7 +44,7 @@ pub struct Preview {
     pub stuck: BTreeMap<String, u64>,
     /// Packs that would no longer survive a provider loss as their policy requires, by repository.
     pub weakened: BTreeMap<RepoId, u64>,
-    /// Packs that are recoverable only if lost nodes return which this change removes.
+    /// Packs that are recoverable only if lost nodes return, and have shards on one that this change removes.
     pub given_up: u64,
     /// Redundancy before the change.
     pub before: Redundancy,
@@ -211,8 +211,10 @@ impl PreviewScan {
         let removed =
             |id: &NodeId| is(&self.before, *id, NodeState::Lost) && is(&self.after, *id, NodeState::Retired);
         let removed = holders().filter(removed).count();
+        // Nobody knows which of the lost nodes will return.
+        let lost = holders().filter(|id| is(&self.before, *id, NodeState::Lost)).count();
         let k = pack.stripe.scheme.k();
-        removed > 0 && may_return >= k && may_return - removed < k
+        removed > 0 && may_return >= k && may_return - lost < k
     }
 
     fn count_move(&mut self, from: NodeId, to: NodeId, bytes: u64) {

@@ -106,7 +106,7 @@ fn what_only_lost_nodes_have_is_not_given_up_silently() {
         let changes: Vec<_> = gone.iter().map(|id| Change::Remove(NodeId(*id))).collect();
         preview(&nodes, &changes, &packs, &Routes::default()).given_up
     };
-    assert_eq!((given_up(&[1]), given_up(&[1, 2]), given_up(&[1, 2, 3])), (0, 0, 1));
+    assert_eq!((given_up(&[1]), given_up(&[1, 2]), given_up(&[1, 2, 3])), (1, 1, 1));
 }
 
 /// A migration must not concentrate shards at one provider if the policy requires surviving its

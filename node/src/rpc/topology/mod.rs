@@ -87,7 +87,7 @@ pub(crate) async fn apply_topology(
         }
         if found.preview.given_up > 0 && !request.accept_loss {
             return Err(ApiError::Invalid(format!(
-                "{} packs could be read again if the lost nodes came back, and never without them; pass --accept-loss if they \
+                "{} packs could be read again if the lost nodes came back, and may need these; pass --accept-loss if they \
                  are gone for good",
                 found.preview.given_up
             )));
