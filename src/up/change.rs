@@ -63,11 +63,12 @@ impl State {
     }
 
     /// Marks the stores of `remove` as leaving, and updates those that are given again. Returns
-    /// the new ones.
+    /// the new ones. The stores at the positions in `replaced` are gone from their places.
     pub fn merge(
         &mut self,
         given: Vec<(Region, Store)>,
         remove: &[Region],
+        replaced: &[usize],
     ) -> Result<Vec<(Region, Store)>, Exit> {
         for label in remove {
             let mut labelled = self.stores.iter_mut().filter(|member| member.label == *label).peekable();
@@ -76,6 +77,7 @@ impl State {
             let is_given = |member: &Member| given.iter().any(|(_, store)| store.is_same(&member.store));
             labelled.for_each(|member| member.leaving = !is_given(member));
         }
+        replaced.iter().for_each(|at| self.stores[*at].leaving = true);
         let mut added = Vec::<(Region, Store)>::new();
         for (label, store) in given.iter().cloned() {
             match self.stores.iter_mut().find(|member| {
@@ -85,7 +87,7 @@ impl State {
                     member.store = member.store.updated(store)
                 }
                 _ => {
-                    self.check_new(&label, &store, &given, &added)?;
+                    self.check_new(&label, &store, &given, &added, replaced)?;
                     added.push((label, store));
                 }
             }
@@ -103,8 +105,10 @@ impl State {
         store: &Store,
         given: &[(Region, Store)],
         added: &[(Region, Store)],
+        replaced: &[usize],
     ) -> Result<(), Exit> {
-        let known = self.stores.iter().map(|member| (&member.label, &member.store));
+        let present = self.stores.iter().enumerate().filter(|(at, _)| !replaced.contains(at));
+        let known = present.map(|(_, member)| (&member.label, &member.store));
         if let Some((other, _)) =
             known.chain(added.iter().map(|(l, s)| (l, s))).find(|(_, other)| other.overlaps(store))
         {
@@ -134,7 +138,15 @@ impl State {
     ) -> Result<(), Exit> {
         if prefixes.is_empty() {
             let count = if is_only { NODES_OF_ONLY_STORE } else { NODES_PER_STORE };
-            prefixes = (1..=count).map(|number| format!("node{number}/")).collect();
+            // The nodes of a store that was in this place must not find their successors' files.
+            let before = || {
+                self.stores
+                    .iter()
+                    .filter(|member| member.store.is_same(&store))
+                    .flat_map(|member| &member.nodes)
+            };
+            let all = (1..).map(|number| format!("node{number}/"));
+            prefixes = all.filter(|prefix| before().all(|node| node.prefix != *prefix)).take(count).collect();
         }
         let (stem, at) = (label.as_str().replace('/', "-"), self.stores.len());
         self.stores.push(Member { label, leaving: false, store, nodes: Vec::new() });
@@ -189,7 +201,7 @@ mod tests {
             |text: &&str| store::parse(text).map(|(label, store)| (label.unwrap().parse().unwrap(), store));
         let given = given.iter().map(parse).collect::<Result<_, _>>().unwrap();
         let remove: Vec<Region> = remove.iter().map(|label| label.parse().unwrap()).collect();
-        for (label, store) in state.merge(given, &remove).map_err(|exit| exit.message)? {
+        for (label, store) in state.merge(given, &remove, &[]).map_err(|exit| exit.message)? {
             state.add(label, store, Vec::new(), false).unwrap();
         }
         state.add_witness_if_needed().unwrap();

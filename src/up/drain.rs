@@ -1,9 +1,10 @@
 //! Moves the shards out of the stores that are being removed, and forgets each once it is empty.
 
 use super::state::{Member, State};
-use super::supervisor::Supervisor;
+use super::supervisor::{self, Supervisor};
 use super::{layout, sheet};
-use crate::exit::Exit;
+use crate::exit::{self, Exit};
+use crate::output::text::count;
 use farshore_client::removal::{self, Removal};
 use farshore_client::{Client, Error};
 use std::path::Path;
@@ -12,53 +13,83 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_secs(1);
 /// Polls in a row without repair work, after which a removal is reported as stuck.
 const STUCK_POLLS: u32 = 30;
+/// The same, if packs are unreadable.
+const UNREADABLE_POLLS: u32 = 5;
 
-/// Returns once no store is leaving. A removal that the cluster refuses is reported and dropped.
+/// Returns once no store is leaving. A removal that the cluster refuses is reported and dropped. If it
+/// `is_awaited`, that is an error, and so is a removal that needs unreadable packs.
 pub async fn remove_leaving(
     dir: &Path,
     state: &mut State,
     client: &Client,
     supervisor: &Supervisor,
+    is_awaited: bool,
 ) -> Result<(), Exit> {
-    let mut idle_polls = 0;
+    let (mut idle_polls, failed) = (0, supervisor::failed_stores(supervisor));
     while let Some(at) = state.stores.iter().position(|member| member.leaving) {
         let Member { label, store, nodes, .. } = state.stores[at].clone();
         let ids = nodes.iter().map(|node| node.id.as_deref().unwrap_or_default().parse());
         match removal::step(client, &ids.collect::<Result<Vec<_>, _>>().map_err(Exit::failure)?).await {
             Ok(Removal::Done) => {
+                // The place of a store that did not work may hold anything.
+                let has_worked = !failed.contains(&store.address());
                 state.stores.remove(at);
                 save_stores(dir, state)?;
                 for node in &nodes {
                     supervisor.dismiss(&node.name).await;
                     layout::clear_node_dir(dir, &node.name)?;
                 }
-                println!("Store {label} is removed. You can delete {store}.");
+                let is_readable =
+                    client.status().await.is_ok_and(|status| !status.stale && status.unreadable == 0);
+                let is_reused = state.stores.iter().any(|member| member.store.is_same(&store));
+                let advice =
+                    (has_worked && is_readable && !is_reused).then(|| format!(" You can delete {store}."));
+                println!("Store {label} is removed.{}", advice.unwrap_or_default());
             }
             Err(Error::Policy(why)) => {
-                eprintln!("warning: store {label} stays, because it cannot be removed: {why}");
                 state.stores[at].leaving = false;
                 save_stores(dir, state)?;
+                let message = format!("store {label} stays, because it cannot be removed: {why}");
+                if is_awaited {
+                    return Err(Exit::failure(message));
+                }
+                eprintln!("warning: {message}");
             }
             Ok(Removal::Begun) => {
                 println!("Moving the shards out of store {label}; backups go on.");
                 tokio::time::sleep(POLL).await;
             }
-            Ok(_) => tokio::time::sleep(POLL).await,
-            Err(error) => {
-                tracing::info!(%error, %label, "removing a store");
-                let is_idle = client.status().await.is_ok_and(|status| status.repair.running == 0);
-                idle_polls = if is_idle { idle_polls + 1 } else { 0 };
-                if idle_polls == STUCK_POLLS {
-                    eprintln!(
-                        "warning: store {label} is not removed yet: {error}; if `farshore check` finds unreadable \
-                         packs, see docs/runbooks/damaged-snapshots.md"
-                    );
+            waiting => {
+                let idle = client.status().await.ok().filter(|status| status.repair.running == 0);
+                idle_polls = if idle.is_some() { idle_polls + 1 } else { 0 };
+                let unreadable = idle.map_or(0, |status| status.unreadable);
+                if is_awaited && unreadable > 0 && idle_polls >= UNREADABLE_POLLS {
+                    return Err(Exit::code(
+                        exit::UNAVAILABLE,
+                        describe_unreadable(label.as_str(), unreadable),
+                    ));
+                }
+                match waiting {
+                    _ if idle_polls != STUCK_POLLS => {}
+                    _ if unreadable > 0 => {
+                        eprintln!("warning: {}", describe_unreadable(label.as_str(), unreadable))
+                    }
+                    Err(error) => eprintln!("warning: store {label} is not removed yet: {error}"),
+                    Ok(_) => {}
                 }
                 tokio::time::sleep(POLL).await;
             }
         }
     }
     Ok(())
+}
+
+fn describe_unreadable(label: &str, packs: u64) -> String {
+    format!(
+        "store {label} is not removed yet, because {} cannot be read. The removal continues once the missing \
+         stores are back, or the snapshots are repaired (docs/runbooks/damaged-snapshots.md)",
+        count(packs, "pack")
+    )
 }
 
 /// The targets of notifications may have changed meanwhile.

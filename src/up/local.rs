@@ -5,7 +5,7 @@ use crate::args::Global;
 use crate::context::local_cluster;
 use crate::context::place::{Place, with_deadline};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A warning for each file system or bucket that stores of different providers share.
 pub fn shared_devices(state: &State) -> Vec<String> {
@@ -28,6 +28,19 @@ pub fn shared_devices(state: &State) -> Vec<String> {
         format!("the stores {labels} are {shared}, so one failure can take them all")
     });
     warnings.collect()
+}
+
+/// A warning of the stores that would be lost with the cluster's directory.
+pub fn on_home_disk(dir: &Path, state: &State) -> Option<String> {
+    let device = |path: PathBuf| with_deadline(move || Place::of(&path).device());
+    let home = device(dir.into())?;
+    let stores =
+        state.staying().filter(|member| member.store.is_directory() && member.store.absence().is_none());
+    let stores = stores.filter(|member| device(member.store.location.clone().into()) == Some(home));
+    let labels = Vec::from_iter(stores.map(|member| member.label.as_str())).join(", ");
+    (!labels.is_empty()).then(|| {
+        format!("this machine's own disk holds {labels}, which would be lost with it; is each disk mounted?")
+    })
 }
 
 /// Like [`shared_devices`], if `up` runs the profile's cluster on this machine.

@@ -26,13 +26,17 @@ use std::path::Path;
 /// `saved` state that hold shards. A refusal leaves the original cluster untouched.
 pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result<State, Exit> {
     let mut saved = saved.unwrap_or_else(State::new);
+    let staying = Vec::from_iter(saved.staying().map(|member| member.store.clone()));
+    saved
+        .stores
+        .retain(|member| !member.leaving || !staying.iter().any(|store| store.is_same(&member.store)));
     let at_ms = as_of::time(global)?;
     let mut given = change::given_stores(args)?;
     let is_saved =
         |(_, store): &mut (Region, Store)| saved.stores.iter().any(|m| m.store.location == store.location);
     let again: Vec<_> = given.extract_if(.., is_saved).collect();
     if !again.is_empty() {
-        saved.merge(again.clone(), &[])?;
+        saved.merge(again.clone(), &[], &[])?;
     }
     let mut unusable = Vec::new();
     for Member { label, store, .. } in saved.stores.iter().cloned() {
@@ -58,7 +62,7 @@ pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Re
     }
     let (recovery, found, _) = assessed?;
     (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
-    let added = state.merge(given, &[])?;
+    let added = state.merge(given, &[], &[])?;
     for ((label, store), nodes) in added.iter().cloned().zip(found) {
         state.add(label, store, nodes.into_iter().map(|node| node.prefix).collect(), added.len() == 1)?;
     }
@@ -124,7 +128,7 @@ pub async fn is_taken_over(state: &State) -> bool {
 }
 
 /// Names the stores of the catalogue that are not among the `given` ones, in which `found` are the
-/// node directories. Refuses to drop a saved store that is `unusable`, perhaps only for now.
+/// node directories. Refuses to drop a store that is `unusable`, perhaps only for now.
 fn name_absent_stores(
     stored: &StoredCluster,
     given: &[(Region, Store)],
@@ -140,7 +144,7 @@ fn name_absent_stores(
                 exit::UNAVAILABLE,
                 format!(
                     "store {label} cannot be read or holds no shards: is {store} mounted and reachable? Nothing \
-                     was changed; --accept-less recovers without it"
+                     was changed. If it is lost, give its successor a new label, or add --accept-less"
                 ),
             ));
         }
@@ -171,7 +175,11 @@ fn assess(
     accept_less: bool,
     global: &Global,
 ) -> Result<state::Recovery, Exit> {
-    name_absent_stores(stored, given, found, if accept_less { &[] } else { unusable }, global)?;
+    let has_shards =
+        |label| given.iter().zip(found).any(|((other, _), nodes)| other == label && !nodes.is_empty());
+    let empty = given.iter().filter(|(label, _)| !has_shards(label));
+    let unusable = Vec::from_iter(unusable.iter().chain(empty).filter(|_| !accept_less).cloned());
+    name_absent_stores(stored, given, found, &unusable, global)?;
     if !stored.forks.described.is_empty() {
         stored.forks.described.iter().for_each(|line| warn(global, line));
         return Err(Exit::failure(

@@ -180,8 +180,15 @@ async fn start(
     }
     if mode != Mode::OnDemand {
         warn_of_stores(&state, global);
+        local::on_home_disk(dir, &state).inspect(|warning| warn(global, warning));
     }
     let is_trial = args.recover && state.recovery.is_none();
+    if is_trial && let Some(member) = update::find_foreign(dir, &state).await {
+        return Ok(Ended::NeedsRecovery(format!(
+            "{} is not the store that this directory has used",
+            member.store
+        )));
+    }
     if let Some(recovery) = &state.recovery {
         tokio::select! {
             biased;
@@ -286,7 +293,8 @@ async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result
     state.configure(args)?;
     update::follow_moves(&args.dir, &mut state, &given, global).await?;
     let before = state.stores.clone();
-    let added = state.merge(given, &args.remove)?;
+    let replaced = update::find_replaced(&args.dir, &state, &given, &args.remove).await;
+    let added = state.merge(given, &args.remove, &replaced)?;
     update::confirm(&args.dir, &before, &mut state, global).await?;
     let found = probe::inspect(&added).await?;
     as_of::suggest(added.iter().map(|(_, store)| store), global).await;
@@ -405,7 +413,7 @@ async fn serve(
         }
         Mode::OnDemand | Mode::Setup => {}
     }
-    drain::remove_leaving(dir, &mut state, client, supervisor).await?;
+    drain::remove_leaving(dir, &mut state, client, supervisor, mode == Mode::Setup).await?;
     if mode == Mode::Setup { Ok(()) } else { std::future::pending().await }
 }
 

@@ -18,7 +18,7 @@ use farshore_node::disk::provider::Provider;
 use farshore_node::recovery::OUTDATED_FILE;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -95,6 +95,13 @@ pub fn absent_stores(supervisor: &Supervisor) -> BTreeMap<String, String> {
             (node.launcher.store.as_ref()?, supervisor.cohort().store_error(node.launcher.id)?);
         Some((store.address(), error))
     }))
+}
+
+/// The addresses of the stores that are absent, or whose nodes do not start.
+pub fn failed_stores(supervisor: &Supervisor) -> BTreeSet<String> {
+    let stopped = supervisor.nodes().into_iter().filter(|node| node.error().is_some());
+    let stopped = stopped.filter_map(|node| node.launcher.store.as_ref().map(Store::address));
+    stopped.chain(absent_stores(supervisor).into_keys()).collect()
 }
 
 /// Writes `cluster.json`.

@@ -4,6 +4,7 @@
 use super::state::{Member, State};
 use super::{layout, probe};
 use crate::args::Global;
+use crate::context::offline::nodes_of;
 use crate::context::store::Store;
 use crate::exit::Exit;
 use crate::output::terminal::warn;
@@ -41,6 +42,38 @@ pub async fn follow_moves(
         }
     }
     Ok(())
+}
+
+/// The positions of the stores to `remove` whose place is given again, but no longer has their markers.
+pub async fn find_replaced(
+    dir: &Path,
+    state: &State,
+    given: &[(Region, Store)],
+    remove: &[Region],
+) -> Vec<usize> {
+    let mut replaced = Vec::new();
+    for (at, member) in state.stores.iter().enumerate().filter(|(_, member)| remove.contains(&member.label)) {
+        if let Some((_, store)) = given.iter().find(|(_, store)| store.is_same(&member.store))
+            && matches!(has_markers(dir, member, &member.store.updated(store.clone())).await, Ok(Some(false)))
+        {
+            replaced.push(at);
+        }
+    }
+    replaced
+}
+
+/// A store in whose place there are shards, but not under its markers.
+pub async fn find_foreign<'a>(dir: &Path, state: &'a State) -> Option<&'a Member> {
+    for member in
+        state.staying().filter(|member| member.store.is_directory() && member.store.absence().is_none())
+    {
+        if matches!(has_markers(dir, member, &member.store).await, Ok(Some(false)))
+            && nodes_of(&member.store).await.is_ok_and(|nodes| !nodes.is_empty())
+        {
+            return Some(member);
+        }
+    }
+    None
 }
 
 /// Refuses an old or unfinished copy, if the original is still there to compare it with.

@@ -135,7 +135,8 @@ fn a_recovery_with_a_mistyped_store_hides_no_backup() {
     drop(up);
     sh(work, "mv b.away b");
 
-    let up = Up::start(work, "shore", &["--recover", "a/x=typo", "b/x=b"]);
+    failed(refused_up(work, &["shore", "--recover", "a/x=typo", "b/x=b"]), 13, "typo mounted");
+    let up = Up::start(work, "shore", &["--recover", "--accept-less", "a/x=typo", "b/x=b"]);
     assert!(
         up.log().contains("typo holds no shards, so the cluster's store a/x was not given"),
         "{}",

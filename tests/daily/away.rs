@@ -47,3 +47,56 @@ fn no_command_replaces_a_snapshot_with_a_weaker_one() {
     home.ok(&["maintain"]);
     passed(home.run(&rewrite));
 }
+
+#[test]
+fn a_new_disk_at_the_old_path_replaces_the_old_one() {
+    let home = Home::set_up(&STORES);
+    home.back_up();
+    unplug(&home, "c");
+    let replace = ["setup", "--remove", "c/x", "c/x=./c"];
+    let said = home.text(&replace);
+    assert!(
+        said.contains("c/x is removed") && said.contains("own disk holds") && !said.contains("can delete"),
+        "{said}"
+    );
+    assert!(!home.ok(&replace).contains("is removed"));
+    home.ok(&["maintain"]);
+    home.ok(&["check", "--read-data", "--store=./a", "--store=./b", "--store=./c"]);
+    home.ok(&["restore", "latest", "--target", "back", "--store=./b", "--store=./c"]);
+}
+
+/// The second backup is only in `a`, and only `b` is plugged in.
+fn with_disks_swapped() -> Home {
+    let home = Home::set_up(&STORES[..2]);
+    home.back_up();
+    unplug(&home, "b");
+    home.write("source/file", "second");
+    failed(home.run(&["backup", "source"]), 14, "");
+    unplug(&home, "a");
+    plug_in(&home, "b");
+    home
+}
+
+#[test]
+fn a_removal_that_needs_the_absent_store_ends_and_continues_with_it() {
+    let home = with_disks_swapped();
+    assert!(home.ok(&["status"]).starts_with("Some of your data cannot be read"));
+    failed(home.run(&["setup", "--remove", "a/x", "c/x=./c"]), 13, "cannot be read");
+    plug_in(&home, "a");
+    assert!(home.ok(&["setup"]).contains("a/x is removed. You can delete"));
+    home.ok(&["restore", "latest", "--target", "back"]);
+}
+
+#[test]
+fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
+    let home = with_disks_swapped();
+    fs::remove_dir_all(home.cluster()).unwrap();
+    let recover = ["setup", "--recover", STORES[0], STORES[1], "--accept-less"];
+    failed(home.run(&recover[..4]), 13, "mounted");
+    home.ok(&recover);
+    home.stop_cluster(Signal::TERM);
+    fs::remove_dir_all(home.path("a")).unwrap();
+    plug_in(&home, "a");
+    home.ok(&recover[..4]);
+    assert_eq!(snapshots(&home).len(), 2);
+}
