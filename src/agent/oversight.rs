@@ -31,7 +31,7 @@ pub(super) async fn run(scheduler: &Scheduler) -> Option<Exit> {
         join(join_all(jobs.iter().map(|job| runner.register(job))), runner.notifier.run(cluster, own)).await;
     }
     let (mut activity, mut checked_after) = (scheduler.activity.subscribe(), 0);
-    let mut is_check_due = scheduler.scope == Scope::Due && is_check_due(runner);
+    let mut is_check_due = scheduler.scope == Scope::Due && is_check_due(runner).await;
     loop {
         let runs = activity.borrow().runs;
         let undelivered = runner.notifier.flush().await.pop().map(Exit::failure);
@@ -63,10 +63,11 @@ fn watched(runner: &Runner) -> (Cluster, Jobs) {
     )
 }
 
-fn is_check_due(runner: &Runner) -> bool {
+async fn is_check_due(runner: &Runner) -> bool {
+    let Some(job) = runner.config.jobs.first() else { return false };
     let checked = runner.config.state.join(CHECKED_FILE).metadata().and_then(|file| file.modified());
-    !runner.config.jobs.is_empty()
-        && checked.ok().and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= CHECK_EVERY)
+    checked.ok().and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= CHECK_EVERY)
+        || local_cluster::has_returned_store(&runner.global(job)).await
 }
 
 /// Registers the jobs, which starts a cluster that runs on demand, and gives that its maintenance. A run

@@ -12,14 +12,19 @@ use crate::health::report::{Report, load_report};
 use farshore_client::Client;
 use farshore_client::local::{profile, read_text};
 use farshore_core::topology::Name;
+use farshore_node::offline::find_nodes;
 use farshore_proto::profile::up_dir;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The state of `farshore up`. It marks a directory that `dev` must not touch.
 pub(crate) const UP_FILE: &str = "up.toml";
 /// Holds a [`JobCause`] for each failed job. The catalogue gets none, because it is not encrypted.
 pub(crate) const CAUSES_DIR: &str = "failed-jobs";
+
+/// How long the timer waits for a store that was absent.
+const LOOKUP_MAX: Duration = Duration::from_secs(10);
 
 /// The directory of `up` or `dev` that the profile is in, or was copied from.
 pub(crate) fn dir(global: &Global) -> Option<PathBuf> {
@@ -75,6 +80,22 @@ pub(crate) async fn report(client: &Client, global: &Global) -> Result<Report, E
     let machine =
         up(global).filter(|_| global.stores.is_empty()).and_then(|dir| describe(&dir)).unwrap_or_default();
     Ok(report.on_machine(Machine { causes: causes(global), ..machine }))
+}
+
+/// Whether a store that has missed a run of an on-demand cluster is there again. It does not start the cluster.
+pub(crate) async fn has_returned_store(global: &Global) -> bool {
+    let Some(dir) = up(global).filter(|dir| on_demand::maintained_ms(dir).is_some()) else { return false };
+    let Ok(UpFile { stores, .. }) = files::read_toml(&dir.join(UP_FILE)) else { return false };
+    let absent = on_demand::absent_stores(&dir);
+    for Member { store, .. } in stores.iter().filter(|member| absent.contains(&member.store.address())) {
+        let has_nodes = async { find_nodes(&*store.open().await.ok()?).await.ok()?.pop() };
+        if store.absence().is_none()
+            && matches!(tokio::time::timeout(LOOKUP_MAX, has_nodes).await, Ok(Some(_)))
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Names a node for a person: by its store if it is on this machine.

@@ -1,7 +1,7 @@
 //! What a running cluster does for the commands on its machine, and its notifications.
 
 use super::state::State;
-use super::supervisor::{Supervisor, stalled};
+use super::supervisor::{Supervisor, absent_stores, stalled};
 use crate::args::Global;
 use crate::context::control::{Connection, Maintenance, Reply, Request};
 use crate::context::on_demand;
@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use farshore_node::cohort::{ShortRun, wait_until_idle};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
@@ -146,8 +147,12 @@ impl ShortRun for Host<'_> {
     }
 
     async fn catch_up(&self) -> Vec<String> {
+        self.supervisor.ready().await;
+        let absent: BTreeSet<String> = absent_stores(self.supervisor).into_keys().collect();
+        on_demand::note_absent(self.dir, &absent | &on_demand::absent_stores(self.dir));
         let mut errors = self.supervisor.catch_up(self.is_on_demand).await;
         if errors.is_empty() && self.is_on_demand {
+            on_demand::note_absent(self.dir, absent);
             errors.extend(on_demand::note_maintained(self.dir).err().map(|exit| exit.message));
         }
         errors

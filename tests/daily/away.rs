@@ -100,3 +100,18 @@ fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
     home.ok(&recover[..4]);
     assert_eq!(snapshots(&home).len(), 2);
 }
+
+#[test]
+fn the_next_call_of_the_timer_fills_a_returned_store() {
+    let home = Home::set_up(&STORES);
+    home.ok(&["schedule", "source", "--at=0 0 29 2 *", "--no-timer"]);
+    let tick = || home.ok(&["agent", "run", "--config", ".config/farshore/agent.toml", "--once"]);
+    tick();
+    unplug(&home, "c");
+    home.write("source/file", "second");
+    failed(home.run(&["backup", "source"]), 14, "");
+    home.wait_until_stopped();
+    plug_in(&home, "c");
+    tick();
+    home.ok(&["restore", "latest", "--target", "back", "--store=./b", "--store=./c"]);
+}
