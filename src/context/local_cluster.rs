@@ -142,12 +142,20 @@ fn describe(dir: &Path) -> Option<Machine> {
             .iter()
             .filter(|node| names.contains(&node.name))
             .find_map(|node| node.error.clone());
-        StoreInfo { label, address: store.address(), absence: store.absence(), error, nodes: names }
+        StoreInfo {
+            label,
+            address: store.address(),
+            absence: store.absence(),
+            free: store.free_bytes(),
+            error,
+            nodes: names,
+        }
     };
     Some(Machine {
         stores: up.stores.into_iter().map(info).collect(),
         witness: up.witness.map(|node| node.name),
         is_on_demand: on_demand::maintained_ms(dir).is_some(),
+        dir: dir.display().to_string(),
         dir_flag: dir_flag(dir),
         causes: Vec::new(),
     })

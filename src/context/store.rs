@@ -179,6 +179,13 @@ impl Store {
         }
     }
 
+    /// The free space of a directory that answers.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let path = Some(PathBuf::from(&self.location)).filter(|_| self.is_directory())?;
+        let stat = with_deadline(move || rustix::fs::statvfs(&path))?.ok()?;
+        Some(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
     pub(crate) fn is_directory(&self) -> bool {
         self.url().is_none() && self.rclone().is_none()
     }

@@ -9,6 +9,8 @@ pub(crate) struct Machine {
     /// The name of the node that has no store.
     pub witness: Option<String>,
     pub is_on_demand: bool,
+    /// The cluster's directory.
+    pub dir: String,
     /// What `up` and `setup` need to find the cluster.
     pub dir_flag: String,
     pub causes: Vec<JobCause>,
@@ -21,6 +23,8 @@ pub(crate) struct StoreInfo {
     pub nodes: Vec<String>,
     /// Set if it is a directory that is not there now.
     pub absence: Option<&'static str>,
+    /// The free bytes of its file system, if it is a directory.
+    pub free: Option<u64>,
     /// Why a node last failed to start.
     pub error: Option<String>,
 }

@@ -42,8 +42,13 @@ pub fn until_full(status: &ClusterStatus) -> String {
 
 /// Whether a node lacks space for another large shard, by its capacity or on its disk.
 pub fn is_full(n: &NodeStatus) -> bool {
+    is_full_with(n, n.free)
+}
+
+/// Like [`is_full`], with this many `free` bytes on the disk.
+pub(super) fn is_full_with(n: &NodeStatus, free: u64) -> bool {
     let below_capacity = n.node.capacity.saturating_sub(n.used);
-    let space = below_capacity.min(n.free.saturating_sub(DISK_RESERVE_BYTES));
+    let space = below_capacity.min(free.saturating_sub(DISK_RESERVE_BYTES));
     n.heard && n.node.state.answers() && n.node.capacity > 0 && space < FULL_BELOW_BYTES
 }
 

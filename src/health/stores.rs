@@ -7,7 +7,7 @@ use super::facts;
 use super::machine::StoreInfo;
 use super::protection::{date, describe_locks};
 use super::report::Report;
-use super::status::{HEARTBEAT_OVERDUE_MS, is_full};
+use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
 use crate::output::text::{count, period};
 use farshore_client::api::{NodeFacts, NodeStatus};
 use farshore_core::topology::NodeState;
@@ -85,6 +85,10 @@ impl Report {
                 "check the clock".into(),
             ),
             _ if finding.node.is_some() && finding.node != machine.witness => return None,
+            Code::NodeFull if self.stores().iter().any(StoreStatus::is_blocked_by_home) => (
+                format!("the disk of {} is nearly full, which stops backups", machine.dir),
+                "free 1 GiB on that disk; forgetting snapshots does not help".into(),
+            ),
             Code::NodeFull => return None,
             Code::QuorumAtRisk | Code::RegionFatal | Code::RepairFailing if self.has_store_down() => {
                 return None;
@@ -151,7 +155,12 @@ impl StoreStatus<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.nodes.iter().any(|node| is_full(node))
+        self.nodes.iter().any(|node| is_full(node) && is_full_with(node, self.info.free.unwrap_or(u64::MAX)))
+    }
+
+    /// A node reports the space of its own directory if that is short, because it then takes no shards.
+    fn is_blocked_by_home(&self) -> bool {
+        !self.is_full() && self.nodes.iter().any(|node| is_full(node))
     }
 
     fn facts(&self) -> impl Iterator<Item = &NodeFacts> {
@@ -222,5 +231,39 @@ impl StoreStatus<'_> {
             &format!("{what}: {why}"),
             &format!("bring it back{deadline}; or replace it{command}"),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::machine::Machine;
+    use crate::health::report::{report, sample};
+
+    #[test]
+    fn a_full_home_disk_is_not_blamed_on_the_store() {
+        for (free, blamed) in
+            [(Some(1 << 20), "store a/x"), (Some(1 << 40), "the disk of /home"), (None, "the disk of /home")]
+        {
+            let mut status = sample();
+            status.nodes.truncate(1);
+            status
+                .nodes
+                .iter_mut()
+                .for_each(|known| (known.free, known.node.capacity) = (200 << 20, 1 << 50));
+            let nodes = status.nodes.iter().map(|known| known.node.name.to_string()).collect();
+            let store = StoreInfo {
+                label: "a/x".into(),
+                address: "/a".into(),
+                nodes,
+                absence: None,
+                free,
+                error: None,
+            };
+            let machine = Machine { stores: vec![store], dir: "/home".into(), ..Machine::default() };
+            let mut problems = report(status).on_machine(machine).problems();
+            problems.retain(|problem| problem.code == Code::NodeFull);
+            assert!(matches!(&problems[..], [only] if only.text.starts_with(blamed)), "{problems:?}");
+        }
     }
 }
