@@ -9,8 +9,10 @@ use crate::plan::Layout;
 use crate::tree::{self, Tree};
 use crate::world::World;
 use farshore_client::api::{ClusterStatus, NodeStatus};
+use farshore_core::catalogue::{LinkBudget, Upkeep};
 use farshore_core::topology::NodeState;
 use farshore_node::config::Timing;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -55,6 +57,19 @@ impl Site {
         for snapshot in &self.saved {
             self.agent.verify(snapshot).await.unwrap();
         }
+    }
+
+    /// Sets the daily budget of every link between two regions.
+    pub async fn limit_links(&self, bytes_day: Option<u64>) {
+        let regions = BTreeSet::from_iter(self.cluster.machines.iter().map(|machine| &machine.config.region));
+        let mut upkeep = Upkeep::default();
+        for &from in &regions {
+            for &to in regions.iter().filter(|to| **to != from) {
+                let (from, to) = (from.clone(), to.clone());
+                upkeep.links.push(LinkBudget { from, to, bytes_s: None, bytes_day, micros_gib: 0 });
+            }
+        }
+        self.agent.client().operator().unwrap().set_upkeep(upkeep).await.unwrap();
     }
 
     pub fn kill(&mut self, machines: &[usize]) {

@@ -24,14 +24,14 @@ async fn a_slow_deletion_does_not_delay_the_next_sweep() {
     let mut site = Site::new(2, Timing::default()).await;
     let disks: Vec<_> = site.cluster.machines.iter().map(|machine| machine.disk.clone()).collect();
 
-    // The sweep pauses between passes while it keeps the suspect shards of an unreadable pack.
-    site.back_up(300_000).await;
-    for disk in &disks[3..] {
-        let shard = data_shards(disk).remove(0);
-        disk.rot(|name| name == shard).unwrap();
-    }
+    // The sweep pauses between passes while it keeps a suspect shard, whose repair a budget prevents.
+    site.agent.repository(0).set_policy("1 node".parse().unwrap()).await.unwrap();
+    site.limit_links(Some(1)).await;
+    site.back_up(400_000).await;
+    let shard = data_shards(&disks[5]).remove(0);
+    disks[5].rot(|name| name == shard).unwrap();
     site.agent.client().scrub().await.unwrap();
-    site.back_up(300_000).await;
+    site.back_up(400_000).await;
     sleep(Duration::from_secs(10)).await;
 
     disks[5].set_slow(500);
