@@ -4,20 +4,20 @@
 //! with [`floor_holds`]. Shards left on abandoned nodes are not deleted here: each node sweeps its
 //! own orphans.
 
+mod narrow;
+
 #[doc(hidden)]
 pub use crate::aliases::scatter::*;
+pub use narrow::{narrower_scheme, scheme_without};
 
 use crate::catalogue::ShardRecord;
 use crate::erasure::Scheme;
 use crate::health::{NodeHealth, ReadPenalty};
 use crate::id::{NodeId, StripeId};
-use crate::level::{LEVEL_FIRST, LEVEL_PROVIDERS};
 use crate::limits::PUT_RETRY_MS;
 use crate::mutant::{Mutant, mutant};
 use crate::peer::{Receipt, ShardError, ShardIo, ShardPut};
-use crate::placement::{Candidate, Level, assign, candidates, level_of};
-use crate::policy::{Policy, compile_at};
-use crate::topology::NodeRecord;
+use crate::placement::{Candidate, Level, assign, level_of};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,29 +51,6 @@ pub fn shards_left(shards: &[ShardRecord], worst: u8) -> usize {
     let mut loads: Vec<usize> = loads.into_values().collect();
     loads.sort_unstable_by(|a, b| b.cmp(a));
     loads.iter().skip(worst.into()).sum()
-}
-
-/// A narrower scheme for the nodes that are not `full`, if scheme `than` cannot be placed on them
-/// within its limits. Unreachable nodes are expected back and still count.
-pub fn narrower_scheme(
-    policy: &Policy,
-    nodes: &[NodeRecord],
-    full: &BTreeSet<NodeId>,
-    than: Scheme,
-) -> Option<Scheme> {
-    if full.is_empty() {
-        return None;
-    }
-    let with_space: Vec<NodeRecord> = nodes.iter().filter(|node| !full.contains(&node.id)).cloned().collect();
-    let takers = candidates(&with_space);
-    let placed = assign(StripeId([0; 16]), than, policy.per_node(than), &takers, &[], &|_, _| false);
-    if placed.level <= Level::Shared {
-        return None;
-    }
-    let width = |scheme: &Scheme| (scheme.k(), scheme.n());
-    // `than` shows whether the cluster's feature level allows a limit per provider.
-    let level = if than.provider_spread().is_some() { LEVEL_PROVIDERS } else { LEVEL_FIRST };
-    compile_at(level, policy, &with_space).ok().filter(|code| width(code) < width(&than))
 }
 
 /// Stores all n shards of one stripe. `puts` are its shards in the order of their indexes, headers
@@ -279,7 +256,6 @@ impl<'a> ScatterState<'a> {
 mod tests {
     use super::*;
     use crate::gather::testing::{FakeIo, Fault, puts_of};
-    use crate::topology::NodeState;
     use tokio::time::Instant;
 
     const PACK: &[u8] = &[7; 10_000];
@@ -376,29 +352,6 @@ mod tests {
     }
 
     /// One full disk must not stop backups in a cluster with one node per region.
-    #[test]
-    fn a_code_is_narrower_where_others_cannot_make_up_for_full_nodes() {
-        let found = |sizes: &[usize], full: &[u64]| {
-            let node = |c: Candidate| NodeRecord {
-                id: c.id,
-                name: "n".parse().unwrap(),
-                region: c.region,
-                zone: None,
-                addr: String::new(),
-                capacity: c.capacity,
-                state: NodeState::Up,
-            };
-            let nodes: Vec<_> = candidates(sizes).into_iter().map(node).collect();
-            let (policy, full) = (Policy::default(), full.iter().copied().map(NodeId).collect());
-            let than = crate::policy::compile(&policy, &nodes).unwrap();
-            narrower_scheme(&policy, &nodes, &full, than).map(<(u8, u8, u8)>::from)
-        };
-        assert_eq!(found(&[1, 1, 1], &[3]), Some((1, 1, 1)));
-        assert_eq!(found(&[2, 2, 2], &[5, 6]), Some((2, 2, 2)));
-        assert_eq!(found(&[2, 2, 2], &[6]), None, "its neighbour takes two");
-        assert_eq!(found(&[1, 1], &[2]), None, "one is not enough");
-    }
-
     #[tokio::test]
     async fn full_refusing_and_faulty_nodes_are_skipped() {
         for fault in [Fault::Full, Fault::Refuse, Fault::WrongReceipt, Fault::Corrupt] {

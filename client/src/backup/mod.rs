@@ -12,6 +12,7 @@ mod blocks;
 mod bundle;
 pub mod checkpoint;
 pub mod chunker;
+mod cluster_view;
 pub mod commit;
 mod confirm;
 mod cutter;
@@ -65,10 +66,8 @@ use farshore_core::host::{Host, random};
 use farshore_core::id::{ChunkId, SessionId, SnapshotId};
 use farshore_core::limits::SNAPSHOT_TAGS_MAX;
 use farshore_core::peer::ShardIo;
-use farshore_core::policy::compile_at;
 use farshore_core::retention::ENCRYPTED_TAG;
 use farshore_core::stripe::Coding;
-use farshore_core::topology::NodeState;
 use hardlinks::HardLinks;
 use lease::Lease;
 use parent::{ParentChoice, ParentSnapshot, Trust};
@@ -228,7 +227,7 @@ pub struct Summary {
     pub info: SnapshotInfo,
     /// Catalogue time of the commit, Unix milliseconds; 0 without a snapshot.
     pub committed_ms: u64,
-    /// The erasure scheme of the new packs. If full nodes or a policy change altered it, the last
+    /// The erasure scheme of the new packs. If unusable nodes or a policy change altered it, the last
     /// one.
     pub scheme: Scheme,
     /// New packs that are degraded and await repair.
@@ -341,7 +340,7 @@ impl<'a> Run<'a> {
         targets: &'a [Vec<u8>],
         topology: Topology,
     ) -> Result<(Self, Lease)> {
-        let scheme = choose_scheme(ctx, &topology)?;
+        let scheme = cluster_view::full_scheme(ctx, &ctx.repo.policy, &topology.nodes)?;
         let lease =
             Lease::open(&ctx.catalogue, ctx.host.entropy.as_ref(), ctx.repo.id, topology.applied).await?;
         let session = lease.id();
@@ -634,17 +633,6 @@ impl<'a> Run<'a> {
             Err(denied) => Err(Error::Disputed { snapshot: id, why: denied.to_string() }),
         }
     }
-}
-
-/// If the policy needs the lost nodes, packs are coded for them too. They are degraded until those return.
-fn choose_scheme(ctx: &Context, topology: &Topology) -> Result<Scheme> {
-    let compile = |nodes| compile_at(ctx.catalogue.feature_level(), &ctx.repo.policy, nodes);
-    let mut members = topology.nodes.clone();
-    members
-        .iter_mut()
-        .filter(|node| node.state == NodeState::Lost)
-        .for_each(|node| node.state = NodeState::Down);
-    compile(&topology.nodes).or_else(|_| compile(&members)).map_err(|why| Error::Policy(why.to_string()))
 }
 
 /// A snapshot's record, without its live set.

@@ -1,8 +1,9 @@
-//! Erasure-codes packs and uploads their shards, a bounded number of packs at a time. An
-//! unavailable node reduces a pack's redundancy. Below the write floor, the backup fails with an
+//! Erasure-codes packs and uploads their shards, a bounded number of packs at a time. Each is
+//! coded for the nodes that are present. Below the write floor, the backup fails with an
 //! error that names the unavailable nodes.
 
 use super::Context;
+use super::cluster_view::ClusterView;
 use super::pack::FullPack;
 use super::parity::ParityBuffers;
 use super::verify::Verifier;
@@ -12,20 +13,18 @@ use crate::format::Pool;
 use farshore_core::catalogue::PackCommit;
 use farshore_core::erasure::Scheme;
 use farshore_core::host::compute;
-use farshore_core::id::NodeId;
-use farshore_core::limits::{NODE_SLOW_REPORTED_MS, RETRY_BUDGET_MS, SHARD_STALL_MS};
+use farshore_core::limits::{NODE_SLOW_REPORTED_MS, SHARD_STALL_MS};
 use farshore_core::peer::{ShardError, ShardPut};
-use farshore_core::placement::{Candidate, Level, candidates};
-use farshore_core::policy::{self, Policy};
+use farshore_core::placement::Level;
 use farshore_core::retry::Budget;
-use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scatter};
+use farshore_core::scatter::{Scattered, scatter};
 use farshore_core::stripe::{Coding, Stripe, encode_in, shards_of};
-use farshore_core::topology::{NodeRecord, NodeState};
+use farshore_core::topology::NodeState;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -54,7 +53,7 @@ pub struct Upload<'a> {
     pub ctx: &'a Context,
     /// The topology at the start of the backup.
     pub topology: &'a Topology,
-    /// The current erasure coding. It is updated when nodes fill up or the policy changes.
+    /// The erasure coding of the latest pack.
     pub coding: &'a Mutex<Coding>,
     /// Pool that takes back the buffers of uploaded packs.
     pub memory: Arc<Pool<Vec<u8>>>,
@@ -62,59 +61,13 @@ pub struct Upload<'a> {
     pub out: Sender<Uploaded>,
 }
 
-/// A view of the topology and the policy, shared by the uploads that start while it is current.
-struct ClusterView {
-    topology: Topology,
-    candidates: Vec<Candidate>,
-    /// The candidates, and the nodes that are down but may be back.
-    with_down: Vec<Candidate>,
-    /// Set once the candidates alone have missed the write floor.
-    needs_down: AtomicBool,
-    policy: Policy,
-}
-
-impl ClusterView {
-    fn of(topology: Topology, policy: Policy) -> Arc<Self> {
-        let mut hoped = topology.nodes.clone();
-        assume_back(&mut hoped);
-        let (with_down, needs_down) = (candidates(&hoped), AtomicBool::new(false));
-        Arc::new(ClusterView {
-            candidates: candidates(&topology.nodes),
-            with_down,
-            needs_down,
-            topology,
-            policy,
-        })
-    }
-
-    fn meets_floor(&self, scattered: &Scattered, scheme: Scheme) -> bool {
-        floor_holds(&scattered.shards, scheme, self.policy.floor_nodes)
-    }
-
-    /// How long to keep retrying unreachable nodes. A single node may be restarting, and if all are
-    /// unreachable our own network is probably down: both cases get the full retry budget.
-    /// Otherwise the backup waits no longer than it has run, because a young backup loses little by
-    /// failing.
-    fn retry_timeout(&self, scattered: &Scattered, began: Instant) -> Duration {
-        let failed = scattered.failed.iter();
-        let unreachable = failed.filter(|(_, error)| matches!(error, ShardError::Unreachable(..)));
-        let unreachable: BTreeSet<NodeId> = unreachable.map(|(node, _)| *node).collect();
-        let most = Duration::from_millis(RETRY_BUDGET_MS);
-        match unreachable.len() {
-            0 => Duration::ZERO,
-            count if count == 1 || count == self.candidates.len() => most,
-            _ => most.min(began.elapsed()),
-        }
-    }
-}
-
 impl Upload<'_> {
     /// Runs until the last pack is uploaded. The packs' slots bound the concurrency.
     pub async fn run(self, mut packs: Receiver<FullPack>) -> Result<()> {
         let began = Instant::now();
         self.ctx.health.reset_backoffs();
-        let mut nodes = self.first_view();
-        let mut refresh = pin!(self.refresh_topology(nodes.policy));
+        let mut nodes = Arc::new(self.first_view()?);
+        let mut refresh = pin!(self.refresh_topology(nodes.clone()));
         let buffers = ParityBuffers::new(self.ctx.host.compute.width());
         let verifier = Verifier::default();
         let mut in_flight = FuturesUnordered::new();
@@ -131,7 +84,7 @@ impl Upload<'_> {
                 }
                 fresh = &mut refresh => {
                     nodes = fresh;
-                    refresh.set(self.refresh_topology(nodes.policy));
+                    refresh.set(self.refresh_topology(nodes.clone()));
                 }
                 pack = packs.recv(), if open => match pack {
                     Some(pack) => {
@@ -149,17 +102,13 @@ impl Upload<'_> {
 
     /// A busy machine makes nodes suspect, so they count as slow: a pack avoids them only if it stays fully
     /// redundant.
-    fn first_view(&self) -> Arc<ClusterView> {
-        let mut topology = self.topology.clone();
-        let mut slow = Vec::new();
-        for node in topology.nodes.iter_mut().filter(|node| node.state == NodeState::Suspect) {
-            node.state = NodeState::Up;
-            slow.push(node.id);
+    fn first_view(&self) -> Result<ClusterView> {
+        let Topology { nodes, slow, .. } = self.topology;
+        let suspects = nodes.iter().filter(|node| node.state == NodeState::Suspect).map(|node| node.id);
+        if suspects.clone().next().is_some() {
+            self.ctx.health.set_reported_slow(slow.iter().copied().chain(suspects));
         }
-        if !slow.is_empty() {
-            self.ctx.health.set_reported_slow(topology.slow.iter().copied().chain(slow));
-        }
-        ClusterView::of(topology, self.ctx.repo.policy)
+        ClusterView::new(self.ctx, self.topology.clone(), self.ctx.repo.policy)
     }
 
     /// The additional packs in flight that keep the link busy during round trips.
@@ -168,35 +117,21 @@ impl Upload<'_> {
     }
 
     /// Waits for the refresh interval, then reloads the topology and the repository's policy.
-    async fn refresh_topology(&self, current: Policy) -> Arc<ClusterView> {
+    async fn refresh_topology(&self, current: Arc<ClusterView>) -> Arc<ClusterView> {
         loop {
             tokio::time::sleep(Duration::from_millis(TOPOLOGY_REFRESH_MS)).await;
-            match self.ctx.catalogue.topology().await {
-                Ok(mut topology) => {
-                    self.ctx.health.set_reported_slow(topology.slow.iter().copied());
-                    // A suspect or down node may recover long before the next refresh, so keep it
-                    // as a candidate. The upload skips it if it does not respond.
-                    assume_back(&mut topology.nodes);
-                    let policy = self.refresh_policy(current, &topology.nodes).await;
-                    return ClusterView::of(topology, policy);
-                }
+            match self.reload(&current).await {
+                Ok(fresh) => return Arc::new(fresh),
                 Err(error) => tracing::debug!(%error, "topology refresh failed; using the previous one"),
             }
         }
     }
 
-    /// Reloads the policy. If it changed, later packs use the new scheme at once and need no
-    /// re-encoding after the backup.
-    async fn refresh_policy(&self, current: Policy, nodes: &[NodeRecord]) -> Policy {
+    async fn reload(&self, current: &ClusterView) -> Result<ClusterView> {
+        let topology = self.ctx.catalogue.topology().await?;
+        self.ctx.health.set_reported_slow(topology.slow.iter().copied());
         let repo = self.ctx.catalogue.get_repository(&self.ctx.repo.name).await;
-        let policy = repo.map_or(current, |repo| repo.policy);
-        match policy::compile_at(self.ctx.catalogue.feature_level(), &policy, nodes) {
-            Ok(scheme) if policy != current => {
-                self.coding.lock().expect("lock poisoned").scheme = scheme;
-                policy
-            }
-            _ => current,
-        }
+        current.refreshed(self.ctx, topology, repo.map_or(current.policy, |repo| repo.policy))
     }
 
     async fn upload(
@@ -209,14 +144,14 @@ impl Upload<'_> {
     ) -> Result<Uploaded> {
         let FullPack { pack, slot } = full;
         let (parity, permit) = buffers.take(!self.ctx.health.link().is_long()).await;
-        let mut coding = *self.coding.lock().expect("lock poisoned");
+        let mut coding = Coding { scheme: nodes.scheme(), ..*self.coding.lock().expect("lock poisoned") };
         let stripe = compute(&*self.ctx.host.compute, move || encode_in(coding, pack, parity)).await;
         let (mut stripe, parity) = stripe.map_err(|e| Error::corrupt("stripe", e))?;
         verifier.verify(self.ctx, &stripe.pack).await?;
         let sending = Instant::now();
         let scattered = loop {
             let scattered = self.send(&nodes, coding.scheme, &stripe.puts, began).await;
-            match self.narrower(&nodes, &scattered, coding.scheme) {
+            match nodes.adapt(&scattered, coding.scheme) {
                 Some(scheme) => coding.scheme = scheme,
                 None if nodes.meets_floor(&scattered, coding.scheme) => break scattered,
                 None => return Err(self.below_floor(&nodes, &scattered, coding.scheme)),
@@ -226,6 +161,7 @@ impl Upload<'_> {
             let puts = compute(&*self.ctx.host.compute, move || shards_of(coding, id, bytes)).await;
             stripe.puts = puts.map_err(|e| Error::corrupt("stripe", e))?;
         };
+        *self.coding.lock().expect("lock poisoned") = coding;
         let uploaded = describe(&stripe, scattered);
         self.ctx.health.link().record_transfer(uploaded.sent, sending);
         let Stripe { pack, puts } = stripe;
@@ -236,20 +172,8 @@ impl Upload<'_> {
         Ok(uploaded)
     }
 
-    /// Finds a narrower scheme for a pack that full nodes rejected, if there is one.
-    fn narrower(&self, nodes: &ClusterView, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
-        let found = narrower_scheme(&nodes.policy, &nodes.topology.nodes, &scattered.full, tried)?;
-        // Switch later packs too, so that they are not uploaded twice, unless the scheme has
-        // changed meanwhile.
-        let mut coding = self.coding.lock().expect("lock poisoned");
-        if coding.scheme == tried {
-            coding.scheme = found;
-        }
-        Some(found)
-    }
-
-    /// Scatters the shards until the write floor is met. Unreachable nodes are retried like any
-    /// other cluster call, because data from a stream cannot be read again.
+    /// Scatters the shards until the write floor is met, or a narrower scheme would keep the policy.
+    /// Unreachable nodes are retried like any other cluster call, because data from a stream cannot be read again.
     async fn send(
         &self,
         nodes: &ClusterView,
@@ -264,7 +188,7 @@ impl Upload<'_> {
                 if nodes.needs_down.load(Ordering::Relaxed) { &nodes.with_down } else { &nodes.candidates };
             let attempted = Instant::now();
             let mut scattered = scatter(&*self.ctx.shards, &self.ctx.health, per_node, tried, puts).await;
-            if nodes.meets_floor(&scattered, scheme) {
+            if nodes.meets_floor(&scattered, scheme) || nodes.narrower(&scattered, scheme).is_some() {
                 return scattered;
             }
             if tried.len() < nodes.with_down.len() {
@@ -305,13 +229,6 @@ impl Upload<'_> {
             nodes.policy.floor_nodes,
             if missing.is_empty() { "none".into() } else { missing.join(", ") },
         ))
-    }
-}
-
-/// Treats suspect and down nodes as up.
-fn assume_back(nodes: &mut [NodeRecord]) {
-    for node in nodes.iter_mut().filter(|node| matches!(node.state, NodeState::Suspect | NodeState::Down)) {
-        node.state = NodeState::Up;
     }
 }
 

@@ -11,7 +11,7 @@ use farshore_core::id::{NodeId, RepoId, ShardHash, SnapshotId, StripeId};
 use farshore_core::limits::{WHAT_IF_REPOS_MAX, WHAT_IF_SNAPSHOTS_MAX};
 use farshore_core::placement::{Level, assign, candidates};
 use farshore_core::policy::{Policy, compile};
-use farshore_core::scatter::{floor_holds, shards_left};
+use farshore_core::scatter::{floor_holds, scheme_without, shards_left};
 use farshore_core::shard::file_len;
 use farshore_core::topology::{Name, NodeRecord, NodeState};
 use std::cmp::Reverse;
@@ -361,6 +361,8 @@ fn write_fate(policy: Policy, repositories: u64, nodes: &[NodeRecord], gone: &BT
 /// Returns whether the pack would be fully redundant.
 fn try_write(policy: &Policy, nodes: &[NodeRecord]) -> Result<bool, String> {
     let scheme = compile(policy, nodes).map_err(|why| why.to_string())?;
+    let absent = nodes.iter().filter(|node| !node.takes_shards()).map(|node| node.id).collect();
+    let scheme = scheme_without(policy, nodes, &absent, scheme);
     // The stripe id decides which shards a node gets, but not how many.
     let (stripe, per_node) = (StripeId([0; 16]), policy.per_node(scheme));
     let placed = assign(stripe, scheme, per_node, &candidates(nodes), &[], &|_, _| false);

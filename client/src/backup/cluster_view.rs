@@ -1,0 +1,148 @@
+//! The nodes that a backup can write to, and the scheme that suits them.
+
+use super::Context;
+use crate::api::Topology;
+use crate::error::{Error, Result};
+use farshore_core::erasure::Scheme;
+use farshore_core::health::NodeHealth;
+use farshore_core::id::NodeId;
+use farshore_core::limits::RETRY_BUDGET_MS;
+use farshore_core::peer::ShardError;
+use farshore_core::placement::{Candidate, Level, candidates};
+use farshore_core::policy::{Policy, compile_at};
+use farshore_core::scatter::{Scattered, floor_holds, narrower_scheme, scheme_without};
+use farshore_core::topology::{NodeRecord, NodeState};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long packs are coded without a node that has failed this client. Each new attempt may upload the
+/// packs in flight twice.
+const EXCLUDED_FOR: Duration = Duration::from_secs(1_800);
+
+/// The scheme for all nodes. If the policy needs the lost ones, it counts them too.
+pub(super) fn full_scheme(ctx: &Context, policy: &Policy, nodes: &[NodeRecord]) -> Result<Scheme> {
+    let compile = |nodes: &[NodeRecord]| compile_at(ctx.catalogue.feature_level(), policy, nodes);
+    let found = compile(nodes).or_else(|_| compile(&assume_up(nodes, NodeState::Lost)));
+    found.map_err(|why| Error::Policy(why.to_string()))
+}
+
+/// A view of the topology and the policy, shared by the uploads that start while it is current.
+pub(super) struct ClusterView {
+    /// A busy machine makes nodes suspect, so those count as up.
+    pub topology: Topology,
+    pub candidates: Vec<Candidate>,
+    /// The candidates, and the nodes that are down but may be back.
+    pub with_down: Vec<Candidate>,
+    /// Set once the candidates alone have missed the write floor.
+    pub needs_down: AtomicBool,
+    pub policy: Policy,
+    full_scheme: Scheme,
+    health: Arc<NodeHealth>,
+    /// The nodes that are up, but were full or unreachable for this client, and when.
+    excluded: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+}
+
+impl ClusterView {
+    pub fn new(ctx: &Context, mut topology: Topology, policy: Policy) -> Result<Self> {
+        topology.nodes = assume_up(&topology.nodes, NodeState::Suspect);
+        Ok(ClusterView {
+            candidates: candidates(&topology.nodes),
+            with_down: candidates(&assume_up(&topology.nodes, NodeState::Down)),
+            needs_down: AtomicBool::new(false),
+            full_scheme: full_scheme(ctx, &policy, &topology.nodes)?,
+            health: ctx.health.clone(),
+            excluded: Arc::default(),
+            topology,
+            policy,
+        })
+    }
+
+    /// The view that follows this one. A node that is down may recover long before the next, so it stays
+    /// a candidate. Once the cluster knows of a failure, its record also tells when that is over.
+    pub fn refreshed(&self, ctx: &Context, topology: Topology, policy: Policy) -> Result<Self> {
+        let new = ClusterView::new(ctx, topology, policy)?;
+        self.excluded()
+            .retain(|id, at| at.elapsed() < EXCLUDED_FOR && new.candidates.iter().any(|up| up.id == *id));
+        Ok(ClusterView { candidates: new.with_down.clone(), excluded: self.excluded.clone(), ..new })
+    }
+
+    fn excluded(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+        self.excluded.lock().expect("lock poisoned")
+    }
+
+    /// The nodes that take no shards, and those that have `failed`.
+    fn unusable(&self, failed: impl IntoIterator<Item = NodeId>) -> BTreeSet<NodeId> {
+        self.topology
+            .nodes
+            .iter()
+            .filter(|node| !node.takes_shards())
+            .map(|node| node.id)
+            .chain(failed)
+            .collect()
+    }
+
+    /// The scheme of the next pack.
+    pub fn scheme(&self) -> Scheme {
+        let unusable = self.unusable(self.excluded().keys().copied());
+        scheme_without(&self.policy, &self.topology.nodes, &unusable, self.full_scheme)
+    }
+
+    /// A scheme that keeps the policy, for a pack that does not.
+    pub fn narrower(&self, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
+        narrower_scheme(&self.policy, &self.topology.nodes, &self.unusable(self.failed(scattered)), tried)
+            .filter(|_| scattered.level > Level::Shared)
+    }
+
+    /// A scheme in which a pack fares better than it did. Later packs get it too.
+    pub fn adapt(&self, scattered: &Scattered, tried: Scheme) -> Option<Scheme> {
+        let better = if self.meets_floor(scattered, tried) || !scattered.full.is_empty() {
+            self.narrower(scattered, tried)?
+        } else {
+            let unusable = self.unusable(self.failed(scattered));
+            Some(scheme_without(&self.policy, &self.topology.nodes, &unusable, tried))
+                .filter(|new| *new != tried)?
+        };
+        self.excluded().extend(self.failed(scattered).map(|node| (node, Instant::now())));
+        Some(better)
+    }
+
+    /// The candidates that could not take their share of a badly placed pack.
+    fn failed(&self, scattered: &Scattered) -> impl Iterator<Item = NodeId> {
+        let holds = |id: &NodeId| scattered.shards.iter().any(|shard| shard.node == Some(*id));
+        let has_failed = move |id: &NodeId| {
+            scattered.full.contains(id)
+                || (!holds(id)
+                    && (!self.health.writable(*id) || scattered.failed.iter().any(|(node, _)| node == id)))
+        };
+        self.candidates.iter().map(|node| node.id).filter(has_failed)
+    }
+
+    pub fn meets_floor(&self, scattered: &Scattered, scheme: Scheme) -> bool {
+        floor_holds(&scattered.shards, scheme, self.policy.floor_nodes)
+    }
+
+    /// How long to keep retrying unreachable nodes. A single node may be restarting, and if all are
+    /// unreachable our own network is probably down: both cases get the full retry budget.
+    /// Otherwise the backup waits no longer than it has run, because a young backup loses little by
+    /// failing.
+    pub fn retry_timeout(&self, scattered: &Scattered, began: Instant) -> Duration {
+        let failed = scattered.failed.iter();
+        let unreachable = failed.filter(|(_, error)| matches!(error, ShardError::Unreachable(..)));
+        let unreachable: BTreeSet<NodeId> = unreachable.map(|(node, _)| *node).collect();
+        let most = Duration::from_millis(RETRY_BUDGET_MS);
+        match unreachable.len() {
+            0 => Duration::ZERO,
+            count if count == 1 || count == self.candidates.len() => most,
+            _ => most.min(began.elapsed()),
+        }
+    }
+}
+
+fn assume_up(nodes: &[NodeRecord], state: NodeState) -> Vec<NodeRecord> {
+    let mut nodes = nodes.to_vec();
+    nodes.iter_mut().filter(|node| node.state == state).for_each(|node| node.state = NodeState::Up);
+    nodes
+}
