@@ -176,7 +176,7 @@ impl Day {
         self.promises.extend(backup.acknowledged().await?.map(Arc::new));
         self.verify_all().await?;
 
-        // A backup during the outage must be accepted, degraded.
+        // A backup during the outage must be accepted.
         self.edit();
         self.must_back_up().await?;
         if self.rng.one_in(2) {

@@ -113,9 +113,9 @@ async fn run_steps(steps: &mut Steps, work: &Path, source: &Path) -> Result<(), 
 
     let new = create_new_tree(work)?;
     steps.begun = Instant::now();
-    let degraded = save(&repository, &new, SnapshotKind::Incremental).await?;
-    let accepted = format!("accepted, {} packs degraded", degraded.under_target);
-    steps.step("back up new data during the outage", accepted, degraded.under_target > 0);
+    let narrow = save(&repository, &new, SnapshotKind::Incremental).await?;
+    let accepted = format!("coded as {} for the other regions", narrow.scheme);
+    steps.step("back up new data during the outage", accepted, narrow.under_target == 0);
 
     restore_and_compare(steps, &repository, &first, source, work, "restore during the outage").await?;
     restart_region(steps, &mut cluster, &client).await?;
@@ -132,15 +132,8 @@ async fn run_steps(steps: &mut Steps, work: &Path, source: &Path) -> Result<(), 
 
     let report = repository.check(check::Options { read: check::Subset::All }, &Silent).await?;
     steps.step("read back every shard of every pack", check_result(&report), report.verdict().is_ok());
-    restore_and_compare(
-        steps,
-        &repository,
-        &degraded,
-        &new,
-        work,
-        "restore the backup made during the outage",
-    )
-    .await?;
+    restore_and_compare(steps, &repository, &narrow, &new, work, "restore the backup made during the outage")
+        .await?;
     cluster.stop().await;
     Ok(())
 }

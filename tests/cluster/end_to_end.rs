@@ -133,8 +133,7 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
     let degraded = dev.run(&["backup", path, "--json"]);
     assert_eq!(degraded.status.code(), Some(14), "{}", String::from_utf8_lossy(&degraded.stderr));
     dev.restores("latest", &source, &source);
-    let status = dev.status();
-    assert_ne!(status["health"], "ok");
+    wait_for("the leader misses the region", || dev.status()["health"] != "ok");
 
     // diff, find and cat show the new file.
     let old = first["snapshot_id"].as_str().unwrap();
@@ -155,20 +154,22 @@ fn data_survives_corruption_crashes_and_a_lost_region() {
     let config: Value = serde_json::from_str(&dev.ok(&["cat", "config"])).unwrap();
     assert_eq!(config["policy"], "1 provider");
 
-    // With two more nodes down, six shards on two nodes would not survive either's loss, so the
-    // backup is refused.
+    // With two more nodes down, the new file is saved, but the old ones cannot be restored for now.
     dev.kill_nodes(&["a2", "c2"]);
-    fs::write(source.join("refused"), vec![0xcd; 300_000]).unwrap();
-    let refused = dev.run(&["backup", path]);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert_eq!(refused.status.code(), Some(13), "{said}");
+    fs::write(source.join("on two nodes"), vec![0xcd; 300_000]).unwrap();
+    let saved = dev.run(&["backup", path]);
+    let said = String::from_utf8_lossy(&saved.stderr).into_owned();
+    assert!(
+        saved.status.code() == Some(1) && said.contains("is saved, but cannot be restored now"),
+        "{said}"
+    );
     assert!(said.contains("b1") || said.contains("cloud-b"), "the message names what is missing: {said}");
-    fs::remove_file(source.join("refused")).unwrap();
 
     // With all nodes back, repair restores full redundancy.
     dev.kill_all();
     dev.restart();
     dev.ok(&["cluster", "status", "--wait", "90s"]);
+    dev.ok(&["prune"]);
     dev.restores("latest", &source, &source);
     dev.ok(&["check", "--read-data"]);
     let status = dev.status();

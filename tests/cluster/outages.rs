@@ -1,4 +1,4 @@
-//! All nodes run on one machine, and one of its buckets is away for a while. No shard is uploaded twice.
+//! All nodes run on one machine, and one of its buckets is away for a while. No older shard moves.
 
 use crate::harness::s3::S3;
 use crate::harness::stores::{NAMES, Stores};
@@ -10,8 +10,6 @@ use std::collections::BTreeSet;
 
 const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "key"), ("AWS_SECRET_ACCESS_KEY", "secret")];
 const BYTES: usize = 2 << 20;
-/// The exit code of a backup that is saved but degraded.
-const DEGRADED: i32 = 14;
 
 /// The headers of the shards that the nodes with this initial keep in the bucket.
 fn shards(s3: &S3, initial: char) -> Vec<ShardHeader> {
@@ -32,7 +30,7 @@ fn moved(stores: &Stores, s3: &S3, method: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_backup_without_one_store_is_exported_and_only_its_shards_move_later() {
+fn a_backup_without_one_store_is_exported_and_only_its_packs_move_later() {
     let (work, s3) = (temp_dir(), S3::start());
     // No export and no check of a bucket is due by the clock.
     let timing = REMOTE_TIMING.replace("\"5m\"", "\"1h\"");
@@ -41,7 +39,7 @@ fn a_backup_without_one_store_is_exported_and_only_its_shards_move_later() {
     let before: BTreeSet<_> = shards(&s3, 'g').iter().map(|shard| shard.id.stripe).collect();
 
     stores.links[0].set_down(true);
-    let source = stores.back_up("second", BYTES, DEGRADED);
+    let source = stores.back_up("second", BYTES, 0);
     let new: Vec<_> =
         shards(&s3, 'g').into_iter().filter(|shard| !before.contains(&shard.id.stripe)).collect();
     let is_readable =
@@ -52,12 +50,13 @@ fn a_backup_without_one_store_is_exported_and_only_its_shards_move_later() {
     moved(&stores, &s3, "PUT");
     stores.links[0].set_down(false);
     stores.wait_for_nodes(6, "up");
-    let packs: BTreeSet<_> = new.iter().filter(|s| s.repo != EXPORT_REPO).map(|s| s.id.stripe).collect();
-    let returned = || shards(&s3, 'a').iter().filter(|shard| packs.contains(&shard.id.stripe)).count();
-    wait_for("the store has its two shards of each pack", || returned() == 2 * packs.len());
+    wait_for("the narrow packs are widened and deleted", || {
+        stores.cluster.ok(&["prune"]);
+        shards(&s3, 'g').iter().all(|shard| shard.repo == EXPORT_REPO || shard.scheme.k() == 4)
+    });
     stores.cluster.ok(&["cluster", "status", "--wait", "60s"]);
     let uploaded = moved(&stores, &s3, "PUT");
-    let is_new = |name: &String| packs.iter().any(|stripe| name.starts_with(&stripe.to_string()));
+    let is_new = |name: &String| !before.iter().any(|stripe| name.starts_with(&stripe.to_string()));
     assert!(!uploaded.is_empty() && uploaded.iter().all(is_new), "{uploaded:?}");
 
     // A restart does not make the scrub read the shards again.
@@ -68,7 +67,6 @@ fn a_backup_without_one_store_is_exported_and_only_its_shards_move_later() {
             json_line(&stores.cluster.ok(&["cluster", "scrub", "--status", "--json"]), "scrub_status");
         scrub["silent"] == 0 && scrub["verified"] == scrub["shards"]
     });
-    // The packs that moved are verified before their old copies are deleted.
     let read = moved(&stores, &s3, "GET");
     assert!(read.iter().all(is_new), "{read:?}");
     stores.cluster.restores(&source);

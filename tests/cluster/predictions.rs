@@ -58,7 +58,7 @@ fn predictions_match_a_real_outage() {
     assert_eq!(south["repositories"][0]["packs"]["no_spare"], packs);
     assert_eq!((&south["snapshots"]["total"], &south["snapshots"]["incomplete"]), (&json!(2), &json!(0)));
     assert_eq!((&south["votes"]["quorum"], &south["votes"]["left"]), (&json!(true), &json!(2)));
-    assert_eq!(south["writes"][0]["away"], json!({"possible": true, "full_strength": false, "why_not": ""}));
+    assert_eq!(south["writes"][0]["away"], json!({"possible": true, "full_strength": true, "why_not": ""}));
     assert_eq!((&south["rebuild"]["shards"], &south["rebuild"]["room"]), (&json!(2 * packs), &json!(true)));
     assert_eq!((&south["rebuild"]["time"]["rate"], &south["stale"]), (&json!("assumed"), &json!(false)));
     let same = ask(&dev, &["what-if", "--provider", "cloud-b", "--node", "b1"], "what_if");

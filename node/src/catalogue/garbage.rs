@@ -151,7 +151,7 @@ impl View {
         Ok(Page { rows, next: page.next })
     }
 
-    fn pack_use(&self, of: &RepoUse, pack: &PackRecord) -> Result<PackUse, CatalogueError> {
+    pub(crate) fn pack_use(&self, of: &RepoUse, pack: &PackRecord) -> Result<PackUse, CatalogueError> {
         Ok(PackUse {
             no: pack.no,
             kind: pack.kind,

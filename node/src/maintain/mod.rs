@@ -186,6 +186,7 @@ impl Shared {
             health: self.health.clone(),
             peer_health: self.peer_health(),
             requests: self.collecting.clone(),
+            budgets: self.repairs.budgets(),
             exports: self.exports.clone(),
         })
     }

@@ -1,6 +1,9 @@
 //! Stores that are away for days, while commands come and go.
 
 use super::*;
+use crate::site::Site;
+use farshore_core::topology::NodeState;
+use farshore_node::config::Timing;
 use tokio::time::Instant;
 
 #[tokio::test(start_paused = true)]
@@ -131,4 +134,56 @@ async fn a_full_store_frees_its_space_before_it_catches_up() {
     assert_eq!(home.command(async |agent| agent.repository(0).purge(&ids, true).await.unwrap()).await, 1);
     home.status().await;
     home.restore_from(&[1], &new).await.unwrap();
+}
+
+/// The stored bytes of all large shards, over `len`.
+async fn overhead(home: &Home, len: usize) -> f64 {
+    let mut stored = 0;
+    for node in 0..3 * NODES_PER_STORE {
+        stored += home.data_shards(node).await.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
+    }
+    (stored as f64 / len as f64 * 10.0).floor() / 10.0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_coded_for_the_present_stores_and_widened_when_all_are_back() {
+    for present in [2, 1] {
+        let home = Home::with_directories(3).await;
+        (present..3).for_each(|store| home.unplug(store));
+        home.write("large", 600_000);
+        let saved = home.back_up().await;
+        assert_eq!(saved.degraded_packs == 0, present == 2);
+
+        (present..3).for_each(|store| home.plug_in(store));
+        for store in 0..present {
+            home.restore_from(&[store], &saved).await.unwrap();
+        }
+        assert_eq!(overhead(&home, 600_000).await, 2.0);
+        home.status().await;
+        assert_eq!(overhead(&home, 600_000).await, 1.5);
+        for stores in [[0, 1], [0, 2], [1, 2]] {
+            home.restore_from(&stores, &saved).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_of_three_machines_take_backups_which_are_widened_within_the_budgets() {
+    let mut site = Site::new(1, Timing::default()).await;
+    site.back_up(1_000).await;
+    site.limit_links(Some(1)).await;
+    site.kill(&[2]);
+    // The cluster has not noticed yet, so the client finds out by itself.
+    site.back_up(300_000).await;
+    site.until_state(2, NodeState::Down).await;
+    site.back_up(300_000).await;
+    site.start(&[2]);
+
+    let used = |status: &ClusterStatus| status.nodes.iter().map(|node| node.used).sum::<u64>();
+    sleep(Duration::from_secs(150)).await;
+    let narrow = used(&site.settle().await);
+    site.limit_links(None).await;
+    site.until(|status| used(status) < narrow - 200_000).await;
+    site.kill(&[1]);
+    site.restore_all().await;
 }

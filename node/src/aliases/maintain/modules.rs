@@ -61,7 +61,7 @@ pub mod compact {
     ) -> Result<u64, WorkFailed> {
         let (health, peer_health, requests) = (&shared.health, &shared.reached, &shared.collecting);
         let ctx = shared.context();
-        gc::compact::Compactor { ctx: &ctx, health, peer_health, requests }
+        gc::compact::Compactor { ctx: &ctx, health, peer_health, requests, budgets: None }
             .run(of, sparse, earned, until)
             .await
     }

@@ -10,7 +10,10 @@ use crate::maintain::gc::compact::{Compactor, drop_at_once};
 use crate::maintain::gc::hold::is_held;
 use crate::maintain::gc::report::GcReport;
 use crate::maintain::gc::requests::{GcRequests, work_time};
+use crate::maintain::gc::widen::narrow_packs;
 use crate::maintain::membership::failure_detector::FailureDetector;
+use crate::maintain::repair::budget::SharedBudgets;
+use std::collections::BTreeSet;
 
 use crate::maintain::gc::retention::forget;
 use crate::maintain::gc::stronger::snapshots_to_keep;
@@ -61,6 +64,7 @@ pub(crate) struct Collector {
     pub health: FailureDetector,
     pub peer_health: PeerHealth,
     pub requests: GcRequests,
+    pub budgets: SharedBudgets,
     pub exports: Exports,
 }
 
@@ -86,7 +90,9 @@ impl Collector {
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
         let of = view.repo_use(repo)?;
-        let (mut plan, totals) = plan(&view, &of, sparse_percent).await?;
+        let (mut plan, mut totals) = plan(&view, &of, sparse_percent).await?;
+        let due = [plan.sparse, plan.recode_weak].concat();
+        let narrow = self.plan_widening(&view, &of, &due, &mut totals).await?;
         drop(view);
         let looking = began.elapsed();
         if !plan.drop.is_empty() && is_held(ctx).await? {
@@ -127,15 +133,18 @@ impl Collector {
         done.trash = trash_of(&ctx.view()?, repo)?.len() as u64;
         on_progress(GcReport { busy: true, ..done });
         if in_time() {
-            let (due, began) = ([plan.sparse, plan.recode_weak].concat(), Instant::now());
+            let began = Instant::now();
             let extended_until = began + allowance(&totals);
             let compactor = Compactor {
                 ctx,
                 health: &self.health,
                 peer_health: &self.peer_health,
                 requests: &self.requests,
+                budgets: None,
             };
             done.compacted = compactor.run(&of, &due, extended_until, until).await?;
+            let widener = Compactor { budgets: Some(&self.budgets), ..compactor };
+            done.compacted += widener.run(&of, &narrow, extended_until, until).await?;
             done.copying = began.elapsed();
         }
         done.busy = purged || !may_drop || !in_time() || done.condemned + done.dropped + done.compacted > 0;
@@ -143,6 +152,25 @@ impl Collector {
             tracing::info!(%repo, ?done, "garbage collected");
         }
         Ok(done)
+    }
+
+    /// The narrow packs that are not `due` for compaction anyway.
+    async fn plan_widening(
+        &self,
+        view: &View,
+        of: &RepoUse,
+        due: &[PackUse],
+        totals: &mut Totals,
+    ) -> Result<Vec<PackUse>, WorkFailed> {
+        if self.ctx.timing.compact_below == 0 {
+            return Ok(Vec::new());
+        }
+        let mut narrow = narrow_packs(view, of, &self.health.free_space(&self.ctx, Instant::now())?).await?;
+        let due = BTreeSet::from_iter(due.iter().map(|pack| pack.no));
+        narrow.retain(|pack| !due.contains(&pack.no));
+        totals.recode += narrow.len() as u64;
+        totals.recode_bytes += narrow.iter().map(|pack| pack.len).sum::<u64>();
+        Ok(narrow)
     }
 
     /// Whether packs condemned up to `index` may be dropped. An export must first record where

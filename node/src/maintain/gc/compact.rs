@@ -11,12 +11,13 @@ use crate::catalogue::{PackUse, RepoUse, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
+use crate::maintain::repair::budget::{SharedBudgets, Traffic};
 use crate::plan::concurrency::compactions_at_once;
 use crate::worker::WorkFailed;
 use bytes::Bytes;
-use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord};
+use farshore_core::catalogue::{ChunkRecord, Command, PackRecord, Reply, RepoRecord, Upkeep};
 use farshore_core::erasure::Scheme;
-use farshore_core::gather::{PackRange, gather_ranges};
+use farshore_core::gather::{PackRange, Prefer, gather_ranges};
 use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::{compute, random};
 use farshore_core::id::{ChunkId, NodeId, PackNo, RepoId, StripeId, sum_parts};
@@ -34,13 +35,17 @@ use farshore_core::stripe::{Coding, Miscoded, Stripe, encode};
 use farshore_core::topology::NodeRecord;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Free bytes of each node that has reported them.
-type FreeSpace = BTreeMap<NodeId, u64>;
+pub(super) type FreeSpace = BTreeMap<NodeId, u64>;
 
 /// Timeout for storing the shards of a new pack, in garbage collection intervals.
 pub const STORE_TIMEOUT_PASSES: u32 = 5;
+
+/// How often widening checks a rate budget.
+const BUDGET_POLL: Duration = Duration::from_millis(200);
 
 /// Compacts packs on behalf of one round of garbage collection.
 pub(crate) struct Compactor<'a> {
@@ -48,6 +53,8 @@ pub(crate) struct Compactor<'a> {
     pub health: &'a FailureDetector,
     pub peer_health: &'a NodeHealth,
     pub requests: &'a GcRequests,
+    /// Set for widening, which nobody waits for.
+    pub budgets: Option<&'a SharedBudgets>,
 }
 
 impl Compactor<'_> {
@@ -73,7 +80,9 @@ impl Compactor<'_> {
                 tally.note(copied);
             }
             let has_waiting = self.requests.has_waiting();
-            let is_over = self.ctx.leading().is_none() || tally.failed >= COMPACTIONS_PER_ROUND;
+            let is_over = self.ctx.leading().is_none()
+                || (self.budgets.is_some() && tally.skipped >= COMPACTIONS_PER_ROUND)
+                || tally.failed >= COMPACTIONS_PER_ROUND;
             // A round's quota grows with the concurrency.
             let done = (tally.written + running.len()) / at_once;
             if is_over || !may_continue(done, has_waiting, extended_until, until) {
@@ -111,7 +120,7 @@ impl Compactor<'_> {
         repo: &RepoRecord,
         group: &[PackNo],
     ) -> Result<u64, WorkFailed> {
-        let nodes = view.nodes()?;
+        let (nodes, upkeep) = (view.nodes()?, view.upkeep()?);
         let counts = |id| nodes.iter().any(|node| node.id == id && node.state.counts());
         let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
         let free = self.health.free_space(self.ctx, Instant::now())?;
@@ -135,7 +144,11 @@ impl Compactor<'_> {
                 tracing::debug!(pack = no.0, "too little free space to copy the pack");
                 continue;
             }
-            for ((id, _), sealed) in needed.iter().zip(self.read(&pack, &needed).await?) {
+            if !self.admit(&upkeep, || self.traffic(&pack, bytes as u64, scheme, &nodes, &upkeep)).await {
+                break;
+            }
+            let cost = |id| self.read_cost(id, &nodes, &upkeep);
+            for ((id, _), sealed) in needed.iter().zip(self.read(&pack, &needed, &cost).await?) {
                 sums.push(checksum((*id, &sealed)));
                 builder.add(*id, &sealed);
             }
@@ -183,6 +196,9 @@ impl Compactor<'_> {
                 "nodes became unreachable; compaction is postponed until they return".into(),
             ));
         }
+        if scattered.level > Level::Shared && (scattered.full.is_empty() || self.budgets.is_some()) {
+            return Err(WorkFailed("the new pack would survive fewer losses than the old ones".into()));
+        }
         let (emptied, pack) = (from.len() as u64, Box::new(stripe.to_commit(scattered.shards)));
         let compacts = Command::CompactPacks { repo: repo.id, pack, from };
         match self.ctx.propose_leading(compacts).await? {
@@ -191,23 +207,68 @@ impl Compactor<'_> {
         }
     }
 
+    /// Charges the budgets, if they apply. It waits a while for a rate, but not for the next day.
+    async fn admit(&self, limits: &Upkeep, traffic: impl FnOnce() -> Traffic) -> bool {
+        let Some(budgets) = self.budgets else { return true };
+        let (traffic, until) = (traffic(), Instant::now() + self.ctx.timing.collect_every);
+        while let Err(exceeded) = budgets.admit(limits, &traffic) {
+            if !exceeded.is_short() || Instant::now() >= until || self.requests.has_waiting() {
+                return false;
+            }
+            tokio::time::sleep(BUDGET_POLL).await;
+        }
+        true
+    }
+
+    /// Estimates the traffic of copying `len` bytes of a pack. Each target writes one shard, so this node's
+    /// rate budget stands for theirs.
+    fn traffic(
+        &self,
+        pack: &PackRecord,
+        len: u64,
+        scheme: Scheme,
+        nodes: &[NodeRecord],
+        upkeep: &Upkeep,
+    ) -> Traffic {
+        let (own, old) = (&self.ctx.own, pack.stripe.scheme);
+        let region = |id: NodeId| nodes.iter().find(|node| node.id == id).map(|node| node.region.clone());
+        let mut sources = Vec::from_iter(pack.stripe.shards.iter().filter_map(|shard| shard.node));
+        sources.sort_by_key(|id| self.read_cost(*id, nodes, upkeep));
+        let targets = assign(pack.stripe.id, scheme, 1, &candidates(nodes), &[], &|_, _| false).nodes;
+        let mut links = BTreeMap::<_, u64>::new();
+        for from in sources.into_iter().take(old.k()).filter_map(region) {
+            *links.entry((from, own.region.clone())).or_default() += old.shard_len(len);
+        }
+        for to in targets.into_iter().flatten().filter_map(region) {
+            *links.entry((own.region.clone(), to)).or_default() += scheme.shard_len(len);
+        }
+        links.retain(|(from, to), _| from != to);
+        Traffic { to: own.id, bytes: scheme.shard_len(len), links }
+    }
+
+    /// Ranks the sources by their price, and then by their distance.
+    fn read_cost(&self, id: NodeId, nodes: &[NodeRecord], upkeep: &Upkeep) -> u64 {
+        nodes.iter().find(|node| node.id == id).map_or(u64::MAX, |node| {
+            upkeep.read_price(&node.region).saturating_mul(2) | u64::from(node.region != self.ctx.own.region)
+        })
+    }
+
     /// Reads the encrypted chunks, verified against the hashes of their shards.
     async fn read(
         &self,
         pack: &PackRecord,
         needed: &[(ChunkId, ChunkRecord)],
+        prefer: Prefer<'_>,
     ) -> Result<Vec<Bytes>, WorkFailed> {
         let range = |chunk: &ChunkRecord| PackRange { offset: chunk.offset.into(), len: chunk.len.into() };
         let ranges: Vec<_> = needed.iter().map(|(_, chunk)| range(chunk)).collect();
-        let own = self.ctx.own.id;
-        let prefer = move |node: NodeId| u64::from(node != own);
         let gathered = gather_ranges(
             self.ctx.shards.as_ref(),
             &pack.stripe,
             pack.repo,
             pack.len,
             &ranges,
-            &prefer,
+            prefer,
             self.peer_health,
         )
         .await?;
@@ -234,6 +295,7 @@ struct Tally {
     emptied: u64,
     /// New packs.
     written: usize,
+    skipped: usize,
     failed: usize,
 }
 
@@ -241,7 +303,7 @@ impl Tally {
     fn note(&mut self, copied: Result<u64, WorkFailed>) {
         match copied {
             // No pack of the group can be copied now.
-            Ok(0) => {}
+            Ok(0) => self.skipped += 1,
             Ok(packs) => (self.emptied, self.written) = (self.emptied + packs, self.written + 1),
             // Repair comes first. The next round plans these packs again.
             Err(_) => self.failed += 1,

@@ -2,7 +2,8 @@
 //!
 //! On the leader, `schedule` alternates between operators' `requests` and a background pass. For
 //! each repository, `retention` forgets snapshots, `collect` condemns and drops unreferenced packs,
-//! and `compact` rewrites sparse ones. On every node, `orphans` finds shards that were never
+//! and `compact` rewrites sparse ones and those that `widen` finds.
+//! On every node, `orphans` finds shards that were never
 //! committed, and `sweep` deletes condemned shards. `hold` and `stronger` tell them when to wait.
 
 pub mod collect;
@@ -16,6 +17,7 @@ pub mod retention;
 pub mod schedule;
 pub(crate) mod stronger;
 pub mod sweep;
+mod widen;
 
 #[cfg(test)]
 mod orphans_test;

@@ -3,7 +3,7 @@
 //! A task that hits a rate limit stays in the queue. One that hits a daily limit is deferred, so
 //! that the tasks behind it can run.
 
-use crate::maintain::repair::budget::{BudgetExceeded, Budgets, Traffic};
+use crate::maintain::repair::budget::{BudgetExceeded, Budgets, SharedBudgets, Traffic};
 use crate::plan::Rebuild;
 use crate::worker::WorkFailed;
 use farshore_core::catalogue::Upkeep;
@@ -16,7 +16,7 @@ const SKIPPED_MAX: usize = 64;
 
 /// The budgets, and the tasks that wait for them.
 pub(super) struct BudgetGate {
-    budgets: Budgets,
+    budgets: SharedBudgets,
     /// Tasks whose daily budget is used up.
     deferred: Vec<Rebuild>,
     /// The limit that deferred the last of them.
@@ -29,14 +29,14 @@ pub(super) struct BudgetGate {
 }
 
 impl BudgetGate {
-    pub fn new() -> Self {
-        let budgets = Budgets::new(Instant::now());
+    pub fn new(budgets: SharedBudgets) -> Self {
+        *budgets.lock() = Budgets::new(Instant::now());
         BudgetGate { budgets, deferred: Vec::new(), deferred_by: None, blocked: None, needs_rescan: false }
     }
 
     /// Applies the current limits.
     pub fn set_limits(&mut self, limits: Upkeep) {
-        self.needs_rescan |= self.budgets.limit(limits, Instant::now()) && !self.deferred.is_empty();
+        self.needs_rescan |= self.budgets.lock().limit(limits, Instant::now()) && !self.deferred.is_empty();
     }
 
     /// Starts a round of calls to [`BudgetGate::admit`].
@@ -59,8 +59,9 @@ impl BudgetGate {
                 continue;
             }
             let traffic = estimate(task)?;
-            let Err(exceeded) = self.budgets.may_begin(&traffic, Instant::now()) else {
-                self.budgets.charge(&traffic);
+            let allowed = self.budgets.lock().may_begin(&traffic, Instant::now());
+            let Err(exceeded) = allowed else {
+                self.budgets.lock().charge(&traffic);
                 return Ok(queue.remove(at).map(|task| (task, traffic)));
             };
             if exceeded.is_short() {
@@ -81,12 +82,12 @@ impl BudgetGate {
             let links = expected.links.keys().map(|link| (link.clone(), made)).collect();
             Traffic { to: expected.to, bytes: made, links }
         });
-        self.budgets.correct(expected, &actual);
+        self.budgets.lock().correct(expected, &actual);
     }
 
     /// Whether this traffic has to wait for the next day.
     pub fn exceeds_daily_limit(&mut self, traffic: &Traffic) -> bool {
-        self.budgets.may_begin(traffic, Instant::now()).is_err_and(|exceeded| !exceeded.is_short())
+        self.budgets.lock().may_begin(traffic, Instant::now()).is_err_and(|exceeded| !exceeded.is_short())
     }
 
     /// Defers a task, or drops it if too many are deferred. A later scan finds it again.
@@ -115,6 +116,6 @@ impl BudgetGate {
     }
 
     pub fn spent_micros(&self) -> u64 {
-        self.budgets.spent_micros()
+        self.budgets.lock().spent_micros()
     }
 }

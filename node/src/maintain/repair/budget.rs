@@ -9,6 +9,7 @@ use farshore_core::catalogue::Upkeep;
 use farshore_core::id::NodeId;
 use farshore_core::topology::Region;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -59,6 +60,32 @@ pub struct Budgets {
     day: Instant,
     carried: BTreeMap<(Region, Region), u64>,
     spent_micros: u64,
+}
+
+/// The budgets that repair and widening share.
+#[derive(Clone)]
+pub(crate) struct SharedBudgets(Arc<Mutex<Budgets>>);
+
+impl Default for SharedBudgets {
+    fn default() -> Self {
+        SharedBudgets(Arc::new(Mutex::new(Budgets::new(Instant::now()))))
+    }
+}
+
+impl SharedBudgets {
+    pub fn lock(&self) -> MutexGuard<'_, Budgets> {
+        self.0.lock().expect("lock poisoned")
+    }
+
+    /// Charges the traffic if it may start now. The repair scheduler applies new `limits` shortly, and
+    /// until then nothing starts.
+    pub fn admit(&self, limits: &Upkeep, traffic: &Traffic) -> Result<(), BudgetExceeded> {
+        let mut budgets = self.lock();
+        if budgets.limits != *limits {
+            return Err(BudgetExceeded::Node(traffic.to));
+        }
+        budgets.may_begin(traffic, Instant::now()).map(|()| budgets.charge(traffic))
+    }
 }
 
 /// A token bucket that holds at most one second's allowance.

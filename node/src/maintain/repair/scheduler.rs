@@ -140,6 +140,7 @@ impl RepairScheduler {
             health,
             peer_health,
             orders,
+            gate: BudgetGate::new(status.budgets()),
             status,
             leading: None,
             next_scan_at: Instant::now(),
@@ -150,7 +151,6 @@ impl RepairScheduler {
             queue_full: false,
             running: FuturesUnordered::new(),
             busy: BTreeMap::new(),
-            gate: BudgetGate::new(),
             backoff: Backoff::default(),
             moves: MoveWindow::default(),
         }

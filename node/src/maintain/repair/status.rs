@@ -1,6 +1,7 @@
 //! The repair status that the scheduler publishes for the status call and for metrics.
 
 use crate::maintain::repair::admission::BudgetGate;
+use crate::maintain::repair::budget::SharedBudgets;
 use crate::maintain::repair::executor::Moved;
 use crate::maintain::repair::throughput::Throughput;
 use crate::plan::{Priority, Rebuild};
@@ -84,9 +85,13 @@ pub(super) struct Workload<'a> {
 
 /// The published [`RepairState`]. Clones share it.
 #[derive(Clone, Default)]
-pub struct Repairs(Arc<Mutex<RepairState>>);
+pub struct Repairs(Arc<Mutex<RepairState>>, SharedBudgets);
 
 impl Repairs {
+    pub(crate) fn budgets(&self) -> SharedBudgets {
+        self.1.clone()
+    }
+
     /// Returns a copy of the current state.
     pub fn get(&self) -> RepairState {
         self.state().clone()

@@ -102,7 +102,7 @@ fn one_region_of_three_leaves_nothing_spare() {
     assert_eq!((rebuild.bytes, rebuild.moved_bytes), (10 * file_len(1_000), 10 * 4 * 1_000));
     assert!(rebuild.nodes.keys().all(|id| id.0 % 3 != 2), "nothing goes where nothing is left: {rebuild:?}");
     let [write] = seen.writes.as_slice() else { panic!("{:?}", seen.writes) };
-    assert_eq!((&write.away, write.repositories), (&Ok(false), 1), "degraded");
+    assert_eq!((&write.away, write.repositories), (&Ok(true), 1), "a narrower scheme fits");
     assert_eq!(write.lost, Ok(true), "another scheme fits two regions");
 }
 
@@ -115,7 +115,7 @@ fn two_regions_of_three_take_everything_along() {
     let named: Vec<_> = seen.lost.iter().map(|lost| lost.id).collect();
     assert_eq!(named, [SnapshotId([2; 32]), SnapshotId([0; 32])], "the newest first");
     assert_eq!(seen.rebuild.shards, 0, "too few shards remain to rebuild");
-    assert!(seen.writes[0].away.as_ref().is_err_and(|why| why.contains("write floor")), "{:?}", seen.writes);
+    assert_eq!(seen.writes[0].away, Ok(false), "two copies in the last region");
     assert!(seen.writes[0].lost.as_ref().is_err_and(|why| why.contains("2 regions")), "{:?}", seen.writes);
 }
 

@@ -1,0 +1,72 @@
+//! Finds the packs that were coded narrowly while nodes were away or full. Compaction re-encodes them
+//! once all nodes can take shards again.
+
+use super::compact::FreeSpace;
+use crate::catalogue::{CatalogueError, PackUse, PolicySource, RepoUse, View};
+use farshore_core::erasure::Scheme;
+use farshore_core::id::PackNo;
+use farshore_core::limits::{PACK_BYTES_MAX, PAGE_ROWS_MAX};
+use farshore_core::policy::{Policy, can_place, compile_at};
+use farshore_core::topology::NodeState;
+
+/// The live packs that take more space than they would now.
+pub(super) async fn narrow_packs(
+    view: &View,
+    of: &RepoUse,
+    free: &FreeSpace,
+) -> Result<Vec<PackUse>, CatalogueError> {
+    let (mut found, mut next) = (Vec::new(), Some(PackNo(0)));
+    let Some(policy) = view.repo(of.repo)?.map(|repo| repo.policy) else { return Ok(found) };
+    let (Some(possible), Some(usual)) =
+        (possible_scheme(view, &policy, free)?, usual_scheme(view, of, &policy)?)
+    else {
+        return Ok(found);
+    };
+    while let Some(from) = next {
+        let page = view.packs(of.repo, from, PAGE_ROWS_MAX)?;
+        for pack in page.rows.iter().filter(|pack| of.first_own.is_none_or(|first| pack.no < first)) {
+            if [possible, usual].into_iter().all(|wide| is_narrower(&policy, pack.stripe.scheme, wide)) {
+                found.push(view.pack_use(of, pack)?);
+            }
+        }
+        next = page.next;
+        tokio::task::yield_now().await;
+    }
+    found.retain(|pack| pack.live > 0 && pack.condemned.is_none());
+    Ok(found)
+}
+
+/// The scheme of a new pack, unless a node that it needs is away or full, or a drain is under way.
+fn possible_scheme(view: &View, policy: &Policy, free: &FreeSpace) -> Result<Option<Scheme>, CatalogueError> {
+    let mut nodes = view.nodes()?;
+    let is_draining = nodes.iter().any(|node| node.state == NodeState::Draining);
+    let scheme = compile_at(view.level(), policy, &nodes).ok();
+    nodes.retain(|node| {
+        node.takes_shards() && free.get(&node.id).is_some_and(|free| *free >= PACK_BYTES_MAX as u64)
+    });
+    Ok(scheme.filter(|scheme| !is_draining && can_place(*scheme, &nodes)))
+}
+
+/// The scheme that the repository's packs are meant to have. Without this bound, a new region would have
+/// all data re-encoded although nobody asked for that.
+fn usual_scheme(view: &View, of: &RepoUse, policy: &Policy) -> Result<Option<Scheme>, CatalogueError> {
+    Ok(match (view.policy_source(of.repo)?, of.recoding) {
+        (Some(PolicySource::Default { regions, .. }), _) if policy.names_domains() => {
+            let mut nodes = view.nodes()?;
+            nodes.retain(|node| regions.contains(&node.region));
+            compile_at(view.level(), policy, &nodes).ok()
+        }
+        (_, Some((recoding, _))) => Some(recoding.scheme),
+        _ => view.packs(of.repo, PackNo(0), 1)?.rows.pop().map(|oldest| oldest.stripe.scheme),
+    })
+}
+
+/// Whether a scheme has more overhead than `wide`, and spans fewer failure domains.
+fn is_narrower(policy: &Policy, scheme: Scheme, wide: Scheme) -> bool {
+    let domains = |scheme: Scheme| {
+        let each =
+            if policy.names_domains() { scheme.provider_spread().unwrap_or(scheme.spread()) } else { 1 };
+        scheme.n().div_ceil(each.into())
+    };
+    scheme.n() * wide.k() > wide.n() * scheme.k() && domains(scheme) < domains(wide)
+}
