@@ -30,7 +30,7 @@ pub async fn run(global: &Global) -> Result<u8, Exit> {
     if !done.errors.is_empty() {
         return Err(Exit::failure(format!("maintenance is incomplete: {}", done.errors.join("; "))));
     }
-    if !report.settled() {
+    if !report.settled() && !report.only_awaits_stores() {
         return Err(Exit::code(
             exit::UNDER_TARGET,
             "maintenance can do no more for now; `farshore status` has the next step",

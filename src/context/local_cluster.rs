@@ -4,6 +4,7 @@
 use super::files::{self, shell_word};
 use super::home::{self, Defaults};
 use super::on_demand;
+use super::presence;
 use super::store::Store;
 use crate::args::Global;
 use crate::exit::{self, Exit};
@@ -11,6 +12,8 @@ use crate::health::machine::{JobCause, Machine, StoreInfo};
 use crate::health::report::{Report, load_report};
 use farshore_client::Client;
 use farshore_client::local::{profile, read_text};
+use farshore_core::host::WallClock;
+use farshore_core::host::real::SystemClock;
 use farshore_core::topology::Name;
 use farshore_node::offline::find_nodes;
 use farshore_proto::profile::up_dir;
@@ -86,8 +89,10 @@ pub(crate) async fn report(client: &Client, global: &Global) -> Result<Report, E
 pub(crate) async fn has_returned_store(global: &Global) -> bool {
     let Some(dir) = up(global).filter(|dir| on_demand::maintained_ms(dir).is_some()) else { return false };
     let Ok(UpFile { stores, .. }) = files::read_toml(&dir.join(UP_FILE)) else { return false };
-    let absent = on_demand::absent_stores(&dir);
-    for Member { store, .. } in stores.iter().filter(|member| absent.contains(&member.store.address())) {
+    let known = presence::load(&dir);
+    let is_behind =
+        |member: &&Member| known.get(&member.store.address()).is_some_and(|store| store.is_behind);
+    for Member { store, .. } in stores.iter().filter(is_behind) {
         let has_nodes = async { find_nodes(&*store.open().await.ok()?).await.ok()?.pop() };
         if store.absence().is_none()
             && matches!(tokio::time::timeout(LOOKUP_MAX, has_nodes).await, Ok(Some(_)))
@@ -135,6 +140,7 @@ struct Node {
 fn describe(dir: &Path) -> Option<Machine> {
     let up: UpFile = files::read_toml(&dir.join(UP_FILE)).ok()?;
     let running: ClusterFile = read_json(&dir.join("cluster.json")).unwrap_or_default();
+    let known = presence::load(dir);
     let info = |Member { label, store, nodes }| {
         let names: Vec<String> = nodes.into_iter().map(|node| node.name).collect();
         let error = running
@@ -142,10 +148,15 @@ fn describe(dir: &Path) -> Option<Machine> {
             .iter()
             .filter(|node| names.contains(&node.name))
             .find_map(|node| node.error.clone());
+        let (absence, seen_ms) =
+            (store.absence(), known.get(&store.address()).and_then(|store| store.seen_ms));
         StoreInfo {
+            // A disk that is mounted and fails is not away.
+            away: store.away().filter(|_| absence.is_some() || !store.is_directory()),
+            unseen: seen_ms.map(|ms| Duration::from_millis(SystemClock.now_ms().abs_diff(ms))),
             label,
             address: store.address(),
-            absence: store.absence(),
+            absence,
             free: store.free_bytes(),
             error,
             nodes: names,

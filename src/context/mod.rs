@@ -13,6 +13,7 @@ pub mod passphrase;
 pub mod paths;
 pub mod patterns;
 pub mod place;
+pub(crate) mod presence;
 pub mod profile;
 pub mod secret;
 pub mod signals;

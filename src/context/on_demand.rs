@@ -23,9 +23,6 @@ pub(crate) const START_LOG: &str = "start.log";
 /// When maintenance last finished, in Unix milliseconds.
 pub(crate) const MAINTAINED_FILE: &str = "maintained";
 
-/// The addresses of the stores that have missed a run and had no maintenance since, as a JSON array.
-pub(crate) const ABSENT_FILE: &str = "absent.json";
-
 /// The variables of a command that the cluster gets besides the saved ones. None holds a passphrase.
 const PASSED_ON: [&str; 6] = ["HOME", "SSH_AUTH_SOCK", "TMPDIR", "TZ", "FARSHORE_LOG", "FARSHORE_LOG_FORMAT"];
 const POLL: Duration = Duration::from_millis(10);
@@ -232,22 +229,4 @@ pub(crate) fn note_maintained(dir: &Path) -> Result<(), Exit> {
 /// When maintenance last finished. `None` while `up` runs for good, and so keeps up by itself.
 pub(crate) fn maintained_ms(dir: &Path) -> Option<u64> {
     files::read(&dir.join(MAINTAINED_FILE)).ok()?.trim().parse().ok()
-}
-
-/// The stores in [`ABSENT_FILE`].
-pub(crate) fn absent_stores(dir: &Path) -> BTreeSet<String> {
-    files::read(&dir.join(ABSENT_FILE))
-        .ok()
-        .and_then(|text| serde_json::from_str(&text).ok())
-        .unwrap_or_default()
-}
-
-/// Replaces [`ABSENT_FILE`]. Without it, a returned store waits for the daily check.
-pub(crate) fn note_absent(dir: &Path, stores: BTreeSet<String>) {
-    if stores != absent_stores(dir)
-        && let Err(exit) =
-            files::write(&dir.join(ABSENT_FILE), &serde_json::Value::from_iter(stores).to_string(), false)
-    {
-        tracing::warn!(error = %exit.message, "cannot note which stores are absent");
-    }
 }

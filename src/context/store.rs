@@ -20,10 +20,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Parts of the names of the variables that select credentials.
 const KEY_WORDS: [&str; 8] =
     ["KEY", "SECRET", "TOKEN", "PROFILE", "CREDENTIALS", "SERVICE_ACCOUNT", "CLIENT_ID", "ROLE"];
+
+const AWAY_SECONDS_MAX: u32 = 366 * 86_400;
 
 /// A store and how to reach it.
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -45,6 +48,8 @@ pub struct Store {
     pub(crate) class: Option<String>,
     /// The period of Object Lock.
     pub(crate) lock: Option<LockPeriod>,
+    /// For how many seconds it is expected to stay away.
+    pub(crate) away_seconds: Option<u32>,
     /// The prices that it states, by option.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) prices: BTreeMap<String, f64>,
@@ -101,6 +106,7 @@ impl Store {
         let is_access = Access::OPTIONS.contains(&key);
         match (key, self.url()) {
             ("capacity", _) => self.capacity = Some(parse_capacity(value)?),
+            ("away", _) => self.away_seconds = Some(parse_away(value)?),
             ("class", Some(url)) => self.class = Some(storage_class(url.provider, value)?),
             ("lock", Some(url)) => self.lock = Some(LockPeriod::parse(url.provider, value)?),
             ("lock", None) => return Err("lock needs an S3 bucket with Object Lock".into()),
@@ -127,7 +133,7 @@ impl Store {
                 self.prices.insert(key.into(), price.ok_or(format!("{key} must be a number such as 0.02"))?);
             }
             _ => {
-                let known = [&Access::OPTIONS[..], &["capacity", "class", "lock"], &prices::OPTIONS]
+                let known = [&Access::OPTIONS[..], &["capacity", "away", "class", "lock"], &prices::OPTIONS]
                     .concat()
                     .join(", ");
                 return Err(format!("there is no option {key:?}; the options are {known}"));
@@ -177,6 +183,11 @@ impl Store {
             None => Some("the directory does not answer"),
             _ => None,
         }
+    }
+
+    /// How long it is expected to stay away.
+    pub(crate) fn away(&self) -> Option<Duration> {
+        self.away_seconds.filter(|seconds| *seconds > 0).map(|seconds| Duration::from_secs(seconds.into()))
     }
 
     /// The free space of a directory that answers.
@@ -281,7 +292,11 @@ impl Store {
     pub(crate) fn updated(&self, new: Store) -> Store {
         let mut old = self.clone();
         if old.url().map(|url| url.provider) != new.url().map(|url| url.provider) {
-            return Store { capacity: new.capacity.or(old.capacity), ..new };
+            return Store {
+                capacity: new.capacity.or(old.capacity),
+                away_seconds: new.away_seconds.or(old.away_seconds),
+                ..new
+            };
         }
         let is_key =
             |name: &String| !rclone::is_variable(name) && KEY_WORDS.iter().any(|word| name.contains(word));
@@ -297,6 +312,7 @@ impl Store {
             region: new.region.or(old.region),
             account: new.account.or(old.account),
             capacity: new.capacity.or(old.capacity),
+            away_seconds: new.away_seconds.or(old.away_seconds),
             class: new.class.or(old.class),
             lock: new.lock.or(old.lock),
             ..old
@@ -305,7 +321,13 @@ impl Store {
 
     /// Whether both send the same requests with the same credentials.
     pub(crate) fn is_reached_like(&self, other: &Store) -> bool {
-        *self == Store { capacity: self.capacity, prices: self.prices.clone(), ..other.clone() }
+        *self
+            == Store {
+                capacity: self.capacity,
+                away_seconds: self.away_seconds,
+                prices: self.prices.clone(),
+                ..other.clone()
+            }
     }
 
     /// Whether both name the same place, however they are reached.
@@ -335,6 +357,14 @@ impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.location)
     }
+}
+
+fn parse_away(text: &str) -> Result<u32, String> {
+    let seconds =
+        farshore_core::units::parse_duration(text).ok().and_then(|time| time.as_secs().try_into().ok());
+    seconds
+        .filter(|seconds| *seconds <= AWAY_SECONDS_MAX)
+        .ok_or("away must be from 0s to 1y, such as 14d".into())
 }
 
 /// Parses the space that is offered for shards.
@@ -390,6 +420,8 @@ mod tests {
             ("gs://b?lock=30d", "Google's object retention"),
             ("s3://b?lock=30y", "from 5s to 1y"),
             ("s3://b?lock=30", "such as 30d"),
+            ("/x?away=14", "such as 14d"),
+            ("/x?away=14y", "to 1y"),
             ("/x?capacity=0", "at least 1M"),
             ("s3://key:hunter2@b/x", "may have letters"),
         ] {

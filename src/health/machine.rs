@@ -1,6 +1,7 @@
 //! What the machine of a cluster knows beyond the cluster's status.
 
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 #[derive(Default)]
 pub(crate) struct Machine {
@@ -23,6 +24,10 @@ pub(crate) struct StoreInfo {
     pub nodes: Vec<String>,
     /// Set if it is a directory that is not there now.
     pub absence: Option<&'static str>,
+    /// How long it is expected to stay away.
+    pub away: Option<Duration>,
+    /// The time since it last worked.
+    pub unseen: Option<Duration>,
     /// The free bytes of its file system, if it is a directory.
     pub free: Option<u64>,
     /// Why a node last failed to start.

@@ -14,6 +14,8 @@ pub mod repair;
 pub mod report;
 pub mod status;
 pub(crate) mod stores;
+
+mod away;
 pub mod survival;
 #[cfg(test)]
 mod testing;

@@ -22,6 +22,8 @@ pub struct Report {
     details: StatusDetails,
     machine: Machine,
     findings: Vec<Finding>,
+    /// The addresses of the stores that are away as expected. What follows from that is no finding.
+    pub(super) away: Vec<String>,
 }
 
 /// Fetches the cluster's status and evaluates it.
@@ -36,14 +38,19 @@ pub fn report(status: ClusterStatus) -> Report {
 
 /// Evaluates a status and its details.
 pub fn detailed_report((status, details): (ClusterStatus, StatusDetails)) -> Report {
-    Report { status, details, machine: Machine::default(), findings: Vec::new() }
+    Report { status, details, machine: Machine::default(), findings: Vec::new(), away: Vec::new() }
         .on_machine(Machine::default())
 }
 
 impl Report {
     /// Evaluates the status with what this machine knows.
     pub(crate) fn on_machine(self, machine: Machine) -> Self {
-        Report { findings: checks::run(&self.status, &self.details, &machine), machine, ..self }
+        let findings = checks::run(&self.status, &self.details, &machine);
+        let report = Report { findings, machine, away: Vec::new(), ..self };
+        let report = Report { away: report.find_expected_absences(), ..report };
+        let findings =
+            report.findings.iter().filter(|finding| !report.is_expected(finding)).cloned().collect();
+        Report { findings, ..report }
     }
 
     pub(crate) fn machine(&self) -> &Machine {

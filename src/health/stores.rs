@@ -8,13 +8,13 @@ use super::machine::StoreInfo;
 use super::protection::{date, describe_locks};
 use super::report::Report;
 use super::status::{HEARTBEAT_OVERDUE_MS, is_full, is_full_with};
-use crate::output::text::{count, period};
+use crate::output::text::{count, period, span};
 use farshore_client::api::{NodeFacts, NodeStatus};
 use farshore_core::topology::NodeState;
 use farshore_core::units::total;
 
 /// The codes of a node that does not work, the most telling first.
-const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
+pub(super) const OUTAGES: [Code; 3] = [Code::NodeLost, Code::StoreDown, Code::NodeDown];
 
 /// A store with the status of its nodes.
 pub(crate) struct StoreStatus<'a> {
@@ -120,6 +120,17 @@ impl StoreStatus<'_> {
         self.outage().is_some()
     }
 
+    /// Whether it is down, as its `away` option allows.
+    pub fn is_away(&self) -> bool {
+        self.report.away.contains(&self.info.address)
+    }
+
+    /// When a store that is down last worked.
+    pub fn last_seen(&self) -> Option<String> {
+        let unseen = self.info.unseen.filter(|_| self.is_down())?;
+        Some(format!("last seen {} ago; it lacks the backups since", span(unseen.as_millis() as u64)))
+    }
+
     /// One word for its state.
     pub fn state(&self) -> &'static str {
         match self.outage() {
@@ -167,11 +178,14 @@ impl StoreStatus<'_> {
         self.nodes.iter().filter_map(|node| self.report.facts(node))
     }
 
-    fn outage(&self) -> Option<Code> {
+    pub(super) fn outage(&self) -> Option<Code> {
         let is_silent =
             |node: &&NodeStatus| !self.report.status().stale && node.silent_ms > HEARTBEAT_OVERDUE_MS;
         let never_started = self.nodes.is_empty() && self.info.error.is_some();
-        let is_unnoticed = self.info.absence.is_some() || never_started || self.nodes.iter().any(is_silent);
+        let is_unnoticed = self.is_away()
+            || self.info.absence.is_some()
+            || never_started
+            || self.nodes.iter().any(is_silent);
         OUTAGES.into_iter().find(|code| self.has(*code)).or(is_unnoticed.then_some(Code::StoreDown))
     }
 
@@ -183,7 +197,7 @@ impl StoreStatus<'_> {
 
     fn problems(&self) -> Vec<Finding> {
         if let Some(code) = self.outage() {
-            return vec![self.describe_outage(code)];
+            return Vec::from_iter((!self.is_away()).then(|| self.describe_outage(code)));
         }
         let missing = count(total(self.facts().map(|facts| facts.missing_shards)), "shard");
         let lock_problem = self.facts().find_map(|facts| facts.lock_problem.as_deref()).unwrap_or_default();
@@ -257,6 +271,8 @@ mod tests {
                 address: "/a".into(),
                 nodes,
                 absence: None,
+                away: None,
+                unseen: None,
                 free,
                 error: None,
             };

@@ -101,7 +101,9 @@ impl Report {
         let mut table = Table::new([left(""), left(""), right(""), left("")]);
         for store in self.stores() {
             let used = store.used().map_or("?".into(), |bytes| Bytes(bytes).to_string());
-            table.row([&format!("  {}", store.info.label), store.state(), &used, &store.info.address]);
+            let state = if store.is_away() { "away" } else { store.state() };
+            table.row([&format!("  {}", store.info.label), state, &used, &store.info.address]);
+            store.last_seen().inspect(|line| table.row(["", "", "", line]));
             store.details().iter().filter(|_| details).for_each(|line| table.row(["", "", "", line]));
         }
         lines(&table)

@@ -12,7 +12,9 @@ impl Report {
     pub fn verdict(&self) -> (Severity, String) {
         let status = self.status();
         let overdue = names(status, |n| n.node.state == NodeState::Up && n.silent_ms > HEARTBEAT_OVERDUE_MS);
-        let (severity, sentence) = if status.unreadable > 0 {
+        let (severity, sentence) = if let Some(verdict) = self.verdict_while_away() {
+            verdict
+        } else if status.unreadable > 0 {
             let packs = count(status.packs, "pack");
             (Severity::Error, format!("Some of your data cannot be read: {} of {packs}.", status.unreadable))
         } else if status.stale {

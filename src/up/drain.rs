@@ -25,14 +25,14 @@ pub async fn remove_leaving(
     supervisor: &Supervisor,
     is_awaited: bool,
 ) -> Result<(), Exit> {
-    let (mut idle_polls, failed) = (0, supervisor::failed_stores(supervisor));
+    let (mut idle_polls, works) = (0, supervisor::working_stores(supervisor));
     while let Some(at) = state.stores.iter().position(|member| member.leaving) {
         let Member { label, store, nodes, .. } = state.stores[at].clone();
         let ids = nodes.iter().map(|node| node.id.as_deref().unwrap_or_default().parse());
         match removal::step(client, &ids.collect::<Result<Vec<_>, _>>().map_err(Exit::failure)?).await {
             Ok(Removal::Done) => {
                 // The place of a store that did not work may hold anything.
-                let has_worked = !failed.contains(&store.address());
+                let has_worked = works.get(&store.address()) == Some(&true);
                 state.stores.remove(at);
                 save_stores(dir, state)?;
                 for node in &nodes {

@@ -1,18 +1,20 @@
 //! What a running cluster does for the commands on its machine, and its notifications.
 
 use super::state::State;
-use super::supervisor::{Supervisor, absent_stores, stalled};
+use super::supervisor::{Supervisor, ready, stalled, working_stores};
 use crate::args::Global;
 use crate::context::control::{Connection, Maintenance, Reply, Request};
-use crate::context::on_demand;
+use crate::context::{on_demand, presence};
 use crate::exit::Exit;
 use crate::notify::{Cluster, Target, report_cluster, watch_cluster};
 use crate::provision::directory::POLL;
 use async_trait::async_trait;
+use farshore_core::host::WallClock;
+use farshore_core::host::real::SystemClock;
 use farshore_node::cohort::{ShortRun, wait_until_idle};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use tokio::time::sleep;
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 const NOTIFY_FILE: &str = "notify.json";
+const PRESENCE_EVERY: Duration = Duration::from_secs(1_800);
 
 pub(super) struct Host<'a> {
     dir: &'a Path,
@@ -69,11 +72,13 @@ impl<'a> Host<'a> {
     /// Answers on the control socket. Returns if another `up` is to take this one's place.
     pub async fn answer(&self, listener: Option<UnixListener>) {
         let Some(listener) = listener else { return std::future::pending().await };
-        let mut connections = FuturesUnordered::new();
+        let (mut connections, mut recording) =
+            (FuturesUnordered::new(), pin!(self.keep_recording_presence()));
         loop {
             tokio::select! {
                 biased;
                 () = self.displaced.notified() => return,
+                () = &mut recording => unreachable!("it never ends"),
                 Some(()) = connections.next() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => connections.push(self.serve(Connection::new(stream))),
@@ -84,12 +89,26 @@ impl<'a> Host<'a> {
         }
     }
 
+    fn record_presence(&self, has_caught_up: impl Fn(&str) -> bool) -> BTreeMap<String, bool> {
+        let works = working_stores(self.supervisor);
+        presence::record(self.dir, &works, SystemClock.now_ms(), has_caught_up);
+        works
+    }
+
+    async fn keep_recording_presence(&self) {
+        self.supervisor.ready().await;
+        loop {
+            self.record_presence(|_| false);
+            sleep(PRESENCE_EVERY).await;
+        }
+    }
+
     /// A failed reply needs no handling: the command has gone.
     async fn serve(&self, mut connection: Connection) {
         let reply = match connection.receive().await {
             Some(Request::Hold) => tokio::select! {
                 biased;
-                () = self.supervisor.ready() => Reply::Done,
+                () = ready(self.supervisor) => Reply::Done,
                 why = stalled(self.supervisor) => Reply::Refused(why),
                 () = connection.closed() => return,
             },
@@ -148,11 +167,10 @@ impl ShortRun for Host<'_> {
 
     async fn catch_up(&self) -> Vec<String> {
         self.supervisor.ready().await;
-        let absent: BTreeSet<String> = absent_stores(self.supervisor).into_keys().collect();
-        on_demand::note_absent(self.dir, &absent | &on_demand::absent_stores(self.dir));
+        let worked = self.record_presence(|_| false);
         let mut errors = self.supervisor.catch_up(self.is_on_demand).await;
         if errors.is_empty() && self.is_on_demand {
-            on_demand::note_absent(self.dir, absent);
+            self.record_presence(|address| worked.get(address) == Some(&true));
             errors.extend(on_demand::note_maintained(self.dir).err().map(|exit| exit.message));
         }
         errors

@@ -18,9 +18,10 @@ use farshore_node::disk::provider::Provider;
 use farshore_node::recovery::OUTDATED_FILE;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The nodes of a cluster.
 pub type Supervisor = cohort::Supervisor<LocalNode>;
@@ -97,11 +98,22 @@ pub fn absent_stores(supervisor: &Supervisor) -> BTreeMap<String, String> {
     }))
 }
 
-/// The addresses of the stores that are absent, or whose nodes do not start.
-pub fn failed_stores(supervisor: &Supervisor) -> BTreeSet<String> {
-    let stopped = supervisor.nodes().into_iter().filter(|node| node.error().is_some());
-    let stopped = stopped.filter_map(|node| node.launcher.store.as_ref().map(Store::address));
-    stopped.chain(absent_stores(supervisor).into_keys()).collect()
+/// Whether each store works, by address.
+pub fn working_stores(supervisor: &Supervisor) -> BTreeMap<String, bool> {
+    let mut works = BTreeMap::new();
+    for node in supervisor.nodes() {
+        if let Some(store) = &node.launcher.store {
+            *works.entry(store.address()).or_insert(true) &= supervisor.cohort().has_store(node.launcher.id);
+        }
+    }
+    works
+}
+
+/// Resolves once a command can begin, with any disk that has been plugged in since the start.
+pub async fn ready(supervisor: &Supervisor) {
+    supervisor.ready().await;
+    let is_mounted = |store: &Store| store.is_directory() && store.absence().is_none();
+    supervisor.await_returned(|node| node.store.as_ref().is_some_and(is_mounted)).await;
 }
 
 /// Writes `cluster.json`.
@@ -139,6 +151,10 @@ impl Launcher for LocalNode {
         let env = environment_of(self.store.as_ref()).map_err(|exit| exit.message)?;
         let hosting = Hosting::Shared { net: self.net.clone(), cohort: cohort.clone() };
         serve(&config, &env, hosting, stop.map(Ok).boxed()).await.map(drop).map_err(|exit| exit.message)
+    }
+
+    fn expected_absence(&self) -> Option<Duration> {
+        self.store.as_ref()?.away()
     }
 
     fn outdated(&self) -> Option<String> {

@@ -26,11 +26,11 @@ fn snapshots(home: &Home) -> Vec<String> {
 
 #[test]
 fn no_command_replaces_a_snapshot_with_a_weaker_one() {
-    let home = Home::set_up(&STORES);
+    let home = Home::set_up(&STORES[..2]);
     home.write("source/id.key", "secret");
     home.back_up();
     let strong = snapshots(&home).remove(0);
-    unplug(&home, "c");
+    unplug(&home, "b");
     let rewrite = ["rewrite", "--exclude", "id.key", "--forget"];
     // The second run finds the weak trees of the first, and stores nothing itself.
     (0..2).for_each(|_| failed(home.run(&rewrite), 1, "would not survive the loss of"));
@@ -43,7 +43,7 @@ fn no_command_replaces_a_snapshot_with_a_weaker_one() {
     assert!(home.text(&["prune", "--erase"]).contains("in the trash, until its successor survives"));
     home.ok(&["undelete", &strong]);
 
-    plug_in(&home, "c");
+    plug_in(&home, "b");
     home.ok(&["maintain"]);
     passed(home.run(&rewrite));
 }
@@ -103,15 +103,44 @@ fn a_recovery_is_repeated_once_the_real_store_is_mounted() {
 
 #[test]
 fn the_next_call_of_the_timer_fills_a_returned_store() {
-    let home = Home::set_up(&STORES);
+    let home = Home::set_up(&STORES[..2]);
     home.ok(&["schedule", "source", "--at=0 0 29 2 *", "--no-timer"]);
     let tick = || home.ok(&["agent", "run", "--config", ".config/farshore/agent.toml", "--once"]);
     tick();
-    unplug(&home, "c");
+    unplug(&home, "b");
     home.write("source/file", "second");
     failed(home.run(&["backup", "source"]), 14, "");
     home.wait_until_stopped();
-    plug_in(&home, "c");
+    plug_in(&home, "b");
     tick();
-    home.ok(&["restore", "latest", "--target", "back", "--store=./b", "--store=./c"]);
+    home.ok(&["restore", "latest", "--target", "back", "--store=./b"]);
+}
+
+#[test]
+fn an_expected_absence_raises_no_alarm_until_its_time_is_over() {
+    let home = Home::set_up(&[STORES[0], STORES[1], "c/x=./c?away=14d"]);
+    home.back_up();
+    unplug(&home, "c");
+    assert_eq!(home.json(&["cluster", "status"])["health"], "ok");
+    let said = home.ok(&["status"]);
+    assert!(said.starts_with("Your data is readable, and c/x is away as expected."), "{said}");
+    assert!(said.contains("last seen") && !said.contains("does not work"), "{said}");
+    home.ok(&["maintain"]);
+
+    unplug(&home, "b");
+    assert_eq!(home.json(&["status"])["severity"], "error");
+    plug_in(&home, "b");
+    let file = home.cluster().join("presence.json");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace(r#""seen_ms":1"#, r#""seen_ms":"#)).unwrap();
+    assert!(home.text(&["status"]).contains("does not work"));
+}
+
+#[test]
+fn a_running_cluster_uses_a_returned_disk_at_once() {
+    let home = Home::empty();
+    home.ok(&[&["setup"], &STORES[..2]].concat());
+    unplug(&home, "b");
+    home.ok(&["status"]);
+    fs::rename(home.path("b.away"), home.path("b")).unwrap();
+    home.back_up();
 }

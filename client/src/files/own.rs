@@ -63,9 +63,8 @@ fn candidate(name: &[u8]) -> Option<Candidate> {
         | "outdated" => Candidate::InDataDir,
         "nodes" | "sockets" => Candidate::ClusterData,
         "pki" | "profile.toml" | "up.toml" | "cluster.json" | "nodes.json" | "notify.json" | "env"
-        | "lock" | "on-demand.toml" | "start.log" | "maintained" | "failed-jobs" | "recovery-sheet.txt" => {
-            Candidate::ClusterSetting
-        }
+        | "lock" | "on-demand.toml" | "start.log" | "maintained" | "presence.json" | "failed-jobs"
+        | "recovery-sheet.txt" => Candidate::ClusterSetting,
         "secrets" => Candidate::User(SECRETS),
         "jobs" => Candidate::User(JOBS),
         name if is_hex(name, 2) => Candidate::InShardDir,

@@ -47,7 +47,9 @@ impl Cohort {
         let last = std::mem::replace(&mut *self.last_run.lock().expect("lock poisoned"), counted);
         for node in last.down {
             if failed.contains(&node) || leader.health.store_error(node, Instant::now()).is_some() {
-                leader.health.use_grace(node, last.pause.min(leader.timing.grace / PAUSES_PER_GRACE_MIN));
+                leader
+                    .health
+                    .use_grace(node, last.pause.min(leader.health.whole_grace(node) / PAUSES_PER_GRACE_MIN));
             }
         }
     }

@@ -51,6 +51,7 @@ pub struct Cohort {
     members: Mutex<Members>,
     changed: Notify,
     last_run: Mutex<downtime::LastRun>,
+    expected_absences: BTreeMap<NodeId, Duration>,
 }
 
 /// A node's place in a [`Cohort`]. Drop it before the node stops.
@@ -68,6 +69,7 @@ impl Drop for Membership<'_> {
 impl Cohort {
     /// Adds a node that has started.
     pub fn join(&self, node: &Node) -> Membership<'_> {
+        node.shared().health.expect_absences(&self.expected_absences);
         self.last_run.lock().expect("lock poisoned").observe(node.shared());
         self.members().0.insert(node.id(), Member { node: node.shared().clone(), pacer: node.pacer() });
         self.changed.notify_one();
@@ -100,6 +102,14 @@ impl Cohort {
     /// Why a running node cannot use its store, once the leader has heard of it.
     pub fn store_error(&self, node: NodeId) -> Option<String> {
         self.leader()?.node.health.store_error(node, Instant::now())
+    }
+
+    /// Whether a node has its store, and the catalogue says so.
+    pub fn has_store(&self, id: NodeId) -> bool {
+        let record = self.leader().and_then(|leader| leader.node.view().ok()?.node(id).ok()?);
+        record.is_some_and(|node| node.state.answers())
+            && self.attachment(id) == Some(Attachment::Attached)
+            && self.store_error(id).is_none()
     }
 
     /// Has the leader record the absent stores as down now, so that no command counts on them.

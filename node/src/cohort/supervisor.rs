@@ -38,6 +38,8 @@ pub trait Launcher: Send + Sync + 'static {
     fn id(&self) -> NodeId;
     /// The node's name, which its log lines carry.
     fn name(&self) -> &Name;
+    /// How long its store may stay away before its shards are rebuilt, if that exceeds the grace period.
+    fn expected_absence(&self) -> Option<Duration>;
     /// Whether the catalogue has the node's present address and role.
     fn is_described_by(&self, record: &NodeRecord) -> bool;
     /// Runs the node as a member of `cohort`, until `stop` resolves or it is retired.
@@ -82,7 +84,10 @@ pub struct Supervised<L> {
 impl<L: Launcher> Supervisor<L> {
     /// Starts the nodes. Poll [`Self::run`] from then on.
     pub fn start(launchers: Vec<L>, entropy: Arc<dyn Entropy>) -> Self {
-        let shared = Arc::new(Shared { cohort: Arc::default(), entropy, changed: Notify::new() });
+        let expected_absences =
+            launchers.iter().filter_map(|node| Some((node.id(), node.expected_absence()?))).collect();
+        let cohort = Arc::new(Cohort { expected_absences, ..Cohort::default() });
+        let shared = Arc::new(Shared { cohort, entropy, changed: Notify::new() });
         let nodes = launchers.into_iter().map(|launcher| {
             let node = Arc::new(Supervised {
                 launcher,
@@ -193,6 +198,17 @@ impl<L: Launcher> Supervisor<L> {
         let count = |state: Attachment| all.iter().flatten().filter(|now| **now == state).count();
         count(Attachment::Attached) * 2 <= all.len()
             && (count(Attachment::Listing) > 0 || (count(Attachment::Silent) > 0 && waited < SILENT_WAIT))
+    }
+
+    /// Gives the nodes whose store `is_back` a moment to take it into use.
+    pub async fn await_returned(&self, is_back: impl Fn(&L) -> bool) {
+        let (began, mut nodes) = (Instant::now(), self.nodes());
+        let lacks_store =
+            |node: &Arc<Supervised<L>>| node.has_started() && !self.cohort().has_store(node.launcher.id());
+        nodes.retain(|node| lacks_store(node) && is_back(&node.launcher));
+        while nodes.iter().any(lacks_store) && began.elapsed() < RETURN_WAIT {
+            sleep(POLL).await;
+        }
     }
 
     /// Lets commands and maintenance begin.

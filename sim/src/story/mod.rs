@@ -56,6 +56,8 @@ struct Home {
     is_running: Cell<bool>,
     /// How long the cluster waits for another command.
     linger: Duration,
+    /// The `away` option of every store.
+    away: Option<Duration>,
 }
 
 /// A backup that has succeeded.
@@ -92,6 +94,7 @@ impl Home {
             rng: rng.into(),
             is_running: false.into(),
             linger: Duration::ZERO,
+            away: None,
         };
         home.keep_running(home.create_repository()).await.unwrap();
         home.cluster.borrow_mut().machines[0].config.bootstrap = None;
@@ -129,7 +132,7 @@ impl Home {
             let cluster = &mut *self.cluster.borrow_mut();
             let nodes = Vec::from_iter(cluster.in_service())
                 .into_iter()
-                .map(|at| SimNode::of(cluster, at, self.bucket(at)));
+                .map(|at| SimNode::of(cluster, at, self.bucket(at), self.away));
             (nodes.collect(), (cluster.client_host().3, cluster.profile("sim")?))
         };
         let done = timeout(COMMAND_MAX, Box::pin(process::run(nodes, operator, self.linger, work))).await;

@@ -28,6 +28,7 @@ pub struct SimNode {
     host: Host,
     disk: SimDisk,
     bucket: Option<SimBucket>,
+    away: Option<Duration>,
     config: Config,
     options: Options,
     credentials: Credentials,
@@ -36,7 +37,7 @@ pub struct SimNode {
 }
 
 impl SimNode {
-    pub fn of(cluster: &mut Cluster, at: usize, bucket: Option<SimBucket>) -> Self {
+    pub fn of(cluster: &mut Cluster, at: usize, bucket: Option<SimBucket>, away: Option<Duration>) -> Self {
         let (.., host) = cluster.client_host();
         let (machine, hub) = (&cluster.machines[at], cluster.hub.clone());
         let (label, disk, stores) = (machine.label, machine.disk.clone(), machine.stores.clone());
@@ -50,6 +51,7 @@ impl SimNode {
             },
             disk,
             bucket,
+            away,
             config: machine.config.clone(),
             options: cluster.options,
             credentials: machine.credentials.clone(),
@@ -110,6 +112,10 @@ impl Launcher for SimNode {
         drop(membership);
         node.stop().await;
         Ok(())
+    }
+
+    fn expected_absence(&self) -> Option<Duration> {
+        self.away
     }
 
     fn outdated(&self) -> Option<String> {

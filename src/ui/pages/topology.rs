@@ -57,7 +57,7 @@ fn choice(query: &Query, kind: &str, value: &str, label: &str) -> Markup {
 
 fn store_tile(store: &StoreStatus) -> Markup {
     let tone = match store.state() {
-        _ if store.is_down() => "error",
+        _ if store.is_down() && !store.is_away() => "error",
         "ok" => "ok",
         _ => "warn",
     };

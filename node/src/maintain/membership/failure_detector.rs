@@ -15,7 +15,7 @@ use farshore_core::limits::{
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_core::units::total;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -59,6 +59,8 @@ pub struct NodeHealth {
 pub struct FailureDetector {
     timing: Timing,
     table: Arc<Mutex<Table>>,
+    /// How long each of some nodes is expected to stay away.
+    absences: Arc<OnceLock<BTreeMap<NodeId, Duration>>>,
 }
 
 struct Table {
@@ -109,7 +111,11 @@ pub struct Known {
 impl FailureDetector {
     /// Creates an empty table.
     pub fn new(timing: Timing) -> Self {
-        FailureDetector { timing, table: Arc::new(Mutex::new(Table::since(None, Instant::now()))) }
+        FailureDetector {
+            timing,
+            absences: Arc::default(),
+            table: Arc::new(Mutex::new(Table::since(None, Instant::now()))),
+        }
     }
 
     /// Resets the table when this node becomes leader, so that the gap between two leaders does not
@@ -241,9 +247,19 @@ impl FailureDetector {
         is_due.then_some(used_ms)
     }
 
+    /// Makes the grace periods of these nodes at least this long. Only the first call counts.
+    pub(crate) fn expect_absences(&self, absences: &BTreeMap<NodeId, Duration>) {
+        self.absences.get_or_init(|| absences.clone());
+    }
+
+    /// A node's grace period before any of it is used.
+    pub(crate) fn whole_grace(&self, node: NodeId) -> Duration {
+        self.absences.get().and_then(|all| all.get(&node).copied()).unwrap_or_default().max(self.timing.grace)
+    }
+
     /// The grace period that this leader gives a node.
     fn grace(&self, table: &Table, node: NodeId) -> Duration {
-        self.timing.grace.saturating_sub(table.inherited(node)) + table.excused(node)
+        self.whole_grace(node).saturating_sub(table.inherited(node)) + table.excused(node)
     }
 
     /// Stops the grace period for the time since the last call, where that time says nothing about
