@@ -44,6 +44,13 @@ impl Report {
         self.stores().iter().any(StoreStatus::is_down)
     }
 
+    /// Says so if one of several stores gets all new data.
+    pub(crate) fn describe_only_copy(&self) -> Option<String> {
+        let (down, working): (Vec<_>, Vec<_>) = self.stores().into_iter().partition(StoreStatus::is_down);
+        let ([_, ..], [only]) = (&down[..], &working[..]) else { return None };
+        Some(format!("new data has one whole copy, in {}, until another store is back", only.info.label))
+    }
+
     /// Whether the counts of packs still include the shards of a store that is down.
     pub(super) fn has_uncounted_outage(&self) -> bool {
         let is_counted = |node: &&NodeStatus| node.node.state.answers() && self.store_error(node).is_none();

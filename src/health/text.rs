@@ -106,7 +106,7 @@ impl Report {
             store.last_seen().inspect(|line| table.row(["", "", "", line]));
             store.details().iter().filter(|_| details).for_each(|line| table.row(["", "", "", line]));
         }
-        lines(&table)
+        lines(&table) + &self.describe_only_copy().map(|line| format!("  {line}\n")).unwrap_or_default()
     }
 
     fn local_safety_section(&self) -> String {

@@ -65,6 +65,7 @@ fn address(state: &State, member: &Member) -> String {
         ("endpoint", store.endpoint.clone().or(endpoint).filter(|url| !url.contains(['@', '?']))),
         ("region", region.map(String::from)),
         ("account", account),
+        ("away", store.away().map(|away| format!("{}d", away.as_secs().div_ceil(86_400)))),
         ("class", store.class.clone()),
         ("lock", store.lock.map(|period| period.to_string())),
         ("credentials", credentials_file(state, member)),

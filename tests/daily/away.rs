@@ -71,7 +71,7 @@ fn with_disks_swapped() -> Home {
     home.back_up();
     unplug(&home, "b");
     home.write("source/file", "second");
-    failed(home.run(&["backup", "source"]), 14, "");
+    failed(home.run(&["backup", "source"]), 14, "one whole copy, in a/x");
     unplug(&home, "a");
     plug_in(&home, "b");
     home

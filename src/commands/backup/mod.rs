@@ -136,6 +136,7 @@ async fn report(
         policy,
         survives: match down[..] {
             [] => summary::survives(summary.under_target, summary.degraded_packs, policy, now.as_ref()),
+            _ if summary.under_target == 0 => format!("the loss of {policy}"),
             _ => format!("fewer losses than it should without {}", down.join(" and ")),
         },
         elapsed: meter.elapsed(),
@@ -169,7 +170,8 @@ async fn report(
     }
 }
 
-/// The addresses of the stores that a backup had to do without, if the cluster is on this machine.
+/// The addresses of the stores that a backup had to do without, if the cluster is on this machine. Warns
+/// if only one is left.
 async fn stores_down(
     client: &Client,
     now: Option<&ClusterStatus>,
@@ -183,6 +185,7 @@ async fn stores_down(
         return Vec::new();
     }
     let Ok(report) = local_cluster::report(client, global).await else { return Vec::new() };
+    report.describe_only_copy().inspect(|text| terminal::warn(global, text));
     report.stores().iter().filter(|store| store.is_down()).map(|store| store.info.address.clone()).collect()
 }
 
