@@ -10,7 +10,7 @@ use crate::maintain::export::awaited::last_awaited;
 use crate::plan::export::is_chain_durable;
 use farshore_core::catalogue::Reply;
 use farshore_core::catalogue::audit::AuditRecord;
-use farshore_core::limits::{BUCKET_RETRY_MS, CATALOGUE_CALL_MS, STATUS_CONFIRM_MS};
+use farshore_core::limits::{BUCKET_RETRY_MS, CATALOGUE_CALL_MS, DISK_RESERVE_BYTES, STATUS_CONFIRM_MS};
 use farshore_proto::status::ApiError;
 use farshore_proto::wire::StatusReply;
 use std::time::Duration;
@@ -70,14 +70,19 @@ fn is_exported(ctx: &NodeContext, index: u64, committed_ms: Option<u64>) -> Resu
 }
 
 /// The error for a missing export. It is final if no store has worked for longer than one may be
-/// throttled.
+/// throttled, or if it has failed and every disk is full.
 async fn not_exported(ctx: &NodeContext) -> Result<ApiError, ApiError> {
     let status = ctx.leader_status(STATUS_CONFIRM_MS).await.unwrap_or_default();
     let mut storing =
         status.nodes.iter().filter(|known| known.node.as_ref().is_some_and(|node| node.capacity > 0));
+    let is_full = !status.export_error.is_empty()
+        && storing.clone().all(|known| known.heard && known.free < DISK_RESERVE_BYTES);
     let may_return = storing.any(|known| known.silent_ms < BUCKET_RETRY_MS);
     let cause = cause_in(status).unwrap_or_else(|| "the export has not finished".into());
     let why = format!("the change is committed, but its catalogue export is not in the stores: {cause}");
+    if is_full {
+        return Ok(ApiError::BelowFloor(format!("{why}; free some space on the stores' disks")));
+    }
     let nodes = ctx.view().and_then(|view| view.nodes()).map_err(internal)?;
     let has_store = nodes.iter().any(|node| node.takes_shards());
     Ok(if has_store || may_return { ApiError::TooBusy(why) } else { ApiError::BelowFloor(why) })

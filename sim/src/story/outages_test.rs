@@ -88,3 +88,14 @@ async fn idle_nodes_sleep_and_still_notice_a_lost_store() {
     };
     home.keep_running(story).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_on_full_disks_does_not_blame_the_network() {
+    let (home, saved) = with_data(Home::with_directories(3).await).await;
+    let forgotten = home.command(async |agent| {
+        home.cluster.borrow().machines.iter().for_each(|machine| machine.disk.set_capacity(100 << 20));
+        agent.repository(0).forget(&[saved.snapshot.id.parse().unwrap()], false).await
+    });
+    let error = forgotten.await.unwrap_err();
+    assert!(matches!(&error, Error::BelowFloor(why) if why.contains("free some space")), "{error:?}");
+}
