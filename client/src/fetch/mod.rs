@@ -10,6 +10,7 @@ pub mod plan;
 pub mod rate_limit;
 mod schedule;
 pub mod trees;
+mod unreadable;
 pub mod watch;
 
 #[doc(hidden)]
@@ -35,9 +36,10 @@ use farshore_core::health::{NodeHealth, ReadPenalty};
 use farshore_core::host::{Compute, Host};
 use farshore_core::id::{ChunkId, NodeId, PackNo};
 use farshore_core::peer::ShardIo;
+use farshore_core::topology::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -61,6 +63,8 @@ pub struct ChunkReader {
     openers: Arc<Pool<Opener>>,
     /// The last locate call did not wait for the disk.
     locates_fast: AtomicBool,
+    /// The nodes as of the last failed read, for its message.
+    nodes: Mutex<Vec<NodeRecord>>,
 }
 
 impl ChunkReader {
@@ -85,6 +89,7 @@ impl ChunkReader {
             limiter: None,
             openers,
             locates_fast,
+            nodes: Mutex::default(),
         }
     }
 
@@ -156,7 +161,10 @@ impl ChunkReader {
         tracing::debug!(%error, "retrying with fresh chunk locations");
         let ids: Vec<ChunkId> = fetch.chunks().map(|c| c.id).collect();
         let fresh = match self.api.topology().await {
-            Ok(_) => self.plan(&ids).await,
+            Ok(topology) => {
+                *self.nodes.lock().expect("lock poisoned") = topology.nodes;
+                self.plan(&ids).await
+            }
             Err(error) => Err(error),
         };
         match fresh {
@@ -217,7 +225,10 @@ impl ChunkReader {
             self.health.link().record_transfer(bytes, began);
         }
         gathered.map(|gathered| gathered.bytes).map_err(|e| {
-            let error = Error::Unreadable { pack: pack.id, why: e.to_string() };
+            let error = Error::Unreadable {
+                pack: pack.id,
+                why: unreadable::describe(&e, &self.nodes.lock().expect("lock poisoned")),
+            };
             let there = if let GatherError::Unreadable { there, .. } = e { there } else { Vec::new() };
             (error, there)
         })
