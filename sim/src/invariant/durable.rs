@@ -23,8 +23,10 @@ pub struct Durable {
     unreachable: BTreeSet<NodeId>,
     /// The next check is the first after a recovery, which adopts any readable pack.
     is_rewound: bool,
-    /// The packs of the last recovery. Its garbage may have been swept after the last export.
-    recovered: BTreeSet<PackNo>,
+    /// The packs that may be unreadable while they are garbage. Those of the last recovery may have been
+    /// swept after the last export. The commit of a dead client may have waited for a quorum while
+    /// several holders were wiped.
+    excused: BTreeSet<PackNo>,
 }
 
 impl Durable {
@@ -104,7 +106,7 @@ impl Invariant for Durable {
     fn check(&mut self, scene: &mut Scene<'_>) -> Result<u64, String> {
         if std::mem::take(&mut self.is_rewound) {
             self.seen = scene.packs.iter().map(|pack| pack.no).collect();
-            self.recovered.clone_from(&self.seen);
+            self.excused.clone_from(&self.seen);
         }
         if scene.moment == Moment::Step {
             return Ok(0);
@@ -115,6 +117,9 @@ impl Invariant for Durable {
             if self.seen.insert(pack.no) && pack.stripe.generation == 0 {
                 Self::check_floor(scene, pack)?;
                 self.check_waited_for_unreachable(scene, pack, &nodes)?;
+                let holders = pack.stripe.shards.iter().filter_map(|shard| shard.node);
+                let wiped = BTreeSet::from_iter(holders.filter(|node| cluster.machine_of(*node).is_none()));
+                self.excused.extend((wiped.len() > 1).then_some(pack.no));
             }
             for (at, file) in Oracle::places(cluster, pack).into_iter().flatten() {
                 facts += 1;
@@ -128,7 +133,7 @@ impl Invariant for Durable {
             let good = scene.truth.count_good(cluster, pack, |_| true);
             // An intact copy that is under suspicion still counts. `heals` checks that it returns.
             if good < pack.stripe.scheme.k()
-                && !(self.recovered.contains(&pack.no) && is_garbage(scene, pack))
+                && !(self.excused.contains(&pack.no) && is_garbage(scene, pack))
                 && Stripe::of(pack).spare(&scene.truth.holders(cluster), &BTreeSet::new()) < 0
             {
                 return Err(format!("pack {} has {good} good shards left, according to the oracle", pack.id));
