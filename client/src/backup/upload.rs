@@ -173,7 +173,8 @@ impl Upload<'_> {
     }
 
     /// Scatters the shards until the write floor is met, or a narrower scheme would keep the policy.
-    /// Unreachable nodes are retried like any other cluster call, because data from a stream cannot be read again.
+    /// Unreachable nodes are retried like any other cluster call, because data from a stream cannot be
+    /// read again.
     async fn send(
         &self,
         nodes: &ClusterView,

@@ -2,9 +2,9 @@
 //!
 //! On the leader, `schedule` alternates between operators' `requests` and a background pass. For
 //! each repository, `retention` forgets snapshots, `collect` condemns and drops unreferenced packs,
-//! and `compact` rewrites sparse ones and those that `widen` finds.
-//! On every node, `orphans` finds shards that were never
-//! committed, and `sweep` deletes condemned shards. `hold` and `stronger` tell them when to wait.
+//! and `compact` rewrites sparse ones and those that `widen` finds. On every node, `orphans` finds shards
+//! that were never committed, and `sweep` deletes condemned shards. `hold` and `stronger` tell them
+//! when to wait.
 
 pub mod collect;
 pub mod compact;
