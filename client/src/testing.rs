@@ -54,7 +54,7 @@ pub struct MemoryCluster {
     nodes: Vec<NodeRecord>,
     state: Mutex<State>,
     /// Commits of snapshots wait while a test holds this.
-    pub(crate) commit_gate: tokio::sync::Mutex<()>,
+    pub(crate) commit_gate: std::panic::AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
 
 /// The cluster's state, which tests may inspect and corrupt.

@@ -63,8 +63,17 @@ impl State {
     }
 
     /// Marks the stores of `remove` as leaving, and updates those that are given again. Returns
-    /// the new ones. The stores at the positions in `replaced` are gone from their places.
+    /// the new ones.
     pub fn merge(
+        &mut self,
+        given: Vec<(Region, Store)>,
+        remove: &[Region],
+    ) -> Result<Vec<(Region, Store)>, Exit> {
+        self.merge_replacing(given, remove, &[])
+    }
+
+    /// Like [`Self::merge`]. The stores at the positions in `replaced` are gone from their places.
+    pub(super) fn merge_replacing(
         &mut self,
         given: Vec<(Region, Store)>,
         remove: &[Region],
@@ -201,7 +210,7 @@ mod tests {
             |text: &&str| store::parse(text).map(|(label, store)| (label.unwrap().parse().unwrap(), store));
         let given = given.iter().map(parse).collect::<Result<_, _>>().unwrap();
         let remove: Vec<Region> = remove.iter().map(|label| label.parse().unwrap()).collect();
-        for (label, store) in state.merge(given, &remove, &[]).map_err(|exit| exit.message)? {
+        for (label, store) in state.merge(given, &remove).map_err(|exit| exit.message)? {
             state.add(label, store, Vec::new(), false).unwrap();
         }
         state.add_witness_if_needed().unwrap();

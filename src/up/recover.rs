@@ -36,7 +36,7 @@ pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Re
         |(_, store): &mut (Region, Store)| saved.stores.iter().any(|m| m.store.location == store.location);
     let again: Vec<_> = given.extract_if(.., is_saved).collect();
     if !again.is_empty() {
-        saved.merge(again.clone(), &[], &[])?;
+        saved.merge(again.clone(), &[])?;
     }
     let mut unusable = Vec::new();
     for Member { label, store, .. } in saved.stores.iter().cloned() {
@@ -62,7 +62,7 @@ pub async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Re
     }
     let (recovery, found, _) = assessed?;
     (state.recovery, state.recovered_as_of) = (Some(recovery), at_ms.or(saved.recovered_as_of));
-    let added = state.merge(given, &[], &[])?;
+    let added = state.merge(given, &[])?;
     for ((label, store), nodes) in added.iter().cloned().zip(found) {
         state.add(label, store, nodes.into_iter().map(|node| node.prefix).collect(), added.len() == 1)?;
     }

@@ -294,7 +294,7 @@ async fn plan(args: &SetupArgs, saved: Option<State>, global: &Global) -> Result
     update::follow_moves(&args.dir, &mut state, &given, global).await?;
     let before = state.stores.clone();
     let replaced = update::find_replaced(&args.dir, &state, &given, &args.remove).await;
-    let added = state.merge(given, &args.remove, &replaced)?;
+    let added = state.merge_replacing(given, &args.remove, &replaced)?;
     update::confirm(&args.dir, &before, &mut state, global).await?;
     let found = probe::inspect(&added).await?;
     as_of::suggest(added.iter().map(|(_, store)| store), global).await;
