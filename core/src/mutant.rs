@@ -226,6 +226,12 @@ defects! {
         "A shard that was reported bad is deleted before it has been replaced.";
     ListIndex, "list-index", "restorable",
         "The listing of a store trusts the shard index and does not ask the medium.";
+    CodeForAbsent, "code-for-absent", "never-weaker",
+        "A pack gets the scheme for all stores although one is away.";
+    DropStronger, "drop-stronger", "never-weaker",
+        "A snapshot is replaced by one that survives fewer losses.";
+    ReuseUnreadable, "reuse-unreadable", "restorable",
+        "A backup reuses chunks that only an absent store has.";
 }
 
 impl Defect {

@@ -21,6 +21,9 @@ pub const ERROR_TRAILER: &str = "farshore-error-bin";
 /// The request header that allows a stale read from the local replica, without leader confirmation.
 const STALE_HEADER: &str = "farshore-stale";
 
+/// The header of a `LookupChunks` request that counts on no absent node, however many there are.
+pub const READABLE_HEADER: &str = "farshore-readable";
+
 /// Builds a request that allows a stale read.
 pub fn stale_request<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);

@@ -80,7 +80,8 @@ impl CatalogueApi for Exported {
         })
     }
     async fn locate(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Located> {
-        let chunks = self.0.view.lookup(repo, ids).map_err(corrupt)?;
+        let chunks =
+            self.0.view.locate(repo, ids, |pack| Ok(self.0.shards.can_read(pack))).map_err(corrupt)?;
         let mut located = Located::default();
         for chunk in chunks.iter().flatten() {
             let Some(mut pack) = self.0.view.pack(chunk.pack).map_err(corrupt)? else { continue };

@@ -12,8 +12,8 @@ use super::command::Refusal;
 use super::event::Event;
 use super::record::SnapshotRecord;
 use crate::erasure::Scheme;
-use crate::id::{NodeId, RepoId, SessionId, SnapshotId};
-use crate::level::{LEVEL_OPERATIONS, LEVEL_REWRITE};
+use crate::id::{NodeId, PackNo, RepoId, SessionId, SnapshotId};
+use crate::level::{LEVEL_DUPLICATES, LEVEL_OPERATIONS, LEVEL_REWRITE};
 use crate::policy::Policy;
 use crate::topology::Region;
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,8 @@ pub enum Operation {
         checkpoint: Option<SnapshotId>,
         revision: Revision,
     },
+    /// Takes those chunks out of a `pack` that a fully redundant pack holds too.
+    DropDuplicates { pack: PackNo },
 }
 
 /// How a snapshot changes a repository's past. Stored by position: only append variants.
@@ -78,6 +80,7 @@ impl Operation {
             | ClassifyPolicy { .. }
             | AdaptPolicy { .. } => LEVEL_OPERATIONS,
             CommitRevision { .. } => LEVEL_REWRITE,
+            DropDuplicates { .. } => LEVEL_DUPLICATES,
         }
     }
 
@@ -87,9 +90,12 @@ impl Operation {
             ConfirmTime { .. } => Some((Right::Operate, Reach::Cluster)),
             UseDefaultPolicy { repo, .. } => Some((Right::Govern, Reach::Repo(*repo))),
             CommitRevision { snapshot, .. } => Some((Right::Govern, Reach::Repo(snapshot.repo))),
-            Tick | CorrectTime { .. } | RecordGrace { .. } | ClassifyPolicy { .. } | AdaptPolicy { .. } => {
-                None
-            }
+            Tick
+            | CorrectTime { .. }
+            | RecordGrace { .. }
+            | ClassifyPolicy { .. }
+            | AdaptPolicy { .. }
+            | DropDuplicates { .. } => None,
         }
     }
 
@@ -106,7 +112,7 @@ impl Operation {
             | UseDefaultPolicy { .. }
             | AdaptPolicy { .. }
             | CommitRevision { .. } => true,
-            Tick | RecordGrace { .. } | ClassifyPolicy { .. } => false,
+            Tick | RecordGrace { .. } | ClassifyPolicy { .. } | DropDuplicates { .. } => false,
         }
     }
 
@@ -131,7 +137,7 @@ impl Operation {
                 };
                 event.with("repo", &snapshot.repo).with("snapshot", &snapshot.id)
             }
-            Tick | RecordGrace { .. } | ClassifyPolicy { .. } => return None,
+            Tick | RecordGrace { .. } | ClassifyPolicy { .. } | DropDuplicates { .. } => return None,
         })
     }
 }

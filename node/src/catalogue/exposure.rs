@@ -8,8 +8,9 @@ use super::stored_live;
 use super::tables::LiveSets;
 use super::view::View;
 use farshore_core::catalogue::{PackRecord, SnapshotRecord};
-use farshore_core::id::{PackNo, RepoId, SnapshotId};
+use farshore_core::id::{NodeId, PackNo, RepoId, SnapshotId};
 use farshore_core::limits::PAGE_ROWS_MAX;
+use farshore_core::mutant::{Defect, defect};
 use farshore_core::topology::{NodeRecord, NodeState};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,39 +96,43 @@ impl View {
         nodes.retain(|node| node.state != NodeState::Retired && !node.is_witness());
         let domain_of: fn(&NodeRecord) -> &str =
             if policy.providers > 0 { |node| node.region.provider() } else { |node| node.region.as_str() };
-        let domains: BTreeSet<&str> = nodes.iter().map(domain_of).collect();
-        self.any_degraded(|pack| {
-            if pack.repo == repo {
-                let (copies, ordinals) = (self.copies(pack, &nodes)?, self.ordinals_of(pack)?);
-                for domain in &domains {
-                    let left = copies.iter().filter(|(_, node)| domain_of(node) != *domain);
-                    if BTreeSet::from_iter(left.map(|(index, _)| index)).len() < pack.stripe.scheme.k() {
-                        exposure.0.entry(domain.to_string()).or_default().put(&ordinals);
-                    }
-                }
+        for domain in BTreeSet::from_iter(nodes.iter().map(domain_of)) {
+            let others = nodes.iter().filter(|node| domain_of(node) != domain).map(|node| node.id).collect();
+            let lost = self.degraded_beyond(repo, &others)?;
+            if !lost.is_empty() && !defect(Defect::DropStronger) {
+                exposure.0.insert(domain.into(), lost);
             }
-            Ok(false)
-        })?;
+        }
         Ok(exposure)
     }
 
-    /// Where these nodes have a pack's shards, including old copies of those that were rebuilt elsewhere.
-    fn copies<'a>(
-        &self,
-        pack: &PackRecord,
-        nodes: &'a [NodeRecord],
-    ) -> Result<Vec<(u8, &'a NodeRecord)>, CatalogueError> {
-        let mut copies = Vec::new();
-        for node in nodes {
-            let old = self.condemned_of_stripe(node.id, pack.stripe.id)?;
-            for (shard, index) in pack.stripe.shards.iter().zip(0..).filter(|(shard, _)| shard.node.is_some())
-            {
-                if shard.node == Some(node.id) || old.iter().any(|copy| copy.shard.index == index) {
-                    copies.push((index, node));
+    /// The chunks of degraded packs that these nodes cannot supply.
+    fn degraded_beyond(&self, repo: RepoId, nodes: &BTreeSet<NodeId>) -> Result<LiveSet, CatalogueError> {
+        let mut lost = LiveSet::default();
+        self.any_degraded(|pack| {
+            if pack.repo == repo && !self.is_readable(pack, nodes)? {
+                lost.put(&self.ordinals_of(pack)?);
+            }
+            Ok(false)
+        })?;
+        Ok(if self.has_duplicates() { lost.without(&self.readable_chunks(repo, nodes)?) } else { lost })
+    }
+
+    /// Whether these nodes can restore a snapshot of every group.
+    pub(crate) fn restores_every_group(&self, nodes: &BTreeSet<NodeId>) -> Result<bool, CatalogueError> {
+        let mut groups = BTreeMap::<_, bool>::new();
+        for repo in self.policies()?.into_keys() {
+            let (readable, mut next) = (self.readable_chunks(repo, nodes)?, Some(None));
+            while let Some(after) = next {
+                let page = self.snapshots(repo, after, PAGE_ROWS_MAX, false)?;
+                for row in page.rows.iter().filter(|row| !row.label.partial) {
+                    let restores = groups.entry((repo, row.group)).or_default();
+                    *restores = *restores || self.live_of(repo, row.id)?.without(&readable).is_empty();
                 }
+                next = page.next.map(Some);
             }
         }
-        Ok(copies)
+        Ok(groups.into_values().all(|restores| restores))
     }
 
     /// The `leaving` snapshots and the listed ones of their groups, with their dates.

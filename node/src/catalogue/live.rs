@@ -109,6 +109,11 @@ impl LiveSet {
         bits
     }
 
+    /// Returns the set without the members of `other`.
+    pub(crate) fn without(&self, other: &LiveSet) -> LiveSet {
+        LiveSet(&self.0 - &other.0)
+    }
+
     /// Inserts every member of `other`.
     pub fn add(&mut self, other: &LiveSet) {
         self.0 |= &other.0;

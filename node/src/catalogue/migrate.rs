@@ -91,6 +91,7 @@ pub(crate) fn check_row(table: Table, key: &[u8], version: u8, payload: &[u8]) -
         59 => check::<Graces>(key, version, payload),
         60 => check::<PolicySources>(key, version, payload),
         61 => check::<Dates>(key, version, payload),
+        62 => check::<Duplicates>(key, version, payload),
         _ => Err(CatalogueError::BadRow { table, what: "no such table" }),
     }
 }

@@ -18,6 +18,8 @@ pub(crate) mod history;
 
 mod exposure;
 
+mod readable;
+
 mod policy_source;
 
 mod suspects;
@@ -31,6 +33,8 @@ mod apply;
 mod tx;
 
 mod garbage;
+
+mod duplicates;
 
 mod grants;
 

@@ -222,7 +222,7 @@ impl<'de> Deserialize<'de> for Bits {
 pub(crate) struct Segment {
     /// Allocated ordinals without a chunk: deleted, or never used.
     pub absent: Bits,
-    /// Ordinals whose pack is condemned.
+    /// Ordinals whose pack is condemned. That of a duplicate may stay after one of its packs is dropped.
     pub condemned: Bits,
 }
 

@@ -17,8 +17,8 @@ use farshore_core::id::{
     SnapshotId, StripeId, sum_parts,
 };
 use farshore_core::level::{
-    LEVEL_ACCESS, LEVEL_AUDIT, LEVEL_FIRST, LEVEL_LIVE_PARTS, LEVEL_MIGRATE, LEVEL_OPERATIONS, LEVEL_RECODE,
-    LEVEL_REWRITE,
+    LEVEL_ACCESS, LEVEL_AUDIT, LEVEL_DUPLICATES, LEVEL_FIRST, LEVEL_LIVE_PARTS, LEVEL_MIGRATE,
+    LEVEL_OPERATIONS, LEVEL_RECODE, LEVEL_REWRITE,
 };
 use farshore_core::policy::Policy;
 use farshore_core::topology::{Intent, NodeRecord, Region};
@@ -160,12 +160,14 @@ tables! {
     PolicySources = 60, RepoId => PolicySource, since LEVEL_OPERATIONS;
     /// The dates that administrators gave to snapshots, including those in the trash. No row: the commit.
     Dates = 61, (RepoId, SnapshotId) => u64, since LEVEL_REWRITE;
+    /// The locations of a chunk after that in [`Chunks`], in the order of their upload.
+    Duplicates = 62, (RepoId, ChunkId) => Vec<ChunkRecord>, since LEVEL_DUPLICATES;
 }
 
 /// Every table of the catalogue, ascending. Tables 16 to 31 belong to the Raft log.
-pub(crate) const TABLES: [Table; 45] = [
+pub(crate) const TABLES: [Table; 46] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44,
-    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61,
+    45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62,
 ];
 
 /// Where a repository's durability policy comes from.

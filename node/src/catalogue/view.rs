@@ -20,10 +20,9 @@ use farshore_core::limits::{
     CLIENTS_MAX, EXPORT_ROWS_MAX, MIGRATIONS_MAX, NODES_MAX, PAGE_BYTES_MAX, PAGE_ROWS_MAX,
     STRIPE_SHARDS_MAX, VERIFICATIONS_MAX,
 };
-use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::policy::Policy;
 use farshore_core::topology::{Intent, Name, NodeRecord};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// An immutable view of the catalogue at one applied index. Cheap to create.
 pub struct View {
@@ -258,61 +257,13 @@ impl View {
         self.get::<Sessions>(&id)
     }
 
-    /// Looks up the location of chunks. Returns one result per id, in order.
+    /// Looks up the first location of chunks. Returns one result per id, in order.
     pub fn lookup(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Vec<Option<ChunkRecord>>, CatalogueError> {
         let mut found = vec![None; ids.len()];
         for index in super::read::key_order(ids.iter()) {
             found[index] = self.get::<Chunks>(&(repo, ids[index]))?;
         }
         Ok(found)
-    }
-
-    /// Deduplication lookup: the ordinal of each chunk that need not be uploaded again. Chunks in
-    /// condemned or lost packs count as absent. Returns one result per id, in order.
-    pub fn offered(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Vec<Option<Ordinal>>, CatalogueError> {
-        let mut gone = BTreeMap::<PackNo, bool>::new();
-        // Fast path: skip the per-pack checks while no pack is condemned or degraded.
-        let rows = |table| self.state.rows_of(table);
-        let all_good = rows(CondemnedPacks::TABLE) == 0 && rows(UnderTargets::TABLE) == 0;
-        let mut nodes = None;
-        let mut offered = Vec::with_capacity(ids.len());
-        for found in self.lookup(repo, ids)? {
-            let Some(chunk) = found else {
-                offered.push(None);
-                continue;
-            };
-            let is_gone = match gone.get(&chunk.pack) {
-                _ if all_good => false,
-                Some(known) => *known,
-                None => {
-                    let is_gone = self.is_gone(repo, chunk.pack, &mut nodes)?;
-                    gone.insert(chunk.pack, is_gone);
-                    is_gone
-                }
-            };
-            offered.push((!is_gone).then_some(chunk.ordinal));
-        }
-        Ok(offered)
-    }
-
-    fn is_gone(
-        &self,
-        repo: RepoId,
-        no: PackNo,
-        nodes: &mut Option<BTreeSet<NodeId>>,
-    ) -> Result<bool, CatalogueError> {
-        if self.has::<CondemnedPacks>(&(repo, no))? {
-            return Ok(!mutant(Mutant::OfferCondemned));
-        }
-        if !self.is_under_target(no)? {
-            return Ok(false);
-        }
-        let Some(pack) = self.pack(no)? else { return Ok(true) };
-        if nodes.is_none() {
-            let counting = self.nodes()?.into_iter().filter(|node| node.state.counts());
-            *nodes = Some(counting.map(|node| node.id).collect());
-        }
-        Ok(pack.stripe.is_lost(|node| nodes.as_ref().is_some_and(|nodes| nodes.contains(&node))))
     }
 
     /// One pack.

@@ -7,6 +7,7 @@ use crate::store::{SHARDS_DIR, id_of_name, id_of_path, is_damage, runs_of};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farshore_core::catalogue::EXPORT_REPO;
+use farshore_core::catalogue::PackRecord;
 use farshore_core::id::{NodeId, ShardHash, ShardId, StripeId};
 use farshore_core::limits::SHARD_BLOCK_BYTES;
 use farshore_core::peer::{Receipt, ShardError, ShardIo, ShardPut, ShardRef};
@@ -45,6 +46,13 @@ pub struct StoredShards {
 }
 
 impl StoredShards {
+    /// Whether enough shards of a pack were found to read it.
+    pub fn can_read(&self, pack: &PackRecord) -> bool {
+        let indices = 0..pack.stripe.shards.len() as u8;
+        indices.filter(|&index| self.has(ShardId { stripe: pack.stripe.id, index })).count()
+            >= pack.stripe.scheme.k()
+    }
+
     /// Lists the shards. Also returns the file length of each stripe, and a description of each node
     /// directory that failed.
     pub(super) async fn list(nodes: Vec<NodeDir>) -> (Self, BTreeMap<StripeId, u64>, Vec<String>) {

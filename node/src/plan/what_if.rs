@@ -221,6 +221,12 @@ impl WhatIfScan {
         self.predict_repair(pack);
     }
 
+    /// Notes chunks that another pack would still supply. Call it after all packs were added.
+    pub(crate) fn discount(&mut self, readable: &LiveSet) {
+        self.unreadable = self.unreadable.without(readable);
+        self.gone_for_good = self.gone_for_good.without(readable);
+    }
+
     /// Whether the current repository has an unreadable pack. If so, pass live sets to
     /// `feed_snapshot`.
     pub fn has_holes(&self) -> bool {

@@ -23,7 +23,7 @@ use farshore_core::units::rfc3339;
 use farshore_proto::channel::{self, Channel};
 use farshore_proto::convert::catalogue::{chunk_ids, opt_snapshot_id, pack_commits};
 use farshore_proto::convert::required;
-use farshore_proto::status::{ApiError, allows_stale};
+use farshore_proto::status::{ApiError, READABLE_HEADER, allows_stale};
 use farshore_proto::tls::Caller;
 use farshore_proto::wire::catalogue_client::CatalogueClient;
 use farshore_proto::wire::{self, catalogue_server};
@@ -245,9 +245,11 @@ impl CatalogueService {
         session: SessionId,
         repo: RepoId,
         ids: Vec<ChunkId>,
+        only_readable: bool,
     ) -> Result<wire::LookupChunksReply, ApiError> {
         let view = self.read_since_opening(session).await?;
-        let offered = self.off_runtime(move || view.offered(repo, &ids)).await?;
+        let offered =
+            super::lookup::offered(&self.ctx, view, repo, ids, only_readable).await.map_err(internal)?;
         let ordinals_plus_one = offered.into_iter().map(|o| o.map_or(0, |ordinal| ordinal.0 + 1)).collect();
         Ok(wire::LookupChunksReply { ordinals_plus_one })
     }
@@ -333,11 +335,14 @@ impl CatalogueService {
     ) -> Result<wire::LocateChunksReply, ApiError> {
         let view = self.read_as(stale).await?;
         self.off_runtime(move || {
-            let found = view.lookup(repo, &ids)?;
+            let answering = view.node_ids(|node| node.state.answers())?;
+            // A draining node may be dead.
+            let up = view.node_ids(|node| node.state.takes_shards())?;
+            let found = view.locate(repo, &ids, |pack| {
+                Ok((view.is_readable(pack, &up)?, view.is_readable(pack, &answering)?))
+            })?;
             let numbers: BTreeSet<PackNo> = found.iter().flatten().map(|chunk| chunk.pack).collect();
             let mut packs = Vec::with_capacity(numbers.len());
-            let answering =
-                view.nodes()?.iter().filter(|node| node.state.answers()).map(|node| node.id).collect();
             for no in numbers {
                 let Some(pack) = view.pack(no)? else { continue };
                 packs.push(view.with_old_copies(pack, &answering)?.into());
@@ -492,8 +497,9 @@ impl catalogue_server::Catalogue for CatalogueService {
         request: Request<wire::LookupChunksRequest>,
     ) -> Result<Response<wire::LookupChunksReply>, Status> {
         self.gate.allow(&request, reach(&request.get_ref().repo)?).await?;
+        let only_readable = request.metadata().contains_key(READABLE_HEADER);
         let wire::LookupChunksRequest { session, repo, ids } = request.into_inner();
-        answer(self.lookup(session_id(&session)?, repo_id(&repo)?, chunk_ids(ids)?).await)
+        answer(self.lookup(session_id(&session)?, repo_id(&repo)?, chunk_ids(ids)?, only_readable).await)
     }
 
     async fn commit_packs(

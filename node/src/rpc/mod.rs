@@ -17,6 +17,8 @@ pub mod explain;
 
 pub mod catalogue;
 
+mod lookup;
+
 mod jobs;
 
 pub mod access;

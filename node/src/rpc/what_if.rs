@@ -54,7 +54,17 @@ pub async fn analyse(
                 looked += packs as u64;
                 sender.progress(WhatIfProgress { looked, total, reply: None });
             };
+            let left = nodes
+                .iter()
+                .filter(|node| node.state.answers() && !gone.contains(&node.id))
+                .map(|node| node.id);
+            let readable = view
+                .has_duplicates()
+                .then(|| view.readable_chunks(repo.id, &left.collect()))
+                .transpose()
+                .map_err(internal)?;
             scan = scan_packs(ctx, &view, &repo, scan, &mut on_progress).await?;
+            scan.discount(&readable.unwrap_or_default());
             scan_snapshots(&view, &repo, &mut scan).await?;
             scan.end_repo(repo);
         }

@@ -118,7 +118,8 @@ impl CatalogueApi for ExportedCatalogue {
     async fn locate(&self, repo: RepoId, ids: &[ChunkId]) -> Result<Located> {
         let mut located = Located { places: vec![None; ids.len()], ..Located::default() };
         for (history, view) in self.views().enumerate() {
-            for (place, chunk) in located.places.iter_mut().zip(view.lookup(repo, ids).map_err(corrupt)?) {
+            let chunks = view.locate(repo, ids, |pack| Ok(self.shards.can_read(pack))).map_err(corrupt)?;
+            for (place, chunk) in located.places.iter_mut().zip(chunks) {
                 let found = place.as_ref().and_then(|place| located.packs.get(&place.pack));
                 let is_readable = found.is_some_and(|pack| !pack.stripe.is_lost(|_| true));
                 let Some(ChunkRecord { ordinal, pack: no, offset, len, .. }) = chunk.filter(|_| !is_readable)

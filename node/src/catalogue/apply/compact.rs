@@ -1,6 +1,7 @@
 //! `CompactPacks`: records a new pack and moves existing chunks into it. Garbage collection later
 //! drops the source packs.
 
+use super::super::duplicates::{pack_of, position};
 use super::super::error::CatalogueError;
 use super::super::read::Read;
 use super::super::tables::*;
@@ -14,15 +15,13 @@ use farshore_core::limits::GARBAGE_PACKS_MAX;
 pub(super) fn compact(tx: &mut Tx, repo: RepoId, pack: &PackCommit, from: &[PackNo]) -> Outcome {
     check_len(from.len(), GARBAGE_PACKS_MAX, "packs")?;
     let known = tx.get::<Repos>(&repo)?.ok_or(Refusal::NoRepo)?;
-    let committed = packs::commit_one(tx, &known, pack, |tx, chunk| {
-        let moved = || Refusal::Malformed(format!("chunk {} has moved or is gone", chunk.id));
-        let place = tx.get::<Chunks>(&(repo, chunk.id))?.ok_or_else(moved)?;
-        let source = tx.get::<Packs>(&place.pack)?.ok_or_else(moved)?;
-        if from.contains(&place.pack) && source.kind == pack.kind && place.len == chunk.len {
-            Ok(true)
-        } else {
-            Err(moved().into())
-        }
+    let committed = packs::commit_one(tx, &known, pack, |tx, chunk, locations| {
+        let source = position(locations, |old| {
+            Ok(from.contains(&old.pack) && old.len == chunk.len && pack_of(tx, old)?.kind == pack.kind)
+        })?;
+        Ok(Some(
+            source.ok_or_else(|| Refusal::Malformed(format!("chunk {} has moved or is gone", chunk.id)))?,
+        ))
     })?;
     if recodes(tx, &known, from)? {
         upkeep::queue_verification(tx, Subject::Repository(repo), committed.no)?;

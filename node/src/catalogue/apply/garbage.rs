@@ -15,7 +15,7 @@ use super::super::live::LiveSet;
 use super::super::read::Read;
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, Stop, exports, ordinals, quota, shards};
+use super::{Outcome, Stop, exports, locations, ordinals, quota, shards};
 use farshore_core::catalogue::{CondemnedPack, Orphan, PackRecord, Refusal, Reply};
 use farshore_core::id::{NodeId, PackNo, RepoId};
 use farshore_core::limits::{GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX, ORPHANS_MAX, SESSIONS_OPEN_MAX};
@@ -134,13 +134,10 @@ pub(super) fn drop_dead(tx: &mut Tx, which: &[CondemnedPack], looked: u64) -> Ou
 
 fn drop_pack(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueError> {
     let (repo, no) = (pack.repo, pack.no);
-    for id in tx.get::<PackChunks>(&no)?.unwrap_or_default() {
-        // Keep chunks that have moved to another pack.
-        if tx.get::<Chunks>(&(repo, id))?.is_some_and(|chunk| chunk.pack == no) {
-            tx.remove::<Chunks>(&(repo, id))?;
-        }
-    }
-    let set = ordinals::of_pack(tx, pack)?;
+    let ids = tx.get::<PackChunks>(&no)?.unwrap_or_default();
+    // These stay marked as condemned, because their other packs may be.
+    let elsewhere = locations::remove(tx, pack, &ids)?;
+    let set = ordinals::of_pack(tx, pack)?.without(&elsewhere);
     ordinals::set_absent(tx, repo, set.iter())?;
     tx.remove::<CondemnedPacks>(&(repo, no))?;
     tx.remove::<PackOrdinals>(&no)?;

@@ -26,6 +26,8 @@ mod policies;
 
 mod live_parts;
 
+mod locations;
+
 mod shards;
 
 mod ordinals;

@@ -1,10 +1,11 @@
 //! `CommitPacks`: validates packs and records them with their chunks and shards.
 
+use super::super::duplicates;
 use super::super::error::CatalogueError;
 use super::super::read::{Read, key_order};
 use super::super::tables::*;
 use super::super::tx::Tx;
-use super::{Outcome, Stop, garbage, ordinals, quota, shards, upkeep};
+use super::{Outcome, Stop, garbage, locations, ordinals, quota, shards, upkeep};
 use farshore_core::catalogue::command::PackCommitted;
 use farshore_core::catalogue::{
     ChunkRecord, ChunkSpan, PackCommit, PackRecord, Recoding, Refusal, Reply, RepoRecord, ShardRecord,
@@ -16,6 +17,7 @@ use farshore_core::limits::{COMMIT_PACKS_MAX, NODES_MAX, PACK_BYTES_MAX, PACK_CH
 use farshore_core::mutant::{Mutant, mutant};
 use farshore_core::scatter::shards_left;
 use farshore_core::topology::{NodeRecord, NodeState};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most nodes named in a refusal.
@@ -31,41 +33,26 @@ pub(super) fn commit(tx: &mut Tx, session: SessionId, packs: &[PackCommit]) -> O
     let before = quota::usage(tx, repo.id)?;
     let mut committed = Vec::with_capacity(packs.len());
     for pack in packs {
-        // Cache the answer per pack, since neighbouring chunks tend to share one.
-        let mut gone = BTreeMap::<PackNo, bool>::new();
-        committed.push(commit_one(tx, &repo, pack, |tx, span| {
-            let Some(known) = tx.get::<Chunks>(&(repo.id, span.id))? else { return Ok(false) };
-            if let Some(known) = gone.get(&known.pack) {
-                return Ok(*known);
-            }
-            let is_gone = is_gone(tx, repo.id, known.pack)?;
-            gone.insert(known.pack, is_gone);
-            Ok(is_gone)
+        // Neighbouring chunks tend to share their packs.
+        let mut positions = BTreeMap::<Vec<PackNo>, Option<usize>>::new();
+        committed.push(commit_one(tx, &repo, pack, |tx, _, known| {
+            Ok(match positions.entry(known.iter().map(|chunk| chunk.pack).collect()) {
+                Entry::Occupied(cached) => *cached.get(),
+                Entry::Vacant(new) => *new.insert(locations::position_of_upload(tx, repo.id, known)?),
+            })
         })?);
     }
     quota::check_added(tx, &repo, before)?;
     Ok(Reply::PacksCommitted { packs: committed })
 }
 
-/// Whether a pack is condemned or lost. Deduplication reports its chunks as absent, and a new
-/// upload replaces them.
-fn is_gone(tx: &Tx, repo: RepoId, no: PackNo) -> Result<bool, CatalogueError> {
-    if tx.has::<CondemnedPacks>(&(repo, no))? {
-        return Ok(true);
-    }
-    if !tx.has::<UnderTargets>(&no)? {
-        return Ok(false);
-    }
-    let pack = tx.get::<Packs>(&no)?.ok_or(CatalogueError::Torn("a chunk refers to a missing pack"))?;
-    shards::is_lost(tx, &pack)
-}
-
-/// Records one pack, idempotently. `moves` decides whether an existing chunk moves into this pack.
+/// Records one pack, idempotently. For a known chunk, `position` says which of its locations this pack
+/// replaces. The position after the last adds one.
 pub(super) fn commit_one(
     tx: &mut Tx,
     repo: &RepoRecord,
     pack: &PackCommit,
-    moves: impl FnMut(&Tx, &ChunkSpan) -> Result<bool, Stop>,
+    position: impl FnMut(&Tx, &ChunkSpan, &[ChunkRecord]) -> Result<Option<usize>, Stop>,
 ) -> Result<PackCommitted, Stop> {
     check_shape(pack)?;
     if let Some(no) = tx.get::<PackIds>(&(repo.id, pack.id))? {
@@ -80,7 +67,7 @@ pub(super) fn commit_one(
         )));
     }
     check_shards(tx, repo.id, pack, repo.policy.floor_nodes)?;
-    record(tx, repo.id, pack, moves)
+    record(tx, repo.id, pack, position)
 }
 
 fn malformed(what: String) -> Stop {
@@ -198,7 +185,7 @@ fn record(
     tx: &mut Tx,
     repo: RepoId,
     pack: &PackCommit,
-    moves: impl FnMut(&Tx, &ChunkSpan) -> Result<bool, Stop>,
+    position: impl FnMut(&Tx, &ChunkSpan, &[ChunkRecord]) -> Result<Option<usize>, Stop>,
 ) -> Result<PackCommitted, Stop> {
     let no = tx.state.next_pack;
     let first_ordinal = tx.get::<NextOrdinals>(&repo)?.unwrap_or_default();
@@ -220,7 +207,7 @@ fn record(
     tx.put::<Stripes>(&row.stripe.id, &no)?;
     tx.put::<OrdinalPacks>(&(repo, first_ordinal), &no)?;
     tx.put::<PackChunks>(&no, &pack.chunks.iter().map(|span| span.id).collect())?;
-    let ordinals = record_chunks(tx, &row, &pack.chunks, moves)?;
+    let ordinals = record_chunks(tx, &row, &pack.chunks, position)?;
     shards::put_pack(tx, None, &row)?;
     Ok(PackCommitted { id: pack.id, no, ordinals })
 }
@@ -232,34 +219,33 @@ fn record_chunks(
     tx: &mut Tx,
     pack: &PackRecord,
     chunks: &[ChunkSpan],
-    mut moves: impl FnMut(&Tx, &ChunkSpan) -> Result<bool, Stop>,
+    mut position: impl FnMut(&Tx, &ChunkSpan, &[ChunkRecord]) -> Result<Option<usize>, Stop>,
 ) -> Result<Vec<Ordinal>, Stop> {
     let (repo, mut given) = (pack.repo, vec![Ordinal(0); chunks.len()]);
-    let (mut unused, mut moved) = (Vec::new(), BTreeMap::<PackNo, Vec<Ordinal>>::new());
+    let (mut unused, mut arrived, mut moved) =
+        (Vec::new(), Vec::new(), BTreeMap::<PackNo, Vec<Ordinal>>::new());
     for index in key_order(chunks.iter().map(|span| &span.id)) {
         let (at, span) = (Ordinal(pack.first_ordinal.0 + index as u64), &chunks[index]);
-        let known = tx.get::<Chunks>(&(repo, span.id))?;
-        let here = |ordinal| ChunkRecord { ordinal, pack: pack.no, offset: span.offset, len: span.len };
-        let ordinal = match known {
-            None => {
-                tx.put_new::<Chunks>(&(repo, span.id), &here(at))?;
-                at
-            }
-            Some(known) => {
-                unused.push(at);
-                if moves(tx, span)? {
-                    tx.put::<Chunks>(&(repo, span.id), &here(known.ordinal))?;
-                    moved.entry(known.pack).or_default().push(known.ordinal);
-                }
-                known.ordinal
-            }
-        };
+        let mut known = duplicates::locations(tx, &tx.state, (repo, span.id))?;
+        let ordinal = known.first().map_or(at, |chunk| chunk.ordinal);
+        let here = ChunkRecord { ordinal, pack: pack.no, offset: span.offset, len: span.len };
         given[index] = ordinal;
+        if known.is_empty() {
+            tx.put_new::<Chunks>(&(repo, span.id), &here)?;
+            continue;
+        }
+        unused.push(at);
+        let Some(position) = position(tx, span, &known)? else { continue };
+        match known.get_mut(position) {
+            Some(old) => moved.entry(std::mem::replace(old, here).pack).or_default().push(ordinal),
+            None => known.push(here),
+        }
+        locations::set(tx, (repo, span.id), &known)?;
+        arrived.push(ordinal);
     }
     unused.sort_unstable();
     if !unused.is_empty() {
         ordinals::set_absent(tx, repo, unused.iter().copied())?;
-        let arrived: Vec<Ordinal> = moved.values().flatten().copied().collect();
         ordinals::set_present(tx, repo, arrived.iter().copied())?;
         let own = ordinals::of_pack(tx, pack)?.without(&unused).with(&arrived);
         ordinals::set_of_pack(tx, pack, &own)?;

@@ -104,12 +104,6 @@ pub(super) fn drop_pack(tx: &mut Tx, pack: &PackRecord) -> Result<(), CatalogueE
     tx.remove::<Packs>(&pack.no)
 }
 
-/// Whether fewer than k shards remain on nodes that are neither lost nor retired.
-pub(super) fn is_lost(tx: &Tx, pack: &PackRecord) -> Result<bool, CatalogueError> {
-    let nodes = holders(tx, &pack.stripe.shards)?;
-    Ok(pack.stripe.is_lost(|node| nodes.get(&node).is_some_and(|node| node.state.counts())))
-}
-
 /// Writes a pack's row, and updates the holder index and the list of degraded packs.
 pub(super) fn put_pack(
     tx: &mut Tx,

@@ -1,6 +1,7 @@
 //! `CommitSnapshot` and `CommitLivePart`: record a snapshot, or a part of its live set, only if every
 //! chunk that it references exists.
 
+use super::super::duplicates::has_enough_shards;
 use super::super::error::CatalogueError;
 use super::super::live::LiveSet;
 use super::super::ordinals::{Ordinals, SEGMENT};
@@ -11,12 +12,13 @@ use super::super::tx::Tx;
 use super::{Outcome, Stop, garbage, live_parts, ordinals, quota, retention, upkeep};
 use farshore_core::catalogue::live_parts::decode_manifest;
 use farshore_core::catalogue::{Refusal, Reply, RepoSettings, SnapshotLabel, SnapshotRecord};
-use farshore_core::id::{LivePartId, RepoId, SessionId, SnapshotId};
+use farshore_core::id::{LivePartId, PackNo, RepoId, SessionId, SnapshotId};
 use farshore_core::limits::{
     DEGRADED_SCAN_ROWS_MAX, PAGE_ROWS_MAX, SNAPSHOT_BITMAP_BYTES_MAX, SNAPSHOT_SEALED_BYTES_MAX,
     SNAPSHOT_TAGS_MAX,
 };
 use farshore_core::mutant::{Mutant, mutant};
+use farshore_core::topology::NodeState;
 
 /// The live set of a snapshot that is being committed.
 enum Offered {
@@ -161,7 +163,7 @@ fn count_degraded(tx: &Tx, repo: RepoId, live: &LiveSet) -> Result<u32, Catalogu
         for (no, row) in rows.iter().filter(|(_, row)| row.repo == repo) {
             let moved = tx.get::<PackOrdinals>(no)?;
             let own = moved.unwrap_or_else(|| Ordinals::range(row.first_ordinal, row.chunks));
-            count += usize::from(live.needs_any(&own));
+            count += usize::from(live.needs_any(&own) && !may_be_replaced(tx, *no)?);
         }
         scanned += rows.len();
         match rows.last() {
@@ -170,4 +172,10 @@ fn count_degraded(tx: &Tx, repo: RepoId, live: &LiveSet) -> Result<u32, Catalogu
         }
     }
     Ok(count.min(PAGE_ROWS_MAX) as u32)
+}
+
+/// Whether a pack is lost, and its chunks may have duplicates. The client's probe counts it if they have none.
+fn may_be_replaced(tx: &Tx, no: PackNo) -> Result<bool, CatalogueError> {
+    let pack = if tx.state.rows_of(Duplicates::TABLE) > 0 { tx.get::<Packs>(&no)? } else { None };
+    pack.map_or(Ok(false), |pack| Ok(!has_enough_shards(tx, &pack, NodeState::counts)?))
 }

@@ -495,7 +495,7 @@ fn resolve(template: Template, model: &Model) -> Command {
             let Some(first) = from.first().and_then(|no| model.packs.get(&no.0)) else {
                 return Command::CondemnPacks { packs: vec![] };
             };
-            let homed = model.chunks.iter().filter(|((repo, _), chunk)| {
+            let homed = model.locations().filter(|((repo, _), chunk)| {
                 *repo == first.repo
                     && from.contains(&chunk.pack)
                     && model.packs[&chunk.pack.0].kind == first.kind

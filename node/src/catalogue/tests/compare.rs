@@ -58,7 +58,7 @@ pub(super) fn compare(view: &View, model: &Model) {
     for pack in model.packs.values() {
         let ids = model.tables[&pack.no.0].clone();
         assert_eq!(view.chunks_of(pack.no).unwrap(), ids);
-        let homed = model.chunks.iter().filter(|((repo, _), c)| *repo == pack.repo && c.pack == pack.no);
+        let homed = model.locations().filter(|((repo, _), c)| *repo == pack.repo && c.pack == pack.no);
         let homed = homed.map(|(_, chunk)| chunk.ordinal).collect::<std::collections::BTreeSet<_>>();
         assert_eq!(view.ordinals_of(pack).unwrap().iter().collect::<std::collections::BTreeSet<_>>(), homed);
         assert_eq!(view.pack_by_id(pack.repo, pack.id).unwrap().as_ref(), Some(pack));
@@ -97,7 +97,7 @@ fn compare_repo(view: &View, model: &Model, repo: &RepoRecord) {
     let model_from_one = model.packs.values().filter(mine).filter(|pack| pack.no >= PackNo(1));
     assert_eq!(from_one, model_from_one.cloned().collect::<Vec<_>>());
     let ids = (0..20).map(|i| ChunkId([i; 32])).collect::<Vec<_>>();
-    let found = ids.iter().map(|id| model.chunks.get(&(repo.id, *id)).copied()).collect::<Vec<_>>();
+    let found = ids.iter().map(|id| model.chunks.get(&(repo.id, *id)).map(|all| all[0])).collect::<Vec<_>>();
     assert_eq!(view.lookup(repo.id, &ids).unwrap(), found);
     let offered = ids.iter().map(|id| model.offered(repo.id, *id)).collect::<Vec<_>>();
     assert_eq!(view.offered(repo.id, &ids).unwrap(), offered);
@@ -136,7 +136,7 @@ fn compare_use(view: &View, model: &Model, repo: &RepoRecord) {
     let present = model.present(repo.id);
     assert!(live.iter().all(|ordinal| present.contains_key(ordinal)), "a snapshot lacks a chunk");
     for pack in view.pack_uses(&of, PackNo(0), 99).unwrap().rows {
-        let homed = model.chunks.iter().filter(|((r, _), c)| *r == repo.id && c.pack == pack.no);
+        let homed = model.locations().filter(|((r, _), c)| *r == repo.id && c.pack == pack.no);
         assert_eq!(pack.live, homed.filter(|(_, c)| live.contains(&c.ordinal.0)).count() as u64);
         assert_eq!(pack.condemned, model.condemned_packs.get(&pack.no.0).copied());
     }

@@ -196,6 +196,7 @@ fn every_table_has_a_fixture_of_its_rows() {
     book.row::<Stripes>("stripe", &STRIPE, &PackNo(300));
     let chunk = ChunkRecord { ordinal: Ordinal(70_001), pack: PackNo(300), offset: 5, len: 6 };
     book.row::<Chunks>("chunk", &(REPO, CHUNK), &chunk);
+    book.row::<Duplicates>("duplicates", &(REPO, CHUNK), &vec![chunk]);
     book.row::<NextOrdinals>("next ordinal", &REPO, &Ordinal(70_002));
     book.row::<OrdinalPacks>("first ordinal", &(REPO, Ordinal(70_000)), &PackNo(300));
     book.row::<Snapshots>("snapshot", &(REPO, SNAPSHOT), &snapshot());
@@ -565,6 +566,7 @@ fn operations() -> Vec<Operation> {
         revise(Revision::Dated { date_ms: 300, forget: None }),
         revise(Revision::Dated { date_ms: 300, forget: Some(SNAPSHOT) }),
         revise(Revision::InPlace { expected: [7; 32] }),
+        Operation::DropDuplicates { pack: PackNo(300) },
     ]
 }
 

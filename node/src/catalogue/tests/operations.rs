@@ -1,6 +1,6 @@
-//! Operations: witnessed time, default policies, and their authorisation and audit.
+//! Operations: witnessed time, default policies, duplicates, and their authorisation and audit.
 
-use super::commands::{ACTOR, install, new_catalogue, node, prologue, recount, repo, rise, snapshot};
+use super::commands::{ACTOR, install, new_catalogue, node, pack, prologue, recount, repo, rise, snapshot};
 use crate::catalogue::{Catalogue, View};
 use farshore_core::catalogue::*;
 use farshore_core::id::*;
@@ -236,4 +236,38 @@ fn an_original_is_replaced_once_and_a_date_goes_with_its_snapshot() {
     assert!(bench.forgets(1));
     bench.change(RepoChange::Purge { snapshots: vec![SnapshotId([1; 32])], early: true });
     assert!(bench.view().dates(REPO, None).unwrap().rows.is_empty());
+}
+
+/// The later upload may be an append-only client's garbage under a known id.
+#[test]
+fn a_later_upload_replaces_a_chunk_only_if_its_first_pack_is_lost() {
+    use NodeState::*;
+    for (end, holder) in [(vec![], None), (vec![Up], Some(0)), (vec![Lost], Some(1))] {
+        let bench = Bench::new(vec![]);
+        let commit =
+            |pack| bench.apply(Command::CommitPacks { session: SessionId([0; 16]), packs: vec![pack] });
+        let change = |states: &[NodeState]| {
+            for (step, node) in states.windows(2).flat_map(|step| (1..=3).map(move |id| (step, NodeId(id)))) {
+                assert_eq!(
+                    bench.apply(Command::SetNodeState { node, from: step[0], to: step[1] }),
+                    Reply::Done
+                );
+            }
+        };
+        let first = pack(0, &[1, 2, 3, 4, 5, 6].map(Some));
+        commit(first.clone());
+        change(&[Up, Suspect, Down]);
+        (7..=9).for_each(|id| _ = bench.apply(Command::PutNode { node: node(id) }));
+        commit(PackCommit { id: PackId([9; 32]), ..pack(0, &[4, 5, 6, 7, 8, 9].map(Some)) });
+        change(&[vec![Down], end].concat());
+
+        assert_eq!(
+            bench.view().packs_with_surplus(REPO, 9).unwrap(),
+            Vec::from_iter(holder.map(|no| PackNo(1 - no)))
+        );
+        (0..2).for_each(|no| _ = bench.operate(&ACTOR, Operation::DropDuplicates { pack: PackNo(no) }));
+        let found = bench.view().lookup(REPO, &[first.chunks[1].id]).unwrap()[0].unwrap();
+        assert_eq!((found.pack, found.ordinal), (PackNo(holder.unwrap_or(0)), Ordinal(1)));
+        assert_eq!(bench.view().has_duplicates(), holder.is_none());
+    }
 }

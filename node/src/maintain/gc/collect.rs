@@ -19,7 +19,8 @@ use crate::maintain::gc::retention::forget;
 use crate::maintain::gc::stronger::snapshots_to_keep;
 use crate::plan::{GarbagePlan, Totals, plan_garbage};
 use crate::worker::WorkFailed;
-use farshore_core::catalogue::{Command, CondemnedPack, Reply, RepoChange, SnapshotRecord};
+use farshore_core::catalogue::{Command, CondemnedPack, Operation, Reply, RepoChange, SnapshotRecord};
+use farshore_core::host::waiting;
 use farshore_core::id::{PackNo, RepoId, SnapshotId};
 use farshore_core::limits::{
     CHECKPOINT_KEEP_MS, COLLECT_CALL_MS, EXPORT_MAKE_MS, GARBAGE_CHUNKS_MAX, GARBAGE_PACKS_MAX,
@@ -86,7 +87,7 @@ impl Collector {
         let ctx = self.ctx.as_ref();
         let view = ctx.view()?;
         forget_stale(ctx, &view, repo).await?;
-        let purged = purge_due(ctx, &view, repo).await?;
+        let purged = purge_due(ctx, &view, repo).await? | drop_duplicates(ctx, repo).await?;
         let view = if purged { ctx.view()? } else { view };
         let began = Instant::now();
         let of = view.repo_use(repo)?;
@@ -296,4 +297,18 @@ async fn purge_due(ctx: &NodeContext, view: &View, repo: RepoId) -> Result<bool,
         purged += changed_count(&ctx.propose_leading(Command::ChangeRepository { repo, change }).await?);
     }
     Ok(purged > 0)
+}
+
+/// Leaves the chunks that several packs hold to a complete one. Returns whether there were any.
+async fn drop_duplicates(ctx: &NodeContext, repo: RepoId) -> Result<bool, WorkFailed> {
+    let view = ctx.view()?;
+    if !view.has_duplicates() {
+        return Ok(false);
+    }
+    let packs =
+        waiting(ctx.host.compute.as_ref(), move || view.packs_with_surplus(repo, PACKS_PER_PAGE)).await?;
+    for pack in &packs {
+        ctx.consensus.operate_leading(Operation::DropDuplicates { pack: *pack }).await?;
+    }
+    Ok(!packs.is_empty())
 }

@@ -7,7 +7,7 @@
 //! would be placed worse without them.
 
 use crate::catalogue::history::Claim;
-use crate::catalogue::{PackUse, RepoUse, View};
+use crate::catalogue::{LiveSet, PackUse, RepoUse, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::gc::requests::GcRequests;
 use crate::maintain::membership::failure_detector::FailureDetector;
@@ -125,7 +125,7 @@ impl Compactor<'_> {
         let scheme = policy::compile_at(view.level(), &repo.policy, &nodes)?;
         let free = self.health.free_space(self.ctx, Instant::now())?;
         let mut new: Option<PackBuilder> = None;
-        let (mut from, mut sums) = (Vec::new(), Vec::new());
+        let (mut from, mut sums, mut copied) = (Vec::new(), Vec::new(), LiveSet::default());
         for no in group {
             let Some(pack) = view.pack(*no)?.filter(|pack| !pack.stripe.is_lost(counts)) else { continue };
             let pack = view.with_suspects(pack)?;
@@ -135,7 +135,8 @@ impl Compactor<'_> {
             let fits = builder.len() + bytes + TRAILER_BYTES <= PACK_BYTES_DEFAULT;
             // A pack of maximum size may not fit once it has a different chunk table.
             let is_possible = builder.len() + bytes <= PACK_BYTES_MAX;
-            if needed.is_empty() || !(fits || builder.is_empty() && is_possible) {
+            let has_duplicate = needed.iter().any(|(_, chunk)| copied.contains(chunk.ordinal));
+            if needed.is_empty() || has_duplicate || !(fits || builder.is_empty() && is_possible) {
                 continue;
             }
             // The shards of a failed attempt would take the remaining space until they are swept.
@@ -152,6 +153,7 @@ impl Compactor<'_> {
                 sums.push(checksum((*id, &sealed)));
                 builder.add(*id, &sealed);
             }
+            copied.put(&view.ordinals_of(&pack)?);
             from.push(*no);
         }
         let Some(mut new) = new.filter(|new| !new.is_empty()) else { return Ok(0) };
@@ -388,7 +390,7 @@ fn live_chunks(
     pack: &PackRecord,
 ) -> Result<Vec<(ChunkId, ChunkRecord)>, WorkFailed> {
     let ids = view.chunks_of(pack.no)?;
-    let places = view.lookup(pack.repo, &ids)?;
+    let places = view.locate(pack.repo, &ids, |holder| Ok(holder.no == pack.no))?;
     let mut needed: Vec<_> = ids
         .into_iter()
         .zip(places)

@@ -55,11 +55,21 @@ pub(super) async fn reason_to_keep_garbage(ctx: &NodeContext) -> Result<Option<&
     }
     let is_behind = !own.works() || is_behind(ctx, &ctx.view()?)?;
     let must_free_space = own.is_full() || own.record.state == NodeState::Draining;
+    if status.unreadable > 0 && is_behind && own.is_full() && restores_every_group(ctx, &nodes).await? {
+        return Ok(None);
+    }
     Ok(match (status.unreadable > 0, is_behind) {
         (true, _) if is_behind || !must_free_space => Some("a pack is unreadable"),
         (false, true) if !must_free_space => Some("this store has not caught up"),
         _ => None,
     })
+}
+
+/// If so, no garbage is the last readable backup. That is the way out for disks that never meet.
+async fn restores_every_group(ctx: &NodeContext, nodes: &[Observed]) -> Result<bool, CatalogueError> {
+    let (view, present) =
+        (ctx.view()?, nodes.iter().filter(|node| node.works()).map(|node| node.record.id).collect());
+    waiting(ctx.host.compute.as_ref(), move || view.restores_every_group(&present)).await
 }
 
 /// Whether this node's region lacks its share of a pack or an export, which is too weak without it.

@@ -1,14 +1,14 @@
 //! Finds out whether a snapshot can be restored now. The catalogue learns of a vanished store or
 //! shard only later, so the holders look for the shards, one page of packs at a time.
 
-use crate::catalogue::{CatalogueError, LiveSet, View};
+use crate::catalogue::{CatalogueError, LiveSet, Ordinals, View};
 use crate::maintain::context::NodeContext;
 use crate::maintain::scrub::suspects::Reports;
 use crate::rpc::internal;
 use bytes::Bytes;
 use farshore_core::catalogue::PackRecord;
 use farshore_core::host::waiting;
-use farshore_core::id::{NodeId, PackNo, RepoId, ShardId, SnapshotId};
+use farshore_core::id::{NodeId, PackId, PackNo, RepoId, ShardId, SnapshotId};
 use farshore_core::limits::{PAGE_ROWS_MAX, PROBE_CALL_MS, STATUS_CONFIRM_MS};
 use farshore_core::topology::{NodeRecord, NodeState};
 use farshore_proto::channel;
@@ -19,6 +19,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
+
+/// A pack that a snapshot needs, with the ordinals of all its chunks.
+type Needed = (PackRecord, Ordinals);
 
 /// Counts the snapshot's degraded and unreadable packs.
 pub(super) async fn probe(
@@ -32,14 +35,30 @@ pub(super) async fn probe(
     let live =
         read(ctx, move |view| view.snapshot(repo, id)?.map(|record| view.live_set(&record)).transpose());
     let live = Arc::new(live.await?.unwrap_or_default());
-    let (mut probe, mut next) = (Probe { ctx, reports, found: Default::default() }, Some(PackNo(0)));
+    let (mut probe, mut next) = (
+        Probe {
+            ctx,
+            reports,
+            found: Default::default(),
+            readable: LiveSet::default(),
+            unreadable: Vec::new(),
+        },
+        Some(PackNo(0)),
+    );
     while let Some(from) = next {
         let live = live.clone();
         let (packs, later) = read(ctx, move |view| needed_packs(view, repo, &live, from)).await?;
-        probe.count(&packs).await?;
+        probe.count(packs).await?;
         next = later;
     }
-    Ok(probe.found)
+    // Another pack may have the chunks of an unreadable one.
+    let missing = live.without(&probe.readable);
+    for (pack, _) in probe.unreadable.iter().filter(|(_, ordinals)| missing.needs_any(ordinals)) {
+        probe.found.unreadable += 1;
+        probe.found.unreadable_pack = Bytes::copy_from_slice(pack.as_bytes());
+    }
+    probe.found.degraded += probe.found.unreadable;
+    Ok(if probe.found.degraded == 0 { Default::default() } else { probe.found })
 }
 
 /// Reads the newest view off the async runtime.
@@ -58,11 +77,17 @@ fn needed_packs(
     repo: RepoId,
     live: &LiveSet,
     from: PackNo,
-) -> Result<(Vec<PackRecord>, Option<PackNo>), CatalogueError> {
+) -> Result<(Vec<Needed>, Option<PackNo>), CatalogueError> {
     let (page, mut needed) = (view.packs(repo, from, PAGE_ROWS_MAX)?, Vec::new());
+    let answering = view.node_ids(|node| node.state.answers())?;
     for pack in page.rows {
-        if live.needs_any(&view.ordinals_of(&pack)?) {
-            needed.push(pack);
+        let ordinals = view.ordinals_of(&pack)?;
+        if live.needs_any(&ordinals) {
+            let needs_old_copies = pack.stripe.is_lost(|node| answering.contains(&node));
+            needed.push((
+                if needs_old_copies { view.with_old_copies(pack, &answering)? } else { pack },
+                ordinals,
+            ));
         }
     }
     Ok((needed, page.next))
@@ -84,17 +109,21 @@ struct Probe<'a> {
     ctx: &'a NodeContext,
     reports: &'a Reports,
     found: ProbeSnapshotReply,
+    readable: LiveSet,
+    unreadable: Vec<(PackId, Ordinals)>,
 }
 
 impl Probe<'_> {
-    async fn count(&mut self, packs: &[PackRecord]) -> Result<(), ApiError> {
-        let present = self.find_shards(packs).await?;
-        for pack in packs {
+    async fn count(&mut self, needed: Vec<Needed>) -> Result<(), ApiError> {
+        let (packs, ordinals): (Vec<_>, Vec<_>) = needed.into_iter().unzip();
+        let present = self.find_shards(&packs).await?;
+        for (pack, ordinals) in packs.iter().zip(ordinals) {
             let left = shards_of(pack).filter(|(shard, _)| present.contains(shard)).count();
-            self.found.degraded += u32::from(left < pack.stripe.scheme.n());
             if left < pack.stripe.scheme.k() {
-                self.found.unreadable += 1;
-                self.found.unreadable_pack = Bytes::copy_from_slice(pack.id.as_bytes());
+                self.unreadable.push((pack.id, ordinals));
+            } else {
+                self.found.degraded += u32::from(left < pack.stripe.scheme.n());
+                self.readable.put(&ordinals);
             }
         }
         Ok(())

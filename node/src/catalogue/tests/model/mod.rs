@@ -2,6 +2,7 @@
 //! shares no code with `apply`, so a bug goes unnoticed only if both have it.
 
 mod access;
+mod chunks;
 mod exports;
 mod jobs;
 mod locks;
@@ -40,7 +41,8 @@ pub(super) struct Model {
     pub moved: BTreeSet<(Subject, PackNo)>,
     pub verifications: BTreeMap<u64, (Verification, BTreeMap<PackNo, VerifiedStripe>)>,
     pub upkeep: Upkeep,
-    pub chunks: BTreeMap<(RepoId, ChunkId), ChunkRecord>,
+    /// The locations of each chunk, never none.
+    pub chunks: BTreeMap<(RepoId, ChunkId), Vec<ChunkRecord>>,
     pub ordinals: BTreeMap<RepoId, u64>,
     pub snapshots: BTreeMap<(RepoId, SnapshotId), SnapshotRecord>,
     pub under_target: BTreeSet<PackNo>,
@@ -399,7 +401,8 @@ impl Model {
         self.tables.remove(&no);
         self.condemned_packs.remove(&no);
         self.under_target.remove(&pack.no);
-        self.chunks.retain(|(repo, _), chunk| *repo != pack.repo || chunk.pack != pack.no);
+        self.chunks.values_mut().for_each(|all| all.retain(|chunk| chunk.pack != pack.no));
+        self.chunks.retain(|_, all| !all.is_empty());
         for (index, shard) in (0..).zip(&pack.stripe.shards) {
             if let Some(node) = shard.node {
                 self.condemn(node, ShardId { stripe: pack.stripe.id, index });
@@ -441,38 +444,6 @@ impl Model {
             }
             Err(refused) => refused,
         }
-    }
-
-    /// Ordinals of chunks whose packs are there, and whether the pack is condemned.
-    pub fn present(&self, repo: RepoId) -> BTreeMap<u64, bool> {
-        let of_repo = self.chunks.iter().filter(|((r, _), _)| *r == repo);
-        of_repo
-            .map(|(_, chunk)| (chunk.ordinal.0, self.condemned_packs.contains_key(&chunk.pack.0)))
-            .collect()
-    }
-
-    /// Whether a snapshot, in the trash or not, references a chunk stored in this pack.
-    pub fn is_live(&self, no: PackNo) -> bool {
-        let homed = |snapshot: &SnapshotRecord| {
-            let live = roaring::RoaringTreemap::deserialize_from(&snapshot.live[..]).unwrap();
-            self.chunks.iter().any(|((repo, _), chunk)| {
-                *repo == snapshot.repo && chunk.pack == no && live.contains(chunk.ordinal.0)
-            })
-        };
-        self.snapshots.values().chain(self.trash.values()).any(homed)
-    }
-
-    /// The expected result of a deduplication lookup.
-    pub fn offered(&self, repo: RepoId, id: ChunkId) -> Option<Ordinal> {
-        let chunk = self.chunks.get(&(repo, id))?;
-        (!self.is_gone(chunk.pack)).then_some(chunk.ordinal)
-    }
-
-    fn is_gone(&self, pack: PackNo) -> bool {
-        let row = &self.packs[&pack.0];
-        let held = row.stripe.shards.iter().filter(|s| s.node.is_some_and(|n| self.counts(n))).count();
-        let lost = held < row.stripe.scheme.k() && self.under_target.contains(&pack);
-        lost || self.condemned_packs.contains_key(&pack.0)
     }
 
     fn change_repository(&mut self, repo: RepoId, change: RepoChange) -> Reply {
@@ -649,7 +620,7 @@ impl Model {
             if !same || !known_ids {
                 return Err(malformed());
             }
-            let ordinals = pack.chunks.iter().map(|c| self.chunks[&(repo, c.id)].ordinal).collect();
+            let ordinals = pack.chunks.iter().map(|c| self.chunks[&(repo, c.id)][0].ordinal).collect();
             self.condemned_packs.remove(&known.no.0);
             return Ok(PackCommitted { id: pack.id, no: known.no, ordinals });
         }
@@ -677,19 +648,23 @@ impl Model {
         if held.values().sum::<u8>() < k {
             return Err(no(Refusal::BelowFloor(pack.id, String::new())));
         }
+        let mut sources = Vec::new();
         if let Some(from) = from {
             for span in &pack.chunks {
-                let chunk = self.chunks.get(&(repo, span.id)).ok_or_else(malformed)?;
-                let kind = self.packs[&chunk.pack.0].kind;
-                if !from.contains(&chunk.pack) || kind != pack.kind || chunk.len != span.len {
-                    return Err(malformed());
-                }
+                let all = self.chunks.get(&(repo, span.id)).ok_or_else(malformed)?;
+                let fits = |old: &ChunkRecord| {
+                    from.contains(&old.pack)
+                        && self.packs[&old.pack.0].kind == pack.kind
+                        && old.len == span.len
+                };
+                sources.push(all.iter().position(fits).ok_or_else(malformed)?);
             }
         }
-        Ok(self.new_pack(repo, pack, from.is_some()))
+        Ok(self.new_pack(repo, pack, &sources))
     }
 
-    fn new_pack(&mut self, repo: RepoId, pack: PackCommit, compacts: bool) -> PackCommitted {
+    /// A compaction gives the location that each chunk leaves.
+    fn new_pack(&mut self, repo: RepoId, pack: PackCommit, sources: &[usize]) -> PackCommitted {
         let (k, m, _) = pack.scheme.into();
         let number = PackNo(self.next_pack);
         self.next_pack += 1;
@@ -704,12 +679,23 @@ impl Model {
                 offset: c.offset,
                 len: c.len,
             };
-            // A chunk moves here if its pack is condemned or lost, or if this is a compaction.
-            let known = self.chunks.get(&(repo, c.id)).copied();
-            let ordinal = known.map_or(new.ordinal, |known| known.ordinal);
-            if known.is_none_or(|known| compacts || self.is_gone(known.pack)) {
-                self.chunks.insert((repo, c.id), ChunkRecord { ordinal, ..new });
+            let mut all = self.chunks.remove(&(repo, c.id)).unwrap_or_default();
+            let ordinal = all.first().map_or(new.ordinal, |known| known.ordinal);
+            let is_readable = all
+                .iter()
+                .any(|old| self.supplies(old.pack, |node, _| self.nodes[&node].state == NodeState::Up));
+            let is_replaced = |old: &ChunkRecord| match self.level() {
+                ..12 => self.is_gone(old.pack),
+                _ => !is_readable && self.condemned_packs.contains_key(&old.pack.0),
+            };
+            match sources.get(i).copied().or(all.iter().position(is_replaced)) {
+                Some(at) => all[at] = ChunkRecord { ordinal, ..new },
+                None if all.is_empty() || self.level() >= 12 && !is_readable => {
+                    all.push(ChunkRecord { ordinal, ..new })
+                }
+                None => {}
             }
+            self.chunks.insert((repo, c.id), all);
             ordinals.push(ordinal);
         }
         self.tables.insert(number.0, pack.chunks.iter().map(|c| c.id).collect());
@@ -787,10 +773,13 @@ impl Model {
     /// unused also count, as long as nothing was moved.
     fn weak_packs(&self, repo: RepoId, live: &roaring::RoaringTreemap) -> u32 {
         let needed = |no: &&PackNo| {
-            let mut inside = self.chunks.iter().filter(|((r, _), chunk)| *r == repo && chunk.pack == **no);
+            let mut inside = self.locations().filter(|((r, _), chunk)| *r == repo && chunk.pack == **no);
             inside.any(|(_, chunk)| live.contains(chunk.ordinal.0))
         };
-        self.under_target.iter().filter(needed).count() as u32
+        let has_duplicates = self.chunks.values().any(|all| all.len() > 1);
+        let is_counted =
+            |no: &&PackNo| !has_duplicates || !self.packs[&no.0].stripe.is_lost(|node| self.counts(node));
+        self.under_target.iter().filter(needed).filter(is_counted).count() as u32
     }
 
     fn place(&mut self, pack: PackNo, generation: u64, index: u8, node: NodeId) -> Reply {

@@ -35,7 +35,7 @@ impl Model {
     pub(super) fn revive_needed(&mut self, repo: RepoId, live: &roaring::RoaringTreemap) -> Option<Reply> {
         let before = self.bytes_of(repo);
         let needed =
-            self.chunks.iter().filter(|((of, _), chunk)| *of == repo && live.contains(chunk.ordinal.0));
+            self.locations().filter(|((of, _), chunk)| *of == repo && live.contains(chunk.ordinal.0));
         for pack in needed.map(|(_, chunk)| chunk.pack.0).collect::<Vec<_>>() {
             self.condemned_packs.remove(&pack);
         }

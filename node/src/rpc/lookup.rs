@@ -1,0 +1,63 @@
+//! Decides which chunks a backup may reuse. It uploads again what cannot be read now, unless more nodes are
+//! away than the policy names. That looks like a laptop on a journey, which must not upload everything.
+
+use crate::catalogue::{CatalogueError, View};
+use crate::maintain::context::NodeContext;
+use farshore_core::host::waiting;
+use farshore_core::id::{ChunkId, NodeId, Ordinal, RepoId};
+use farshore_core::level::LEVEL_DUPLICATES;
+use farshore_core::limits::STATUS_CONFIRM_MS;
+use farshore_core::mutant::{Defect, defect};
+use farshore_core::topology::NodeState;
+use farshore_proto::wire::NodeStatus;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The ordinal of each chunk that need not be uploaded. With `only_readable`, no absent node counts.
+pub(super) async fn offered(
+    ctx: &NodeContext,
+    view: View,
+    repo: RepoId,
+    ids: Vec<ChunkId>,
+    only_readable: bool,
+) -> Result<Vec<Option<Ordinal>>, CatalogueError> {
+    let compute = ctx.host.compute.as_ref();
+    if view.level() < LEVEL_DUPLICATES || defect(Defect::ReuseUnreadable) {
+        return waiting(compute, move || view.offered(repo, &ids)).await;
+    }
+    let (absent, draining) =
+        (uncounted(&view, repo, only_readable)?, view.node_ids(|node| node.state == NodeState::Draining)?);
+    let query = Arc::new(move |more: BTreeSet<NodeId>| view.offered_without(repo, &ids, &(&absent | &more)));
+    let without = |more: BTreeSet<NodeId>| {
+        let query = query.clone();
+        waiting(compute, move || query(more))
+    };
+    let offered = without(BTreeSet::new()).await?;
+    if draining.is_empty() || without(draining.clone()).await? == offered {
+        return Ok(offered);
+    }
+    without(&draining & &failing(ctx).await).await
+}
+
+/// The absent nodes that a backup does not count on.
+fn uncounted(view: &View, repo: RepoId, only_readable: bool) -> Result<BTreeSet<NodeId>, CatalogueError> {
+    let (mut absent, given_up) = (view.nodes()?, view.intent()?.leaving);
+    absent.retain(|node| !node.state.answers() && node.state != NodeState::Retired && !node.is_witness());
+    let awaited = absent.iter().filter(|node| !given_up.contains(&node.id)).map(|node| &node.region);
+    // It holds if one of them is left after the worst loss that the policy names.
+    let exceed_policy = view.repo(repo)?.is_some_and(|repo| repo.policy.is_kept(awaited, 1));
+    Ok(absent
+        .iter()
+        .map(|node| node.id)
+        .filter(|id| only_readable || !exceed_policy || given_up.contains(id))
+        .collect())
+}
+
+/// The nodes that the leader finds not to work. A draining node's record cannot show that.
+async fn failing(ctx: &NodeContext) -> BTreeSet<NodeId> {
+    let fails = |status: &NodeStatus| {
+        !status.store_error.is_empty() || u128::from(status.silent_ms) >= ctx.timing.down_after.as_millis()
+    };
+    let nodes = ctx.leader_status(2 * STATUS_CONFIRM_MS).await.unwrap_or_default().nodes;
+    nodes.into_iter().filter(fails).filter_map(|status| Some(NodeId(status.node?.id))).collect()
+}
