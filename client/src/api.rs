@@ -433,6 +433,15 @@ pub trait CatalogueApi: Send + Sync {
     /// order.
     async fn lookup(&self, session: SessionId, repo: RepoId, ids: &[ChunkId])
     -> Result<Vec<Option<Ordinal>>>;
+    /// Like `lookup`, but finds no chunk that cannot be read now, however many nodes are away.
+    async fn lookup_readable(
+        &self,
+        session: SessionId,
+        repo: RepoId,
+        ids: &[ChunkId],
+    ) -> Result<Vec<Option<Ordinal>>> {
+        self.lookup(session, repo, ids).await
+    }
     /// Atomically records at most `COMMIT_PACKS_MAX` uploaded packs. Returns one result per pack,
     /// in order.
     async fn commit_packs(&self, session: SessionId, packs: Vec<PackCommit>) -> Result<Vec<PackCommitted>>;

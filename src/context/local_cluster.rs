@@ -103,6 +103,16 @@ pub(crate) async fn has_returned_store(global: &Global) -> bool {
     false
 }
 
+/// The names of the nodes whose stores may be away now, by their `away` option.
+pub(crate) fn expected_absent(global: &Global) -> Vec<String> {
+    let has_option = |dir: &PathBuf| {
+        files::read_toml(&dir.join(UP_FILE))
+            .is_ok_and(|up: UpFile| up.stores.iter().any(|member| member.store.away().is_some()))
+    };
+    let machine = up(global).filter(has_option).and_then(|dir| describe(&dir)).unwrap_or_default();
+    machine.stores.into_iter().filter(StoreInfo::may_be_away).flat_map(|store| store.nodes).collect()
+}
+
 /// Names a node for a person: by its store if it is on this machine.
 pub(crate) fn name_store(global: &Global, node: &str) -> String {
     let machine = up(global).and_then(|dir| describe(&dir)).unwrap_or_default();

@@ -20,9 +20,7 @@ impl Report {
     /// The addresses of the stores that are away within their time.
     pub(super) fn find_expected_absences(&self) -> Vec<String> {
         let is_expected = |store: &StoreStatus| {
-            let is_in_time = |away| store.info.unseen.is_none_or(|unseen| unseen <= away);
-            store.outage().is_some_and(|code| code != Code::NodeLost)
-                && store.info.away.is_some_and(is_in_time)
+            store.outage().is_some_and(|code| code != Code::NodeLost) && store.info.may_be_away()
         };
         self.stores().into_iter().filter(is_expected).map(|store| store.info.address.clone()).collect()
     }

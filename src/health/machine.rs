@@ -34,6 +34,12 @@ pub(crate) struct StoreInfo {
     pub error: Option<String>,
 }
 
+impl StoreInfo {
+    pub fn may_be_away(&self) -> bool {
+        self.away.is_some_and(|away| self.unseen.is_none_or(|unseen| unseen <= away))
+    }
+}
+
 /// Why the last run of a job has failed.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JobCause {

@@ -145,3 +145,26 @@ fn a_running_cluster_uses_a_returned_disk_at_once() {
     fs::rename(home.path("b.away"), home.path("b")).unwrap();
     home.back_up();
 }
+
+#[test]
+fn a_backup_after_a_swap_restores_from_either_disk() {
+    let home = with_disks_swapped();
+    failed(home.run(&["backup", "source"]), 14, "one whole copy, in b/x");
+    home.ok(&["restore", "latest", "--target", "back"]);
+    home.stop_cluster(Signal::TERM);
+    for store in ["--store=./b", "--store=./a.away"] {
+        assert_eq!(home.ok(&["dump", "latest", home.path("source/file").to_str().unwrap(), store]), "second");
+    }
+}
+
+#[test]
+fn one_store_of_three_gets_old_data_only_by_force() {
+    let home = Home::set_up(&[STORES[0], "b/x=./b?away=30d", "c/x=./c?away=30d"]);
+    home.back_up();
+    ["b", "c"].iter().for_each(|store| unplug(&home, store));
+    failed(home.run(&["backup", "--kind=full", "source"]), 14, "a restore will need b/x or c/x");
+    let restore = ["restore", "latest", "--target", "back"];
+    failed(home.run(&restore), 1, "unreachable in b/x and c/x");
+    failed(home.run(&["backup", "--force", "source"]), 14, "");
+    home.ok(&restore);
+}

@@ -1,36 +1,52 @@
 //! Confirms that a saved snapshot can be restored now. Deduplication trusts the catalogue, which may
 //! not know yet that a store or a shard is gone.
 
-use super::report::Report;
+use super::Run;
 use crate::api::{CatalogueApi, SnapshotProbe, Topology};
 use crate::error::{Error, Result};
 use crate::progress::Event;
 use farshore_core::id::{NodeId, RepoId, SnapshotId};
 use farshore_core::limits::PROBE_RETRY_MS;
+use farshore_core::topology::{NodeRecord, NodeState};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Returns the number of the snapshot's degraded packs. Fails if one is unreadable.
-pub(super) async fn restorable(
-    catalogue: &dyn CatalogueApi,
-    topology: &Topology,
-    report: &Report,
-    repo: RepoId,
-    id: SnapshotId,
-) -> Result<u32> {
+/// Returns the number of the snapshot's degraded packs. Fails if one is unreadable, unless it only waits for
+/// nodes that are `expected_absent`.
+pub(super) async fn restorable(run: &Run<'_>, id: SnapshotId, expected_absent: &[String]) -> Result<u32> {
+    let Run { ctx, topology, report, .. } = run;
     let saved_but =
         |what: &str, why| Error::at(&format!("snapshot {} is saved, but {what}", id.short()), Arc::new(why));
-    let probe = probe(catalogue, repo, id).await.map_err(|why| saved_but("could not be checked", why))?;
+    let probe = probe(&*ctx.catalogue, ctx.repo.id, id)
+        .await
+        .map_err(|why| saved_but("could not be checked", why))?;
     let causes = causes(&probe, topology);
     let Some(pack) = probe.unreadable_pack else {
         causes.iter().for_each(|text| report.event(Event::Notice { text }));
         return Ok(probe.degraded);
     };
-    let mut why = format!("too few shards are left of {} of the snapshot's packs", probe.unreadable);
-    why.extend(causes.iter().flat_map(|cause| ["; ", cause.as_str()]));
-    if !probe.lacking.is_empty() {
-        why += " (once the status shows DATA_UNREADABLE, a backup uploads their data again)";
-    }
+    let is_absent = |node: &&NodeRecord| probe.failed.contains(&node.id) && node.state != NodeState::Retired;
+    let absent = Vec::from_iter(topology.nodes.iter().filter(is_absent));
+    let why = if absent.is_empty() || !probe.lacking.is_empty() {
+        format!(
+            "too few shards are left of {} of the snapshot's packs; {} (once the status shows DATA_UNREADABLE, a \
+             backup uploads their data again)",
+            probe.unreadable,
+            causes.join("; ")
+        )
+    } else {
+        let regions = BTreeSet::from_iter(absent.iter().map(|node| node.region.as_str()));
+        let text = format!(
+            "a restore will need {} for older data; `backup --force` uploads that again",
+            Vec::from_iter(regions).join(" or ")
+        );
+        if absent.iter().all(|node| expected_absent.iter().any(|name| name == node.name.as_str())) {
+            report.event(Event::Notice { text: &text });
+            return Ok(probe.degraded);
+        }
+        text
+    };
     Err(saved_but("cannot be restored now", Error::Unreadable { pack, why }))
 }
 

@@ -253,6 +253,10 @@ pub(crate) struct Extras<'a> {
     pub date_ms: Option<u64>,
     /// These are read in place of the source.
     pub disks: Option<&'a Disks<'a>>,
+    /// See [`Backup::force`](crate::Backup::force).
+    pub force: bool,
+    /// See [`Backup::expect_absent`](crate::Backup::expect_absent).
+    pub expected_absent: &'a [String],
 }
 
 pub(crate) async fn run_with(ctx: &Context, options: &Options, extras: Extras<'_>) -> Result<Summary> {
@@ -312,8 +316,7 @@ async fn attempt(
     let mut summary = done?;
     // The parent stands for a snapshot that was skipped as unchanged.
     if let Some(id) = summary.snapshot.or(summary.info.parent).filter(|_| !options.dry_run) {
-        let degraded =
-            confirm::restorable(&*ctx.catalogue, &run.topology, &run.report, ctx.repo.id, id).await?;
+        let degraded = confirm::restorable(&run, id, extras.expected_absent).await?;
         summary.under_target = summary.under_target.max(degraded);
     }
     Ok(summary)
@@ -359,7 +362,7 @@ impl<'a> Run<'a> {
 
     async fn snapshot(&self, group: [u8; 16], parent: ParentChoice, extras: Extras<'_>) -> Result<Summary> {
         let ParentChoice { base, checkpoints: earlier } = parent;
-        let tracker = ChunkTracker::default();
+        let tracker = ChunkTracker::new(extras.force);
         let scan_start_ms = self.ctx.host.clock.now_ms();
         let checkpoints = Checkpoints::new(self.ctx, self.session, group, self.options);
         let mut list = self.begin_tree_cache().await;

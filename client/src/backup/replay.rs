@@ -79,9 +79,9 @@ impl<'a> Replay<'a> {
 
     /// Records the draft's snapshot, and confirms that it can be restored.
     pub async fn commit(&self, draft: &Draft, record: SnapshotRecord, revision: Revision) -> Result<()> {
-        let (Run { ctx, topology, report, .. }, id) = (&self.run, record.id);
+        let id = record.id;
         self.run.commit(record, &draft.tracker, None, Some(revision)).await?;
-        confirm::restorable(&*ctx.catalogue, topology, report, ctx.repo.id, id).await.map(drop)
+        confirm::restorable(&self.run, id, &[]).await.map(drop)
     }
 
     async fn flow(&self, root: ChunkId, edit: Edit<'_>) -> Result<(ChunkId, ChunkTracker)> {

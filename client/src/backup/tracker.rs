@@ -24,6 +24,8 @@ pub struct ChunkTracker(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
+    /// Whether chunks that cannot be read now always count as new.
+    only_readable: bool,
     live: LiveSet,
     known: Ids,
     known_before: Ids,
@@ -31,6 +33,10 @@ struct Inner {
 }
 
 impl ChunkTracker {
+    pub(super) fn new(only_readable: bool) -> Self {
+        ChunkTracker(Mutex::new(Inner { only_readable, ..Inner::default() }))
+    }
+
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().expect("lock poisoned")
     }
@@ -75,7 +81,13 @@ pub async fn lookup(
     tracker: &ChunkTracker,
     ids: &[ChunkId],
 ) -> Result<Vec<Option<Ordinal>>> {
-    let found = catalogue.lookup(session, repo, ids).await?;
+    let only_readable = tracker.lock().only_readable;
+    let found = if only_readable {
+        catalogue.lookup_readable(session, repo, ids)
+    } else {
+        catalogue.lookup(session, repo, ids)
+    };
+    let found = found.await?;
     if found.len() != ids.len() {
         return Err(Error::Protocol(format!(
             "a lookup of {} chunks returned {} results",

@@ -2,7 +2,7 @@
 
 use super::rename::Rename;
 use crate::backup::rules::Exclude;
-use crate::backup::{Options, Summary};
+use crate::backup::{Extras, Options, Summary};
 use crate::bucket::{BucketSource, Environment, ObjectUrl};
 use crate::cache::Cache;
 use crate::client::{Access, Repository};
@@ -52,6 +52,8 @@ pub struct Backup {
     recorded_as: Option<PathBuf>,
     saves_atime: bool,
     shares_threads: bool,
+    force: bool,
+    expected_absent: Vec<String>,
     progress: Arc<dyn Progress>,
 }
 
@@ -98,6 +100,8 @@ impl Backup {
             recorded_as: None,
             saves_atime: false,
             shares_threads: false,
+            force: false,
+            expected_absent: Vec::new(),
             progress: Arc::new(Silent),
         }
     }
@@ -107,6 +111,19 @@ impl Backup {
         let backup =
             Self::with_access::<PathBuf>(access, []).options(|options| options.host_name = disks.host_name());
         Backup { disks: Some(disks), ..backup }
+    }
+
+    /// Uploads again whatever cannot be read now, even if more stores are away than the policy names.
+    pub fn force(mut self, is_forced: bool) -> Self {
+        self.force = is_forced;
+        self
+    }
+
+    /// Names nodes that may be away. A snapshot that cannot be restored without them counts as degraded, and
+    /// is no error.
+    pub fn expect_absent(mut self, nodes: impl IntoIterator<Item = String>) -> Self {
+        self.expected_absent.extend(nodes);
+        self
     }
 
     /// Sets the kind. A full backup reads every byte; a differential one builds on the newest full
@@ -186,9 +203,11 @@ impl Backup {
     /// Like [`Backup::run`], and also returns what was found out about the sources.
     pub async fn run_with_report(self) -> Result<BackupReport> {
         let (cache, progress) = (self.access.client().cache().map(Cache::dir), self.progress.clone());
+        let extras =
+            Extras { force: self.force, expected_absent: &self.expected_absent, ..Extras::default() };
         if let Some(disks) = &self.disks {
             let DiskBackup { summary, disks, freeze_error } =
-                disks.back_up(&self.access, &self.options, cache, progress).await?;
+                disks.back_up_with(extras, &self.access, &self.options, cache, progress).await?;
             return Ok(BackupReport {
                 summary,
                 missing_sources: 0,
@@ -209,7 +228,14 @@ impl Backup {
             let rename = Rename::new(&options.paths, recorded)?;
             (source, options.paths) = (rename.apply(source), vec![rename.recorded]);
         }
-        let summary = Box::pin(self.access.backup(&options, source.clone(), cache, progress)).await?;
+        let summary = match &self.access {
+            Access::Whole(whole) => {
+                Box::pin(whole.backup_with(extras, &options, source.clone(), progress)).await?
+            }
+            Access::PutOnly(put) => {
+                Box::pin(put.backup_with(extras, &options, source.clone(), cache, progress)).await?
+            }
+        };
         let missing_sources = count_missing(&options, &summary, &*source).await;
         Ok(BackupReport {
             summary,

@@ -57,12 +57,23 @@ impl PutOnly {
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
+        self.backup_with(Default::default(), options, source, cache, progress).await
+    }
+
+    pub(crate) async fn backup_with(
+        &self,
+        extras: backup::Extras<'_>,
+        options: &backup::Options,
+        source: Arc<dyn Source>,
+        cache: Option<&Path>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Summary> {
         let context = self.backup_context(options, source, cache, progress).await?;
         let mut options = options.clone();
         // The cache changes with every run, and holds nothing that the repository lacks.
         let cached = cache.into_iter().flat_map(|dir| Cache::new(dir).own_dirs());
         options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
-        backup::run(&context, &options).await
+        backup::run_with(&context, &options, extras).await
     }
 
     pub(crate) async fn backup_context(

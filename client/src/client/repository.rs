@@ -366,9 +366,19 @@ impl Repository {
 
     /// Runs a backup; [`Backup`](crate::Backup) is the simpler interface. Cancellation works as for
     /// [`Backup::run`](crate::Backup::run).
-    #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
     pub async fn backup(
         &self,
+        options: &backup::Options,
+        source: Arc<dyn Source>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<backup::Summary> {
+        self.backup_with(Default::default(), options, source, progress).await
+    }
+
+    #[tracing::instrument(name = "backup", skip_all, fields(repository = %self.name()))]
+    pub(crate) async fn backup_with(
+        &self,
+        extras: backup::Extras<'_>,
         options: &backup::Options,
         source: Arc<dyn Source>,
         progress: Arc<dyn Progress>,
@@ -378,7 +388,7 @@ impl Repository {
         let cached =
             self.0.client.0.cache.iter().filter(|_| !context.source.is_snapshot()).flat_map(Cache::own_dirs);
         options.rules.exclude.extend(cached.map(|dir| Exclude::exactly(dir.as_os_str().as_bytes())));
-        backup::run(&context, &options).await
+        backup::run_with(&context, &options, extras).await
     }
 
     /// Like [`Self::backup`], for a source from the past. The snapshot counts by `date_ms` if
@@ -392,7 +402,7 @@ impl Repository {
         progress: Arc<dyn Progress>,
     ) -> Result<backup::Summary> {
         let date_ms = self.dates().await?.may_revise.then_some(date_ms);
-        let extras = backup::Extras { date_ms, disks: None };
+        let extras = backup::Extras { date_ms, ..Default::default() };
         backup::run_with(&self.backup_context(source, progress).await?, options, extras).await
     }
 

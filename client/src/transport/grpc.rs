@@ -25,7 +25,7 @@ use farshore_core::topology::{Name, NodeRecord};
 use farshore_proto::channel::{admin, catalogue, rewrite};
 use farshore_proto::convert::{common, list, required};
 use farshore_proto::peers::Peers;
-use farshore_proto::status::{ApiError, stale_request};
+use farshore_proto::status::{ApiError, READABLE_HEADER, stale_request};
 use farshore_proto::wire;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
@@ -147,6 +147,31 @@ fn in_session(session: SessionId) -> impl Fn(Failure) -> Error {
 }
 
 impl GrpcCatalogue {
+    async fn look_up(
+        &self,
+        session: SessionId,
+        repo: RepoId,
+        ids: &[ChunkId],
+        only_readable: bool,
+    ) -> Result<Vec<Option<Ordinal>>> {
+        check_batch_len("chunks", ids.len(), LOOKUP_CHUNKS_MAX)?;
+        let request = wire::LookupChunksRequest {
+            session: bytes(session.as_bytes()),
+            repo: bytes(repo.as_bytes()),
+            ids: ids.iter().map(|id| bytes(id.as_bytes())).collect(),
+        };
+        let reply = self.connection.call_patiently(move |channel| {
+            let mut request = tonic::Request::new(request.clone());
+            if only_readable {
+                request.metadata_mut().insert(READABLE_HEADER, 1.into());
+            }
+            async move { catalogue(channel).lookup_chunks(request).await }
+        });
+        let reply = reply.await.map_err(in_session(session))?;
+        check_reply_len("chunks", ids.len(), reply.ordinals_plus_one.len())?;
+        Ok(reply.ordinals_plus_one.into_iter().map(|n| n.checked_sub(1).map(Ordinal)).collect())
+    }
+
     async fn has_level(&self, level: u32) -> Result<bool> {
         if self.feature_level() < level {
             // The level comes with the topology.
@@ -293,16 +318,16 @@ impl CatalogueApi for GrpcCatalogue {
         repo: RepoId,
         ids: &[ChunkId],
     ) -> Result<Vec<Option<Ordinal>>> {
-        check_batch_len("chunks", ids.len(), LOOKUP_CHUNKS_MAX)?;
-        let request = wire::LookupChunksRequest {
-            session: bytes(session.as_bytes()),
-            repo: bytes(repo.as_bytes()),
-            ids: ids.iter().map(|id| bytes(id.as_bytes())).collect(),
-        };
-        let reply = ask!(self, call_patiently, catalogue.lookup_chunks, request).await;
-        let reply = reply.map_err(in_session(session))?;
-        check_reply_len("chunks", ids.len(), reply.ordinals_plus_one.len())?;
-        Ok(reply.ordinals_plus_one.into_iter().map(|n| n.checked_sub(1).map(Ordinal)).collect())
+        self.look_up(session, repo, ids, false).await
+    }
+
+    async fn lookup_readable(
+        &self,
+        session: SessionId,
+        repo: RepoId,
+        ids: &[ChunkId],
+    ) -> Result<Vec<Option<Ordinal>>> {
+        self.look_up(session, repo, ids, true).await
     }
 
     async fn commit_packs(&self, session: SessionId, packs: Vec<PackCommit>) -> Result<Vec<PackCommitted>> {

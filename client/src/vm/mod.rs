@@ -87,7 +87,19 @@ impl DiskSource {
         cache: Option<&Path>,
         progress: Arc<dyn Progress>,
     ) -> Result<DiskBackup> {
-        let mut job = Job { to, options: Options { image: true, ..options.clone() }, cache, progress };
+        self.back_up_with(Extras::default(), to, options, cache, progress).await
+    }
+
+    pub(crate) async fn back_up_with(
+        &self,
+        extras: Extras<'_>,
+        to: &Access,
+        options: &Options,
+        cache: Option<&Path>,
+        progress: Arc<dyn Progress>,
+    ) -> Result<DiskBackup> {
+        let mut job =
+            Job { to, extras, options: Options { image: true, ..options.clone() }, cache, progress };
         if options.host_name.is_empty() {
             job.options.host_name = self.host_name();
         }
@@ -102,6 +114,7 @@ impl DiskSource {
 
 struct Job<'a> {
     to: &'a Access,
+    extras: Extras<'a>,
     options: Options,
     cache: Option<&'a Path>,
     progress: Arc<dyn Progress>,
@@ -163,7 +176,7 @@ impl Job<'_> {
     async fn save(&self, ctx: &Context, disks: &[Disk], view: Option<&dyn FrozenView>) -> Result<DiskBackup> {
         let disks = Disks { disks, view, reports: Default::default() };
         let summary =
-            backup::run_with(ctx, &self.options, Extras { date_ms: None, disks: Some(&disks) }).await?;
+            backup::run_with(ctx, &self.options, Extras { disks: Some(&disks), ..self.extras }).await?;
         let disks = disks.reports.lock().expect("lock poisoned").clone();
         Ok(DiskBackup { summary, disks, freeze_error: None })
     }

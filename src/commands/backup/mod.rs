@@ -54,6 +54,8 @@ pub async fn run(args: BackupArgs, global: &Global) -> Result<u8, Exit> {
     };
     let host_name = args.host.clone().filter(|name| !name.is_empty());
     let backup = backup
+        .force(args.force)
+        .expect_absent(local_cluster::expected_absent(global))
         .options(|all| *all = Options { host_name: host_name.unwrap_or(all.host_name.clone()), ..options });
     let meter = Arc::new(Meter::new(global, Work::Backup));
     let saved = run_with_progress(&meter, backup.progress(meter.clone()).run_with_report()).await;
